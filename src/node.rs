@@ -34,7 +34,7 @@ use crate::actors::raft::peer::RaftPeer;
 use crate::actors::recovery::{Dependencies, RecoveryCoordinator};
 use crate::actors::registry::desk::ImageDesk;
 use crate::actors::server::{self, PeerRouter};
-use crate::actors::worker::agent::{LeaseBook, NodeAgent, TokenMaker};
+use crate::actors::worker::agent::{LeaseStore, NodeAgent, TokenMaker};
 use crate::actors::worker::session::assigning::IsDrained;
 use crate::actors::worker::session::{Announced, LeaderSession};
 use crate::agent::NodeInfo;
@@ -336,15 +336,15 @@ fn agent(
     ),
 ) -> (Addr<LeaderSession>, Addr<NodeAgent>) {
     let (runtime, clock, entropy) = (env.runtime.clone(), env.clock.clone(), env.entropy.clone());
-    let leases = LeaseBook::new(env.checkpoint.clone(), boot_id);
+    let leases = LeaseStore::new(env.checkpoint.clone(), boot_id);
     let mut agent = None;
     let leader_session = LeaderSession::create(|ctx| {
         let reports = ctx.address().recipient();
         let started = NodeAgent::new(info, runtime, clock.clone(), entropy, reports);
         let started = started.with_leases(leases).with_workers(&env.workers);
-        let started = started.on_machine(env.machine.clone());
-        let started = started.in_cloud(env.cloud.clone());
-        let started = started.after_policies(env.data_plane.clone());
+        let started = started.with_machine(env.machine.clone());
+        let started = started.with_cloud(env.cloud.clone());
+        let started = started.with_policy_wait(env.data_plane.clone());
         let notes = ctx.address().recipient();
         let started = started.with_probes(env.prober.clone(), notes);
         let started = started.with_tokens(TokenMaker {

@@ -39,7 +39,7 @@ use super::recovery::{self, GetRecoveryReport, RecoveryCoordinator};
 use super::registry::desk::ImageDesk;
 use super::worker::agent::NodeAgent;
 use super::worker::session::{
-    ANSWERS_MAX, GetCurrentLeader, LeaderSession, ReceivedFromLeader, SessionEnded, SessionOpened,
+    OUTBOX_CAPACITY, GetCurrentLeader, LeaderSession, ReceivedFromLeader, SessionEnded, SessionOpened,
 };
 use crate::env::crowd::Crowd;
 use crate::env::frames::{Budget, ConnectionError, Inbox, Outbox, SendError};
@@ -241,7 +241,7 @@ async fn serve_connection(
                 });
             }
             Some(Ok(FromDialler::Link(open @ ToNode::Open { .. }))) if session_id.is_none() => {
-                let (answers, queued) = mpsc::channel(ANSWERS_MAX);
+                let (answers, queued) = mpsc::channel(OUTBOX_CAPACITY);
                 tokio::task::spawn_local(send_to_leader(queued, outbox.clone(), given_up.clone()));
                 if let Some(opened) = opened(open, answers) {
                     session_id = leader_session.send(opened).await.ok();

@@ -28,8 +28,8 @@ use crate::store::{Command, Event, Outcome, ProposalId, Store};
 
 /// How long a test waits for an expected result.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// Pause between two checks.
-const PAUSE: Duration = Duration::from_millis(5);
+/// The interval between two checks.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 type Replies = Vec<Result<Reply, Status>>;
 
@@ -43,16 +43,16 @@ pub(crate) struct TestLeader {
     /// Whether each of the next requests is refused.
     refused: VecDeque<bool>,
     hold_replies: bool,
-    held: Vec<(oneshot::Sender<Replies>, Replies)>,
+    held_replies: Vec<(oneshot::Sender<Replies>, Replies)>,
     withhold_changes: bool,
     withheld: Vec<Event>,
     hold_writes: bool,
-    waiting: Vec<(oneshot::Sender<Replies>, Vec<Request>)>,
+    held_writes: Vec<(oneshot::Sender<Replies>, Vec<Request>)>,
 }
 
 struct Follower {
-    became: Recipient<BecameLeader>,
-    lost: Recipient<LostLeadership>,
+    became_leader: Recipient<BecameLeader>,
+    lost_leadership: Recipient<LostLeadership>,
     applied: Recipient<Applied>,
 }
 
@@ -65,11 +65,11 @@ impl TestLeader {
             submitted: Vec::new(),
             refused: VecDeque::new(),
             hold_replies: false,
-            held: Vec::new(),
+            held_replies: Vec::new(),
             withhold_changes: false,
             withheld: Vec::new(),
             hold_writes: false,
-            waiting: Vec::new(),
+            held_writes: Vec::new(),
         }
     }
 
@@ -134,14 +134,14 @@ impl Handler<Submit> for TestLeader {
     fn handle(&mut self, Submit(requests): Submit, _: &mut Context<Self>) -> Self::Result {
         let (sender, receiver) = oneshot::channel();
         if self.hold_writes {
-            self.waiting.push((sender, requests));
+            self.held_writes.push((sender, requests));
             return Box::pin(async { receiver.await.unwrap() });
         }
         let replies = self.commit_all(requests);
         if !self.hold_replies {
             return Box::pin(async { replies });
         }
-        self.held.push((sender, replies));
+        self.held_replies.push((sender, replies));
         Box::pin(async { receiver.await.unwrap() })
     }
 }
@@ -168,7 +168,7 @@ impl Handle {
     }
 
     /// Runs a closure on the leader and returns its result.
-    pub(crate) async fn ask<R: Send + 'static>(
+    pub(crate) async fn run<R: Send + 'static>(
         &self,
         closure: impl FnOnce(&mut TestLeader) -> R + Send + 'static,
     ) -> R {
@@ -191,13 +191,13 @@ impl Handle {
     {
         let informer = Informer::new(vec![CacheReader::of(follower)], Workers::none()).start();
         let follower = Follower {
-            became: informer.clone().recipient(),
-            lost: informer.clone().recipient(),
+            became_leader: informer.clone().recipient(),
+            lost_leadership: informer.clone().recipient(),
             applied: informer.recipient(),
         };
-        self.ask(|leader| {
+        self.run(|leader| {
             let view = leader.store.view();
-            follower.became.do_send(BecameLeader { term: 1, view });
+            follower.became_leader.do_send(BecameLeader { term: 1, view });
             leader.followers.push(follower);
         })
         .await;
@@ -205,12 +205,12 @@ impl Handle {
 
     /// Ends the leadership, and begins a new one at the present state.
     pub(crate) async fn re_elect(&self) {
-        self.ask(|leader| {
+        self.run(|leader| {
             leader.withheld.clear();
             for follower in &leader.followers {
-                follower.lost.do_send(LostLeadership);
+                follower.lost_leadership.do_send(LostLeadership);
                 let view = leader.store.view();
-                follower.became.do_send(BecameLeader { term: 2, view });
+                follower.became_leader.do_send(BecameLeader { term: 2, view });
             }
         })
         .await;
@@ -232,7 +232,7 @@ impl Handle {
             user: REGISTRAR.into(),
             groups: Vec::new(),
         };
-        self.ask(move |leader| {
+        self.run(move |leader| {
             leader.commit(&request).unwrap();
             leader.publish();
         })
@@ -253,7 +253,7 @@ impl Handle {
             user: "test".into(),
             groups: Vec::new(),
         };
-        self.ask(move |leader| {
+        self.run(move |leader| {
             leader.commit(&request).unwrap();
             leader.publish();
         })
@@ -273,7 +273,7 @@ impl Handle {
             user: REGISTRAR.into(),
             groups: Vec::new(),
         };
-        self.ask(move |leader| {
+        self.run(move |leader| {
             leader.commit(&request).unwrap();
             leader.publish();
         })
@@ -300,7 +300,7 @@ impl Handle {
             user: REGISTRAR.into(),
             groups: Vec::new(),
         };
-        self.ask(move |leader| {
+        self.run(move |leader| {
             leader.commit(&request).unwrap();
             leader.publish();
         })
@@ -309,7 +309,7 @@ impl Handle {
 
     /// Begins the next epoch with the present state, as a recovery does.
     pub(crate) async fn begin_epoch(&self) {
-        self.ask(|leader| {
+        self.run(|leader| {
             let view = leader.store.view();
             let ending = EndedEpoch {
                 epoch: 1,
@@ -325,7 +325,7 @@ impl Handle {
 
     /// The objects whose store keys begin with this prefix.
     pub(crate) async fn objects(&self, prefix: &'static str) -> Vec<Value> {
-        self.ask(move |leader| {
+        self.run(move |leader| {
             let view = leader.store.view();
             let records = view.range(prefix);
             records
@@ -337,7 +337,7 @@ impl Handle {
 
     /// The number of submitted create requests for this resource.
     pub(crate) async fn creates(&self, plural: &'static str) -> usize {
-        self.ask(move |leader| {
+        self.run(move |leader| {
             let creates = leader.submitted.iter();
             let creates = creates.filter(|r| matches!(r.verb, Verb::Create(_)));
             creates.filter(|r| r.resource.plural == plural).count()
@@ -346,11 +346,11 @@ impl Handle {
     }
 
     pub(crate) async fn refuse(&self, refused: Vec<bool>) {
-        self.ask(|leader| leader.refused = refused.into()).await;
+        self.run(|leader| leader.refused = refused.into()).await;
     }
 
     pub(crate) async fn withhold_changes(&self, withhold: bool) {
-        self.ask(move |leader| {
+        self.run(move |leader| {
             leader.withhold_changes = withhold;
             leader.publish();
         })
@@ -359,9 +359,9 @@ impl Handle {
 
     /// Holds submitted requests uncommitted, or commits all that were held.
     pub(crate) async fn hold_writes(&self, hold: bool) {
-        self.ask(move |leader| {
+        self.run(move |leader| {
             leader.hold_writes = hold;
-            for (sender, requests) in std::mem::take(&mut leader.waiting) {
+            for (sender, requests) in std::mem::take(&mut leader.held_writes) {
                 let replies = leader.commit_all(requests);
                 // The waiter may have stopped waiting.
                 let _ = sender.send(replies);
@@ -372,13 +372,13 @@ impl Handle {
 
     /// The number of submissions that are held uncommitted.
     pub(crate) async fn held_writes(&self) -> usize {
-        self.ask(|leader| leader.waiting.len()).await
+        self.run(|leader| leader.held_writes.len()).await
     }
 
     pub(crate) async fn hold_replies(&self, hold: bool) {
-        self.ask(move |leader| {
+        self.run(move |leader| {
             leader.hold_replies = hold;
-            for (sender, replies) in leader.held.drain(..) {
+            for (sender, replies) in leader.held_replies.drain(..) {
                 // The waiter may have stopped waiting.
                 let _ = sender.send(replies);
             }
@@ -391,9 +391,9 @@ impl Handle {
         &self,
         prefix: &'static str,
         count: usize,
-        test: impl Fn(&Value) -> bool,
+        predicate: impl Fn(&Value) -> bool,
     ) -> Vec<Value> {
-        self.wait_until(prefix, |passed| passed == count, test)
+        self.wait_until(prefix, |passed| passed == count, predicate)
             .await
     }
 
@@ -401,18 +401,18 @@ impl Handle {
     pub(crate) async fn wait_until(
         &self,
         prefix: &'static str,
-        enough: impl Fn(usize) -> bool,
-        test: impl Fn(&Value) -> bool,
+        is_enough: impl Fn(usize) -> bool,
+        predicate: impl Fn(&Value) -> bool,
     ) -> Vec<Value> {
         let mut waited = Duration::ZERO;
         loop {
             let objects = self.objects(prefix).await;
-            if enough(objects.iter().filter(|o| test(o)).count()) {
+            if is_enough(objects.iter().filter(|o| predicate(o)).count()) {
                 return objects;
             }
-            assert!(waited < TIMEOUT, "never so many of {prefix}: {objects:#?}");
-            tokio::time::sleep(PAUSE).await;
-            waited += PAUSE;
+            assert!(waited < TIMEOUT, "timed out waiting for {prefix}: {objects:#?}");
+            tokio::time::sleep(POLL_INTERVAL).await;
+            waited += POLL_INTERVAL;
         }
     }
 }

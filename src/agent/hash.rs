@@ -8,26 +8,26 @@ use crate::resource::fnv;
 /// Hashes the fields of a container's definition that cannot change while it runs. The hash must be the same in all
 /// releases.
 pub fn spec_hash(container: &Container) -> String {
-    let mut fixed = container.clone();
+    let mut immutable = container.clone();
     let policies = container.resize_policy.iter().flatten();
-    let restarts = |name: &str| {
-        let mut own = policies
+    let needs_restart = |name: &str| {
+        let mut matching = policies
             .clone()
             .filter(|policy| policy.resource_name == name);
-        own.any(|policy| policy.restart_policy == "RestartContainer")
+        matching.any(|policy| policy.restart_policy == "RestartContainer")
     };
-    if let Some(resources) = &mut fixed.resources {
+    if let Some(resources) = &mut immutable.resources {
         for part in [&mut resources.limits, &mut resources.requests] {
             if let Some(amounts) = part {
                 amounts.retain(|name, _| {
-                    !["cpu", "memory"].contains(&name.as_str()) || restarts(name)
+                    !["cpu", "memory"].contains(&name.as_str()) || needs_restart(name)
                 });
             }
             part.take_if(|amounts| amounts.is_empty());
         }
     }
-    fixed.resize_policy = None;
-    format!("{:016x}", fingerprint(&fixed))
+    immutable.resize_policy = None;
+    format!("{:016x}", fingerprint(&immutable))
 }
 
 /// A hash of a value's JSON.

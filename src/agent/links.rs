@@ -10,7 +10,7 @@ use imbl::OrdMap;
 use crate::resource::ObjectKey;
 
 /// Namespace and name of the API's Service. Every pod gets its variables.
-const API: (&str, &str) = ("default", "kubernetes");
+const API_SERVICE: (&str, &str) = ("default", "kubernetes");
 
 /// The Services that have an address. Cheap to clone.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -49,31 +49,31 @@ impl ServiceLinks {
         true
     }
 
-    /// The variables for a pod of this namespace. Without `all` (`enableServiceLinks`) the pod gets only the variables
+    /// The variables for a pod of this namespace. Without `links_enabled` (`enableServiceLinks`) the pod gets only the variables
     /// of the API's Service. They are built lazily, one Service at a time, because all of them together may need more
     /// memory than the node has.
     pub(super) fn variables(
         &self,
         namespace: &str,
-        all: bool,
+        links_enabled: bool,
     ) -> impl Iterator<Item = (String, String)> {
         let first = ObjectKey::new(namespace, "");
-        let own = self.0.range(first..);
-        let own = own.take_while(move |(key, _)| all && key.namespace == namespace);
-        let (default, api) = API;
-        let is_not_among_own = |key: &ObjectKey| !all || namespace != default || key.name != api;
+        let namespace_links = self.0.range(first..);
+        let namespace_links = namespace_links.take_while(move |(key, _)| links_enabled && key.namespace == namespace);
+        let (default, api) = API_SERVICE;
+        let is_not_in_namespace_links = |key: &ObjectKey| !links_enabled || namespace != default || key.name != api;
         let api = self.0.get_key_value(&ObjectKey::new(default, api));
-        let api = api.filter(|(key, _)| is_not_among_own(key));
-        let links = api.into_iter().chain(own);
-        links.flat_map(|(key, link)| link.describe(&key.name))
+        let api = api.filter(|(key, _)| is_not_in_namespace_links(key));
+        let links = api.into_iter().chain(namespace_links);
+        links.flat_map(|(key, link)| link.env_variables(&key.name))
     }
 }
 
 impl ServiceLink {
-    fn describe(&self, service: &str) -> Vec<(String, String)> {
+    fn env_variables(&self, service: &str) -> Vec<(String, String)> {
         let mut variables = Vec::new();
-        let word = |name: &str| name.replace('-', "_").to_uppercase();
-        let (prefix, address) = (word(service), &self.address);
+        let to_env_name = |name: &str| name.replace('-', "_").to_uppercase();
+        let (prefix, address) = (to_env_name(service), &self.address);
         let Some(first) = self.ports.first() else {
             return variables;
         };
@@ -81,7 +81,7 @@ impl ServiceLink {
         set(format!("{prefix}_SERVICE_HOST"), address.clone());
         set(format!("{prefix}_SERVICE_PORT"), first.port.to_string());
         for port in self.ports.iter().filter(|port| !port.name.is_empty()) {
-            let name = format!("{prefix}_SERVICE_PORT_{}", word(&port.name));
+            let name = format!("{prefix}_SERVICE_PORT_{}", to_env_name(&port.name));
             set(name, port.port.to_string());
         }
         let host = if address.contains(':') {
@@ -95,11 +95,11 @@ impl ServiceLink {
             if number == 0 {
                 set(format!("{prefix}_PORT"), url.clone());
             }
-            let own = format!("{prefix}_PORT_{port}_{}", protocol.to_uppercase());
-            set(format!("{own}_PROTO"), protocol);
-            set(format!("{own}_PORT"), port.to_string());
-            set(format!("{own}_ADDR"), address.clone());
-            set(own, url);
+            let port_prefix = format!("{prefix}_PORT_{port}_{}", protocol.to_uppercase());
+            set(format!("{port_prefix}_PROTO"), protocol);
+            set(format!("{port_prefix}_PORT"), port.to_string());
+            set(format!("{port_prefix}_ADDR"), address.clone());
+            set(port_prefix, url);
         }
         variables
     }
@@ -136,9 +136,9 @@ mod tests {
     /// A pod gets the variables of the Services in its namespace, and of the API's Service.
     #[test]
     fn pod_service_env() {
-        let shown = |namespace, all| {
+        let variable_lines = |namespace, links_enabled| {
             let links = links();
-            let variables = links.variables(namespace, all);
+            let variables = links.variables(namespace, links_enabled);
             let texts = variables.map(|(name, value)| format!("{name}={value}"));
             texts.collect::<Vec<_>>()
         };
@@ -166,8 +166,8 @@ mod tests {
             "REDIS_MAIN_PORT_7_UDP_ADDR=10.43.0.11",
             "REDIS_MAIN_PORT_7_UDP=udp://10.43.0.11:7",
         ];
-        assert_eq!(shown("shop", true), [&api[..], &redis[..]].concat());
-        assert_eq!(shown("shop", false), api, "enableServiceLinks: false");
-        assert_eq!(shown("default", true), api, "not twice");
+        assert_eq!(variable_lines("shop", true), [&api[..], &redis[..]].concat());
+        assert_eq!(variable_lines("shop", false), api, "enableServiceLinks: false");
+        assert_eq!(variable_lines("default", true), api, "the API appears once");
     }
 }

@@ -60,7 +60,7 @@ impl Data {
         }
     }
 
-    fn at(&self, index: usize) -> Pair<'_> {
+    fn pair_at(&self, index: usize) -> Pair<'_> {
         let before = index.checked_sub(1).map(|before| self.entries[before]);
         let (key, value) = before.map_or((0, 0), |entry| (entry.key, entry.value));
         let entry = self.entries[index];
@@ -73,7 +73,7 @@ impl Data {
 
     /// All keys with their values, sorted by key.
     pub fn pairs(&self) -> impl Iterator<Item = Pair<'_>> {
-        (0..self.entries.len()).map(|index| self.at(index))
+        (0..self.entries.len()).map(|index| self.pair_at(index))
     }
 
     /// Finds a key.
@@ -81,7 +81,7 @@ impl Data {
         let (mut low, mut high) = (0, self.entries.len());
         while low < high {
             let middle = usize::midpoint(low, high);
-            let pair = self.at(middle);
+            let pair = self.pair_at(middle);
             match pair.key.cmp(key) {
                 std::cmp::Ordering::Less => low = middle + 1,
                 std::cmp::Ordering::Greater => high = middle,
@@ -151,7 +151,7 @@ impl Maps {
     /// Stores the ConfigMaps and Secrets that the leader sent; `None` means deleted. If the message is `full`, all
     /// others are dropped. Returns only the objects whose data changed, because a new annotation, for example, does not
     /// affect a pod.
-    pub(super) fn take(
+    pub(super) fn update(
         &mut self,
         full: bool,
         received: Vec<(Read, Option<Arc<Data>>)>,
@@ -163,11 +163,11 @@ impl Maps {
         };
         let mut changed = BTreeSet::new();
         for (read, data) in received {
-            let known = self.0.get(&read).or_else(|| before.get(&read)).cloned();
-            if known != data {
+            let stored = self.0.get(&read).or_else(|| before.get(&read)).cloned();
+            if stored != data {
                 changed.insert(read.clone());
             }
-            match known.filter(|known| Some(known) == data.as_ref()).or(data) {
+            match stored.filter(|stored| Some(stored) == data.as_ref()).or(data) {
                 Some(data) => drop(self.0.insert(read, data)),
                 None => drop(self.0.remove(&read)),
             }
@@ -176,7 +176,7 @@ impl Maps {
     }
 
     /// Looks up the given ConfigMaps, Secrets and volumes of claims. Missing ones are left out.
-    pub(super) fn of(&self, reads: &BTreeSet<Read>) -> Referred {
+    pub(super) fn lookup(&self, reads: &BTreeSet<Read>) -> Referred {
         let mut referred = Referred::default();
         for read in reads {
             let by_name = match read {
@@ -232,20 +232,20 @@ mod tests {
         };
         let mut maps = Maps::default();
         let changed = BTreeSet::from([read.clone()]);
-        assert_eq!(maps.take(true, received("1")), changed);
-        let first = maps.of(&changed).config_maps;
+        assert_eq!(maps.update(true, received("1")), changed);
+        let first = maps.lookup(&changed).config_maps;
         for full in [false, true] {
-            assert_eq!(maps.take(full, received("1")), BTreeSet::new());
+            assert_eq!(maps.update(full, received("1")), BTreeSet::new());
             assert!(Arc::ptr_eq(
-                &maps.of(&changed).config_maps["m"],
+                &maps.lookup(&changed).config_maps["m"],
                 &first["m"]
             ));
         }
-        assert_eq!(maps.take(false, received("2")), changed);
-        assert_eq!(maps.take(false, vec![(read.clone(), None)]), changed);
-        assert!(maps.of(&changed).config_maps.is_empty());
-        maps.take(false, received("2"));
-        maps.take(true, Vec::new());
-        assert!(maps.0.is_empty(), "what a full set does not name");
+        assert_eq!(maps.update(false, received("2")), changed);
+        assert_eq!(maps.update(false, vec![(read.clone(), None)]), changed);
+        assert!(maps.lookup(&changed).config_maps.is_empty());
+        maps.update(false, received("2"));
+        maps.update(true, Vec::new());
+        assert!(maps.0.is_empty(), "a full set drops all other objects");
     }
 }

@@ -44,7 +44,7 @@ pub struct Agent {
     /// Leases of this node's previous process, by pod, until the first inventory shows which of these pods still run.
     inherited_leases: Leases,
     /// For each resource: until when the node counts as under pressure.
-    short_until: BTreeMap<Resource, Duration>,
+    pressure_until: BTreeMap<Resource, Duration>,
     /// The size of the disk on which containers write; 0 until it was measured.
     disk_bytes: u64,
 }
@@ -78,13 +78,13 @@ impl Agent {
             pods: BTreeMap::new(),
             lease: None,
             inherited_leases: Leases::new(),
-            short_until: BTreeMap::new(),
+            pressure_until: BTreeMap::new(),
             disk_bytes: 0,
         }
     }
 
     /// Takes over the leases of an earlier process since the machine last booted. Call it before the first inventory.
-    pub fn remember(&mut self, inherited_leases: Leases) {
+    pub fn inherit_leases(&mut self, inherited_leases: Leases) {
         self.inherited_leases = inherited_leases;
     }
 
@@ -99,18 +99,18 @@ impl Agent {
     }
 
     /// Whether a pod's lease has ended while the pod may still run.
-    pub fn has_lapsed(&self, now: Duration) -> bool {
-        let lapsed = |pod: &PodMachine| {
+    pub fn has_expired_lease(&self, now: Duration) -> bool {
+        let is_expired = |pod: &PodMachine| {
             !pod.gone && pod.trusted && pod.leased_until.is_some() && !pod.has_lease(now)
         };
-        self.pods.values().any(lapsed)
+        self.pods.values().any(is_expired)
     }
 
     /// Whether a queued operation may still begin. After a unique pod's lease has ended, none of its processes may
     /// start. `now` is on the clock that is passed to [`Self::step`].
     pub fn may_begin(&self, uid: &str, operation: &Operation, now: Duration) -> bool {
         let pod = self.pods.get(uid);
-        !operation.starts() || pod.is_some_and(|pod| pod.is_trusted_with_start(now))
+        !operation.starts_process() || pod.is_some_and(|pod| pod.may_still_start(now))
     }
 
     /// The number of outcomes received so far. Copy it into [`Input::Listed`] when the listing begins.
@@ -129,7 +129,7 @@ impl Agent {
     }
 
     /// Sets the Services that containers find in their environment from their next start on.
-    pub fn know_services(&mut self, services: ServiceLinks) {
+    pub fn set_services(&mut self, services: ServiceLinks) {
         self.node.services = services;
     }
 
@@ -145,9 +145,9 @@ impl Agent {
     /// The runtime's id of a container: of its newest start, or of the one before (`previous`).
     pub fn container_id(&self, uid: &str, container: &str, previous: bool) -> Option<String> {
         let slot = self.pods.get(uid)?.slots.get(container)?;
-        let waits = slot.current.as_ref().is_none_or(|c| c.id.is_empty());
+        let is_waiting = slot.current.as_ref().is_none_or(|c| c.id.is_empty());
         let instance = match previous {
-            false if waits => slot.last.as_ref(),
+            false if is_waiting => slot.last.as_ref(),
             false => slot.current.as_ref(),
             true => slot.last.as_ref(),
         };
@@ -166,8 +166,8 @@ impl Agent {
     pub fn definition(&self, uid: &str, container: &str) -> Option<&Container> {
         let assignment = self.pods.get(uid)?.desired.as_ref()?;
         let init = render::init_containers(assignment);
-        let proper = init.chain(render::main_containers(assignment));
-        let mut all = proper.chain(&assignment.ephemeral);
+        let regular = init.chain(render::main_containers(assignment));
+        let mut all = regular.chain(&assignment.ephemeral);
         all.find(|definition| definition.name == container)
     }
 
@@ -262,9 +262,9 @@ impl Agent {
                 // The new leader has not received any status yet.
                 machine.reported = None;
             }
-            let read = desired.upsert.iter();
-            let read = read.filter_map(|wanted| wanted.pod.metadata.uid.as_ref());
-            let wanted: BTreeSet<&Uid> = read.chain(&desired.unreadable).collect();
+            let readable = desired.upsert.iter();
+            let readable = readable.filter_map(|wanted| wanted.pod.metadata.uid.as_ref());
+            let wanted: BTreeSet<&Uid> = readable.chain(&desired.unreadable).collect();
             let unwanted = self.pods.keys().filter(|uid| !wanted.contains(uid));
             let unwanted: Vec<Uid> = unwanted.cloned().collect();
             for uid in &unwanted {
@@ -274,17 +274,17 @@ impl Agent {
         for uid in &desired.remove {
             self.abandon(uid);
         }
-        let changed = self.maps.take(desired.full, desired.maps);
+        let changed = self.maps.update(desired.full, desired.maps);
         for machine in self.pods.values_mut() {
             machine.on_maps_changed(&changed, &self.maps);
         }
-        let mut new = Vec::new();
+        let mut new_uids = Vec::new();
         for wanted in desired.upsert {
             let Some(pod) = pod_ref(&wanted.pod) else {
                 continue;
             };
-            let here = self.pods.get(&pod.uid);
-            if has_left_nothing(&wanted.pod) && here.is_none_or(PodMachine::has_nothing) {
+            let existing = self.pods.get(&pod.uid);
+            if has_left_nothing(&wanted.pod) && existing.is_none_or(PodMachine::is_empty_on_node) {
                 // Forget it at once: there may be thousands of pods that this node refused.
                 self.pods.remove(&pod.uid);
                 continue;
@@ -292,8 +292,8 @@ impl Agent {
             let machine = self.pods.entry(pod.uid.clone());
             let unique = pod.unique;
             let machine = machine.or_insert_with(|| PodMachine::new(pod, wall));
-            if machine.desired.is_none() && !has_begun(&wanted.pod) {
-                new.push(machine.pod.uid.clone());
+            if machine.desired.is_none() && !has_started(&wanted.pod) {
+                new_uids.push(machine.pod.uid.clone());
             }
             machine.claim(unique, wanted.fresh, now);
             if let Some(lease) = self
@@ -302,24 +302,24 @@ impl Agent {
             {
                 machine.extend_lease(lease.until);
             }
-            machine.want(wanted, &self.maps);
+            machine.set_desired(wanted, &self.maps);
             if self.listed {
                 machine.resolve(now, wall);
             }
         }
-        self.refuse_excess(&new);
+        self.reject_excess_pods(&new_uids);
     }
 
     /// Rejects the newest pods if the node has more than its limit. The scheduler respects that limit, but a user may
     /// write `nodeName` into a pod directly.
-    fn refuse_excess(&mut self, new: &[Uid]) {
+    fn reject_excess_pods(&mut self, new_uids: &[Uid]) {
         let pods_max = self.node.pods_max;
-        let places = self.pods.values().filter(|pod| pod.is_active()).count() as u64;
-        let mut excess = places.saturating_sub(pods_max);
-        for uid in new.iter().rev() {
+        let active_count = self.pods.values().filter(|pod| pod.is_active()).count() as u64;
+        let mut excess = active_count.saturating_sub(pods_max);
+        for uid in new_uids.iter().rev() {
             let pod = self.pods.get_mut(uid).filter(|pod| pod.is_active());
             if let Some(pod) = pod.filter(|_| excess > 0) {
-                pod.refuse(pods_max);
+                pod.reject(pods_max);
                 excess -= 1;
             }
         }
@@ -380,8 +380,8 @@ impl Agent {
             machine.or_insert_with(|| PodMachine::new(pod.clone(), wall));
         }
         for (uid, until) in std::mem::take(&mut self.inherited_leases) {
-            let found = found.contains_key(&uid);
-            if let (true, Some(machine)) = (found, self.pods.get_mut(&uid)) {
+            let is_present = found.contains_key(&uid);
+            if let (true, Some(machine)) = (is_present, self.pods.get_mut(&uid)) {
                 // The containers' labels date from their creation; a StatefulSet may have adopted the pod since.
                 machine.pod.unique = true;
                 if now < until {
@@ -390,25 +390,25 @@ impl Agent {
                 }
             }
         }
-        let mut stale = false;
+        let mut is_stale = false;
         for (uid, machine) in &mut self.pods {
             let (_, sandboxes, containers) = found
                 .remove(uid)
                 .unwrap_or_else(|| (machine.pod.clone(), Vec::new(), Vec::new()));
-            stale |= !machine.observe(performed, sandboxes, containers, now, wall);
+            is_stale |= !machine.observe(performed, sandboxes, containers, now, wall);
         }
-        stale
+        is_stale
     }
 
     /// The resources allocated to all other pods. Only computed if this pod requests more than it has.
     fn allocated_to_others(&self, uid: &str) -> Option<Requests> {
-        self.pods.get(uid)?.wants_more()?;
+        self.pods.get(uid)?.pending_increase()?;
         let mut sum = Requests::default();
         for (other, pod) in &self.pods {
             if other != uid && pod.is_active() {
-                let given = pod.given();
-                sum.cpu_millis = sum.cpu_millis.saturating_add(given.cpu_millis);
-                sum.memory_bytes = sum.memory_bytes.saturating_add(given.memory_bytes);
+                let allocated = pod.allocated();
+                sum.cpu_millis = sum.cpu_millis.saturating_add(allocated.cpu_millis);
+                sum.memory_bytes = sum.memory_bytes.saturating_add(allocated.memory_bytes);
             }
         }
         Some(sum)
@@ -419,12 +419,12 @@ impl Agent {
         let lease = self
             .lease
             .filter(|lease| Some(lease.leader_term) == self.leader_term);
-        let beside = self.allocated_to_others(uid);
+        let others_requests = self.allocated_to_others(uid);
         let Some(machine) = self.pods.get_mut(uid) else {
             return;
         };
-        if let Some(beside) = beside {
-            machine.ask_for_more(beside, &self.node);
+        if let Some(others_requests) = others_requests {
+            machine.try_allocate(others_requests, &self.node);
         }
         let mut step = StepContext {
             now,
@@ -437,7 +437,7 @@ impl Agent {
         };
         machine.plan(may_kill, &mut step);
         machine.emit_notes(actions);
-        report(machine, &self.node, wall, actions);
+        report_status(machine, &self.node, wall, actions);
         if machine.is_forgettable() {
             self.pods.remove(uid);
         }
@@ -445,7 +445,7 @@ impl Agent {
 }
 
 /// Reports a pod's status if it has changed since the last report.
-fn report(machine: &mut PodMachine, node: &NodeInfo, wall: Timestamp, actions: &mut Vec<Action>) {
+fn report_status(machine: &mut PodMachine, node: &NodeInfo, wall: Timestamp, actions: &mut Vec<Action>) {
     let Some(assignment) = &machine.desired else {
         return;
     };
@@ -467,7 +467,7 @@ fn report(machine: &mut PodMachine, node: &NodeInfo, wall: Timestamp, actions: &
 }
 
 /// Whether a node has ever reported a status for this pod.
-fn has_begun(pod: &Pod) -> bool {
+fn has_started(pod: &Pod) -> bool {
     let status = pod.status.as_ref();
     status.is_some_and(|status| status.start_time.is_some())
 }

@@ -128,7 +128,7 @@ pub enum Action {
     /// Perform this probe, then send [`Input::Probed`]. Probes do not wait for operations.
     Probe(Box<Probing>),
     /// Write an Event.
-    Tell(Box<Note>),
+    WriteEvent(Box<Note>),
     /// Send this report to the leader.
     Report(Box<Report>),
     /// List the runtime again soon, because the last inventory is too old.
@@ -206,18 +206,18 @@ pub enum Operation {
 
 impl Operation {
     /// Whether this operation starts a process of the pod.
-    pub(super) fn starts(&self) -> bool {
+    pub(super) fn starts_process(&self) -> bool {
         matches!(self, Self::StartSandbox(_) | Self::StartContainer(_))
     }
 
     /// How many bytes its rendered strings and files take.
     pub(super) fn bytes(&self) -> usize {
-        let of_volume = |volume: &Volume| match &volume.content {
+        let volume_bytes = |volume: &Volume| match &volume.content {
             VolumeContent::Files(files) => files.iter().map(|file| file.content.len()).sum(),
             _ => 0,
         };
         match self {
-            Self::WriteVolumes { volumes, .. } => volumes.iter().map(of_volume).sum(),
+            Self::WriteVolumes { volumes, .. } => volumes.iter().map(volume_bytes).sum(),
             Self::StartContainer(spec) => {
                 let words = spec.command.iter().chain(&spec.args).map(String::len);
                 let env = spec

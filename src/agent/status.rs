@@ -14,7 +14,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::bounds::{IMAGE_BYTES_MAX, MESSAGE_BYTES_MAX, MESSAGE_BYTES_MIN, MESSAGES_BYTES_MAX};
-use super::pod::{IN_PROGRESS, Instance, PENDING, PodMachine, Slot, restarts};
+use super::pod::{RESIZE_IN_PROGRESS, Instance, RESIZE_PENDING, PodMachine, Slot, restarts};
 use super::render::{self, NodeInfo, truncated};
 use super::types::{Assignment, ContainerState, Exit};
 use crate::resource::cache::pods::gates_hold;
@@ -74,7 +74,7 @@ pub(super) fn status(
 pub(super) fn resources(machine: &PodMachine, status: &PodStatus) -> Option<ResourceRequirements> {
     let conditions = status.conditions.iter().flatten();
     let mut names = conditions.map(|condition| condition.type_.as_str());
-    let changes = names.any(|name| [PENDING, IN_PROGRESS].contains(&name));
+    let changes = names.any(|name| [RESIZE_PENDING, RESIZE_IN_PROGRESS].contains(&name));
     machine.shared.clone().filter(|_| !changes)
 }
 
@@ -102,7 +102,7 @@ impl<'a> View<'a> {
         node: &'a NodeInfo,
         before: Option<&'a PodStatus>,
     ) -> Self {
-        let began = machine.mains_began_in(assignment);
+        let began = machine.have_mains_started(assignment);
         let init = render::init_containers(assignment);
         let incomplete = init.filter(|init| !machine.is_initialized(began, init));
         let mains = render::main_containers(assignment).count();
@@ -224,21 +224,21 @@ impl<'a> View<'a> {
         };
         if let Some(postponed) = &self.machine.postponed {
             return Some(condition(
-                PENDING,
+                RESIZE_PENDING,
                 Some(postponed.reason),
                 Some(&postponed.message),
             ));
         }
         let outdated = |container: &&Container| {
             let slot = self.slot(container)?;
-            self.machine.outdated(slot.current.as_ref()?, container)?;
+            self.machine.pending_limits(slot.current.as_ref()?, container)?;
             Some(slot)
         };
         let slot = self
             .resizable()
             .find_map(|container| outdated(&container))?;
         let error = slot.resize_error.as_ref();
-        Some(condition(IN_PROGRESS, error.map(|_| "Error"), error))
+        Some(condition(RESIZE_IN_PROGRESS, error.map(|_| "Error"), error))
     }
 
     /// The containers that run as long as the pod.
@@ -254,7 +254,7 @@ impl<'a> View<'a> {
         if !current.is_running() {
             return None;
         }
-        if waits || self.machine.outdated(current, container).is_some() {
+        if waits || self.machine.pending_limits(current, container).is_some() {
             let init = self.before?.init_container_statuses.iter().flatten();
             let mut all = init.chain(self.before?.container_statuses.iter().flatten());
             return all
@@ -288,7 +288,7 @@ impl<'a> View<'a> {
         let slot = self.slot(container).unwrap_or(&empty);
         let current = slot.current.as_ref();
         let again = slot
-            .code()
+            .effective_exit_code()
             .is_some_and(|code| restarts(self.assignment, code, container, init));
         let ends = self.machine.ending.is_some() || self.machine.is_deleted();
         let waits = slot.waiting.as_ref().filter(|_| again && !ends);

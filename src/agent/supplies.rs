@@ -101,7 +101,7 @@ pub struct Supplies {
     pub left: BTreeMap<Resource, Supply>,
     /// The usage of the pods' containers; only needed if memory is short.
     pub usage: Vec<PodUsage>,
-    /// The disk usage of the pods that [`super::Agent::writers`] lists.
+    /// The disk usage of the pods that [`super::Agent::pods_to_measure`] lists.
     pub files: BTreeMap<Uid, PodFiles>,
 }
 

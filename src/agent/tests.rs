@@ -109,7 +109,7 @@ impl World {
         match action {
             Action::Relist => Some(self.listing()),
             Action::StepAgain => Some(Input::Tick),
-            Action::Tell(note) => {
+            Action::WriteEvent(note) => {
                 writeln!(self.output, "{}: {}", note.reason, note.message).unwrap();
                 None
             }
@@ -468,7 +468,7 @@ impl World {
                 let leases = self.agent.leases();
                 self.agent = Agent::new(node());
                 if words.word().is_err() {
-                    self.agent.remember(leases);
+                    self.agent.inherit_leases(leases);
                 }
             }
             // wait SECONDS: one tick a second.

@@ -201,7 +201,7 @@ async fn files<A: Api>(
         ConfigError::Certificate { .. }
     ));
     let mut renewal = Renewal::new(carrier::sources(&pod).next().unwrap());
-    let stub = renewal.ask(0, &Entropy::from_system()).unwrap();
+    let stub = renewal.begin_request(0, &Entropy::from_system()).unwrap();
     let stored = get(&cluster.api, &format!("{PODS}/{name}")).await.json();
     let named = |name: &str| json!({"metadata": {"name": name, "uid": "1"}});
     let request = renewal

@@ -16,7 +16,7 @@ fn name(epoch: u64, index: u64) -> Name {
 
 fn archive() -> (MemoryObjectStore, Archive) {
     let bucket = MemoryObjectStore::default();
-    let archive = Archive::new(bucket.edge());
+    let archive = Archive::new(bucket.as_objects());
     (bucket, archive)
 }
 

@@ -122,7 +122,7 @@ mod tests {
         ];
         for name in names {
             let content = vec![Bytes::from_static(b"data")];
-            bucket.edge().create(name, content).await.unwrap();
+            bucket.as_objects().create(name, content).await.unwrap();
         }
         let mut state = Store::new();
         let claim = json!({"metadata": {"uid": "u1", "annotations": {RESTORE: "200"}}, "spec": {}});
@@ -149,7 +149,7 @@ mod tests {
         ] {
             store::write(&mut state, key, Some(&object.to_string()));
         }
-        let archive = Archive::new(bucket.edge());
+        let archive = Archive::new(bucket.as_objects());
         let now = Timestamp::from_second(1_000).unwrap();
         assert_eq!(archive.prune_volumes(&state.view(), now).await.unwrap(), 1);
         assert_eq!(bucket.names("volumes/"), names[1..]);

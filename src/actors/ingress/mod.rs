@@ -36,7 +36,7 @@ use super::metrics::IngressMetrics;
 use super::protocol::messages::Submit;
 use super::raft::cluster_view::ClusterView;
 use super::replica::{News, Objects, Replica};
-use super::services::slices::SlicesOf;
+use super::services::slices::SliceIndex;
 use crate::control::{EventSource, Level, event};
 use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
@@ -133,7 +133,7 @@ struct IngressServer {
     classes: Objects<IngressClass>,
     services: Objects<Service>,
     slices: Objects<EndpointSlice>,
-    slices_of: SlicesOf,
+    slices_of: SliceIndex,
     /// The Services that the served Ingresses route to.
     used: BTreeSet<ObjectKey>,
     secrets: Secrets,
@@ -176,7 +176,7 @@ impl IngressServer {
             classes: Objects::new("ingressclasses.networking.k8s.io"),
             services: Objects::new("services"),
             slices: Objects::new("endpointslices.discovery.k8s.io"),
-            slices_of: SlicesOf::default(),
+            slices_of: SliceIndex::default(),
             used: BTreeSet::new(),
             secrets: Secrets::new()?,
             users: UserLists::default(),

@@ -20,7 +20,7 @@ use k8s_openapi::api::core::v1::{Node, ServicePort};
 
 use self::health::HealthChecks;
 use self::routes::{HEADLESS, NodeLocation, Service, Slice, health, outside_addresses, routes};
-use self::slices::SlicesOf;
+use self::slices::SliceIndex;
 use self::table::{Changes, ServiceTable};
 use super::protocol::messages::Submit;
 use super::protocol::registration::registered;
@@ -70,7 +70,7 @@ pub struct ServiceProxy {
     nodes: Objects<Node>,
     /// The cached result of [`reserved`] for each node. Computing it for all nodes on every change would be slow.
     reserved: BTreeMap<ObjectKey, Vec<(IpAddr, u16)>>,
-    slices_of: SlicesOf,
+    slices_of: SliceIndex,
     place: NodeLocation,
     table: ServiceTable,
     links: ServiceLinks,
@@ -87,7 +87,7 @@ impl ServiceProxy {
             slices: Objects::new("endpointslices.discovery.k8s.io"),
             nodes: Objects::new("nodes"),
             reserved: BTreeMap::new(),
-            slices_of: SlicesOf::default(),
+            slices_of: SliceIndex::default(),
             place: NodeLocation::default(),
             table: ServiceTable::default(),
             links: ServiceLinks::default(),

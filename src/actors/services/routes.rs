@@ -80,7 +80,7 @@ pub(super) struct NodeLocation {
 
 impl NodeLocation {
     /// Whether an endpoint is on this machine.
-    fn has(&self, endpoint: &Endpoint) -> bool {
+    fn is_local(&self, endpoint: &Endpoint) -> bool {
         let node = endpoint.node_name.as_ref();
         node.is_some_and(|node| self.nodes.contains(node))
     }
@@ -92,7 +92,7 @@ pub(super) struct Routes {
     /// The backends of each binding. Bindings without endpoints are left out.
     pub(super) bindings: BTreeMap<Binding, Backends>,
     /// The addresses that the cluster allocated to the Service. Its other addresses are only requested by it.
-    pub(super) own: BTreeSet<IpAddr>,
+    pub(super) cluster_ips: BTreeSet<IpAddr>,
     pub(super) name: Option<DnsService>,
     /// Endpoints that get no connections, because there are too many.
     pub(super) left_out: usize,
@@ -100,15 +100,15 @@ pub(super) struct Routes {
 
 impl Routes {
     /// Whether the Service only requests this binding's address, so that another Service may take precedence.
-    pub(super) fn only_asks_for(&self, binding: Binding) -> bool {
+    pub(super) fn is_only_requested(&self, binding: Binding) -> bool {
         binding
             .address
-            .is_none_or(|address| !self.own.contains(&address))
+            .is_none_or(|address| !self.cluster_ips.contains(&address))
     }
 }
 
-/// Computes the routes of a Service for the node at `place`.
-pub(super) fn routes(service: &Service, slices: &[&Slice], place: &NodeLocation) -> Routes {
+/// Computes the routes of a Service for the node at `location`.
+pub(super) fn routes(service: &Service, slices: &[&Slice], location: &NodeLocation) -> Routes {
     let spec = &service.spec;
     if spec.type_.as_deref() == Some("ExternalName") {
         let target = spec.external_name.clone();
@@ -121,31 +121,31 @@ pub(super) fn routes(service: &Service, slices: &[&Slice], place: &NodeLocation)
     slices.retain(|slice| slice.family().is_some());
     if spec.cluster_ip.as_deref() == Some(HEADLESS) {
         return Routes {
-            name: Some(DnsService::Headless(headless(&slices))),
+            name: Some(DnsService::Headless(headless_endpoints(&slices))),
             ..Routes::default()
         };
     }
-    let own: Vec<_> = addresses(spec).collect();
+    let cluster_ips: Vec<_> = addresses(spec).collect();
     // Each family has lists of its own, and the endpoints of its own slices.
     let (mut bindings, mut left_out) = (BTreeMap::<Binding, Backends>::new(), 0);
-    let (own_max, node_ports) = (2, 1);
-    let addresses_max = own_max + outside_addresses(service).count() + node_ports;
-    let lists = addresses_max * spec.ports.iter().flatten().count().max(1);
+    let (cluster_ips_max, node_ports) = (2, 1);
+    let addresses_max = cluster_ips_max + outside_addresses(service).count() + node_ports;
+    let list_count = addresses_max * spec.ports.iter().flatten().count().max(1);
     for family in families(spec) {
         let mut slices = slices.clone();
         slices.retain(|slice| slice.family() == Some(family));
-        let (groups, too_many) = groups(&slices, BACKENDS_MAX / lists, place);
-        left_out += too_many;
+        let (groups, excess) = endpoint_groups(&slices, BACKENDS_MAX / list_count, location);
+        left_out += excess;
         let ports = spec.ports.iter().flatten();
         let of_family: BTreeMap<_, _> = ports
-            .flat_map(|port| bindings_of(service, port, &groups, place))
+            .flat_map(|port| bindings_of(service, port, &groups, location))
             .filter(|(binding, _)| binding.address.is_none_or(|address| family.has(address)))
             .collect();
         for (binding, mut backends) in of_family {
             // A node port has the endpoints of both families.
-            let all = bindings.entry(binding).or_default();
-            all.sticky = backends.sticky;
-            all.endpoints.append(&mut backends.endpoints);
+            let merged = bindings.entry(binding).or_default();
+            merged.sticky = backends.sticky;
+            merged.endpoints.append(&mut backends.endpoints);
         }
     }
     bindings.retain(|_, backends: &mut Backends| !backends.endpoints.is_empty());
@@ -153,13 +153,13 @@ pub(super) fn routes(service: &Service, slices: &[&Slice], place: &NodeLocation)
         let name = port.name.as_deref();
         dns_port(name, port.protocol.as_deref(), port.port)
     });
-    let name = (!own.is_empty()).then(|| DnsService::ClusterIp {
-        addresses: own.clone(),
+    let name = (!cluster_ips.is_empty()).then(|| DnsService::ClusterIp {
+        addresses: cluster_ips.clone(),
         ports: ports.collect(),
     });
     Routes {
         bindings,
-        own: own.into_iter().collect(),
+        cluster_ips: cluster_ips.into_iter().collect(),
         name,
         left_out,
     }
@@ -169,44 +169,44 @@ pub(super) fn routes(service: &Service, slices: &[&Slice], place: &NodeLocation)
 pub(super) fn health(
     service: &Service,
     slices: &[&Slice],
-    place: &NodeLocation,
+    location: &NodeLocation,
 ) -> Option<(SocketAddr, usize)> {
     let port = u16::try_from(service.spec.health_check_node_port?).ok()?;
     // A pod is in a slice of each family, and counts once.
     let first = families(&service.spec).next();
     let slices = slices.iter().filter(|slice| slice.family() == first);
     let endpoints = slices.flat_map(|slice| slice.endpoints.iter().flatten());
-    let here = endpoints.filter(|endpoint| is_ready(endpoint) && place.has(endpoint));
-    let pods: BTreeSet<_> = here
+    let local_ready = endpoints.filter(|endpoint| is_ready(endpoint) && location.is_local(endpoint));
+    let pods: BTreeSet<_> = local_ready
         .filter_map(|endpoint| endpoint.addresses.first())
         .collect();
     // `::` takes connections of both families.
-    let all = if addresses(&service.spec).any(|own| own.is_ipv6()) {
+    let wildcard = if addresses(&service.spec).any(|address| address.is_ipv6()) {
         IpAddr::from([0_u16; 8])
     } else {
         IpAddr::from([0_u8; 4])
     };
-    (port != 0).then_some((SocketAddr::new(all, port), pods.len()))
+    (port != 0).then_some((SocketAddr::new(wildcard, port), pods.len()))
 }
 
 /// The families of the Service's own addresses; IPv4 if it has none.
 fn families(spec: &ServiceSpec) -> impl Iterator<Item = IpFamily> {
-    let mut own = addresses(spec).map(IpFamily::of);
-    std::iter::once(own.next().unwrap_or(IpFamily::V4)).chain(own)
+    let mut families = addresses(spec).map(IpFamily::of);
+    std::iter::once(families.next().unwrap_or(IpFamily::V4)).chain(families)
 }
 
 /// The Service's own addresses.
 fn addresses(spec: &ServiceSpec) -> impl Iterator<Item = IpAddr> {
-    let several = spec.cluster_ips.iter().flatten();
+    let cluster_ips = spec.cluster_ips.iter().flatten();
     let is_other = |text: &&String| Some(*text) != spec.cluster_ip.as_ref();
-    let texts = spec.cluster_ip.iter().chain(several.filter(is_other));
+    let texts = spec.cluster_ip.iter().chain(cluster_ips.filter(is_other));
     texts.filter_map(|text| text.parse().ok())
 }
 
 /// The addresses outside of the cluster's own range that a Service asks for.
 pub(super) fn outside_addresses(service: &Service) -> impl Iterator<Item = IpAddr> {
     let external = service.spec.external_ips.iter().flatten();
-    let texts = external.chain(balanced(service));
+    let texts = external.chain(load_balancer_ips(service));
     texts.filter_map(|text| text.parse().ok())
 }
 
@@ -214,13 +214,13 @@ fn bindings_of(
     service: &Service,
     port: &ServicePort,
     groups: &[Group<'_>],
-    place: &NodeLocation,
+    location: &NodeLocation,
 ) -> Vec<(Binding, Backends)> {
     let spec = &service.spec;
     let protocol = protocol(port.protocol.as_deref());
     let candidates = candidates(port, groups);
     let backends = |policy: Option<&String>| Backends {
-        endpoints: choose(&candidates, spec, policy, place),
+        endpoints: choose_endpoints(&candidates, spec, policy, location),
         sticky: spec.session_affinity.as_deref() == Some("ClientIP"),
     };
     let binding = |address, port: i32| {
@@ -231,32 +231,32 @@ fn bindings_of(
             port,
         })
     };
-    let inside = backends(spec.internal_traffic_policy.as_ref());
-    let outside = backends(spec.external_traffic_policy.as_ref());
-    let own = addresses(spec).map(|address| (Some(address), port.port, &inside));
-    let is_free = |address: &IpAddr| {
+    let internal_backends = backends(spec.internal_traffic_policy.as_ref());
+    let external_backends = backends(spec.external_traffic_policy.as_ref());
+    let internal = addresses(spec).map(|address| (Some(address), port.port, &internal_backends));
+    let is_unreserved = |address: &IpAddr| {
         let port = u16::try_from(port.port).unwrap_or_default();
-        !place.reserved.contains(&(*address, port))
+        !location.reserved.contains(&(*address, port))
     };
     let external = outside_addresses(service)
-        .filter(is_free)
-        .map(|address| (Some(address), port.port, &outside));
+        .filter(is_unreserved)
+        .map(|address| (Some(address), port.port, &external_backends));
     let node_port = port.node_port.filter(|port| *port != 0);
-    let node_port = node_port.map(|port| (None, port, &outside));
-    let all = own.chain(external).chain(node_port);
+    let node_port = node_port.map(|port| (None, port, &external_backends));
+    let all = internal.chain(external).chain(node_port);
     all.filter_map(|(address, port, backends)| Some((binding(address, port)?, backends.clone())))
         .collect()
 }
 
 /// The load balancer's addresses, unless it forwards packets to the node ports (`ipMode: Proxy`). There are none if
 /// `loadBalancerSourceRanges` is set, because Kagero does not check the clients' addresses.
-fn balanced(service: &Service) -> impl Iterator<Item = &String> {
+fn load_balancer_ips(service: &Service) -> impl Iterator<Item = &String> {
     let ranges = service.spec.load_balancer_source_ranges.as_ref();
-    let is_open = ranges.is_none_or(Vec::is_empty);
-    let balancer = service.status.load_balancer.iter().filter(move |_| is_open);
-    let places = balancer.flat_map(|balancer| balancer.ingress.iter().flatten());
-    let direct = places.filter(|place| place.ip_mode.as_deref() != Some("Proxy"));
-    direct.filter_map(|place| place.ip.as_ref())
+    let is_unrestricted = ranges.is_none_or(Vec::is_empty);
+    let balancer = service.status.load_balancer.iter().filter(move |_| is_unrestricted);
+    let ingresses = balancer.flat_map(|balancer| balancer.ingress.iter().flatten());
+    let direct = ingresses.filter(|ingress| ingress.ip_mode.as_deref() != Some("Proxy"));
+    direct.filter_map(|ingress| ingress.ip.as_ref())
 }
 
 /// The endpoints of a slice, with their addresses.
@@ -265,22 +265,22 @@ struct Group<'a> {
     endpoints: Vec<(IpAddr, &'a Endpoint)>,
 }
 
-/// The endpoints of a Service that may get connections: at most `most` on this machine, and at most `most` on other
+/// The endpoints of a Service that may get connections: at most `max_endpoints` on this machine, and at most `max_endpoints` on other
 /// machines. Also returns the number of endpoints that are left out.
-fn groups<'a>(slices: &[&'a Slice], most: usize, place: &NodeLocation) -> (Vec<Group<'a>>, usize) {
-    let mut rooms = [most, most];
+fn endpoint_groups<'a>(slices: &[&'a Slice], max_endpoints: usize, location: &NodeLocation) -> (Vec<Group<'a>>, usize) {
+    let mut free_slots = [max_endpoints, max_endpoints];
     let mut left_out = 0;
     let mut fits = |endpoint: &Endpoint| {
-        let room = &mut rooms[usize::from(place.has(endpoint))];
-        let fits = *room > 0;
-        *room = room.saturating_sub(1);
+        let free = &mut free_slots[usize::from(location.is_local(endpoint))];
+        let fits = *free > 0;
+        *free = free.saturating_sub(1);
         left_out += usize::from(!fits);
         fits
     };
     let group = |slice: &&'a Slice| {
         let endpoints = slice.endpoints.iter().flatten();
-        let useful = endpoints.filter(|endpoint| is_ready(endpoint) || still_serves(endpoint));
-        let located = useful.filter_map(|endpoint| {
+        let usable = endpoints.filter(|endpoint| is_ready(endpoint) || still_serves(endpoint));
+        let located = usable.filter_map(|endpoint| {
             let address = endpoint.addresses.first()?.parse().ok()?;
             fits(endpoint).then_some((address, endpoint))
         });
@@ -296,7 +296,7 @@ fn groups<'a>(slices: &[&'a Slice], most: usize, place: &NodeLocation) -> (Vec<G
 /// An endpoint that may get connections.
 struct Candidate<'a> {
     endpoint: (IpAddr, u16),
-    of: &'a Endpoint,
+    source: &'a Endpoint,
 }
 
 /// The endpoints of a port of a Service: those that have a port of the same name.
@@ -305,17 +305,17 @@ fn candidates<'a>(port: &ServicePort, groups: &[Group<'a>]) -> Vec<Candidate<'a>
     let mut all = Vec::new();
     for group in groups {
         let ports = group.slice.ports.iter().flatten();
-        let same = ports.filter(|own| {
-            own.name.as_deref().unwrap_or_default() == name
-                && protocol(own.protocol.as_deref()) == protocol(port.protocol.as_deref())
+        let matching = ports.filter(|slice_port| {
+            slice_port.name.as_deref().unwrap_or_default() == name
+                && protocol(slice_port.protocol.as_deref()) == protocol(port.protocol.as_deref())
         });
-        let numbers: Vec<u16> = same
-            .filter_map(|own| u16::try_from(own.port?).ok())
+        let numbers: Vec<u16> = matching
+            .filter_map(|slice_port| u16::try_from(slice_port.port?).ok())
             .collect();
         for port in numbers {
-            all.extend(group.endpoints.iter().map(|&(address, of)| Candidate {
+            all.extend(group.endpoints.iter().map(|&(address, source)| Candidate {
                 endpoint: (address, port),
-                of,
+                source,
             }));
         }
     }
@@ -324,53 +324,53 @@ fn candidates<'a>(port: &ServicePort, groups: &[Group<'a>]) -> Vec<Candidate<'a>
 
 /// Chooses the ready endpoints or, if there are none, the terminating ones that still serve. With the policy `Local`,
 /// only endpoints on this machine are considered.
-fn choose(
+fn choose_endpoints(
     candidates: &[Candidate<'_>],
     spec: &ServiceSpec,
     policy: Option<&String>,
-    place: &NodeLocation,
+    location: &NodeLocation,
 ) -> BTreeSet<(IpAddr, u16)> {
     let only_local = policy.is_some_and(|policy| policy == "Local");
     let allowed: Vec<_> = candidates
         .iter()
-        .filter(|candidate| !only_local || place.has(candidate.of))
+        .filter(|candidate| !only_local || location.is_local(candidate.source))
         .collect();
     let mut chosen: Vec<_> = allowed
         .iter()
         .copied()
-        .filter(|one| is_ready(one.of))
+        .filter(|candidate| is_ready(candidate.source))
         .collect();
     if chosen.is_empty() {
         chosen = allowed
             .into_iter()
-            .filter(|one| still_serves(one.of))
+            .filter(|candidate| still_serves(candidate.source))
             .collect();
     }
     if spec.traffic_distribution.as_deref() == Some("PreferClose")
-        && let Some(zone) = &place.zone
+        && let Some(zone) = &location.zone
     {
-        let is_near = |one: &&Candidate<'_>| one.of.zone.as_ref() == Some(zone);
-        if chosen.iter().any(&is_near) {
-            chosen.retain(is_near);
+        let is_same_zone = |candidate: &&Candidate<'_>| candidate.source.zone.as_ref() == Some(zone);
+        if chosen.iter().any(&is_same_zone) {
+            chosen.retain(is_same_zone);
         }
     }
-    chosen.into_iter().map(|one| one.endpoint).collect()
+    chosen.into_iter().map(|candidate| candidate.endpoint).collect()
 }
 
 /// Whether the endpoint is ready. An endpoint without conditions counts as ready.
 fn is_ready(endpoint: &Endpoint) -> bool {
     let conditions = endpoint.conditions.as_ref();
-    conditions.and_then(|all| all.ready).unwrap_or(true)
+    conditions.and_then(|state| state.ready).unwrap_or(true)
 }
 
 fn still_serves(endpoint: &Endpoint) -> bool {
-    endpoint.conditions.as_ref().is_some_and(|all| {
-        all.terminating == Some(true) && all.serving.or(all.ready).unwrap_or(true)
+    endpoint.conditions.as_ref().is_some_and(|state| {
+        state.terminating == Some(true) && state.serving.or(state.ready).unwrap_or(true)
     })
 }
 
 /// The ready endpoints, each with its named ports.
-fn headless(slices: &[&Slice]) -> Vec<DnsEndpoint> {
+fn headless_endpoints(slices: &[&Slice]) -> Vec<DnsEndpoint> {
     let mut all = BTreeMap::<(IpAddr, Option<String>), Vec<Arc<[DnsPort]>>>::new();
     for slice in slices {
         let ports = slice.ports.iter().flatten();

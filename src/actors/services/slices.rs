@@ -1,4 +1,4 @@
-//! [`SlicesOf`]: which EndpointSlices belong to which Service.
+//! [`SliceIndex`]: which EndpointSlices belong to which Service.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,13 +6,13 @@ use crate::resource::ObjectKey;
 
 /// An index in both directions. Invariant: both maps hold the same pairs.
 #[derive(Debug, Default)]
-pub(in crate::actors) struct SlicesOf {
+pub(in crate::actors) struct SliceIndex {
     /// The Service of each slice, also after the slice is gone.
     service_of: BTreeMap<ObjectKey, ObjectKey>,
     slices_of: BTreeMap<ObjectKey, BTreeSet<ObjectKey>>,
 }
 
-impl SlicesOf {
+impl SliceIndex {
     /// Records the name of the Service to which a slice belongs now. Returns the Services that this concerns: the
     /// earlier one and the present one.
     pub(in crate::actors) fn assign(
@@ -20,26 +20,26 @@ impl SlicesOf {
         slice: &ObjectKey,
         service: Option<&str>,
     ) -> BTreeSet<ObjectKey> {
-        let now = service.map(|service| ObjectKey::new(&*slice.namespace, service));
-        let earlier = match &now {
+        let current = service.map(|service| ObjectKey::new(&*slice.namespace, service));
+        let previous = match &current {
             Some(service) => self.service_of.insert(slice.clone(), service.clone()),
             None => self.service_of.remove(slice),
         };
-        if earlier != now {
-            if let Some(earlier) = &earlier
-                && let Some(slices) = self.slices_of.get_mut(earlier)
+        if previous != current {
+            if let Some(previous) = &previous
+                && let Some(slices) = self.slices_of.get_mut(previous)
             {
                 slices.remove(slice);
                 if slices.is_empty() {
-                    self.slices_of.remove(earlier);
+                    self.slices_of.remove(previous);
                 }
             }
-            if let Some(now) = &now {
-                let slices = self.slices_of.entry(now.clone()).or_default();
+            if let Some(current) = &current {
+                let slices = self.slices_of.entry(current.clone()).or_default();
                 slices.insert(slice.clone());
             }
         }
-        earlier.into_iter().chain(now).collect()
+        previous.into_iter().chain(current).collect()
     }
 
     /// The slices of a Service.
@@ -53,9 +53,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_slice_that_moves_concerns_both_services() {
+    fn moving_a_slice_affects_both_services() {
         let key = |name: &str| ObjectKey::new("a", name);
-        let mut slices = SlicesOf::default();
+        let mut slices = SliceIndex::default();
         assert_eq!(slices.assign(&key("1"), Some("web")), [key("web")].into());
         assert_eq!(
             slices.assign(&key("1"), Some("db")),

@@ -30,26 +30,26 @@ pub(super) struct Changes {
 impl ServiceTable {
     /// Sets the routes of a Service (empty for a deleted one), and adds the differences to `changes`.
     pub(super) fn set(&mut self, key: &ObjectKey, routes: Routes, changes: &mut Changes) {
-        let earlier = self.routes.remove(key).unwrap_or_default();
-        if earlier.name != routes.name {
+        let previous = self.routes.remove(key).unwrap_or_default();
+        if previous.name != routes.name {
             let name = ServiceName::new(&key.namespace, &key.name);
             changes.names.insert(name, routes.name.clone());
         }
-        let touched = earlier.bindings.keys().chain(routes.bindings.keys());
+        let touched = previous.bindings.keys().chain(routes.bindings.keys());
         let touched: BTreeSet<Binding> = touched.copied().collect();
         for binding in touched {
-            let before = self.serving(binding, key, &earlier).cloned();
+            let before = self.owner_backends(binding, key, &previous).cloned();
             let owners = self.owners.entry(binding).or_default();
-            owners.remove(&(earlier.only_asks_for(binding), key.clone()));
+            owners.remove(&(previous.is_only_requested(binding), key.clone()));
             if routes.bindings.contains_key(&binding) {
-                owners.insert((routes.only_asks_for(binding), key.clone()));
+                owners.insert((routes.is_only_requested(binding), key.clone()));
             }
             if owners.is_empty() {
                 self.owners.remove(&binding);
             }
-            let now = self.serving(binding, key, &routes).cloned();
-            if before != now {
-                changes.services.insert(binding, now.unwrap_or_default());
+            let after = self.owner_backends(binding, key, &routes).cloned();
+            if before != after {
+                changes.services.insert(binding, after.unwrap_or_default());
             }
         }
         if routes != Routes::default() {
@@ -64,15 +64,15 @@ impl ServiceTable {
 
     /// Two Services may request the same external address and port. The first by name gets it, as long as it has
     /// endpoints.
-    fn serving<'a>(
+    fn owner_backends<'a>(
         &'a self,
         binding: Binding,
         key: &ObjectKey,
-        own: &'a Routes,
+        key_routes: &'a Routes,
     ) -> Option<&'a Backends> {
         let (_, owner) = self.owners.get(&binding)?.first()?;
         let routes = if owner == key {
-            own
+            key_routes
         } else {
             self.routes.get(owner)?
         };

@@ -7,13 +7,13 @@ use super::routes::{NodeLocation, Routes, Service, Slice, health, routes};
 use super::table::{Changes, ServiceTable};
 use crate::resource::ObjectKey;
 
-/// A Service with the address 10.43.0.20 and the port 80, named `http`; `more` is merged into its spec.
-fn service(more: Value) -> Service {
+/// A Service with the address 10.43.0.20 and the port 80, named `http`; `overrides` is merged into its spec.
+fn service(overrides: Value) -> Service {
     let mut spec = json!({
         "type": "ClusterIP", "clusterIP": "10.43.0.20", "clusterIPs": ["10.43.0.20"],
         "ports": [{"name": "http", "port": 80, "protocol": "TCP", "targetPort": 8080}],
     });
-    json_patch::merge(&mut spec, &more);
+    json_patch::merge(&mut spec, &overrides);
     serde_json::from_value(json!({"metadata": {"name": "web"}, "spec": spec})).unwrap()
 }
 
@@ -37,7 +37,7 @@ fn slice(endpoints: &[(u8, u8, &str)]) -> Slice {
 }
 
 /// Node n1 in zone z1.
-fn place() -> NodeLocation {
+fn location() -> NodeLocation {
     NodeLocation {
         nodes: ["n1".to_owned()].into(),
         zone: Some("z1".to_owned()),
@@ -63,8 +63,8 @@ fn lines(routes: &Routes) -> Vec<String> {
     routes.bindings.iter().map(line).collect()
 }
 
-fn found(service: &Service, endpoints: &[(u8, u8, &str)]) -> Vec<String> {
-    lines(&routes(service, &[&slice(endpoints)], &place()))
+fn route_lines(service: &Service, endpoints: &[(u8, u8, &str)]) -> Vec<String> {
+    lines(&routes(service, &[&slice(endpoints)], &location()))
 }
 
 #[test]
@@ -77,16 +77,16 @@ fn connections_go_to_ready_endpoints() {
         (2, 5, "ending"),
     ];
     assert_eq!(
-        found(&plain, &endpoints),
+        route_lines(&plain, &endpoints),
         ["10.43.0.20:80 10.42.1.2:8080 10.42.2.3:8080"]
     );
     assert!(
-        found(&plain, &[(1, 2, "starting")]).is_empty(),
-        "nobody: it is refused"
+        route_lines(&plain, &[(1, 2, "starting")]).is_empty(),
+        "without a ready endpoint, connections are refused"
     );
     let sticky = service(json!({"sessionAffinity": "ClientIP"}));
     assert_eq!(
-        found(&sticky, &[(1, 2, "ready")]),
+        route_lines(&sticky, &[(1, 2, "ready")]),
         ["10.43.0.20:80 10.42.1.2:8080 sticky"]
     );
 }
@@ -111,14 +111,14 @@ fn endpointslice_many_ips_and_endpointslice_many_ports() {
         manual_slice(&["10.42.1.2"], &[("http", 8080)]),
         manual_slice(&["10.42.2.3"], &[("http", 9090)]),
     ];
-    let both = lines(&routes(&plain, &[&slices[0], &slices[1]], &place()));
+    let both = lines(&routes(&plain, &[&slices[0], &slices[1]], &location()));
     assert_eq!(both, ["10.43.0.20:80 10.42.1.2:8080 10.42.2.3:9090"]);
     let ports = json!([{"name": "a", "port": 80}, {"name": "b", "port": 81}]);
     let two = service(json!({ "ports": ports }));
     let slice = manual_slice(&["10.42.1.2"], &[("a", 8080), ("b", 9090)]);
-    let found = lines(&routes(&two, &[&slice], &place()));
+    let actual = lines(&routes(&two, &[&slice], &location()));
     assert_eq!(
-        found,
+        actual,
         [
             "10.43.0.20:80 10.42.1.2:8080",
             "10.43.0.20:81 10.42.1.2:9090"
@@ -131,21 +131,21 @@ fn a_service_with_many_ports_has_fewer_endpoints_at_each() {
     let ports: Vec<Value> = (1..=1_000)
         .map(|port| json!({"name": format!("p{port}"), "port": port}))
         .collect();
-    let wide = service(json!({ "ports": ports }));
+    let many_ports = service(json!({ "ports": ports }));
     let addresses =
         (0..1_000).map(|n| json!({"addresses": [format!("10.42.{}.{}", n / 250, n % 250)]}));
     let mut endpoints: Vec<Value> = addresses.collect();
     endpoints[999]["nodeName"] = json!("n1");
     let slice = json!({"addressType": "IPv4", "endpoints": endpoints, "ports": [{"name": "p1", "port": 8080}]});
     let slice: Slice = serde_json::from_value(slice).unwrap();
-    let routes = routes(&wide, &[&slice], &place());
+    let routes = routes(&many_ports, &[&slice], &location());
     let [backends] = &routes.bindings.values().collect::<Vec<_>>()[..] else {
         panic!("only one port has endpoints")
     };
     assert!((10..1_000).contains(&backends.endpoints.len()));
-    let here = ([10, 42, 3, 249].into(), 8080);
+    let local_endpoint = ([10, 42, 3, 249].into(), 8080);
     assert!(
-        backends.endpoints.contains(&here),
+        backends.endpoints.contains(&local_endpoint),
         "a pod of this machine is never left out for others"
     );
     assert_eq!(routes.left_out, 1_000 - backends.endpoints.len());
@@ -161,7 +161,7 @@ fn service_tcp_udp_same_port() {
         "ports": [{"name": "t", "port": 8080}, {"name": "u", "port": 8080, "protocol": "UDP"}]});
     let slice = serde_json::from_value(slice).unwrap();
     let served = |ports: Value| {
-        let routes = routes(&service(json!({ "ports": ports })), &[&slice], &place());
+        let routes = routes(&service(json!({ "ports": ports })), &[&slice], &location());
         routes
             .bindings
             .keys()
@@ -177,7 +177,7 @@ fn service_tcp_udp_same_port() {
 fn terminating_endpoints_serve_if_no_other_is_ready() {
     let endpoints = [(1, 2, "ending"), (2, 3, "ended"), (2, 4, "starting")];
     assert_eq!(
-        found(&service(json!({})), &endpoints),
+        route_lines(&service(json!({})), &endpoints),
         ["10.43.0.20:80 10.42.1.2:8080"]
     );
 }
@@ -196,14 +196,14 @@ fn outside_addresses_and_node_ports_have_a_policy_of_their_own() {
         "192.0.2.7:80 10.42.1.2:8080",
         "198.51.100.1:80 10.42.1.2:8080",
     ];
-    assert_eq!(found(&both, &endpoints), expected);
+    assert_eq!(route_lines(&both, &endpoints), expected);
     assert_eq!(
-        found(&both, &endpoints[1..]),
+        route_lines(&both, &endpoints[1..]),
         ["10.43.0.20:80 10.42.2.3:8080"],
-        "none here"
+        "there is no local endpoint for external traffic"
     );
     let inside = service(json!({"internalTrafficPolicy": "Local"}));
-    assert_eq!(found(&inside, &endpoints), ["10.43.0.20:80 10.42.1.2:8080"]);
+    assert_eq!(route_lines(&inside, &endpoints), ["10.43.0.20:80 10.42.1.2:8080"]);
 }
 
 #[test]
@@ -214,21 +214,21 @@ fn health_check_counts_the_ready_pods_of_this_machine() {
         (1, 4, "ending"),
         (2, 5, "ready"),
     ];
-    let found = |more| health(&service(more), &[&slice(&endpoints)], &place());
+    let health_check = |overrides| health(&service(overrides), &[&slice(&endpoints)], &location());
     assert_eq!(
-        found(json!({"healthCheckNodePort": 31000})),
+        health_check(json!({"healthCheckNodePort": 31000})),
         Some((([0, 0, 0, 0], 31000).into(), 1))
     );
-    assert_eq!(found(json!({})), None);
+    assert_eq!(health_check(json!({})), None);
 }
 
 #[test]
-fn the_own_zone_is_preferred_where_that_is_wanted() {
-    let near = service(json!({"trafficDistribution": "PreferClose"}));
+fn prefer_close_prefers_endpoints_in_the_same_zone() {
+    let prefer_close = service(json!({"trafficDistribution": "PreferClose"}));
     let endpoints = [(1, 2, "ready"), (2, 3, "ready")];
-    assert_eq!(found(&near, &endpoints), ["10.43.0.20:80 10.42.1.2:8080"]);
+    assert_eq!(route_lines(&prefer_close, &endpoints), ["10.43.0.20:80 10.42.1.2:8080"]);
     assert_eq!(
-        found(&near, &endpoints[1..]),
+        route_lines(&prefer_close, &endpoints[1..]),
         ["10.43.0.20:80 10.42.2.3:8080"]
     );
 }
@@ -240,32 +240,32 @@ fn dns_externalname_and_the_names_of_other_services() {
         protocol: Protocol::Tcp,
         port,
     };
-    let name = |service: Service, state| routes(&service, &[&slice(&[(1, 2, state)])], &place());
-    let own = DnsService::ClusterIp {
+    let routes_of = |service: Service, state| routes(&service, &[&slice(&[(1, 2, state)])], &location());
+    let cluster_ip = DnsService::ClusterIp {
         addresses: vec![[10, 43, 0, 20].into()],
         ports: vec![port(80)],
     };
-    assert_eq!(name(service(json!({})), "starting").name, Some(own));
+    assert_eq!(routes_of(service(json!({})), "starting").name, Some(cluster_ip));
     let headless = || service(json!({"clusterIP": "None", "clusterIPs": ["None"]}));
-    let found = name(headless(), "ready");
+    let actual = routes_of(headless(), "ready");
     let endpoint = DnsEndpoint {
         address: [10, 42, 1, 2].into(),
         hostname: None,
         ports: vec![[port(8080)].into()],
     };
-    assert_eq!(found.name, Some(DnsService::Headless(vec![endpoint])));
-    assert!(found.bindings.is_empty());
+    assert_eq!(actual.name, Some(DnsService::Headless(vec![endpoint])));
+    assert!(actual.bindings.is_empty());
     assert_eq!(
-        name(headless(), "starting").name,
+        routes_of(headless(), "starting").name,
         Some(DnsService::Headless(vec![]))
     );
     let external = json!({"type": "ExternalName", "externalName": "db.example", "clusterIP": null, "clusterIPs": null});
-    let found = name(service(external), "ready");
+    let actual = routes_of(service(external), "ready");
     assert_eq!(
-        found.name,
+        actual.name,
         Some(DnsService::ExternalName("db.example".to_owned()))
     );
-    assert!(found.bindings.is_empty());
+    assert!(actual.bindings.is_empty());
 }
 
 #[test]
@@ -276,8 +276,8 @@ fn only_differences_are_sent_and_an_address_has_one_owner() {
         let routes = node.map(|node| {
             let outside =
                 json!({"clusterIP": null, "clusterIPs": null, "externalIPs": ["192.0.2.7"]});
-            let wanted = service(outside);
-            routes(&wanted, &[&slice(&[(node, 2, "ready")])], &place())
+            let requesting = service(outside);
+            routes(&requesting, &[&slice(&[(node, 2, "ready")])], &location())
         });
         let key = ObjectKey::new("default", name);
         table.set(&key, routes.unwrap_or_default(), &mut changes);
@@ -291,15 +291,15 @@ fn only_differences_are_sent_and_an_address_has_one_owner() {
     assert_eq!(
         set("a", Some(2)),
         ["192.0.2.7:80 10.42.2.2:8080"],
-        "the first by name"
+        "the first Service by name owns the address"
     );
     assert!(set("b", Some(3)).is_empty());
     assert_eq!(
         set("a", None),
         ["192.0.2.7:80 10.42.3.2:8080"],
-        "the next one has it"
+        "the next Service takes over the address"
     );
-    assert_eq!(set("b", None), ["192.0.2.7:80"], "nobody");
+    assert_eq!(set("b", None), ["192.0.2.7:80"], "no Service is left");
 }
 
 /// CVE-2020-8554 and worse: a user who may write a Service requests the address of another Service, or of a node.
@@ -308,19 +308,19 @@ fn no_service_takes_the_address_of_another_or_of_the_cluster() {
     let mut table = ServiceTable::default();
     let mut changes = Changes::default();
     let mut set = |namespace: &str, spec: Value, node: u8| {
-        let routes = routes(&service(spec), &[&slice(&[(node, 2, "ready")])], &place());
+        let routes = routes(&service(spec), &[&slice(&[(node, 2, "ready")])], &location());
         table.set(&ObjectKey::new(namespace, "web"), routes, &mut changes);
     };
     let thief = json!({"clusterIP": "10.43.0.66", "clusterIPs": ["10.43.0.66"], "externalIPs": ["10.43.0.20"]});
     set("a-thief", thief.clone(), 6);
     set("default", json!({}), 1);
     set("a-thief", thief, 7);
-    let told = lines(&Routes {
+    let sent = lines(&Routes {
         bindings: changes.services,
         ..Routes::default()
     });
     assert_eq!(
-        told,
+        sent,
         [
             "10.43.0.20:80 10.42.1.2:8080",
             "10.43.0.66:80 10.42.7.2:8080"
@@ -329,7 +329,7 @@ fn no_service_takes_the_address_of_another_or_of_the_cluster() {
     let ports = json!([{"name": "http", "port": 6443}]);
     let node = service(json!({"externalIPs": ["10.0.0.1", "10.0.0.2"], "ports": ports}));
     assert_eq!(
-        found(&node, &[(1, 2, "ready")]),
+        route_lines(&node, &[(1, 2, "ready")]),
         [
             "10.0.0.2:6443 10.42.1.2:8080",
             "10.43.0.20:6443 10.42.1.2:8080"
@@ -339,30 +339,30 @@ fn no_service_takes_the_address_of_another_or_of_the_cluster() {
 
 #[test]
 fn each_family_of_a_service_leads_to_the_endpoints_of_that_family() {
-    let six = json!({"addressType": "IPv6", "ports": [{"name": "http", "port": 8080}],
+    let ipv6_slice = json!({"addressType": "IPv6", "ports": [{"name": "http", "port": 8080}],
         "endpoints": [{"addresses": ["fd42::2"], "nodeName": "n1"}]});
     let slices = [
         &slice(&[(1, 2, "ready")]),
-        &serde_json::from_value(six).unwrap(),
+        &serde_json::from_value(ipv6_slice).unwrap(),
     ];
-    let with = |addresses: Value| {
+    let service_with = |addresses: Value| {
         service(
             json!({"clusterIPs": addresses, "externalIPs": ["2001:db8::1"], "healthCheckNodePort": 31000,
             "ports": [{"name": "http", "port": 80, "nodePort": 30080}]}),
         )
     };
-    let both = with(json!(["10.43.0.20", "fd43::20"]));
+    let both = service_with(json!(["10.43.0.20", "fd43::20"]));
     let expected = [
         "*:30080 10.42.1.2:8080 fd42::2:8080",
         "10.43.0.20:80 10.42.1.2:8080",
         "2001:db8::1:80 fd42::2:8080",
         "fd43::20:80 fd42::2:8080",
     ];
-    assert_eq!(lines(&routes(&both, &slices, &place())), expected);
-    let asked_at = "[::]:31000".parse().unwrap();
-    assert_eq!(health(&both, &slices, &place()), Some((asked_at, 1)));
-    let four = routes(&with(json!(["10.43.0.20"])), &slices, &place());
-    assert_eq!(lines(&four), ["*:30080 10.42.1.2:8080", expected[1]]);
+    assert_eq!(lines(&routes(&both, &slices, &location())), expected);
+    let health_address = "[::]:31000".parse().unwrap();
+    assert_eq!(health(&both, &slices, &location()), Some((health_address, 1)));
+    let ipv4_routes = routes(&service_with(json!(["10.43.0.20"])), &slices, &location());
+    assert_eq!(lines(&ipv4_routes), ["*:30080 10.42.1.2:8080", expected[1]]);
 }
 
 /// A node opens these ports only when it first needs them, so a Service that took them earlier would keep them.

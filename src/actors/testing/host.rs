@@ -27,8 +27,8 @@ use crate::node::{self, Node, Options};
 
 /// How long a test waits for an expected result, in simulated time.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// Pause between two checks.
-const PAUSE: Duration = Duration::from_millis(50);
+/// The interval between two checks.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A running node.
 pub(crate) struct Host {
@@ -126,16 +126,16 @@ impl Host {
     /// Like [`Self::start`], with this environment.
     pub(crate) async fn start_in(env: Env, options: Options) -> Self {
         let api = options.api.clone();
-        let (started, starting) = oneshot::channel();
+        let (node_sender, node_receiver) = oneshot::channel();
         let tasks = tokio::task::spawn_local(async move {
             let running = async {
                 let node = node::start(env, options).await;
-                let _ = started.send(node);
+                let _ = node_sender.send(node);
                 std::future::pending::<()>().await;
             };
             LocalSet::new().run_until(running).await;
         });
-        let node = starting.await.unwrap().unwrap();
+        let node = node_receiver.await.unwrap().unwrap();
         Self { node, api, tasks }
     }
 
@@ -161,14 +161,14 @@ impl Drop for Host {
 pub(crate) async fn eventually(what: &str, condition: impl Fn() -> bool) {
     let mut waited = Duration::ZERO;
     while !condition() {
-        assert!(waited < TIMEOUT, "never: {what}");
-        sleep(PAUSE).await;
-        waited += PAUSE;
+        assert!(waited < TIMEOUT, "timed out waiting for: {what}");
+        sleep(POLL_INTERVAL).await;
+        waited += POLL_INTERVAL;
     }
 }
 
 /// Repeats an attempt until it succeeds; panics with the last error if it takes too long.
-pub(crate) async fn obtain<T, E: std::fmt::Debug>(
+pub(crate) async fn retry_until_ok<T, E: std::fmt::Debug>(
     what: &str,
     attempt: impl AsyncFn() -> Result<T, E>,
 ) -> T {
@@ -176,9 +176,9 @@ pub(crate) async fn obtain<T, E: std::fmt::Debug>(
     loop {
         match attempt().await {
             Ok(value) => return value,
-            Err(error) => assert!(waited < TIMEOUT, "never: {what}: {error:?}"),
+            Err(error) => assert!(waited < TIMEOUT, "timed out waiting for: {what}: {error:?}"),
         }
-        sleep(PAUSE).await;
-        waited += PAUSE;
+        sleep(POLL_INTERVAL).await;
+        waited += POLL_INTERVAL;
     }
 }

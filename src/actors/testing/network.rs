@@ -38,14 +38,14 @@ impl Wires {
     }
 
     /// The same network, as seen by the node at this address, which may be cut off.
-    pub(crate) fn network_of(&self, own: String) -> Rc<dyn Network> {
+    pub(crate) fn network_of(&self, own_address: String) -> Rc<dyn Network> {
         let wires = self.clone();
-        Rc::new(OneEnd { wires, own })
+        Rc::new(NodeNetwork { wires, own_address })
     }
 
     /// The same network, as seen by a node of a cluster with this secret, which a worker does not have.
     pub(crate) fn network_as(&self, speaker: Speaker, secret: &ClusterSecret) -> Rc<dyn Network> {
-        Rc::new(Authenticated {
+        Rc::new(AuthenticatedNetwork {
             wires: self.clone(),
             secret: (speaker == Speaker::Member).then(|| secret.clone()),
             speaker,
@@ -57,34 +57,34 @@ impl Wires {
         let listener = self.listeners.borrow().get(address).cloned();
         let (near, far) = duplex(STREAM_BYTES);
         let (listener, listener_role) = listener.ok_or_else(refused)?;
-        let arrived = listener.send((far, speaker));
-        arrived.map_err(|_| refused())?;
+        let sent = listener.send((far, speaker));
+        sent.map_err(|_| refused())?;
         Ok((Box::new(near), listener_role))
     }
 
     fn bind(&self, address: &str, speaker: Speaker) -> io::Result<Box<dyn Listener>> {
-        let (arrive, arriving) = mpsc::unbounded_channel();
+        let (sender, incoming) = mpsc::unbounded_channel();
         let local = address.parse().map_err(io::Error::other)?;
-        let taken = self
+        let previous = self
             .listeners
             .borrow_mut()
-            .insert(address.to_owned(), (arrive, speaker));
-        if taken.is_some_and(|(earlier, _)| !earlier.is_closed()) {
+            .insert(address.to_owned(), (sender, speaker));
+        if previous.is_some_and(|(earlier, _)| !earlier.is_closed()) {
             return Err(io::ErrorKind::AddrInUse.into());
         }
-        Ok(Box::new(MemoryListener { local, arriving }))
+        Ok(Box::new(MemoryListener { local, incoming }))
     }
 }
 
 /// The network of an authenticated node.
-struct Authenticated {
+struct AuthenticatedNetwork {
     wires: Wires,
     speaker: Speaker,
     secret: Option<ClusterSecret>,
 }
 
 #[async_trait(?Send)]
-impl Network for Authenticated {
+impl Network for AuthenticatedNetwork {
     async fn listen(&self, address: &str) -> io::Result<Box<dyn Listener>> {
         self.wires.bind(address, self.speaker.clone())
     }
@@ -110,14 +110,14 @@ impl Network for Authenticated {
 
     /// All clients are administrators.
     fn greet_clients(&self, listener: Box<dyn Listener>) -> Box<dyn Listener> {
-        Box::new(Administrators(listener))
+        Box::new(AdminListener(listener))
     }
 }
 
-struct Administrators(Box<dyn Listener>);
+struct AdminListener(Box<dyn Listener>);
 
 #[async_trait(?Send)]
-impl Listener for Administrators {
+impl Listener for AdminListener {
     fn local_addr(&self) -> io::Result<SocketAddr> {
         self.0.local_addr()
     }
@@ -140,22 +140,22 @@ impl Listener for Administrators {
 }
 
 /// The network of a node that may be cut off.
-struct OneEnd {
+struct NodeNetwork {
     wires: Wires,
-    own: String,
+    own_address: String,
 }
 
 #[async_trait(?Send)]
-impl Network for OneEnd {
+impl Network for NodeNetwork {
     async fn listen(&self, address: &str) -> io::Result<Box<dyn Listener>> {
         self.wires.listen(address).await
     }
 
     async fn connect(&self, address: &str) -> io::Result<BoxStream> {
-        if self.own == address {
+        if self.own_address == address {
             return Ok(self.wires.open_stream(address, Speaker::Member)?.0);
         }
-        if self.wires.cut_off.borrow().contains(&self.own) {
+        if self.wires.cut_off.borrow().contains(&self.own_address) {
             return Err(io::ErrorKind::ConnectionRefused.into());
         }
         self.wires.connect(address).await
@@ -178,7 +178,7 @@ impl Network for Wires {
 
 struct MemoryListener {
     local: SocketAddr,
-    arriving: mpsc::UnboundedReceiver<(DuplexStream, Speaker)>,
+    incoming: mpsc::UnboundedReceiver<(DuplexStream, Speaker)>,
 }
 
 #[async_trait(?Send)]
@@ -188,7 +188,7 @@ impl Listener for MemoryListener {
     }
 
     async fn accept(&mut self) -> io::Result<(BoxStream, Remote)> {
-        let stream = self.arriving.recv().await;
+        let stream = self.incoming.recv().await;
         let (stream, speaker) = stream.ok_or_else(|| io::Error::from(io::ErrorKind::AddrInUse))?;
         let remote = Remote {
             speaker,

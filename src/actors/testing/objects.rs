@@ -16,7 +16,7 @@ pub(crate) struct MemoryObjectStore {
     pub(crate) objects: Rc<RefCell<BTreeMap<String, Bytes>>>,
     pub(crate) broken: Rc<Cell<bool>>,
     /// Deletions fail.
-    pub(crate) keeps_all: Rc<Cell<bool>>,
+    pub(crate) fails_deletes: Rc<Cell<bool>>,
     /// Every operation takes this long.
     pub(crate) delay: Rc<Cell<Duration>>,
     /// Writes succeed, but the answer is an error.
@@ -26,12 +26,12 @@ pub(crate) struct MemoryObjectStore {
     /// Reads fail.
     pub(crate) unreadable: Rc<Cell<bool>>,
     /// Number of operations so far.
-    pub(crate) asked: Rc<Cell<usize>>,
+    pub(crate) operation_count: Rc<Cell<usize>>,
 }
 
 impl MemoryObjectStore {
     /// This store, for a node's environment.
-    pub(crate) fn edge(&self) -> Rc<dyn Objects> {
+    pub(crate) fn as_objects(&self) -> Rc<dyn Objects> {
         Rc::new(self.clone())
     }
 
@@ -52,11 +52,11 @@ impl MemoryObjectStore {
         *content = damaged.into();
     }
 
-    async fn ask(&self, operation: &'static str, name: &str) -> Result<(), ObjectsError> {
-        self.asked.set(self.asked.get() + 1);
+    async fn begin_operation(&self, operation: &'static str, name: &str) -> Result<(), ObjectsError> {
+        self.operation_count.set(self.operation_count.get() + 1);
         tokio::time::sleep(self.delay.get()).await;
         let broken = match operation {
-            "delete" => self.keeps_all.get(),
+            "delete" => self.fails_deletes.get(),
             "read" => self.unreadable.get(),
             _ => false,
         };
@@ -83,7 +83,7 @@ impl Objects for MemoryObjectStore {
     }
 
     async fn create(&self, name: &str, pieces: Vec<Bytes>) -> Result<bool, ObjectsError> {
-        self.ask("write", name).await?;
+        self.begin_operation("write", name).await?;
         if self.objects.borrow().contains_key(name) {
             return Ok(false);
         }
@@ -97,17 +97,17 @@ impl Objects for MemoryObjectStore {
     }
 
     async fn read(&self, name: &str, _: u64) -> Result<Option<Bytes>, ObjectsError> {
-        self.ask("read", name).await?;
+        self.begin_operation("read", name).await?;
         Ok(self.objects.borrow().get(name).cloned())
     }
 
     async fn list(&self, folder: &str) -> Result<Vec<String>, ObjectsError> {
-        self.ask("list", folder).await?;
+        self.begin_operation("list", folder).await?;
         Ok(self.names(folder))
     }
 
     async fn delete(&self, name: &str) -> Result<(), ObjectsError> {
-        self.ask("delete", name).await?;
+        self.begin_operation("delete", name).await?;
         self.objects.borrow_mut().remove(name);
         Ok(())
     }

@@ -61,7 +61,7 @@ pub(crate) fn silent_peer() -> Addr<RaftPeer> {
 pub(crate) fn counted_peer() -> (Addr<RaftPeer>, Rc<Sent>) {
     let record = Rc::default();
     let sink = Sink(Rc::clone(&record)).start();
-    let neighbours = ProgressListeners {
+    let listeners = ProgressListeners {
         send: sink.clone().recipient(),
         published: sink.recipient(),
         leader_team: Vec::new(),
@@ -73,7 +73,7 @@ pub(crate) fn counted_peer() -> (Addr<RaftPeer>, Rc<Sent>) {
         Config::default(),
         clock,
         entropy,
-        neighbours,
+        listeners,
         metrics,
     );
     (peer.start(), record)

@@ -21,15 +21,15 @@ pub(crate) struct IdleRuntime {
     changed: watch::Sender<u64>,
     delay: Rc<Cell<Duration>>,
     /// How long a sandbox takes to start. With `None` it never starts.
-    pub(crate) sandbox_takes: Option<Duration>,
+    pub(crate) sandbox_start_delay: Option<Duration>,
     /// The pods that it lists.
-    pub(crate) holds: Inventory,
+    pub(crate) inventory: Inventory,
     /// Whether it never reports its pods' resource usage.
     pub(crate) hides_usage: bool,
     /// Why its pods cannot have addresses, if they cannot.
     pub(crate) network_problem: Option<String>,
     /// The pods whose sandboxes it began to start.
-    pub(crate) begun: Rc<RefCell<Vec<String>>>,
+    pub(crate) started_sandboxes: Rc<RefCell<Vec<String>>>,
 }
 
 impl IdleRuntime {
@@ -39,11 +39,11 @@ impl IdleRuntime {
         Self {
             changed,
             delay,
-            sandbox_takes: None,
-            holds: Inventory::default(),
+            sandbox_start_delay: None,
+            inventory: Inventory::default(),
             hides_usage: false,
             network_problem: None,
-            begun: Rc::default(),
+            started_sandboxes: Rc::default(),
         }
     }
 }
@@ -75,7 +75,7 @@ impl ContainerRuntime for IdleRuntime {
 
     async fn list(&self) -> Result<Inventory, ListError> {
         tokio::time::sleep(self.delay.get()).await;
-        Ok(self.holds.clone())
+        Ok(self.inventory.clone())
     }
 
     async fn write_volumes(&self, _: &PodRef, _: &[Volume]) -> Result<(), VolumeError> {
@@ -88,8 +88,8 @@ impl ContainerRuntime for IdleRuntime {
 
     async fn start_sandbox(&self, spec: &SandboxSpec) -> Result<StartedSandbox, SandboxError> {
         let uid = spec.pod.uid.clone();
-        self.begun.borrow_mut().push(uid.clone());
-        let Some(time) = self.sandbox_takes else {
+        self.started_sandboxes.borrow_mut().push(uid.clone());
+        let Some(time) = self.sandbox_start_delay else {
             return std::future::pending().await;
         };
         tokio::time::sleep(time).await;

@@ -14,18 +14,18 @@ pub(crate) fn serve_identity(wires: &Wires, identity: Identity) {
             let stream = listener.accept().await.unwrap().0;
             let identity = identity.clone();
             tokio::task::spawn_local(async move {
-                let mut asker = greet(stream).await.unwrap();
-                while let Some(Ok(asked)) = asker.inbox.next().await {
+                let mut connection = greet(stream).await.unwrap();
+                while let Some(Ok(frame)) = connection.inbox.next().await {
                     let FromDialler::Call {
                         id,
                         call: Call::Who,
-                    } = asked
+                    } = frame
                     else {
-                        panic!("{asked:?}");
+                        panic!("{frame:?}");
                     };
                     let answer = Ok(Answer::Who(identity.clone()));
                     let answer = FromListener::Answer { id, answer };
-                    asker.outbox.send_when_ready(&answer).await.unwrap();
+                    connection.outbox.send_when_ready(&answer).await.unwrap();
                 }
             });
         }

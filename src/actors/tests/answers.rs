@@ -14,7 +14,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::Duration;
 
-use crate::actors::testing::host::{Host, env, eventually, obtain, options, peer_address};
+use crate::actors::testing::host::{Host, env, eventually, retry_until_ok, options, peer_address};
 use crate::actors::testing::network::Wires;
 use crate::cli::client::{Client, ClientError};
 use crate::env::network::{BoxStream, Listener, Network};
@@ -112,21 +112,21 @@ impl TestCluster {
         let mut hosts = Vec::new();
         for number in 1..=3 {
             let faults = Rc::<Faults>::default();
-            let mut edges = env(&wires, seed + u64::from(number));
-            edges.network = Rc::new(FaultyNetwork {
+            let mut node_env = env(&wires, seed + u64::from(number));
+            node_env.network = Rc::new(FaultyNetwork {
                 wires: wires.clone(),
                 faults: faults.clone(),
             });
-            let host = Host::start_in(edges, options(number)).await;
+            let host = Host::start_in(node_env, options(number)).await;
             hosts.push((host, faults, number));
         }
         let leads = |(host, ..): &(Host, _, _)| host.leads();
         eventually("a leader", || hosts.iter().any(leads)).await;
-        let at = hosts.iter().position(leads).unwrap();
-        let (leader, faults, number) = hosts.remove(at);
+        let leader_index = hosts.iter().position(leads).unwrap();
+        let (leader, faults, number) = hosts.remove(leader_index);
         let (entry, entry_faults, _) = hosts.remove(0);
         let (witness, ..) = hosts.remove(0);
-        let three = Self {
+        let cluster = Self {
             wires,
             leader,
             faults,
@@ -141,9 +141,9 @@ impl TestCluster {
         };
         // After this write the entry node has a connection to the leader.
         let first = json!({ "metadata": { "name": "first" } });
-        let client = three.client();
-        obtain("a write", || client.post(CONFIG_MAPS, &first)).await;
-        three
+        let client = cluster.client();
+        retry_until_ok("a write", || client.post(CONFIG_MAPS, &first)).await;
+        cluster
     }
 
     /// A client of the entry node.
@@ -160,7 +160,7 @@ impl TestCluster {
     /// All objects that were created so far, as a client of the witness sees them.
     async fn created(&self) -> Vec<Value> {
         let client = self.witness.client(&self.wires);
-        let list = obtain("a list", || client.get(CONFIG_MAPS)).await;
+        let list = retry_until_ok("a list", || client.get(CONFIG_MAPS)).await;
         let mut items = list["items"].as_array().unwrap().clone();
         let name = |item: &Value| item["metadata"]["name"].as_str().unwrap().to_owned();
         items.retain(|item| name(item).starts_with("made-"));
@@ -171,22 +171,22 @@ impl TestCluster {
     async fn create_unanswered(&self) -> JoinHandle<Result<Value, ClientError>> {
         (self.deafen)();
         let creating = self.create();
-        obtain("it commits", async || match self.created().await.len() {
+        retry_until_ok("the commit", async || match self.created().await.len() {
             1 => Ok(()),
             count => Err(count),
         })
         .await;
-        assert!(!creating.is_finished(), "nobody has answered it");
+        assert!(!creating.is_finished(), "the request is still unanswered");
         creating
     }
 
     /// Checks that exactly one object was created, and that the client received this one.
     async fn assert_created_once(&self, creating: JoinHandle<Result<Value, ClientError>>) {
         let response = creating.await.unwrap().unwrap();
-        let made = self.created().await;
-        assert_eq!(made.len(), 1, "{made:?}");
+        let created = self.created().await;
+        assert_eq!(created.len(), 1, "{created:?}");
         for field in ["name", "uid", "resourceVersion", "creationTimestamp"] {
-            assert_eq!(response["metadata"][field], made[0]["metadata"][field]);
+            assert_eq!(response["metadata"][field], created[0]["metadata"][field]);
         }
         assert_eq!(
             (&response["kind"], &response["data"]["a"]),
@@ -202,11 +202,11 @@ const SEEDS: [u64; 2] = [10, 20];
 async fn a_create_is_answered_if_its_leader_dies_before_responding() {
     tokio::time::pause();
     for seed in SEEDS {
-        let mut three = TestCluster::start(seed).await;
-        let creating = three.create_unanswered().await;
-        let other = Host::start(&three.wires, options(4), 4).await;
-        drop(std::mem::replace(&mut three.leader, other));
-        three.assert_created_once(creating).await;
+        let mut cluster = TestCluster::start(seed).await;
+        let creating = cluster.create_unanswered().await;
+        let other = Host::start(&cluster.wires, options(4), 4).await;
+        drop(std::mem::replace(&mut cluster.leader, other));
+        cluster.assert_created_once(creating).await;
     }
 }
 
@@ -214,16 +214,16 @@ async fn a_create_is_answered_if_its_leader_dies_before_responding() {
 async fn a_create_is_answered_if_leadership_is_transferred_before_the_response() {
     tokio::time::pause();
     for seed in SEEDS {
-        let mut three = TestCluster::start(seed).await;
-        let creating = three.create_unanswered().await;
+        let mut cluster = TestCluster::start(seed).await;
+        let creating = cluster.create_unanswered().await;
         assert!(
-            three
+            cluster
                 .leader
                 .node
                 .transfer_leadership(Duration::from_secs(1))
                 .await
         );
-        three.assert_created_once(creating).await;
+        cluster.assert_created_once(creating).await;
     }
 }
 
@@ -231,34 +231,34 @@ async fn a_create_is_answered_if_leadership_is_transferred_before_the_response()
 async fn a_create_that_its_leader_could_not_commit_is_made_by_the_next() {
     tokio::time::pause();
     for seed in SEEDS {
-        let three = TestCluster::start(seed).await;
-        (three.deafen)();
-        three.faults.mute.set(true);
-        let creating = three.create();
-        three.assert_created_once(creating).await;
-        assert!(!three.leader.leads());
+        let cluster = TestCluster::start(seed).await;
+        (cluster.deafen)();
+        cluster.faults.mute.set(true);
+        let creating = cluster.create();
+        cluster.assert_created_once(creating).await;
+        assert!(!cluster.leader.leads());
     }
 }
 
 #[actix::test]
 async fn a_delete_is_answered_though_its_object_is_gone_already() {
     tokio::time::pause();
-    let mut three = TestCluster::start(30).await;
-    (three.deafen)();
-    let (client, path) = (three.client(), format!("{CONFIG_MAPS}/first"));
+    let mut cluster = TestCluster::start(30).await;
+    (cluster.deafen)();
+    let (client, path) = (cluster.client(), format!("{CONFIG_MAPS}/first"));
     let deleting = spawn_local({
         let path = path.clone();
         async move { client.delete(&path).await }
     });
-    let witness = three.witness.client(&three.wires);
-    obtain("it commits", async || match witness.get(&path).await {
+    let witness = cluster.witness.client(&cluster.wires);
+    retry_until_ok("the commit", async || match witness.get(&path).await {
         Err(error) if error.code() == Some(404) => Ok(()),
         other => Err(other),
     })
     .await;
-    assert!(!deleting.is_finished(), "nobody has answered it");
+    assert!(!deleting.is_finished(), "the request is still unanswered");
     assert!(
-        three
+        cluster
             .leader
             .node
             .transfer_leadership(Duration::from_secs(1))
@@ -290,31 +290,31 @@ const LARGE_BYTES: usize = 200_000;
 #[actix::test]
 async fn a_partitioned_leader_rejects_writes_beyond_its_uncommitted_limit() {
     tokio::time::pause();
-    let three = TestCluster::start(40).await;
-    three.faults.mute.set(true);
+    let cluster = TestCluster::start(40).await;
+    cluster.faults.mute.set(true);
     let large = "x".repeat(LARGE_BYTES);
-    let mut writing = Vec::new();
+    let mut writes = Vec::new();
     for number in 0..100 {
-        let (wires, api) = (three.wires.clone(), three.leader.api.clone());
+        let (wires, api) = (cluster.wires.clone(), cluster.leader.api.clone());
         let name = format!("large-{number}");
         let object = json!({ "metadata": { "name": name }, "data": { "a": large } });
-        writing.push(spawn_local(
+        writes.push(spawn_local(
             async move { post(&wires, &api, &object).await },
         ));
     }
-    let refused = || {
-        writing
+    let refused_count = || {
+        writes
             .iter()
-            .filter(|writing| writing.is_finished())
+            .filter(|write| write.is_finished())
             .count()
     };
-    eventually("some are refused", || refused() > 0).await;
+    eventually("some are refused", || refused_count() > 0).await;
     assert!(
-        three.leader.leads(),
-        "it does not know yet that nobody hears it"
+        cluster.leader.leads(),
+        "the leader has not noticed the partition yet"
     );
-    assert_eq!(refused(), 17, "83 fit");
-    for answer in writing {
+    assert_eq!(refused_count(), 17, "only 83 writes fit");
+    for answer in writes {
         if !answer.is_finished() {
             answer.abort();
             continue;

@@ -5,17 +5,17 @@ use serde_json::{Value, json};
 use tokio::time::{Duration, sleep};
 
 use super::restore::{
-    RECOVERY, epoch, exists, seeds, snapshots, start, status, three, voters, wait_for_snapshot,
+    RECOVERY, epoch, exists, start_seeds, snapshots, start, status, start_three, wait_for_voters, wait_for_snapshot,
     write,
 };
-use crate::actors::testing::host::{Host, env, eventually, obtain, options, peer_address};
+use crate::actors::testing::host::{Host, env, eventually, retry_until_ok, options, peer_address};
 use crate::actors::testing::network::Wires;
 use crate::actors::testing::objects::MemoryObjectStore;
 use crate::cli::client::Client;
 use crate::node::{LastState, Options};
 
 /// A snapshot interval so long that only a new leader's first snapshot is taken.
-const SELDOM: Duration = Duration::from_secs(3_600);
+const LONG_SNAPSHOT_INTERVAL: Duration = Duration::from_secs(3_600);
 
 fn claim(bucket: &MemoryObjectStore, epoch: u64) -> Option<Value> {
     let name = format!("generations/{epoch:020}.json");
@@ -24,7 +24,7 @@ fn claim(bucket: &MemoryObjectStore, epoch: u64) -> Option<Value> {
 }
 
 /// A node whose only seed is the first one.
-fn of_one_seed(number: u16) -> Options {
+fn single_seed_options(number: u16) -> Options {
     Options {
         seeds: vec![peer_address(1)],
         ..options(number)
@@ -32,11 +32,11 @@ fn of_one_seed(number: u16) -> Options {
 }
 
 /// The only seed, which can be cut off.
-async fn seed(wires: &Wires, bucket: &MemoryObjectStore, number: u64) -> Host {
+async fn start_seed(wires: &Wires, bucket: &MemoryObjectStore, number: u64) -> Host {
     let mut env = env(wires, number);
-    env.objects = Some(bucket.edge());
+    env.objects = Some(bucket.as_objects());
     env.network = wires.network_of(peer_address(1));
-    Host::start_in(env, of_one_seed(1)).await
+    Host::start_in(env, single_seed_options(1)).await
 }
 
 /// Starts a cluster of one seed and two other nodes. The seed restarts while it is cut off from the others, which keep
@@ -46,14 +46,14 @@ async fn claim_while_the_cluster_runs(
     wires: &Wires,
     bucket: &MemoryObjectStore,
 ) -> (Vec<Host>, Host) {
-    let first = seed(wires, bucket, 1).await;
-    eventually("it leads", || first.leads()).await;
+    let first = start_seed(wires, bucket, 1).await;
+    eventually("the node leads", || first.leads()).await;
     let mut others = Vec::new();
     for number in [2, 3] {
-        others.push(start(wires, bucket, of_one_seed(number), number.into()).await);
+        others.push(start(wires, bucket, single_seed_options(number), number.into()).await);
     }
     let client = first.client(wires);
-    voters(&client, 3).await;
+    wait_for_voters(&client, 3).await;
     let written = write(&client, "before").await;
     wait_for_snapshot(bucket, written).await;
     drop(first);
@@ -61,10 +61,10 @@ async fn claim_while_the_cluster_runs(
     // Wait until everything is saved: a node that loads a snapshot starts over if there is a newer one.
     sleep(Duration::from_secs(60)).await;
     wires.cut_off.borrow_mut().insert(peer_address(1));
-    let seed = seed(wires, bucket, 11).await;
+    let seed = start_seed(wires, bucket, 11).await;
     bucket.delay.set(Duration::from_secs(3));
     eventually("a claim", || claim(bucket, 1).is_some()).await;
-    assert_eq!(epoch(&seed), None, "it has no answer yet");
+    assert_eq!(epoch(&seed), None, "the claim is still unanswered");
     wires.cut_off.borrow_mut().clear();
     (others, seed)
 }
@@ -76,10 +76,10 @@ async fn assert_claim_had_no_effect(
     others: Vec<Host>,
     seed: Host,
 ) {
-    eventually("it joined", || epoch(&seed) == Some(0)).await;
+    eventually("the seed joins", || epoch(&seed) == Some(0)).await;
     bucket.delay.set(Duration::ZERO);
     let client = others[0].client(wires);
-    voters(&client, 3).await;
+    wait_for_voters(&client, 3).await;
     let written = write(&client, "after").await;
     wait_for_snapshot(bucket, written).await;
     let (_, newest) = snapshots(bucket).pop().unwrap();
@@ -94,8 +94,8 @@ async fn assert_claim_had_no_effect(
     let mut request = json!({"dead": ["n2", "n3"]});
     request["confirm"] = client.post(RECOVERY, &request).await.unwrap()["confirm"].clone();
     client.post(RECOVERY, &request).await.unwrap();
-    eventually("it leads", || seed.leads()).await;
-    assert_eq!(epoch(&seed), Some(2), "the first is another's for ever");
+    eventually("the node leads", || seed.leads()).await;
+    assert_eq!(epoch(&seed), Some(2), "epoch 1 stays claimed");
     assert_eq!(claim(bucket, 2).unwrap()["purpose"], "recovery");
     assert!(exists(&client, "after").await);
 }
@@ -114,20 +114,20 @@ async fn a_bootstrap_that_a_leader_interrupts_blocks_nothing() {
 async fn a_bootstrap_whose_claimant_dies_blocks_nothing() {
     tokio::time::pause();
     let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
-    let (others, dies) = claim_while_the_cluster_runs(&wires, &bucket).await;
-    drop(dies);
+    let (others, claimant) = claim_while_the_cluster_runs(&wires, &bucket).await;
+    drop(claimant);
     // Until its death is proven, the node that made the claim may be alive elsewhere.
     bucket.delay.set(Duration::ZERO);
     let written = write(&others[0].client(&wires), "meanwhile").await;
     sleep(Duration::from_secs(60)).await;
     let (_, newest) = snapshots(&bucket).pop().unwrap();
-    assert!(newest.revision < written, "it keeps what may be another's");
+    assert!(newest.revision < written, "nothing is saved while the claim is open");
     let leader = others.iter().find(|host| host.leads()).unwrap();
     let problem = status(&leader.client(&wires)).await["snapshots"]["problem"].clone();
     let problem = problem.as_str().unwrap().to_owned();
     assert!(problem.contains("start Kagero on n1 again"), "{problem}");
-    let back = seed(&wires, &bucket, 21).await;
-    assert_claim_had_no_effect(&wires, &bucket, others, back).await;
+    let restarted = start_seed(&wires, &bucket, 21).await;
+    assert_claim_had_no_effect(&wires, &bucket, others, restarted).await;
 }
 
 /// The store has the claim, but responds slowly. Another node with more seeds sees the claim, and sees that the
@@ -136,23 +136,23 @@ async fn a_bootstrap_whose_claimant_dies_blocks_nothing() {
 async fn no_node_skips_a_claim_whose_epoch_may_still_begin() {
     tokio::time::pause();
     let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
-    let seeds = |of: &[u16]| of.iter().map(|number| peer_address(*number)).collect();
-    let own = Options {
+    let seeds = |numbers: &[u16]| numbers.iter().map(|number| peer_address(*number)).collect();
+    let own_options = Options {
         seeds: seeds(&[2]),
         ..options(2)
     };
     bucket.answers_after.set(Duration::from_secs(18));
-    let claimant = start(&wires, &bucket, own, 2).await;
+    let claimant = start(&wires, &bucket, own_options, 2).await;
     eventually("a claim", || claim(&bucket, 0).is_some()).await;
     bucket.answers_after.set(Duration::ZERO);
-    let more = Options {
+    let more_seeds = Options {
         seeds: seeds(&[1, 2]),
         ..options(1)
     };
-    let other = start(&wires, &bucket, more, 1).await;
+    let other = start(&wires, &bucket, more_seeds, 1).await;
     sleep(Duration::from_secs(17)).await;
     assert_eq!((epoch(&claimant), epoch(&other)), (None, None));
-    eventually("it begins", || claimant.leads()).await;
+    eventually("the claimant leads", || claimant.leads()).await;
     eventually("the other joins", || epoch(&other) == Some(0)).await;
     assert_eq!(claim(&bucket, 1), None);
 }
@@ -162,24 +162,24 @@ async fn no_node_skips_a_claim_whose_epoch_may_still_begin() {
 async fn a_bootstrap_interrupted_while_loading_claims_nothing() {
     tokio::time::pause();
     let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
-    let first = seed(&wires, &bucket, 1).await;
-    eventually("it leads", || first.leads()).await;
-    let second = start(&wires, &bucket, of_one_seed(2), 2).await;
-    let third = start(&wires, &bucket, of_one_seed(3), 3).await;
+    let first = start_seed(&wires, &bucket, 1).await;
+    eventually("the node leads", || first.leads()).await;
+    let second = start(&wires, &bucket, single_seed_options(2), 2).await;
+    let third = start(&wires, &bucket, single_seed_options(3), 3).await;
     let client = first.client(&wires);
-    voters(&client, 3).await;
+    wait_for_voters(&client, 3).await;
     let written = write(&client, "kept").await;
     wait_for_snapshot(&bucket, written).await;
     drop(first);
     eventually("another leader", || second.leads() || third.leads()).await;
     wires.cut_off.borrow_mut().insert(peer_address(1));
-    let back = seed(&wires, &bucket, 11).await;
+    let restarted = start_seed(&wires, &bucket, 11).await;
     // The node waits 3 s, and then for the store.
     sleep(Duration::from_secs(2)).await;
     bucket.delay.set(Duration::from_secs(10));
     sleep(Duration::from_secs(15)).await;
     wires.cut_off.borrow_mut().clear();
-    eventually("it joins", || epoch(&back) == Some(0)).await;
+    eventually("the seed joins", || epoch(&restarted) == Some(0)).await;
     bucket.delay.set(Duration::ZERO);
     sleep(Duration::from_secs(60)).await;
     assert_eq!(bucket.names("generations/").len(), 1, "nothing was claimed");
@@ -191,24 +191,24 @@ async fn cluster_with_late_archive(
     bucket: &MemoryObjectStore,
     numbers: [u16; 3],
 ) -> Vec<Host> {
-    let own = |number| Options {
+    let own_options = |number| Options {
         seeds: vec![peer_address(numbers[0])],
         ..options(number)
     };
-    let first = Host::start(wires, own(numbers[0]), numbers[0].into()).await;
-    eventually("it leads", || first.leads()).await;
+    let first = Host::start(wires, own_options(numbers[0]), numbers[0].into()).await;
+    eventually("the node leads", || first.leads()).await;
     let mut others = Vec::new();
     for number in &numbers[1..] {
-        others.push(start(wires, bucket, own(*number), (*number).into()).await);
+        others.push(start(wires, bucket, own_options(*number), (*number).into()).await);
     }
-    voters(&first.client(wires), 3).await;
+    wait_for_voters(&first.client(wires), 3).await;
     drop(first);
     eventually("another leader", || others.iter().any(Host::leads)).await;
     others
 }
 
-async fn event(client: &Client, reason: &str) -> String {
-    obtain("an event", async || {
+async fn wait_for_event(client: &Client, reason: &str) -> String {
+    retry_until_ok("an event", async || {
         let events = client.get("/api/v1/namespaces/default/events").await;
         let events = events.map_err(|error| error.to_string())?;
         let mut events = events["items"].as_array().unwrap().iter();
@@ -223,7 +223,7 @@ async fn event(client: &Client, reason: &str) -> String {
 #[actix::test]
 async fn a_cluster_claims_its_archive_and_another_cluster_cannot_save_there() {
     tokio::time::pause();
-    let (wires, far, bucket) = (
+    let (wires, other_wires, bucket) = (
         Wires::default(),
         Wires::default(),
         MemoryObjectStore::default(),
@@ -232,22 +232,22 @@ async fn a_cluster_claims_its_archive_and_another_cluster_cannot_save_there() {
     let client = hosts[0].client(&wires);
     let written = write(&client, "kept").await;
     wait_for_snapshot(&bucket, written).await;
-    let of_first = claim(&bucket, 0).unwrap();
-    assert_eq!(of_first["purpose"], "keeping");
+    let first_claim = claim(&bucket, 0).unwrap();
+    assert_eq!(first_claim["purpose"], "keeping");
     let cluster = snapshots(&bucket).pop().unwrap().1.cluster;
-    assert_eq!(of_first["cluster"], cluster);
+    assert_eq!(first_claim["cluster"], cluster);
 
-    let others = cluster_with_late_archive(&far, &bucket, [7, 8, 9]).await;
-    let client = others[0].client(&far);
+    let others = cluster_with_late_archive(&other_wires, &bucket, [7, 8, 9]).await;
+    let client = others[0].client(&other_wires);
     write(&client, "other").await;
-    let refused = event(&client, "SnapshotFailed").await;
+    let refused = wait_for_event(&client, "SnapshotFailed").await;
     let id = format!("{cluster:016x}");
     assert!(
         refused.contains("one URL holds one cluster") && refused.contains(&id),
         "{refused}"
     );
     let leader = others.iter().find(|host| host.leads()).unwrap();
-    let metrics = leader.client(&far).text("/metrics").await.unwrap();
+    let metrics = leader.client(&other_wires).text("/metrics").await.unwrap();
     assert!(
         metrics.contains("\nkagero_snapshot_refused 1\n"),
         "{metrics}"
@@ -269,7 +269,7 @@ async fn a_cluster_claims_its_archive_and_another_cluster_cannot_save_there() {
     let written = write(&client, "own").await;
     wait_for_snapshot(&bucket, written).await;
     assert_ne!(claim(&bucket, 0).unwrap()["cluster"], cluster);
-    event(&client, "SnapshotSaved").await;
+    wait_for_event(&client, "SnapshotSaved").await;
 }
 
 /// The newest snapshot does not contain the survivor.
@@ -277,38 +277,38 @@ async fn a_cluster_claims_its_archive_and_another_cluster_cannot_save_there() {
 async fn a_survivor_that_registered_late_is_asked_too() {
     tokio::time::pause();
     let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
-    let seldom = |number| Options {
-        snapshot_interval: SELDOM,
+    let slow_snapshot_options = |number| Options {
+        snapshot_interval: LONG_SNAPSHOT_INTERVAL,
         ..options(number)
     };
     let mut hosts = Vec::new();
     for number in 1..=3 {
-        hosts.push(start(&wires, &bucket, seldom(number), number.into()).await);
+        hosts.push(start(&wires, &bucket, slow_snapshot_options(number), number.into()).await);
     }
-    eventually("it is kept", || !snapshots(&bucket).is_empty()).await;
+    eventually("a snapshot", || !snapshots(&bucket).is_empty()).await;
     let before = snapshots(&bucket);
-    let four = start(&wires, &bucket, seldom(4), 4).await;
+    let standby = start(&wires, &bucket, slow_snapshot_options(4), 4).await;
     let written = write(&hosts[0].client(&wires), "late").await;
-    let holds = || {
-        let known = four.node.known.borrow();
+    let has_write = || {
+        let known = standby.node.known.borrow();
         let known = known.as_ref();
         known.is_some_and(|known| known.view.revision() >= written)
     };
-    eventually("the standby has it", holds).await;
+    eventually("the standby has the write", has_write).await;
     // The node list is written once a second at most.
     sleep(Duration::from_secs(1)).await;
-    assert_eq!(snapshots(&bucket), before, "no snapshot knows of it");
+    assert_eq!(snapshots(&bucket), before, "no snapshot has the standby");
     let node_lists = bucket.names("rosters/");
-    assert_eq!(node_lists.len(), 1, "the newest alone");
-    let asked = bucket.asked.get();
+    assert_eq!(node_lists.len(), 1, "only the newest list is kept");
+    let operations = bucket.operation_count.get();
     sleep(Duration::from_secs(60)).await;
-    assert_eq!(bucket.asked.get(), asked, "nobody asks for nothing");
+    assert_eq!(bucket.operation_count.get(), operations, "an idle cluster does not use the store");
     drop(hosts);
-    let hosts = seeds(&wires, &bucket, 100).await;
+    let hosts = start_seeds(&wires, &bucket, 100).await;
     sleep(Duration::from_secs(60)).await;
     assert!(hosts.iter().all(|host| epoch(host).is_none()));
-    assert!(holds(), "the survivor still has it");
-    drop(four);
+    assert!(has_write(), "the survivor still has the write");
+    drop(standby);
     eventually("a leader", || hosts.iter().any(Host::leads)).await;
     assert!(!exists(&hosts[0].client(&wires), "late").await);
 }
@@ -317,21 +317,21 @@ async fn a_survivor_that_registered_late_is_asked_too() {
 #[actix::test]
 async fn a_claim_names_its_claimant() {
     tokio::time::pause();
-    let (wires, far, bucket) = (
+    let (wires, other_wires, bucket) = (
         Wires::default(),
         Wires::default(),
         MemoryObjectStore::default(),
     );
-    let alone = Options {
+    let standalone = Options {
         init: true,
         ..options(9)
     };
-    let alone = start(&far, &bucket, alone, 9).await;
-    eventually("it leads", || alone.leads()).await;
-    let named = claim(&bucket, 0).unwrap()["seeds"].clone();
-    let named = named.as_array().unwrap();
-    assert!(named.contains(&json!(peer_address(9))), "{named:?}");
-    let hosts = seeds(&wires, &bucket, 100).await;
+    let standalone = start(&other_wires, &bucket, standalone, 9).await;
+    eventually("the node leads", || standalone.leads()).await;
+    let claim_seeds = claim(&bucket, 0).unwrap()["seeds"].clone();
+    let claim_seeds = claim_seeds.as_array().unwrap();
+    assert!(claim_seeds.contains(&json!(peer_address(9))), "{claim_seeds:?}");
+    let hosts = start_seeds(&wires, &bucket, 100).await;
     sleep(Duration::from_secs(60)).await;
     assert!(hosts.iter().all(|host| epoch(host).is_none()));
 }
@@ -340,27 +340,27 @@ async fn a_claim_names_its_claimant() {
 async fn a_lone_voter_saves_its_state_before_it_exits() {
     tokio::time::pause();
     let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
-    let alone = Options {
-        snapshot_interval: SELDOM,
+    let standalone = Options {
+        snapshot_interval: LONG_SNAPSHOT_INTERVAL,
         seeds: vec![peer_address(1)],
         ..options(1)
     };
-    let mut host = start(&wires, &bucket, alone, 1).await;
-    eventually("it is kept", || !snapshots(&bucket).is_empty()).await;
+    let mut host = start(&wires, &bucket, standalone, 1).await;
+    eventually("a snapshot", || !snapshots(&bucket).is_empty()).await;
     let client = host.client(&wires);
     let written = write(&client, "last").await;
     assert!(!host.node.transfer_leadership(Duration::from_secs(1)).await);
     assert!(host.node.is_last_voter());
     assert!(snapshots(&bucket).pop().unwrap().1.revision < written);
-    let limit = Duration::from_secs(5);
-    assert_eq!(host.node.keep_state(limit).await, LastState::Kept);
+    let timeout = Duration::from_secs(5);
+    assert_eq!(host.node.keep_state(timeout).await, LastState::Kept);
     assert!(snapshots(&bucket).pop().unwrap().1.revision >= written);
     write(&client, "lost").await;
     bucket.delay.set(Duration::from_secs(3));
-    let late = LastState::Lost("it took more than 5 s".to_owned());
-    assert_eq!(host.node.keep_state(limit).await, late);
+    let timed_out = LastState::Lost("it took more than 5 s".to_owned());
+    assert_eq!(host.node.keep_state(timeout).await, timed_out);
 
-    let mut hosts = three(&Wires::default(), &MemoryObjectStore::default(), 100).await;
+    let mut hosts = start_three(&Wires::default(), &MemoryObjectStore::default(), 100).await;
     let leader = hosts.iter().position(Host::leads).unwrap();
     let mut leader = hosts.swap_remove(leader);
     assert!(
@@ -369,7 +369,7 @@ async fn a_lone_voter_saves_its_state_before_it_exits() {
             .transfer_leadership(Duration::from_secs(1))
             .await
     );
-    assert_eq!(leader.node.keep_state(limit).await, LastState::NotLeader);
-    let other = Host::start(&Wires::default(), of_one_seed(2), 2).await;
-    assert_eq!(other.node.keep_state(limit).await, LastState::NoArchive);
+    assert_eq!(leader.node.keep_state(timeout).await, LastState::NotLeader);
+    let other = Host::start(&Wires::default(), single_seed_options(2), 2).await;
+    assert_eq!(other.node.keep_state(timeout).await, LastState::NoArchive);
 }

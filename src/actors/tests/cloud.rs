@@ -76,7 +76,7 @@ impl Cloud for FakeCloud {
 }
 
 /// A node with this cloud, `--auto-recover`, and an object store for its claims.
-async fn node(
+async fn start_node(
     wires: &Wires,
     cloud: &FakeCloud,
     bucket: &MemoryObjectStore,
@@ -84,23 +84,23 @@ async fn node(
 ) -> Host {
     let mut env = env(wires, options.machine_id.bytes().map(u64::from).sum());
     env.cloud = Rc::new(cloud.clone());
-    env.objects = Some(bucket.edge());
+    env.objects = Some(bucket.as_objects());
     Host::start_in(env, options).await
 }
 
 /// Three nodes that may vote, with or without `--auto-recover`.
-async fn three(
+async fn start_three(
     wires: &Wires,
     cloud: &FakeCloud,
     bucket: &MemoryObjectStore,
     auto_recover: bool,
 ) -> Vec<Host> {
     let change = |options: &mut Options| options.auto_recover = auto_recover;
-    three_with(wires, cloud, bucket, change).await
+    start_three_with(wires, cloud, bucket, change).await
 }
 
 /// Three nodes that may vote, with these changes to their options.
-async fn three_with(
+async fn start_three_with(
     wires: &Wires,
     cloud: &FakeCloud,
     bucket: &MemoryObjectStore,
@@ -110,16 +110,16 @@ async fn three_with(
     for number in 1..=3 {
         let mut options = options(number);
         change(&mut options);
-        hosts.push(node(wires, cloud, bucket, options).await);
+        hosts.push(start_node(wires, cloud, bucket, options).await);
     }
-    let votes = |host: &Host| {
+    let has_three_voters = |host: &Host| {
         let known = host.node.known.borrow();
         let voters = known
             .as_ref()
             .map(|known| known.soft_state.configuration.voters.len());
         voters == Some(3)
     };
-    eventually("three voters", || hosts.iter().all(votes)).await;
+    eventually("three voters", || hosts.iter().all(has_three_voters)).await;
     hosts
 }
 
@@ -143,7 +143,7 @@ async fn last_node_recovers_once_the_cloud_says_that_all_others_are_gone() {
         FakeCloud::default(),
         MemoryObjectStore::default(),
     );
-    let mut hosts = three(&wires, &cloud, &bucket, true).await;
+    let mut hosts = start_three(&wires, &cloud, &bucket, true).await;
     hosts.truncate(1);
     for response in [
         Ok(machine_ids(&[])),
@@ -152,7 +152,7 @@ async fn last_node_recovers_once_the_cloud_says_that_all_others_are_gone() {
     ] {
         *cloud.0.borrow_mut() = response;
         sleep(TIMEOUT).await;
-        assert_eq!(epoch(&hosts[0]), 0, "somebody may live");
+        assert_eq!(epoch(&hosts[0]), 0, "another node may be alive");
     }
     *cloud.0.borrow_mut() = Ok(machine_ids(&[2, 3]));
     eventually("a new epoch", || epoch(&hosts[0]) == 1).await;
@@ -167,22 +167,22 @@ async fn no_recovery_while_a_node_that_may_hear_a_leader_is_silent() {
         FakeCloud::default(),
         MemoryObjectStore::default(),
     );
-    let mut hosts = three(&wires, &cloud, &bucket, true).await;
+    let mut hosts = start_three(&wires, &cloud, &bucket, true).await;
     let mut worker = options(4);
     worker.seeds = options(1).seeds;
     worker.may_vote = false;
-    let worker = node(&wires, &cloud, &bucket, worker).await;
-    let registered = || {
+    let worker = start_node(&wires, &cloud, &bucket, worker).await;
+    let is_registered = || {
         let known = hosts[0].node.known.borrow();
         let view = known.as_ref().map(|known| known.view.clone());
         view.is_some_and(|view| view.get("nodes//n4").is_some())
     };
-    eventually("it is registered", registered).await;
+    eventually("the worker is registered", is_registered).await;
     drop(worker);
     hosts.truncate(1);
     *cloud.0.borrow_mut() = Ok(machine_ids(&[2, 3]));
     sleep(TIMEOUT).await;
-    assert_eq!(epoch(&hosts[0]), 0, "its members may have let others in");
+    assert_eq!(epoch(&hosts[0]), 0, "the silent worker may hear a leader");
     *cloud.0.borrow_mut() = Ok(machine_ids(&[2, 3, 4]));
     eventually("a new epoch", || epoch(&hosts[0]) == 1).await;
 }
@@ -195,7 +195,7 @@ async fn no_recovery_without_the_flag() {
         FakeCloud::default(),
         MemoryObjectStore::default(),
     );
-    let mut hosts = three(&wires, &cloud, &bucket, false).await;
+    let mut hosts = start_three(&wires, &cloud, &bucket, false).await;
     *cloud.0.borrow_mut() = Ok(machine_ids(&[2, 3]));
     hosts.truncate(1);
     sleep(TIMEOUT).await;
@@ -210,40 +210,40 @@ async fn a_voter_that_the_cloud_reports_gone_is_replaced_before_the_timeout() {
         FakeCloud::default(),
         MemoryObjectStore::default(),
     );
-    let mut hosts = three(&wires, &cloud, &bucket, false).await;
+    let mut hosts = start_three(&wires, &cloud, &bucket, false).await;
     let mut fourth = options(4);
     fourth.seeds = options(1).seeds;
-    let fourth = node(&wires, &cloud, &bucket, fourth).await;
-    let replica = |host: &Host| host.node.known.borrow().is_some();
-    eventually("a standby", || replica(&fourth)).await;
+    let fourth = start_node(&wires, &cloud, &bucket, fourth).await;
+    let has_replica = |host: &Host| host.node.known.borrow().is_some();
+    eventually("a standby", || has_replica(&fourth)).await;
     sleep(TIMEOUT).await;
     let lost = usize::from(hosts[0].leads());
     let id = hosts[lost].node.id;
     *cloud.0.borrow_mut() = Ok(machine_ids(&[u16::try_from(lost).unwrap() + 1]));
     drop(hosts.remove(lost));
-    let since = tokio::time::Instant::now();
-    let replaced = |host: &Host| {
+    let start_time = tokio::time::Instant::now();
+    let is_replaced = |host: &Host| {
         let known = host.node.known.borrow();
         let configuration = known
             .as_ref()
             .map(|known| known.soft_state.configuration.clone());
         configuration
-            .is_some_and(|now| !now.is_voter(id) && now.voters.len() == 3 && !now.is_joint())
+            .is_some_and(|config| !config.is_voter(id) && config.voters.len() == 3 && !config.is_joint())
     };
-    eventually("another in its place", || replaced(&fourth)).await;
-    let took = since.elapsed();
-    // It stays removed, although its Node is still ready for some seconds.
-    let member = |host: &Host| {
+    eventually("a replacement voter", || is_replaced(&fourth)).await;
+    let elapsed = start_time.elapsed();
+    // The voter stays removed, although its Node is still ready for some seconds.
+    let is_member = |host: &Host| {
         let known = host.node.known.borrow();
         known
             .as_ref()
             .is_some_and(|known| known.soft_state.configuration.is_member(id))
     };
     for _ in 0..90 {
-        assert!(!member(&fourth), "added again");
+        assert!(!is_member(&fourth), "the lost voter was added again");
         sleep(Duration::from_millis(100)).await;
     }
-    assert!(took < Duration::from_secs(9), "{took:?}");
+    assert!(elapsed < Duration::from_secs(9), "{elapsed:?}");
 }
 
 #[actix::test]
@@ -254,14 +254,14 @@ async fn remaining_node_starts_the_machines_that_the_cloud_took() {
         FakeCloud::default(),
         MemoryObjectStore::default(),
     );
-    let all = Wish { least: 3, most: 3 };
-    let wish = |options: &mut Options| {
-        options.machines.pools = [("main".to_owned(), all)].into();
+    let pool_size = Wish { least: 3, most: 3 };
+    let configure_pool = |options: &mut Options| {
+        options.machines.pools = [("main".to_owned(), pool_size)].into();
         options.auto_recover = true;
     };
-    let mut hosts = three_with(&wires, &cloud, &bucket, wish).await;
-    let all_run = || *cloud.0.borrow() == Ok(machine_ids(&[]));
-    let lose = |hosts: &mut Vec<Host>, index: usize| {
+    let mut hosts = start_three_with(&wires, &cloud, &bucket, configure_pool).await;
+    let are_all_running = || *cloud.0.borrow() == Ok(machine_ids(&[]));
+    let lose_machine = |hosts: &mut Vec<Host>, index: usize| {
         let known = hosts[index].node.known.borrow().clone();
         let id = hosts[index].node.id;
         let name = known.and_then(|known| known.contact(id)).unwrap().name;
@@ -271,24 +271,24 @@ async fn remaining_node_starts_the_machines_that_the_cloud_took() {
         number
     };
     let follower = usize::from(hosts[0].leads());
-    let follower = lose(&mut hosts, follower);
-    assert!(!all_run());
+    let follower = lose_machine(&mut hosts, follower);
+    assert!(!are_all_running());
     sleep(TIMEOUT).await;
-    assert!(all_run(), "the leader has started it");
+    assert!(are_all_running(), "the leader restarts the machine");
     let leader = usize::from(hosts[1].leads());
-    let leader = lose(&mut hosts, leader);
+    let leader = lose_machine(&mut hosts, leader);
     sleep(TIMEOUT / 2).await;
-    assert!(!all_run(), "perhaps there is a leader soon");
+    assert!(!are_all_running(), "the node first waits for a new leader");
     sleep(TIMEOUT * 2).await;
-    assert!(all_run(), "a node without a leader has started it");
+    assert!(are_all_running(), "a leaderless node restarts the machine");
     // The machines are there again, so the cluster recovers.
     for number in [follower, leader] {
         let mut options = options(number);
-        wish(&mut options);
+        configure_pool(&mut options);
         // Use another random seed, because no process may have the id of an earlier one.
         let mut env = env(&wires, 10 + u64::from(number));
         env.cloud = Rc::new(cloud.clone());
-        env.objects = Some(bucket.edge());
+        env.objects = Some(bucket.as_objects());
         hosts.push(Host::start_in(env, options).await);
     }
     let message = format!("Started machine machine-{leader}\"");

@@ -7,7 +7,7 @@ use tokio::time::{Duration, Instant, sleep};
 use super::restore;
 use crate::actors::protocol::client::{RpcClient, RpcRequest};
 use crate::actors::protocol::wire::{Answer, Call};
-use crate::actors::testing::host::{Host, contact, env, eventually, obtain, options, peer_address};
+use crate::actors::testing::host::{Host, contact, env, eventually, retry_until_ok, options, peer_address};
 use crate::actors::testing::network::Wires;
 use crate::actors::testing::objects::MemoryObjectStore;
 use crate::cli::client::{Client, Patch};
@@ -20,7 +20,7 @@ fn config_map(name: &str) -> Value {
     json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": { "name": name }, "data": { "a": "b" } })
 }
 
-async fn three(wires: &Wires) -> Vec<Host> {
+async fn start_three(wires: &Wires) -> Vec<Host> {
     let mut hosts = Vec::new();
     for number in 1..=3 {
         hosts.push(Host::start(wires, options(number), number.into()).await);
@@ -29,8 +29,8 @@ async fn three(wires: &Wires) -> Vec<Host> {
     hosts
 }
 
-async fn nodes(client: &Client) -> Vec<String> {
-    let list = obtain("the list of nodes", || client.get("/api/v1/nodes")).await;
+async fn node_names(client: &Client) -> Vec<String> {
+    let list = retry_until_ok("the list of nodes", || client.get("/api/v1/nodes")).await;
     let names = list["items"].as_array().unwrap().iter();
     names
         .map(|node| node["metadata"]["name"].as_str().unwrap().to_owned())
@@ -39,8 +39,8 @@ async fn nodes(client: &Client) -> Vec<String> {
 
 /// The nodes' names, once there are `count` of them.
 async fn wait_for_nodes(client: &Client, count: usize) -> Vec<String> {
-    obtain("all nodes", async || {
-        let names = nodes(client).await;
+    retry_until_ok("all nodes", async || {
+        let names = node_names(client).await;
         if names.len() == count {
             Ok(names)
         } else {
@@ -51,8 +51,8 @@ async fn wait_for_nodes(client: &Client, count: usize) -> Vec<String> {
 }
 
 async fn write(client: &Client, name: &str) {
-    let name = &config_map(name);
-    obtain("a write", || client.post(CONFIG_MAPS, name)).await;
+    let object = &config_map(object);
+    retry_until_ok("a write", || client.post(CONFIG_MAPS, object)).await;
 }
 
 /// Waits for the next event of a watch that is not a bookmark.
@@ -65,7 +65,7 @@ async fn next_event(lines: &mut crate::cli::client::Lines) -> Value {
 async fn three_seeds_form_a_cluster_that_any_of_them_serves() {
     tokio::time::pause();
     let wires = Wires::default();
-    let hosts = three(&wires).await;
+    let hosts = start_three(&wires).await;
     let follower = hosts.iter().find(|host| !host.leads()).unwrap();
     let client = follower.client(&wires);
     let mut watch = client
@@ -91,7 +91,7 @@ async fn three_seeds_form_a_cluster_that_any_of_them_serves() {
 async fn a_cluster_survives_its_leader_and_admits_its_next_incarnation() {
     tokio::time::pause();
     let wires = Wires::default();
-    let mut hosts = three(&wires).await;
+    let mut hosts = start_three(&wires).await;
     let leader = hosts.iter().position(Host::leads).unwrap();
     write(&hosts[leader].client(&wires), "before").await;
     let number = u16::try_from(leader).unwrap() + 1;
@@ -99,17 +99,17 @@ async fn a_cluster_survives_its_leader_and_admits_its_next_incarnation() {
     eventually("another leader", || hosts.iter().any(Host::leads)).await;
     write(&hosts[0].client(&wires), "after").await;
 
-    let back = Host::start(&wires, options(number), 100).await;
-    let id = back.node.id;
+    let restarted = Host::start(&wires, options(number), 100).await;
+    let id = restarted.node.id;
     eventually("the newcomer votes", || {
-        let known = back.node.known.borrow();
+        let known = restarted.node.known.borrow();
         known
             .as_ref()
             .is_some_and(|known| known.soft_state.configuration.contacts.contains_key(&id))
     })
     .await;
     for name in ["before", "after"] {
-        back.client(&wires)
+        restarted.client(&wires)
             .get(&format!("{CONFIG_MAPS}/{name}"))
             .await
             .unwrap();
@@ -120,37 +120,37 @@ async fn a_cluster_survives_its_leader_and_admits_its_next_incarnation() {
 async fn a_leader_hands_over_before_its_process_ends() {
     tokio::time::pause();
     let wires = Wires::default();
-    let mut hosts = three(&wires).await;
+    let mut hosts = start_three(&wires).await;
     let leader = hosts.iter().position(Host::leads).unwrap();
-    let mut last = hosts.remove(leader);
-    let stood = |hosts: &[Host]| -> u64 {
+    let mut old_leader = hosts.remove(leader);
+    let pre_vote_count = |hosts: &[Host]| -> u64 {
         let events = hosts.iter().flat_map(|host| host.node.figures.events());
         let pre_votes = events.filter(|(event, _)| *event == "pre_vote");
         pre_votes.map(|(_, times)| times).sum()
     };
-    let before = stood(&hosts);
+    let before = pre_vote_count(&hosts);
     let began = Instant::now();
-    assert!(last.node.transfer_leadership(Duration::from_secs(1)).await);
+    assert!(old_leader.node.transfer_leadership(Duration::from_secs(1)).await);
     eventually("another leader", || hosts.iter().any(Host::leads)).await;
     assert!(began.elapsed() < Duration::from_millis(100));
-    assert!(!last.leads());
-    drop(last);
+    assert!(!old_leader.leads());
+    drop(old_leader);
     write(&hosts[0].client(&wires), "after").await;
     sleep(Duration::from_secs(3)).await;
-    assert_eq!(stood(&hosts), before, "nobody missed a leader");
+    assert_eq!(pre_vote_count(&hosts), before, "no node began an election");
 }
 
 #[actix::test]
 async fn a_node_without_a_replica_serves_the_api_too() {
     tokio::time::pause();
     let wires = Wires::default();
-    let _hosts = three(&wires).await;
+    let _hosts = start_three(&wires).await;
     let mut fourth = options(4);
     fourth.may_vote = false;
     let fourth = Host::start(&wires, fourth, 4).await;
     let client = fourth.client(&wires);
     assert_eq!(wait_for_nodes(&client, 4).await, ["n1", "n2", "n3", "n4"]);
-    assert!(fourth.node.known.borrow().is_none(), "it holds no replica");
+    assert!(fourth.node.known.borrow().is_none(), "n4 has no replica");
     write(&client, "through-the-gate").await;
 }
 
@@ -158,12 +158,12 @@ async fn a_node_without_a_replica_serves_the_api_too() {
 async fn a_living_node_whose_object_was_deleted_registers_again() {
     tokio::time::pause();
     let wires = Wires::default();
-    let hosts = three(&wires).await;
+    let hosts = start_three(&wires).await;
     let client = hosts[0].client(&wires);
     let uid = |node: &Value| node["metadata"]["uid"].as_str().unwrap().to_owned();
-    let before = obtain("n3", || client.get("/api/v1/nodes/n3")).await;
+    let before = retry_until_ok("n3", || client.get("/api/v1/nodes/n3")).await;
     client.delete("/api/v1/nodes/n3").await.unwrap();
-    let again = obtain("n3 again, ready", async || {
+    let recreated = retry_until_ok("n3 again, ready", async || {
         let node = client
             .get("/api/v1/nodes/n3")
             .await
@@ -172,20 +172,20 @@ async fn a_living_node_whose_object_was_deleted_registers_again() {
         ready.then_some(node).ok_or_else(|| "not ready".to_owned())
     })
     .await;
-    assert_ne!(uid(&before), uid(&again));
+    assert_ne!(uid(&before), uid(&recreated));
 }
 
 /// The incarnation that holds a node's name.
 async fn holder(client: &Client, name: &str) -> String {
     let path = format!("/api/v1/nodes/{name}");
-    let node = obtain("the Node", || client.get(&path)).await;
+    let node = retry_until_ok("the Node", || client.get(&path)).await;
     let id = &node["metadata"]["annotations"]["kagero.dev/incarnation"];
     id.as_str().unwrap().to_owned()
 }
 
 fn members(host: &Host) -> Vec<PeerId> {
     let known = host.node.known.borrow();
-    let known = known.as_ref().expect("it is a member");
+    let known = known.as_ref().expect("the node is a member");
     known
         .soft_state
         .configuration
@@ -250,12 +250,12 @@ async fn clones_of_one_machine_do_not_prove_each_other_dead() {
 }
 
 /// Waits until exactly this process has the node's name.
-async fn obtain_holder(client: &Client, node: &str, expected: &str) {
-    let held = async || match holder(client, node).await {
+async fn wait_for_holder(client: &Client, node: &str, expected: &str) {
+    let is_holder = async || match holder(client, node).await {
         holder if holder == expected => Ok(()),
         other => Err(other),
     };
-    obtain("the name's new holder", held).await;
+    retry_until_ok("the name's new holder", is_holder).await;
 }
 
 /// A worker, and a second process with the same name on the same machine.
@@ -272,11 +272,11 @@ fn same_name_options() -> (Options, Options) {
 async fn a_second_process_on_a_machine_does_not_displace_the_first() {
     tokio::time::pause();
     let wires = Wires::default();
-    let hosts = three(&wires).await;
+    let hosts = start_three(&wires).await;
     let (first, second) = same_name_options();
     let first = Host::start(&wires, first, 4).await;
     let client = hosts[0].client(&wires);
-    obtain_holder(&client, "n4", &first.node.id.to_string()).await;
+    wait_for_holder(&client, "n4", &first.node.id.to_string()).await;
     let second = Host::start(&wires, second, 5).await;
     for _ in 0..30 {
         sleep(Duration::from_secs(1)).await;
@@ -284,7 +284,7 @@ async fn a_second_process_on_a_machine_does_not_displace_the_first() {
     }
     assert_eq!(*first.node.ended.borrow(), None);
     drop(first);
-    obtain_holder(&client, "n4", &second.node.id.to_string()).await;
+    wait_for_holder(&client, "n4", &second.node.id.to_string()).await;
 }
 
 /// The process was suspended, and counted as dead.
@@ -292,24 +292,24 @@ async fn a_second_process_on_a_machine_does_not_displace_the_first() {
 async fn a_superseded_process_ends_and_does_not_take_its_name_back() {
     tokio::time::pause();
     let wires = Wires::default();
-    let hosts = three(&wires).await;
+    let hosts = start_three(&wires).await;
     let (first, second) = same_name_options();
     let (address, seed) = (first.listen.clone(), 4);
-    let mut edges = env(&wires, seed);
-    edges.network = wires.network_of(address.clone());
-    let first = Host::start_in(edges, first).await;
+    let mut node_env = env(&wires, seed);
+    node_env.network = wires.network_of(address.clone());
+    let first = Host::start_in(node_env, first).await;
     let client = hosts[0].client(&wires);
-    obtain_holder(&client, "n4", &first.node.id.to_string()).await;
+    wait_for_holder(&client, "n4", &first.node.id.to_string()).await;
     wires.cut_off.borrow_mut().insert(address.clone());
     let second = Host::start(&wires, second, 5).await;
     let expected = second.node.id.to_string();
-    obtain_holder(&client, "n4", &expected).await;
-    assert_eq!(*first.node.ended.borrow(), None, "it cannot know");
+    wait_for_holder(&client, "n4", &expected).await;
+    assert_eq!(*first.node.ended.borrow(), None, "it is still cut off");
     wires.cut_off.borrow_mut().remove(&address);
-    eventually("it ends", || first.node.ended.borrow().is_some()).await;
+    eventually("the first process ends", || first.node.ended.borrow().is_some()).await;
     let reason = first.node.ended.borrow().clone().unwrap();
-    for named in ["\"n4\"", &expected, &peer_address(5)] {
-        assert!(reason.contains(named), "{reason}");
+    for fragment in ["\"n4\"", &expected, &peer_address(5)] {
+        assert!(reason.contains(fragment), "{reason}");
     }
     for _ in 0..30 {
         sleep(Duration::from_secs(1)).await;
@@ -321,14 +321,14 @@ async fn a_superseded_process_ends_and_does_not_take_its_name_back() {
 /// The restored state names the previous process, which is dead. The new process has its address.
 #[actix::test]
 async fn a_living_process_gets_its_name_from_a_store_that_is_older() {
-    keeps_its_name(options(4)).await;
+    assert_keeps_its_name(options(4)).await;
 }
 
 /// Like the test above, if the new process has another address.
 #[actix::test]
 async fn a_living_process_that_moved_gets_its_name_from_a_store_that_is_older() {
     let (_, moved) = same_name_options();
-    keeps_its_name(moved).await;
+    assert_keeps_its_name(moved).await;
 }
 
 /// Like the test above, on another machine.
@@ -336,32 +336,32 @@ async fn a_living_process_that_moved_gets_its_name_from_a_store_that_is_older() 
 async fn a_living_machine_gets_its_name_from_a_store_that_is_older() {
     let (_, mut replaced) = same_name_options();
     replaced.machine_id = options(5).machine_id;
-    keeps_its_name(replaced).await;
+    assert_keeps_its_name(replaced).await;
 }
 
 /// A worker's process replaces an earlier one of the same name after the last snapshot, and outlives its cluster.
-async fn keeps_its_name(mut worker: Options) {
+async fn assert_keeps_its_name(mut worker: Options) {
     tokio::time::pause();
     let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
     let mut before = options(4);
     (before.may_vote, worker.may_vote) = (false, false);
     let before = Host::start(&wires, before, 4).await;
-    let hosts = restore::three(&wires, &bucket, 0).await;
+    let hosts = restore::start_three(&wires, &bucket, 0).await;
     let client = hosts[0].client(&wires);
-    obtain_holder(&client, "n4", &before.node.id.to_string()).await;
+    wait_for_holder(&client, "n4", &before.node.id.to_string()).await;
     let written = restore::write(&client, "kept").await;
     restore::wait_for_snapshot(&bucket, written).await;
     // From now on nothing is saved.
     bucket.broken.set(true);
     drop(before);
     let worker = Host::start(&wires, worker, 44).await;
-    let own = worker.node.id.to_string();
-    obtain_holder(&client, "n4", &own).await;
+    let worker_id = worker.node.id.to_string();
+    wait_for_holder(&client, "n4", &worker_id).await;
     drop(hosts);
     bucket.broken.set(false);
-    let hosts = restore::three(&wires, &bucket, 100).await;
+    let hosts = restore::start_three(&wires, &bucket, 100).await;
     assert_eq!(restore::epoch(&hosts[0]), Some(1));
-    obtain_holder(&hosts[0].client(&wires), "n4", &own).await;
+    wait_for_holder(&hosts[0].client(&wires), "n4", &worker_id).await;
     assert_eq!(*worker.node.ended.borrow(), None);
 }
 
@@ -369,7 +369,7 @@ async fn keeps_its_name(mut worker: Options) {
 async fn a_living_worker_keeps_its_name_and_a_dead_one_frees_it() {
     tokio::time::pause();
     let wires = Wires::default();
-    let hosts = three(&wires).await;
+    let hosts = start_three(&wires).await;
     let mut rightful = options(4);
     rightful.may_vote = false;
     let mut usurper = options(5);
@@ -384,7 +384,7 @@ async fn a_living_worker_keeps_its_name_and_a_dead_one_frees_it() {
         let ready = node["status"]["conditions"][0]["status"] == "True";
         ready.then_some(()).ok_or_else(|| "not ready".to_owned())
     };
-    obtain("n4, ready", ready).await;
+    retry_until_ok("n4, ready", ready).await;
     let usurper = Host::start(&wires, usurper, 5).await;
     for _ in 0..30 {
         sleep(Duration::from_secs(1)).await;
@@ -392,7 +392,7 @@ async fn a_living_worker_keeps_its_name_and_a_dead_one_frees_it() {
     }
     drop(rightful);
     let expected = usurper.node.id.to_string();
-    obtain_holder(&client, "n4", &expected).await;
+    wait_for_holder(&client, "n4", &expected).await;
 }
 
 /// The last status from the session with the node's earlier process may arrive late, and any client may write Nodes.
@@ -400,7 +400,7 @@ async fn a_living_worker_keeps_its_name_and_a_dead_one_frees_it() {
 async fn a_node_wrongly_marked_silent_becomes_ready_again() {
     tokio::time::pause();
     let wires = Wires::default();
-    let hosts = three(&wires).await;
+    let hosts = start_three(&wires).await;
     let client = hosts[0].client(&wires);
     let ready = async |wanted: &str| {
         let node = client.get("/api/v1/nodes/n3").await;
@@ -410,11 +410,11 @@ async fn a_node_wrongly_marked_silent_becomes_ready_again() {
             .then_some(())
             .ok_or(format!("{condition}"))
     };
-    obtain("n3, ready", || ready("True")).await;
+    retry_until_ok("n3, ready", || ready("True")).await;
     let condition = json!({ "type": "Ready", "status": "Unknown", "reason": "NodeStatusUnknown" });
-    let silent = json!({ "status": { "conditions": [condition] } });
+    let unknown_status = json!({ "status": { "conditions": [condition] } });
     let path = "/api/v1/nodes/n3/status";
-    client.patch(path, Patch::Strategic, &silent).await.unwrap();
+    client.patch(path, Patch::Strategic, &unknown_status).await.unwrap();
     ready("Unknown").await.unwrap();
-    obtain("n3, ready again", || ready("True")).await;
+    retry_until_ok("n3, ready again", || ready("True")).await;
 }

@@ -3,10 +3,10 @@
 use kagero_trust::{PodKey, certificate_pem};
 use serde_json::{Value, json};
 
-use super::workers::{PODS, ask, member_and_worker, node, process, secret, worker};
+use super::workers::{PODS, ask, member_and_worker, wait_for_worker_node, worker_process, secret, worker};
 use crate::actors::protocol::wire::Call;
 use crate::actors::protocol::workers::{PodCertificateWish, PodName};
-use crate::actors::testing::host::obtain;
+use crate::actors::testing::host::retry_until_ok;
 use crate::actors::testing::network::Wires;
 use crate::cli::client::{Client, Patch};
 use crate::resource::pod_certificate::Source;
@@ -22,23 +22,23 @@ fn spec(node: &str) -> Value {
     json!({"nodeName": node, "containers": [{"name": "c", "image": "i"}], "volumes": [volume]})
 }
 
-/// Waits until a list has the wanted number of items for which `holds` is true.
-async fn items(
+/// Waits until a list has the wanted number of items for which `predicate` is true.
+async fn wait_for_items(
     client: &Client,
     path: &str,
     count: usize,
-    holds: impl Fn(&Value) -> bool,
+    predicate: impl Fn(&Value) -> bool,
 ) -> Vec<Value> {
-    obtain(path, async || {
+    retry_until_ok(path, async || {
         let list = client.get(path).await.map_err(|error| error.to_string())?;
         let items = list["items"].as_array().cloned().unwrap_or_default();
-        let is_ready = items.len() == count && items.iter().all(&holds);
+        let is_ready = items.len() == count && items.iter().all(&predicate);
         is_ready.then_some(items).ok_or_else(|| list.to_string())
     })
     .await
 }
 
-async fn answer(client: &Client, request: &Value, kind: &str, mut status: Value) {
+async fn answer_request(client: &Client, request: &Value, kind: &str, mut status: Value) {
     status["conditions"] = json!([{"type": kind, "status": "True", "reason": "Policy", "message": "as I please",
         "lastTransitionTime": "2026-01-01T00:00:00Z"}]);
     let path = format!(
@@ -50,7 +50,7 @@ async fn answer(client: &Client, request: &Value, kind: &str, mut status: Value)
 }
 
 /// Whether a pod's container waits with this text in its message.
-fn waits(pod: &Value, text: &str) -> bool {
+fn is_waiting_with(pod: &Value, text: &str) -> bool {
     let state = &pod["status"]["containerStatuses"][0]["state"];
     state["waiting"]["message"]
         .as_str()
@@ -64,21 +64,21 @@ async fn a_deployments_pod_waits_for_its_signer_on_a_member_and_on_a_worker() {
         let wires = Wires::default();
         let (member, _worker) = member_and_worker(&wires).await;
         let client = member.client(&wires);
-        node(&client).await;
+        wait_for_worker_node(&client).await;
         let labels = json!({"app": "web"});
         let deployment = json!({"metadata": {"name": "web"}, "spec": {"selector": {"matchLabels": labels},
             "template": {"metadata": {"labels": labels}, "spec": spec(name)}}});
         let deployments = "/apis/apps/v1/namespaces/default/deployments";
-        obtain("a Deployment", || client.post(deployments, &deployment)).await;
-        let pod = &items(&client, PODS, 1, |pod| waits(pod, "has not answered")).await[0];
-        let request = &items(&client, REQUESTS, 1, |_| true).await[0];
+        retry_until_ok("a Deployment", || client.post(deployments, &deployment)).await;
+        let pod = &wait_for_items(&client, PODS, 1, |pod| is_waiting_with(pod, "has not answered")).await[0];
+        let request = &wait_for_items(&client, REQUESTS, 1, |_| true).await[0];
         assert_eq!(request["spec"]["nodeName"], name);
         assert_eq!(request["spec"]["serviceAccountName"], "default");
         assert_eq!(request["spec"]["podUID"], pod["metadata"]["uid"]);
 
-        answer(&client, request, "Denied", json!({})).await;
-        items(&client, PODS, 1, |pod| {
-            waits(pod, "Denied (Policy): as I please")
+        answer_request(&client, request, "Denied", json!({})).await;
+        wait_for_items(&client, PODS, 1, |pod| {
+            is_waiting_with(pod, "Denied (Policy): as I please")
         })
         .await;
         let path = format!(
@@ -86,8 +86,8 @@ async fn a_deployments_pod_waits_for_its_signer_on_a_member_and_on_a_worker() {
             request["metadata"]["name"].as_str().unwrap()
         );
         client.delete(&path).await.unwrap();
-        let request = &items(&client, REQUESTS, 1, |one| {
-            one["status"]["conditions"].is_null()
+        let request = &wait_for_items(&client, REQUESTS, 1, |item| {
+            item["status"]["conditions"].is_null()
         })
         .await[0];
 
@@ -95,8 +95,8 @@ async fn a_deployments_pod_waits_for_its_signer_on_a_member_and_on_a_worker() {
         let stub = request["spec"]["stubPKCS10Request"].clone();
         let der: k8s_openapi::ByteString = serde_json::from_value(stub).unwrap();
         let status = json!({"certificateChain": certificate_pem(&der.0), "beginRefreshAt": "2100-01-01T00:00:00Z"});
-        answer(&client, request, "Issued", status).await;
-        items(&client, PODS, 1, |pod| !waits(pod, "certificate")).await;
+        answer_request(&client, request, "Issued", status).await;
+        wait_for_items(&client, PODS, 1, |pod| !is_waiting_with(pod, "certificate")).await;
     }
 }
 
@@ -108,18 +108,18 @@ async fn a_worker_cannot_ask_for_the_certificate_of_another_nodes_pod() {
     let client = member.client(&wires);
     // A pod whose node is not registered yet would be deleted.
     let is_ready = |node: &Value| node["status"]["conditions"][0]["status"] == "True";
-    items(&client, "/api/v1/nodes", 2, is_ready).await;
+    wait_for_items(&client, "/api/v1/nodes", 2, is_ready).await;
     let mut pods = Vec::new();
     for name in ["n4", "n1"] {
         let pod = json!({"metadata": {"name": name}, "spec": spec(name)});
-        let made = obtain("a pod", || client.post(PODS, &pod)).await;
+        let created = retry_until_ok("a pod", || client.post(PODS, &pod)).await;
         pods.push(PodName {
             namespace: "default".to_owned(),
             name: name.to_owned(),
-            uid: made["metadata"]["uid"].as_str().unwrap().to_owned(),
+            uid: created["metadata"]["uid"].as_str().unwrap().to_owned(),
         });
     }
-    items(&client, REQUESTS, 2, |_| true).await;
+    wait_for_items(&client, REQUESTS, 2, |_| true).await;
     let id = serde_json::from_value::<Source>(source()).unwrap().id();
     let stub = PodKey::ed25519([1; 32]).stub;
     for (what, speaker, pod, source, stub, expected) in [
@@ -134,7 +134,7 @@ async fn a_worker_cannot_ask_for_the_certificate_of_another_nodes_pod() {
         ),
         (
             "another process with its name",
-            process(2),
+            worker_process(2),
             &pods[0],
             id,
             &stub[..],

@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use serde_json::json;
 use tokio::time::{Duration, sleep};
 
-use crate::actors::testing::host::{Host, env, eventually, obtain, options};
+use crate::actors::testing::host::{Host, env, eventually, retry_until_ok, options};
 use crate::actors::testing::network::Wires;
 use crate::control::machines::{MachineOptions, Wish};
 use crate::env::clock::{Clock, SystemClock};
@@ -16,7 +16,7 @@ use crate::env::cloud::{Cloud, CloudError, InstanceStatus, Machine, Notice, Powe
 use crate::node::Options;
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
-const IDLE: Duration = Duration::from_secs(120);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 const PRICE: f64 = 3.0;
 
 /// A cloud with one machine in a pool, and a wall clock that follows the test's time.
@@ -84,7 +84,7 @@ async fn start(wires: &Wires, cloud: &Rc<FakeCloud>, number: u16) -> Host {
             pools: [("batch".to_owned(), Wish { least: 0, most: 1 })].into(),
             prices: [("large".to_owned(), PRICE)].into(),
             budget: None,
-            idle: IDLE,
+            idle: IDLE_TIMEOUT,
         },
         ..options(number)
     };
@@ -101,28 +101,28 @@ async fn a_waiting_pod_starts_a_machine_that_is_stopped_when_idle_and_paid_for_m
     });
     let leader = start(&wires, &cloud, 1).await;
     let client = leader.client(&wires);
-    sleep(IDLE).await;
+    sleep(IDLE_TIMEOUT).await;
     assert_eq!(cloud.power.get(), Power::Off, "no pod waits");
 
     let container = json!({"name": "c", "image": "i", "resources": {"requests": {"cpu": "1500m"}}});
     let pod = json!({"metadata": {"name": "large"}, "spec": {"containers": [container]}});
-    obtain("a pod", async || client.post(PODS, &pod).await).await;
+    retry_until_ok("a pod", async || client.post(PODS, &pod).await).await;
     eventually("a start", || cloud.power.get() == Power::On).await;
     let (began, _second) = (cloud.now(), start(&wires, &cloud, 2).await);
-    sleep(IDLE * 2).await;
+    sleep(IDLE_TIMEOUT * 2).await;
     let pod = client.get(&format!("{PODS}/large")).await.unwrap();
     assert_eq!(pod["spec"]["nodeName"], "n2");
-    assert_eq!(cloud.power.get(), Power::On, "it has a pod");
+    assert_eq!(cloud.power.get(), Power::On, "the machine has a pod");
 
-    let at_once = format!("{PODS}/large?gracePeriodSeconds=0");
-    client.delete(&at_once).await.unwrap();
-    sleep(IDLE).await;
-    assert_eq!(cloud.power.get(), Power::On, "it was not idle for long");
+    let force_delete_path = format!("{PODS}/large?gracePeriodSeconds=0");
+    client.delete(&force_delete_path).await.unwrap();
+    sleep(IDLE_TIMEOUT).await;
+    assert_eq!(cloud.power.get(), Power::On, "the idle timeout has not passed");
     sleep(Duration::from_secs(45)).await;
     eventually("a stop", || cloud.power.get() == Power::Off).await;
 
     let hours = cloud.now().abs_diff(began).as_secs_f64() / 3_600.0;
-    sleep(IDLE).await;
+    sleep(IDLE_TIMEOUT).await;
     let metrics = client.text("/metrics").await.unwrap();
     for (name, expected) in [
         ("hours", hours),

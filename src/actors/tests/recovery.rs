@@ -10,7 +10,7 @@ use crate::actors::protocol::client::{RpcClient, RpcRequest};
 use crate::actors::protocol::dial::{Connection, dial, greet};
 use crate::actors::protocol::recovery::{BeginEpoch, MakePromise, Promise};
 use crate::actors::protocol::wire::{Answer, Call, FromDialler, FromListener, ToNode};
-use crate::actors::testing::host::{Host, eventually, obtain, options, peer_address};
+use crate::actors::testing::host::{Host, eventually, retry_until_ok, options, peer_address};
 use crate::actors::testing::network::Wires;
 use crate::cli::client::{Client, ClientError};
 use crate::raft::{ClusterId, PeerId, RecoveryReport, Role};
@@ -19,42 +19,42 @@ const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const RECOVERY: &str = "/kagero/v1/recovery";
 const STATUS: &str = "/kagero/v1/status";
 /// The first revision of epoch 1.
-const FIRST: u64 = 1 << 40;
+const EPOCH_1_REVISION: u64 = 1 << 40;
 
 async fn write(client: &Client, name: &str) {
     let object = json!({
         "apiVersion": "v1", "kind": "ConfigMap", "metadata": { "name": name }, "data": { "a": "b" },
     });
-    obtain("a write", || client.post(CONFIG_MAPS, &object)).await;
+    retry_until_ok("a write", || client.post(CONFIG_MAPS, &object)).await;
 }
 
 /// Three nodes of one cluster that all have the ConfigMap `before`.
-async fn three(wires: &Wires) -> Vec<Host> {
+async fn start_three(wires: &Wires) -> Vec<Host> {
     let mut hosts = Vec::new();
     for number in 1..=3 {
         hosts.push(Host::start(wires, options(number), number.into()).await);
     }
     eventually("a leader", || hosts.iter().any(Host::leads)).await;
     write(&hosts[0].client(wires), "before").await;
-    let has = |host: &Host| {
+    let has_config_map = |host: &Host| {
         let known = host.node.known.borrow();
         let view = known.as_ref().map(|known| known.view.clone());
         view.is_some_and(|view| view.get("configmaps/default/before").is_some())
     };
-    eventually("every node has it", || hosts.iter().all(has)).await;
+    eventually("every node has the write", || hosts.iter().all(has_config_map)).await;
     hosts
 }
 
 /// A cluster of which only n1 is left, after n1 has noticed that there is no leader.
-async fn survivor(wires: &Wires) -> Host {
-    let mut hosts = three(wires).await;
+async fn start_lone_survivor(wires: &Wires) -> Host {
+    let mut hosts = start_three(wires).await;
     hosts.truncate(1);
     let survivor = hosts.remove(0);
-    leaderless(&survivor).await;
+    wait_until_leaderless(&survivor).await;
     survivor
 }
 
-async fn leaderless(host: &Host) {
+async fn wait_until_leaderless(host: &Host) {
     eventually("no leader", || {
         let known = host.node.known.borrow();
         known
@@ -65,8 +65,8 @@ async fn leaderless(host: &Host) {
 }
 
 async fn recover(client: &Client, request: Value) -> Result<Value, ClientError> {
-    let patient = client.clone().with_deadline(Duration::from_secs(60));
-    patient.post(RECOVERY, &request).await
+    let slow_client = client.clone().with_deadline(Duration::from_secs(60));
+    slow_client.post(RECOVERY, &request).await
 }
 
 /// Asks for a plan and confirms it.
@@ -82,12 +82,12 @@ fn revision(object: &Value) -> u64 {
 }
 
 /// The cluster's status, once it has this many voters.
-async fn voters(client: &Client, wanted: usize) -> Value {
-    obtain("the voters", async || {
+async fn wait_for_voters(client: &Client, wanted: usize) -> Value {
+    retry_until_ok("the voters", async || {
         let status = client.get(STATUS).await.map_err(|e| e.to_string())?;
         let members = status["members"].as_array().unwrap();
-        let votes = |member: &&Value| member["role"] == "leader" || member["role"] == "voter";
-        if members.iter().filter(votes).count() == wanted {
+        let is_voter = |member: &&Value| member["role"] == "leader" || member["role"] == "voter";
+        if members.iter().filter(is_voter).count() == wanted {
             Ok(status)
         } else {
             Err(status.to_string())
@@ -97,8 +97,8 @@ async fn voters(client: &Client, wanted: usize) -> Value {
 }
 
 /// Waits until the members have these roles.
-async fn members(client: &Client, wanted: &[&str]) {
-    obtain("the members", async || {
+async fn wait_for_members(client: &Client, wanted: &[&str]) {
+    retry_until_ok("the members", async || {
         let status = client.get(STATUS).await.map_err(|e| e.to_string())?;
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let member =
@@ -120,14 +120,14 @@ async fn the_last_survivor_recovers_and_grows_again() {
     let wires = Wires::default();
     // Keep the node that was the leader. The next epoch remembers its proposal ids from this epoch, and must not
     // confuse new proposals with them.
-    let mut hosts = three(&wires).await;
+    let mut hosts = start_three(&wires).await;
     let leader = hosts.iter().position(Host::leads).unwrap();
-    let one = hosts.swap_remove(leader);
+    let survivor = hosts.swap_remove(leader);
     drop(hosts);
-    leaderless(&one).await;
+    wait_until_leaderless(&survivor).await;
     let name = |number: usize| format!("n{number}");
     let dead: Vec<usize> = (1..=3).filter(|number| *number != leader + 1).collect();
-    let client = one.client(&wires);
+    let client = survivor.client(&wires);
     let mut watch = client
         .watch(&format!("{CONFIG_MAPS}?watch=true&resourceVersion=0"))
         .await
@@ -135,7 +135,7 @@ async fn the_last_survivor_recovers_and_grows_again() {
     let names: Vec<String> = dead.iter().copied().map(name).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let recovered = recover_without(&client, &names).await;
-    assert_eq!(recovered["revision"], FIRST);
+    assert_eq!(recovered["revision"], EPOCH_1_REVISION);
     assert_eq!(recovered["record"]["winner"], name(leader + 1));
     assert_eq!(recovered["record"]["epoch"], 1);
 
@@ -151,26 +151,26 @@ async fn the_last_survivor_recovers_and_grows_again() {
     assert_eq!(event.unwrap()["object"]["code"], 410);
 
     write(&client, "after").await;
-    let list = obtain("the list", || client.get(CONFIG_MAPS)).await;
-    assert!(revision(&list) > FIRST, "{}", list["metadata"]);
+    let list = retry_until_ok("the list", || client.get(CONFIG_MAPS)).await;
+    assert!(revision(&list) > EPOCH_1_REVISION, "{}", list["metadata"]);
     assert_eq!(list["items"].as_array().unwrap().len(), 2);
     let record = "/api/v1/namespaces/kube-system/configmaps/kagero-recovery-1";
     let record = client.get(record).await.unwrap();
-    assert_eq!(revision(&record), FIRST);
+    assert_eq!(revision(&record), EPOCH_1_REVISION);
 
-    assert_eq!(*one.node.ended.borrow(), None, "the winner goes on");
+    assert_eq!(*survivor.node.ended.borrow(), None, "the winner keeps running");
 
     // Two new nodes find the new epoch through the seeds, and complete it.
     let number = |at: usize| u16::try_from(dead[at]).unwrap();
     let two = Host::start(&wires, options(number(0)), 22).await;
     let _three = Host::start(&wires, options(number(1)), 33).await;
-    let status = voters(&client, 3).await;
+    let status = wait_for_voters(&client, 3).await;
     assert_eq!(status["epoch"], 1);
     assert_eq!(status["recovery"], recovered["record"]);
     let two = two.client(&wires);
     for name in ["before", "after"] {
         let path = format!("{CONFIG_MAPS}/{name}");
-        obtain("both", || two.get(&path)).await;
+        retry_until_ok("the ConfigMap", || two.get(&path)).await;
     }
 }
 
@@ -178,8 +178,8 @@ async fn the_last_survivor_recovers_and_grows_again() {
 async fn a_silent_member_blocks_recovery_and_a_restarted_one_does_not() {
     tokio::time::pause();
     let wires = Wires::default();
-    let one = survivor(&wires).await;
-    let client = one.client(&wires);
+    let n1 = start_lone_survivor(&wires).await;
+    let client = n1.client(&wires);
     let refused = recover(&client, json!({})).await.unwrap_err();
     assert_eq!(refused.code(), Some(409));
     let text = refused.to_string();
@@ -212,7 +212,7 @@ async fn a_silent_member_blocks_recovery_and_a_restarted_one_does_not() {
     let refused = recover(&client, wrong).await.unwrap_err().to_string();
     assert!(refused.contains("look at the new plan"), "{refused}");
     assert_eq!(
-        one.node
+        n1.node
             .known
             .borrow()
             .as_ref()
@@ -229,22 +229,22 @@ async fn a_silent_member_blocks_recovery_and_a_restarted_one_does_not() {
 
 /// Asks a node over the peer protocol.
 async fn ask(wires: &Wires, number: u16, call: Call) -> Option<Answer> {
-    let question = RpcRequest {
+    let request = RpcRequest {
         address: peer_address(number),
         call,
         deadline: Instant::now() + Duration::from_secs(1),
     };
-    let answer = RpcClient::new(wires.network()).start().send(question).await;
+    let answer = RpcClient::new(wires.network()).start().send(request).await;
     answer.unwrap().ok()
 }
 
 /// Opens a session with n1, pretending to be a leader of its cluster.
-async fn open_session(wires: &Wires, one: &Host) -> (Connection, ClusterId) {
-    let cluster = one.node.known.borrow().as_ref().unwrap().soft_state.cluster;
+async fn open_session(wires: &Wires, n1: &Host) -> (Connection, ClusterId) {
+    let cluster = n1.node.known.borrow().as_ref().unwrap().soft_state.cluster;
     let open = ToNode::Open {
         cluster,
         term: 99,
-        to: one.node.id,
+        to: n1.node.id,
         leader: String::new(),
         pod_range: None,
     };
@@ -269,14 +269,14 @@ fn promise(cluster: ClusterId, winner: PeerId) -> Call {
 async fn a_node_with_a_leader_session_refuses_recovery() {
     tokio::time::pause();
     let wires = Wires::default();
-    let one = survivor(&wires).await;
-    let (client, dead) = (one.client(&wires), json!({"dead": ["n2", "n3"]}));
-    let ((leader, _answers), cluster) = open_session(&wires, &one).await;
+    let n1 = start_lone_survivor(&wires).await;
+    let (client, dead) = (n1.client(&wires), json!({"dead": ["n2", "n3"]}));
+    let ((leader, _answers), cluster) = open_session(&wires, &n1).await;
     let send = |message: ToNode| leader.send(&FromDialler::Link(message)).unwrap();
     for _ in 0..5 {
         let refused = recover(&client, dead.clone()).await.unwrap_err();
         assert!(refused.to_string().contains("hears a leader"), "{refused}");
-        let promised = ask(&wires, 1, promise(cluster, one.node.id)).await;
+        let promised = ask(&wires, 1, promise(cluster, n1.node.id)).await;
         assert!(promised.is_none(), "{promised:?}");
         sleep(Duration::from_secs(2)).await;
         send(ToNode::Poll);
@@ -293,24 +293,24 @@ async fn a_node_that_promised_a_void_epoch_exits_when_its_leader_returns() {
     tokio::time::pause();
     for opens_again in [false, true] {
         let wires = Wires::default();
-        let one = survivor(&wires).await;
-        let ((leader, _answers), cluster) = open_session(&wires, &one).await;
+        let n1 = start_lone_survivor(&wires).await;
+        let ((leader, _answers), cluster) = open_session(&wires, &n1).await;
         sleep(Duration::from_secs(5)).await;
-        let promised = ask(&wires, 1, promise(cluster, one.node.id)).await;
+        let promised = ask(&wires, 1, promise(cluster, n1.node.id)).await;
         assert!(
             matches!(promised, Some(Answer::Promised(_))),
             "{promised:?}"
         );
         sleep(Duration::from_secs(60)).await;
-        assert_eq!(*one.node.ended.borrow(), None, "nobody speaks to it");
+        assert_eq!(*n1.node.ended.borrow(), None, "no leader has contacted n1");
         let mut opened = None;
         if opens_again {
-            opened = Some(open_session(&wires, &one).await);
+            opened = Some(open_session(&wires, &n1).await);
         } else {
             leader.send(&FromDialler::Link(ToNode::Poll)).unwrap();
         }
-        eventually("its end", || one.node.ended.borrow().is_some()).await;
-        let reason = one.node.ended.borrow().clone().unwrap();
+        eventually("n1 exits", || n1.node.ended.borrow().is_some()).await;
+        let reason = n1.node.ended.borrow().clone().unwrap();
         assert!(reason.contains("promised a later epoch"), "{reason}");
         drop(opened);
     }
@@ -321,8 +321,8 @@ async fn a_node_that_promised_a_void_epoch_exits_when_its_leader_returns() {
 async fn no_epoch_begins_on_a_node_that_has_a_leader() {
     tokio::time::pause();
     let wires = Wires::default();
-    let one = survivor(&wires).await;
-    let (_leader, cluster) = open_session(&wires, &one).await;
+    let n1 = start_lone_survivor(&wires).await;
+    let (_leader, cluster) = open_session(&wires, &n1).await;
     sleep(Duration::from_secs(1)).await;
     let begin = Call::Begin(BeginEpoch {
         cluster: ClusterId {
@@ -333,12 +333,12 @@ async fn no_epoch_begins_on_a_node_that_has_a_leader() {
         survivors: BTreeMap::new(),
         record: Vec::new(),
     });
-    let question = RpcRequest {
+    let request = RpcRequest {
         address: peer_address(1),
         call: begin,
         deadline: Instant::now() + Duration::from_secs(1),
     };
-    let answer = RpcClient::new(wires.network()).start().send(question).await;
+    let answer = RpcClient::new(wires.network()).start().send(request).await;
     let refused = answer.unwrap().unwrap_err().to_string();
     assert!(refused.contains("hears a leader"), "{refused}");
 }
@@ -347,44 +347,44 @@ async fn no_epoch_begins_on_a_node_that_has_a_leader() {
 async fn a_node_without_a_vote_reports_the_leader_of_its_session() {
     tokio::time::pause();
     let wires = Wires::default();
-    let _voters = three(&wires).await;
+    let _voters = start_three(&wires).await;
     let mut four = options(4);
     four.may_vote = false;
     let _four = Host::start(&wires, four, 4).await;
-    obtain("a witness", async || {
+    retry_until_ok("a witness", async || {
         let report = ask(&wires, 4, Call::GetRecoveryReport).await;
         let summary = match &report {
             Some(Answer::Testified(four)) => four.summary.as_ref(),
             _ => None,
         };
-        let hears = summary.is_some_and(|summary| summary.hears_leader);
-        hears.then_some(()).ok_or(report)
+        let hears_leader = summary.is_some_and(|summary| summary.hears_leader);
+        hears_leader.then_some(()).ok_or(report)
     })
     .await;
 }
 
 /// A fake survivor that takes the given numbers of seconds to promise and to begin.
-async fn slow_winner(wires: &Wires, report: RecoveryReport, (promises, begins): (u64, u64)) {
+async fn start_slow_winner(wires: &Wires, report: RecoveryReport, (promise_seconds, begin_seconds): (u64, u64)) {
     let network = wires.network();
     let mut listener = network.listen(&report.process.address).await.unwrap();
     tokio::task::spawn_local(async move {
         loop {
-            let mut asker = greet(listener.accept().await.unwrap().0).await.unwrap();
+            let mut connection = greet(listener.accept().await.unwrap().0).await.unwrap();
             let report = report.clone();
             tokio::task::spawn_local(async move {
-                while let Some(Ok(FromDialler::Call { id, call })) = asker.inbox.next().await {
+                while let Some(Ok(FromDialler::Call { id, call })) = connection.inbox.next().await {
                     let position = report.summary.as_ref().unwrap().position;
-                    let (answer, takes) = match call {
+                    let (answer, delay) = match call {
                         Call::GetRecoveryReport => (Answer::Testified(report.clone()), 0),
-                        Call::Promise(_) => (Answer::Promised(position), promises),
-                        Call::Begin(begin) => (Answer::Begun(begin.cluster.epoch << 40), begins),
+                        Call::Promise(_) => (Answer::Promised(position), promise_seconds),
+                        Call::Begin(begin) => (Answer::Begun(begin.cluster.epoch << 40), begin_seconds),
                         _ => continue,
                     };
-                    sleep(Duration::from_secs(takes)).await;
+                    sleep(Duration::from_secs(delay)).await;
                     let answer = Ok(answer);
                     let answer = FromListener::Answer { id, answer };
                     // The caller may have given up.
-                    let _ = asker.outbox.send_when_ready(&answer).await;
+                    let _ = connection.outbox.send_when_ready(&answer).await;
                 }
             });
         }
@@ -400,20 +400,20 @@ async fn a_winner_is_given_time_and_one_that_does_not_answer_may_have_begun() {
         ((20, 0), Some("n2 did not promise")),
         ((0, 20), Some("n2 may or may not have begun epoch 2")),
     ];
-    for (takes, refused) in cases {
+    for (delay, refused) in cases {
         let wires = Wires::default();
-        let mut hosts = three(&wires).await;
+        let mut hosts = start_three(&wires).await;
         let Some(Answer::Testified(mut report)) = ask(&wires, 2, Call::GetRecoveryReport).await
         else {
-            panic!("n2 lives");
+            panic!("n2 sent no recovery report");
         };
         hosts.truncate(1);
-        leaderless(&hosts[0]).await;
+        wait_until_leaderless(&hosts[0]).await;
         let summary = report.summary.as_mut().unwrap();
         // It has promised before, so the two nodes do not form a majority.
         (summary.hears_leader, summary.frozen, summary.promised) = (false, true, 1);
         summary.position.index += 1_000;
-        slow_winner(&wires, report, takes).await;
+        start_slow_winner(&wires, report, delay).await;
         let client = hosts[0].client(&wires);
         let dead = json!(["n3"]);
         let plan = recover(&client, json!({ "dead": dead })).await.unwrap();
@@ -421,7 +421,7 @@ async fn a_winner_is_given_time_and_one_that_does_not_answer_may_have_begun() {
         let confirmed = json!({ "dead": dead, "confirm": plan["confirm"] });
         let recovered = recover(&client, confirmed).await;
         match refused {
-            None => assert_eq!(recovered.unwrap()["revision"], 2 * FIRST, "{takes:?}"),
+            None => assert_eq!(recovered.unwrap()["revision"], 2 * EPOCH_1_REVISION, "{delay:?}"),
             Some(expected) => {
                 let refused = recovered.unwrap_err().to_string();
                 assert!(refused.contains(expected), "{refused}");
@@ -434,14 +434,14 @@ async fn a_winner_is_given_time_and_one_that_does_not_answer_may_have_begun() {
 async fn a_living_majority_is_not_recovered() {
     tokio::time::pause();
     let wires = Wires::default();
-    let mut hosts = three(&wires).await;
-    let asked = |hosts: &[Host]| hosts[0].client(&wires);
-    let refused = recover(&asked(&hosts), json!({"dead": ["n3"]})).await;
+    let mut hosts = start_three(&wires).await;
+    let first_client = |hosts: &[Host]| hosts[0].client(&wires);
+    let refused = recover(&first_client(&hosts), json!({"dead": ["n3"]})).await;
     let refused = refused.unwrap_err().to_string();
     assert!(refused.contains("nothing to recover"), "{refused}");
     drop(hosts.pop());
     sleep(Duration::from_secs(2)).await;
-    let refused = recover(&asked(&hosts), json!({"dead": ["n3"]})).await;
+    let refused = recover(&first_client(&hosts), json!({"dead": ["n3"]})).await;
     let refused = refused.unwrap_err().to_string();
     assert!(refused.contains("nothing to recover"), "{refused}");
 }
@@ -451,23 +451,23 @@ async fn a_living_majority_is_not_recovered() {
 async fn survivors_follow_the_winner_even_if_another_node_coordinates() {
     tokio::time::pause();
     let wires = Wires::default();
-    let mut hosts = three(&wires).await;
+    let mut hosts = start_three(&wires).await;
     for number in 4..=5 {
         hosts.push(Host::start(&wires, options(number), number.into()).await);
     }
-    let count = |host: &Host| {
+    let member_count = |host: &Host| {
         let known = host.node.known.borrow();
         known
             .as_ref()
             .map_or(0, |known| known.soft_state.configuration.contacts.len())
     };
-    eventually("five members", || hosts.iter().all(|host| count(host) == 5)).await;
+    eventually("five members", || hosts.iter().all(|host| member_count(host) == 5)).await;
     write(&hosts[0].client(&wires), "later").await;
     sleep(Duration::from_secs(2)).await;
     // The voters were n1 to n3. Of them n1 survives, and so do the standbys n4 and n5.
     hosts.drain(1..3);
-    leaderless(&hosts[0]).await;
-    leaderless(&hosts[2]).await;
+    wait_until_leaderless(&hosts[0]).await;
+    wait_until_leaderless(&hosts[2]).await;
     let client = hosts[2].client(&wires);
     let refused = recover(&client, json!({"dead": ["n2", "n3", "n4"]})).await;
     let refused = refused.unwrap_err().to_string();
@@ -477,21 +477,21 @@ async fn survivors_follow_the_winner_even_if_another_node_coordinates() {
     );
 
     let recovered = recover_without(&client, &["n2", "n3"]).await;
-    assert_eq!(recovered["record"]["winner"], "n1", "a voter among equals");
+    assert_eq!(recovered["record"]["winner"], "n1", "a voter wins a tie");
     assert_eq!(recovered["record"]["coordinator"], "n5");
     write(&client, "after").await;
-    voters(&client, 3).await;
+    wait_for_voters(&client, 3).await;
     // The recovered store still shows dead nodes as ready, so they are added as members and then removed again.
     members(&client, &["n1 leader", "n4 voter", "n5 voter"]).await;
     for host in &hosts {
         eventually("everybody is in the new epoch", || {
             let known = host.node.known.borrow();
             known.as_ref().is_some_and(|known| {
-                known.soft_state.cluster.epoch == 1 && known.view.revision() > FIRST
+                known.soft_state.cluster.epoch == 1 && known.view.revision() > EPOCH_1_REVISION
             })
         })
         .await;
-        assert_eq!(*host.node.ended.borrow(), None, "it goes on");
+        assert_eq!(*host.node.ended.borrow(), None, "the node keeps running");
         let list = host.client(&wires).get(CONFIG_MAPS).await.unwrap();
         assert_eq!(list["items"].as_array().unwrap().len(), 3);
     }
@@ -507,25 +507,25 @@ async fn survivors_follow_the_winner_even_if_another_node_coordinates() {
 async fn an_epoch_whose_winner_dies_at_once_is_skipped() {
     tokio::time::pause();
     let wires = Wires::default();
-    let one = survivor(&wires).await;
-    let client = one.client(&wires);
+    let n1 = start_lone_survivor(&wires).await;
+    let client = n1.client(&wires);
     recover_without(&client, &["n2", "n3"]).await;
     let two = Host::start(&wires, options(2), 22).await;
     let three = Host::start(&wires, options(3), 33).await;
-    voters(&client, 3).await;
+    wait_for_voters(&client, 3).await;
     write(&client, "after").await;
-    drop(one);
+    drop(n1);
     drop(two);
-    leaderless(&three).await;
+    wait_until_leaderless(&three).await;
     let client = three.client(&wires);
     let recovered = recover_without(&client, &["n1", "n2"]).await;
     assert_eq!(recovered["record"]["epoch"], 2);
     assert_eq!(recovered["revision"], 2_u64 << 40);
-    let status = obtain("the status", || client.get(STATUS)).await;
+    let status = retry_until_ok("the status", || client.get(STATUS)).await;
     assert_eq!(status["epoch"], 2);
     for name in ["before", "after"] {
         let path = format!("{CONFIG_MAPS}/{name}");
-        obtain("both", || client.get(&path)).await;
+        retry_until_ok("the ConfigMap", || client.get(&path)).await;
     }
     assert_eq!(
         three.node.known.borrow().as_ref().unwrap().soft_state.role,

@@ -5,7 +5,7 @@ use tokio::time::{Duration, sleep};
 
 use crate::actors::archive::{Header, decode};
 use crate::actors::leader::manifests::Manifest;
-use crate::actors::testing::host::{Host, env, eventually, obtain, options};
+use crate::actors::testing::host::{Host, env, eventually, retry_until_ok, options};
 use crate::actors::testing::network::Wires;
 use crate::actors::testing::objects::MemoryObjectStore;
 use crate::cli::client::{Client, Patch};
@@ -15,13 +15,13 @@ const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 pub(super) const RECOVERY: &str = "/kagero/v1/recovery";
 const STATUS: &str = "/kagero/v1/status";
 /// The first revision of epoch 1.
-const FIRST: u64 = 1 << 40;
+const EPOCH_1_REVISION: u64 = 1 << 40;
 
 pub(super) async fn write(client: &Client, name: &str) -> u64 {
     let object = json!({
         "apiVersion": "v1", "kind": "ConfigMap", "metadata": { "name": name }, "data": { "a": "b" },
     });
-    revision(&obtain("a write", || client.post(CONFIG_MAPS, &object)).await)
+    revision(&retry_until_ok("a write", || client.post(CONFIG_MAPS, &object)).await)
 }
 
 pub(super) fn revision(object: &Value) -> u64 {
@@ -36,12 +36,12 @@ pub(super) async fn start(
     seed: u64,
 ) -> Host {
     let mut env = env(wires, seed);
-    env.objects = Some(bucket.edge());
+    env.objects = Some(bucket.as_objects());
     Host::start_in(env, options).await
 }
 
 /// Three seeds with an archive, which may or may not form a cluster.
-pub(super) async fn seeds(wires: &Wires, bucket: &MemoryObjectStore, seed: u64) -> Vec<Host> {
+pub(super) async fn start_seeds(wires: &Wires, bucket: &MemoryObjectStore, seed: u64) -> Vec<Host> {
     let mut hosts = Vec::new();
     for number in 1..=3 {
         hosts.push(start(wires, bucket, options(number), seed + u64::from(number)).await);
@@ -49,8 +49,8 @@ pub(super) async fn seeds(wires: &Wires, bucket: &MemoryObjectStore, seed: u64) 
     hosts
 }
 
-pub(super) async fn three(wires: &Wires, bucket: &MemoryObjectStore, seed: u64) -> Vec<Host> {
-    let hosts = seeds(wires, bucket, seed).await;
+pub(super) async fn start_three(wires: &Wires, bucket: &MemoryObjectStore, seed: u64) -> Vec<Host> {
+    let hosts = start_seeds(wires, bucket, seed).await;
     eventually("a leader", || hosts.iter().any(Host::leads)).await;
     hosts
 }
@@ -70,7 +70,7 @@ pub(super) fn snapshots(bucket: &MemoryObjectStore) -> Vec<(String, Header)> {
 
 /// Waits until a state of at least this revision is saved; returns the newest snapshot's name and revision.
 pub(super) async fn wait_for_snapshot(bucket: &MemoryObjectStore, revision: u64) -> (String, u64) {
-    eventually("it is kept", || {
+    eventually("a snapshot", || {
         snapshots(bucket)
             .last()
             .is_some_and(|(_, newest)| newest.revision >= revision)
@@ -81,15 +81,15 @@ pub(super) async fn wait_for_snapshot(bucket: &MemoryObjectStore, revision: u64)
 }
 
 pub(super) async fn status(client: &Client) -> Value {
-    obtain("the status", || client.get(STATUS)).await
+    retry_until_ok("the status", || client.get(STATUS)).await
 }
 
-pub(super) async fn voters(client: &Client, wanted: usize) {
-    obtain("the voters", async || {
+pub(super) async fn wait_for_voters(client: &Client, wanted: usize) {
+    retry_until_ok("the voters", async || {
         let status = status(client).await;
         let members = status["members"].as_array().unwrap();
-        let votes = |member: &&Value| member["role"] == "leader" || member["role"] == "voter";
-        let count = members.iter().filter(votes).count();
+        let is_voter = |member: &&Value| member["role"] == "leader" || member["role"] == "voter";
+        let count = members.iter().filter(is_voter).count();
         (count == wanted)
             .then_some(())
             .ok_or_else(|| status.to_string())
@@ -99,7 +99,7 @@ pub(super) async fn voters(client: &Client, wanted: usize) {
 
 pub(super) async fn exists(client: &Client, name: &str) -> bool {
     let path = format!("{CONFIG_MAPS}/{name}");
-    obtain("an answer", async || match client.get(&path).await {
+    retry_until_ok("an answer", async || match client.get(&path).await {
         Ok(_) => Ok(true),
         Err(error) if error.code() == Some(404) => Ok(false),
         Err(error) => Err(error.to_string()),
@@ -116,7 +116,7 @@ pub(super) fn epoch(host: &Host) -> Option<u64> {
 async fn after_a_total_loss_the_newest_snapshot_is_restored() {
     tokio::time::pause();
     let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
-    let hosts = three(&wires, &bucket, 0).await;
+    let hosts = start_three(&wires, &bucket, 0).await;
     let client = hosts[0].client(&wires);
     let before = status(&client).await;
     let written = write(&client, "kept").await;
@@ -125,9 +125,9 @@ async fn after_a_total_loss_the_newest_snapshot_is_restored() {
     drop(hosts);
     sleep(Duration::from_secs(30)).await;
 
-    let hosts = three(&wires, &bucket, 100).await;
+    let hosts = start_three(&wires, &bucket, 100).await;
     let client = hosts[1].client(&wires);
-    voters(&client, 3).await;
+    wait_for_voters(&client, 3).await;
     assert!(exists(&client, "kept").await);
     assert!(!exists(&client, "lost").await);
     let after = status(&client).await;
@@ -143,7 +143,7 @@ async fn after_a_total_loss_the_newest_snapshot_is_restored() {
         "{lost}"
     );
     let path = "/api/v1/namespaces/kube-system/configmaps/kagero-restore-1";
-    assert_eq!(revision(&client.get(path).await.unwrap()), FIRST);
+    assert_eq!(revision(&client.get(path).await.unwrap()), EPOCH_1_REVISION);
     let mut watch = client
         .watch(&format!(
             "{CONFIG_MAPS}?watch=true&resourceVersion={written}"
@@ -152,7 +152,7 @@ async fn after_a_total_loss_the_newest_snapshot_is_restored() {
         .unwrap();
     let event = watch.next(Duration::from_secs(30)).await.unwrap().unwrap();
     assert_eq!(event["object"]["code"], 410, "{event}");
-    assert!(write(&client, "lost").await > FIRST);
+    assert!(write(&client, "lost").await > EPOCH_1_REVISION);
     assert_eq!(bucket.names("generations/").len(), 2);
 }
 
@@ -161,11 +161,11 @@ async fn after_a_total_loss_the_newest_snapshot_is_restored() {
 async fn without_a_snapshot_everything_is_lost_and_the_loss_is_reported() {
     tokio::time::pause();
     let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
-    drop(three(&wires, &bucket, 0).await);
+    drop(start_three(&wires, &bucket, 0).await);
     assert_eq!(snapshots(&bucket).len(), 0);
-    let hosts = three(&wires, &bucket, 100).await;
+    let hosts = start_three(&wires, &bucket, 100).await;
     let client = hosts[0].client(&wires);
-    voters(&client, 3).await;
+    wait_for_voters(&client, 3).await;
     let status = status(&client).await;
     assert_eq!(
         (&status["epoch"], &status["restore"]["source"]),
@@ -173,14 +173,14 @@ async fn without_a_snapshot_everything_is_lost_and_the_loss_is_reported() {
     );
     let lost = status["restore"]["mayBeLost"].as_str().unwrap();
     assert!(lost.starts_with("everything"), "{lost}");
-    assert!(write(&client, "first").await > FIRST);
+    assert!(write(&client, "first").await > EPOCH_1_REVISION);
 }
 
 #[actix::test]
 async fn a_damaged_snapshot_is_skipped_and_reported() {
     tokio::time::pause();
     let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
-    let hosts = three(&wires, &bucket, 0).await;
+    let hosts = start_three(&wires, &bucket, 0).await;
     let client = hosts[0].client(&wires);
     let written = write(&client, "older").await;
     let (older, _) = wait_for_snapshot(&bucket, written).await;
@@ -190,7 +190,7 @@ async fn a_damaged_snapshot_is_skipped_and_reported() {
     drop(hosts);
     bucket.damage(&newer);
 
-    let hosts = three(&wires, &bucket, 100).await;
+    let hosts = start_three(&wires, &bucket, 100).await;
     let client = hosts[0].client(&wires);
     let record = status(&client).await["restore"].clone();
     let source = record["source"].as_str().unwrap();
@@ -208,7 +208,7 @@ async fn a_damaged_snapshot_is_skipped_and_reported() {
 async fn only_changed_states_are_saved_and_old_snapshots_are_pruned() {
     tokio::time::pause();
     let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
-    let hosts = three(&wires, &bucket, 0).await;
+    let hosts = start_three(&wires, &bucket, 0).await;
     let client = hosts[0].client(&wires);
     for name in ["a", "b", "c", "d", "e"] {
         let written = write(&client, name).await;
@@ -218,10 +218,10 @@ async fn only_changed_states_are_saved_and_old_snapshots_are_pruned() {
     sleep(Duration::from_secs(60)).await;
     let names = bucket.names("snapshots/");
     assert_eq!(names.len(), 3, "{names:?}");
-    let asked = bucket.asked.get();
+    let operations = bucket.operation_count.get();
     sleep(Duration::from_secs(60)).await;
     assert_eq!(bucket.names("snapshots/"), names);
-    assert_eq!(bucket.asked.get(), asked, "nobody asks for nothing");
+    assert_eq!(bucket.operation_count.get(), operations, "an idle cluster does not use the store");
     assert_eq!(epoch(&hosts[0]), Some(0));
 }
 
@@ -230,8 +230,8 @@ async fn only_changed_states_are_saved_and_old_snapshots_are_pruned() {
 async fn a_failed_deletion_does_not_cause_another_snapshot() {
     tokio::time::pause();
     let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
-    bucket.keeps_all.set(true);
-    let hosts = three(&wires, &bucket, 0).await;
+    bucket.fails_deletes.set(true);
+    let hosts = start_three(&wires, &bucket, 0).await;
     let client = hosts[0].client(&wires);
     for name in ["a", "b", "c", "d", "e"] {
         let written = write(&client, name).await;
@@ -239,24 +239,24 @@ async fn a_failed_deletion_does_not_cause_another_snapshot() {
     }
     assert!(bucket.names("snapshots/").len() > 3);
     sleep(Duration::from_secs(30)).await;
-    let asked = bucket.asked.get();
+    let operations = bucket.operation_count.get();
     sleep(Duration::from_secs(60)).await;
-    assert_eq!(bucket.asked.get(), asked, "nothing has changed");
+    assert_eq!(bucket.operation_count.get(), operations, "nothing has changed");
 }
 
 #[actix::test]
 async fn a_failing_archive_is_reported_and_retried() {
     tokio::time::pause();
     let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
-    let hosts = three(&wires, &bucket, 0).await;
+    let hosts = start_three(&wires, &bucket, 0).await;
     let client = hosts[0].client(&wires);
     let written = write(&client, "a").await;
     wait_for_snapshot(&bucket, written).await;
     bucket.broken.set(true);
     let written = write(&client, "b").await;
-    let reason = |wanted: &'static str| {
+    let wait_for_event = |wanted: &'static str| {
         let client = client.clone();
-        obtain("an event", async move || {
+        retry_until_ok("an event", async move || {
             let events = client.get("/api/v1/namespaces/default/events").await;
             let events = events.map_err(|error| error.to_string())?;
             let mut events = events["items"].as_array().unwrap().iter();
@@ -266,12 +266,12 @@ async fn a_failing_archive_is_reported_and_retried() {
                 .ok_or_else(|| wanted.to_owned())
         })
     };
-    let message = reason("SnapshotFailed").await;
+    let message = wait_for_event("SnapshotFailed").await;
     assert!(message.contains("out of order"), "{message}");
-    let asked = bucket.asked.get();
+    let operations = bucket.operation_count.get();
     sleep(Duration::from_secs(60)).await;
-    let often = bucket.asked.get() - asked;
-    assert!((4..=12).contains(&often), "{often} attempts in a minute");
+    let attempts = bucket.operation_count.get() - operations;
+    assert!((4..=12).contains(&attempts), "{attempts} attempts in a minute");
     let leader = hosts.iter().find(|host| host.leads()).unwrap();
     let metrics = leader.client(&wires).text("/metrics").await.unwrap();
     let failures = metrics
@@ -287,19 +287,19 @@ async fn a_failing_archive_is_reported_and_retried() {
     assert!(failures >= 5.0, "{failures}");
     bucket.broken.set(false);
     wait_for_snapshot(&bucket, written).await;
-    reason("SnapshotSaved").await;
+    wait_for_event("SnapshotSaved").await;
 }
 
 #[actix::test]
 async fn no_cluster_forms_while_the_archive_cannot_be_read() {
     tokio::time::pause();
     let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
-    let hosts = three(&wires, &bucket, 0).await;
+    let hosts = start_three(&wires, &bucket, 0).await;
     let written = write(&hosts[0].client(&wires), "kept").await;
     wait_for_snapshot(&bucket, written).await;
     drop(hosts);
     bucket.broken.set(true);
-    let hosts = seeds(&wires, &bucket, 100).await;
+    let hosts = start_seeds(&wires, &bucket, 100).await;
     sleep(Duration::from_secs(60)).await;
     assert!(hosts.iter().all(|host| epoch(host).is_none()));
     bucket.broken.set(false);
@@ -311,42 +311,42 @@ async fn no_cluster_forms_while_the_archive_cannot_be_read() {
 #[actix::test]
 async fn the_archive_of_a_cluster_with_other_seeds_is_not_restored() {
     tokio::time::pause();
-    let (wires, bucket, far) = (
+    let (wires, bucket, other_wires) = (
         Wires::default(),
         MemoryObjectStore::default(),
         Wires::default(),
     );
-    let hosts = three(&wires, &bucket, 0).await;
+    let hosts = start_three(&wires, &bucket, 0).await;
     let written = write(&hosts[0].client(&wires), "kept").await;
     wait_for_snapshot(&bucket, written).await;
-    let alone = |init| {
+    let standalone_options = |init| {
         let mut other = options(9);
         other.seeds = vec![other.listen.clone()];
         other.init = init;
         other
     };
-    let other = start(&far, &bucket, alone(false), 9).await;
+    let other = start(&other_wires, &bucket, standalone_options(false), 9).await;
     sleep(Duration::from_secs(60)).await;
     assert_eq!(epoch(&other), None);
     assert_eq!(bucket.names("generations/").len(), 1);
     drop(other);
 
     // `--init` overrides this. From then on the first cluster saves nothing, so that the two states do not mix.
-    let other = start(&far, &bucket, alone(true), 99).await;
-    eventually("it leads", || other.leads()).await;
+    let other = start(&other_wires, &bucket, standalone_options(true), 99).await;
+    eventually("the node leads", || other.leads()).await;
     assert_eq!(epoch(&other), Some(1));
-    let client = other.client(&far);
+    let client = other.client(&other_wires);
     assert!(exists(&client, "kept").await);
     let written = write(&client, "second").await;
     wait_for_snapshot(&bucket, written).await;
     let written = write(&hosts[0].client(&wires), "first").await;
     sleep(Duration::from_secs(60)).await;
-    let kept = snapshots(&bucket);
-    assert_eq!(kept.last().unwrap().1.epoch, 1);
-    let first = kept.iter().filter(|(_, header)| header.epoch == 0);
+    let saved = snapshots(&bucket);
+    assert_eq!(saved.last().unwrap().1.epoch, 1);
+    let first = saved.iter().filter(|(_, header)| header.epoch == 0);
     let late = first.filter(|(_, header)| header.revision >= written);
-    assert_eq!(late.count(), 0, "the first cluster keeps nothing any more");
-    let refused = json!({"dead": ["n2", "n3"]});
+    assert_eq!(late.count(), 0, "the first cluster saves nothing any more");
+    let request = json!({"dead": ["n2", "n3"]});
     let mut hosts = hosts;
     hosts.truncate(1);
     sleep(Duration::from_secs(10)).await;
@@ -354,7 +354,7 @@ async fn the_archive_of_a_cluster_with_other_seeds_is_not_restored() {
         .client(&wires)
         .with_deadline(Duration::from_secs(60));
     let refused = client
-        .post(RECOVERY, &refused)
+        .post(RECOVERY, &request)
         .await
         .unwrap_err()
         .to_string();
@@ -369,7 +369,7 @@ async fn the_archive_of_a_cluster_with_other_seeds_is_not_restored() {
 async fn no_restore_beside_a_living_cluster() {
     tokio::time::pause();
     let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
-    let hosts = three(&wires, &bucket, 0).await;
+    let hosts = start_three(&wires, &bucket, 0).await;
     let written = write(&hosts[0].client(&wires), "kept").await;
     wait_for_snapshot(&bucket, written).await;
     let mut other = options(9);
@@ -387,23 +387,23 @@ async fn no_restore_beside_a_living_cluster() {
 async fn empty_seeds_wait_for_the_operator_if_there_is_a_survivor() {
     tokio::time::pause();
     let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
-    let hosts = three(&wires, &bucket, 0).await;
-    let four = start(&wires, &bucket, options(4), 4).await;
+    let hosts = start_three(&wires, &bucket, 0).await;
+    let standby = start(&wires, &bucket, options(4), 4).await;
     let written = write(&hosts[0].client(&wires), "kept").await;
-    let holds = || {
-        let known = four.node.known.borrow();
+    let has_write = || {
+        let known = standby.node.known.borrow();
         let known = known.as_ref();
         known.is_some_and(|known| known.view.revision() >= written)
     };
-    eventually("the standby has it", holds).await;
+    eventually("the standby has the write", has_write).await;
     // Wait until its registration is saved too.
     sleep(Duration::from_secs(60)).await;
     drop(hosts);
-    let hosts = seeds(&wires, &bucket, 100).await;
+    let hosts = start_seeds(&wires, &bucket, 100).await;
     sleep(Duration::from_secs(60)).await;
     assert!(hosts.iter().all(|host| epoch(host).is_none()));
-    assert!(holds(), "the survivor still has it");
-    drop(four);
+    assert!(has_write(), "the survivor still has the write");
+    drop(standby);
     eventually("a leader", || hosts.iter().any(Host::leads)).await;
     assert!(exists(&hosts[0].client(&wires), "kept").await);
 }
@@ -431,7 +431,7 @@ async fn one_of_two_simultaneous_single_node_restores_wins() {
 async fn a_recovery_claims_its_epoch() {
     tokio::time::pause();
     let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
-    let mut hosts = three(&wires, &bucket, 0).await;
+    let mut hosts = start_three(&wires, &bucket, 0).await;
     write(&hosts[0].client(&wires), "before").await;
     sleep(Duration::from_secs(2)).await;
     hosts.truncate(1);
@@ -450,7 +450,7 @@ async fn a_recovery_claims_its_epoch() {
     assert!(refused.contains("no recovery was started"), "{refused}");
     bucket.broken.set(false);
     client.post(RECOVERY, &request).await.unwrap();
-    eventually("it leads", || hosts[0].leads()).await;
+    eventually("the node leads", || hosts[0].leads()).await;
     assert_eq!(epoch(&hosts[0]), Some(1));
     let claims = bucket.names("generations/");
     let claim: Value = serde_json::from_slice(&bucket.objects.borrow()[&claims[1]]).unwrap();
@@ -460,8 +460,8 @@ async fn a_recovery_claims_its_epoch() {
     );
 }
 
-fn manifest(at: usize, object: Value) -> Manifest {
-    Manifest::new(format!("all.yaml, document {at}"), object).unwrap()
+fn manifest(document: usize, object: Value) -> Manifest {
+    Manifest::new(format!("all.yaml, document {document}"), object).unwrap()
 }
 
 fn manifests() -> Vec<Manifest> {
@@ -474,12 +474,12 @@ fn manifests() -> Vec<Manifest> {
     let bad = json!({
         "apiVersion": "apps/v1", "kind": "Deployment", "metadata": { "name": "bad" }, "spec": {},
     });
-    let mine = json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": { "name": "mine" } });
+    let namespace = json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": { "name": "mine" } });
     vec![
         manifest(1, config_map("one", "mine", json!({ "a": "manifest" }))),
         manifest(2, bad),
         manifest(3, config_map("two", "default", json!({ "a": "manifest" }))),
-        manifest(4, mine),
+        manifest(4, namespace),
     ]
 }
 
@@ -497,16 +497,16 @@ async fn manifests_are_applied_once_after_each_bootstrap() {
         eventually("a leader", || hosts.iter().any(Host::leads)).await;
         hosts
     };
-    let mark = async |client: &Client, epoch: u64| {
+    let wait_for_marker = async |client: &Client, epoch: u64| {
         let path = format!("/api/v1/namespaces/kube-system/configmaps/kagero-manifests-{epoch}");
-        obtain("the mark", || client.get(&path)).await
+        retry_until_ok("the marker", || client.get(&path)).await
     };
     let two = format!("{CONFIG_MAPS}/two");
     let mut hosts = with_manifests(0).await;
     let client = hosts[0].client(&wires);
-    let done = mark(&client, 0).await;
+    let marker = wait_for_marker(&client, 0).await;
     assert_eq!(
-        (&done["data"]["applied"], &done["data"]["refused"]),
+        (&marker["data"]["applied"], &marker["data"]["refused"]),
         (&json!("3"), &json!("1"))
     );
     client
@@ -540,7 +540,7 @@ async fn manifests_are_applied_once_after_each_bootstrap() {
     // The next bootstrap merges the manifests into the restored state.
     let hosts = with_manifests(100).await;
     let client = hosts[0].client(&wires);
-    mark(&client, 1).await;
+    wait_for_marker(&client, 1).await;
     let merged = client.get(&two).await.unwrap();
     assert_eq!(merged["data"], json!({ "a": "manifest", "b": "mine" }));
 }
@@ -550,23 +550,23 @@ async fn manifests_are_applied_once_after_each_bootstrap() {
 async fn manifests_are_not_applied_late() {
     tokio::time::pause();
     let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
-    let hosts = three(&wires, &bucket, 0).await;
+    let hosts = start_three(&wires, &bucket, 0).await;
     let client = hosts[0].client(&wires);
     let path = "/api/v1/namespaces/kube-system/configmaps/kagero-manifests-0";
-    let mark = obtain("the mark", || client.get(path)).await;
-    assert!(mark["data"]["said"].is_string(), "{mark}");
-    let mut with_files = options(4);
-    with_files.manifests = manifests();
-    let with_files = start(&wires, &bucket, with_files, 4).await;
-    voters(&client, 3).await;
-    eventually("a standby", || epoch(&with_files) == Some(0)).await;
+    let marker = retry_until_ok("the marker", || client.get(path)).await;
+    assert!(marker["data"]["said"].is_string(), "{marker}");
+    let mut with_manifests = options(4);
+    with_manifests.manifests = manifests();
+    let with_manifests = start(&wires, &bucket, with_manifests, 4).await;
+    wait_for_voters(&client, 3).await;
+    eventually("a standby", || epoch(&with_manifests) == Some(0)).await;
     // It is the only node without a termination notice.
     for name in ["n1", "n2", "n3"] {
         let notice = json!({ "node": name, "inMs": 600_000 });
         let path = "/kagero/v1/evictions";
-        obtain("a notice", || client.post(path, &notice)).await;
+        retry_until_ok("a notice", || client.post(path, &notice)).await;
     }
-    eventually("it leads", || with_files.leads()).await;
+    eventually("the node leads", || with_manifests.leads()).await;
     sleep(Duration::from_secs(20)).await;
-    assert!(!exists(&with_files.client(&wires), "two").await);
+    assert!(!exists(&with_manifests.client(&wires), "two").await);
 }

@@ -19,7 +19,7 @@ use crate::actors::protocol::recovery::{BeginEpoch, MakePromise, Promise};
 use crate::actors::protocol::streams::ToPod;
 use crate::actors::protocol::wire::{Answer, Call, FromDialler, FromListener, Identity, ToNode};
 use crate::actors::protocol::workers::{CertificateRequest, PodCertificateWish, PodName};
-use crate::actors::testing::host::{Host, contact, env, eventually, obtain, options, peer_address};
+use crate::actors::testing::host::{Host, contact, env, eventually, retry_until_ok, options, peer_address};
 use crate::actors::testing::network::Wires;
 use crate::cli::client::Client;
 use crate::env::clock::{Clock, SystemClock};
@@ -34,7 +34,7 @@ pub(super) fn secret() -> ClusterSecret {
     ClusterSecret::parse(&"0123456789abcdef".repeat(2)).unwrap()
 }
 
-fn allowed() -> Allowed {
+fn token_scope() -> Allowed {
     Allowed {
         token: "spot".to_owned(),
         nodes: vec!["n4".to_owned()],
@@ -44,11 +44,11 @@ fn allowed() -> Allowed {
 }
 
 pub(super) fn worker() -> Speaker {
-    process(1)
+    worker_process(1)
 }
 
 /// The identity in the certificate of the worker's process with this number.
-pub(super) fn process(number: u8) -> Speaker {
+pub(super) fn worker_process(number: u8) -> Speaker {
     let wish = WorkersWish {
         node: "n4".to_owned(),
         labels: BTreeMap::new(),
@@ -56,7 +56,7 @@ pub(super) fn process(number: u8) -> Speaker {
     let now = SystemTime::from(SystemClock::new().wall());
     let key = OwnKey::new([number; 32]);
     let chain =
-        JoinTokens::new(&secret()).certify((&allowed(), &wish), (&key.public, None), now, [2; 32]);
+        JoinTokens::new(&secret()).certify((&token_scope(), &wish), (&key.public, None), now, [2; 32]);
     Speaker::Worker(Rc::new(
         WorkerCertificate::read(&chain.unwrap()[0]).unwrap(),
     ))
@@ -65,8 +65,8 @@ pub(super) fn process(number: u8) -> Speaker {
 /// A member that is a cluster of its own, and a worker.
 pub(super) async fn member_and_worker(wires: &Wires) -> (Host, Host) {
     let start = async |number: u16, speaker: Speaker| {
-        let mut edges = env(wires, number.into());
-        edges.network = wires.network_as(speaker.clone(), &secret());
+        let mut node_env = env(wires, number.into());
+        node_env.network = wires.network_as(speaker.clone(), &secret());
         let mut options = options(number);
         options.seeds = vec![peer_address(1)];
         options.init = speaker == Speaker::Member;
@@ -74,7 +74,7 @@ pub(super) async fn member_and_worker(wires: &Wires) -> (Host, Host) {
         if speaker != Speaker::Member {
             options.pod_cidr = "192.0.2.0/24".to_owned();
         }
-        Host::start_in(edges, options).await
+        Host::start_in(node_env, options).await
     };
     let member = start(1, Speaker::Member).await;
     eventually("a leader", || member.leads()).await;
@@ -82,8 +82,8 @@ pub(super) async fn member_and_worker(wires: &Wires) -> (Host, Host) {
     (member, worker)
 }
 
-pub(super) async fn node(client: &Client) -> Value {
-    obtain("the worker is ready", async || {
+pub(super) async fn wait_for_worker_node(client: &Client) -> Value {
+    retry_until_ok("the worker is ready", async || {
         let node = client.get("/api/v1/nodes/n4").await;
         let node = node.map_err(|error| error.to_string())?;
         let ready = node["status"]["conditions"][0]["status"] == "True";
@@ -95,16 +95,16 @@ pub(super) async fn node(client: &Client) -> Value {
 }
 
 /// A pod on a node. Both have the same ServiceAccount.
-async fn pod(client: &Client, name: &str, node: &str) -> PodName {
+async fn create_pod(client: &Client, name: &str, node: &str) -> PodName {
     let pod = json!({
         "metadata": {"name": name},
         "spec": {"nodeName": node, "containers": [{"name": "c", "image": "i"}]},
     });
-    let made = obtain("a pod", || client.post(PODS, &pod)).await;
+    let created = retry_until_ok("a pod", || client.post(PODS, &pod)).await;
     PodName {
         namespace: "default".to_owned(),
         name: name.to_owned(),
-        uid: made["metadata"]["uid"].as_str().unwrap().to_owned(),
+        uid: created["metadata"]["uid"].as_str().unwrap().to_owned(),
     }
 }
 
@@ -250,18 +250,18 @@ async fn stolen_worker_reads_only_what_its_pods_may_read() {
     let wires = Wires::default();
     let (member, _worker) = member_and_worker(&wires).await;
     let client = member.client(&wires);
-    let node = node(&client).await;
+    let node = wait_for_worker_node(&client).await;
     assert_eq!(
         node["metadata"]["labels"]["pool"], "spot",
-        "as its token says"
+        "the label comes from the token"
     );
     let (own, other) = (
-        pod(&client, "own", "n4").await,
-        pod(&client, "other", "n1").await,
+        create_pod(&client, "own", "n4").await,
+        create_pod(&client, "other", "n1").await,
     );
     let thief = wires.network_as(worker(), &secret());
     let Ok(Answer::Tokens(tokens)) = ask(&*thief, Call::GetTokens(own)).await else {
-        panic!("they are its pod's");
+        panic!("a worker must get its own pod's tokens");
     };
     assert_eq!(tokens.len(), 1);
     let calls = calls(other);
@@ -292,12 +292,12 @@ async fn a_stolen_token_gives_no_access_to_a_living_workers_data() {
     let wires = Wires::default();
     let (member, worker) = member_and_worker(&wires).await;
     let client = member.client(&wires);
-    node(&client).await;
-    let own = pod(&client, "own", "n4").await;
-    let thief = wires.network_as(process(2), &secret());
+    wait_for_worker_node(&client).await;
+    let own = create_pod(&client, "own", "n4").await;
+    let thief = wires.network_as(worker_process(2), &secret());
     let refused = ask(&*thief, Call::GetTokens(own)).await.unwrap_err();
     assert_eq!(refused.code, 404, "its pods' tokens: {refused:?}");
-    let again = Call::GetCertificate(Box::new(CertificateRequest {
+    let renewal = Call::GetCertificate(Box::new(CertificateRequest {
         token: "none".to_owned(),
         wish: WorkersWish {
             node: "n4".to_owned(),
@@ -305,22 +305,22 @@ async fn a_stolen_token_gives_no_access_to_a_living_workers_data() {
         },
         public_key: OwnKey::new([3; 32]).public.into(),
     }));
-    let refused = ask(&*thief, again).await.unwrap_err();
+    let refused = ask(&*thief, renewal).await.unwrap_err();
     assert_eq!(refused.code, 403, "a renewal without a Node: {refused:?}");
     let holder = || worker.node.id.to_string();
     for (number, address) in [(5, peer_address(4)), (6, peer_address(6))] {
-        let mut edges = env(&wires, number.into());
-        edges.network = wires.network_as(process(2), &secret());
+        let mut node_env = env(&wires, number.into());
+        node_env.network = wires.network_as(worker_process(2), &secret());
         let mut options = options(number);
         (options.name, options.machine_id) = ("n4".to_owned(), "machine-4".to_owned());
         (options.seeds, options.advertise) = (vec![peer_address(1)], Some(address.clone()));
         options.pod_cidr = "192.0.2.0/24".to_owned();
-        let _thief = Host::start_in(edges, options).await;
+        let _thief = Host::start_in(node_env, options).await;
         for _ in 0..20 {
             tokio::time::sleep(Duration::from_secs(1)).await;
             let node = client.get("/api/v1/nodes/n4").await.unwrap();
-            let of = &node["metadata"]["annotations"][INCARNATION];
-            assert_eq!(*of, holder(), "its name, at {address}");
+            let incarnation = &node["metadata"]["annotations"][INCARNATION];
+            assert_eq!(*incarnation, holder(), "the name was taken from {address}");
         }
     }
     assert_eq!(*worker.node.ended.borrow(), None);
@@ -332,7 +332,7 @@ async fn a_worker_does_not_choose_the_range_of_its_pods() {
     tokio::time::pause();
     let wires = Wires::default();
     let (member, _worker) = member_and_worker(&wires).await;
-    let node = node(&member.client(&wires)).await;
+    let node = wait_for_worker_node(&member.client(&wires)).await;
     let range = node["spec"]["podCIDR"].as_str().unwrap();
     assert!(range.starts_with("10.42."), "{range}");
 }
@@ -343,7 +343,7 @@ async fn revoked_worker_is_cut_off_within_seconds() {
     let wires = Wires::default();
     let (member, _worker) = member_and_worker(&wires).await;
     let client = member.client(&wires);
-    node(&client).await;
+    wait_for_worker_node(&client).await;
     let thief = wires.network_as(worker(), &secret());
     let (outbox, mut inbox) = dial(&*thief, &peer_address(1), None).await.unwrap();
     outbox.send(&FromDialler::Follow).unwrap();
@@ -353,12 +353,12 @@ async fn revoked_worker_is_cut_off_within_seconds() {
     ));
     let revoked = json!({"metadata": {"name": "kagero-revoked"}, "data": {"tokens": "spot"}});
     let maps = "/api/v1/namespaces/kube-system/configmaps";
-    obtain("it is revoked", || client.post(maps, &revoked)).await;
+    retry_until_ok("the revocation", || client.post(maps, &revoked)).await;
     let ended = async { while let Some(Ok(_)) = inbox.next().await {} };
     timeout(Duration::from_secs(5), ended).await.unwrap();
     assert_eq!(ask(&*thief, Call::Who).await.unwrap_err().code, 403);
-    let again = CertificateRequest {
-        token: JoinTokens::new(&secret()).sign(&allowed()),
+    let renewal = CertificateRequest {
+        token: JoinTokens::new(&secret()).sign(&token_scope()),
         wish: WorkersWish {
             node: "n4".to_owned(),
             labels: BTreeMap::new(),
@@ -366,7 +366,7 @@ async fn revoked_worker_is_cut_off_within_seconds() {
         public_key: OwnKey::new([1; 32]).public.into(),
     };
     let stranger = wires.network_as(Speaker::Stranger, &secret());
-    let refused = ask(&*stranger, Call::GetCertificate(Box::new(again))).await;
+    let refused = ask(&*stranger, Call::GetCertificate(Box::new(renewal))).await;
     assert!(refused.unwrap_err().message.contains("was revoked"));
 }
 
@@ -431,7 +431,7 @@ fn a_worker_is_not_believed_about_its_vote_and_its_quota() {
         replicas: Vec::new(),
     });
     let Some(Answer::Who(identity)) = reported.believed(&worker()) else {
-        panic!("it has told its own name");
+        panic!("the worker's own name must be accepted");
     };
     assert_eq!(
         (identity.contact.may_vote, identity.contact.state_quota),
@@ -446,12 +446,12 @@ async fn a_worker_that_answers_unasked_loses_the_connection() {
     let network = wires.network_as(worker(), &secret());
     let mut listener = network.listen(&address).await.unwrap();
     let client = RpcClient::new(wires.network_as(Speaker::Member, &secret())).start();
-    let asked = client.send(RpcRequest {
+    let response = client.send(RpcRequest {
         address,
         call: Call::Who,
         deadline: Instant::now() + Duration::from_secs(60),
     });
-    let lying = async {
+    let unasked_reply = async {
         let greeted = greet(listener.accept().await.unwrap().0).await.unwrap();
         let answer = Ok(Answer::Formed);
         let sent = greeted
@@ -460,6 +460,6 @@ async fn a_worker_that_answers_unasked_loses_the_connection() {
         sent.unwrap();
         greeted
     };
-    let (asked, _open) = tokio::join!(timeout(Duration::from_secs(2), asked), lying);
-    assert!(matches!(asked, Ok(Ok(Err(RpcError::Lost(_))))));
+    let (response, _open) = tokio::join!(timeout(Duration::from_secs(2), response), unasked_reply);
+    assert!(matches!(response, Ok(Ok(Err(RpcError::Lost(_))))));
 }

@@ -11,7 +11,7 @@ use serde_json::json;
 use tokio::sync::Semaphore;
 use tracing::{debug, error, info, warn};
 
-use super::operations::{is_slow, operate};
+use super::operations::{is_slow, perform_with_timeout};
 use crate::actors::periodic::every;
 use crate::actors::protocol::lease::LOOK_MS;
 use crate::actors::protocol::node_messages::{
@@ -32,26 +32,26 @@ use crate::env::workers::Workers;
 
 /// Pause between two steps if the second continues the work of the first. Everything else on the thread has its turn
 /// meanwhile, for about as long as a step takes.
-const STEP_GAP: Duration = Duration::from_millis(20);
+const STEP_DELAY: Duration = Duration::from_millis(20);
 /// How often back-offs and deadlines are checked.
-const TICK: Duration = Duration::from_secs(1);
+const TICK_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the runtime is listed even if nothing seems to have changed, because changes may be missed.
-const RELIST_EVERY: Duration = Duration::from_secs(10);
+const RELIST_INTERVAL: Duration = Duration::from_secs(10);
 /// How often the agent checks whether leases have ended.
-const LEASES_LOOK: Duration = Duration::from_millis(LOOK_MS);
+const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(LOOK_MS);
 /// Shortest time between two listings. Listing 100 containers costs an engine 10 ms.
-const RELIST_GAP: Duration = Duration::from_millis(50);
+const RELIST_MIN_INTERVAL: Duration = Duration::from_millis(50);
 /// The maximum number of concurrent starts and removals. In measurements, an engine was fastest with 8.
 const OPERATIONS_MAX: usize = 8;
 /// The maximum number of concurrent stops and pulls. They mostly wait. This is more than a node has pods.
 const SLOW_OPERATIONS_MAX: usize = 512;
 /// After this time an operation gives up its slot, so that one container that blocks the engine does not keep all
 /// others from starting. A busy engine needs a few seconds for each operation.
-const OVERDUE: Duration = Duration::from_secs(15);
+const OVERDUE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The timeout for the engine to report its pods' usage. Metrics are not worth a late reply to the leader.
-const USAGE_DEADLINE: Duration = Duration::from_secs(1);
+const USAGE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time limit for a listing. An engine under load takes seconds. No other listing begins before this one has ended.
-const LIST_DEADLINE: Duration = Duration::from_secs(30);
+const LIST_TIMEOUT: Duration = Duration::from_secs(30);
 
 mod certificates;
 mod decode;
@@ -66,11 +66,11 @@ mod tokens;
 mod turns;
 
 use decode::Decoded;
-pub use leases::LeaseBook;
+pub use leases::LeaseStore;
 pub use services::ServicesChanged;
 pub use tokens::TokenMaker;
 use tokens::Tokens;
-use turns::Turns;
+use turns::FairQueue;
 
 #[derive(Message)]
 #[rtype(result = "()")]
@@ -86,11 +86,11 @@ struct Performed {
 enum OperationLane {
     Ordinary,
     Slow,
-    /// An ordinary operation that has run for [`OVERDUE`], and now counts as a slow one.
+    /// An ordinary operation that has run for [`OVERDUE_TIMEOUT`], and now counts as a slow one.
     Overdue,
 }
 
-/// An operation has taken [`OVERDUE`], and continues among the slow ones.
+/// An operation has taken [`OVERDUE_TIMEOUT`], and continues among the slow ones.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct Overdue {
@@ -120,31 +120,31 @@ pub struct NodeAgent {
     prober: Rc<dyn Prober>,
     cloud: Rc<dyn Cloud>,
     /// Limits the number of concurrent probe commands.
-    commands: Rc<Semaphore>,
+    probe_permits: Rc<Semaphore>,
     clock: Rc<dyn Clock>,
     entropy: Entropy,
     reports: Recipient<PodReports>,
     notes: Option<Recipient<PodNotes>>,
     /// The machine that the agent runs on; `None` in tests.
     machine: Option<Rc<dyn Machine>>,
-    queue: Turns,
+    queue: FairQueue,
     slow_queue: VecDeque<Queued>,
     running: usize,
     slow_running: usize,
-    listing: bool,
-    relist_wanted: bool,
+    is_listing: bool,
+    should_relist: bool,
     /// Another step is scheduled.
-    steps_again: bool,
+    is_step_scheduled: bool,
     listed_at: Duration,
     /// The earliest time at which a description includes the pods' usage again, on the clock.
     usage_due: Duration,
     problem: Option<String>,
-    book: LeaseBook,
+    lease_store: LeaseStore,
     /// Threads that decode large assignments.
     workers: Workers,
     tokens: Tokens,
     /// `None` once the NetworkPolicies are in force.
-    held: Option<policies::Held>,
+    held_starts: Option<policies::HeldStarts>,
 }
 
 impl NodeAgent {
@@ -161,26 +161,26 @@ impl NodeAgent {
             runtime,
             prober: Rc::new(NetworkProber::new(Rc::new(Tcp))),
             cloud: Rc::new(NoCloud),
-            commands: Rc::new(Semaphore::new(probes::COMMANDS_MAX)),
+            probe_permits: Rc::new(Semaphore::new(probes::COMMANDS_MAX)),
             clock,
             entropy,
             reports,
             notes: None,
             machine: None,
-            queue: Turns::default(),
+            queue: FairQueue::default(),
             slow_queue: VecDeque::new(),
             running: 0,
             slow_running: 0,
-            listing: false,
-            relist_wanted: false,
-            steps_again: false,
+            is_listing: false,
+            should_relist: false,
+            is_step_scheduled: false,
             listed_at: Duration::ZERO,
             usage_due: Duration::ZERO,
             problem: None,
-            book: LeaseBook::unread(),
+            lease_store: LeaseStore::unsaved(),
             workers: Workers::none(),
             tokens: Tokens::default(),
-            held: None,
+            held_starts: None,
         }
     }
 
@@ -201,14 +201,14 @@ impl NodeAgent {
 
     /// Also reports what the whole machine uses.
     #[must_use]
-    pub fn on_machine(self, machine: Rc<dyn Machine>) -> Self {
+    pub fn with_machine(self, machine: Rc<dyn Machine>) -> Self {
         let machine = Some(machine);
         Self { machine, ..self }
     }
 
     /// Also pulls from this cloud's registries, with the machine's identity.
     #[must_use]
-    pub fn in_cloud(self, cloud: Rc<dyn Cloud>) -> Self {
+    pub fn with_cloud(self, cloud: Rc<dyn Cloud>) -> Self {
         Self { cloud, ..self }
     }
 
@@ -237,13 +237,13 @@ impl Actor for NodeAgent {
             }
         };
         ctx.spawn(watch.into_actor(self));
-        every(ctx, TICK, |agent, ctx| agent.step(Input::Tick, ctx));
-        every(ctx, tokens::LOOK, Self::renew_tokens);
+        every(ctx, TICK_INTERVAL, |agent, ctx| agent.step(Input::Tick, ctx));
+        every(ctx, tokens::CHECK_INTERVAL, Self::renew_tokens);
         ctx.run_later(MEASURE_EVERY, Self::measure);
-        every(ctx, LEASES_LOOK, Self::look_at_leases);
+        every(ctx, LEASE_CHECK_INTERVAL, Self::check_leases);
         // Nodes that share an engine (`kagero dev`) do not all list it at the same moment.
-        let spread = Duration::from_millis(self.entropy.random_range(0..1_000));
-        ctx.run_interval(RELIST_EVERY + spread, Self::list_at_interval);
+        let jitter = Duration::from_millis(self.entropy.random_range(0..1_000));
+        ctx.run_interval(RELIST_INTERVAL + jitter, Self::list_at_interval);
     }
 }
 
@@ -256,12 +256,12 @@ impl Handler<AssignPods> for NodeAgent {
             term: assign.term,
         };
         let (full, remove) = (assign.full, assign.remove);
-        if let Err(refused) = self.check(leader_term, full) {
+        if let Err(refused) = self.check_assignment(leader_term, full) {
             return Box::pin(actix::fut::ready(Err(refused)));
         }
         let uids: Vec<Uid> = assign.upsert.iter().map(|pod| pod.uid.clone()).collect();
         let (maps, upsert) = (assign.maps, assign.upsert);
-        let bytes = decode::bytes(&maps, &upsert);
+        let bytes = decode::total_bytes(&maps, &upsert);
         let workers = self.workers.clone();
         let decoding = async move {
             workers
@@ -270,7 +270,7 @@ impl Handler<AssignPods> for NodeAgent {
         };
         Box::pin(decoding.into_actor(self).map(move |decoded, agent, ctx| {
             // Another leader may have sent an assignment meanwhile.
-            agent.check(leader_term, full)?;
+            agent.check_assignment(leader_term, full)?;
             let decoded = decoded.unwrap_or_else(|error| {
                 error!(%error, "assigned pods cannot be read");
                 Decoded::unreadable(uids)
@@ -293,7 +293,7 @@ impl Handler<AssignPods> for NodeAgent {
 
 impl NodeAgent {
     /// Whether an assignment would be accepted.
-    fn check(&self, leader_term: LeaderTerm, full: bool) -> Result<(), AssignRefused> {
+    fn check_assignment(&self, leader_term: LeaderTerm, full: bool) -> Result<(), AssignRefused> {
         match self.agent.check(leader_term, full) {
             Ok(()) => Ok(()),
             Err(Refusal::Superseded { seen }) => {
@@ -352,7 +352,7 @@ impl Handler<Listed> for NodeAgent {
     type Result = ();
 
     fn handle(&mut self, listed: Listed, ctx: &mut Self::Context) {
-        self.listing = false;
+        self.is_listing = false;
         match listed.result {
             Ok(inventory) => {
                 self.problem = None;
@@ -368,7 +368,7 @@ impl Handler<Listed> for NodeAgent {
                 self.problem = Some(error.to_string());
             }
         }
-        if std::mem::take(&mut self.relist_wanted) {
+        if std::mem::take(&mut self.should_relist) {
             self.list(ctx);
         }
     }
@@ -388,7 +388,7 @@ impl NodeAgent {
         // This clock keeps counting while the machine is suspended, because leases expire meanwhile.
         let now = self.clock.since_boot();
         let actions = self.agent.step(input, now, self.clock.wall());
-        self.keep_leases();
+        self.save_leases();
         self.perform(actions, ctx);
     }
 
@@ -410,14 +410,14 @@ impl NodeAgent {
                     }
                 }
                 Action::Probe(probing) => self.probe(probing, ctx),
-                Action::Tell(note) => notes.push(probes::encode_note(*note)),
-                Action::Report(report) => reports.push(encode(&report)),
+                Action::WriteEvent(note) => notes.push(probes::encode_note(*note)),
+                Action::Report(report) => reports.push(encode_report(&report)),
                 Action::Relist => self.list(ctx),
-                Action::StepAgain if self.steps_again => {}
+                Action::StepAgain if self.is_step_scheduled => {}
                 Action::StepAgain => {
-                    self.steps_again = true;
-                    ctx.run_later(STEP_GAP, |agent, ctx| {
-                        agent.steps_again = false;
+                    self.is_step_scheduled = true;
+                    ctx.run_later(STEP_DELAY, |agent, ctx| {
+                        agent.is_step_scheduled = false;
                         agent.step(Input::Tick, ctx);
                     });
                 }
@@ -458,15 +458,15 @@ impl NodeAgent {
             let name = operation.name();
             let mut lane = lane;
             let outcome = if may_begin {
-                let mut operating = std::pin::pin!(operate(runtime, prober, cloud, operation));
-                if let Ok(outcome) = tokio::time::timeout(OVERDUE, &mut operating).await {
+                let mut running_operation = std::pin::pin!(perform_with_timeout(runtime, prober, cloud, operation));
+                if let Ok(outcome) = tokio::time::timeout(OVERDUE_TIMEOUT, &mut running_operation).await {
                     outcome
                 } else {
                     if lane == OperationLane::Ordinary {
                         lane = OperationLane::Overdue;
                         me.do_send(Overdue { uid: uid.clone() });
                     }
-                    operating.await
+                    running_operation.await
                 }
             } else {
                 Outcome::Withheld
@@ -486,12 +486,12 @@ impl NodeAgent {
 
     /// Lists the runtime now, or once the listing in progress has ended.
     fn list(&mut self, ctx: &mut Context<Self>) {
-        if self.listing {
-            self.relist_wanted = true;
+        if self.is_listing {
+            self.should_relist = true;
             return;
         }
-        self.listing = true;
-        let wait = (self.listed_at + RELIST_GAP).saturating_sub(self.clock.now());
+        self.is_listing = true;
+        let wait = (self.listed_at + RELIST_MIN_INTERVAL).saturating_sub(self.clock.now());
         self.listed_at = self.clock.now() + wait;
         ctx.run_later(wait, Self::list_now);
     }
@@ -505,9 +505,9 @@ impl NodeAgent {
         let runtime = Rc::clone(&self.runtime);
         let me = ctx.address();
         let work = async move {
-            let listed = tokio::time::timeout(LIST_DEADLINE, runtime.list()).await;
+            let listed = tokio::time::timeout(LIST_TIMEOUT, runtime.list()).await;
             let result = listed.unwrap_or_else(|_| {
-                let seconds = LIST_DEADLINE.as_secs();
+                let seconds = LIST_TIMEOUT.as_secs();
                 Err(ListError::Unavailable(format!(
                     "no list within {seconds} s"
                 )))
@@ -518,7 +518,7 @@ impl NodeAgent {
     }
 }
 
-fn encode(report: &Report) -> PodReport {
+fn encode_report(report: &Report) -> PodReport {
     let mut status = serde_json::to_value(&report.status).expect("a status serialises into memory");
     if let Some(resources) = &report.resources {
         status["allocatedResources"] = json!(resources.requests);

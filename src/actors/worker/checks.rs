@@ -27,8 +27,8 @@ pub(super) async fn check(
     };
     match check {
         Check::Exec(command) => {
-            let ran = tokio::time::timeout(timeout, run(runtime, id, command)).await;
-            ran.unwrap_or_else(|_| {
+            let result = tokio::time::timeout(timeout, run_command(runtime, id, command)).await;
+            result.unwrap_or_else(|_| {
                 let (command, seconds) = (command.join(" "), timeout.as_secs());
                 Verdict::Failed(format!(
                     "command timed out: {command:?} timed out after {seconds}s"
@@ -52,20 +52,20 @@ pub(super) async fn check(
     }
 }
 
-async fn run(runtime: &dyn ContainerRuntime, id: &str, command: &[String]) -> Verdict {
+async fn run_command(runtime: &dyn ContainerRuntime, id: &str, command: &[String]) -> Verdict {
     let spec = ExecSpec {
         command: command.to_vec(),
         ..ExecSpec::default()
     };
     match runtime.exec(id, &spec).await {
-        Ok(exec) => outcome(exec).await,
+        Ok(exec) => collect_verdict(exec).await,
         // A container that lacks the command fails the probe. One that has just ended has no result.
         Err(ExecError::Command(text)) => Verdict::Failed(text),
         Err(error) => Verdict::Errored(error.to_string()),
     }
 }
 
-async fn outcome(mut exec: Exec) -> Verdict {
+async fn collect_verdict(mut exec: Exec) -> Verdict {
     let mut captured = Vec::new();
     while let Some(output) = exec.output.recv().await {
         match output {

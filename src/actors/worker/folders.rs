@@ -24,10 +24,10 @@ use crate::store::Record;
 
 /// The common key prefix of volumes and claims.
 const PREFIX: &str = "persistentvolume";
-/// Pause before what failed is tried again.
-const AGAIN: Duration = Duration::from_secs(5);
+/// The delay before a failed operation is retried.
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// Pause before the state is read again, and while this node is not yet part of a cluster.
-const PAUSE: Duration = Duration::from_millis(500);
+const REREAD_DELAY: Duration = Duration::from_millis(500);
 
 /// The actor. It has one task, which lasts as long as the node.
 pub struct Folders(pub Dependencies);
@@ -36,27 +36,27 @@ impl Actor for Folders {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        let keeper = Keeper {
+        let provisioner = Provisioner {
             deps: self.0.clone(),
             moves: Moves::new(self.0.clone()),
             failed: BTreeMap::new(),
-            found: BTreeSet::new(),
+            checked_volumes: BTreeSet::new(),
         };
-        ctx.spawn(keeper.run().into_actor(self));
+        ctx.spawn(provisioner.run().into_actor(self));
     }
 }
 
 /// The state of the task.
-struct Keeper {
+struct Provisioner {
     deps: Dependencies,
     moves: Moves,
     /// The last reported error for each object that failed, by its key.
     failed: BTreeMap<String, String>,
     /// The volumes of this node whose folders have been checked since this process started.
-    found: BTreeSet<String>,
+    checked_volumes: BTreeSet<String>,
 }
 
-impl Keeper {
+impl Provisioner {
     async fn run(mut self) {
         loop {
             let read = self.deps.read.send(Read(Consistency::AtLeast(0)));
@@ -65,7 +65,7 @@ impl Keeper {
                 return;
             };
             let Ok(view) = answer else {
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(REREAD_DELAY).await;
                 continue;
             };
             for (key, record) in view.range(PREFIX) {
@@ -78,7 +78,7 @@ impl Keeper {
             // A view keeps the old values of everything that has changed since in memory.
             drop(view);
             let Ok(Ok(mut changes)) = self.deps.watch.send(watch).await else {
-                tokio::time::sleep(AGAIN).await;
+                tokio::time::sleep(RETRY_DELAY).await;
                 continue;
             };
             let mut batch = std::mem::take(&mut changes.backlog);
@@ -88,7 +88,7 @@ impl Keeper {
                         self.reconcile(&event.key, record).await;
                     } else {
                         self.failed.remove(&*event.key);
-                        self.found.remove(&*event.key);
+                        self.checked_volumes.remove(&*event.key);
                     }
                 }
                 let next = changes.events.recv();
@@ -98,32 +98,32 @@ impl Keeper {
                         None => break,
                     }
                 } else {
-                    match tokio::time::timeout(AGAIN, next).await {
+                    match tokio::time::timeout(RETRY_DELAY, next).await {
                         Ok(Some(events)) => events.to_vec(),
                         // Read the whole state again, which also retries the failed objects.
                         Ok(None) | Err(_) => break,
                     }
                 };
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(REREAD_DELAY).await;
         }
     }
 
     /// Creates or removes the folder for one claim or volume, if this node is responsible for it.
     async fn reconcile(&mut self, key: &str, record: &Record) {
         let json = &record.value;
-        if !self.names_node(json) {
+        if !self.mentions_node(json) {
             return;
         }
-        let done = if key.starts_with("persistentvolumeclaims/") {
-            self.make(json).await
+        let result = if key.starts_with("persistentvolumeclaims/") {
+            self.provision(json).await
         } else {
-            if self.found.insert(key.to_owned()) {
-                self.find_folder(record).await;
+            if self.checked_volumes.insert(key.to_owned()) {
+                self.check_folder(record).await;
             }
-            self.remove(record).await
+            self.reclaim(record).await
         };
-        match done {
+        match result {
             Ok(()) => drop(self.failed.remove(key)),
             Err(message) => {
                 tracing::warn!(
@@ -141,7 +141,7 @@ impl Keeper {
 
     /// Checks, once per process, whether the folder of a volume still exists. It may have been lost with the machine's
     /// disk. Reports a missing folder, and creates an empty one if the volume's class requests that.
-    async fn find_folder(&mut self, record: &Record) {
+    async fn check_folder(&mut self, record: &Record) {
         let Ok(volume) = serde_json::from_slice::<PersistentVolume>(&record.value) else {
             return;
         };
@@ -176,13 +176,13 @@ impl Keeper {
     }
 
     /// Whether an object may be for this node. Most are for others, and need not be decoded.
-    fn names_node(&self, json: &Bytes) -> bool {
-        let named = format!("\"{}\"", self.deps.node);
-        memmem::find(json, named.as_bytes()).is_some()
+    fn mentions_node(&self, json: &Bytes) -> bool {
+        let quoted_name = format!("\"{}\"", self.deps.node);
+        memmem::find(json, quoted_name.as_bytes()).is_some()
     }
 
     /// Creates the folder for a claim that was assigned to this node, and then its volume.
-    async fn make(&self, json: &Bytes) -> Result<(), String> {
+    async fn provision(&self, json: &Bytes) -> Result<(), String> {
         let Ok(claim) = serde_json::from_slice::<PersistentVolumeClaim>(json) else {
             return Ok(());
         };
@@ -198,14 +198,14 @@ impl Keeper {
         let class = self.deps.class(class).await?;
         let folder = local_path::folder_name(&volume, &claim.metadata);
         let size = local_path::claimed_size(&claim, &class);
-        let made = self.deps.runtime.make_folder(&folder, size).await;
-        let path = made.map_err(|error| error.to_string())?;
+        let created = self.deps.runtime.make_folder(&folder, size).await;
+        let path = created.map_err(|error| error.to_string())?;
         let volume = local_path::volume(&claim, &class, &self.deps.node, &path);
         self.deps.submit(volume).await.map(drop)
     }
 
     /// Removes the folder of a volume that is being deleted, if its policy says so, and then releases the volume.
-    async fn remove(&self, record: &Record) -> Result<(), String> {
+    async fn reclaim(&self, record: &Record) -> Result<(), String> {
         let Ok(mut volume) = serde_json::from_slice::<PersistentVolume>(&record.value) else {
             return Ok(());
         };

@@ -30,19 +30,19 @@ use crate::resource::cache::storage::{
 };
 use crate::store::View;
 
-/// Pause before what failed is tried again.
-const AGAIN: Duration = Duration::from_secs(2);
+/// The delay before a failed operation is retried.
+const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// The number of failed downloads after which the claim is returned, so that another node is chosen.
 const FAILURES_MAX: u32 = 10;
-/// Pause between two looks at what must happen first.
-const LOOK: Duration = Duration::from_millis(100);
+/// How often a move checks whether its next step can begin.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Starts the moves, and ensures that each runs only once at a time.
 #[derive(Clone)]
 pub(super) struct Moves {
     deps: Dependencies,
     /// The moves that are under way.
-    busy: Rc<RefCell<BTreeSet<String>>>,
+    running: Rc<RefCell<BTreeSet<String>>>,
 }
 
 /// Reads an object from this node's copy of the state; `None` if it is absent or unreadable.
@@ -60,19 +60,19 @@ fn read_volume(view: &View, name: &str) -> Option<PersistentVolume> {
 
 /// Whether this node has a volume that follows its pods and was not saved yet: then its machine is still needed.
 pub fn has_unsaved(view: &View, node: &str) -> bool {
-    let named = memmem::Finder::new(node.as_bytes());
+    let finder = memmem::Finder::new(node.as_bytes());
     let volumes = view.range("persistentvolumes/");
-    let mut here = volumes.filter(|(_, record)| named.find(&record.value).is_some());
-    here.any(|(_, record)| {
+    let mut on_node = volumes.filter(|(_, record)| finder.find(&record.value).is_some());
+    on_node.any(|(_, record)| {
         let Ok(volume) = serde_json::from_slice::<PersistentVolume>(&record.value) else {
             return false;
         };
-        let open = annotation(&volume.metadata, SAVED).is_none();
-        open && folder_node(&volume) == Some(node) && does_follow(view, &volume) == Some(true)
+        let is_unsaved = annotation(&volume.metadata, SAVED).is_none();
+        is_unsaved && folder_node(&volume) == Some(node) && follows_pods(view, &volume) == Some(true)
     })
 }
 
-fn does_follow(view: &View, volume: &PersistentVolume) -> Option<bool> {
+fn follows_pods(view: &View, volume: &PersistentVolume) -> Option<bool> {
     let owner = volume.spec.as_ref()?.claim_ref.as_ref()?;
     let (namespace, name) = (owner.namespace.as_deref()?, owner.name.as_deref()?);
     let key = format!("persistentvolumeclaims/{namespace}/{name}");
@@ -87,19 +87,19 @@ impl Moves {
     pub(super) fn new(deps: Dependencies) -> Self {
         Self {
             deps,
-            busy: Rc::default(),
+            running: Rc::default(),
         }
     }
 
     /// Runs a task, unless one of the same name runs already.
-    fn begin(&self, name: String, work: impl Future<Output = ()> + 'static) {
-        if !self.busy.borrow_mut().insert(name.clone()) {
+    fn spawn_once(&self, name: String, work: impl Future<Output = ()> + 'static) {
+        if !self.running.borrow_mut().insert(name.clone()) {
             return;
         }
-        let busy = self.busy.clone();
+        let running = self.running.clone();
         tokio::task::spawn_local(async move {
             work.await;
-            busy.borrow_mut().remove(&name);
+            running.borrow_mut().remove(&name);
         });
     }
 
@@ -109,11 +109,11 @@ impl Moves {
         if let Some(mark) = is_leaving(volume, &self.deps.node) {
             let moves = self.clone();
             let job = format!("save {name} {mark}");
-            self.begin(job, async move { moves.save(&name, mark).await });
+            self.spawn_once(job, async move { moves.save(&name, mark).await });
         } else if annotation(&volume.metadata, FORMER_NODE) == Some(self.deps.node.as_str()) {
             let (moves, volume) = (self.clone(), volume.clone());
             let job = format!("clean {name}");
-            self.begin(job, async move { moves.clean(&name, &volume).await });
+            self.spawn_once(job, async move { moves.remove_stale_copies(&name, &volume).await });
         }
     }
 
@@ -123,7 +123,7 @@ impl Moves {
         let key = ObjectKey::new(text(&claim.namespace), text(&claim.name));
         let moves = self.clone();
         let job = format!("fetch {key} {mark}");
-        self.begin(job, async move { moves.fetch_until_done(&key, mark).await });
+        self.spawn_once(job, async move { moves.fetch_until_done(&key, mark).await });
     }
 
     fn stores(&self) -> Result<(&dyn Objects, &VolumeStore), String> {
@@ -139,21 +139,21 @@ impl Moves {
     /// Uploads a volume. Retries until that succeeds or the move is cancelled.
     async fn save(&self, name: &str, mark: u64) {
         let mut last_error = String::new();
-        while let Some((view, volume)) = self.leaving(name, mark).await {
+        while let Some((view, volume)) = self.volume_to_save(name, mark).await {
             let Some(claim) = claim_of(&volume) else {
                 return;
             };
-            if !self.is_free(&view, &claim).await {
+            if !self.check_unused(&view, &claim).await {
                 continue;
             }
             let began = Instant::now();
-            match self.send(&view, &volume, &claim, mark).await {
+            match self.upload(&view, &volume, &claim, mark).await {
                 Ok(bytes) => {
                     // A pod that was deleted by force may have started a container meanwhile.
-                    let Some((view, _)) = self.leaving(name, mark).await else {
+                    let Some((view, _)) = self.volume_to_save(name, mark).await else {
                         return;
                     };
-                    if !self.is_free(&view, &claim).await {
+                    if !self.check_unused(&view, &claim).await {
                         continue;
                     }
                     let seconds = began.elapsed().as_secs_f64();
@@ -162,7 +162,7 @@ impl Moves {
                     let message = format!(
                         "Saved volume {name} to the object store: {megabytes} MB, packed, in {seconds:.1} s"
                     );
-                    if self.note_saved(name, mark).await {
+                    if self.record_saved(name, mark).await {
                         self.write_event(&claim, Level::Normal, "VolumeSaved", &message);
                     }
                     return;
@@ -175,54 +175,54 @@ impl Moves {
                         self.write_event(&claim, Level::Warning, "VolumeNotSaved", &message);
                         last_error = error;
                     }
-                    sleep(AGAIN).await;
+                    sleep(RETRY_DELAY).await;
                 }
             }
         }
     }
 
     /// Returns the volume, if this node must still save it for this move.
-    async fn leaving(&self, name: &str, mark: u64) -> Option<(View, PersistentVolume)> {
+    async fn volume_to_save(&self, name: &str, mark: u64) -> Option<(View, PersistentVolume)> {
         let view = self.deps.view().await?;
         let volume = read_volume(&view, name)?;
         (is_leaving(&volume, &self.deps.node) == Some(mark)).then_some((view, volume))
     }
 
     /// Whether the claim is no longer used by any pod. If it is still used, waits briefly before it returns.
-    async fn is_free(&self, view: &View, claim: &ObjectMeta) -> bool {
-        let pause = match self.is_used(view, claim).await {
+    async fn check_unused(&self, view: &View, claim: &ObjectMeta) -> bool {
+        let delay = match self.is_used(view, claim).await {
             Ok(false) => return true,
-            Ok(true) => LOOK,
+            Ok(true) => POLL_INTERVAL,
             Err(error) => {
                 tracing::warn!(
                     claim = claim.name,
                     error,
                     "cannot see whether a pod uses a volume"
                 );
-                AGAIN
+                RETRY_DELAY
             }
         };
-        sleep(pause).await;
+        sleep(delay).await;
         false
     }
 
     /// Whether a pod of this node uses the claim, or might. `view` already contains the request to save the volume, so
     /// no further pod can start to use it.
     async fn is_used(&self, view: &View, claim: &ObjectMeta) -> Result<bool, String> {
-        let own = Some(self.deps.node.as_str());
+        let this_node = Some(self.deps.node.as_str());
         let name = claim.name.as_deref().unwrap_or_default();
-        let folder = format!("pods/{}/", claim.namespace.as_deref().unwrap_or_default());
-        let mut pods = view.range(&folder);
-        let users = pods.any(|(_, record)| {
-            let named = memmem::find(&record.value, name.as_bytes()).is_some();
-            let pod = named.then(|| serde_json::from_slice::<Pod>(&record.value));
+        let prefix = format!("pods/{}/", claim.namespace.as_deref().unwrap_or_default());
+        let mut pods = view.range(&prefix);
+        let has_user = pods.any(|(_, record)| {
+            let mentions_claim = memmem::find(&record.value, name.as_bytes()).is_some();
+            let pod = mentions_claim.then(|| serde_json::from_slice::<Pod>(&record.value));
             pod.and_then(Result::ok).is_some_and(|pod| {
-                node_name(&pod) == own
+                node_name(&pod) == this_node
                     && !is_terminated(&pod)
                     && claims_of(&pod).any(|used| used.claim == name)
             })
         });
-        if users {
+        if has_user {
             return Ok(true);
         }
         // A force-deleted pod keeps its containers for a moment, and may restart one. Its object is gone, so its volumes
@@ -236,7 +236,7 @@ impl Moves {
         }))
     }
 
-    async fn send(
+    async fn upload(
         &self,
         view: &View,
         volume: &PersistentVolume,
@@ -245,14 +245,14 @@ impl Moves {
     ) -> Result<u64, String> {
         let (objects, volumes) = self.stores()?;
         let folder = folder_of(volume).ok_or("it has no folder")?;
-        let object = object_of(view, claim, mark)?;
+        let object = object_name(view, claim, mark)?;
         let sent = objects.upload(&object, volumes.pack_folder(folder));
         sent.await.map_err(|error| error.to_string())
     }
 
     /// Records in the store that the volume is saved. Returns false if the move was cancelled meanwhile.
-    async fn note_saved(&self, name: &str, mark: u64) -> bool {
-        while let Some((_, volume)) = self.leaving(name, mark).await {
+    async fn record_saved(&self, name: &str, mark: u64) -> bool {
+        while let Some((_, volume)) = self.volume_to_save(name, mark).await {
             match self.deps.submit(local_path::saved(&volume, mark)).await {
                 Ok(true) => return true,
                 Ok(false) => {}
@@ -264,25 +264,25 @@ impl Moves {
                     );
                 }
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
         false
     }
 
     /// Removes the outdated copies of a volume that has followed its pods from this node.
-    async fn clean(&self, name: &str, volume: &PersistentVolume) {
+    async fn remove_stale_copies(&self, name: &str, volume: &PersistentVolume) {
         let runtime = &self.deps.runtime;
         let Some(store) = runtime.volume_store() else {
             return;
         };
         // A folder's mark grows with each move. The volume's original folder has no mark.
-        let own = mark(&volume.metadata, RESTORE);
+        let current_mark = mark(&volume.metadata, RESTORE);
         let mark_of = |folder: &str| {
             let end = folder.rsplit('_').next()?;
             end.split('~').next()?.parse::<u64>().ok()
         };
         for folder in store.folders_of(name).await {
-            if mark_of(&folder) >= own {
+            if mark_of(&folder) >= current_mark {
                 continue;
             }
             match runtime.remove_folder(&folder).await {
@@ -295,17 +295,17 @@ impl Moves {
     /// Downloads a claim's data. Retries until that succeeds or the move is cancelled.
     async fn fetch_until_done(&self, key: &ObjectKey, mark: u64) {
         let (mut last_error, mut failures) = (String::new(), 0);
-        while let Some((view, claim)) = self.ordered(key, mark).await {
+        while let Some((view, claim)) = self.claim_to_restore(key, mark).await {
             let name = local_path::volume_name(&claim.metadata);
             // The old volume is about to be deleted, or the new one is about to be bound.
-            let waits = read_volume(&view, &name).is_some();
-            let made = if waits {
+            let has_volume = read_volume(&view, &name).is_some();
+            let result = if has_volume {
                 Ok(())
             } else {
-                self.receive(&view, &claim, mark).await
+                self.download(&view, &claim, mark).await
             };
-            let Err(error) = made else {
-                sleep(LOOK).await;
+            let Err(error) = result else {
+                sleep(POLL_INTERVAL).await;
                 continue;
             };
             tracing::warn!(%key, error, "cannot fetch a volume");
@@ -328,22 +328,22 @@ impl Moves {
                     tracing::warn!(%key, error, "cannot ask for another node for a volume");
                 }
             }
-            sleep(AGAIN).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 
     /// Returns the claim, if this node must still create its volume from the data saved in this move.
-    async fn ordered(&self, key: &ObjectKey, wanted: u64) -> Option<(View, PersistentVolumeClaim)> {
+    async fn claim_to_restore(&self, key: &ObjectKey, expected_mark: u64) -> Option<(View, PersistentVolumeClaim)> {
         let view = self.deps.view().await?;
         let path = format!("persistentvolumeclaims/{}/{}", key.namespace, key.name);
         let mut claim: PersistentVolumeClaim = read(&view, &path)?;
         claim.metadata.resource_version = Some(view.get(&path)?.mod_revision.to_string());
         let is_wanted = is_ordered_here(&claim, &self.deps.node)
-            && mark(&claim.metadata, RESTORE) == Some(wanted);
+            && mark(&claim.metadata, RESTORE) == Some(expected_mark);
         is_wanted.then_some((view, claim))
     }
 
-    async fn receive(
+    async fn download(
         &self,
         view: &View,
         claim: &PersistentVolumeClaim,
@@ -363,10 +363,10 @@ impl Moves {
             volumes.make_folder(&folder, size).await
         } else {
             let began = Instant::now();
-            let object = object_of(view, meta, mark)?;
-            let found = objects.download(&object).await;
-            let found = found.map_err(|error| error.to_string())?;
-            let pieces = found.ok_or_else(|| format!("{} has no {object}", objects.url()))?;
+            let object = object_name(view, meta, mark)?;
+            let download = objects.download(&object).await;
+            let download = download.map_err(|error| error.to_string())?;
+            let pieces = download.ok_or_else(|| format!("{} has no {object}", objects.url()))?;
             let path = volumes.unpack_folder(&folder, size, pieces).await;
             tracing::info!(
                 volume,
@@ -376,8 +376,8 @@ impl Moves {
             path
         };
         let path = path.map_err(|error| error.to_string())?;
-        let made = local_path::volume(claim, &class, &self.deps.node, &path);
-        self.deps.submit(made).await.map(drop)
+        let new_volume = local_path::volume(claim, &class, &self.deps.node, &path);
+        self.deps.submit(new_volume).await.map(drop)
     }
 
     fn write_event(&self, claim: &ObjectMeta, level: Level, reason: &str, message: &str) {
@@ -387,7 +387,7 @@ impl Moves {
 }
 
 /// The object that holds a claim's data during a move.
-fn object_of(view: &View, claim: &ObjectMeta, mark: u64) -> Result<String, String> {
+fn object_name(view: &View, claim: &ObjectMeta, mark: u64) -> Result<String, String> {
     let folder = saved_volumes(view).ok_or("the cluster has no namespace kube-system yet")?;
     let uid = claim.uid.as_deref().unwrap_or_default();
     Ok(saved_object(&folder, uid, mark))

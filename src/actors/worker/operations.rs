@@ -12,11 +12,11 @@ use crate::env::probe::Prober;
 use crate::env::runtime::{ContainerRuntime, ListError, PullError, StartError};
 
 /// Time limit of a start or a removal. A busy engine needs seconds, never minutes.
-const DEADLINE: Duration = Duration::from_secs(120);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(120);
 /// Time limit of a pull, long enough for large images over slow connections.
-const PULL_DEADLINE: Duration = Duration::from_secs(15 * 60);
+const PULL_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// Time limit of a postStart hook. Kubernetes has none: the container is simply not ready until then.
-const HOOK_DEADLINE: Duration = Duration::from_secs(24 * 60 * 60);
+const HOOK_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 /// The minimum grace period that is left after a preStop hook (the kubelet's `minimumGracePeriodInSeconds`).
 const GRACE_MIN: Duration = Duration::from_secs(2);
 /// How much longer than its grace period a stop may take.
@@ -33,23 +33,23 @@ pub(super) fn is_slow(operation: &Operation) -> bool {
 }
 
 /// Performs an operation within its time limit.
-pub(super) async fn operate(
+pub(super) async fn perform_with_timeout(
     runtime: Rc<dyn ContainerRuntime>,
     prober: Rc<dyn Prober>,
     cloud: Rc<dyn Cloud>,
     operation: Operation,
 ) -> Outcome {
-    let deadline = match &operation {
+    let time_limit = match &operation {
         Operation::StopContainer { grace, .. } => *grace + STOP_SLACK,
-        Operation::EnsureImage { .. } => PULL_DEADLINE,
-        Operation::RunHook { .. } => HOOK_DEADLINE,
-        _ => DEADLINE,
+        Operation::EnsureImage { .. } => PULL_TIMEOUT,
+        Operation::RunHook { .. } => HOOK_TIMEOUT,
+        _ => DEFAULT_TIMEOUT,
     };
     let name = operation.name();
-    let done =
-        tokio::time::timeout(deadline, attempt(&*runtime, &*prober, &*cloud, operation)).await;
-    done.unwrap_or_else(|_| {
-        let seconds = deadline.as_secs();
+    let result =
+        tokio::time::timeout(time_limit, perform(&*runtime, &*prober, &*cloud, operation)).await;
+    result.unwrap_or_else(|_| {
+        let seconds = time_limit.as_secs();
         failed(
             Failure::Other,
             &format!("{name} was not done in {seconds} s"),
@@ -69,7 +69,7 @@ fn outcome<E: std::fmt::Display>(result: Result<(), E>) -> Outcome {
     }
 }
 
-async fn attempt(
+async fn perform(
     runtime: &dyn ContainerRuntime,
     prober: &dyn Prober,
     cloud: &dyn Cloud,
@@ -102,7 +102,7 @@ async fn attempt(
         },
         Operation::StopContainer { id, grace, hook } => {
             let grace = match hook {
-                Some(hook) => pre_stop(runtime, prober, &id, &hook, grace).await,
+                Some(hook) => run_pre_stop(runtime, prober, &id, &hook, grace).await,
                 None => grace,
             };
             outcome(runtime.stop_container(&id, grace).await)
@@ -111,7 +111,7 @@ async fn attempt(
             outcome(runtime.resize_container(&id, limits).await)
         }
         Operation::RunHook { id, check: hook } => {
-            match check(runtime, prober, &id, &hook, HOOK_DEADLINE).await {
+            match check(runtime, prober, &id, &hook, HOOK_TIMEOUT).await {
                 Verdict::Succeeded | Verdict::Warned(_) => Outcome::Done,
                 Verdict::Failed(reason) | Verdict::Errored(reason) => {
                     failed(Failure::Other, &reason)
@@ -125,21 +125,21 @@ async fn attempt(
 
 /// Runs a preStop hook, and returns the remaining grace period. As in the kubelet, some time always remains, so that
 /// the container can react to SIGTERM.
-async fn pre_stop(
+async fn run_pre_stop(
     runtime: &dyn ContainerRuntime,
     prober: &dyn Prober,
     id: &str,
     hook: &Check,
     grace: Duration,
 ) -> Duration {
-    let begun = tokio::time::Instant::now();
+    let started_at = tokio::time::Instant::now();
     if let Verdict::Failed(reason) | Verdict::Errored(reason) =
         check(runtime, prober, id, hook, grace).await
     {
         tracing::info!(container = id, %reason, "a preStop hook failed; the container is stopped all the same");
     }
     grace
-        .saturating_sub(begun.elapsed())
+        .saturating_sub(started_at.elapsed())
         .max(GRACE_MIN.min(grace))
 }
 

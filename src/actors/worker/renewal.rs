@@ -12,9 +12,9 @@ use crate::env::pod_key::pod_key;
 use crate::resource::pod_certificate::{Part, Source, Verdict, leaf};
 
 /// The longest pause between two polls for one request. The pause grows by a second with each poll.
-const PAUSE_SECONDS_MAX: i64 = 10;
+const POLL_DELAY_SECONDS_MAX: i64 = 10;
 /// The shortest time that a certificate is kept, even if a signer or a wrong clock says that it is due at once.
-const KEPT_SECONDS_MIN: i64 = 60;
+const RENEWAL_DELAY_SECONDS_MIN: i64 = 60;
 
 /// One source of one pod. Times are in seconds since the machine's boot, so they are not affected by clock changes.
 ///
@@ -24,12 +24,12 @@ pub struct Renewal {
     /// The key and the chain that the pod has, in PEM.
     issued: Option<(String, String)>,
     /// The key that waits for its certificate.
-    next: Option<PodKey>,
+    pending_key: Option<PodKey>,
     /// Why no certificate was issued for that key.
     refusal: Option<String>,
     /// When to call the leader again; `None` while a call is in flight.
     due: Option<i64>,
-    pause_seconds: i64,
+    poll_delay_seconds: i64,
 }
 
 impl Renewal {
@@ -38,10 +38,10 @@ impl Renewal {
         Self {
             source,
             issued: None,
-            next: None,
+            pending_key: None,
             refusal: None,
             due: Some(i64::MIN),
-            pause_seconds: 0,
+            poll_delay_seconds: 0,
         }
     }
 
@@ -56,13 +56,13 @@ impl Renewal {
     }
 
     /// Starts a call if one is due, and returns its PKCS #10 request. The caller must then call [`Self::on_answered`].
-    pub fn ask(&mut self, now: i64, entropy: &Entropy) -> Option<Vec<u8>> {
+    pub fn begin_request(&mut self, now: i64, entropy: &Entropy) -> Option<Vec<u8>> {
         self.due.filter(|due| *due <= now)?;
-        if self.next.is_none() {
-            self.next = pod_key(&self.source.key_type, entropy);
+        if self.pending_key.is_none() {
+            self.pending_key = pod_key(&self.source.key_type, entropy);
         }
-        let stub = self.next.as_ref().map(|key| key.stub.clone());
-        self.due = stub.is_none().then_some(now + PAUSE_SECONDS_MAX);
+        let stub = self.pending_key.as_ref().map(|key| key.stub.clone());
+        self.due = stub.is_none().then_some(now + POLL_DELAY_SECONDS_MAX);
         stub
     }
 
@@ -70,7 +70,7 @@ impl Renewal {
     ///
     /// After a rejection the same request is still polled. So deleting the request object causes a new request.
     pub fn on_answered(&mut self, verdict: Option<Verdict>, now: i64, wall: Timestamp) -> bool {
-        let Some(key) = &self.next else {
+        let Some(key) = &self.pending_key else {
             return false;
         };
         let refusal = match verdict {
@@ -78,9 +78,9 @@ impl Renewal {
                 if leaf(&chain).is_some_and(|leaf| key.is_in(&leaf)) =>
             {
                 self.issued = Some((key_pem(&key.key), chain));
-                (self.next, self.refusal, self.pause_seconds) = (None, None, 0);
+                (self.pending_key, self.refusal, self.poll_delay_seconds) = (None, None, 0);
                 self.due =
-                    Some(now + KEPT_SECONDS_MIN.max(refresh_at.saturating_sub(wall.as_second())));
+                    Some(now + RENEWAL_DELAY_SECONDS_MIN.max(refresh_at.saturating_sub(wall.as_second())));
                 return true;
             }
             Some(Verdict::Issued { .. }) => {
@@ -90,8 +90,8 @@ impl Renewal {
             Some(Verdict::Pending) => None,
             None => self.refusal.clone(),
         };
-        self.due = Some(now + self.pause_seconds);
-        self.pause_seconds = PAUSE_SECONDS_MAX.min(self.pause_seconds + 1);
+        self.due = Some(now + self.poll_delay_seconds);
+        self.poll_delay_seconds = POLL_DELAY_SECONDS_MAX.min(self.poll_delay_seconds + 1);
         let has_changed = self.refusal != refusal;
         self.refusal = refusal;
         has_changed
@@ -141,15 +141,15 @@ mod tests {
     #[test]
     fn a_certificate_is_renewed_with_a_new_key_and_stays_until_then() {
         let (mut renewal, entropy) = renewal();
-        let first = renewal.ask(0, &entropy).unwrap();
-        assert_eq!(renewal.ask(99, &entropy), None, "a question is open");
+        let first = renewal.begin_request(0, &entropy).unwrap();
+        assert_eq!(renewal.begin_request(99, &entropy), None, "a request is in flight");
         assert!(!answer(&mut renewal, Verdict::Pending, 0));
-        assert_eq!(renewal.ask(1, &entropy).as_ref(), Some(&first));
+        assert_eq!(renewal.begin_request(1, &entropy).as_ref(), Some(&first));
         assert!(renewal.data().is_empty());
         assert!(answer(&mut renewal, issued(&first, 1_000), 1));
         let files = renewal.data();
-        assert_eq!(renewal.ask(999, &entropy), None);
-        let second = renewal.ask(1_000, &entropy).unwrap();
+        assert_eq!(renewal.begin_request(999, &entropy), None);
+        let second = renewal.begin_request(1_000, &entropy).unwrap();
         assert_ne!(second, first);
         assert!(answer(
             &mut renewal,
@@ -157,17 +157,17 @@ mod tests {
             1_000
         ));
         assert_eq!((renewal.refusal(), &renewal.data()), (Some("no"), &files));
-        assert_eq!(renewal.ask(1_010, &entropy).as_ref(), Some(&second));
+        assert_eq!(renewal.begin_request(1_010, &entropy).as_ref(), Some(&second));
         assert!(answer(&mut renewal, issued(&second, 0), 1_010));
         assert_ne!(renewal.data(), files);
         assert_eq!(renewal.refusal(), None);
-        assert_eq!(renewal.due(), Some(1_070), "not at once");
+        assert_eq!(renewal.due(), Some(1_070), "the minimum delay applies");
     }
 
     #[test]
     fn a_certificate_for_another_key_is_not_mounted() {
         let (mut renewal, entropy) = renewal();
-        renewal.ask(0, &entropy).unwrap();
+        renewal.begin_request(0, &entropy).unwrap();
         assert!(answer(
             &mut renewal,
             issued(&PodKey::ed25519([0; 32]).stub, 9),

@@ -111,13 +111,13 @@ impl RoutedNode {
 
     /// This node's address in a family, if the other node also has one in that family.
     fn address_in(&self, family: IpFamily, other: &Self) -> Option<IpAddr> {
-        let of = |node: &Self| node.addresses().find(|address| family.has(*address));
-        of(other).and(of(self))
+        let address_of = |node: &Self| node.addresses().find(|address| family.has(*address));
+        address_of(other).and(address_of(self))
     }
 }
 
-/// Keeps the routes up to date until the node stops. `own` is the node's name.
-pub async fn keep_routes(mut replica: Replica, own: String, data_plane: Rc<dyn DataPlane>) {
+/// Keeps the routes up to date until the node stops. `node_name` names this node.
+pub async fn keep_routes(mut replica: Replica, node_name: String, data_plane: Rc<dyn DataPlane>) {
     let mut nodes = Objects::<RoutedNode>::new("nodes");
     let mode = data_plane.info().mode;
     let (mut applied, mut has_warned) = (None, false);
@@ -129,12 +129,12 @@ pub async fn keep_routes(mut replica: Replica, own: String, data_plane: Rc<dyn D
             .iter()
             .map(|(key, routed)| (key.name.as_str(), &**routed))
             .collect();
-        let Some(here) = routed_nodes.get(own.as_str()) else {
+        let Some(this_node) = routed_nodes.get(node_name.as_str()) else {
             continue;
         };
-        if here.addresses().next().is_none() {
+        if this_node.addresses().next().is_none() {
             // The address is written a moment after the first registration.
-            if !has_warned && !here.status.addresses.is_empty() {
+            if !has_warned && !this_node.status.addresses.is_empty() {
                 has_warned = true;
                 tracing::warn!(
                     "this node has no IP address, so pods on other machines and its own do not reach each other: \
@@ -143,7 +143,7 @@ pub async fn keep_routes(mut replica: Replica, own: String, data_plane: Rc<dyn D
             }
             continue;
         }
-        let machines = others(here, mode, routed_nodes.values().copied());
+        let machines = other_machines(this_node, mode, routed_nodes.values().copied());
         if applied.as_ref() != Some(&machines) {
             data_plane.reach(machines.clone()).await;
             applied = Some(machines);
@@ -153,8 +153,8 @@ pub async fn keep_routes(mut replica: Replica, own: String, data_plane: Rc<dyn D
 
 /// Returns the ranges of all other machines. `mode` comes from this node's flag, because its Node may still have the
 /// mode of an earlier process.
-fn others<'a>(
-    here: &RoutedNode,
+fn other_machines<'a>(
+    this_node: &RoutedNode,
     mode: PodNetworkMode,
     routed_nodes: impl Iterator<Item = &'a RoutedNode>,
 ) -> Machines {
@@ -168,19 +168,19 @@ fn others<'a>(
     });
     let (mut machines, mut owners) = (Machines::new(), BTreeMap::new());
     for routed in routed_nodes {
-        let Some((address, own)) = routed.address_for(here).zip(here.address_for(routed)) else {
+        let Some((address, own_address)) = routed.address_for(this_node).zip(this_node.address_for(routed)) else {
             continue;
         };
         let info = &routed.metadata.annotations.info;
         let key = info
             .key()
             .filter(|key| *owners.entry(*key).or_insert(address) == address);
-        if here.addresses().any(|own| own == address) {
+        if this_node.addresses().any(|own_address| own_address == address) {
             continue;
         }
-        let way = way([(mode, own), (info.mode, address)], key);
+        let way = way([(mode, own_address), (info.mode, address)], key);
         for range in routed.ranges() {
-            let peer = match (way, routed.address_in(range.family(), here)) {
+            let peer = match (way, routed.address_in(range.family(), this_node)) {
                 (Way::Direct, Some(address)) => (address, way),
                 // A direct route needs a next hop in the same address family.
                 (Way::Direct, None) => (address, Way::Overlay),
@@ -214,16 +214,16 @@ mod tests {
             node(json!("10.42.3.0/24"), &["fd00::3"]),
             node(Value::Null, &["192.0.2.4"]),
         ];
-        let two = (
+        let expected = (
             "10.42.2.0/24".parse().unwrap(),
             ([192, 0, 2, 2].into(), Way::Overlay),
         );
         assert_eq!(
-            others(&routed_nodes[0], PodNetworkMode::Auto, routed_nodes.iter()),
-            Machines::from([two])
+            other_machines(&routed_nodes[0], PodNetworkMode::Auto, routed_nodes.iter()),
+            Machines::from([expected])
         );
         let reached = |from| {
-            let machines = others(from, PodNetworkMode::Auto, routed_nodes.iter());
+            let machines = other_machines(from, PodNetworkMode::Auto, routed_nodes.iter());
             machines
                 .values()
                 .map(|peer| peer.0.to_string())
@@ -252,8 +252,8 @@ mod tests {
         serde_json::from_value(node).unwrap()
     }
 
-    fn ways(nodes: &[RoutedNode]) -> Vec<Way> {
-        others(
+    fn route_kinds(nodes: &[RoutedNode]) -> Vec<Way> {
+        other_machines(
             &nodes[0],
             nodes[0].metadata.annotations.info.mode,
             nodes.iter(),
@@ -271,12 +271,12 @@ mod tests {
             registered(3, "wireguard", 3, None),
         ];
         let both = [Way::WireGuard(None), Way::WireGuard(Some([3; 32]))];
-        assert_eq!(ways(&nodes), [both, both].concat());
+        assert_eq!(route_kinds(&nodes), [both, both].concat());
     }
 
     #[test]
     fn pods_of_a_family_that_the_machines_lack_use_the_overlay() {
         let nodes = [1, 2].map(|number| registered(number, "direct", 0, None));
-        assert_eq!(ways(&nodes), [Way::Direct, Way::Overlay]);
+        assert_eq!(route_kinds(&nodes), [Way::Direct, Way::Overlay]);
     }
 }

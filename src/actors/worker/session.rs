@@ -47,7 +47,7 @@ pub struct SessionOpened {
 }
 
 /// The maximum number of messages queued for the leader. If the leader stops reading, the session is closed.
-pub const ANSWERS_MAX: usize = 256;
+pub const OUTBOX_CAPACITY: usize = 256;
 
 /// The maximum number of reports in one frame. Each has a few KB, so this is far below the frame limit.
 const REPORTS_MAX: usize = 256;
@@ -61,7 +61,7 @@ const ASSIGNED_BYTES_MAX: usize = 2 << 30;
 
 /// The size in bytes at which a frame of held pods is full. Adding the largest pod and its status still stays below the
 /// frame limit.
-const HELD_BYTES: usize = 1 << 20;
+const HELD_FRAME_BYTES: usize = 1 << 20;
 
 /// The leader has sent a message.
 #[derive(Message)]
@@ -82,7 +82,7 @@ pub struct SessionEnded {
 }
 
 /// A leader polls its nodes. One that was silent for this long may no longer lead.
-const SPEAKER_SILENT: Duration = Duration::from_millis(2 * POLL_MS);
+const LEADER_SILENCE_TIMEOUT: Duration = Duration::from_millis(2 * POLL_MS);
 
 /// The machine will be terminated at this time; `None` withdraws the announcement.
 #[derive(Message, Clone, Copy, Debug)]
@@ -108,7 +108,7 @@ impl Parts {
 }
 
 /// The current session.
-struct Current {
+struct CurrentSession {
     id: SessionId,
     cluster: ClusterId,
     term: Term,
@@ -138,14 +138,14 @@ pub struct LeaderSession {
     clock: Rc<dyn Clock>,
     agent: Addr<NodeAgent>,
     joiner: Addr<Joiner>,
-    current: Option<Current>,
+    current: Option<CurrentSession>,
     cluster: Option<u64>,
-    highest: (u64, Term),
+    highest_term: (u64, Term),
     next_session_id: SessionId,
     /// The session for which the agent is describing the node.
     describing: Option<SessionId>,
     /// The number of the last description.
-    described: u64,
+    description_count: u64,
     /// The agent is reading an assignment, which may take many seconds. Polls are answered meanwhile.
     assigning: bool,
     /// Messages from leaders that wait until the agent has finished reading.
@@ -153,9 +153,9 @@ pub struct LeaderSession {
     /// Reports from the agent that wait until it has finished reading, by UID.
     waiting_reports: BTreeMap<String, PodReport>,
     /// The pods that this node must run, by UID, as they were last assigned.
-    wanted: BTreeMap<String, WireAssignment>,
+    wanted_pods: BTreeMap<String, WireAssignment>,
     /// The epoch of the leader that assigned them.
-    assigned_by: u64,
+    assigned_epoch: u64,
     /// The newest report of each of them, for the next leader.
     reports: BTreeMap<String, PodReport>,
     /// The last announcement about the machine's termination, if there was any. Every leader receives it.
@@ -177,32 +177,32 @@ impl LeaderSession {
             joiner,
             current: None,
             cluster: None,
-            highest: (0, 0),
+            highest_term: (0, 0),
             next_session_id: 0,
             describing: None,
-            described: 0,
+            description_count: 0,
             assigning: false,
             waiting: VecDeque::new(),
             waiting_reports: BTreeMap::new(),
-            wanted: BTreeMap::new(),
-            assigned_by: 0,
+            wanted_pods: BTreeMap::new(),
+            assigned_epoch: 0,
             reports: BTreeMap::new(),
             announced: None,
         }
     }
 
     /// Records which pods are wanted, and drops the reports of others.
-    fn want(&mut self, full: bool, upsert: &[WireAssignment], remove: &[String]) {
+    fn update_wanted(&mut self, full: bool, upsert: &[WireAssignment], remove: &[String]) {
         if full {
-            self.wanted.clear();
+            self.wanted_pods.clear();
         }
         let by_uid = |assignment: &WireAssignment| (assignment.uid.clone(), assignment.clone());
-        self.wanted.extend(upsert.iter().map(by_uid));
+        self.wanted_pods.extend(upsert.iter().map(by_uid));
         for uid in remove {
-            self.wanted.remove(uid);
+            self.wanted_pods.remove(uid);
         }
-        let wanted = &self.wanted;
-        self.reports.retain(|uid, _| wanted.contains_key(uid));
+        let wanted_pods = &self.wanted_pods;
+        self.reports.retain(|uid, _| wanted_pods.contains_key(uid));
     }
 
     /// Sends a message to the leader. A full buffer means that the leader does not read: the session is closed, and the
@@ -210,7 +210,7 @@ impl LeaderSession {
     fn send(&mut self, message: ToLeader) {
         let Some(current) = &self.current else { return };
         if let Err(error) = current.answers.try_send(message) {
-            self.give_up(&error);
+            self.close_session(&error);
         }
     }
 
@@ -221,22 +221,22 @@ impl LeaderSession {
 
     /// The agent has accepted an assignment.
     fn on_assigned(&mut self, session_id: SessionId, assign: &AssignPods) {
-        self.want(assign.full, &assign.upsert, &assign.remove);
+        self.update_wanted(assign.full, &assign.upsert, &assign.remove);
         if assign.full {
-            if assign.epoch > self.assigned_by {
+            if assign.epoch > self.assigned_epoch {
                 // The new epoch may not know that these pods were deleted, and may want them again. The agent reports
                 // again which ones are gone.
                 self.reports.retain(|_, report| !report.gone);
             }
-            self.assigned_by = assign.epoch;
+            self.assigned_epoch = assign.epoch;
         }
         let current = self.current.as_mut();
         let Some(current) = current.filter(|current| current.id == session_id) else {
             return;
         };
-        let first = assign.full && !current.assigned;
+        let is_first = assign.full && !current.assigned;
         current.assigned |= assign.full;
-        if first {
+        if is_first {
             let reports = self.reports.values().cloned().collect();
             self.send_reports(reports);
         }
@@ -264,32 +264,32 @@ impl LeaderSession {
     }
 
     /// Closes the session. The leader sends everything again in the next one.
-    fn give_up(&mut self, reason: &dyn std::fmt::Display) {
+    fn close_session(&mut self, reason: &dyn std::fmt::Display) {
         tracing::warn!(%reason, "closing the session with the leader");
         self.current = None;
         self.joiner.do_send(SessionChanged(None));
     }
 
-    fn bound_parts(&mut self) {
+    fn check_parts_limits(&mut self) {
         let current = self.current.as_ref();
         if current.is_some_and(|current| current.parts.exceed_limits()) {
-            self.give_up(&"the leader assigns more than any node runs");
+            self.close_session(&"the leader assigns more than any node runs");
         }
     }
 
     /// Sends reports, in frames that are never too large.
     fn send_reports(&mut self, reports: Vec<PodReport>) {
-        let mut left = reports.into_iter().peekable();
-        while left.peek().is_some() {
-            let some = left.by_ref().take(REPORTS_MAX).collect();
-            self.send(ToLeader::Reports(some));
+        let mut remaining = reports.into_iter().peekable();
+        while remaining.peek().is_some() {
+            let batch = remaining.by_ref().take(REPORTS_MAX).collect();
+            self.send(ToLeader::Reports(batch));
         }
     }
 
     /// Sends the pods that leaders of earlier epochs assigned and that this node still has. These are the pods that
     /// have a report and are not gone.
     fn send_held(&mut self) {
-        let held = self.wanted.iter().filter_map(|(uid, pod)| {
+        let held = self.wanted_pods.iter().filter_map(|(uid, pod)| {
             let report = self.reports.get(uid).filter(|report| !report.gone)?;
             Some(HeldPod {
                 uid: uid.clone(),
@@ -302,7 +302,7 @@ impl LeaderSession {
         for pod in held.collect::<Vec<_>>() {
             bytes += pod.pod.len() + pod.status.len();
             part.push(pod);
-            if bytes >= HELD_BYTES {
+            if bytes >= HELD_FRAME_BYTES {
                 self.send(ToLeader::Holds(std::mem::take(&mut part)));
                 bytes = 0;
             }
@@ -328,7 +328,7 @@ impl LeaderSession {
             Some("another incarnation runs here")
         } else if self.cluster.is_some_and(|own| own != cluster.id) {
             Some("this node belongs to another cluster")
-        } else if (cluster.epoch, term) < self.highest {
+        } else if (cluster.epoch, term) < self.highest_term {
             Some("a newer leader is known")
         } else {
             None
@@ -341,16 +341,16 @@ impl LeaderSession {
             return;
         };
         current.greeted = true;
-        if current.cluster.epoch > self.assigned_by {
+        if current.cluster.epoch > self.assigned_epoch {
             self.send_held();
         }
         self.send_announced();
-        self.describe(ctx);
+        self.send_description(ctx);
     }
 
     /// Asks the agent to describe the node, and sends the description. There is one such request at a time: an engine
     /// that hangs delays a description, and it must not arrive after a later one.
-    fn describe(&mut self, ctx: &mut Context<Self>) {
+    fn send_description(&mut self, ctx: &mut Context<Self>) {
         let Some(current) = &self.current else {
             return;
         };
@@ -360,7 +360,7 @@ impl LeaderSession {
             return;
         }
         self.describing = Some(session_id);
-        let asked = self
+        let request = self
             .agent
             .send(DescribeNode { pod_range })
             .into_actor(self)
@@ -374,22 +374,22 @@ impl LeaderSession {
                     .as_mut()
                     .filter(|current| current.id == session_id);
                 if let (Ok(mut description), Some(current)) = (described, current) {
-                    this.described += 1;
-                    description.number = this.described;
-                    current.sent.push_back((this.described, now));
+                    this.description_count += 1;
+                    description.number = this.description_count;
+                    current.sent.push_back((this.description_count, now));
                     if current.sent.len() > UNACKNOWLEDGED_MAX {
                         current.sent.pop_front();
                     }
-                    let opens = current.greeted && !current.opened;
-                    current.opened |= opens;
-                    this.send(if opens {
+                    let is_opening = current.greeted && !current.opened;
+                    current.opened |= is_opening;
+                    this.send(if is_opening {
                         ToLeader::Opened(description)
                     } else {
                         ToLeader::Alive(description)
                     });
                 }
             });
-        ctx.spawn(asked);
+        ctx.spawn(request);
     }
 }
 
@@ -419,8 +419,8 @@ impl Handler<SessionOpened> for LeaderSession {
             return self.next_session_id;
         }
         self.cluster = Some(cluster.id);
-        self.highest = (cluster.epoch, term);
-        self.current = Some(Current {
+        self.highest_term = (cluster.epoch, term);
+        self.current = Some(CurrentSession {
             id: self.next_session_id,
             cluster,
             term,
@@ -447,7 +447,7 @@ impl Handler<SessionOpened> for LeaderSession {
                 leader,
                 pod_range,
             };
-            self.keep_waiting(ReceivedFromLeader {
+            self.queue_message(ReceivedFromLeader {
                 session_id,
                 message,
             });
@@ -476,7 +476,7 @@ impl Handler<ReceivedFromLeader> for LeaderSession {
         else {
             return;
         };
-        if current.last_received.elapsed() >= SPEAKER_SILENT {
+        if current.last_received.elapsed() >= LEADER_SILENCE_TIMEOUT {
             // While it had no leader, this node may have made a promise in a recovery.
             self.joiner.do_send(Adopt(current.cluster));
         }
@@ -484,9 +484,9 @@ impl Handler<ReceivedFromLeader> for LeaderSession {
         match message {
             // If its polls are not answered, a leader closes the session, and begins the next one with the same
             // assignment.
-            ToNode::Poll => self.describe(ctx),
+            ToNode::Poll => self.send_description(ctx),
             message if self.assigning => {
-                self.keep_waiting(ReceivedFromLeader {
+                self.queue_message(ReceivedFromLeader {
                     session_id,
                     message,
                 });
@@ -513,13 +513,13 @@ impl LeaderSession {
             ToNode::Maps(maps) => {
                 current.parts.bytes += maps.iter().map(WireMap::bytes).sum::<usize>();
                 current.parts.maps.extend(maps);
-                self.bound_parts();
+                self.check_parts_limits();
             }
             ToNode::Part(part) => {
                 let bytes = part.iter().map(|assignment| assignment.pod.len());
                 current.parts.bytes += bytes.sum::<usize>();
                 current.parts.upsert.extend(part);
-                self.bound_parts();
+                self.check_parts_limits();
             }
             ToNode::Assign {
                 full,
@@ -549,7 +549,7 @@ impl Handler<GetCurrentLeader> for LeaderSession {
 
     fn handle(&mut self, _: GetCurrentLeader, _: &mut Self::Context) -> Self::Result {
         let current = self.current.as_ref();
-        let recent = current.filter(|current| current.last_received.elapsed() < SPEAKER_SILENT);
+        let recent = current.filter(|current| current.last_received.elapsed() < LEADER_SILENCE_TIMEOUT);
         MessageResult(recent.map(|current| CurrentLeader {
             cluster: current.cluster,
             address: current.leader.clone(),

@@ -17,10 +17,10 @@ use crate::actors::periodic::every;
 use crate::env::cloud::{Cloud, CloudError, Notice};
 
 /// How often the cloud is asked. Azure, AWS and GCP all answer locally and ask for no less.
-const POLL_MS: u64 = 1_000;
+const POLL_INTERVAL_MS: u64 = 1_000;
 /// A deadline that moved by less than this counts as unchanged. The cloud reports the remaining time, so the computed
 /// deadline varies with the latency of each response.
-const MOVED_MS_MIN: u64 = 2_000;
+const DEADLINE_TOLERANCE_MS: u64 = 2_000;
 
 /// The cloud answered.
 #[derive(Message)]
@@ -35,7 +35,7 @@ struct Acknowledged(bool);
 /// The termination status of this machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Termination {
-    Nothing,
+    NotPlanned,
     AtRisk,
     Ends(Instant),
 }
@@ -59,7 +59,7 @@ pub struct TerminationWatcher {
     announced: Termination,
     request_in_flight: bool,
     /// The last request to the cloud failed.
-    failing: bool,
+    is_failing: bool,
     /// The cloud has been informed that this node is drained, or that request is in flight.
     acknowledged: bool,
 }
@@ -70,9 +70,9 @@ impl TerminationWatcher {
         Self {
             cloud,
             neighbours,
-            announced: Termination::Nothing,
+            announced: Termination::NotPlanned,
             request_in_flight: false,
-            failing: false,
+            is_failing: false,
             acknowledged: false,
         }
     }
@@ -87,15 +87,15 @@ impl TerminationWatcher {
         ctx.spawn(task.into_actor(self));
     }
 
-    fn announce(&mut self, now: Termination) {
-        let before = std::mem::replace(&mut self.announced, now);
-        let leaving = match now {
-            Termination::Nothing => Leaving::No,
+    fn announce(&mut self, status: Termination) {
+        let previous = std::mem::replace(&mut self.announced, status);
+        let leaving = match status {
+            Termination::NotPlanned => Leaving::No,
             Termination::AtRisk => Leaving::AtRisk,
             Termination::Ends(_) => Leaving::Announced,
         };
         self.neighbours.membership.do_send(Leave(leaving));
-        match (before, now) {
+        match (previous, status) {
             (_, Termination::Ends(deadline)) => {
                 self.neighbours
                     .leader_session
@@ -135,7 +135,7 @@ impl Actor for TerminationWatcher {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         self.poll(ctx);
-        every(ctx, Duration::from_millis(POLL_MS), Self::poll);
+        every(ctx, Duration::from_millis(POLL_INTERVAL_MS), Self::poll);
     }
 }
 
@@ -156,19 +156,19 @@ impl Handler<Polled> for TerminationWatcher {
             Ok(notice) => notice,
             Err(error) => {
                 // An announcement stays valid. The error is logged once, not every second.
-                if !std::mem::replace(&mut self.failing, true) {
+                if !std::mem::replace(&mut self.is_failing, true) {
                     tracing::warn!(%error, "cannot ask the cloud whether this machine will be evicted");
                 }
                 return;
             }
         };
-        self.failing = false;
+        self.is_failing = false;
         match (self.announced, notice) {
-            (Termination::Nothing, None) | (Termination::AtRisk, Some(Notice::AtRisk)) => {}
+            (Termination::NotPlanned, None) | (Termination::AtRisk, Some(Notice::AtRisk)) => {}
             (_, None) => {
                 tracing::warn!("this machine is not going to be evicted any more");
                 self.acknowledged = false;
-                self.announce(Termination::Nothing);
+                self.announce(Termination::NotPlanned);
             }
             (_, Some(Notice::AtRisk)) => {
                 tracing::warn!("this machine may soon stand still or be evicted");
@@ -176,7 +176,7 @@ impl Handler<Polled> for TerminationWatcher {
             }
             (announced, Some(Notice::Ends { within })) => {
                 let deadline = Instant::now() + within;
-                if matches!(announced, Termination::Ends(before) if distance(before, deadline) < MOVED_MS_MIN)
+                if matches!(announced, Termination::Ends(previous) if distance_ms(previous, deadline) < DEADLINE_TOLERANCE_MS)
                 {
                     return self.acknowledge(ctx);
                 }
@@ -188,7 +188,7 @@ impl Handler<Polled> for TerminationWatcher {
 }
 
 /// Milliseconds between two moments.
-fn distance(a: Instant, b: Instant) -> u64 {
+fn distance_ms(a: Instant, b: Instant) -> u64 {
     let between = a.max(b).duration_since(a.min(b));
     u64::try_from(between.as_millis()).unwrap_or(u64::MAX)
 }
@@ -217,7 +217,7 @@ mod tests {
                     within: deadline.saturating_duration_since(Instant::now()),
                 }),
                 Some(Termination::AtRisk) => Some(Notice::AtRisk),
-                Some(Termination::Nothing) | None => None,
+                Some(Termination::NotPlanned) | None => None,
             })
         }
 
@@ -270,7 +270,7 @@ mod tests {
     async fn reports_a_notice_once_and_its_withdrawal_once() {
         tokio::time::pause();
         let (sender, mut announcements) = mpsc::unbounded_channel();
-        let (leaving, mut left) = mpsc::unbounded_channel();
+        let (leaving, mut leave_messages) = mpsc::unbounded_channel();
         let drained = Rc::new(RefCell::new(false));
         let recorder = Recorder {
             announcements: sender,
@@ -279,13 +279,13 @@ mod tests {
         };
         let recorder = recorder.start();
         let response = Rc::new(RefCell::new((Ok(None), 0)));
-        let votes = Rc::new(RefCell::new(false));
-        let vote = votes.clone();
+        let is_voter = Rc::new(RefCell::new(false));
+        let is_voter_clone = is_voter.clone();
         let neighbours = Neighbours {
             leader_session: recorder.clone().recipient(),
             drained: recorder.clone().recipient(),
             membership: recorder.recipient(),
-            is_needed: Box::new(move || *vote.borrow()),
+            is_needed: Box::new(move || *is_voter_clone.borrow()),
         };
         TerminationWatcher::new(Rc::new(FakeCloud(response.clone())), neighbours).start();
         let sleep = || tokio::time::sleep(Duration::from_secs(5));
@@ -293,28 +293,28 @@ mod tests {
         assert!(announcements.try_recv().is_err(), "nothing is announced");
         response.borrow_mut().0 = Ok(Some(Termination::AtRisk));
         sleep().await;
-        assert_eq!(left.try_recv(), Ok(Leaving::AtRisk));
-        assert!(left.try_recv().is_err() && announcements.try_recv().is_err());
+        assert_eq!(leave_messages.try_recv(), Ok(Leaving::AtRisk));
+        assert!(leave_messages.try_recv().is_err() && announcements.try_recv().is_err());
         let deadline = Instant::now() + Duration::from_secs(30);
         response.borrow_mut().0 = Ok(Some(Termination::Ends(deadline)));
-        let before = Instant::now();
+        let started_at = Instant::now();
         assert_eq!(announcements.recv().await, Some(Some(deadline)));
-        assert!(before.elapsed() <= Duration::from_millis(POLL_MS));
+        assert!(started_at.elapsed() <= Duration::from_millis(POLL_INTERVAL_MS));
         sleep().await;
         assert_eq!(response.borrow().1, 0, "pods are left");
-        *votes.borrow_mut() = true;
+        *is_voter.borrow_mut() = true;
         *drained.borrow_mut() = true;
         sleep().await;
-        assert_eq!(response.borrow().1, 0, "it votes");
-        *votes.borrow_mut() = false;
+        assert_eq!(response.borrow().1, 0, "the node still votes");
+        *is_voter.borrow_mut() = false;
         sleep().await;
         assert_eq!(response.borrow().1, 1, "acknowledged once");
         response.borrow_mut().0 = Err(CloudError("busy".into()));
         sleep().await;
-        assert!(announcements.try_recv().is_err(), "it was told");
+        assert!(announcements.try_recv().is_err(), "the notice is sent only once");
         response.borrow_mut().0 = Ok(None);
         assert_eq!(announcements.recv().await, Some(None));
         sleep().await;
-        assert!(announcements.try_recv().is_err(), "so was that");
+        assert!(announcements.try_recv().is_err(), "the withdrawal is sent only once");
     }
 }

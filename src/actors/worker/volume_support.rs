@@ -17,7 +17,7 @@ use crate::env::runtime::ContainerRuntime;
 use crate::store::View;
 
 /// The delay between attempts to read the state while this node has not joined a cluster yet.
-const JOIN_WAIT: Duration = Duration::from_millis(500);
+const JOIN_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// The dependencies of the tasks that manage this node's volumes.
 #[derive(Clone)]
@@ -46,7 +46,7 @@ impl Dependencies {
         loop {
             match self.read.send(Read(Consistency::AtLeast(0))).await.ok()? {
                 Ok(view) => return Some(view),
-                Err(_) => tokio::time::sleep(JOIN_WAIT).await,
+                Err(_) => tokio::time::sleep(JOIN_RETRY_DELAY).await,
             }
         }
     }

@@ -15,24 +15,24 @@ use crate::resource::cache::pods::{Part, totals};
 use crate::resource::schema::quantity::Quantity;
 
 /// Pods with this priority or a higher one are never evicted for a shortage (Kubernetes' `SystemCriticalPriority`).
-const CRITICAL: i32 = 2_000_000_000;
-const STORAGE: &str = "ephemeral-storage";
+const CRITICAL_PRIORITY: i32 = 2_000_000_000;
+const EPHEMERAL_STORAGE: &str = "ephemeral-storage";
 
 impl Agent {
     /// The resources that the node is short of, or was short of recently.
     pub fn shortages(&self, now: Duration) -> BTreeSet<Resource> {
-        let lasting = self.short_until.iter().filter(|(_, until)| **until > now);
-        lasting.map(|(resource, _)| *resource).collect()
+        let current = self.pressure_until.iter().filter(|(_, until)| **until > now);
+        current.map(|(resource, _)| *resource).collect()
     }
 
     /// The pods whose disk usage must be measured: pods with storage limits, or all pods if the disk is nearly full.
-    pub fn writers(&self, now: Duration) -> Vec<Uid> {
+    pub fn pods_to_measure(&self, now: Duration) -> Vec<Uid> {
         let is_short = self.shortages(now).contains(&Resource::Disk);
-        let asked = |(uid, machine): (&Uid, &PodMachine)| {
+        let uid_to_measure = |(uid, machine): (&Uid, &PodMachine)| {
             let spec = machine.desired.as_ref()?.pod.spec.as_ref()?;
-            (machine.is_active() && (is_short || is_limited(spec))).then(|| uid.clone())
+            (machine.is_active() && (is_short || has_storage_limit(spec))).then(|| uid.clone())
         };
-        self.pods.iter().filter_map(asked).collect()
+        self.pods.iter().filter_map(uid_to_measure).collect()
     }
 
     /// Evicts pods that exceed their storage limits, and one more pod if the node is short of a resource.
@@ -46,56 +46,56 @@ impl Agent {
             let spec = machine
                 .desired
                 .as_ref()
-                .and_then(|all| all.pod.spec.as_ref());
-            if let Some(why) = spec.and_then(|spec| excess(spec, files)) {
-                machine.evict(why, true);
+                .and_then(|assignment| assignment.pod.spec.as_ref());
+            if let Some(reason) = spec.and_then(|spec| limit_violation(spec, files)) {
+                machine.evict(reason, true);
             }
         }
-        let mut short = None;
+        let mut shortage = None;
         for (resource, supply) in &supplies.left {
             if resource.is_short(*supply) {
-                self.short_until.insert(*resource, now + SHORTAGE_LASTS);
-                short = short.or(Some((*resource, *supply)));
+                self.pressure_until.insert(*resource, now + SHORTAGE_LASTS);
+                shortage = shortage.or(Some((*resource, *supply)));
             }
         }
         // Evict one pod at a time: the resources that it frees may be enough for all others.
-        let leaves = self.pods.values().any(PodMachine::is_leaving);
-        let (Some((resource, supply)), false) = (short, leaves) else {
+        let is_evicting = self.pods.values().any(PodMachine::is_being_evicted);
+        let (Some((resource, supply)), false) = (shortage, is_evicting) else {
             return;
         };
-        let used = used(resource, supplies);
-        let may_leave = |machine: &PodMachine| {
-            let pod = machine.desired.as_ref().map(|all| &all.pod);
+        let used = usage_by_pod(resource, supplies);
+        let is_evictable = |machine: &PodMachine| {
+            let pod = machine.desired.as_ref().map(|assignment| &assignment.pod);
             let spec = pod.and_then(|pod| pod.spec.as_ref());
-            machine.is_active() && spec.is_some_and(|spec| spec.priority.unwrap_or(0) < CRITICAL)
+            machine.is_active() && spec.is_some_and(|spec| spec.priority.unwrap_or(0) < CRITICAL_PRIORITY)
         };
         // Order: pods that use more than they request, then by lowest priority, then by usage above the request.
         let rank = |uid: &Uid, machine: &PodMachine| {
             let pod = &machine.desired.as_ref()?.pod;
             let priority = pod.spec.as_ref()?.priority.unwrap_or(0);
             let used = used.get(uid).copied().unwrap_or(0);
-            let asked = requested(pod, resource);
-            let beyond = i128::from(used) - i128::from(asked);
-            Some((used > asked, Reverse(priority), beyond))
+            let request = requested(pod, resource);
+            let overuse = i128::from(used) - i128::from(request);
+            Some((used > request, Reverse(priority), overuse))
         };
-        let pods = self.pods.iter().filter(|(_, machine)| may_leave(machine));
-        let first = pods.max_by_key(|(uid, machine)| rank(uid, machine));
-        let first = first.map(|(uid, machine)| {
-            let why = message(resource, supply, machine, uid, supplies);
-            (uid.clone(), why)
+        let pods = self.pods.iter().filter(|(_, machine)| is_evictable(machine));
+        let victim = pods.max_by_key(|(uid, machine)| rank(uid, machine));
+        let victim = victim.map(|(uid, machine)| {
+            let reason = eviction_message(resource, supply, machine, uid, supplies);
+            (uid.clone(), reason)
         });
-        if let Some((uid, why)) = first
+        if let Some((uid, reason)) = victim
             && let Some(machine) = self.pods.get_mut(&uid)
         {
-            machine.evict(why, resource == Resource::Disk);
+            machine.evict(reason, resource == Resource::Disk);
         }
     }
 }
 
-fn is_limited(spec: &PodSpec) -> bool {
+fn has_storage_limit(spec: &PodSpec) -> bool {
     let mut volumes = spec.volumes.iter().flatten();
     let is_disk = |medium: &Option<String>| medium.as_deref() != Some("Memory");
-    let has_limit = |container: &Container| limit(container).is_some();
+    let has_limit = |container: &Container| storage_limit(container).is_some();
     spec.containers.iter().any(has_limit)
         || volumes.any(|volume| {
             let empty = volume.empty_dir.as_ref();
@@ -104,14 +104,14 @@ fn is_limited(spec: &PodSpec) -> bool {
 }
 
 /// A container's storage limit, in bytes.
-fn limit(container: &Container) -> Option<u64> {
+fn storage_limit(container: &Container) -> Option<u64> {
     let limits = container.resources.as_ref()?.limits.as_ref()?;
-    let bytes = Quantity::parse(&limits.get(STORAGE)?.0).ok()?.value();
+    let bytes = Quantity::parse(&limits.get(EPHEMERAL_STORAGE)?.0).ok()?.value();
     (bytes > 0).then_some(bytes)
 }
 
 /// The eviction message if a pod exceeds a storage limit; `None` if it does not.
-fn excess(spec: &PodSpec, files: &PodFiles) -> Option<String> {
+fn limit_violation(spec: &PodSpec, files: &PodFiles) -> Option<String> {
     for volume in spec.volumes.iter().flatten() {
         let size = volume
             .empty_dir
@@ -131,24 +131,24 @@ fn excess(spec: &PodSpec, files: &PodFiles) -> Option<String> {
         }
     }
     // If one container has no limit, the pod has none either.
-    let limits = spec.containers.iter().map(limit);
-    let all: Option<u64> = limits.sum();
-    if let Some(all) = all.filter(|all| files.total() > *all) {
-        let all = quantity(all);
+    let limits = spec.containers.iter().map(storage_limit);
+    let total_limit: Option<u64> = limits.sum();
+    if let Some(total_limit) = total_limit.filter(|total_limit| files.total() > *total_limit) {
+        let total_limit = quantity(total_limit);
         return Some(format!(
-            "Pod ephemeral local storage usage exceeds the total limit of containers {all}. "
+            "Pod ephemeral local storage usage exceeds the total limit of containers {total_limit}. "
         ));
     }
-    let over = |container: &&Container| {
+    let exceeds_limit = |container: &&Container| {
         let used = files
             .containers
             .get(&container.name)
             .copied()
             .unwrap_or_default();
-        limit(container).is_some_and(|limit| used > limit)
+        storage_limit(container).is_some_and(|limit| used > limit)
     };
-    let container = spec.containers.iter().find(over)?;
-    let limit = quantity(limit(container).unwrap_or_default());
+    let container = spec.containers.iter().find(exceeds_limit)?;
+    let limit = quantity(storage_limit(container).unwrap_or_default());
     Some(format!(
         "Container {} exceeded its local ephemeral storage limit {limit:?}. ",
         container.name
@@ -156,7 +156,7 @@ fn excess(spec: &PodSpec, files: &PodFiles) -> Option<String> {
 }
 
 /// How much of a resource each pod uses.
-fn used(resource: Resource, supplies: &Supplies) -> BTreeMap<&Uid, u64> {
+fn usage_by_pod(resource: Resource, supplies: &Supplies) -> BTreeMap<&Uid, u64> {
     let memory = |pod: &PodUsage| {
         pod.containers
             .values()
@@ -188,7 +188,7 @@ fn requested(pod: &Pod, resource: Resource) -> u64 {
         .unwrap_or_default()
 }
 
-fn message(
+fn eviction_message(
     resource: Resource,
     supply: Supply,
     machine: &PodMachine,
@@ -213,20 +213,20 @@ fn message(
     let spec = machine
         .desired
         .as_ref()
-        .and_then(|all| all.pod.spec.as_ref());
+        .and_then(|assignment| assignment.pod.spec.as_ref());
     let containers = spec.into_iter().flat_map(|spec| &spec.containers);
-    let larger = containers.filter_map(|container| {
+    let over_request = containers.filter_map(|container| {
         let resources = container.resources.as_ref();
-        let asked = resources.and_then(|all| all.requests.as_ref()?.get(name));
-        let asked = asked.and_then(|asked| Quantity::parse(&asked.0).ok());
-        let asked = asked.map(Quantity::value).unwrap_or_default();
-        let used = used(&container.name).filter(|used| *used > asked)?;
+        let request = resources.and_then(|all| all.requests.as_ref()?.get(name));
+        let request = request.and_then(|request| Quantity::parse(&request.0).ok());
+        let request = request.map(Quantity::value).unwrap_or_default();
+        let used = used(&container.name).filter(|used| *used > request)?;
         Some(format!(
             "Container {} was using {}, request is {}, has larger consumption of {name}. ",
             container.name,
             quantity(used),
-            quantity(asked)
+            quantity(request)
         ))
     });
-    text + &larger.collect::<String>()
+    text + &over_request.collect::<String>()
 }

@@ -16,12 +16,12 @@ impl PodMachine {
 
     /// The id of the target container, whose processes this ephemeral container sees. Fails if the target is not
     /// running.
-    pub(super) fn beside(&self, assignment: &Assignment, name: &str) -> Result<Option<String>, ()> {
+    pub(super) fn target_container_id(&self, assignment: &Assignment, name: &str) -> Result<Option<String>, ()> {
         let spec = assignment.pod.spec.as_ref();
-        let mut all = spec
+        let mut containers = spec
             .into_iter()
             .flat_map(|spec| spec.ephemeral_containers.iter().flatten());
-        let container = all.find(|container| container.name == name);
+        let container = containers.find(|container| container.name == name);
         let target = container.and_then(|container| container.target_container_name.as_deref());
         let Some(target) = target.filter(|target| !target.is_empty()) else {
             return Ok(None);

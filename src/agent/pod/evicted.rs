@@ -8,12 +8,12 @@ const EVICTED: &str = "Evicted";
 
 /// The files of a pod on the node's disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Files {
+pub(super) enum FilesState {
     /// The files stay as long as the pod exists.
     #[default]
-    Stay,
+    Kept,
     /// The files are removed as soon as the containers have ended, because other pods need the disk space.
-    MustGo,
+    ToRemove,
     /// The files have been removed.
     Gone,
 }
@@ -21,15 +21,15 @@ pub(super) enum Files {
 impl PodMachine {
     /// Ends the pod at once. With `frees_disk` its files are removed too; otherwise a full disk would stay full, and
     /// all other pods would be evicted.
-    pub(crate) fn evict(&mut self, why: String, frees_disk: bool) {
-        self.notes.push((true, EVICTED, why.clone()));
+    pub(crate) fn evict(&mut self, message: String, frees_disk: bool) {
+        self.notes.push((true, EVICTED, message.clone()));
         if frees_disk {
-            self.files = Files::MustGo;
+            self.files = FilesState::ToRemove;
         }
         self.ending = Some(TerminalPhase {
             phase: "Failed",
             reason: Some(EVICTED.to_owned()),
-            message: Some(why),
+            message: Some(message),
         });
     }
 
@@ -40,17 +40,17 @@ impl PodMachine {
     }
 
     /// Whether the pod was evicted but has not yet freed its resources.
-    pub(crate) fn is_leaving(&self) -> bool {
-        let runs = self.slots.values().any(Slot::is_running);
-        self.is_evicted() && (runs || self.files == Files::MustGo)
+    pub(crate) fn is_being_evicted(&self) -> bool {
+        let is_running = self.slots.values().any(Slot::is_running);
+        self.is_evicted() && (is_running || self.files == FilesState::ToRemove)
     }
 
     /// Called when a removal has ended. Returns whether it only freed disk space, in which case the pod itself stays.
-    pub(super) fn has_freed_disk(&mut self) -> bool {
-        let made = self.files == Files::MustGo;
-        if made {
-            self.files = Files::Gone;
+    pub(super) fn finish_freeing_disk(&mut self) -> bool {
+        let was_freeing_disk = self.files == FilesState::ToRemove;
+        if was_freeing_disk {
+            self.files = FilesState::Gone;
         }
-        made
+        was_freeing_disk
     }
 }

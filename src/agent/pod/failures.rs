@@ -19,16 +19,16 @@ impl PodMachine {
         wall: Timestamp,
     ) {
         match flight {
-            InFlight::Hook(name, id) => self.on_hooked(&name, &id, Some(&message)),
+            InFlight::Hook(name, id) => self.on_hook_ended(&name, &id, Some(&message)),
             InFlight::Resize(name, ..) => self.on_resize_failed(&name, message, now),
             InFlight::Image(container, image) => {
                 let slot = self.slots.entry(container).or_default();
                 // The container's own image comes first.
-                let is_own = slot.images.is_empty();
-                slot.pull.fail(now);
+                let is_main_image = slot.images.is_empty();
+                slot.pull_backoff.fail(now);
                 slot.waiting = Some(Waiting {
-                    reason: reason_of_pull(failure),
-                    message: if is_own {
+                    reason: pull_failure_reason(failure),
+                    message: if is_main_image {
                         message
                     } else {
                         // The container's status names only its own image.
@@ -56,25 +56,25 @@ impl PodMachine {
                     },
                     message,
                 });
-                self.engine.fail(now);
+                self.runtime_backoff.fail(now);
             }
             InFlight::Volumes(_) | InFlight::Sandbox(..) => {
                 // Render the volumes again for the next attempt instead of holding them in memory until then.
-                self.volumes_wanted |= matches!(flight, InFlight::Volumes(_));
+                self.volumes_dirty |= matches!(flight, InFlight::Volumes(_));
                 self.last_error = Some(message);
-                self.engine.fail(now);
+                self.runtime_backoff.fail(now);
             }
             InFlight::Stop(..)
             | InFlight::Remove(_)
             | InFlight::RemoveSandbox(_)
             | InFlight::RemovePod => {
-                self.engine.fail(now);
+                self.runtime_backoff.fail(now);
             }
         }
     }
 }
 
-fn reason_of_pull(failure: Failure) -> &'static str {
+fn pull_failure_reason(failure: Failure) -> &'static str {
     match failure {
         Failure::NeverPull => "ErrImageNeverPull",
         Failure::ImageName => "InvalidImageName",

@@ -12,7 +12,7 @@ use super::{InFlight, PodMachine, StepContext};
 use crate::resource::defaults;
 
 /// How long a container's status shows `ErrImagePull` before `ImagePullBackOff`.
-const PULL_ERROR_SHOWN: Duration = Duration::from_secs(2);
+const PULL_ERROR_DISPLAY_TIME: Duration = Duration::from_secs(2);
 
 impl PodMachine {
     /// Whether all images for the next start are on the node. Pulls those that are not, one after the other.
@@ -24,16 +24,16 @@ impl PodMachine {
     ) -> bool {
         let is_pulling = self.is_pulling(&container.name);
         let slot = self.slots.entry(container.name.clone()).or_default();
-        let mut wanted = wanted(assignment, container).into_iter();
-        let Some((image, policy)) = wanted.find(|(image, _)| !slot.images.contains_key(image))
+        let mut required = required_images(assignment, container).into_iter();
+        let Some((image, policy)) = required.find(|(image, _)| !slot.images.contains_key(image))
         else {
             return true;
         };
-        if !slot.pull.is_over(step.now) {
-            let shown = slot.pull.remaining(step.now) + PULL_ERROR_SHOWN <= slot.pull.delay();
+        if !slot.pull_backoff.is_over(step.now) {
+            let was_shown_long_enough = slot.pull_backoff.remaining(step.now) + PULL_ERROR_DISPLAY_TIME <= slot.pull_backoff.delay();
             if let Some(waiting) = &mut slot.waiting
                 && waiting.reason == "ErrImagePull"
-                && shown
+                && was_shown_long_enough
             {
                 waiting.reason = "ImagePullBackOff";
                 waiting.message = format!("Back-off pulling image {image:?}: {}", waiting.message);
@@ -55,16 +55,16 @@ impl PodMachine {
 
     /// Whether an image for this container is being pulled.
     pub(super) fn is_pulling(&self, container: &str) -> bool {
-        let pulls = |flight: &InFlight| matches!(flight, InFlight::Image(of, _) if of == container);
-        self.flights.values().any(pulls)
+        let is_pull = |flight: &InFlight| matches!(flight, InFlight::Image(name, _) if name == container);
+        self.in_flight.values().any(is_pull)
     }
 }
 
 /// The images that a container needs, its own first, and when to pull them.
-fn wanted(assignment: &Assignment, container: &Container) -> Vec<(String, PullPolicy)> {
-    let own = container.image.clone().unwrap_or_default();
-    let policy = pull_policy(container.image_pull_policy.as_deref(), &own);
-    let mut all = vec![(own, policy)];
+fn required_images(assignment: &Assignment, container: &Container) -> Vec<(String, PullPolicy)> {
+    let main_image = container.image.clone().unwrap_or_default();
+    let policy = pull_policy(container.image_pull_policy.as_deref(), &main_image);
+    let mut images = vec![(main_image, policy)];
     let spec = assignment.pod.spec.iter();
     for volume in spec.flat_map(|spec| spec.volumes.iter().flatten()) {
         let mut mounts = container.volume_mounts.iter().flatten();
@@ -73,17 +73,17 @@ fn wanted(assignment: &Assignment, container: &Container) -> Vec<(String, PullPo
         {
             let image = source.reference.clone().unwrap_or_default();
             let policy = pull_policy(source.pull_policy.as_deref(), &image);
-            all.push((image, policy));
+            images.push((image, policy));
         }
     }
-    all
+    images
 }
 
 /// The Secrets in `imagePullSecrets`. One that does not exist is left out, as the kubelet does: the image may be public.
 fn pull_secrets(assignment: &Assignment) -> Vec<Arc<Data>> {
     let spec = assignment.pod.spec.iter();
-    let named = spec.flat_map(|spec| spec.image_pull_secrets.iter().flatten());
-    let found = named.filter_map(|secret| assignment.secrets.get(&secret.name));
+    let references = spec.flat_map(|spec| spec.image_pull_secrets.iter().flatten());
+    let found = references.filter_map(|secret| assignment.secrets.get(&secret.name));
     found.cloned().collect()
 }
 

@@ -15,11 +15,11 @@ mod slot;
 mod unique;
 mod watch;
 
-use evicted::Files;
+use evicted::FilesState;
 pub(super) use plan::restarts;
 pub(super) use rendered::Rendered;
-use resize::Postponed;
-pub(super) use resize::{IN_PROGRESS, PENDING};
+use resize::PostponedResize;
+pub(super) use resize::{RESIZE_IN_PROGRESS, RESIZE_PENDING};
 pub(super) use slot::{Instance, Slot};
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -116,28 +116,28 @@ pub(super) struct PodMachine {
     /// The last report to the leader.
     pub(super) reported: Option<Report>,
     /// The CPU and memory that the node has allocated to the pod.
-    given: Option<Requests>,
+    allocated: Option<Requests>,
     /// The resources that the pod's current definition requests.
-    asked: Option<Requests>,
+    requested: Option<Requests>,
     /// The pod-level resources (`spec.resources`).
     pub(super) shared: Option<ResourceRequirements>,
     /// Why the node has not allocated the requested resources.
-    pub(super) postponed: Option<Postponed>,
-    files: Files,
+    pub(super) postponed: Option<PostponedResize>,
+    files: FilesState,
     sandbox_attempt: u32,
     stale_sandboxes: BTreeSet<String>,
     stale_containers: BTreeSet<String>,
     /// Ids in `slots` whose containers were removed from the runtime.
     removed: BTreeSet<String>,
-    flights: BTreeMap<u64, InFlight>,
-    engine: Backoff,
-    volumes_wanted: bool,
-    volumes_print: Option<u64>,
+    in_flight: BTreeMap<u64, InFlight>,
+    runtime_backoff: Backoff,
+    volumes_dirty: bool,
+    volumes_hash: Option<u64>,
     resolved: bool,
     /// The agent's count of outcomes when this pod's last operation ended. Older inventories are ignored.
-    touched: u64,
+    last_performed: u64,
     /// A stop has ended, so the containers' states are unknown until the next inventory.
-    unsure: bool,
+    needs_inventory: bool,
     /// When a unique pod's lease ends; `None` if it never had one here, or lost it.
     pub(super) leased_until: Option<Duration>,
     /// For a unique pod: its leases have followed each other without a gap since it was started here, so it cannot have
@@ -146,7 +146,7 @@ pub(super) struct PodMachine {
     /// Events to write in the next step.
     notes: Vec<PendingNote>,
     /// When a unique pod without a lease may be killed again.
-    kill_again: Duration,
+    next_kill_at: Duration,
 }
 
 impl PodMachine {
@@ -165,38 +165,38 @@ impl PodMachine {
             started_at: wall,
             gone: false,
             reported: None,
-            files: Files::default(),
+            files: FilesState::default(),
             sandbox_attempt: 0,
             stale_sandboxes: BTreeSet::new(),
             stale_containers: BTreeSet::new(),
             removed: BTreeSet::new(),
-            flights: BTreeMap::new(),
-            engine: Backoff::quick(),
-            volumes_wanted: true,
-            volumes_print: None,
+            in_flight: BTreeMap::new(),
+            runtime_backoff: Backoff::quick(),
+            volumes_dirty: true,
+            volumes_hash: None,
             resolved: false,
-            given: None,
-            asked: None,
+            allocated: None,
+            requested: None,
             shared: None,
             postponed: None,
-            touched: 0,
-            unsure: false,
+            last_performed: 0,
+            needs_inventory: false,
             leased_until: None,
             trusted: false,
             notes: Vec::new(),
-            kill_again: Duration::ZERO,
+            next_kill_at: Duration::ZERO,
         }
     }
 
     /// Takes the definition that the leader wants.
-    pub(super) fn want(&mut self, wanted: Wanted, maps: &Maps) {
+    pub(super) fn set_desired(&mut self, wanted: Wanted, maps: &Maps) {
         (self.reads, self.hashes) = (wanted.reads, wanted.hashes);
         let mut assignment = Assignment {
             ephemeral: ephemeral_containers(&wanted.pod),
             pod: wanted.pod,
             ..Assignment::default()
         };
-        assignment.refer(maps.of(&self.reads));
+        assignment.refer(maps.lookup(&self.reads));
         self.assign(assignment);
     }
 
@@ -206,7 +206,7 @@ impl PodMachine {
             return;
         };
         if changed.iter().any(|read| self.reads.contains(read)) {
-            assignment.refer(maps.of(&self.reads));
+            assignment.refer(maps.lookup(&self.reads));
             self.render_again();
         }
     }
@@ -218,38 +218,38 @@ impl PodMachine {
             if let Some(start) = &status.start_time {
                 self.started_at = start.0;
             }
-            self.ending = ending_of(status);
+            self.ending = terminal_phase_of(status);
         }
         // Most updates only repeat the status that this node reported.
         let before = self.desired.as_ref();
-        let is_news = before.is_none_or(|before| !render::renders_the_same(before, &assignment));
-        if is_news {
-            self.ask(&assignment);
+        let has_changed = before.is_none_or(|before| !render::renders_the_same(before, &assignment));
+        if has_changed {
+            self.update_requests(&assignment);
         }
         self.desired = Some(assignment);
-        if is_news {
+        if has_changed {
             self.render_again();
         }
     }
 
     /// Stores the sandbox's addresses. Rendered files may contain them.
-    fn take_ips(&mut self, ips: &[IpAddr]) {
+    fn set_ips(&mut self, ips: &[IpAddr]) {
         if self.ips != ips {
             self.ips = ips.to_vec();
-            self.volumes_wanted = true;
+            self.volumes_dirty = true;
         }
     }
 
     /// Requests that volumes and containers are rendered again, because their inputs may have changed.
     fn render_again(&mut self) {
-        self.volumes_wanted = true;
+        self.volumes_dirty = true;
         for slot in self.slots.values_mut() {
             slot.is_refused = false;
         }
     }
 
     /// Ends the pod with `OutOfpods`: the node is full.
-    pub(super) fn refuse(&mut self, pods_max: u64) {
+    pub(super) fn reject(&mut self, pods_max: u64) {
         let used = format!("requested: 1, used: {pods_max}, capacity: {pods_max}");
         self.ending = Some(TerminalPhase {
             phase: "Failed",
@@ -266,14 +266,14 @@ impl PodMachine {
     }
 
     /// Whether the runtime has no sandbox or container of this pod, and no operation is in flight.
-    pub(super) fn has_nothing(&self) -> bool {
+    pub(super) fn is_empty_on_node(&self) -> bool {
         let is_empty = |slot: &Slot| slot.current.is_none() && slot.last.is_none();
         self.resolved
             && self.sandbox.is_none()
             && self.slots.values().all(is_empty)
             && self.stale_sandboxes.is_empty()
             && self.stale_containers.is_empty()
-            && self.flights.is_empty()
+            && self.in_flight.is_empty()
     }
 
     /// Whether the pod is being deleted.
@@ -304,20 +304,20 @@ impl PodMachine {
         }
     }
 
-    /// Whether an init container has finished (a sidecar: runs). `began` is the result of [`Self::mains_began_in`],
+    /// Whether an init container has finished (a sidecar: runs). `mains_started` is the result of [`Self::have_mains_started`],
     /// which looks at all main containers.
-    pub(super) fn is_initialized(&self, began: bool, init: &Container) -> bool {
+    pub(super) fn is_initialized(&self, mains_started: bool, init: &Container) -> bool {
         let Some(slot) = self.slots.get(&init.name) else {
             return false;
         };
-        if began {
+        if mains_started {
             return true;
         }
         if render::is_sidecar(init) {
             return slot.is_started() || self.ending.is_some();
         }
-        let well = slot.exit().is_some_and(|exit| exit.code == 0);
-        well && (self.sandbox.is_none() || self.has_succeeded(&init.name))
+        let has_succeeded = slot.exit().is_some_and(|exit| exit.code == 0);
+        has_succeeded && (self.sandbox.is_none() || self.has_succeeded(&init.name))
     }
 
     /// Takes the runtime's sandboxes and containers of this pod. `performed` is the agent's count of outcomes when the
@@ -330,10 +330,10 @@ impl PodMachine {
         now: Duration,
         wall: Timestamp,
     ) -> bool {
-        if performed < self.touched {
+        if performed < self.last_performed {
             return false;
         }
-        self.unsure = false;
+        self.needs_inventory = false;
         self.observe_sandboxes(sandboxes);
         self.observe_containers(containers, now, wall);
         if !self.resolved {
@@ -343,8 +343,8 @@ impl PodMachine {
     }
 
     fn observe_sandboxes(&mut self, mut sandboxes: Vec<SandboxRecord>) {
-        let starting = |flight: &InFlight| matches!(flight, InFlight::Sandbox(..));
-        if self.flights.values().any(starting) {
+        let is_starting = |flight: &InFlight| matches!(flight, InFlight::Sandbox(..));
+        if self.in_flight.values().any(is_starting) {
             return;
         }
         sandboxes.sort_by_key(|sandbox| (sandbox.running, sandbox.attempt));
@@ -354,7 +354,7 @@ impl PodMachine {
             self.sandbox_attempt = self.sandbox_attempt.max(sandbox.attempt + 1);
             let ips = sandbox.ips.clone();
             if !ips.is_empty() {
-                self.take_ips(&ips);
+                self.set_ips(&ips);
             }
         }
     }
@@ -368,14 +368,14 @@ impl PodMachine {
         let present: BTreeSet<String> = containers.iter().map(|c| c.id.clone()).collect();
         self.stale_containers.retain(|id| present.contains(id));
         containers.sort_by_key(|container| container.attempt);
-        let starting: BTreeSet<String> = self.starting().map(ToOwned::to_owned).collect();
+        let starting: BTreeSet<String> = self.starting_containers().map(ToOwned::to_owned).collect();
         for container in containers {
             if starting.contains(&container.name) || self.stale_containers.contains(&container.id) {
                 continue;
             }
             let slot = self.slots.entry(container.name.clone()).or_default();
-            let older = |i: &Instance| container.attempt < i.attempt && container.id != i.id;
-            if slot.current.as_ref().is_some_and(older) {
+            let is_older = |i: &Instance| container.attempt < i.attempt && container.id != i.id;
+            if slot.current.as_ref().is_some_and(is_older) {
                 let is_last = slot.last.as_ref().is_none_or(|l| l.id == container.id);
                 if is_last {
                     slot.last = Some(container.into());
@@ -389,11 +389,11 @@ impl PodMachine {
             }
         }
         for (name, slot) in &mut self.slots {
-            let lost = slot
+            let is_lost = slot
                 .current
                 .as_ref()
                 .is_some_and(|c| !present.contains(&c.id));
-            if lost && !starting.contains(name) {
+            if is_lost && !starting.contains(name) {
                 slot.on_vanished(now, wall);
             }
         }
@@ -410,14 +410,14 @@ impl PodMachine {
             return;
         };
         let statuses = |list: &Option<Vec<ContainerStatus>>| list.clone().unwrap_or_default();
-        let mut known = statuses(&status.init_container_statuses);
-        known.extend(statuses(&status.container_statuses));
-        known.extend(statuses(&status.ephemeral_container_statuses));
+        let mut stored_statuses = statuses(&status.init_container_statuses);
+        stored_statuses.extend(statuses(&status.container_statuses));
+        stored_statuses.extend(statuses(&status.ephemeral_container_statuses));
         let containers = render::init_containers(assignment);
         let containers = containers.chain(render::main_containers(assignment));
         for container in containers.chain(&assignment.ephemeral) {
             let slot = self.slots.entry(container.name.clone()).or_default();
-            let status = known.iter().find(|status| status.name == container.name);
+            let status = stored_statuses.iter().find(|status| status.name == container.name);
             if let (None, Some(status)) = (&slot.current, status) {
                 let hash = self.hashes.get(&container.name).cloned();
                 slot.restore_from_status(status, hash.unwrap_or_default(), now, wall);
@@ -425,8 +425,8 @@ impl PodMachine {
         }
     }
 
-    fn starting(&self) -> impl Iterator<Item = &str> {
-        self.flights.values().filter_map(|flight| match flight {
+    fn starting_containers(&self) -> impl Iterator<Item = &str> {
+        self.in_flight.values().filter_map(|flight| match flight {
             InFlight::Start(spec) => Some(spec.name.as_str()),
             _ => None,
         })
@@ -442,21 +442,21 @@ impl PodMachine {
         now: Duration,
         wall: Timestamp,
     ) -> bool {
-        let Some(flight) = self.flights.remove(&ticket) else {
+        let Some(flight) = self.in_flight.remove(&ticket) else {
             return false;
         };
         if outcome == Outcome::Withheld {
             return false;
         }
-        self.touched = performed;
+        self.last_performed = performed;
         if let Outcome::Failed { failure, message } = outcome {
             self.on_failed(flight, failure, message, now, wall);
             return true;
         }
-        let mut relist = false;
+        let mut should_relist = false;
         match (flight, outcome) {
-            (InFlight::Volumes(print), _) => {
-                self.volumes_print = Some(print);
+            (InFlight::Volumes(hash), _) => {
+                self.volumes_hash = Some(hash);
                 self.last_error = None;
             }
             (InFlight::Sandbox(attempt, grace_seconds), Outcome::SandboxStarted { id, ips }) => {
@@ -476,31 +476,31 @@ impl PodMachine {
             }
             (InFlight::Image(container, image), Outcome::ImageReady { image_id }) => {
                 let slot = self.slots.entry(container).or_default();
-                slot.pull.reset();
-                slot.waiting.take_if(|waiting| waiting.is_of_pull());
+                slot.pull_backoff.reset();
+                slot.waiting.take_if(|waiting| waiting.is_image_error());
                 slot.images.insert(image, image_id);
             }
             (InFlight::Start(spec), Outcome::ContainerStarted { id, started_at }) => {
-                self.engine.reset();
+                self.runtime_backoff.reset();
                 self.on_attempt(&spec, id, ContainerState::Running { started_at }, now);
             }
             (InFlight::Stop(..), _) => {
-                self.unsure = true;
-                relist = true;
+                self.needs_inventory = true;
+                should_relist = true;
             }
             (InFlight::Remove(id), _) => self.on_removed(&id),
-            (InFlight::RemovePod, _) => self.gone = !self.has_freed_disk(),
-            (InFlight::Hook(name, id), _) => self.on_hooked(&name, &id, None),
+            (InFlight::RemovePod, _) => self.gone = !self.finish_freeing_disk(),
+            (InFlight::Hook(name, id), _) => self.on_hook_ended(&name, &id, None),
             (InFlight::Resize(name, id, limits), _) => self.on_resized(&name, &id, limits),
             (flight, outcome) => panic!("{flight:?} cannot end as {outcome:?}"),
         }
-        relist
+        should_relist
     }
 
     fn on_sandbox_started(&mut self, sandbox: SandboxRecord) {
         self.last_error = None;
-        self.engine.reset();
-        self.take_ips(&sandbox.ips);
+        self.runtime_backoff.reset();
+        self.set_ips(&sandbox.ips);
         self.sandbox_attempt = sandbox.attempt + 1;
         let before = self.sandbox.replace(sandbox);
         self.stale_sandboxes
@@ -546,8 +546,8 @@ impl PodMachine {
     fn perform(&mut self, flight: InFlight, operation: Operation, step: &mut StepContext<'_>) {
         *step.tickets += 1;
         let ticket = *step.tickets;
-        step.rendered.keep(ticket, &self.pod.uid, operation.bytes());
-        self.flights.insert(ticket, flight);
+        step.rendered.track(ticket, &self.pod.uid, operation.bytes());
+        self.in_flight.insert(ticket, flight);
         step.actions.push(Action::Perform {
             ticket,
             uid: self.pod.uid.clone(),
@@ -557,7 +557,7 @@ impl PodMachine {
 }
 
 /// A pod whose stored phase is final keeps it, whatever state its containers are in.
-fn ending_of(status: &PodStatus) -> Option<TerminalPhase> {
+fn terminal_phase_of(status: &PodStatus) -> Option<TerminalPhase> {
     let phase = match status.phase.as_deref() {
         Some("Succeeded") => "Succeeded",
         Some("Failed") => "Failed",

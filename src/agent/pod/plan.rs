@@ -13,7 +13,7 @@ use super::super::operation::Operation;
 use super::super::render;
 use super::super::types::{Assignment, ContainerState, GRACE_DEFAULT, Volume};
 use super::slot::{Slot, Waiting};
-use super::{Files, InFlight, PodMachine, StepContext, TerminalPhase};
+use super::{FilesState, InFlight, PodMachine, StepContext, TerminalPhase};
 
 /// The most stops with a grace period in flight for one container.
 const STOPS_MAX: usize = 2;
@@ -28,31 +28,31 @@ impl PodMachine {
         {
             return;
         }
-        self.watch(step);
-        if self.is_ours(step) {
+        self.plan_probes(step);
+        if self.has_exclusive_lease(step) {
             self.trusted = true;
         } else {
-            self.halt(step);
+            self.kill_unleased(step);
         }
-        if self.unsure {
+        if self.needs_inventory {
             return;
         }
         let Some(assignment) = self.desired.take() else {
             if may_kill {
                 self.remove_stale(step);
-                self.wind_down(None, step);
+                self.terminate(None, step);
             }
             return;
         };
         if self.resolved {
-            self.settle(&assignment, step.wall);
+            self.update_terminal_phase(&assignment, step.wall);
             self.remove_stale(step);
             if assignment.pod.metadata.deletion_timestamp.is_some() || self.ending.is_some() {
-                self.wind_down(Some(&assignment), step);
-            } else if !self.is_ours(step) {
+                self.terminate(Some(&assignment), step);
+            } else if !self.has_exclusive_lease(step) {
                 self.wait_for_lease(&assignment);
-            } else if self.engine.is_over(step.now) {
-                self.begin();
+            } else if self.runtime_backoff.is_over(step.now) {
+                self.clear_lease_wait();
                 self.run(&assignment, step);
             }
         }
@@ -67,7 +67,7 @@ impl PodMachine {
             return false;
         };
         *self = Self {
-            touched: self.touched,
+            last_performed: self.last_performed,
             leased_until: self.leased_until,
             reads: std::mem::take(&mut self.reads),
             hashes: std::mem::take(&mut self.hashes),
@@ -79,7 +79,7 @@ impl PodMachine {
     }
 
     /// Sets `ending` if the pod will never run again.
-    fn settle(&mut self, assignment: &Assignment, wall: Timestamp) {
+    fn update_terminal_phase(&mut self, assignment: &Assignment, wall: Timestamp) {
         if self.ending.is_some() {
             return;
         }
@@ -105,15 +105,15 @@ impl PodMachine {
     }
 
     fn init_failed(&self, assignment: &Assignment) -> Option<TerminalPhase> {
-        if self.mains_began_in(assignment) {
+        if self.have_mains_started(assignment) {
             return None;
         }
         let failed = |init: &Container| {
-            let code = self.slots.get(&init.name).and_then(Slot::code);
+            let code = self.slots.get(&init.name).and_then(Slot::effective_exit_code);
             code.is_some_and(|code| code != 0 && !restarts(assignment, code, init, true))
         };
-        let any = render::init_containers(assignment).any(failed);
-        any.then_some(TerminalPhase {
+        let has_failed = render::init_containers(assignment).any(failed);
+        has_failed.then_some(TerminalPhase {
             phase: "Failed",
             reason: None,
             message: None,
@@ -121,23 +121,23 @@ impl PodMachine {
     }
 
     fn all_ended(&self, assignment: &Assignment) -> Option<TerminalPhase> {
-        let mut all_well = true;
+        let mut all_succeeded = true;
         for container in render::main_containers(assignment) {
-            let code = self.slots.get(&container.name)?.code()?;
+            let code = self.slots.get(&container.name)?.effective_exit_code()?;
             if restarts(assignment, code, container, false) {
                 return None;
             }
-            all_well &= code == 0;
+            all_succeeded &= code == 0;
         }
         Some(TerminalPhase {
-            phase: if all_well { "Succeeded" } else { "Failed" },
+            phase: if all_succeeded { "Succeeded" } else { "Failed" },
             reason: None,
             message: None,
         })
     }
 
     fn remove_stale(&mut self, step: &mut StepContext<'_>) {
-        if !self.engine.is_over(step.now) {
+        if !self.runtime_backoff.is_over(step.now) {
             return;
         }
         for id in self.stale_sandboxes.clone() {
@@ -163,28 +163,28 @@ impl PodMachine {
     }
 
     pub(super) fn is_in_flight(&self, flight: &InFlight) -> bool {
-        self.flights.values().any(|other| other == flight)
+        self.in_flight.values().any(|other| other == flight)
     }
 
     /// Stops all containers, sidecars last. A pod that is deleted or unwanted is then removed completely.
-    fn wind_down(&mut self, assignment: Option<&Assignment>, step: &mut StepContext<'_>) {
-        let grace = self.grace(assignment);
+    fn terminate(&mut self, assignment: Option<&Assignment>, step: &mut StepContext<'_>) {
+        let grace = self.grace_period(assignment);
         let running: Vec<(String, String)> = self.running().collect();
-        let sidecar = |name: &str| {
+        let is_sidecar = |name: &str| {
             assignment.is_some_and(|a| {
                 render::init_containers(a).any(|c| c.name == name && render::is_sidecar(c))
             })
         };
-        let (beside, proper): (Vec<_>, Vec<_>) =
-            running.into_iter().partition(|(name, _)| sidecar(name));
-        let last = if proper.is_empty() { beside } else { proper };
-        for (_, id) in &last {
+        let (sidecars, regular): (Vec<_>, Vec<_>) =
+            running.into_iter().partition(|(name, _)| is_sidecar(name));
+        let to_stop = if regular.is_empty() { sidecars } else { regular };
+        for (_, id) in &to_stop {
             self.stop(id, grace, assignment, step);
         }
-        let starting =
+        let is_start =
             |flight: &InFlight| matches!(flight, InFlight::Start(_) | InFlight::Sandbox(..));
-        let busy = self.flights.values().any(starting);
-        if !last.is_empty() || busy || !self.engine.is_over(step.now) {
+        let is_busy = self.in_flight.values().any(is_start);
+        if !to_stop.is_empty() || is_busy || !self.runtime_backoff.is_over(step.now) {
             return;
         }
         if let Some(sandbox) = &self.sandbox {
@@ -194,13 +194,13 @@ impl PodMachine {
         // An unwanted pod is only removed from this node. A deleted pod is reported to the leader as running nowhere,
         // so this node must be sure of that.
         let deleted = assignment
-            .is_none_or(|a| a.pod.metadata.deletion_timestamp.is_some() && self.is_ours(step));
-        if deleted || self.files == Files::MustGo {
-            self.erase(step);
+            .is_none_or(|a| a.pod.metadata.deletion_timestamp.is_some() && self.has_exclusive_lease(step));
+        if deleted || self.files == FilesState::ToRemove {
+            self.remove_from_runtime(step);
         }
     }
 
-    fn erase(&mut self, step: &mut StepContext<'_>) {
+    fn remove_from_runtime(&mut self, step: &mut StepContext<'_>) {
         let slots = self.slots.values();
         let instances = slots.flat_map(|slot| [slot.current.as_ref(), slot.last.as_ref()]);
         let ids: Vec<String> = instances
@@ -211,25 +211,25 @@ impl PodMachine {
         for id in &ids {
             self.remove_container(id.clone(), step);
         }
-        if ids.is_empty() && self.flights.is_empty() {
+        if ids.is_empty() && self.in_flight.is_empty() {
             let uid = self.pod.uid.clone();
             self.perform(InFlight::RemovePod, Operation::RemovePod { uid }, step);
         }
     }
 
-    pub(super) fn grace(&self, assignment: Option<&Assignment>) -> Duration {
+    pub(super) fn grace_period(&self, assignment: Option<&Assignment>) -> Duration {
         if self.is_evicted() {
             return GRACE_EVICTED;
         }
         let Some(assignment) = assignment else {
             let sandbox = self.sandbox.as_ref();
-            let own = sandbox.map_or(GRACE_DEFAULT, |s| Duration::from_secs(s.grace_seconds));
+            let sandbox_grace = sandbox.map_or(GRACE_DEFAULT, |s| Duration::from_secs(s.grace_seconds));
             // The pod was deleted by force, or its object is lost. Its own period may be hours long.
-            return own.min(GRACE_DEFAULT);
+            return sandbox_grace.min(GRACE_DEFAULT);
         };
         let spec = assignment.pod.spec.as_ref();
-        let asked = assignment.pod.metadata.deletion_grace_period_seconds;
-        let seconds = asked.or_else(|| spec?.termination_grace_period_seconds);
+        let deletion_grace = assignment.pod.metadata.deletion_grace_period_seconds;
+        let seconds = deletion_grace.or_else(|| spec?.termination_grace_period_seconds);
         let seconds = seconds.and_then(|seconds| u64::try_from(seconds).ok());
         seconds.map_or(GRACE_DEFAULT, Duration::from_secs)
     }
@@ -250,14 +250,14 @@ impl PodMachine {
         step: &mut StepContext<'_>,
     ) {
         let kill_at = step.now + grace;
-        let own = |flight: &&InFlight| matches!(flight, InFlight::Stop(other, _) if other == id);
+        let is_stop = |flight: &&InFlight| matches!(flight, InFlight::Stop(other, _) if other == id);
         let soon_enough =
             |flight: &InFlight| matches!(flight, InFlight::Stop(_, at) if *at <= kill_at);
-        let mut own = self.flights.values().filter(own);
-        let is_first = own.clone().next().is_none();
+        let mut stops = self.in_flight.values().filter(is_stop);
+        let is_first = stops.clone().next().is_none();
         // A client may shorten the grace period many times. With two stops in flight, only a kill is added.
-        let many = !grace.is_zero() && own.clone().count() >= STOPS_MAX;
-        if many || own.any(soon_enough) || !self.engine.is_over(step.now) {
+        let is_at_limit = !grace.is_zero() && stops.clone().count() >= STOPS_MAX;
+        if is_at_limit || stops.any(soon_enough) || !self.runtime_backoff.is_over(step.now) {
             return;
         }
         // A second stop does not run the preStop hook again, and a kill skips the hook.
@@ -279,16 +279,16 @@ impl PodMachine {
             return;
         }
         self.run_ephemeral(assignment, step);
-        let began = self.mains_began_in(assignment);
+        let mains_started = self.have_mains_started(assignment);
         for init in render::init_containers(assignment) {
             let sidecar = render::is_sidecar(init);
-            if !sidecar && (began || self.has_succeeded(&init.name)) {
+            if !sidecar && (mains_started || self.has_succeeded(&init.name)) {
                 continue;
             }
             self.ensure_container(assignment, init, true, step);
-            let runs = self.slots.get(&init.name).is_some_and(Slot::is_started);
-            let may_go_on = began || (sidecar && runs);
-            if !may_go_on {
+            let is_started = self.slots.get(&init.name).is_some_and(Slot::is_started);
+            let may_continue = mains_started || (sidecar && is_started);
+            if !may_continue {
                 return;
             }
         }
@@ -300,7 +300,7 @@ impl PodMachine {
     }
 
     /// Whether any main container was started in the current sandbox.
-    pub(crate) fn mains_began_in(&self, assignment: &Assignment) -> bool {
+    pub(crate) fn have_mains_started(&self, assignment: &Assignment) -> bool {
         let Some(sandbox) = &self.sandbox else {
             return false;
         };
@@ -323,24 +323,24 @@ impl PodMachine {
 
     /// Whether the volumes have been written at least once. Renders them again if their inputs may have changed.
     fn ensure_volumes(&mut self, assignment: &Assignment, step: &mut StepContext<'_>) -> bool {
-        let writing = |flight: &InFlight| matches!(flight, InFlight::Volumes(_));
-        let wanted = self.volumes_wanted && !self.flights.values().any(writing);
-        if wanted && step.rendered.may_render(&self.pod.uid) {
+        let is_writing = |flight: &InFlight| matches!(flight, InFlight::Volumes(_));
+        let should_render = self.volumes_dirty && !self.in_flight.values().any(is_writing);
+        if should_render && step.rendered.may_render(&self.pod.uid) {
             let context = self.context(assignment, step.node);
             // Render only once per change: a large pod that is rendered at each step would keep the node busy.
             let (rendered, bytes) = render::volumes(&context);
             step.rendered.on_rendered(bytes);
-            self.volumes_wanted = false;
+            self.volumes_dirty = false;
             match rendered {
                 Ok(volumes) => {
                     self.last_error = None;
-                    let print = hash_of(&volumes);
+                    let hash = hash_of(&volumes);
                     if volumes.is_empty() {
-                        self.volumes_print = Some(print);
-                    } else if self.volumes_print != Some(print) {
+                        self.volumes_hash = Some(hash);
+                    } else if self.volumes_hash != Some(hash) {
                         let pod = self.pod.clone();
                         let operation = Operation::WriteVolumes { pod, volumes };
-                        self.perform(InFlight::Volumes(print), operation, step);
+                        self.perform(InFlight::Volumes(hash), operation, step);
                     }
                 }
                 Err(error) => {
@@ -348,13 +348,13 @@ impl PodMachine {
                 }
             }
         }
-        self.volumes_print.is_some()
+        self.volumes_hash.is_some()
     }
 
     /// Whether the sandbox runs. A dead one is replaced after its containers have been stopped.
     fn ensure_sandbox(&mut self, assignment: &Assignment, step: &mut StepContext<'_>) -> bool {
-        let starting = |flight: &InFlight| matches!(flight, InFlight::Sandbox(..));
-        if self.flights.values().any(starting) {
+        let is_starting = |flight: &InFlight| matches!(flight, InFlight::Sandbox(..));
+        if self.in_flight.values().any(is_starting) {
             return false;
         }
         let alive = self.sandbox.as_ref().filter(|sandbox| sandbox.running);
@@ -365,7 +365,7 @@ impl PodMachine {
         });
         let stranded: Vec<String> = stranded.collect();
         for id in &stranded {
-            self.stop(id, self.grace(Some(assignment)), Some(assignment), step);
+            self.stop(id, self.grace_period(Some(assignment)), Some(assignment), step);
         }
         if !stranded.is_empty() {
             return false;
@@ -377,12 +377,12 @@ impl PodMachine {
             self.remove_sandbox(dead.id.clone(), step);
             return false;
         }
-        if self.volumes_print.is_none() {
+        if self.volumes_hash.is_none() {
             return false;
         }
         let attempt = self.sandbox_attempt;
         let context = self.context(assignment, step.node);
-        if let Err(error) = render::has_handler(&context) {
+        if let Err(error) = render::check_handler(&context) {
             self.last_error = Some(format!("Failed to create pod sandbox: {error}"));
             return false;
         }
@@ -400,18 +400,18 @@ impl PodMachine {
         init: bool,
         step: &mut StepContext<'_>,
     ) -> bool {
-        if self.starting().any(|name| name == container.name) {
+        if self.starting_containers().any(|name| name == container.name) {
             return !has_post_start(container);
         }
         let slot = self.slots.entry(container.name.clone()).or_default();
         if let Some(current) = &slot.current {
             let changed = self.hashes.get(&container.name) != Some(&current.spec_hash);
             let sandbox = self.sandbox.as_ref().map(|sandbox| &sandbox.id);
-            let elsewhere = sandbox != Some(&current.sandbox_id);
+            let is_in_old_sandbox = sandbox != Some(&current.sandbox_id);
             match &current.state {
                 ContainerState::Running { .. } if changed => {
                     let id = current.id.clone();
-                    self.stop(&id, self.grace(Some(assignment)), Some(assignment), step);
+                    self.stop(&id, self.grace_period(Some(assignment)), Some(assignment), step);
                     return true;
                 }
                 ContainerState::Running { .. } => {
@@ -425,15 +425,15 @@ impl PodMachine {
                 ContainerState::Exited(exit) => {
                     // An init container runs once in each sandbox. A changed definition runs whatever the restart
                     // policy is.
-                    let must_run_again = changed || (init && elsewhere);
-                    let code = slot.code().unwrap_or(exit.code);
+                    let must_run_again = changed || (init && is_in_old_sandbox);
+                    let code = slot.effective_exit_code().unwrap_or(exit.code);
                     if !must_run_again && !restarts(assignment, code, container, init) {
                         return true;
                     }
-                    if !must_run_again && !slot.restart.is_over(step.now) {
+                    if !must_run_again && !slot.restart_backoff.is_over(step.now) {
                         let message = format!(
                             "back-off {} restarting failed container={} pod={}_{}({})",
-                            seconds(slot.restart.delay()),
+                            format_duration(slot.restart_backoff.delay()),
                             container.name,
                             self.pod.name,
                             self.pod.namespace,
@@ -452,8 +452,8 @@ impl PodMachine {
             self.start(assignment, container, step);
         }
         let name = &container.name;
-        let begins = self.is_pulling(name) || self.starting().any(|other| other == name);
-        !(begins && has_post_start(container))
+        let is_starting = self.is_pulling(name) || self.starting_containers().any(|other| other == name);
+        !(is_starting && has_post_start(container))
     }
 
     fn start(
@@ -477,10 +477,10 @@ impl PodMachine {
         step.rendered.on_rendered(bytes);
         match rendered {
             Ok(mut spec) => {
-                let Ok(beside) = self.beside(assignment, &container.name) else {
+                let Ok(target_id) = self.target_container_id(assignment, &container.name) else {
                     return;
                 };
-                spec.beside = beside;
+                spec.beside = target_id;
                 let spec = Box::new(spec);
                 let flight = InFlight::Start(spec.clone());
                 self.perform(flight, Operation::StartContainer(spec), step);
@@ -528,7 +528,7 @@ pub(crate) fn restarts(
 }
 
 /// Formats a duration as Go does: `10s`, `1m20s`.
-fn seconds(duration: Duration) -> String {
+fn format_duration(duration: Duration) -> String {
     match (duration.as_secs() / 60, duration.as_secs() % 60) {
         (0, seconds) => format!("{seconds}s"),
         (minutes, seconds) => format!("{minutes}m{seconds}s"),

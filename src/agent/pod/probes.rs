@@ -1,4 +1,4 @@
-//! [`Watched`]: the probes of one start of a container: when each is due, and what its results mean for the container
+//! [`ProbeTracker`]: the probes of one start of a container: when each is due, and what its results mean for the container
 //! (the kubelet's `prober/worker.go`).
 //!
 //! It differs from the kubelet in two points. The first probe begins when the initial delay has passed, not up to a
@@ -16,7 +16,7 @@ use super::super::render::fingerprint;
 /// A probe's period if it has none (Kubernetes' default).
 const PERIOD_DEFAULT: Duration = Duration::from_secs(10);
 /// How far ahead probes are planned: one tick of the agent. This lets them begin at different moments.
-const AHEAD: Duration = Duration::from_secs(1);
+const PLANNING_HORIZON: Duration = Duration::from_secs(1);
 
 /// The state of one probe.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -25,9 +25,9 @@ struct ProbeState {
     due: Duration,
     /// The probe was started, and its result has not arrived.
     in_flight: bool,
-    /// Whether its last run succeeded. `run` counts how often that result came in a row.
+    /// Whether its last run succeeded. `streak` counts how often that result came in a row.
     passed: bool,
-    run: u32,
+    streak: u32,
 }
 
 /// The probes of a container's current run.
@@ -36,7 +36,7 @@ struct ProbeState {
     clippy::struct_excessive_bools,
     reason = "each is true or false for itself"
 )]
-pub(crate) struct Watched {
+pub(crate) struct ProbeTracker {
     /// The runtime's id of the container.
     pub(crate) id: String,
     states: [ProbeState; 3],
@@ -89,24 +89,24 @@ fn threshold(number: Option<i32>, default: u32) -> u32 {
     number.filter(|number| *number > 0).unwrap_or(default)
 }
 
-impl Watched {
-    /// Begins to watch a container that started at `started_at`. `known` is its status in the store. If that status is
+impl ProbeTracker {
+    /// Begins to watch a container that started at `started_at`. `stored_status` is its status in the store. If that status is
     /// about the same start, an earlier agent has watched the container, and its readiness is kept.
     pub(crate) fn new(
         id: &str,
         container: &Container,
-        known: Option<&ContainerStatus>,
+        stored_status: Option<&ContainerStatus>,
         started_at: Timestamp,
         now: Duration,
         wall: Timestamp,
     ) -> Self {
         let is_same = |status: &&ContainerStatus| {
-            let known = status.container_id.as_deref().unwrap_or_default();
-            known
+            let stored_id = status.container_id.as_deref().unwrap_or_default();
+            stored_id
                 .rsplit_once("//")
-                .is_some_and(|(_, known)| known == id)
+                .is_some_and(|(_, stored_id)| stored_id == id)
         };
-        let known = known.filter(is_same);
+        let stored_status = stored_status.filter(is_same);
         let age = wall.duration_since(started_at);
         let age = Duration::try_from(age).unwrap_or_default();
         let probe_state = |kind| {
@@ -115,25 +115,25 @@ impl Watched {
             };
             let delay = seconds(probe.initial_delay_seconds).unwrap_or_default();
             // After a restart of the agent, the probes of all containers would be due at once.
-            let spread = if known.is_some() {
-                period(probe).mul_f64(fraction(id, kind))
+            let jitter = if stored_status.is_some() {
+                period(probe).mul_f64(jitter_fraction(id, kind))
             } else {
                 Duration::ZERO
             };
             ProbeState {
-                due: now + delay.saturating_sub(age) + spread,
+                due: now + delay.saturating_sub(age) + jitter,
                 ..ProbeState::default()
             }
         };
-        let was_ready = known.is_some_and(|status| status.ready);
+        let was_ready = stored_status.is_some_and(|status| status.ready);
         Self {
             id: id.to_owned(),
             states: ProbeKind::ALL.map(probe_state),
             started: container.startup_probe.is_none()
-                || known.is_some_and(|status| status.started == Some(true)),
+                || stored_status.is_some_and(|status| status.started == Some(true)),
             passed: was_ready,
             was_ready,
-            post_start_done: known.is_some_and(is_running)
+            post_start_done: stored_status.is_some_and(is_running)
                 || container
                     .lifecycle
                     .as_ref()
@@ -147,37 +147,37 @@ impl Watched {
         self.started && (container.readiness_probe.is_none() || self.passed)
     }
 
-    /// The probes that begin within the next second, and when. `ends`: the pod is being deleted, so only readiness
+    /// The probes that begin within the next second, and when. `is_terminating`: the pod is being deleted, so only readiness
     /// still matters.
-    pub(crate) fn begin(
+    pub(crate) fn plan_due(
         &mut self,
         container: &Container,
-        ends: bool,
+        is_terminating: bool,
         now: Duration,
     ) -> Vec<(ProbeKind, Duration)> {
         if self.fault.is_some() {
             return Vec::new();
         }
-        let mut begun = Vec::new();
+        let mut planned = Vec::new();
         for kind in ProbeKind::ALL {
-            let waits = match kind {
-                ProbeKind::Startup => self.started || ends,
-                ProbeKind::Liveness => !self.started || ends,
+            let is_disabled = match kind {
+                ProbeKind::Startup => self.started || is_terminating,
+                ProbeKind::Liveness => !self.started || is_terminating,
                 ProbeKind::Readiness => !self.started,
             };
             let probe_state = &mut self.states[kind as usize];
-            if waits
+            if is_disabled
                 || probe_state.in_flight
-                || probe_state.due > now + AHEAD
+                || probe_state.due > now + PLANNING_HORIZON
                 || probe(container, kind).is_none()
             {
                 continue;
             }
             probe_state.in_flight = true;
             probe_state.due = probe_state.due.max(now);
-            begun.push((kind, probe_state.due));
+            planned.push((kind, probe_state.due));
         }
-        begun
+        planned
     }
 
     /// Records a probe's result. Returns how often that result came in a row; `None` if the probe could not be run.
@@ -197,27 +197,27 @@ impl Watched {
             Verdict::Failed(_) => false,
             Verdict::Errored(_) => return None,
         };
-        probe_state.run = if probe_state.passed == passed {
-            probe_state.run.saturating_add(1)
+        probe_state.streak = if probe_state.passed == passed {
+            probe_state.streak.saturating_add(1)
         } else {
             1
         };
         probe_state.passed = passed;
-        let run = probe_state.run;
+        let streak = probe_state.streak;
         if kind == ProbeKind::Readiness && !passed && !self.was_ready {
-            let soon = Duration::from_secs(1 << (run - 1).min(16));
-            probe_state.due = probe_state.due.min(now + soon);
+            let retry_delay = Duration::from_secs(1 << (streak - 1).min(16));
+            probe_state.due = probe_state.due.min(now + retry_delay);
         }
-        let enough = if passed {
+        let required_streak = if passed {
             threshold(probe.success_threshold, 1)
         } else {
             threshold(probe.failure_threshold, 3)
         };
-        if run >= enough {
+        if streak >= required_streak {
             match (kind, passed) {
                 (ProbeKind::Startup, true) => {
                     self.started = true;
-                    probe_state.run = 0;
+                    probe_state.streak = 0;
                 }
                 (ProbeKind::Startup | ProbeKind::Liveness, false) => {
                     self.fault = Some(Fault::Probe(kind));
@@ -229,14 +229,14 @@ impl Watched {
                 }
             }
         }
-        Some(run)
+        Some(streak)
     }
 }
 
 /// A number from 0 to 1 that differs between probes, and is stable for each probe.
-fn fraction(id: &str, kind: ProbeKind) -> f64 {
-    let print = fingerprint(&(id, kind.name()));
-    (print >> 11) as f64 / (1_u64 << 53) as f64
+fn jitter_fraction(id: &str, kind: ProbeKind) -> f64 {
+    let hash = fingerprint(&(id, kind.name()));
+    (hash >> 11) as f64 / (1_u64 << 53) as f64
 }
 
 #[cfg(test)]

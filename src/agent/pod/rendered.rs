@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 use super::super::bounds::{POD_RENDERED_BYTES_MAX, RENDERED_BYTES_MAX, STEP_BYTES_MAX};
 use super::super::types::Uid;
 
-/// Counts the rendered bytes of all pods. Invariant: `kept_bytes` is the sum of `kept`, and `by_pod` has the sum for
+/// Counts the rendered bytes of all pods. Invariant: `total_bytes` is the sum of `by_ticket`, and `by_pod` has the sum for
 /// each pod.
 #[derive(Debug, Default)]
 pub(crate) struct Rendered {
     /// The pod and the bytes of each operation in flight, by ticket.
-    kept: BTreeMap<u64, (Uid, usize)>,
-    kept_bytes: usize,
+    by_ticket: BTreeMap<u64, (Uid, usize)>,
+    total_bytes: usize,
     by_pod: BTreeMap<Uid, usize>,
     /// Bytes rendered since the last tick. Failed renderings count too: they take as long.
     since_tick: usize,
@@ -37,8 +37,8 @@ impl Rendered {
 
     /// Whether more of this pod may be rendered now. If not, a later step asks again.
     pub(super) fn may_render(&mut self, uid: &str) -> bool {
-        let of_pod = self.by_pod.get(uid).copied().unwrap_or_default();
-        if self.kept_bytes >= RENDERED_BYTES_MAX || of_pod >= POD_RENDERED_BYTES_MAX {
+        let pod_bytes = self.by_pod.get(uid).copied().unwrap_or_default();
+        if self.total_bytes >= RENDERED_BYTES_MAX || pod_bytes >= POD_RENDERED_BYTES_MAX {
             return false;
         }
         let may_render = self.since_tick < STEP_BYTES_MAX;
@@ -52,25 +52,25 @@ impl Rendered {
     }
 
     /// Counts `bytes` for an operation until it ends.
-    pub(super) fn keep(&mut self, ticket: u64, uid: &Uid, bytes: usize) {
+    pub(super) fn track(&mut self, ticket: u64, uid: &Uid, bytes: usize) {
         if bytes == 0 {
             return;
         }
-        let before = self.kept.insert(ticket, (uid.clone(), bytes));
+        let before = self.by_ticket.insert(ticket, (uid.clone(), bytes));
         assert!(before.is_none(), "each operation has a ticket of its own");
-        self.kept_bytes += bytes;
+        self.total_bytes += bytes;
         *self.by_pod.entry(uid.clone()).or_default() += bytes;
     }
 
     /// Releases the bytes of an operation that has ended.
     pub(crate) fn on_performed(&mut self, ticket: u64) {
-        let Some((uid, bytes)) = self.kept.remove(&ticket) else {
+        let Some((uid, bytes)) = self.by_ticket.remove(&ticket) else {
             return;
         };
-        self.kept_bytes -= bytes;
-        let of_pod = self.by_pod.remove(&uid).unwrap_or_default() - bytes;
-        if of_pod > 0 {
-            self.by_pod.insert(uid, of_pod);
+        self.total_bytes -= bytes;
+        let pod_bytes = self.by_pod.remove(&uid).unwrap_or_default() - bytes;
+        if pod_bytes > 0 {
+            self.by_pod.insert(uid, pod_bytes);
         }
     }
 }

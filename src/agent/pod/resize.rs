@@ -12,7 +12,7 @@ use crate::resource::cache::pods::{Requests, requests, shared};
 
 /// Why a resize is deferred or infeasible.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Postponed {
+pub(crate) struct PostponedResize {
     /// `Deferred` or `Infeasible`.
     pub(crate) reason: &'static str,
     pub(crate) message: String,
@@ -20,51 +20,51 @@ pub(crate) struct Postponed {
 
 impl PodMachine {
     /// The pod's requests, if they exceed its allocation.
-    pub(crate) fn wants_more(&self) -> Option<Requests> {
-        let given = self.given?;
-        let wanted = self.asked?;
-        let more = wanted.cpu_millis > given.cpu_millis || wanted.memory_bytes > given.memory_bytes;
-        more.then_some(wanted)
+    pub(crate) fn pending_increase(&self) -> Option<Requests> {
+        let allocated = self.allocated?;
+        let wanted = self.requested?;
+        let is_increase = wanted.cpu_millis > allocated.cpu_millis || wanted.memory_bytes > allocated.memory_bytes;
+        is_increase.then_some(wanted)
     }
 
     /// The resources that the node has allocated to the pod.
-    pub(crate) fn given(&self) -> Requests {
-        self.given.unwrap_or_default()
+    pub(crate) fn allocated(&self) -> Requests {
+        self.allocated.unwrap_or_default()
     }
 
-    /// Allocates the pod's requests if they fit on the node next to `beside`, the allocation of all other pods.
-    pub(crate) fn ask_for_more(&mut self, beside: Requests, node: &NodeInfo) {
-        if let Some(wanted) = self.wants_more() {
-            self.set_allocation(refusal(wanted, beside, node));
+    /// Allocates the pod's requests if they fit on the node next to `others`, the allocation of all other pods.
+    pub(crate) fn try_allocate(&mut self, others: Requests, node: &NodeInfo) {
+        if let Some(wanted) = self.pending_increase() {
+            self.set_allocation(check_fit(wanted, others, node));
         }
     }
 
-    fn set_allocation(&mut self, refusal: Option<Postponed>) {
+    fn set_allocation(&mut self, refusal: Option<PostponedResize>) {
         if refusal.is_none() {
-            self.given = self.asked;
+            self.allocated = self.requested;
         }
         self.postponed = refusal;
     }
 
     /// Sums up the requests of a new definition. The first definition needs no check, because the scheduler has checked
     /// that it fits. A pod whose resize was pending when this agent started is checked again.
-    pub(super) fn ask(&mut self, assignment: &Assignment) {
-        self.asked = requests(&assignment.pod).ok();
+    pub(super) fn update_requests(&mut self, assignment: &Assignment) {
+        self.requested = requests(&assignment.pod).ok();
         let spec = assignment.pod.spec.as_ref();
         self.shared = spec.and_then(shared).cloned();
         let status = assignment.pod.status.as_ref();
         let mut conditions = status
             .into_iter()
             .flat_map(|s| s.conditions.iter().flatten());
-        let waits = conditions.any(|condition| condition.type_ == PENDING);
-        if self.given.is_none() {
-            self.given = if waits {
+        let is_pending = conditions.any(|condition| condition.type_ == RESIZE_PENDING);
+        if self.allocated.is_none() {
+            self.allocated = if is_pending {
                 Some(Requests::default())
             } else {
-                self.asked
+                self.requested
             };
         }
-        if self.wants_more().is_none() {
+        if self.pending_increase().is_none() {
             self.set_allocation(None);
         }
     }
@@ -76,12 +76,12 @@ impl PodMachine {
         let (Some(slot), Some(current)) = (slot, current) else {
             return;
         };
-        let Some(limits) = self.outdated(current, container) else {
+        let Some(limits) = self.pending_limits(current, container) else {
             return;
         };
-        let changes =
+        let is_resizing =
             |flight: &InFlight| matches!(flight, InFlight::Resize(_, id, _) if *id == current.id);
-        if !slot.resizing.is_over(step.now) || self.flights.values().any(changes) {
+        if !slot.resize_backoff.is_over(step.now) || self.in_flight.values().any(is_resizing) {
             return;
         }
         let id = current.id.clone();
@@ -91,26 +91,26 @@ impl PodMachine {
 
     /// The new limits for a running container; `None` if its limits are up to date, or if the resize does not fit on
     /// the node.
-    pub(crate) fn outdated(&self, current: &Instance, container: &Container) -> Option<Limits> {
+    pub(crate) fn pending_limits(&self, current: &Instance, container: &Container) -> Option<Limits> {
         if self.postponed.is_some() || !current.is_running() {
             return None;
         }
         let wanted = render::limits(container.resources.as_ref(), self.shared.as_ref()).ok()?;
         // After a restart of the agent, the runtime may not report a container's limits. Limits cannot be removed, so a
         // container that should have none never had any.
-        let has = current.limits.or_else(|| {
+        let actual = current.limits.or_else(|| {
             render::limits(None, None)
                 .ok()
-                .filter(|none| *none == wanted)
+                .filter(|no_limits| *no_limits == wanted)
         });
-        (has != Some(wanted)).then_some(wanted)
+        (actual != Some(wanted)).then_some(wanted)
     }
 
     pub(super) fn on_resized(&mut self, name: &str, id: &str, limits: Limits) {
         let Some(slot) = self.slots.get_mut(name) else {
             return;
         };
-        slot.resizing.reset();
+        slot.resize_backoff.reset();
         slot.resize_error = None;
         if let Some(current) = slot.current.as_mut().filter(|current| current.id == id) {
             current.limits = Some(limits);
@@ -119,14 +119,14 @@ impl PodMachine {
 
     pub(super) fn on_resize_failed(&mut self, name: &str, message: String, now: Duration) {
         if let Some(slot) = self.slots.get_mut(name) {
-            slot.resizing.fail(now);
+            slot.resize_backoff.fail(now);
             slot.resize_error = Some(message);
         }
     }
 }
 
 /// Why the requests do not fit on the node next to the other pods; `None` if they fit. The messages are the kubelet's.
-fn refusal(wanted: Requests, used: Requests, node: &NodeInfo) -> Option<Postponed> {
+fn check_fit(wanted: Requests, used: Requests, node: &NodeInfo) -> Option<PostponedResize> {
     let amounts = [
         ("cpu", wanted.cpu_millis, used.cpu_millis, node.cpu_millis),
         (
@@ -136,27 +136,27 @@ fn refusal(wanted: Requests, used: Requests, node: &NodeInfo) -> Option<Postpone
             node.memory_bytes,
         ),
     ];
-    let never = amounts.iter().find(|(_, wanted, _, all)| wanted > all);
-    if let Some((name, wanted, _, all)) = never {
-        return Some(Postponed {
+    let infeasible = amounts.iter().find(|(_, wanted, _, capacity)| wanted > capacity);
+    if let Some((name, wanted, _, capacity)) = infeasible {
+        return Some(PostponedResize {
             reason: "Infeasible",
             message: format!(
-                "Node didn't have enough capacity: {name}, requested: {wanted}, capacity: {all}"
+                "Node didn't have enough capacity: {name}, requested: {wanted}, capacity: {capacity}"
             ),
         });
     }
-    let now = amounts
+    let deferred = amounts
         .iter()
-        .find(|(_, wanted, used, all)| wanted.saturating_add(*used) > *all);
-    now.map(|(name, wanted, used, all)| Postponed {
+        .find(|(_, wanted, used, capacity)| wanted.saturating_add(*used) > *capacity);
+    deferred.map(|(name, wanted, used, capacity)| PostponedResize {
         reason: "Deferred",
         message: format!(
-            "Node didn't have enough resource: {name}, requested: {wanted}, used: {used}, capacity: {all}"
+            "Node didn't have enough resource: {name}, requested: {wanted}, used: {used}, capacity: {capacity}"
         ),
     })
 }
 
 /// The condition of a pod whose new requests do not fit on its node.
-pub(crate) const PENDING: &str = "PodResizePending";
+pub(crate) const RESIZE_PENDING: &str = "PodResizePending";
 /// The condition of a pod whose new resources are not yet applied to its containers.
-pub(crate) const IN_PROGRESS: &str = "PodResizeInProgress";
+pub(crate) const RESIZE_IN_PROGRESS: &str = "PodResizeInProgress";

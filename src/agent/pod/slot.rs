@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ContainerStatus;
 
 use super::super::types::{ContainerRecord, ContainerState, EXIT_CODE_UNKNOWN, Exit, Limits};
-use super::probes::Watched;
+use super::probes::ProbeTracker;
 
 /// The first delay between restarts and between pulls, as in the kubelet.
 const BACKOFF_FIRST: Duration = Duration::from_secs(10);
@@ -65,7 +65,7 @@ impl Backoff {
     }
 
     /// Starts the current delay now.
-    pub(crate) fn hold(&mut self, now: Duration) {
+    pub(crate) fn start_delay(&mut self, now: Duration) {
         self.until = now + self.delay;
     }
 
@@ -81,7 +81,7 @@ impl Backoff {
     /// Counts a failure: doubles the delay and starts it now.
     pub(crate) fn fail(&mut self, now: Duration) {
         self.lengthen();
-        self.hold(now);
+        self.start_delay(now);
     }
 
     /// Ends the back-off after a success.
@@ -143,7 +143,7 @@ pub(crate) struct Waiting {
 
 impl Waiting {
     /// Whether the reason is the image.
-    pub(crate) fn is_of_pull(&self) -> bool {
+    pub(crate) fn is_image_error(&self) -> bool {
         self.reason.contains("Image")
     }
 }
@@ -162,13 +162,13 @@ pub(crate) struct Slot {
     /// The container cannot be rendered from its present definition. It is not tried again until that changes.
     pub(crate) is_refused: bool,
     /// The probes and the hook of the newest start; `None` if it never ran under this agent.
-    pub(crate) watched: Option<Watched>,
+    pub(crate) tracker: Option<ProbeTracker>,
     /// Delays restarts.
-    pub(crate) restart: Backoff,
+    pub(crate) restart_backoff: Backoff,
     /// Delays pulls.
-    pub(crate) pull: Backoff,
+    pub(crate) pull_backoff: Backoff,
     /// Delays changes of its limits.
-    pub(crate) resizing: Backoff,
+    pub(crate) resize_backoff: Backoff,
     /// Why the last resize failed.
     pub(crate) resize_error: Option<String>,
 }
@@ -181,10 +181,10 @@ impl Default for Slot {
             waiting: None,
             images: BTreeMap::new(),
             is_refused: false,
-            watched: None,
-            restart: Backoff::slow(),
-            pull: Backoff::slow(),
-            resizing: Backoff::quick(),
+            tracker: None,
+            restart_backoff: Backoff::slow(),
+            pull_backoff: Backoff::slow(),
+            resize_backoff: Backoff::quick(),
             resize_error: None,
         }
     }
@@ -247,9 +247,9 @@ impl Slot {
     fn on_ended(&mut self, exit: &Exit, now: Duration) {
         let began = exit.started_at.unwrap_or(exit.finished_at);
         if exit.finished_at.as_second() - began.as_second() >= BACKOFF_RESET_SECONDS {
-            self.restart.reset();
+            self.restart_backoff.reset();
         }
-        self.restart.hold(now);
+        self.restart_backoff.start_delay(now);
         self.waiting = None;
     }
 
@@ -257,7 +257,7 @@ impl Slot {
     /// any.
     pub(crate) fn on_started(&mut self, instance: Instance, now: Duration) -> Option<Instance> {
         if self.exit().is_some() {
-            self.restart.lengthen();
+            self.restart_backoff.lengthen();
         }
         self.waiting = None;
         self.images.clear();

@@ -14,7 +14,7 @@ use super::{InFlight, PodMachine, StepContext};
 
 /// Delay before a kill is repeated. It leaves time for the first one to work, and limits the load on a runtime that has
 /// problems.
-const KILL_AGAIN: Duration = Duration::from_millis(500);
+const KILL_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// The reason in a container's status while its pod waits for a lease.
 const NO_LEASE: &str = "WaitingForLease";
@@ -34,40 +34,40 @@ impl PodMachine {
     /// trusted, unless it is `fresh`: no other node can ever have run it.
     pub(crate) fn claim(&mut self, unique: bool, fresh: bool, now: Duration) {
         self.pod.unique = unique;
-        let holds = self.has_lease(now);
-        if !holds {
+        let has_lease = self.has_lease(now);
+        if !has_lease {
             self.leased_until = None;
         }
-        self.trusted = fresh || holds && self.trusted;
+        self.trusted = fresh || has_lease && self.trusted;
     }
 
     /// Whether this node may start the pod, or report it as gone: no other node can run it.
-    pub(super) fn is_ours(&self, step: &StepContext<'_>) -> bool {
+    pub(super) fn has_exclusive_lease(&self, step: &StepContext<'_>) -> bool {
         !self.pod.unique || self.has_lease(step.now) && (self.trusted || step.may_start)
     }
 
     /// Whether a queued start may still begin: the pod has held its lease since the start was planned.
-    pub(crate) fn is_trusted_with_start(&self, now: Duration) -> bool {
+    pub(crate) fn may_still_start(&self, now: Duration) -> bool {
         !self.pod.unique || self.has_lease(now) && self.trusted
     }
 
     /// Kills the pod's containers, because its lease has ended. Also removes its sandbox, so that a container whose
     /// start is in flight fails.
-    pub(super) fn halt(&mut self, step: &mut StepContext<'_>) {
+    pub(super) fn kill_unleased(&mut self, step: &mut StepContext<'_>) {
         if self.leased_until.is_some() {
             self.trusted = false;
         }
-        if self.kill_again > step.now {
+        if self.next_kill_at > step.now {
             return;
         }
         let grace = Duration::ZERO;
         let ids: Vec<String> = self.running().map(|(_, id)| id).collect();
         for id in ids {
-            let killing = |flight: &InFlight| matches!(flight, InFlight::Stop(other, at) if *other == id && *at <= step.now);
-            if self.flights.values().any(killing) {
+            let is_kill = |flight: &InFlight| matches!(flight, InFlight::Stop(other, at) if *other == id && *at <= step.now);
+            if self.in_flight.values().any(is_kill) {
                 continue;
             }
-            self.kill_again = step.now + KILL_AGAIN;
+            self.next_kill_at = step.now + KILL_RETRY_DELAY;
             let operation = Operation::StopContainer {
                 id: id.clone(),
                 grace,
@@ -79,14 +79,14 @@ impl PodMachine {
         let sandboxes: Vec<String> = sandboxes.chain(self.stale_sandboxes.clone()).collect();
         for id in sandboxes {
             if !self.is_in_flight(&InFlight::RemoveSandbox(id.clone())) {
-                self.kill_again = step.now + KILL_AGAIN;
+                self.next_kill_at = step.now + KILL_RETRY_DELAY;
                 self.remove_sandbox(id, step);
             }
         }
     }
 
     /// Clears the containers' waiting reason, because the pod has its lease.
-    pub(super) fn begin(&mut self) {
+    pub(super) fn clear_lease_wait(&mut self) {
         for slot in self.slots.values_mut() {
             slot.waiting.take_if(|waiting| waiting.reason == NO_LEASE);
         }

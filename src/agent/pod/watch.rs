@@ -9,7 +9,7 @@ use super::super::checks::{Check, Note, ProbeKind, Probing, Verdict};
 use super::super::operation::{Action, Operation};
 use super::super::render::{self, Context, NodeInfo};
 use super::super::types::{Assignment, ContainerState, EXIT_CODE_UNKNOWN};
-use super::probes::{Fault, Watched, probe};
+use super::probes::{Fault, ProbeTracker, probe};
 use super::{InFlight, Instance, PodMachine, Slot, StepContext, restarts};
 
 /// A probe's time limit if it has none (Kubernetes' default).
@@ -26,29 +26,29 @@ impl Slot {
     pub(crate) fn is_up(&self) -> bool {
         self.is_running()
             && self
-                .watched
+                .tracker
                 .as_ref()
-                .is_none_or(|watched| watched.post_start_done)
+                .is_none_or(|tracker| tracker.post_start_done)
     }
 
     /// Whether it is up, and its startup probe has succeeded.
     pub(crate) fn is_started(&self) -> bool {
-        self.is_up() && self.watched.as_ref().is_none_or(|watched| watched.started)
+        self.is_up() && self.tracker.as_ref().is_none_or(|tracker| tracker.started)
     }
 
     /// Whether the container is ready for requests.
     pub(crate) fn is_ready(&self, container: &Container) -> bool {
-        let watched = self.watched.as_ref();
-        let well = watched.is_some_and(|watched| watched.is_ready(container));
-        self.is_started() && (well || container.readiness_probe.is_none())
+        let tracker = self.tracker.as_ref();
+        let passes_probe = tracker.is_some_and(|tracker| tracker.is_ready(container));
+        self.is_started() && (passes_probe || container.readiness_probe.is_none())
     }
 
     /// The exit code for the restart policy. A container that was stopped because a probe or a hook had failed counts
     /// as failed, whatever its own exit code is.
-    pub(crate) fn code(&self) -> Option<i32> {
+    pub(crate) fn effective_exit_code(&self) -> Option<i32> {
         let code = self.exit()?.code;
-        let has_failed = |watched: &Watched| watched.fault.is_some();
-        let failed = self.watched.as_ref().is_some_and(has_failed);
+        let has_failed = |tracker: &ProbeTracker| tracker.fault.is_some();
+        let failed = self.tracker.as_ref().is_some_and(has_failed);
         Some(if failed && code == 0 {
             EXIT_CODE_UNKNOWN
         } else {
@@ -59,11 +59,11 @@ impl Slot {
 
 impl PodMachine {
     /// Plans the probes that begin within the next second.
-    pub(super) fn watch(&mut self, step: &mut StepContext<'_>) {
+    pub(super) fn plan_probes(&mut self, step: &mut StepContext<'_>) {
         let Some(assignment) = self.desired.as_ref().filter(|_| self.resolved) else {
             return;
         };
-        let ends = assignment.pod.metadata.deletion_timestamp.is_some() || self.ending.is_some();
+        let is_terminating = assignment.pod.metadata.deletion_timestamp.is_some() || self.ending.is_some();
         let context = Context {
             assignment,
             node: step.node,
@@ -74,7 +74,7 @@ impl PodMachine {
             let init = status.init_container_statuses.iter().flatten();
             init.chain(status.container_statuses.iter().flatten())
         });
-        for container in watched(assignment) {
+        for container in probed_containers(assignment) {
             let Some(slot) = self.slots.get_mut(&container.name) else {
                 continue;
             };
@@ -85,24 +85,24 @@ impl PodMachine {
                 continue;
             };
             if slot
-                .watched
+                .tracker
                 .as_ref()
-                .is_none_or(|watched| watched.id != *id)
+                .is_none_or(|tracker| tracker.id != *id)
             {
-                let known = statuses
+                let stored_status = statuses
                     .clone()
                     .find(|status| status.name == container.name);
-                let new = Watched::new(id, container, known, *started_at, step.now, step.wall);
-                slot.watched = Some(new);
+                let tracker = ProbeTracker::new(id, container, stored_status, *started_at, step.now, step.wall);
+                slot.tracker = Some(tracker);
             }
-            let Some(watched) = slot
-                .watched
+            let Some(tracker) = slot
+                .tracker
                 .as_mut()
-                .filter(|watched| watched.post_start_done)
+                .filter(|tracker| tracker.post_start_done)
             else {
                 continue;
             };
-            for (kind, at) in watched.begin(container, ends, step.now) {
+            for (kind, at) in tracker.plan_due(container, is_terminating, step.now) {
                 let Some(probe) = probe(container, kind) else {
                     continue;
                 };
@@ -121,8 +121,8 @@ impl PodMachine {
                     }))),
                     Err(reason) => {
                         let verdict = Verdict::Errored(reason);
-                        watched.on_probed(container, kind, &verdict, step.now);
-                        self.notes.extend(unhealthy(kind, &verdict, 1));
+                        tracker.on_probed(container, kind, &verdict, step.now);
+                        self.notes.extend(probe_note(kind, &verdict, 1));
                     }
                 }
             }
@@ -139,24 +139,24 @@ impl PodMachine {
         let Some(assignment) = &self.desired else {
             return false;
         };
-        let container = watched(assignment).find(|container| container.name == probing.container);
+        let container = probed_containers(assignment).find(|container| container.name == probing.container);
         let slot = self.slots.get_mut(&probing.container);
-        let watched = slot.and_then(|slot| slot.watched.as_mut());
-        let watched = watched.filter(|watched| watched.id == probing.id);
-        let Some((container, watched)) = container.zip(watched) else {
+        let tracker = slot.and_then(|slot| slot.tracker.as_mut());
+        let tracker = tracker.filter(|tracker| tracker.id == probing.id);
+        let Some((container, tracker)) = container.zip(tracker) else {
             return false;
         };
         let state =
-            |watched: &Watched| (watched.started, watched.is_ready(container), watched.fault);
-        let before = state(watched);
-        let run = watched.on_probed(container, probing.kind, verdict, now);
+            |tracker: &ProbeTracker| (tracker.started, tracker.is_ready(container), tracker.fault);
+        let before = state(tracker);
+        let streak = tracker.on_probed(container, probing.kind, verdict, now);
         self.notes
-            .extend(unhealthy(probing.kind, verdict, run.unwrap_or(1)));
-        let after = state(watched);
+            .extend(probe_note(probing.kind, verdict, streak.unwrap_or(1)));
+        let after = state(tracker);
         if before.2 != after.2 {
             let name = &container.name;
             let init = render::is_sidecar(container);
-            let again = if restarts(assignment, EXIT_CODE_UNKNOWN, container, init) {
+            let suffix = if restarts(assignment, EXIT_CODE_UNKNOWN, container, init) {
                 ", will be restarted"
             } else {
                 ""
@@ -165,7 +165,7 @@ impl PodMachine {
             self.notes.push((
                 false,
                 "Killing",
-                format!("Container {name} failed {kind} probe{again}"),
+                format!("Container {name} failed {kind} probe{suffix}"),
             ));
         }
         before != after || !self.notes.is_empty()
@@ -182,22 +182,22 @@ impl PodMachine {
     ) -> bool {
         self.resize(container, step);
         let slot = self.slots.get(&container.name);
-        let Some(watched) = slot.and_then(|slot| slot.watched.as_ref()) else {
+        let Some(tracker) = slot.and_then(|slot| slot.tracker.as_ref()) else {
             return true;
         };
-        let id = watched.id.clone();
-        if let Some(fault) = watched.fault {
+        let id = tracker.id.clone();
+        if let Some(fault) = tracker.fault {
             let probe = match fault {
                 Fault::Probe(kind) => probe(container, kind),
                 Fault::PostStart => None,
             };
-            let own = probe.and_then(|probe| probe.termination_grace_period_seconds);
-            let own = own.and_then(|seconds| u64::try_from(seconds).ok());
-            let grace = own.map_or_else(|| self.grace(Some(assignment)), Duration::from_secs);
+            let probe_grace = probe.and_then(|probe| probe.termination_grace_period_seconds);
+            let probe_grace = probe_grace.and_then(|seconds| u64::try_from(seconds).ok());
+            let grace = probe_grace.map_or_else(|| self.grace_period(Some(assignment)), Duration::from_secs);
             self.stop(&id, grace, Some(assignment), step);
             return true;
         }
-        let Some(hook) = post_start(container).filter(|_| !watched.post_start_done) else {
+        let Some(hook) = post_start(container).filter(|_| !tracker.post_start_done) else {
             return true;
         };
         let flight = InFlight::Hook(container.name.clone(), id.clone());
@@ -207,23 +207,23 @@ impl PodMachine {
                     let check = Box::new(check);
                     self.perform(flight, Operation::RunHook { id, check }, step);
                 }
-                Err(reason) => self.on_hooked(&container.name, &id, Some(&reason)),
+                Err(reason) => self.on_hook_ended(&container.name, &id, Some(&reason)),
             }
         }
         false
     }
 
     /// Called when a postStart hook has ended, with the reason if it failed.
-    pub(super) fn on_hooked(&mut self, container: &str, id: &str, failure: Option<&str>) {
+    pub(super) fn on_hook_ended(&mut self, container: &str, id: &str, failure: Option<&str>) {
         let slot = self.slots.get_mut(container);
-        let watched = slot.and_then(|slot| slot.watched.as_mut());
-        let Some(watched) = watched.filter(|watched| watched.id == id) else {
+        let tracker = slot.and_then(|slot| slot.tracker.as_mut());
+        let Some(tracker) = tracker.filter(|tracker| tracker.id == id) else {
             return;
         };
         match failure {
-            None => watched.post_start_done = true,
+            None => tracker.post_start_done = true,
             Some(reason) => {
-                watched.fault = Some(Fault::PostStart);
+                tracker.fault = Some(Fault::PostStart);
                 let message = format!("PostStartHook failed: {reason}");
                 self.notes.push((true, "FailedPostStartHook", message));
             }
@@ -238,12 +238,12 @@ impl PodMachine {
         node: &NodeInfo,
     ) -> Option<Box<Check>> {
         let assignment = assignment?;
-        let is_own = |container: &&Container| {
+        let has_id = |container: &&Container| {
             let slot = self.slots.get(&container.name);
             let current = slot.and_then(|slot| slot.current.as_ref());
             current.is_some_and(|current| current.id == id)
         };
-        let container = watched(assignment).find(is_own)?;
+        let container = probed_containers(assignment).find(has_id)?;
         let hook = container.lifecycle.as_ref()?.pre_stop.as_ref()?;
         let check = render::hook(&self.context(assignment, node), container, hook);
         // Kubernetes goes on without a hook that cannot be run.
@@ -253,7 +253,7 @@ impl PodMachine {
     /// Turns the pending notes into actions that write Events.
     pub(crate) fn emit_notes(&mut self, actions: &mut Vec<Action>) {
         for (is_warning, reason, message) in std::mem::take(&mut self.notes) {
-            actions.push(Action::Tell(Box::new(Note {
+            actions.push(Action::WriteEvent(Box::new(Note {
                 pod: self.pod.clone(),
                 is_warning,
                 reason,
@@ -264,14 +264,14 @@ impl PodMachine {
 }
 
 /// The containers that may have probes and hooks: all but ordinary init containers.
-fn watched(assignment: &Assignment) -> impl Iterator<Item = &Container> {
+fn probed_containers(assignment: &Assignment) -> impl Iterator<Item = &Container> {
     let init = render::init_containers(assignment).filter(|init| render::is_sidecar(init));
     init.chain(render::main_containers(assignment))
 }
 
-/// The note for a probe's result. `run` is how often the result has come in a row. Only the first, second, fourth,
+/// The note for a probe's result. `streak` is how often the result has come in a row. Only the first, second, fourth,
 /// eighth … failure is reported, much as Kubernetes counts repeated Events instead of storing each.
-fn unhealthy(kind: ProbeKind, verdict: &Verdict, run: u32) -> Option<super::PendingNote> {
+fn probe_note(kind: ProbeKind, verdict: &Verdict, streak: u32) -> Option<super::PendingNote> {
     let kind = kind.name();
     let (reason, text) = match verdict {
         Verdict::Succeeded => return None,
@@ -282,5 +282,5 @@ fn unhealthy(kind: ProbeKind, verdict: &Verdict, run: u32) -> Option<super::Pend
             ("Unhealthy", text)
         }
     };
-    run.is_power_of_two().then_some((true, reason, text))
+    streak.is_power_of_two().then_some((true, reason, text))
 }

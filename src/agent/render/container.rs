@@ -72,7 +72,7 @@ pub fn sandbox(context: &Context<'_>, pod: &PodRef, attempt: u32) -> SandboxSpec
         host_pid: spec.host_pid == Some(true),
         host_ipc: spec.host_ipc == Some(true),
         share_processes: spec.share_process_namespace == Some(true),
-        users: users(spec),
+        users: user_namespace(spec),
         ports: ports
             .filter(|_| !host_network)
             .filter_map(port_mapping)
@@ -97,7 +97,7 @@ pub fn sandbox(context: &Context<'_>, pod: &PodRef, attempt: u32) -> SandboxSpec
 fn sysctls(spec: &PodSpec) -> BTreeMap<String, String> {
     let security = spec.security_context.iter();
     let all = security.flat_map(|security| security.sysctls.iter().flatten());
-    let dotted = |name: &str| {
+    let to_dotted = |name: &str| {
         if name
             .find(['.', '/'])
             .is_some_and(|at| name[at..].starts_with('/'))
@@ -111,7 +111,7 @@ fn sysctls(spec: &PodSpec) -> BTreeMap<String, String> {
         }
         name.to_owned()
     };
-    all.map(|one| (dotted(&one.name), one.value.clone()))
+    all.map(|item| (to_dotted(&item.name), item.value.clone()))
         .collect()
 }
 
@@ -124,7 +124,7 @@ fn domain(spec: &PodSpec, namespace: &str) -> String {
 
 /// Whether the pod gets a user namespace. `hostUsers` decides. If that is unset, the pod gets one unless it needs the
 /// host's users; in Kubernetes it never gets one.
-fn users(spec: &PodSpec) -> PodUsers {
+fn user_namespace(spec: &PodSpec) -> PodUsers {
     match spec.host_users {
         Some(false) => PodUsers::Own,
         None if !needs_host_users(spec) => PodUsers::OwnIfPossible,
@@ -138,16 +138,16 @@ fn needs_host_users(spec: &PodSpec) -> bool {
     let is_outside =
         |id: &Option<i64>| id.is_some_and(|id| !(0..i64::from(POD_USERS)).contains(&id));
     let uses_host = |security: &SecurityContext| {
-        let adds = security
+        let added_capabilities = security
             .capabilities
             .as_ref()
             .and_then(|own| own.add.as_ref());
         security.privileged == Some(true)
-            || adds.is_some_and(|adds| !adds.is_empty())
+            || added_capabilities.is_some_and(|added_capabilities| !added_capabilities.is_empty())
             || is_outside(&security.run_as_user)
             || is_outside(&security.run_as_group)
     };
-    let of_pod = spec.security_context.as_ref().is_some_and(|security| {
+    let has_unmapped_ids = spec.security_context.as_ref().is_some_and(|security| {
         let mut groups = security.supplemental_groups.iter().flatten();
         is_outside(&security.run_as_user)
             || is_outside(&security.run_as_group)
@@ -157,9 +157,9 @@ fn needs_host_users(spec: &PodSpec) -> bool {
     let init = spec.init_containers.iter().flatten();
     let mut containers = spec.containers.iter().chain(init);
     let mut volumes = spec.volumes.iter().flatten();
-    let of_host = [spec.host_network, spec.host_pid, spec.host_ipc];
-    of_host.contains(&Some(true))
-        || of_pod
+    let host_flags = [spec.host_network, spec.host_pid, spec.host_ipc];
+    host_flags.contains(&Some(true))
+        || has_unmapped_ids
         || volumes.any(|volume| volume.host_path.is_some())
         || containers.any(|container| container.security_context.as_ref().is_some_and(uses_host))
 }
@@ -190,11 +190,11 @@ pub fn container(
     attempt: u32,
 ) -> (Result<ContainerSpec, ConfigError>, usize) {
     let mut budget = env::Budget::default();
-    let made = container_within(&mut budget, context, pod, sandbox_id, container, attempt);
-    (made, budget.rendered())
+    let result = render_with_budget(&mut budget, context, pod, sandbox_id, container, attempt);
+    (result, budget.rendered())
 }
 
-fn container_within(
+fn render_with_budget(
     budget: &mut env::Budget,
     context: &Context<'_>,
     pod: &PodRef,
@@ -203,8 +203,8 @@ fn container_within(
     attempt: u32,
 ) -> Result<ContainerSpec, ConfigError> {
     let environment = env::environment(context, container, budget)?;
-    let command = budget.words("command", container.command.as_ref(), &environment.known)?;
-    let args = budget.words("args", container.args.as_ref(), &environment.known)?;
+    let command = budget.expand_args("command", container.command.as_ref(), &environment.values)?;
+    let args = budget.expand_args("args", container.args.as_ref(), &environment.values)?;
     let security = container.security_context.clone().unwrap_or_default();
     let capabilities = security.capabilities.clone().unwrap_or_default();
     let pod_security = context.spec().security_context.as_ref();
@@ -218,12 +218,12 @@ fn container_within(
         command,
         args,
         working_dir: container.working_dir.clone().filter(|dir| !dir.is_empty()),
-        mounts: volumes::mounts(context, container, &environment.known, budget)?,
+        mounts: volumes::mounts(context, container, &environment.values, budget)?,
         env: environment.into_pairs(),
         limits: limits(container.resources.as_ref(), shared(context.spec()))?,
-        oom_score: score::of(context, container),
+        oom_score: score::oom_score(context, container),
         user: user(context, &security)?,
-        non_root: non_root(context, &security),
+        non_root: must_run_as_non_root(context, &security),
         groups: pod_security.map_or_else(Vec::new, |s| {
             let groups = s.supplemental_groups.iter().flatten().copied();
             groups.chain(s.fs_group).collect()
@@ -231,8 +231,8 @@ fn container_within(
         privileged: security.privileged == Some(true),
         read_only_root: security.read_only_root_filesystem == Some(true),
         no_new_privileges: security.allow_privilege_escalation == Some(false),
-        all_system_calls: all_system_calls(context, &security),
-        without_app_armor: without_app_armor(&context.assignment.pod, container),
+        all_system_calls: is_seccomp_unconfined(context, &security),
+        without_app_armor: is_app_armor_unconfined(&context.assignment.pod, container),
         capabilities_add: capabilities.add.unwrap_or_default(),
         capabilities_drop: capabilities.drop.unwrap_or_default(),
         host_pid: context.spec().host_pid == Some(true),
@@ -250,7 +250,7 @@ fn container_within(
 }
 
 /// Whether the container's seccomp profile, or else the pod's, is `Unconfined`.
-fn all_system_calls(context: &Context<'_>, security: &SecurityContext) -> bool {
+fn is_seccomp_unconfined(context: &Context<'_>, security: &SecurityContext) -> bool {
     let of_pod = context.spec().security_context.as_ref();
     let of_pod = of_pod.and_then(|security| security.seccomp_profile.as_ref());
     let profile = security.seccomp_profile.as_ref().or(of_pod);
@@ -258,7 +258,7 @@ fn all_system_calls(context: &Context<'_>, security: &SecurityContext) -> bool {
 }
 
 /// Whether a container's AppArmor profile is `Unconfined`: by its own field, else by the older annotation, else by the pod's field.
-fn without_app_armor(pod: &Pod, container: &Container) -> bool {
+fn is_app_armor_unconfined(pod: &Pod, container: &Container) -> bool {
     let is_unconfined = |profile: &AppArmorProfile| profile.type_ == "Unconfined";
     let own = || {
         container
@@ -289,8 +289,8 @@ fn message_path(container: &Container) -> Option<String> {
     let path = container.termination_message_path.as_deref();
     let path = path.unwrap_or(MESSAGE_PATH);
     let mut mounts = container.volume_mounts.iter().flatten();
-    let free = !path.is_empty() && mounts.all(|mount| mount.mount_path != path);
-    free.then(|| path.to_owned())
+    let is_unmounted = !path.is_empty() && mounts.all(|mount| mount.mount_path != path);
+    is_unmounted.then(|| path.to_owned())
 }
 
 /// The user as `uid[:gid]` or `:gid`. The container's own settings override the pod's.
@@ -298,7 +298,7 @@ fn user(context: &Context<'_>, own: &SecurityContext) -> Result<Option<String>, 
     let pod = context.spec().security_context.as_ref();
     let user = own.run_as_user.or_else(|| pod?.run_as_user);
     let group = own.run_as_group.or_else(|| pod?.run_as_group);
-    if non_root(context, own) && user == Some(0) {
+    if must_run_as_non_root(context, own) && user == Some(0) {
         return Err(ConfigError::Root);
     }
     Ok(match (user, group) {
@@ -309,7 +309,7 @@ fn user(context: &Context<'_>, own: &SecurityContext) -> Result<Option<String>, 
     })
 }
 
-fn non_root(context: &Context<'_>, own: &SecurityContext) -> bool {
+fn must_run_as_non_root(context: &Context<'_>, own: &SecurityContext) -> bool {
     let pod = context.spec().security_context.as_ref();
     let setting = own.run_as_non_root.or_else(|| pod?.run_as_non_root);
     setting == Some(true)
@@ -321,8 +321,8 @@ pub fn limits(
     own: Option<&ResourceRequirements>,
     of_pod: Option<&ResourceRequirements>,
 ) -> Result<Limits, ConfigError> {
-    let own = converted(own)?;
-    let shared = of_pod.map(|of_pod| converted(Some(of_pod))).transpose()?;
+    let own = convert_resources(own)?;
+    let shared = of_pod.map(|of_pod| convert_resources(Some(of_pod))).transpose()?;
     let of_pod = shared.unwrap_or_default();
     Ok(Limits {
         cpu_shares: own.cpu_shares,
@@ -334,7 +334,7 @@ pub fn limits(
 
 /// Converts resources as the kubelet does: CPU shares from the request (from the limit if there is none), CPU quota and
 /// memory from the limit.
-fn converted(resources: Option<&ResourceRequirements>) -> Result<SharedLimits, ConfigError> {
+fn convert_resources(resources: Option<&ResourceRequirements>) -> Result<SharedLimits, ConfigError> {
     let limit = |name: &str| resources.and_then(|r| r.limits.as_ref()?.get(name));
     let request = |name: &str| resources.and_then(|r| r.requests.as_ref()?.get(name));
     let parse = |text: &Text| Quantity::parse(&text.0);
@@ -365,8 +365,8 @@ mod tests {
             |list: &str, security| json!({list: [{"name": "c", "securityContext": security}]});
         let main = |security| with("containers", security);
         let adds = || main(json!({"capabilities": {"add": ["NET_ADMIN"]}}));
-        let mut insists = adds();
-        insists["hostUsers"] = json!(false);
+        let mut explicit_namespace = adds();
+        explicit_namespace["hostUsers"] = json!(false);
         let volume = json!({"name": "v", "hostPath": {"path": "/"}});
         for (spec, expected) in [
             (json!({}), OwnIfPossible),
@@ -374,7 +374,7 @@ mod tests {
             (of_pod(json!({"runAsUser": 65_535})), OwnIfPossible),
             (main(json!({"capabilities": {"add": []}})), OwnIfPossible),
             (json!({"hostUsers": false}), Own),
-            (insists, Own),
+            (explicit_namespace, Own),
             (json!({"hostUsers": true}), Host),
             (json!({"hostNetwork": true}), Host),
             (json!({"hostPID": true}), Host),
@@ -390,7 +390,7 @@ mod tests {
             (with("initContainers", json!({"privileged": true})), Host),
         ] {
             let read = serde_json::from_value(spec.clone()).unwrap();
-            assert_eq!(users(&read), expected, "{spec}");
+            assert_eq!(user_namespace(&read), expected, "{spec}");
         }
     }
 
@@ -404,7 +404,7 @@ mod tests {
         });
         let pod: Pod = serde_json::from_value(pod).unwrap();
         let containers = pod.spec.iter().flat_map(|spec| &spec.containers);
-        let found: Vec<_> = containers.map(|one| without_app_armor(&pod, one)).collect();
+        let found: Vec<_> = containers.map(|item| is_app_armor_unconfined(&pod, item)).collect();
         assert_eq!(found, [true, false, false]);
     }
 }

@@ -21,16 +21,16 @@ pub(super) fn environment(
     budget: &mut Budget,
 ) -> Result<Environment, ConfigError> {
     let mut environment = Environment::default();
-    let links = context.spec().enable_service_links != Some(false);
+    let links_enabled = context.spec().enable_service_links != Some(false);
     let services = &context.node.services;
-    for (name, value) in services.variables(context.namespace(), links) {
+    for (name, value) in services.variables(context.namespace(), links_enabled) {
         environment.set(name, value, budget)?;
     }
     for source in container.env_from.iter().flatten() {
         environment.add_source(context, source, budget)?;
     }
     for variable in container.env.iter().flatten() {
-        if let Some(value) = value(context, container, variable, &environment.known)? {
+        if let Some(value) = value(context, container, variable, &environment.values)? {
             environment.set(variable.name.clone(), value, budget)?;
         }
     }
@@ -67,60 +67,60 @@ impl Budget {
     }
 
     /// Counts a string of `bytes` (without its final zero). `what` names it in the error message.
-    fn take(&mut self, bytes: usize, what: fmt::Arguments<'_>) -> Result<(), ConfigError> {
+    fn count_string(&mut self, bytes: usize, what: fmt::Arguments<'_>) -> Result<(), ConfigError> {
         self.rendered += bytes + STRING_WORK_BYTES;
         if bytes >= STRING_BYTES_MAX {
             return Err(ConfigError::TooLong(what.to_string()));
         }
-        self.reduce(bytes + 1 + POINTER_BYTES, what)
+        self.subtract(bytes + 1 + POINTER_BYTES, what)
     }
 
     /// Counts a key whose value no variable can hold. A ConfigMap may have tens of thousands of them, and may be named
     /// as often.
     fn count_skipped(&mut self, key: &str) -> Result<(), ConfigError> {
         self.rendered += POINTER_BYTES;
-        self.reduce(POINTER_BYTES, format_args!("binary key {key:?}"))
+        self.subtract(POINTER_BYTES, format_args!("binary key {key:?}"))
     }
 
-    fn reduce(&mut self, bytes: usize, what: fmt::Arguments<'_>) -> Result<(), ConfigError> {
+    fn subtract(&mut self, bytes: usize, what: fmt::Arguments<'_>) -> Result<(), ConfigError> {
         let left = self.bytes.checked_sub(bytes);
         self.bytes = left.ok_or_else(|| ConfigError::TooMuch(what.to_string()))?;
         Ok(())
     }
 
     /// Expands a command line. `field` is its name in the container, for error messages.
-    pub(super) fn words(
+    pub(super) fn expand_args(
         &mut self,
         field: &str,
         words: Option<&Vec<String>>,
-        known: &BTreeMap<String, String>,
+        values: &BTreeMap<String, String>,
     ) -> Result<Vec<String>, ConfigError> {
         let words = words.into_iter().flatten().enumerate();
         let expanded = words.map(|(index, word)| {
-            let expanded = expand(word, known, STRING_BYTES_MAX);
+            let expanded = expand(word, values, STRING_BYTES_MAX);
             let expanded =
                 expanded.ok_or_else(|| ConfigError::TooLong(format!("{field}[{index}]")))?;
-            self.take(expanded.len(), format_args!("{field}[{index}]"))?;
+            self.count_string(expanded.len(), format_args!("{field}[{index}]"))?;
             Ok(expanded)
         });
         expanded.collect()
     }
 }
 
-/// The variables set so far. Invariant: `order` has each key of `known` once.
+/// The variables set so far. Invariant: `order` has each key of `values` once.
 #[derive(Debug, Default)]
 pub(super) struct Environment {
     order: Vec<String>,
     /// Values by name, also used to expand `$(VAR)`.
-    pub(super) known: BTreeMap<String, String>,
+    pub(super) values: BTreeMap<String, String>,
 }
 
 impl Environment {
     fn set(&mut self, name: String, value: String, budget: &mut Budget) -> Result<(), ConfigError> {
         // The program gets it as `NAME=value`.
         let bytes = name.len() + 1 + value.len();
-        budget.take(bytes, format_args!("environment variable {name:?}"))?;
-        if self.known.insert(name.clone(), value).is_none() {
+        budget.count_string(bytes, format_args!("environment variable {name:?}"))?;
+        if self.values.insert(name.clone(), value).is_none() {
             self.order.push(name);
         }
         Ok(())
@@ -170,7 +170,7 @@ impl Environment {
     pub(super) fn into_pairs(mut self) -> Vec<(String, String)> {
         let take = |name: String| {
             let value = self
-                .known
+                .values
                 .remove(&name)
                 .expect("order names the known keys, each once");
             (name, value)
@@ -184,29 +184,29 @@ fn value(
     context: &Context<'_>,
     container: &Container,
     variable: &EnvVar,
-    known: &BTreeMap<String, String>,
+    values: &BTreeMap<String, String>,
 ) -> Result<Option<String>, ConfigError> {
     if let Some(source) = &variable.value_from {
-        return referenced(context, container, source);
+        return referenced_value(context, container, source);
     }
     let value = variable.value.as_deref().unwrap_or_default();
     let too_long = || ConfigError::TooLong(format!("environment variable {:?}", variable.name));
-    let expanded = expand(value, known, STRING_BYTES_MAX);
+    let expanded = expand(value, values, STRING_BYTES_MAX);
     expanded.ok_or_else(too_long).map(Some)
 }
 
-fn referenced(
+fn referenced_value(
     context: &Context<'_>,
     container: &Container,
     source: &EnvVarSource,
 ) -> Result<Option<String>, ConfigError> {
     if let Some(reference) = &source.config_map_key_ref {
         let value = context.config_map_key(&reference.name, &reference.key);
-        return optional(value, reference.optional);
+        return allow_missing(value, reference.optional);
     }
     if let Some(reference) = &source.secret_key_ref {
         let value = context.secret_key(&reference.name, &reference.key);
-        return optional(value, reference.optional);
+        return allow_missing(value, reference.optional);
     }
     if let Some(reference) = &source.field_ref {
         return field::field(context, &reference.field_path).map(Some);
@@ -217,7 +217,7 @@ fn referenced(
     Ok(Some(String::new()))
 }
 
-fn optional(
+fn allow_missing(
     value: Result<Vec<u8>, ConfigError>,
     optional: Option<bool>,
 ) -> Result<Option<String>, ConfigError> {

@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 
-/// Expands the variables of `known` in `input`; `None` if the result is longer than `bytes_max`.
-pub fn expand(input: &str, known: &BTreeMap<String, String>, bytes_max: usize) -> Option<String> {
+/// Expands the variables of `variables` in `input`; `None` if the result is longer than `bytes_max`.
+pub fn expand(input: &str, variables: &BTreeMap<String, String>, bytes_max: usize) -> Option<String> {
     let mut output = String::with_capacity(input.len().min(bytes_max));
     let mut add = |piece: &str| {
         let fits = output.len() + piece.len() <= bytes_max;
@@ -26,7 +26,7 @@ pub fn expand(input: &str, known: &BTreeMap<String, String>, bytes_max: usize) -
         } else if has_end
             && let Some((name, after)) = rest.strip_prefix('(').and_then(|t| t.split_once(')'))
         {
-            match known.get(name) {
+            match variables.get(name) {
                 Some(value) => add(value)?,
                 None => ["$(", name, ")"].into_iter().try_for_each(&mut add)?,
             }
@@ -45,7 +45,7 @@ mod tests {
 
     #[test]
     fn follows_the_documented_cases() {
-        let known = BTreeMap::from([
+        let variables = BTreeMap::from([
             ("A".to_owned(), "1".to_owned()),
             ("B".into(), "$(A)".into()),
         ]);
@@ -64,9 +64,9 @@ mod tests {
             ("$A $", "$A $"),
             ("日$(A)本", "日1本"),
         ] {
-            let expanded = expand(input, &known, expected.len());
+            let expanded = expand(input, &variables, expected.len());
             assert_eq!(expanded.as_deref(), Some(expected), "{input}");
-            let too_long = expand(input, &known, expected.len() - 1);
+            let too_long = expand(input, &variables, expected.len() - 1);
             assert_eq!(too_long, None, "{input}");
         }
     }

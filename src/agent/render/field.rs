@@ -12,7 +12,7 @@ pub(super) fn field(context: &Context<'_>, path: &str) -> Result<String, ConfigE
     let pod = &context.assignment.pod;
     let meta = &pod.metadata;
     let spec = pod.spec.as_ref();
-    let all_ips = |ips: Vec<String>| ips.join(",");
+    let join_ips = |ips: Vec<String>| ips.join(",");
     let text = |value: Option<&String>| value.cloned().unwrap_or_default();
     Ok(match path {
         "metadata.name" => text(meta.name.as_ref()),
@@ -23,9 +23,9 @@ pub(super) fn field(context: &Context<'_>, path: &str) -> Result<String, ConfigE
         "spec.nodeName" => context.node.name.clone(),
         "spec.serviceAccountName" => text(spec.and_then(|s| s.service_account_name.as_ref())),
         "status.hostIP" => context.host_ips().into_iter().next().unwrap_or_default(),
-        "status.hostIPs" => all_ips(context.host_ips()),
+        "status.hostIPs" => join_ips(context.host_ips()),
         "status.podIP" => context.pod_ips().into_iter().next().unwrap_or_default(),
-        "status.podIPs" => all_ips(context.pod_ips()),
+        "status.podIPs" => join_ips(context.pod_ips()),
         _ => {
             let subscript = subscript(path).ok_or_else(|| ConfigError::Field(path.to_owned()))?;
             match subscript {
@@ -56,12 +56,12 @@ fn lines<'a>(pairs: impl Iterator<Item = (&'a String, &'a String)>) -> String {
 /// The value of a `resourceFieldRef`. A limit that is not set counts as that of the whole pod, or else as the node's capacity.
 pub(super) fn resource(
     context: &Context<'_>,
-    own: Option<&Container>,
+    current_container: Option<&Container>,
     selector: &ResourceFieldSelector,
 ) -> Result<String, ConfigError> {
     let container = match selector.container_name.as_deref().filter(|n| !n.is_empty()) {
         Some(name) => context.container(name),
-        None => own,
+        None => current_container,
     };
     let container = container.ok_or_else(|| ConfigError::Field(selector.resource.clone()))?;
     let resources = container.resources.as_ref();

@@ -138,7 +138,7 @@ pub enum ConfigError {
     },
     /// The pod's RuntimeClass names a handler that Kagero's nodes do not have.
     #[error(
-        "RuntimeClass {class:?} has handler {handler:?}, which this node does not have; it has {HANDLER_OWN:?}"
+        "RuntimeClass {class:?} has handler {handler:?}, which this node does not have; it has {SUPPORTED_HANDLER:?}"
     )]
     Handler {
         /// The class.
@@ -152,10 +152,10 @@ pub enum ConfigError {
 }
 
 /// The usual handler name for ordinary containers.
-const HANDLER_OWN: &str = "runc";
+const SUPPORTED_HANDLER: &str = "runc";
 
 /// Checks that this node has the handler of the pod's RuntimeClass.
-pub fn has_handler(context: &Context<'_>) -> Result<(), ConfigError> {
+pub fn check_handler(context: &Context<'_>) -> Result<(), ConfigError> {
     let Some(class) = &context.spec().runtime_class_name else {
         return Ok(());
     };
@@ -166,7 +166,7 @@ pub fn has_handler(context: &Context<'_>) -> Result<(), ConfigError> {
         });
     };
     let handler = String::from_utf8_lossy(handler.value);
-    if handler == HANDLER_OWN {
+    if handler == SUPPORTED_HANDLER {
         return Ok(());
     }
     Err(ConfigError::Handler {

@@ -12,36 +12,36 @@ const GUARANTEED: i32 = -800;
 /// For pods of the class `BestEffort`, as in Kubernetes.
 const BEST_EFFORT: i32 = 1_000;
 /// Pods of this priority class are treated like guaranteed ones, as in Kubernetes.
-const CRITICAL: &str = "system-node-critical";
+const CRITICAL_PRIORITY_CLASS: &str = "system-node-critical";
 
 /// The `oom_score_adj` of a container. All burstable containers that use exactly their requested memory get about the
 /// same final score, because the kernel adds the usage.
-pub(super) fn of(context: &Context<'_>, container: &Container) -> i32 {
+pub(super) fn oom_score(context: &Context<'_>, container: &Container) -> i32 {
     let spec = context.spec();
     let status = context.assignment.pod.status.as_ref();
     let class = status.and_then(|status| status.qos_class.as_deref());
-    let is_critical = spec.priority_class_name.as_deref() == Some(CRITICAL);
+    let is_critical = spec.priority_class_name.as_deref() == Some(CRITICAL_PRIORITY_CLASS);
     if is_critical || class == Some("Guaranteed") {
         return GUARANTEED;
     }
     if class == Some("BestEffort") {
         return BEST_EFFORT;
     }
-    let own = requested(container.resources.as_ref());
-    let all = spec.containers.iter();
-    let all = all.map(|one| requested(one.resources.as_ref()));
-    let all = all.fold(0, u64::saturating_add);
+    let container_request = memory_request(container.resources.as_ref());
+    let containers_total = spec.containers.iter();
+    let containers_total = containers_total.map(|other| memory_request(other.resources.as_ref()));
+    let containers_total = containers_total.fold(0, u64::saturating_add);
     // The part of the pod-level request that no container requests is divided among the containers.
-    let rest = requested(spec.resources.as_ref()).saturating_sub(all);
-    let share = rest / spec.containers.len().max(1) as u64;
-    let asked = u128::from(own) + u128::from(share);
-    let part = asked * 1_000 / u128::from(context.node.memory_bytes.max(1));
-    let score = 1_000 - i32::try_from(part).unwrap_or(i32::MAX);
+    let unassigned = memory_request(spec.resources.as_ref()).saturating_sub(containers_total);
+    let share = unassigned / spec.containers.len().max(1) as u64;
+    let request = u128::from(container_request) + u128::from(share);
+    let permille = request * 1_000 / u128::from(context.node.memory_bytes.max(1));
+    let score = 1_000 - i32::try_from(permille).unwrap_or(i32::MAX);
     score.clamp(1_000 + GUARANTEED, BEST_EFFORT - 1)
 }
 
 /// The memory request, in bytes. Validation has already rejected malformed quantities.
-fn requested(resources: Option<&ResourceRequirements>) -> u64 {
+fn memory_request(resources: Option<&ResourceRequirements>) -> u64 {
     let requests = resources.and_then(|resources| resources.requests.as_ref());
     let memory = requests.and_then(|requests| Quantity::parse(&requests.get("memory")?.0).ok());
     memory.map(Quantity::value).unwrap_or_default()

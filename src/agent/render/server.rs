@@ -13,11 +13,11 @@ use crate::resource::cache::storage::{LOGIN, NFS_DRIVER, SMB_DRIVER};
 pub(super) fn nfs(source: &NFSVolumeSource, options: Vec<String>) -> VolumeContent {
     VolumeContent::Nfs {
         source: format!("{}:{}", source.server, source.path),
-        options: with_access(options, source.read_only),
+        options: with_read_only(options, source.read_only),
     }
 }
 
-fn with_access(mut options: Vec<String>, read_only: Option<bool>) -> Vec<String> {
+fn with_read_only(mut options: Vec<String>, read_only: Option<bool>) -> Vec<String> {
     if read_only == Some(true) {
         options.push("ro".to_owned());
     }
@@ -30,37 +30,37 @@ pub(super) fn csi(
     options: Vec<String>,
     group: Option<u32>,
 ) -> Result<Option<VolumeContent>, ConfigError> {
-    let given = source.volume_attributes.iter().flatten();
+    let attributes = source.volume_attributes.iter().flatten();
     // The drivers treat these names as case-insensitive.
-    let given: BTreeMap<String, &String> = given
+    let attributes: BTreeMap<String, &String> = attributes
         .map(|(name, value)| (name.to_lowercase(), value))
         .collect();
     let attribute = |name: &str| {
-        let value = given.get(&name.to_lowercase()).map(|value| value.as_str());
+        let value = attributes.get(&name.to_lowercase()).map(|value| value.as_str());
         let value = value.filter(|value| !value.is_empty());
         value.ok_or_else(|| ConfigError::Attribute(name.to_owned()))
     };
     let is_nfs = source.driver == NFS_DRIVER;
-    let mut place = match source.driver.as_str() {
+    let mut remote_path = match source.driver.as_str() {
         NFS_DRIVER => format!("{}:{}", attribute("server")?, attribute("share")?),
         SMB_DRIVER => attribute("source")?.to_owned(),
         _ => return Ok(None),
     };
-    if let Ok(below) = attribute("subDir") {
-        place = format!("{}/{below}", place.trim_end_matches('/'));
+    if let Ok(sub_dir) = attribute("subDir") {
+        remote_path = format!("{}/{sub_dir}", remote_path.trim_end_matches('/'));
     }
-    if place.split('/').any(|part| part == "..") {
-        return Err(ConfigError::Path(place));
+    if remote_path.split('/').any(|part| part == "..") {
+        return Err(ConfigError::Path(remote_path));
     }
-    let options = with_access(options, source.read_only);
+    let options = with_read_only(options, source.read_only);
     Ok(Some(if is_nfs {
         VolumeContent::Nfs {
-            source: place,
+            source: remote_path,
             options,
         }
     } else {
         VolumeContent::Smb {
-            source: place,
+            source: remote_path,
             options: with_group(options, group),
             login: login(source)?,
         }
@@ -75,8 +75,8 @@ fn with_group(mut options: Vec<String>, group: Option<u32>) -> Vec<String> {
         ("file_mode", "0774".to_owned()),
         ("dir_mode", "0775".to_owned()),
     ] {
-        let is_it = |one: &str| one.split_once('=').is_some_and(|(own, _)| own == name);
-        if !options.iter().flat_map(|some| some.split(',')).any(is_it) {
+        let has_name = |option: &str| option.split_once('=').is_some_and(|(key, _)| key == name);
+        if !options.iter().flat_map(|list| list.split(',')).any(has_name) {
             options.push(format!("{name}={value}"));
         }
     }
@@ -88,7 +88,7 @@ fn login(source: &CSIPersistentVolumeSource) -> Result<Option<Login>, ConfigErro
     let Some(secret) = &source.node_stage_secret_ref else {
         return Ok(None);
     };
-    let sent = |name: &str| {
+    let login_attribute = |name: &str| {
         let attributes = source.volume_attributes.as_ref()?;
         attributes.get(&format!("{LOGIN}{name}")).cloned()
     };
@@ -97,9 +97,9 @@ fn login(source: &CSIPersistentVolumeSource) -> Result<Option<Login>, ConfigErro
         name: secret.name.clone().unwrap_or_default(),
     };
     Ok(Some(Login {
-        username: sent("username").ok_or_else(missing)?,
-        password: sent("password").unwrap_or_default(),
-        domain: sent("domain"),
+        username: login_attribute("username").ok_or_else(missing)?,
+        password: login_attribute("password").unwrap_or_default(),
+        domain: login_attribute("domain"),
     }))
 }
 

@@ -67,7 +67,7 @@ fn env_of(env: Value) -> Result<Vec<(String, String)>, ConfigError> {
 }
 
 #[test]
-fn environment_from_everywhere() {
+fn environment_is_rendered_from_all_sources() {
     let spec = render(json!({"containers": [{
         "name": "c", "image": "i",
         "command": ["run", "$(mode)"], "args": ["--ip=$(IP)", "$$(mode)", "$(NO)"],
@@ -139,19 +139,19 @@ fn volumes_render_to_files() {
         node: &node,
         ips: &[],
     };
-    let mut seen = Vec::new();
+    let mut lines = Vec::new();
     for volume in volumes(&context).0.unwrap() {
         match volume.content {
             VolumeContent::HostPath { path, kind } => {
-                seen.push(format!("{} {path} {kind:?}", volume.name));
+                lines.push(format!("{} {path} {kind:?}", volume.name));
             }
-            VolumeContent::Memory { bytes } => seen.push(format!("{} {bytes}", volume.name)),
+            VolumeContent::Memory { bytes } => lines.push(format!("{} {bytes}", volume.name)),
             VolumeContent::Nfs { source, .. } | VolumeContent::Smb { source, .. } => {
-                seen.push(format!("{} {source}", volume.name));
+                lines.push(format!("{} {source}", volume.name));
             }
-            VolumeContent::Folder { path } => seen.push(format!("{} {path}", volume.name)),
-            VolumeContent::Empty { memory } => seen.push(format!("{} {memory}", volume.name)),
-            VolumeContent::Files(files) => seen.extend(
+            VolumeContent::Folder { path } => lines.push(format!("{} {path}", volume.name)),
+            VolumeContent::Empty { memory } => lines.push(format!("{} {memory}", volume.name)),
+            VolumeContent::Files(files) => lines.extend(
                 files
                     .iter()
                     .map(|f| format!("{} {} {:o} {:?}", volume.name, f.path, f.mode, f.content)),
@@ -159,7 +159,7 @@ fn volumes_render_to_files() {
         }
     }
     assert_eq!(
-        seen,
+        lines,
         [
             "all a.conf 644 b\"x=1\"",
             "all blob 644 b\"\\0\\x01\"",
@@ -251,8 +251,8 @@ fn containers_with_small_memory_requests_are_killed_first() {
             ips: &[],
         };
         let first = main_containers(&assignment).next().unwrap();
-        let made = container(&context, &pod_ref(), "s1", first, 0).0;
-        made.unwrap().oom_score
+        let rendered = container(&context, &pod_ref(), "s1", first, 0).0;
+        rendered.unwrap().oom_score
     };
     assert_eq!(score("BestEffort", "0", "0"), 1_000);
     assert_eq!(score("Burstable", "0", "0"), 999);
@@ -260,7 +260,7 @@ fn containers_with_small_memory_requests_are_killed_first() {
     assert_eq!(
         score("Burstable", "256Mi", "512Mi"),
         625,
-        "with its part of the rest"
+        "the container gets a share of the pod-level request"
     );
     assert_eq!(score("Burstable", "1Gi", "1Gi"), 200);
     assert_eq!(score("Guaranteed", "1Mi", "1Mi"), -800);
@@ -336,7 +336,7 @@ fn sandbox_publishes_host_ports() {
 
 #[test]
 fn a_pods_full_name_can_be_its_host_name() {
-    let named = |subdomain: &str| {
+    let hostname_with = |subdomain: &str| {
         let assignment = assignment(json!({"hostname": "h", "subdomain": subdomain,
             "setHostnameAsFQDN": true, "containers": [{"name": "c"}]}));
         let context = Context {
@@ -346,30 +346,30 @@ fn a_pods_full_name_can_be_its_host_name() {
         };
         sandbox(&context, &pod_ref(), 0).kernel_hostname()
     };
-    assert_eq!(named("").unwrap(), "h");
-    let full = named("db").unwrap();
+    assert_eq!(hostname_with("").unwrap(), "h");
+    let full = hostname_with("db").unwrap();
     assert!(
         full.starts_with("h.db.") && full.ends_with(".svc.cluster.local"),
         "{full}"
     );
-    let refused = named(&"d".repeat(63)).expect_err("Linux takes 64 characters");
+    let refused = hostname_with(&"d".repeat(63)).expect_err("Linux takes 64 characters");
     assert!(refused.contains("leave setHostnameAsFQDN out"), "{refused}");
 }
 
 #[test]
-fn hash_follows_the_definition_alone() {
-    let of = |image: &str| {
+fn the_spec_hash_depends_only_on_the_definition() {
+    let hash_of = |image: &str| {
         render(json!({"containers": [{"name": "c", "image": image}]}))
             .unwrap()
             .spec_hash
     };
-    assert_eq!(of("a"), of("a"));
-    assert_ne!(of("a"), of("b"));
+    assert_eq!(hash_of("a"), hash_of("a"));
+    assert_ne!(hash_of("a"), hash_of("b"));
 }
 
 /// Each variable contains the one before twice, so that 1 KB becomes gigabytes.
 #[test]
-fn variables_that_double_are_refused_by_name() {
+fn exponentially_growing_variables_are_refused_and_named() {
     let mut env = vec![json!({"name": "V0", "value": "x".repeat(64)})];
     env.extend((1..=25).map(|n| {
         let before = n - 1;
@@ -381,25 +381,25 @@ fn variables_that_double_are_refused_by_name() {
 
 #[test]
 fn arguments_and_environment_are_limited_as_in_linux() {
-    let of = |text: String, times: usize| {
+    let render_args = |text: String, times: usize| {
         let args = vec![text; times];
         let rendered = render(json!({"containers": [{"name": "c", "image": "i", "args": args}]}));
         rendered.map(|spec| spec.args.len())
     };
     let longest = STRING_BYTES_MAX - 1;
-    assert_eq!(of("x".repeat(longest), 15), Ok(15));
+    assert_eq!(render_args("x".repeat(longest), 15), Ok(15));
     let args = |n: usize| format!("args[{n}]");
     assert_eq!(
-        of("x".repeat(longest), 16),
+        render_args("x".repeat(longest), 16),
         Err(ConfigError::TooMuch(args(15)))
     );
     assert_eq!(
-        of("x".repeat(longest + 1), 1),
+        render_args("x".repeat(longest + 1), 1),
         Err(ConfigError::TooLong(args(0)))
     );
     // For short strings, the pointers are most of the size.
     assert_eq!(
-        of(String::new(), 1 << 20),
+        render_args(String::new(), 1 << 20),
         Err(ConfigError::TooMuch(args(PROGRAM_BYTES_MAX / 9)))
     );
 }
@@ -422,7 +422,7 @@ fn one_config_map_named_often_is_counted_each_time() {
         let first = main_containers(&assignment).next().unwrap();
         let (spec, _) = container(&context, &pod_ref(), "s1", first, 0);
         let (volumes, _) = volumes(&context);
-        (spec.map(|_| ()), volumes.map(|made| made.len()))
+        (spec.map(|_| ()), volumes.map(|rendered| rendered.len()))
     };
     let volumes = |number: usize| -> Vec<Value> {
         let volume = |n| json!({"name": format!("v{n}"), "configMap": {"name": "cfg"}});
@@ -520,7 +520,7 @@ fn a_claim_is_rendered_as_its_volume_and_waited_for_until_it_has_one() {
 
 #[test]
 fn a_class_whose_handler_the_node_lacks_starts_no_pod() {
-    let of = |handler: Option<&str>| {
+    let check_with = |handler: Option<&str>| {
         let spec = json!({"containers": [], "runtimeClassName": "strong"});
         let mut assignment = assignment(spec);
         let found =
@@ -536,11 +536,11 @@ fn a_class_whose_handler_the_node_lacks_starts_no_pod() {
             node: &node(),
             ips: &[],
         };
-        has_handler(&context).map_err(|error| error.to_string())
+        check_handler(&context).map_err(|error| error.to_string())
     };
-    assert_eq!(of(Some("runc")), Ok(()));
-    assert_eq!(of(None).unwrap_err(), r#"RuntimeClass "strong" not found"#);
+    assert_eq!(check_with(Some("runc")), Ok(()));
+    assert_eq!(check_with(None).unwrap_err(), r#"RuntimeClass "strong" not found"#);
     let refused =
         r#"RuntimeClass "strong" has handler "kata", which this node does not have; it has "runc""#;
-    assert_eq!(of(Some("kata")).unwrap_err(), refused);
+    assert_eq!(check_with(Some("kata")).unwrap_err(), refused);
 }

@@ -24,7 +24,7 @@ impl World {
             left: [(resource, supply)].into(),
             ..Supplies::default()
         };
-        let asked = self.agent.writers(self.now);
+        let asked = self.agent.pods_to_measure(self.now);
         for (uid, containers) in used {
             if resource == Resource::Memory {
                 let usage = |bytes| Usage {

@@ -250,7 +250,7 @@ mod tests {
             voters_wanted: 3,
         };
         RestorePlanner {
-            archive: Archive::new(bucket.edge()),
+            archive: Archive::new(bucket.as_objects()),
             clock: Rc::new(SystemClock::new()),
             entropy: Entropy::from_seed(1),
             introduction,
@@ -272,7 +272,7 @@ mod tests {
         let bucket = MemoryObjectStore::default();
         let earlier = planner(&bucket).next_claim(&nothing(), &BTreeMap::new());
         let time = "2026-11-22T00:00:00Z".to_owned();
-        let archive = Archive::new(bucket.edge());
+        let archive = Archive::new(bucket.as_objects());
         archive.claim(&Claim { time, ..earlier }).await.unwrap();
         let again = planner(&bucket);
         let claimed = again.claim(nothing(), &BTreeMap::new()).await;

@@ -33,13 +33,13 @@ impl NodeAgent {
         let mut due = Vec::new();
         for (uid, pod) in &mut self.tokens.pods {
             let renewals = pod.certificates.values_mut();
-            let renewals = renewals.filter(|one| one.due().is_some_and(|due| due <= now));
+            let renewals = renewals.filter(|renewal| renewal.due().is_some_and(|due| due <= now));
             let key = pod.read.key();
             due.extend(renewals.map(|renewal| (uid, key, renewal)));
         }
         due.sort_by_key(|(.., renewal)| renewal.due());
         for (uid, key, renewal) in due.into_iter().take(REQUESTS_MAX) {
-            let Some(stub) = renewal.ask(now, &maker.entropy) else {
+            let Some(stub) = renewal.begin_request(now, &maker.entropy) else {
                 continue;
             };
             let (uid, source, me) = (uid.clone(), renewal.source().id(), ctx.address());
@@ -50,9 +50,9 @@ impl NodeAgent {
             };
             let stub = stub.into();
             let call = Call::GetPodCertificate(Box::new(PodCertificateWish { pod, source, stub }));
-            let asked = ask_leader(maker.leader.clone(), maker.rpc_client.clone(), call);
+            let response = ask_leader(maker.leader.clone(), maker.rpc_client.clone(), call);
             ctx.spawn(actix::fut::wrap_future(async move {
-                let verdict = match asked.await {
+                let verdict = match response.await {
                     Some(Answer::PodCertificate(verdict)) => Some(verdict),
                     _ => None,
                 };
@@ -80,7 +80,7 @@ impl Handler<CertificateAnswered> for NodeAgent {
         if !renewal.on_answered(answered.verdict, now, self.clock.wall()) {
             return;
         }
-        if let (Some(why), Some(notes)) = (renewal.refusal(), &self.notes) {
+        if let (Some(reason), Some(notes)) = (renewal.refusal(), &self.notes) {
             let (key, signer) = (pod.read.key(), &renewal.source().signer_name);
             notes.do_send(PodNotes(vec![PodNote {
                 namespace: key.namespace.clone(),
@@ -88,14 +88,14 @@ impl Handler<CertificateAnswered> for NodeAgent {
                 uid: answered.uid,
                 is_warning: true,
                 reason: "FailedMount".to_owned(),
-                message: format!("the certificate of signer {signer:?} is not renewed: {why}"),
+                message: format!("the certificate of signer {signer:?} is not renewed: {reason}"),
             }]));
         }
         // If the pod still waits for its first tokens, wait for them too. Otherwise it would start without tokens.
-        if pod.made.is_some() && pod.merge_data() {
+        if pod.merged.is_some() && pod.merge_data() {
             let desired = Desired {
                 leader_term: self.tokens.leader_term,
-                maps: vec![(pod.read.clone(), pod.made.clone())],
+                maps: vec![(pod.read.clone(), pod.merged.clone())],
                 ..Desired::default()
             };
             self.step(Input::Desired(desired), ctx);

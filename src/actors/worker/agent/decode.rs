@@ -31,7 +31,7 @@ impl Decoded {
 }
 
 /// How many bytes must be decoded.
-pub(super) fn bytes(maps: &[WireMap], pods: &[WireAssignment]) -> usize {
+pub(super) fn total_bytes(maps: &[WireMap], pods: &[WireAssignment]) -> usize {
     let maps = maps.iter().filter_map(|map| map.object.as_ref());
     let pods = pods.iter().map(|assignment| &assignment.pod);
     maps.chain(pods).map(Bytes::len).sum()
@@ -41,7 +41,7 @@ pub(super) fn bytes(maps: &[WireMap], pods: &[WireAssignment]) -> usize {
 pub(super) fn decode_all(maps: Vec<WireMap>, pods: Vec<WireAssignment>) -> Decoded {
     let mut decoded = Decoded::default();
     for WireMap { read, object } in maps {
-        let data = object.map(|json| data(&read, &json)).transpose();
+        let data = object.map(|json| decode_data(&read, &json)).transpose();
         let data = data.unwrap_or_else(|error| {
             error!(object = ?read, %error, "cannot decode a ConfigMap or Secret; pods do not see it");
             None
@@ -62,7 +62,7 @@ pub(super) fn decode_all(maps: Vec<WireMap>, pods: Vec<WireAssignment>) -> Decod
     decoded
 }
 
-fn data(read: &Read, json: &Bytes) -> Result<Data, serde_json::Error> {
+fn decode_data(read: &Read, json: &Bytes) -> Result<Data, serde_json::Error> {
     fn decode<T: DeserializeOwned + Into<Data>>(json: &Bytes) -> Result<Data, serde_json::Error> {
         serde_json::from_slice::<T>(json).map(Into::into)
     }

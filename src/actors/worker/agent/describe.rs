@@ -6,21 +6,21 @@ use std::time::Duration;
 use actix::prelude::*;
 use futures::future::OptionFuture;
 
-use super::{NodeAgent, USAGE_DEADLINE};
+use super::{NodeAgent, USAGE_TIMEOUT};
 use crate::actors::protocol::node_messages::{DescribeNode, NodeDescription};
 
 /// Time limit for the engine to report its version.
-const DESCRIBE_DEADLINE: Duration = Duration::from_secs(5);
+const VERSION_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause between two measurements of the pods' usage, for each running pod. A measurement reads several files for
 /// each container. With up to 20 pods, every poll has one.
-const USAGE_PAUSE_PER_POD: Duration = Duration::from_millis(90);
+const USAGE_INTERVAL_PER_POD: Duration = Duration::from_millis(90);
 /// The longest such pause. With a poll every 2 s, the pods are then measured every 10 s, as the kubelet does.
-const USAGE_PAUSE_MAX: Duration = Duration::from_secs(9);
+const USAGE_INTERVAL_MAX: Duration = Duration::from_secs(9);
 
 impl Handler<DescribeNode> for NodeAgent {
     type Result = ResponseFuture<NodeDescription>;
 
-    fn handle(&mut self, asked: DescribeNode, _: &mut Self::Context) -> Self::Result {
+    fn handle(&mut self, request: DescribeNode, _: &mut Self::Context) -> Self::Result {
         let counts = self.agent.counts();
         let node = self.agent.node();
         let mut description = NodeDescription {
@@ -38,20 +38,20 @@ impl Handler<DescribeNode> for NodeAgent {
             ..NodeDescription::default()
         };
         let now = self.clock.now();
-        let measures = now >= self.usage_due;
-        if measures {
-            let pause = USAGE_PAUSE_PER_POD.saturating_mul(counts.running as u32);
-            self.usage_due = now + pause.min(USAGE_PAUSE_MAX);
+        let should_measure = now >= self.usage_due;
+        if should_measure {
+            let interval = USAGE_INTERVAL_PER_POD.saturating_mul(counts.running as u32);
+            self.usage_due = now + interval.min(USAGE_INTERVAL_MAX);
         }
         let (runtime, clock) = (Rc::clone(&self.runtime), Rc::clone(&self.clock));
         Box::pin(async move {
-            let addressed = runtime.use_pod_range(asked.pod_range.as_deref()).await;
-            if let Err(error) = addressed {
+            let range_result = runtime.use_pod_range(request.pod_range.as_deref()).await;
+            if let Err(error) = range_result {
                 // This error is more precise than the listing's error, which has the same cause.
                 description.problem = Some(error.to_string());
             }
-            let version = tokio::time::timeout(DESCRIBE_DEADLINE, runtime.version());
-            let usage = measures.then(|| tokio::time::timeout(USAGE_DEADLINE, runtime.usage()));
+            let version = tokio::time::timeout(VERSION_TIMEOUT, runtime.version());
+            let usage = should_measure.then(|| tokio::time::timeout(USAGE_TIMEOUT, runtime.usage()));
             let (version, usage) = futures::join!(version, OptionFuture::from(usage));
             description.wall_ms = Some(clock.wall().as_millisecond());
             // These are only metrics: an engine that does not report them still runs pods.

@@ -16,11 +16,11 @@ use crate::agent::{Input, LeaderTerm, Leased, Leases};
 use crate::env::checkpoint::{Checkpoint, NoCheckpoint};
 
 /// Saves the leases to a checkpoint, and remembers the last saved value.
-pub struct LeaseBook {
+pub struct LeaseStore {
     checkpoint: Rc<dyn Checkpoint>,
     boot: String,
-    written: Leases,
-    failed: bool,
+    last_saved: Leases,
+    has_failed: bool,
 }
 
 /// The content of the checkpoint.
@@ -30,64 +30,64 @@ struct SavedLeases {
     leases: Leases,
 }
 
-impl LeaseBook {
+impl LeaseStore {
     /// Creates the lease store for this boot of the machine.
     pub fn new(checkpoint: Rc<dyn Checkpoint>, boot: String) -> Self {
         Self {
             checkpoint,
             boot,
-            written: Leases::new(),
-            failed: false,
+            last_saved: Leases::new(),
+            has_failed: false,
         }
     }
 
     /// Creates a lease store that saves nothing.
-    pub(super) fn unread() -> Self {
+    pub(super) fn unsaved() -> Self {
         Self::new(Rc::new(NoCheckpoint), String::new())
     }
 
     /// The leases that an earlier process saved during this boot.
     pub(super) fn read(&self) -> Leases {
-        let page = self.checkpoint.get();
-        let page = page.and_then(|bytes| serde_json::from_slice::<SavedLeases>(&bytes).ok());
-        let page = page.filter(|page| page.boot == self.boot);
-        page.map(|page| page.leases).unwrap_or_default()
+        let saved = self.checkpoint.get();
+        let saved = saved.and_then(|bytes| serde_json::from_slice::<SavedLeases>(&bytes).ok());
+        let saved = saved.filter(|saved| saved.boot == self.boot);
+        saved.map(|saved| saved.leases).unwrap_or_default()
     }
 
     /// Saves these leases, if they have changed.
     fn write(&mut self, leases: Leases) {
-        if leases == self.written {
+        if leases == self.last_saved {
             return;
         }
         let boot = self.boot.clone();
-        let page = SavedLeases { boot, leases };
-        let bytes = serde_json::to_vec(&page).expect("text and times serialise into memory");
-        let put = self.checkpoint.put(&bytes);
-        if let (Err(error), false) = (&put, self.failed) {
+        let saved = SavedLeases { boot, leases };
+        let bytes = serde_json::to_vec(&saved).expect("text and times serialise into memory");
+        let result = self.checkpoint.put(&bytes);
+        if let (Err(error), false) = (&result, self.has_failed) {
             warn!(%error, "cannot save the leases of unique pods: a restart of this process will stop these pods");
         }
-        self.failed = put.is_err();
-        self.written = page.leases;
+        self.has_failed = result.is_err();
+        self.last_saved = saved.leases;
     }
 }
 
 impl NodeAgent {
     /// Takes over the leases of an earlier process, and saves its own for the next one.
     #[must_use]
-    pub fn with_leases(mut self, book: LeaseBook) -> Self {
-        self.agent.remember(book.read());
-        self.book = book;
+    pub fn with_leases(mut self, lease_store: LeaseStore) -> Self {
+        self.agent.inherit_leases(lease_store.read());
+        self.lease_store = lease_store;
         self
     }
 
     /// Saves the current leases.
-    pub(super) fn keep_leases(&mut self) {
-        self.book.write(self.agent.leases());
+    pub(super) fn save_leases(&mut self) {
+        self.lease_store.write(self.agent.leases());
     }
 
     /// Stops the pods whose lease has ended.
-    pub(super) fn look_at_leases(&mut self, ctx: &mut Context<Self>) {
-        if self.agent.has_lapsed(self.clock.since_boot()) {
+    pub(super) fn check_leases(&mut self, ctx: &mut Context<Self>) {
+        if self.agent.has_expired_lease(self.clock.since_boot()) {
             info!("lease expired, because no leader confirmed it in time: stopping unique pods");
             self.step(Input::Tick, ctx);
         }
@@ -126,12 +126,12 @@ mod tests {
     #[test]
     fn the_next_process_of_the_same_boot_reads_what_was_written() {
         let checkpoint = Rc::new(MemoryCheckpoint::default());
-        let book = |boot: &str| LeaseBook::new(checkpoint.clone(), boot.to_owned());
+        let lease_store = |boot: &str| LeaseStore::new(checkpoint.clone(), boot.to_owned());
         let leases = Leases::from([("u".to_owned(), Duration::from_millis(12_345))]);
-        book("a").write(leases.clone());
-        assert_eq!(book("a").read(), leases);
-        assert_eq!(book("b").read(), Leases::new(), "after another boot");
+        lease_store("a").write(leases.clone());
+        assert_eq!(lease_store("a").read(), leases);
+        assert_eq!(lease_store("b").read(), Leases::new(), "a reboot voids the leases");
         checkpoint.put(b"nonsense").unwrap();
-        assert_eq!(book("a").read(), Leases::new());
+        assert_eq!(lease_store("a").read(), Leases::new());
     }
 }

@@ -14,10 +14,10 @@ use crate::agent::{Failure, Input, Operation, Outcome};
 use crate::env::data_plane::DataPlane;
 
 /// How often the starts that wait are failed, so that their pods say why, and can be deleted. The agent tries them again.
-const HOLD_MAX: Duration = Duration::from_secs(10);
+const HOLD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The starts that wait, at most one for each pod.
-pub(super) struct Held {
+pub(super) struct HeldStarts {
     data_plane: Rc<dyn DataPlane>,
     starts: Vec<Queued>,
 }
@@ -33,17 +33,17 @@ struct HeldTooLong;
 impl NodeAgent {
     /// Delays the start of pods that have their own address until this data plane has loaded its policies.
     #[must_use]
-    pub fn after_policies(self, data_plane: Rc<dyn DataPlane>) -> Self {
+    pub fn with_policy_wait(self, data_plane: Rc<dyn DataPlane>) -> Self {
         let starts = Vec::new();
-        let held = Some(Held { data_plane, starts });
-        Self { held, ..self }
+        let held_starts = Some(HeldStarts { data_plane, starts });
+        Self { held_starts, ..self }
     }
 
     pub(super) fn wait_for_policies(&self, ctx: &mut Context<Self>) {
-        let Some(held) = &self.held else { return };
+        let Some(held) = &self.held_starts else { return };
         let (data_plane, me) = (held.data_plane.clone(), ctx.address());
         let waiting = async move {
-            while timeout(HOLD_MAX, data_plane.wait_for_policies())
+            while timeout(HOLD_TIMEOUT, data_plane.wait_for_policies())
                 .await
                 .is_err()
             {
@@ -57,7 +57,7 @@ impl NodeAgent {
     pub(super) fn queue_or_hold(&mut self, queued: Queued) {
         let needs_policies =
             matches!(&queued.2, Operation::StartSandbox(spec) if !spec.host_network);
-        match &mut self.held {
+        match &mut self.held_starts {
             Some(held) if needs_policies => held.starts.push(queued),
             _ => self.queue.push(queued),
         }
@@ -68,7 +68,7 @@ impl Handler<PoliciesLoaded> for NodeAgent {
     type Result = ();
 
     fn handle(&mut self, _: PoliciesLoaded, ctx: &mut Self::Context) {
-        for queued in self.held.take().into_iter().flat_map(|held| held.starts) {
+        for queued in self.held_starts.take().into_iter().flat_map(|held| held.starts) {
             self.queue.push(queued);
         }
         self.start_queued(ctx);
@@ -80,7 +80,7 @@ impl Handler<HeldTooLong> for NodeAgent {
 
     fn handle(&mut self, _: HeldTooLong, ctx: &mut Self::Context) {
         let starts = self
-            .held
+            .held_starts
             .as_mut()
             .map(|held| std::mem::take(&mut held.starts));
         for (ticket, uid, _) in starts.into_iter().flatten() {

@@ -23,25 +23,25 @@ pub(super) struct Probed {
 impl NodeAgent {
     /// Starts a probe when it is due. A container has at most one probe of each kind.
     pub(super) fn probe(&self, probing: Box<Probing>, ctx: &Context<Self>) {
-        let wait = probing.at.saturating_sub(self.clock.since_boot());
+        let delay = probing.at.saturating_sub(self.clock.since_boot());
         let (runtime, prober) = (Rc::clone(&self.runtime), Rc::clone(&self.prober));
-        let (commands, me) = (Rc::clone(&self.commands), ctx.address());
+        let (probe_permits, me) = (Rc::clone(&self.probe_permits), ctx.address());
         tokio::task::spawn_local(async move {
-            tokio::time::sleep(wait).await;
+            tokio::time::sleep(delay).await;
             // The timeout starts only when the command may run, because a busy node is not the container's fault.
-            let turn = match probing.check {
-                Check::Exec(_) => commands.acquire().await.ok(),
+            let permit = match probing.check {
+                Check::Exec(_) => probe_permits.acquire().await.ok(),
                 _ => None,
             };
-            let asked = check(
+            let running_check = check(
                 &*runtime,
                 &*prober,
                 &probing.id,
                 &probing.check,
                 probing.timeout,
             );
-            let verdict = asked.await;
-            drop(turn);
+            let verdict = running_check.await;
+            drop(permit);
             me.do_send(Probed { probing, verdict });
         });
     }

@@ -14,6 +14,6 @@ impl Handler<ServicesChanged> for NodeAgent {
     type Result = ();
 
     fn handle(&mut self, ServicesChanged(services): ServicesChanged, _: &mut Self::Context) {
-        self.agent.know_services(services);
+        self.agent.set_services(services);
     }
 }

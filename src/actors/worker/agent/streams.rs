@@ -14,7 +14,7 @@ use crate::env::runtime::{LOG_PIECES_MAX, LogPieces, LogQuery};
 use crate::resource::Status;
 
 /// Time limit to open a log. It is shorter than the reader's own limit, so that the reader learns the reason.
-const OPEN_LOG_DEADLINE: Duration = Duration::from_secs(8);
+const OPEN_LOG_TIMEOUT: Duration = Duration::from_secs(8);
 
 impl Handler<ReadLog> for NodeAgent {
     type Result = ResponseFuture<Result<LogStream, Status>>;
@@ -51,9 +51,9 @@ impl Handler<ReadLog> for NodeAgent {
         let runtime = Rc::clone(&self.runtime);
         Box::pin(async move {
             let opened = runtime.open_log(&id, &query);
-            let opened = tokio::time::timeout(OPEN_LOG_DEADLINE, opened).await;
-            let late = |_| Status::internal("the container engine does not answer: no log");
-            let pieces = opened.map_err(late)?;
+            let opened = tokio::time::timeout(OPEN_LOG_TIMEOUT, opened).await;
+            let timeout_error = |_| Status::internal("the container engine does not answer: no log");
+            let pieces = opened.map_err(timeout_error)?;
             let pieces = pieces.map_err(|error| bad_request(error.to_string()))?;
             Ok(forward_log(pieces, &options))
         })
@@ -69,16 +69,16 @@ impl Handler<ConnectStream> for NodeAgent {
         _: &mut Self::Context,
     ) -> Self::Result {
         let (uid, runtime) = (&open.uid, Rc::clone(&self.runtime));
-        let none = |what: String| {
+        let not_running = |what: String| {
             let message = format!("{what} of pod {:?} does not run", open.pod);
             Box::pin(std::future::ready(Err(bad_request(message))))
         };
         match open.target {
             StreamTarget::Port(port) => {
                 let Some(id) = self.agent.sandbox_id(uid) else {
-                    return none("the sandbox".to_owned());
+                    return not_running("the sandbox".to_owned());
                 };
-                Box::pin(async move { runtime.connect(&id, port).await.map_err(refused) })
+                Box::pin(async move { runtime.connect(&id, port).await.map_err(exec_error_status) })
             }
             StreamTarget::Exec {
                 container,
@@ -87,33 +87,33 @@ impl Handler<ConnectStream> for NodeAgent {
                 terminal,
             } => {
                 let Some(id) = self.agent.container_id(uid, &container, false) else {
-                    return none(format!("container {container:?}"));
+                    return not_running(format!("container {container:?}"));
                 };
                 let spec = ExecSpec {
                     command,
                     stdin,
                     terminal,
                 };
-                Box::pin(async move { runtime.exec(&id, &spec).await.map_err(refused) })
+                Box::pin(async move { runtime.exec(&id, &spec).await.map_err(exec_error_status) })
             }
             StreamTarget::Attach { container, stdin } => {
                 let id = self.agent.container_id(uid, &container, false);
                 let definition = self.agent.definition(uid, &container);
                 let Some((id, definition)) = id.zip(definition) else {
-                    return none(format!("container {container:?}"));
+                    return not_running(format!("container {container:?}"));
                 };
                 let spec = AttachSpec {
                     stdin: stdin && definition.stdin == Some(true),
                     stdin_once: definition.stdin_once == Some(true),
                     terminal: definition.tty == Some(true),
                 };
-                Box::pin(async move { runtime.attach(&id, &spec).await.map_err(refused) })
+                Box::pin(async move { runtime.attach(&id, &spec).await.map_err(exec_error_status) })
             }
         }
     }
 }
 
-fn refused(error: ExecError) -> Status {
+fn exec_error_status(error: ExecError) -> Status {
     match error {
         ExecError::NotRunning(_) | ExecError::Unsupported(_) => bad_request(error.to_string()),
         // The same wording as in the kubelet.
@@ -131,10 +131,10 @@ fn bad_request(message: String) -> Status {
 /// Turns a runtime's log into the API's stream, and cuts it after `limit_bytes`.
 fn forward_log(mut pieces: LogPieces, options: &LogOptions) -> LogStream {
     let (sender, receiver) = tokio::sync::mpsc::channel(LOG_PIECES_MAX);
-    let mut left = options.limit_bytes.unwrap_or(u64::MAX);
+    let mut bytes_left = options.limit_bytes.unwrap_or(u64::MAX);
     actix_rt::spawn(async move {
         // End the stream when the client disconnects, even while nothing is logged.
-        while left > 0 {
+        while bytes_left > 0 {
             let piece = tokio::select! {
                 biased;
                 () = sender.closed() => return,
@@ -142,8 +142,8 @@ fn forward_log(mut pieces: LogPieces, options: &LogOptions) -> LogStream {
             };
             let piece = match piece {
                 Some(Ok(mut piece)) => {
-                    piece.truncate(usize::try_from(left).unwrap_or(usize::MAX));
-                    left -= piece.len() as u64;
+                    piece.truncate(usize::try_from(bytes_left).unwrap_or(usize::MAX));
+                    bytes_left -= piece.len() as u64;
                     Ok(piece)
                 }
                 Some(Err(error)) => Err(bad_request(error.to_string())),

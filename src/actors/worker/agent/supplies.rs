@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use actix::prelude::*;
 
-use super::{NodeAgent, USAGE_DEADLINE};
+use super::{NodeAgent, USAGE_TIMEOUT};
 use crate::agent::{Input, MEASURE_EVERY, Resource, Supplies};
 
 #[derive(Message)]
@@ -17,7 +17,7 @@ impl NodeAgent {
         let Some(machine) = self.machine.clone() else {
             return;
         };
-        let writers = self.agent.writers(self.clock.since_boot());
+        let uids = self.agent.pods_to_measure(self.clock.since_boot());
         let (runtime, me) = (Rc::clone(&self.runtime), ctx.address());
         let work = async move {
             let mut supplies = Supplies {
@@ -31,10 +31,10 @@ impl NodeAgent {
                 if !is_short {
                     return Vec::new();
                 }
-                let usage = tokio::time::timeout(USAGE_DEADLINE, runtime.usage()).await;
+                let usage = tokio::time::timeout(USAGE_TIMEOUT, runtime.usage()).await;
                 usage.ok().and_then(Result::ok).unwrap_or_default()
             };
-            let (usage, (disk, files)) = futures::join!(usage, runtime.files(&writers));
+            let (usage, (disk, files)) = futures::join!(usage, runtime.files(&uids));
             supplies.usage = usage;
             supplies
                 .left

@@ -61,7 +61,7 @@ fn pod(uid: &str, image: serde_json::Value) -> WireAssignment {
 async fn a_pod_that_cannot_be_read_keeps_no_other_from_running() {
     tokio::time::pause();
     let agent = agent(&Rc::default());
-    let active = async || {
+    let active_pods = async || {
         agent
             .send(DescribeNode::default())
             .await
@@ -83,22 +83,22 @@ async fn a_pod_that_cannot_be_read_keeps_no_other_from_running() {
         .await
         .unwrap()
         .unwrap();
-    assert_eq!(active().await, 1);
+    assert_eq!(active_pods().await, 1);
     let delta = AssignPods {
         full: false,
         ..assign(vec![good("c")])
     };
     agent.send(delta).await.unwrap().unwrap();
-    assert_eq!(active().await, 2);
+    assert_eq!(active_pods().await, 2);
     // An earlier version of the pod could be read and runs; it is not stopped.
     agent
         .send(assign(vec![bad("b"), good("c")]))
         .await
         .unwrap()
         .unwrap();
-    assert_eq!(active().await, 2);
+    assert_eq!(active_pods().await, 2);
     agent.send(assign(vec![bad("b")])).await.unwrap().unwrap();
-    assert_eq!(active().await, 1);
+    assert_eq!(active_pods().await, 1);
 }
 
 #[actix::test]
@@ -106,12 +106,12 @@ async fn a_hanging_listing_times_out_and_is_retried() {
     tokio::time::pause();
     let delay = Rc::new(Cell::new(Duration::from_secs(3_600)));
     let agent = agent(&delay);
-    tokio::time::sleep(LIST_DEADLINE + TICK).await;
+    tokio::time::sleep(LIST_TIMEOUT + TICK_INTERVAL).await;
     delay.set(Duration::ZERO);
     let problem = agent.send(DescribeNode::default()).await.unwrap().problem;
     let problem = problem.expect("the engine did not list");
     assert!(problem.contains("no list within 30 s"), "{problem}");
-    tokio::time::sleep(LIST_DEADLINE + 2 * RELIST_EVERY).await;
+    tokio::time::sleep(LIST_TIMEOUT + 2 * RELIST_INTERVAL).await;
     assert_eq!(
         agent.send(DescribeNode::default()).await.unwrap().problem,
         None
@@ -123,8 +123,8 @@ async fn a_hanging_listing_times_out_and_is_retried() {
 async fn a_unique_pod_whose_turn_comes_after_its_lease_does_not_start() {
     tokio::time::pause();
     let mut runtime = IdleRuntime::new(Rc::default());
-    runtime.sandbox_takes = Some(LEASE + Duration::from_secs(1));
-    let begun = Rc::clone(&runtime.begun);
+    runtime.sandbox_start_delay = Some(LEASE + Duration::from_secs(1));
+    let started_sandboxes = Rc::clone(&runtime.started_sandboxes);
     let agent = agent_on(runtime);
     let ordinary = (0..OPERATIONS_MAX).map(|n| pod(&format!("a{n}"), json!("image")));
     let mut unique = pod("z", json!("image"));
@@ -151,14 +151,14 @@ async fn a_unique_pod_whose_turn_comes_after_its_lease_does_not_start() {
     };
     agent.send(lease()).await.unwrap();
     // Wait until the running containers have been listed.
-    tokio::time::sleep(TICK).await;
-    assert_eq!(begun.borrow().len(), OPERATIONS_MAX);
+    tokio::time::sleep(TICK_INTERVAL).await;
+    assert_eq!(started_sandboxes.borrow().len(), OPERATIONS_MAX);
     tokio::time::sleep(2 * LEASE).await;
-    let began = || begun.borrow().iter().any(|uid| uid == "z");
-    assert!(!began(), "its lease has ended, so it must not start");
+    let has_started = || started_sandboxes.borrow().iter().any(|uid| uid == "z");
+    assert!(!has_started(), "its lease has ended, so it must not start");
     agent.send(lease()).await.unwrap();
-    tokio::time::sleep(TICK).await;
-    assert!(began(), "with a new lease it may start");
+    tokio::time::sleep(TICK_INTERVAL).await;
+    assert!(has_started(), "with a new lease it may start");
 }
 
 #[actix::test]
@@ -179,7 +179,7 @@ async fn a_node_is_ready_even_if_its_engine_reports_no_usage() {
 async fn pods_whose_sandboxes_never_start_keep_no_others_from_starting() {
     tokio::time::pause();
     let runtime = IdleRuntime::new(Rc::default());
-    let begun = Rc::clone(&runtime.begun);
+    let started_sandboxes = Rc::clone(&runtime.started_sandboxes);
     let agent = agent_on(runtime);
     let pods = (0..2 * OPERATIONS_MAX).map(|n| pod(&format!("p{n:02}"), json!("image")));
     let assign = AssignPods {
@@ -191,16 +191,16 @@ async fn pods_whose_sandboxes_never_start_keep_no_others_from_starting() {
         remove: Vec::new(),
     };
     agent.send(assign).await.unwrap().unwrap();
-    tokio::time::sleep(TICK).await;
-    assert_eq!(begun.borrow().len(), OPERATIONS_MAX);
-    tokio::time::sleep(OVERDUE).await;
-    assert_eq!(begun.borrow().len(), 2 * OPERATIONS_MAX);
+    tokio::time::sleep(TICK_INTERVAL).await;
+    assert_eq!(started_sandboxes.borrow().len(), OPERATIONS_MAX);
+    tokio::time::sleep(OVERDUE_TIMEOUT).await;
+    assert_eq!(started_sandboxes.borrow().len(), 2 * OPERATIONS_MAX);
 }
 
 /// The pod has the maximum number of containers, and the first half of them have finished. With a quadratic algorithm,
 /// each step would take seconds.
 #[actix::test]
-async fn the_status_of_a_large_pod_takes_no_time() {
+async fn the_status_of_a_large_pod_is_computed_quickly() {
     const CONTAINERS: usize = 256;
     let mut runtime = IdleRuntime::new(Rc::default());
     let owner = PodRef {
@@ -209,7 +209,7 @@ async fn the_status_of_a_large_pod_takes_no_time() {
         uid: "a".into(),
         unique: false,
     };
-    runtime.holds.sandboxes = vec![SandboxRecord {
+    runtime.inventory.sandboxes = vec![SandboxRecord {
         id: "s".into(),
         pod: owner.clone(),
         attempt: 0,
@@ -218,7 +218,7 @@ async fn the_status_of_a_large_pod_takes_no_time() {
         created_at: jiff::Timestamp::UNIX_EPOCH,
         grace_seconds: 1,
     }];
-    let done = |n| ContainerRecord {
+    let exited_container = |n| ContainerRecord {
         id: format!("i-{n}"),
         pod: owner.clone(),
         name: format!("i-{n}"),
@@ -236,7 +236,7 @@ async fn the_status_of_a_large_pod_takes_no_time() {
             message: String::new(),
         }),
     };
-    runtime.holds.containers = (0..CONTAINERS).map(done).collect();
+    runtime.inventory.containers = (0..CONTAINERS).map(exited_container).collect();
     let agent = agent_on(runtime);
     let mut large = pod("a", json!("image"));
     let mut object: Value = serde_json::from_slice(&large.pod).unwrap();
@@ -255,12 +255,12 @@ async fn the_status_of_a_large_pod_takes_no_time() {
         remove: Vec::new(),
     };
     // Wait until the existing containers have been listed.
-    tokio::time::sleep(4 * RELIST_GAP).await;
+    tokio::time::sleep(4 * RELIST_MIN_INTERVAL).await;
     let clock = SystemClock::new();
     let began = clock.now();
     agent.send(assign).await.unwrap().unwrap();
-    let took = clock.now().saturating_sub(began);
-    assert!(took < Duration::from_millis(500), "{took:?}");
+    let elapsed = clock.now().saturating_sub(began);
+    assert!(elapsed < Duration::from_millis(500), "{elapsed:?}");
 }
 
 #[actix::test]

@@ -33,12 +33,12 @@ use crate::resource::node_reads::{NodeObjects, NodeReads};
 use crate::resource::pod_certificate::carrier;
 use crate::store::View;
 
-/// How often it is checked whether tokens are due. A pod waits for its first ones, if this node has not heard of its
-/// account yet.
-pub(super) const LOOK: Duration = Duration::from_millis(500);
+/// How often to check whether tokens are due. A pod waits for its first tokens until this node has seen its service
+/// account.
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The delay before requesting tokens again, if the leader signed with an older secret than this node knows.
-const AGAIN_SECONDS: i64 = 60;
+const RETRY_DELAY_SECONDS: i64 = 60;
 
 /// How long the leader may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -62,7 +62,7 @@ pub struct TokenMaker {
 /// A request to the leader for a pod's tokens has succeeded or failed.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub(super) struct TokensMade {
+pub(super) struct TokensAnswered {
     uid: Uid,
     tokens: Option<BTreeMap<String, String>>,
 }
@@ -77,12 +77,12 @@ pub(super) struct PodData {
     /// The cluster secret that signed the tokens. If it changes, they are renewed at once, as they expire with it.
     secret: Option<String>,
     /// A request for the tokens is in flight to the leader.
-    asked: bool,
+    is_requested: bool,
     reads: Option<NodeReads>,
-    found: Option<BTreeMap<String, ByteString>>,
+    cluster_objects: Option<BTreeMap<String, ByteString>>,
     /// The pod's certificates, by the ids of their sources. `certificates.rs` requests them.
     pub(super) certificates: BTreeMap<u64, Renewal>,
-    pub(super) made: Option<Arc<Data>>,
+    pub(super) merged: Option<Arc<Data>>,
 }
 
 /// The tokens and cluster-scoped objects of all pods on this node.
@@ -106,7 +106,7 @@ impl Tokens {
     /// Adds the tokens and objects of the wanted pods to `desired`.
     pub(super) fn add_to(&mut self, desired: &mut Desired, now: Timestamp) {
         self.leader_term = desired.leader_term;
-        self.look();
+        self.refresh_objects();
         for uid in &desired.remove {
             if let Some(pod) = self.pods.remove(uid) {
                 desired.maps.push((pod.read, None));
@@ -127,44 +127,44 @@ impl Tokens {
             else {
                 continue;
             };
-            let known = self.pods.remove(uid).or_else(|| before.remove(uid));
-            let known = known.filter(|known| known.tokens == tokens && known.reads == reads);
+            let existing = self.pods.remove(uid).or_else(|| before.remove(uid));
+            let existing = existing.filter(|existing| existing.tokens == tokens && existing.reads == reads);
             let name = |name: &Option<String>| name.clone().unwrap_or_default();
             let has_ended = is_terminated(pod);
-            let mut pod = known.unwrap_or_else(|| PodData {
+            let mut pod = existing.unwrap_or_else(|| PodData {
                 read: Read::Tokens(ObjectKey::new(name(&meta.namespace), name(&meta.name))),
                 tokens,
                 signed: BTreeMap::new(),
                 due: 0,
                 secret: None,
-                asked: false,
+                is_requested: false,
                 reads,
-                found: None,
+                cluster_objects: None,
                 certificates: carrier::sources(pod)
                     .map(|source| (source.id(), Renewal::new(source)))
                     .collect(),
-                made: None,
+                merged: None,
             });
             if has_ended {
                 // The leader would reject these certificate requests.
                 pod.certificates.clear();
             }
-            pod.make(self.maker.as_mut(), &self.objects, now);
-            desired.maps.push((pod.read.clone(), pod.made.clone()));
+            pod.refresh(self.maker.as_mut(), &self.objects, now);
+            desired.maps.push((pod.read.clone(), pod.merged.clone()));
             self.pods.insert(uid.clone(), pod);
         }
     }
 
     /// Reads the changes in this node's copy of the state. After a change, all pods that read it are checked again.
-    fn look(&mut self) {
+    fn refresh_objects(&mut self) {
         let Some(maker) = &self.maker else {
             return;
         };
-        let own = maker.known.borrow().as_ref().map(|own| own.view.clone());
-        let view = own.or_else(|| maker.followed.borrow().clone());
+        let replica = maker.known.borrow().as_ref().map(|replica| replica.view.clone());
+        let view = replica.or_else(|| maker.followed.borrow().clone());
         if view.is_some_and(|view| self.objects.update(&view)) {
             for pod in self.pods.values_mut() {
-                pod.found = None;
+                pod.cluster_objects = None;
             }
         }
     }
@@ -172,12 +172,12 @@ impl Tokens {
     /// Renews everything that is due. Returns `None` if nothing has changed.
     fn renew(&mut self, now: Timestamp) -> Option<Desired> {
         if self.pods.values().any(|pod| pod.reads.is_some()) {
-            self.look();
+            self.refresh_objects();
         }
         let mut maps = Vec::new();
         for pod in self.pods.values_mut() {
-            if pod.make(self.maker.as_mut(), &self.objects, now) {
-                maps.push((pod.read.clone(), pod.made.clone()));
+            if pod.refresh(self.maker.as_mut(), &self.objects, now) {
+                maps.push((pod.read.clone(), pod.merged.clone()));
             }
         }
         (!maps.is_empty()).then(|| Desired {
@@ -190,16 +190,16 @@ impl Tokens {
 
 impl PodData {
     /// Renews the pod's data if it is due. Returns false if nothing has changed.
-    fn make(
+    fn refresh(
         &mut self,
         maker: Option<&mut TokenMaker>,
         objects: &NodeObjects,
         now: Timestamp,
     ) -> bool {
-        let mut is_new = false;
-        if let Some(reads) = self.reads.as_ref().filter(|_| self.found.is_none()) {
-            self.found = Some(objects.find(reads));
-            is_new = true;
+        let mut has_changed = false;
+        if let Some(reads) = self.reads.as_ref().filter(|_| self.cluster_objects.is_none()) {
+            self.cluster_objects = Some(objects.find(reads));
+            has_changed = true;
         }
         let secret = maker.as_ref().and_then(|maker| maker.signer.fingerprint());
         if self.is_due(now, secret.as_ref()) {
@@ -208,9 +208,9 @@ impl PodData {
                 return false;
             };
             (self.signed, self.due, self.secret) = (signed, due, secret);
-            is_new = true;
+            has_changed = true;
         }
-        is_new && self.merge_data()
+        has_changed && self.merge_data()
     }
 
     fn is_due(&self, now: Timestamp, secret: Option<&String>) -> bool {
@@ -219,16 +219,16 @@ impl PodData {
 
     /// Merges all of the pod's data into one map. Returns false if the map has not changed.
     pub(super) fn merge_data(&mut self) -> bool {
-        let found = self.found.iter().flatten();
-        let found = found.map(|(key, value)| (key.clone(), value.clone()));
-        let found = found.chain(self.certificates.values().flat_map(Renewal::data));
+        let cluster_objects = self.cluster_objects.iter().flatten();
+        let cluster_objects = cluster_objects.map(|(key, value)| (key.clone(), value.clone()));
+        let cluster_objects = cluster_objects.chain(self.certificates.values().flat_map(Renewal::data));
         let secret = Secret {
-            data: Some(self.signed.clone().into_iter().chain(found).collect()),
+            data: Some(self.signed.clone().into_iter().chain(cluster_objects).collect()),
             ..Secret::default()
         };
-        let made: Data = secret.into();
-        let is_same = self.made.as_deref() == Some(&made);
-        self.made = Some(Arc::new(made));
+        let merged: Data = secret.into();
+        let is_same = self.merged.as_deref() == Some(&merged);
+        self.merged = Some(Arc::new(merged));
         !is_same
     }
 
@@ -238,9 +238,9 @@ impl PodData {
         maker: Option<&mut TokenMaker>,
         now: Timestamp,
     ) -> Option<(BTreeMap<String, ByteString>, i64)> {
-        let nothing = || Some((BTreeMap::new(), i64::MAX));
+        let no_tokens = || Some((BTreeMap::new(), i64::MAX));
         let (Some(tokens), Some(maker)) = (&self.tokens, maker) else {
-            return nothing();
+            return no_tokens();
         };
         if maker.signer.is_worker() {
             // Without a replica, this node requests the tokens from the leader.
@@ -248,7 +248,7 @@ impl PodData {
         }
         if maker.signer.keys().is_none() {
             // The cluster has no secret, so there are no tokens to wait for.
-            return nothing();
+            return no_tokens();
         }
         let claims = {
             let known = maker.known.borrow();
@@ -256,12 +256,12 @@ impl PodData {
             tokens.claims(view, now, &mut maker.entropy)?
         };
         let due = now.as_second() + tokens.renewal_seconds();
-        Some((data(maker.signer.sign(claims)?), due))
+        Some((into_file_contents(maker.signer.sign(claims)?), due))
     }
 }
 
 /// Converts tokens into file contents.
-fn data(tokens: BTreeMap<String, String>) -> BTreeMap<String, ByteString> {
+fn into_file_contents(tokens: BTreeMap<String, String>) -> BTreeMap<String, ByteString> {
     let tokens = tokens.into_iter();
     tokens
         .map(|(key, token)| (key, ByteString(token.into_bytes())))
@@ -314,63 +314,63 @@ impl NodeAgent {
             let Read::Tokens(key) = &pod.read else {
                 continue;
             };
-            if pod.tokens.is_none() || pod.asked || !pod.is_due(now, secret.as_ref()) {
+            if pod.tokens.is_none() || pod.is_requested || !pod.is_due(now, secret.as_ref()) {
                 continue;
             }
-            pod.asked = true;
+            pod.is_requested = true;
             let name = PodName {
                 namespace: key.namespace.clone(),
                 name: key.name.clone(),
                 uid: uid.clone(),
             };
-            let asked = ask_leader(
+            let response = ask_leader(
                 maker.leader.clone(),
                 maker.rpc_client.clone(),
                 Call::GetTokens(name),
             );
             let (uid, me) = (uid.clone(), ctx.address());
             let task = async move {
-                let tokens = match asked.await {
+                let tokens = match response.await {
                     Some(Answer::Tokens(tokens)) => Some(tokens),
                     _ => None,
                 };
-                me.do_send(TokensMade { uid, tokens });
+                me.do_send(TokensAnswered { uid, tokens });
             };
             ctx.spawn(actix::fut::wrap_future(task));
         }
     }
 }
 
-impl Handler<TokensMade> for NodeAgent {
+impl Handler<TokensAnswered> for NodeAgent {
     type Result = ();
 
-    fn handle(&mut self, TokensMade { uid, tokens }: TokensMade, ctx: &mut Self::Context) {
+    fn handle(&mut self, TokensAnswered { uid, tokens }: TokensAnswered, ctx: &mut Self::Context) {
         let now = self.clock.wall();
         let maker = self.tokens.maker.as_ref();
         let secret = maker.and_then(|maker| maker.signer.fingerprint());
         let Some(pod) = self.tokens.pods.get_mut(&uid) else {
             return;
         };
-        pod.asked = false;
+        pod.is_requested = false;
         if let (Some(signed), Some(wanted)) = (tokens, &pod.tokens) {
             // While the secret is being replaced, this node may know the new one before its leader does.
             let signer = signed
                 .values()
                 .next()
                 .and_then(|token| signers_fingerprint(token));
-            let is_last = secret.is_none() || signer.is_none() || signer == secret;
-            let seconds = if is_last {
+            let is_current_secret = secret.is_none() || signer.is_none() || signer == secret;
+            let seconds = if is_current_secret {
                 wanted.renewal_seconds()
             } else {
-                AGAIN_SECONDS
+                RETRY_DELAY_SECONDS
             };
             pod.due = now.as_second() + seconds;
             pod.secret = secret;
-            pod.signed = data(signed);
+            pod.signed = into_file_contents(signed);
             pod.merge_data();
             let desired = Desired {
                 leader_term: self.tokens.leader_term,
-                maps: vec![(pod.read.clone(), pod.made.clone())],
+                maps: vec![(pod.read.clone(), pod.merged.clone())],
                 ..Desired::default()
             };
             self.step(Input::Desired(desired), ctx);
@@ -391,11 +391,11 @@ mod tests {
             signed: BTreeMap::new(),
             due: i64::MAX,
             secret: Some("old".to_owned()),
-            asked: false,
+            is_requested: false,
             reads: None,
-            found: None,
+            cluster_objects: None,
             certificates: BTreeMap::new(),
-            made: None,
+            merged: None,
         };
         let is_due = |secret: &str| pod.is_due(Timestamp::UNIX_EPOCH, Some(&secret.to_owned()));
         assert!(!is_due("old") && is_due("new"));

@@ -1,4 +1,4 @@
-//! [`Turns`] queues the operations that wait for the container engine. Pods are served round-robin, so a pod that blocks
+//! [`FairQueue`] queues the operations that wait for the container engine. Pods are served round-robin, so a pod that blocks
 //! the engine delays the others by at most one operation, however many containers it has.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -8,21 +8,21 @@ use crate::agent::{Operation, Uid};
 
 /// The queue. Invariant: `order` names the pods of `queued`, each once, and none of them has an empty queue.
 #[derive(Default)]
-pub(super) struct Turns {
+pub(super) struct FairQueue {
     order: VecDeque<Uid>,
     queued: BTreeMap<Uid, VecDeque<(u64, Operation)>>,
     /// Operations that are overdue and have not ended, by pod.
     overdue: BTreeMap<Uid, usize>,
 }
 
-impl Turns {
+impl FairQueue {
     /// Queues an operation behind the others of its pod.
     pub(super) fn push(&mut self, (ticket, uid, operation): Queued) {
-        let of_pod = self.queued.entry(uid.clone()).or_default();
-        if of_pod.is_empty() {
+        let pod_queue = self.queued.entry(uid.clone()).or_default();
+        if pod_queue.is_empty() {
             self.order.push_back(uid);
         }
-        of_pod.push_back((ticket, operation));
+        pod_queue.push_back((ticket, operation));
     }
 
     /// Returns the next operation. A pod with an overdue operation is skipped until that operation has ended.
@@ -30,9 +30,9 @@ impl Turns {
         let mut pods = self.order.iter();
         let next = pods.position(|uid| !self.overdue.contains_key(uid))?;
         let uid = self.order.remove(next)?;
-        let of_pod = self.queued.get_mut(&uid)?;
-        let (ticket, operation) = of_pod.pop_front()?;
-        if of_pod.is_empty() {
+        let pod_queue = self.queued.get_mut(&uid)?;
+        let (ticket, operation) = pod_queue.pop_front()?;
+        if pod_queue.is_empty() {
             self.queued.remove(&uid);
         } else {
             self.order.push_back(uid.clone());
@@ -47,9 +47,9 @@ impl Turns {
 
     /// An operation that was overdue has ended.
     pub(super) fn on_overdue_ended(&mut self, uid: &Uid) {
-        if let Some(left) = self.overdue.get_mut(uid) {
-            *left -= 1;
-            if *left == 0 {
+        if let Some(count) = self.overdue.get_mut(uid) {
+            *count -= 1;
+            if *count == 0 {
                 self.overdue.remove(uid);
             }
         }
@@ -62,22 +62,22 @@ mod tests {
 
     #[test]
     fn pods_take_turns_and_a_hanging_pod_is_skipped() {
-        let mut turns = Turns::default();
+        let mut queue = FairQueue::default();
         for (ticket, uid) in ["a", "a", "a", "b", "b", "c"].into_iter().enumerate() {
             let uid = uid.to_owned();
             let operation = Operation::RemovePod { uid: uid.clone() };
-            turns.push((ticket as u64, uid, operation));
+            queue.push((ticket as u64, uid, operation));
         }
-        let next = |turns: &mut Turns| turns.pop().map(|(ticket, ..)| ticket);
-        assert_eq!([0, 3, 5].map(Some), [(); 3].map(|()| next(&mut turns)));
+        let next = |queue: &mut FairQueue| queue.pop().map(|(ticket, ..)| ticket);
+        assert_eq!([0, 3, 5].map(Some), [(); 3].map(|()| next(&mut queue)));
         let a = "a".to_owned();
-        turns.on_overdue(&a);
-        turns.on_overdue(&a);
-        assert_eq!([Some(4), None], [(); 2].map(|()| next(&mut turns)));
-        turns.on_overdue_ended(&a);
-        assert_eq!(next(&mut turns), None, "another one still hangs");
-        turns.on_overdue_ended(&a);
+        queue.on_overdue(&a);
+        queue.on_overdue(&a);
+        assert_eq!([Some(4), None], [(); 2].map(|()| next(&mut queue)));
+        queue.on_overdue_ended(&a);
+        assert_eq!(next(&mut queue), None, "a second operation still hangs");
+        queue.on_overdue_ended(&a);
         let rest = [Some(1), Some(2), None];
-        assert_eq!(rest, [(); 3].map(|()| next(&mut turns)));
+        assert_eq!(rest, [(); 3].map(|()| next(&mut queue)));
     }
 }

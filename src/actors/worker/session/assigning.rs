@@ -30,31 +30,31 @@ impl LeaderSession {
         ctx: &mut Context<Self>,
     ) {
         self.assigning = true;
-        let taken = self.agent.send(assign.clone()).into_actor(self);
-        let taken = taken.map(move |taken, this, ctx| {
+        let accepted = self.agent.send(assign.clone()).into_actor(self);
+        let accepted = accepted.map(move |accepted, this, ctx| {
             this.assigning = false;
-            match taken.unwrap_or(Err(AssignRefused::Stopped)) {
+            match accepted.unwrap_or(Err(AssignRefused::Stopped)) {
                 Ok(()) => this.on_assigned(session_id, &assign),
-                Err(refused) if this.is_current(session_id) => this.give_up(&refused),
+                Err(refused) if this.is_current(session_id) => this.close_session(&refused),
                 // Another session was opened since, and in that one the leader sends everything.
                 Err(_) => {}
             }
-            this.catch_up(ctx);
+            this.process_queued(ctx);
         });
-        ctx.spawn(taken);
+        ctx.spawn(accepted);
     }
 
     /// Queues a message until the agent has taken the assignment that it is reading.
-    pub(super) fn keep_waiting(&mut self, message: ReceivedFromLeader) {
+    pub(super) fn queue_message(&mut self, message: ReceivedFromLeader) {
         self.waiting.push_back(message);
         if self.waiting.len() > WAITING_MAX {
             self.waiting.clear();
-            self.give_up(&"the leader sends more than the agent can read");
+            self.close_session(&"the leader sends more than the agent can read");
         }
     }
 
     /// Handles the waiting messages, up to the next assignment.
-    fn catch_up(&mut self, ctx: &mut Context<Self>) {
+    fn process_queued(&mut self, ctx: &mut Context<Self>) {
         let reports: Vec<_> = std::mem::take(&mut self.waiting_reports)
             .into_values()
             .collect();
@@ -82,7 +82,7 @@ impl LeaderSession {
     pub(super) fn on_reports(&mut self, reports: Vec<PodReport>) {
         let wanted = reports
             .iter()
-            .filter(|report| self.wanted.contains_key(&report.uid));
+            .filter(|report| self.wanted_pods.contains_key(&report.uid));
         for report in wanted {
             self.reports.insert(report.uid.clone(), report.clone());
         }
@@ -109,6 +109,6 @@ impl Handler<IsDrained> for LeaderSession {
         let is_gone = |uid| self.reports.get(uid).is_some_and(|report| report.gone);
         !self.assigning
             && current.is_some_and(|current| current.assigned)
-            && self.wanted.keys().all(is_gone)
+            && self.wanted_pods.keys().all(is_gone)
     }
 }

@@ -11,7 +11,7 @@ use crate::actors::testing::host::contact;
 use crate::actors::testing::network::Wires;
 use crate::actors::testing::peer::silent_peer;
 use crate::actors::testing::runtime::IdleRuntime;
-use crate::actors::worker::agent::LeaseBook;
+use crate::actors::worker::agent::LeaseStore;
 use crate::agent::NodeInfo;
 use crate::env::checkpoint::{Checkpoint, MemoryCheckpoint, NoCheckpoint};
 use crate::env::clock::SystemClock;
@@ -20,7 +20,7 @@ use crate::env::workers::Workers;
 use crate::resource::ObjectKey;
 use crate::resource::cache::reads::Read;
 
-const OWN: PeerId = PeerId(1);
+const OWN_ID: PeerId = PeerId(1);
 
 /// The node's side of a session. Its container engine answers after a delay.
 fn session(delay: &Rc<Cell<Duration>>) -> Addr<LeaderSession> {
@@ -35,17 +35,17 @@ fn session_with(
     delay: &Rc<Cell<Duration>>,
     checkpoint: Rc<dyn Checkpoint>,
 ) -> (Addr<LeaderSession>, Addr<NodeAgent>) {
-    session_that_reads_with(delay, checkpoint, &Workers::none())
+    session_with_workers(delay, checkpoint, &Workers::none())
 }
 
-fn session_that_reads_with(
+fn session_with_workers(
     delay: &Rc<Cell<Duration>>,
     checkpoint: Rc<dyn Checkpoint>,
     workers: &Workers,
 ) -> (Addr<LeaderSession>, Addr<NodeAgent>) {
     let entropy = Entropy::from_seed(1);
     let introduction = Introduction {
-        id: OWN,
+        id: OWN_ID,
         contact: contact(1),
         seeds: Vec::new(),
         init: false,
@@ -68,10 +68,10 @@ fn session_that_reads_with(
     let session = LeaderSession::create(|ctx| {
         let (reports, clock) = (ctx.address().recipient(), Rc::new(SystemClock::new()));
         let agent = NodeAgent::new(info, runtime, clock.clone(), entropy, reports);
-        let book = LeaseBook::new(checkpoint, "boot".to_owned());
-        let agent = agent.with_leases(book).with_workers(workers).start();
+        let lease_store = LeaseStore::new(checkpoint, "boot".to_owned());
+        let agent = agent.with_leases(lease_store).with_workers(workers).start();
         started = Some(agent.clone());
-        LeaderSession::new(OWN, clock, agent, joiner)
+        LeaderSession::new(OWN_ID, clock, agent, joiner)
     });
     (session, started.unwrap())
 }
@@ -86,16 +86,16 @@ async fn open(
         id: cluster,
         epoch: 0,
     };
-    open_of(session, cluster, term, to).await
+    open_with_cluster(session, cluster, term, to).await
 }
 
-async fn open_of(
+async fn open_with_cluster(
     session: &Addr<LeaderSession>,
     cluster: ClusterId,
     term: Term,
     to: PeerId,
 ) -> (SessionId, mpsc::Receiver<ToLeader>) {
-    let (answers, from_node) = mpsc::channel(ANSWERS_MAX);
+    let (answers, from_node) = mpsc::channel(OUTBOX_CAPACITY);
     let opened = SessionOpened {
         pod_range: None,
         leader: String::new(),
@@ -112,22 +112,22 @@ async fn only_the_newest_leader_of_its_own_cluster_is_obeyed() {
     tokio::time::pause();
     let session = session(&Rc::default());
     let cases = [
-        ("the first", 1, 5, OWN, true),
-        ("an older leader", 1, 4, OWN, false),
+        ("the first", 1, 5, OWN_ID, true),
+        ("an older leader", 1, 4, OWN_ID, false),
         ("another incarnation's", 1, 6, PeerId(2), false),
-        ("another cluster's", 2, 6, OWN, false),
-        ("the same again", 1, 5, OWN, true),
-        ("a newer one", 1, 6, OWN, true),
+        ("another cluster's", 2, 6, OWN_ID, false),
+        ("the same again", 1, 5, OWN_ID, true),
+        ("a newer one", 1, 6, OWN_ID, true),
     ];
-    for (what, cluster, term, to, obeyed) in cases {
+    for (what, cluster, term, to, is_accepted) in cases {
         let (_, mut from_node) = open(&session, cluster, term, to).await;
         let answer = from_node.recv().await;
         assert_eq!(
             matches!(answer, Some(ToLeader::Opened(_))),
-            obeyed,
+            is_accepted,
             "{what}"
         );
-        if !obeyed {
+        if !is_accepted {
             assert!(matches!(answer, Some(ToLeader::Refused(_))), "{what}");
             assert!(
                 from_node.recv().await.is_none(),
@@ -143,12 +143,12 @@ async fn a_later_epoch_is_obeyed_and_an_earlier_one_refused() {
     tokio::time::pause();
     let session = session(&Rc::default());
     let cases = [(0, 9, true), (1, 2, true), (0, 99, false), (1, 1, false)];
-    for (epoch, term, obeyed) in cases {
+    for (epoch, term, is_accepted) in cases {
         let cluster = ClusterId { id: 1, epoch };
-        let (_, mut from_node) = open_of(&session, cluster, term, OWN).await;
+        let (_, mut from_node) = open_with_cluster(&session, cluster, term, OWN_ID).await;
         let answer = from_node.recv().await;
         let opened = matches!(answer, Some(ToLeader::Opened(_)));
-        assert_eq!(opened, obeyed, "epoch {epoch}, term {term}");
+        assert_eq!(opened, is_accepted, "epoch {epoch}, term {term}");
     }
 }
 
@@ -174,7 +174,7 @@ fn assignment(uid: &str) -> WireAssignment {
 /// What a node sends when a leader opens a session, up to `Opened`.
 async fn open_and_collect(session: &Addr<LeaderSession>, epoch: u64) -> (SessionId, Vec<HeldPod>) {
     let cluster = ClusterId { id: 1, epoch };
-    let (session_id, mut from_node) = open_of(session, cluster, 1, OWN).await;
+    let (session_id, mut from_node) = open_with_cluster(session, cluster, 1, OWN_ID).await;
     let mut held = Vec::new();
     loop {
         match from_node.recv().await {
@@ -211,7 +211,7 @@ async fn an_old_gone_report_is_not_sent_to_a_later_epoch() {
         let reports = vec![report("a", false), report("gone", true)];
         session.send(PodReports(reports)).await.unwrap();
         let cluster = ClusterId { id: 1, epoch };
-        let (session_id, mut from_node) = open_of(&session, cluster, 2, OWN).await;
+        let (session_id, mut from_node) = open_with_cluster(&session, cluster, 2, OWN_ID).await;
         session
             .send(assign(session_id, &["a", "gone"]))
             .await
@@ -243,7 +243,7 @@ async fn held_pods_are_reported_until_the_later_epoch_sends_an_assignment() {
     let reports = vec![report("a", false), report("gone", true)];
     session.send(PodReports(reports)).await.unwrap();
     let (_, held) = open_and_collect(&session, 0).await;
-    assert!(held.is_empty(), "the epoch's own leader knows");
+    assert!(held.is_empty(), "a leader of the same epoch knows the pods");
     for _ in 0..2 {
         let (_, held) = open_and_collect(&session, 1).await;
         let expected = HeldPod {
@@ -252,7 +252,7 @@ async fn held_pods_are_reported_until_the_later_epoch_sends_an_assignment() {
             status: "status of a".into(),
             seal: bytes::Bytes::new(),
         };
-        assert_eq!(held, [expected], "neither what never ran nor what is gone");
+        assert_eq!(held, [expected], "only reported, existing pods are held");
     }
     let (session_id, _) = open_and_collect(&session, 1).await;
     session.send(assign(session_id, &["a"])).await.unwrap();
@@ -274,7 +274,7 @@ async fn a_refused_assignment_ends_the_session_and_is_not_recorded() {
         remove: Vec::new(),
     };
     agent.send(assign(2)).await.unwrap().unwrap();
-    let (session_id, mut from_node) = open(&session, 1, 1, OWN).await;
+    let (session_id, mut from_node) = open(&session, 1, 1, OWN_ID).await;
     assert!(matches!(from_node.recv().await, Some(ToLeader::Opened(_))));
     let AssignPods {
         full,
@@ -300,14 +300,14 @@ async fn a_refused_assignment_ends_the_session_and_is_not_recorded() {
         .unwrap();
     assert!(from_node.recv().await.is_none(), "the connection ends");
     let (_, held) = open_and_collect(&session, 1).await;
-    assert!(held.is_empty(), "it was never taken");
+    assert!(held.is_empty(), "the assignment was never accepted");
 }
 
 #[actix::test]
 async fn more_pods_than_any_node_runs_end_the_session() {
     tokio::time::pause();
     let session = session(&Rc::default());
-    let (session_id, mut from_node) = open(&session, 1, 1, OWN).await;
+    let (session_id, mut from_node) = open(&session, 1, 1, OWN_ID).await;
     assert!(matches!(from_node.recv().await, Some(ToLeader::Opened(_))));
     for _ in 0..=PODS_MAX / 1_000 {
         let message = ToNode::Part(vec![assignment("a"); 1_000]);
@@ -326,9 +326,9 @@ async fn more_pods_than_any_node_runs_end_the_session() {
 async fn a_newer_session_ends_the_older_ones_connection() {
     tokio::time::pause();
     let session = session(&Rc::default());
-    let (_, mut older) = open(&session, 1, 1, OWN).await;
+    let (_, mut older) = open(&session, 1, 1, OWN_ID).await;
     assert!(matches!(older.recv().await, Some(ToLeader::Opened(_))));
-    let (_, mut newer) = open(&session, 1, 1, OWN).await;
+    let (_, mut newer) = open(&session, 1, 1, OWN_ID).await;
     assert!(matches!(newer.recv().await, Some(ToLeader::Opened(_))));
     assert!(older.recv().await.is_none());
 }
@@ -338,7 +338,7 @@ async fn a_late_description_does_not_overtake_a_later_one() {
     tokio::time::pause();
     let delay = Rc::new(Cell::new(Duration::ZERO));
     let session = session(&delay);
-    let (session_id, mut from_node) = open(&session, 1, 1, OWN).await;
+    let (session_id, mut from_node) = open(&session, 1, 1, OWN_ID).await;
     assert!(matches!(from_node.recv().await, Some(ToLeader::Opened(_))));
     let poll = || ReceivedFromLeader {
         session_id,
@@ -368,13 +368,13 @@ async fn every_leader_receives_a_termination_notice_and_its_withdrawal() {
     session.send(Announced(Some(deadline))).await.unwrap();
     tokio::time::sleep(Duration::from_secs(10)).await;
     for term in 1..=2 {
-        let (_, mut from_node) = open(&session, 1, term, OWN).await;
+        let (_, mut from_node) = open(&session, 1, term, OWN_ID).await;
         match from_node.recv().await {
             Some(ToLeader::Evicting(Some(left))) => assert!(left.abs_diff(20_000) < 100, "{left}"),
             other => panic!("{other:?}"),
         }
     }
-    let (_, mut from_node) = open(&session, 1, 3, OWN).await;
+    let (_, mut from_node) = open(&session, 1, 3, OWN_ID).await;
     assert!(matches!(
         from_node.recv().await,
         Some(ToLeader::Evicting(Some(_)))
@@ -385,7 +385,7 @@ async fn every_leader_receives_a_termination_notice_and_its_withdrawal() {
         from_node.recv().await,
         Some(ToLeader::Evicting(None))
     ));
-    let (_, mut from_node) = open(&session, 1, 4, OWN).await;
+    let (_, mut from_node) = open(&session, 1, 4, OWN_ID).await;
     assert!(matches!(
         from_node.recv().await,
         Some(ToLeader::Evicting(None))
@@ -398,7 +398,7 @@ async fn a_lease_starts_when_the_reply_is_sent_not_when_it_is_acknowledged() {
     tokio::time::pause();
     let checkpoint = Rc::new(MemoryCheckpoint::default());
     let (session, _) = session_with(&Rc::default(), checkpoint.clone());
-    let (session_id, mut from_node) = open(&session, 1, 1, OWN).await;
+    let (session_id, mut from_node) = open(&session, 1, 1, OWN_ID).await;
     let deliver = async |message| {
         let received = ReceivedFromLeader {
             session_id,
@@ -434,7 +434,7 @@ async fn a_lease_starts_when_the_reply_is_sent_not_when_it_is_acknowledged() {
     };
     deliver(acknowledged).await;
     tokio::time::sleep(Duration::from_secs(1)).await;
-    assert_eq!(checkpoint.get(), None, "it was over when it came");
+    assert_eq!(checkpoint.get(), None, "the lease had expired on arrival");
     deliver(ToNode::Poll).await;
     let second = loop {
         if let Some(ToLeader::Alive(node)) = from_node.recv().await {
@@ -447,7 +447,7 @@ async fn a_lease_starts_when_the_reply_is_sent_not_when_it_is_acknowledged() {
     };
     deliver(never_sent).await;
     tokio::time::sleep(Duration::from_secs(1)).await;
-    assert_eq!(checkpoint.get(), None, "of a reply that it has not sent");
+    assert_eq!(checkpoint.get(), None, "that description was never sent");
     deliver(ToNode::Poll).await;
     let third = loop {
         if let Some(ToLeader::Alive(node)) = from_node.recv().await {
@@ -468,8 +468,8 @@ async fn a_lease_starts_when_the_reply_is_sent_not_when_it_is_acknowledged() {
 #[actix::test]
 async fn polls_are_answered_while_a_large_assignment_is_read_and_all_else_waits_for_it() {
     let workers = Workers::with_threads();
-    let (session, _) = session_that_reads_with(&Rc::default(), Rc::new(NoCheckpoint), &workers);
-    let (session_id, mut from_node) = open(&session, 1, 1, OWN).await;
+    let (session, _) = session_with_workers(&Rc::default(), Rc::new(NoCheckpoint), &workers);
+    let (session_id, mut from_node) = open(&session, 1, 1, OWN_ID).await;
     assert!(matches!(from_node.recv().await, Some(ToLeader::Opened(_))));
     let deliver = async |message| {
         let received = ReceivedFromLeader {
@@ -511,5 +511,5 @@ async fn polls_are_answered_while_a_large_assignment_is_read_and_all_else_waits_
             other => panic!("{other:?}"),
         }
     }
-    assert_eq!(active[0], 0, "it was answered before the agent had read");
+    assert_eq!(active[0], 0, "the first poll is answered during decoding");
 }

@@ -21,9 +21,9 @@ fn after_a_restart_of_the_agent_the_probes_are_spread_over_their_period() {
             Timestamp::from_second(500).unwrap(),
         );
         let status = is_known.then_some(&status);
-        let watched = Watched::new(id, &container, status, Timestamp::UNIX_EPOCH, now, wall);
-        assert_eq!(watched.is_ready(&container), is_known);
-        watched.states[ProbeKind::Readiness as usize].due
+        let tracker = ProbeTracker::new(id, &container, status, Timestamp::UNIX_EPOCH, now, wall);
+        assert_eq!(tracker.is_ready(&container), is_known);
+        tracker.states[ProbeKind::Readiness as usize].due
     };
     let ids = (0..100).map(|n| format!("c{n}"));
     let mut dues: Vec<_> = ids.map(|id| due(&id, true)).collect();
@@ -33,6 +33,6 @@ fn after_a_restart_of_the_agent_the_probes_are_spread_over_their_period() {
     assert_eq!(
         due("c1", false),
         due("c2", false),
-        "a new container is asked at once"
+        "a new container is probed at once"
     );
 }
