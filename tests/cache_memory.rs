@@ -102,7 +102,7 @@ fn put_all(store: &mut Store) -> Vec<Event> {
 }
 
 /// Number of changes that the cache applies at once, while readers still hold the previous state.
-const BATCH: usize = 100;
+const BATCH_SIZE: usize = 100;
 
 #[test]
 fn readers_share_one_copy_while_every_object_changes() {
@@ -116,7 +116,7 @@ fn readers_share_one_copy_while_every_object_changes() {
     let mut cache = Cache::fill(&view).0;
     let filled = resident_bytes() - before;
     let mut readers = [cache.clone(), cache.clone(), cache.clone()];
-    for batch in changes.chunks(BATCH) {
+    for batch in changes.chunks(BATCH_SIZE) {
         cache.apply(batch);
         readers.fill(cache.clone());
     }
@@ -133,7 +133,7 @@ fn readers_share_one_copy_while_every_object_changes() {
 }
 
 /// A ConfigMap with nothing but the fields that every object has.
-fn smallest(at: u64) -> Operation {
+fn smallest_config_map(at: u64) -> Operation {
     let object = json!({
         "metadata": {
             "name": format!("c-{at}"), "namespace": "default", "uid": format!("00000000-0000-4000-8000-{at:012}"),
@@ -148,7 +148,7 @@ fn smallest(at: u64) -> Operation {
 }
 
 /// A ConfigMap of 1 MB.
-fn largest(at: u64) -> Operation {
+fn largest_config_map(at: u64) -> Operation {
     let object = json!({
         "metadata": { "name": format!("l-{at}"), "namespace": "default" },
         "apiVersion": "v1", "kind": "ConfigMap", "data": { "a": "x".repeat(1_000_000) },
@@ -160,7 +160,7 @@ fn largest(at: u64) -> Operation {
 }
 
 /// A pod with as many volumes as fit into 1.4 MB: little JSON, but large when decoded.
-fn volumes(at: u64) -> Operation {
+fn pod_with_volumes(at: u64) -> Operation {
     let volumes: Vec<_> = (0..50_000)
         .map(|volume| json!({ "name": format!("v{volume}"), "emptyDir": {} }))
         .collect();
@@ -178,7 +178,7 @@ fn volumes(at: u64) -> Operation {
 #[test]
 fn some_objects_take_much_more_decoded_than_stored() {
     let mut store = Store::new();
-    store.apply(&command(1, volumes(1)));
+    store.apply(&command(1, pod_with_volumes(1)));
     let (view, before) = (store.view(), resident_bytes());
     let cache = Cache::fill(&view).0;
     let decoded = resident_bytes() - before;
@@ -188,12 +188,12 @@ fn some_objects_take_much_more_decoded_than_stored() {
         mib(stored),
         mib(decoded)
     );
-    assert!(decoded > 8 * stored, "the quota alone would do");
+    assert!(decoded > 8 * stored, "decoding must take over 8 times the stored size");
     drop(cache);
 }
 
 /// Prints and checks the memory of a leader that stores such objects, decodes them, and encodes a snapshot.
-fn measure(label: &str, count: u64, object: fn(u64) -> Operation) {
+fn check_leader_memory(label: &str, count: u64, object: fn(u64) -> Operation) {
     let mut store = Store::new();
     store.apply(&command(1, object(u64::from(u32::MAX))));
     let before = resident_bytes();
@@ -205,21 +205,21 @@ fn measure(label: &str, count: u64, object: fn(u64) -> Operation) {
         let value = Bytes::copy_from_slice(&value);
         store.apply(&command(at + 2, Operation::Put { key, value }));
     }
-    let (used, stored) = (store.view().memory_bytes(), resident_bytes() - before);
+    let (counted, stored) = (store.view().memory_bytes(), resident_bytes() - before);
     let cache = Cache::fill(&store.view()).0;
     let decoded = resident_bytes() - before - stored;
     let snapshot = store.snapshot().encode();
-    let all = resident_bytes() - before;
+    let total = resident_bytes() - before;
     println!(
         "{count} {label}: {} counted; {} stored, {} decoded, {} as a snapshot; {:.1} times in all",
-        mib(used),
+        mib(counted),
         mib(stored),
         mib(decoded),
-        mib(all - stored - decoded),
-        all as f64 / used as f64
+        mib(total - stored - decoded),
+        total as f64 / counted as f64
     );
-    assert!(stored < used + used / 4, "{label}: more than is counted");
-    assert!(all < 8 * used, "{label}: more than the default leaves");
+    assert!(stored < counted + counted / 4, "{label}: the store uses more memory than it counts");
+    assert!(total < 8 * counted, "{label}: the leader needs more than the default quota allows for");
     drop((cache, snapshot));
 }
 
@@ -227,15 +227,15 @@ fn measure(label: &str, count: u64, object: fn(u64) -> Operation) {
 
 #[test]
 fn a_leader_with_pods_needs_less_than_eight_times_its_state() {
-    measure("pods", PODS, pod);
+    check_leader_memory("pods", PODS, pod);
 }
 
 #[test]
 fn a_leader_with_the_smallest_objects_needs_less_than_eight_times_its_state() {
-    measure("smallest objects", 100_000, smallest);
+    check_leader_memory("smallest objects", 100_000, smallest_config_map);
 }
 
 #[test]
 fn a_leader_with_the_largest_objects_needs_less_than_eight_times_its_state() {
-    measure("largest objects", 100, largest);
+    check_leader_memory("largest objects", 100, largest_config_map);
 }

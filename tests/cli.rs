@@ -30,7 +30,7 @@ fn result_of(output: Output) -> (i32, String, String) {
 fn help_shows_examples_and_hides_what_is_internal() {
     let (code, out, err) = result_of(kagero(&["--help"], &[]));
     assert_eq!((code, err.as_str()), (0, ""));
-    for shown in [
+    for expected in [
         "run",
         "dev",
         "demo",
@@ -40,7 +40,7 @@ fn help_shows_examples_and_hides_what_is_internal() {
         "completion",
         "Examples:",
     ] {
-        assert!(out.contains(shown), "{shown} is missing in:\n{out}");
+        assert!(out.contains(expected), "{expected} is missing in:\n{out}");
     }
     for hidden in ["pause", "web "] {
         assert!(!out.contains(hidden), "{hidden} is shown in:\n{out}");
@@ -106,12 +106,12 @@ fn bad_usage_exits_with_2_and_names_flag_and_value() {
 )]
 #[test]
 fn a_node_whose_port_is_taken_leaves_nothing_behind() {
-    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let taken = taken.local_addr().unwrap().to_string();
+    let taken_address = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let taken_address = taken_address.local_addr().unwrap().to_string();
     let folder = tempfile::tempdir().unwrap();
-    let at = |name: &str| folder.path().join(name).display().to_string();
-    let (run, data) = (at("run"), at("data"));
-    let free = "127.0.0.1:0";
+    let path_of = |name: &str| folder.path().join(name).display().to_string();
+    let (run, data) = (path_of("run"), path_of("data"));
+    let free_address = "127.0.0.1:0";
     for (flag, other) in [("--api", "--listen"), ("--listen", "--api")] {
         let node = [
             "run",
@@ -119,14 +119,14 @@ fn a_node_whose_port_is_taken_leaves_nothing_behind() {
             "--runtime",
             "process",
             flag,
-            &taken,
+            &taken_address,
             other,
-            free,
+            free_address,
         ];
         let folders = ["--run-dir", &run, "--data-dir", &data];
         let (code, _, err) = result_of(kagero(&[&node[..], &folders].concat(), &[]));
         assert_eq!(code, 1, "{err}");
-        assert!(err.contains(flag) && err.contains(&taken), "{err}");
+        assert!(err.contains(flag) && err.contains(&taken_address), "{err}");
         assert_eq!(folder.path().read_dir().unwrap().count(), 0, "after {flag}");
     }
 }
@@ -168,10 +168,10 @@ fn status_without_a_server_exits_with_1_and_names_the_address() {
 
 #[test]
 fn an_invalid_server_is_bad_usage() {
-    for bad in ["127.0.0.1:6443", "ftp://127.0.0.1:6443", "http://a:b"] {
-        let (code, out, err) = result_of(kagero(&["status", "--server", bad], &[]));
-        assert_eq!((code, out.as_str()), (2, ""), "{bad}: {err}");
-        assert!(err.contains("--server") && err.contains(bad), "{err}");
+    for server in ["127.0.0.1:6443", "ftp://127.0.0.1:6443", "http://a:b"] {
+        let (code, out, err) = result_of(kagero(&["status", "--server", server], &[]));
+        assert_eq!((code, out.as_str()), (2, ""), "{server}: {err}");
+        assert!(err.contains("--server") && err.contains(server), "{err}");
     }
 }
 
@@ -185,7 +185,7 @@ fn a_flag_that_names_the_cluster_overrides_the_environment() {
     std::fs::write(&file, config).unwrap();
     let file = file.to_str().unwrap();
     let server = "http://127.0.0.1:1";
-    let asked = |flags: &[&str], environment: Environment<'_>| {
+    let status_error = |flags: &[&str], environment: Environment<'_>| {
         let arguments = [&["status"], flags].concat();
         result_of(kagero(&arguments, environment)).2
     };
@@ -203,7 +203,7 @@ fn a_flag_that_names_the_cluster_overrides_the_environment() {
         ),
     ];
     for (flags, environment, expected) in table {
-        let err = asked(flags, environment);
+        let err = status_error(flags, environment);
         assert!(err.contains(expected), "{flags:?} {environment:?}: {err}");
     }
 }
@@ -212,11 +212,11 @@ fn a_flag_that_names_the_cluster_overrides_the_environment() {
 #[test]
 fn a_node_survives_a_closed_standard_error() {
     let directory = tempfile::tempdir().unwrap();
-    let place = directory.path().to_str().unwrap();
+    let dir = directory.path().to_str().unwrap();
     let mut node = Command::new(env!("CARGO_BIN_EXE_kagero"))
         .args(["run", "--init", "--name", "n1", "--runtime", "process"])
         .args(["--listen", "127.0.0.1:0", "--api", "127.0.0.1:0"])
-        .args(["--run-dir", place, "--data-dir", place, "--log", "trace"])
+        .args(["--run-dir", dir, "--data-dir", dir, "--log", "trace"])
         .env_clear()
         .stdout(Stdio::null())
         .stderr(Stdio::piped())
@@ -226,7 +226,7 @@ fn a_node_survives_a_closed_standard_error() {
     let mut line = String::new();
     while !line.contains("listening") {
         line.clear();
-        assert_ne!(log.read_line(&mut line).unwrap(), 0, "it ended");
+        assert_ne!(log.read_line(&mut line).unwrap(), 0, "the node ended early");
     }
     drop(log);
     // The node logs its shutdown, so it writes to the closed stream.
@@ -308,11 +308,11 @@ fn images_are_imported_listed_and_removed() {
         result_of(command.args(arguments).stdin(input).output().unwrap())
     };
     let listed = || serde_json::from_str::<Value>(&image(&["ls", "-o", "json"]).1).unwrap();
-    let done = |out: String| (0, out, String::new());
+    let success = |out: String| (0, out, String::new());
 
-    assert_eq!(image(&["import", "-"]), done(format!("{}\n", NAMES[0])));
-    let again = image(&["import", file.to_str().unwrap(), "--name", "app:2"]);
-    assert_eq!(again, done(NAMES.join("\n") + "\n"));
+    assert_eq!(image(&["import", "-"]), success(format!("{}\n", NAMES[0])));
+    let reimported = image(&["import", file.to_str().unwrap(), "--name", "app:2"]);
+    assert_eq!(reimported, success(NAMES.join("\n") + "\n"));
     let (code, _, err) = image(&["import", "/no/such.tar"]);
     assert!(code == 1 && err.contains("/no/such.tar"), "{err}");
     assert_eq!(listed()[0]["id"], id.as_str());
@@ -331,7 +331,7 @@ fn images_are_imported_listed_and_removed() {
     let (code, _, err) = image(&["rm", "app:1"]);
     assert!(code == 1 && err.contains("in use by web"), "{err}");
     store.release("web").unwrap();
-    assert_eq!(image(&["rm", "app:1"]), done("removed app:1\n".to_owned()));
+    assert_eq!(image(&["rm", "app:1"]), success("removed app:1\n".to_owned()));
     assert_eq!(listed(), json!([]));
     assert_eq!(images.join("layers").read_dir().unwrap().count(), 0);
 }

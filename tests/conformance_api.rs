@@ -37,7 +37,7 @@ const NAMESPACE: &str = "/api/v1/namespaces/default";
 const STORAGE: &str = "/apis/storage.k8s.io/v1";
 
 /// Creates two objects, and changes and deletes them in every way. A watch sees each step.
-async fn lifecycle(uri: &str, object: Value) {
+async fn assert_lifecycle(uri: &str, object: Value) {
     let (_backend, api) = start().await;
     let object = |name: &str| {
         let mut object = object.clone();
@@ -49,27 +49,27 @@ async fn lifecycle(uri: &str, object: Value) {
         assert_created(&post(&api, uri, &object(name)).await);
         assert_eq!(watch.event().await, ("ADDED".to_owned(), name.to_owned()));
     }
-    let (one, selected) = (
+    let (object_uri, selector_uri) = (
         format!("{uri}/a"),
         format!("{uri}?labelSelector=test%3Dyes"),
     );
     let patched = patch(
         &api,
-        &one,
+        &object_uri,
         MERGE,
         &json!({"metadata": {"labels": {"patched": "yes"}}}),
     )
     .await;
     assert_eq!(patched.code, 200, "{}", patched.text());
     assert_eq!(watch.event().await.0, "MODIFIED");
-    let mut found = get(&api, &one).await.json();
-    assert_eq!(found["metadata"]["labels"]["patched"], "yes");
-    found["metadata"]["labels"]["updated"] = json!("yes");
-    let updated = send(&api, TestRequest::put().uri(&one).set_json(&found)).await;
+    let mut stored = get(&api, &object_uri).await.json();
+    assert_eq!(stored["metadata"]["labels"]["patched"], "yes");
+    stored["metadata"]["labels"]["updated"] = json!("yes");
+    let updated = send(&api, TestRequest::put().uri(&object_uri).set_json(&stored)).await;
     assert_eq!(updated.code, 200, "{}", updated.text());
     assert_eq!(updated.json()["metadata"]["labels"]["updated"], "yes");
-    let everywhere = selected.replace("/namespaces/default", "");
-    for uri in [&selected, &everywhere] {
+    let all_namespaces_uri = selector_uri.replace("/namespaces/default", "");
+    for uri in [&selector_uri, &all_namespaces_uri] {
         assert_eq!(names(&get(&api, uri).await.json()), ["a", "b"]);
     }
     // No controller runs here that would release a claim or a volume.
@@ -77,10 +77,10 @@ async fn lifecycle(uri: &str, object: Value) {
     for name in ["a", "b"] {
         patch(&api, &format!("{uri}/{name}"), MERGE, &release).await;
     }
-    assert_eq!(send(&api, TestRequest::delete().uri(&one)).await.code, 200);
-    assert_eq!(get(&api, &one).await.code, 404);
+    assert_eq!(send(&api, TestRequest::delete().uri(&object_uri)).await.code, 200);
+    assert_eq!(get(&api, &object_uri).await.code, 404);
     assert_eq!(
-        send(&api, TestRequest::delete().uri(&selected)).await.code,
+        send(&api, TestRequest::delete().uri(&selector_uri)).await.code,
         200
     );
     assert!(names(&get(&api, uri).await.json()).is_empty());
@@ -91,7 +91,7 @@ macro_rules! lifecycles {
     ($($row:ident: $uri:expr, $object:tt;)*) => {$(
         #[actix::test]
         async fn $row() {
-            lifecycle(&$uri, json!($object)).await;
+            assert_lifecycle(&$uri, json!($object)).await;
         }
     )*};
 }
@@ -129,24 +129,24 @@ fn volume_and_claim() -> [(&'static str, Value); 2] {
 #[actix::test]
 async fn pv_pvc_lifecycle() {
     for (uri, object) in volume_and_claim() {
-        lifecycle(uri, object).await;
+        assert_lifecycle(uri, object).await;
     }
 }
 
 /// Patches and updates `/status`, and reads it back.
-async fn status(uri: &str, mut object: Value, first: Value, second: Value) {
+async fn assert_status_writes(uri: &str, mut object: Value, first: Value, second: Value) {
     let (_backend, api) = start().await;
     object["metadata"] = json!({"name": "a"});
     assert_created(&post(&api, uri, &object).await);
     let status = format!("{uri}/a/status");
     let patched = patch(&api, &status, MERGE, &json!({ "status": first })).await;
     assert_eq!(patched.code, 200, "{}", patched.text());
-    let mut found = get(&api, &status).await.json();
+    let mut stored = get(&api, &status).await.json();
     for (field, value) in first.as_object().unwrap() {
-        assert_eq!(found["status"][field], *value);
+        assert_eq!(stored["status"][field], *value);
     }
-    found["status"] = second.clone();
-    let updated = send(&api, TestRequest::put().uri(&status).set_json(&found)).await;
+    stored["status"] = second.clone();
+    let updated = send(&api, TestRequest::put().uri(&status).set_json(&stored)).await;
     assert_eq!(updated.code, 200, "{}", updated.text());
     assert_eq!(
         get(&api, &format!("{uri}/a")).await.json()["status"],
@@ -161,20 +161,20 @@ async fn pv_pvc_status() {
         json!({"reason": "r", "message": "m"}),
         json!({"phase": "Failed", "reason": "s"}),
     );
-    status(volumes, volume, first, second).await;
+    assert_status_writes(volumes, volume, first, second).await;
     let condition = json!({"type": "a/b", "status": "True", "reason": "r", "message": "m"});
     let (first, second) = (
         json!({"conditions": [condition]}),
         json!({"phase": "Pending"}),
     );
-    status(claims, claim, first, second).await;
+    assert_status_writes(claims, claim, first, second).await;
 }
 
 #[actix::test]
 async fn volumeattachment_status() {
     let object = json!({"spec": {"attacher": "a", "nodeName": "n", "source": {"persistentVolumeName": "v"}}});
     let uri = format!("{STORAGE}/volumeattachments");
-    status(
+    assert_status_writes(
         &uri,
         object,
         json!({"attached": true}),
@@ -278,7 +278,7 @@ async fn namespace_status() {
 #[actix::test]
 async fn strict_typed_unknown_duplicate_and_strict_typed_unknown_metadata() {
     let (_backend, api) = start().await;
-    let refused = async |meta: &str, spec: &str| {
+    let rejection_message = async |meta: &str, spec: &str| {
         let labels = r#"{"app": "a"}"#;
         let template = format!(
             r#"{{"metadata": {{"labels": {labels}}}, "spec": {{"containers": [{{"name": "c", "image": "i"}}]}}}}"#
@@ -295,16 +295,16 @@ async fn strict_typed_unknown_duplicate_and_strict_typed_unknown_metadata() {
             .unwrap()
             .to_owned()
     };
-    let printed = refused(
+    let message = rejection_message(
         "",
         r#""unknownField": "foo", "replicas": 2, "replicas": 3,"#,
     )
     .await;
     let expected = r#"strict decoding error: unknown field "spec.unknownField", duplicate field "spec.replicas""#;
-    assert!(printed.contains(expected), "{printed}");
-    let printed = refused(r#", "unknownMeta": "foo""#, "").await;
+    assert!(message.contains(expected), "{message}");
+    let message = rejection_message(r#", "unknownMeta": "foo""#, "").await;
     let expected = r#"strict decoding error: unknown field "metadata.unknownMeta""#;
-    assert!(printed.contains(expected), "{printed}");
+    assert!(message.contains(expected), "{message}");
 }
 
 #[actix::test]
@@ -314,10 +314,10 @@ async fn discovery_preferred_version() {
     let groups = groups["groups"].as_array().unwrap();
     assert!(groups.len() > 5);
     for group in groups {
-        let one = format!("/apis/{}", group["name"].as_str().unwrap());
-        let one = get(&api, &one).await.json();
-        let versions = one["versions"].as_array().unwrap();
-        assert!(versions.contains(&one["preferredVersion"]), "{one}");
+        let discovery = format!("/apis/{}", group["name"].as_str().unwrap());
+        let discovery = get(&api, &discovery).await.json();
+        let versions = discovery["versions"].as_array().unwrap();
+        assert!(versions.contains(&discovery["preferredVersion"]), "{discovery}");
     }
 }
 
@@ -337,10 +337,10 @@ async fn server_version() {
 #[actix::test]
 async fn table_not_acceptable() {
     let (_backend, api) = start().await;
-    let asked = json!({"spec": {"resourceAttributes": {"verb": "get", "resource": "pods"}}});
+    let review = json!({"spec": {"resourceAttributes": {"verb": "get", "resource": "pods"}}});
     let post = |accept: &'static str| {
         let uri = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
-        let request = TestRequest::post().uri(uri).set_json(&asked);
+        let request = TestRequest::post().uri(uri).set_json(&review);
         send(&api, request.insert_header(("accept", accept)))
     };
     let table = "application/json;as=Table;v=v1;g=meta.k8s.io";

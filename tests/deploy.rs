@@ -25,23 +25,23 @@ fn documents(file: &str) -> Vec<Value> {
 }
 
 /// Asserts that the type has all fields of a document: unknown ones are missing when it is serialised again.
-fn known<T: DeserializeOwned + serde::Serialize>(document: &Value) {
+fn assert_fields_known<T: DeserializeOwned + serde::Serialize>(document: &Value) {
     let typed: T = serde_json::from_value(document.clone()).unwrap();
-    let again = serde_json::to_value(typed).unwrap();
-    let missing = lost(document, &again, "");
+    let round_tripped = serde_json::to_value(typed).unwrap();
+    let missing = first_missing_field(document, &round_tripped, "");
     assert!(missing.is_none(), "unknown field {}", missing.unwrap());
 }
 
 /// The path of the first field in `given` that is missing in `kept`.
-fn lost(given: &Value, kept: &Value, path: &str) -> Option<String> {
+fn first_missing_field(given: &Value, kept: &Value, path: &str) -> Option<String> {
     match given {
         Value::Object(fields) => fields
             .iter()
-            .find_map(|(name, value)| lost(value, &kept[name], &format!("{path}.{name}"))),
+            .find_map(|(name, value)| first_missing_field(value, &kept[name], &format!("{path}.{name}"))),
         Value::Array(items) => items
             .iter()
             .enumerate()
-            .find_map(|(index, item)| lost(item, &kept[index], &format!("{path}[{index}]"))),
+            .find_map(|(index, item)| first_missing_field(item, &kept[index], &format!("{path}[{index}]"))),
         one => (one != kept).then(|| path.to_owned()),
     }
 }
@@ -50,27 +50,27 @@ fn lost(given: &Value, kept: &Value, path: &str) -> Option<String> {
 fn the_web_manifest_is_a_deployment() {
     let documents = documents("web.yaml");
     assert_eq!(documents.len(), 1);
-    known::<Deployment>(&documents[0]);
+    assert_fields_known::<Deployment>(&documents[0]);
 }
 
 #[test]
 fn the_settings_manifest_is_a_config_map_a_secret_and_a_pod() {
     let documents = documents("settings.yaml");
     assert_eq!(documents.len(), 3);
-    known::<ConfigMap>(&documents[0]);
-    known::<Secret>(&documents[1]);
-    known::<Pod>(&documents[2]);
+    assert_fields_known::<ConfigMap>(&documents[0]);
+    assert_fields_known::<Secret>(&documents[1]);
+    assert_fields_known::<Pod>(&documents[2]);
 }
 
 #[test]
 fn the_guestbook_has_known_fields_only() {
     for document in documents("guestbook.yaml") {
         match document["kind"].as_str().unwrap() {
-            "ConfigMap" => known::<ConfigMap>(&document),
-            "Deployment" => known::<Deployment>(&document),
-            "Ingress" => known::<Ingress>(&document),
-            "PersistentVolumeClaim" => known::<PersistentVolumeClaim>(&document),
-            "Service" => known::<Service>(&document),
+            "ConfigMap" => assert_fields_known::<ConfigMap>(&document),
+            "Deployment" => assert_fields_known::<Deployment>(&document),
+            "Ingress" => assert_fields_known::<Ingress>(&document),
+            "PersistentVolumeClaim" => assert_fields_known::<PersistentVolumeClaim>(&document),
+            "Service" => assert_fields_known::<Service>(&document),
             other => panic!("{other}"),
         }
     }
@@ -79,7 +79,7 @@ fn the_guestbook_has_known_fields_only() {
 #[test]
 #[should_panic(expected = "unknown field .spec.replica")]
 fn an_unknown_field_is_noticed() {
-    known::<Deployment>(&serde_json::json!({
+    assert_fields_known::<Deployment>(&serde_json::json!({
         "apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "web"},
         "spec": {"replica": 3, "selector": {}, "template": {}},
     }));
@@ -88,12 +88,12 @@ fn an_unknown_field_is_noticed() {
 #[test]
 fn systemd_accepts_the_units() {
     for unit in ["kagero.service", "kagero-docker.service"] {
-        accepted_by_systemd(unit);
+        assert_systemd_accepts(unit);
     }
 }
 
 /// Uses `systemd-analyze verify`.
-fn accepted_by_systemd(name: &str) {
+fn assert_systemd_accepts(name: &str) {
     let unit = fs::read_to_string(format!("deploy/{name}")).unwrap();
     let installed = "/usr/local/bin/kagero";
     assert!(unit.contains(&format!(
@@ -118,12 +118,12 @@ const FLAGS_BEGIN: &str = "do not edit -->\n";
 const FLAGS_END: &str = "<!-- end of flags -->\n";
 
 /// A command's flags as a table (flag, default, help), followed by the tables of its subcommands.
-fn flags_of(command: &clap::Command, parents: &str) -> String {
+fn flag_tables(command: &clap::Command, parents: &str) -> String {
     let about = command.get_about().unwrap();
     let name = format!("{parents} {}", command.get_name());
     let mut text = format!("\n### `{name}`\n\n{about}.\n");
-    let shown = |arg: &&clap::Arg| !arg.is_hide_set() && arg.get_id() != "help";
-    let mut rows = command.get_arguments().filter(shown).peekable();
+    let is_visible = |arg: &&clap::Arg| !arg.is_hide_set() && arg.get_id() != "help";
+    let mut rows = command.get_arguments().filter(is_visible).peekable();
     if rows.peek().is_some() {
         text += "\n| flag | default | |\n|---|---|---|\n";
     }
@@ -147,17 +147,17 @@ fn flags_of(command: &clap::Command, parents: &str) -> String {
         );
         let help = arg.get_help().map(ToString::to_string).unwrap_or_default();
         // clap appends a computed default to the help text.
-        let (help, worked_out) = help.split_once(" [default: ").unwrap_or((&help, "]"));
-        let given = arg.get_default_values().iter();
-        let given = words(
-            given
+        let (help, computed_default) = help.split_once(" [default: ").unwrap_or((&help, "]"));
+        let declared_default = arg.get_default_values().iter();
+        let declared_default = words(
+            declared_default
                 .map(|value| value.to_string_lossy().into_owned())
                 .collect(),
         );
-        let default = if given.is_empty() || !takes_value {
-            worked_out.trim_end_matches(']').to_owned()
+        let default = if declared_default.is_empty() || !takes_value {
+            computed_default.trim_end_matches(']').to_owned()
         } else {
-            format!("`{given}`")
+            format!("`{declared_default}`")
         };
         let values = arg.get_possible_values();
         let values = values
@@ -178,9 +178,9 @@ fn flags_of(command: &clap::Command, parents: &str) -> String {
         )
         .unwrap();
     }
-    let inner = command.get_subcommands();
-    for inner in inner.filter(|inner| inner.get_name() != "help") {
-        text += &flags_of(inner, &name);
+    let subcommand = command.get_subcommands();
+    for subcommand in subcommand.filter(|subcommand| subcommand.get_name() != "help") {
+        text += &flag_tables(subcommand, &name);
     }
     text
 }
@@ -193,18 +193,18 @@ fn flags_in_the_readme_are_the_programs() {
     let commands = cli.get_subcommands();
     let commands =
         commands.filter(|command| !command.is_hide_set() && command.get_name() != "help");
-    let wanted: String = commands
-        .map(|command| flags_of(command, "kagero"))
+    let expected: String = commands
+        .map(|command| flag_tables(command, "kagero"))
         .collect::<String>()
         + "\n";
     let readme = fs::read_to_string(README).unwrap();
     let (before, rest) = readme.split_once(FLAGS_BEGIN).unwrap();
     let (flags, after) = rest.split_once(FLAGS_END).unwrap();
     if std::env::var_os("KAGERO_WRITE_FLAGS").is_some() {
-        let text = [before, FLAGS_BEGIN, &wanted, FLAGS_END, after].concat();
+        let text = [before, FLAGS_BEGIN, &expected, FLAGS_END, after].concat();
         return fs::write(README, text).unwrap();
     }
-    assert_eq!(flags, wanted, "{README} says how to write its flags anew");
+    assert_eq!(flags, expected, "{README} says how to write its flags anew");
 }
 
 #[test]

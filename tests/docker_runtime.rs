@@ -16,7 +16,7 @@ use kagero::agent::{Volume, VolumeContent};
 use kagero::env::docker::{DockerOptions, DockerRuntime, Program};
 use kagero::env::runtime::{ContainerRuntime, LogQuery};
 
-use pods::{BUSYBOX, TIMEOUT, container, docker, ended, import_image, log, mount, pod, sandbox};
+use pods::{BUSYBOX, TIMEOUT, container, docker, wait_for_exit, import_image, log, mount, pod, sandbox};
 
 /// Removes a test's containers from the engine, also after a failure.
 struct CleanUp(String);
@@ -32,10 +32,10 @@ impl Drop for CleanUp {
 }
 
 async fn runtime(scope: &str, dir: &Path) -> (DockerRuntime, CleanUp) {
-    runtime_of(scope, dir, Program::static_file(BUSYBOX)).await
+    runtime_with_program(scope, dir, Program::static_file(BUSYBOX)).await
 }
 
-async fn runtime_of(scope: &str, dir: &Path, program: Program) -> (DockerRuntime, CleanUp) {
+async fn runtime_with_program(scope: &str, dir: &Path, program: Program) -> (DockerRuntime, CleanUp) {
     let options = DockerOptions {
         scope: scope.to_owned(),
         run_dir: dir.join("run"),
@@ -66,9 +66,9 @@ async fn no_container_gets_the_machines_files_by_a_link_in_a_volume() {
     };
     runtime.write_volumes(&pod("u"), &[scratch]).await.unwrap();
     let sandbox_id = runtime.start_sandbox(&sandbox("u")).await.unwrap().id;
-    let swaps =
+    let swap_script =
         "cd /d; b=/bin/busybox; while :; do $b mkdir x; $b rmdir x; $b ln -s /etc x; $b rm x; done";
-    let mut writer = container("u", &sandbox_id, swaps);
+    let mut writer = container("u", &sandbox_id, swap_script);
     writer.name = "writer".to_owned();
     writer.mounts.push(mount("d", "/d", ""));
     let writer_id = runtime.start_container(&writer).await.unwrap().id;
@@ -78,11 +78,11 @@ async fn no_container_gets_the_machines_files_by_a_link_in_a_volume() {
         spec.mounts.push(mount("d", "/m", "x"));
         spec.attempt = attempt;
         // The start is refused if the link is there at that moment.
-        let Ok(began) = runtime.start_container(&spec).await else {
+        let Ok(started_container) = runtime.start_container(&spec).await else {
             continue;
         };
         assert_eq!(
-            ended(&runtime, &began.id).await.code,
+            wait_for_exit(&runtime, &started_container.id).await.code,
             0,
             "attempt {attempt}"
         );
@@ -90,7 +90,7 @@ async fn no_container_gets_the_machines_files_by_a_link_in_a_volume() {
     }
     println!("{started} of {STARTS} started");
     let status = docker(&["inspect", "--format", "{{.State.Status}}", &writer_id]);
-    assert_eq!(status.trim(), "running", "it is not left paused");
+    assert_eq!(status.trim(), "running", "the writer must not stay paused");
     // A container that stayed paused, because its process ended, continues at the next listing.
     docker(&["pause", &writer_id]);
     runtime.list().await.unwrap();
@@ -101,8 +101,8 @@ async fn no_container_gets_the_machines_files_by_a_link_in_a_volume() {
 /// A broken event stream increments the counter every second, so an unchanged counter proves that the stream is open.
 #[actix_web::test]
 async fn the_engines_event_stream_reports_only_real_changes() {
-    const QUIET: Duration = Duration::from_secs(3);
-    const QUICKLY: Duration = Duration::from_secs(5);
+    const QUIET_TIME: Duration = Duration::from_secs(3);
+    const EVENT_TIMEOUT: Duration = Duration::from_secs(5);
     let dir = tempfile::tempdir().unwrap();
     let (runtime, _clean_up) = runtime("test-events", dir.path()).await;
     let sandbox_id = runtime.start_sandbox(&sandbox("u")).await.unwrap().id;
@@ -111,19 +111,19 @@ async fn the_engines_event_stream_reports_only_real_changes() {
     let mut changed = runtime.changed();
     let settled = async {
         // First skip the events of the two starts, which may arrive late.
-        while let Ok(notification) = tokio::time::timeout(QUIET, changed.changed()).await {
+        while let Ok(notification) = tokio::time::timeout(QUIET_TIME, changed.changed()).await {
             notification.unwrap();
         }
     };
     tokio::time::timeout(TIMEOUT, settled)
         .await
-        .expect("nothing changes, nothing is told");
+        .expect("notifications stop when nothing changes");
     docker(&["kill", &id]);
-    tokio::time::timeout(QUICKLY, changed.changed())
+    tokio::time::timeout(EVENT_TIMEOUT, changed.changed())
         .await
-        .expect("the end is told")
+        .expect("the container's exit is notified")
         .unwrap();
-    assert_eq!(ended(&runtime, &id).await.code, 137);
+    assert_eq!(wait_for_exit(&runtime, &id).await.code, 137);
 }
 
 #[actix_web::test]
@@ -148,7 +148,7 @@ async fn an_image_of_the_program_has_its_entry_point() {
     (spec.command, spec.args) = (Vec::new(), Vec::new());
     spec.image.clone_from(&image);
     let id = runtime.start_container(&spec).await.unwrap().id;
-    assert_eq!(ended(&runtime, &id).await.code, 0);
+    assert_eq!(wait_for_exit(&runtime, &id).await.code, 0);
     assert_eq!(log(&runtime, &id, LogQuery::default()).await, "it runs\n");
     runtime.remove_container(&id).await.unwrap();
     docker(&["rmi", &image]);
@@ -165,12 +165,12 @@ async fn a_build_replaces_the_image_of_the_previous_build() {
         docker(&["rmi", "-f", old]); // left by a killed test
     }
     let build = async |content: &[u8]| {
-        let made = dir.path().join("made");
-        std::fs::copy(BUSYBOX, &made).unwrap(); // copies the file mode too
-        std::fs::write(&made, content).unwrap();
-        std::fs::rename(&made, &program).unwrap();
+        let staged = dir.path().join("made");
+        std::fs::copy(BUSYBOX, &staged).unwrap(); // copies the file mode too
+        std::fs::write(&staged, content).unwrap();
+        std::fs::rename(&staged, &program).unwrap();
         let file = Program::static_file(&program);
-        let (runtime, clean_up) = runtime_of("test-builds", dir.path(), file).await;
+        let (runtime, clean_up) = runtime_with_program("test-builds", dir.path(), file).await;
         let entrypoint = ["/busybox".to_owned(), "echo".to_owned()];
         let image = runtime.ensure_self_image(NAME, &entrypoint).await.unwrap();
         let id = docker(&["inspect", "--format", "{{.Id}}", &image]);
@@ -179,21 +179,21 @@ async fn a_build_replaces_the_image_of_the_previous_build() {
     let mut content = std::fs::read(BUSYBOX).unwrap();
     let (_, _clean_up, first, first_name) = build(&content).await;
     let (runtime, _clean_up, again, again_name) = build(&content).await;
-    assert_eq!(first, again, "not imported again");
+    assert_eq!(first, again, "an equal build must reuse the image");
     assert_ne!(first_name, again_name);
     let sandbox_id = runtime.start_sandbox(&sandbox("u")).await.unwrap().id;
     let mut spec = container("u", &sandbox_id, "");
     (spec.command, spec.args) = (Vec::new(), Vec::new());
     spec.image.clone_from(&again_name);
-    let user = runtime.start_container(&spec).await.unwrap().id;
+    let container_id = runtime.start_container(&spec).await.unwrap().id;
     content.push(0);
     let (_, _clean_up, second, _) = build(&content).await;
     let ids = images();
     assert!(
         ids.contains(&first) && ids.contains(&second),
-        "in use: {ids}"
+        "an image in use must stay: {ids}"
     );
-    runtime.remove_container(&user).await.unwrap();
+    runtime.remove_container(&container_id).await.unwrap();
     content.push(0);
     let (_, _clean_up, third, third_name) = build(&content).await;
     assert_eq!(images().trim(), third, "only the newest is left");
@@ -205,10 +205,10 @@ async fn a_build_replaces_the_image_of_the_previous_build() {
 #[actix_web::test]
 async fn an_image_of_this_process_runs_with_its_libraries() {
     let dir = tempfile::tempdir().unwrap();
-    let own = Program::current().unwrap();
-    let (itself, _clean_up) = runtime_of("test-dynamic", dir.path(), own.clone()).await;
-    let entrypoint = [own.path_inside(), "--list".to_owned()];
-    let image = itself
+    let program = Program::current().unwrap();
+    let (image_builder, _clean_up) = runtime_with_program("test-dynamic", dir.path(), program.clone()).await;
+    let entrypoint = [program.path_inside(), "--list".to_owned()];
+    let image = image_builder
         .ensure_self_image("kagero.test/dynamic", &entrypoint)
         .await
         .unwrap();
@@ -218,7 +218,7 @@ async fn an_image_of_this_process_runs_with_its_libraries() {
     (spec.command, spec.args) = (Vec::new(), Vec::new());
     spec.image.clone_from(&image);
     let id = runtime.start_container(&spec).await.unwrap().id;
-    let code = ended(&runtime, &id).await.code;
+    let code = wait_for_exit(&runtime, &id).await.code;
     let listed = log(&runtime, &id, LogQuery::default()).await;
     assert_eq!(code, 0, "{listed}");
     assert!(

@@ -17,16 +17,16 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use dev::{
-    Dev, NodeLine, SOON, ask, busybox_image, client, is_running, items, signal, status_of, until,
+    Dev, NodeLine, STEP_TIMEOUT, block_on, busybox_image, client, is_running, items, signal, status_of, until,
     web_manifest,
 };
 
 /// The pods of a lost node must run elsewhere within this time: 15 s of silence, then a start.
-const REPLACED_WITHIN: Duration = Duration::from_secs(40);
+const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(40);
 /// A killed node must vote again within this time: its process is started after 1 s and has 10 s to join.
-const VOTES_AGAIN_WITHIN: Duration = Duration::from_secs(11);
+const REJOIN_TIMEOUT: Duration = Duration::from_secs(11);
 
-fn running(dev: &Dev, wanted: usize) -> Result<Vec<Value>, String> {
+fn running_pods(dev: &Dev, wanted: usize) -> Result<Vec<Value>, String> {
     let pods = dev.get(&["pods", "-l", "app=web"]);
     let pods = items(&pods);
     let running: Vec<_> = pods.iter().filter(|pod| is_running(pod)).cloned().collect();
@@ -47,23 +47,23 @@ fn names(pods: &[Value]) -> BTreeSet<&str> {
         .collect()
 }
 
-fn with_web(nodes: usize) -> Dev {
+fn cluster_with_web(nodes: usize) -> Dev {
     let dev = Dev::start(nodes, "process");
-    let applied = dev.must(&["apply", "-f", &dev.manifest(&web_manifest())]);
+    let applied = dev.kubectl_ok(&["apply", "-f", &dev.manifest(&web_manifest())]);
     assert_eq!(applied, "deployment.apps/web created\n");
-    until("three pods run", SOON, || running(&dev, 3));
+    until("three pods run", STEP_TIMEOUT, || running_pods(&dev, 3));
     dev
 }
 
 #[test]
 fn kubectl_manages_a_deployment() {
-    let dev = with_web(3);
-    dev.must(&["rollout", "status", "deployment/web", "--timeout=30s"]);
-    let applied = dev.must(&["apply", "-f", &dev.manifest(&web_manifest())]);
+    let dev = cluster_with_web(3);
+    dev.kubectl_ok(&["rollout", "status", "deployment/web", "--timeout=30s"]);
+    let applied = dev.kubectl_ok(&["apply", "-f", &dev.manifest(&web_manifest())]);
     assert_eq!(applied, "deployment.apps/web unchanged\n");
 
-    let logs = until("a log line", SOON, || {
-        let logs = dev.must(&["logs", "deployment/web"]);
+    let logs = until("a log line", STEP_TIMEOUT, || {
+        let logs = dev.kubectl_ok(&["logs", "deployment/web"]);
         if logs.is_empty() {
             Err("no log yet".into())
         } else {
@@ -72,54 +72,54 @@ fn kubectl_manages_a_deployment() {
     });
     assert!(logs.starts_with("listening on http://"), "{logs}");
 
-    dev.must(&["scale", "deployment/web", "--replicas=5"]);
-    until("five pods run", SOON, || running(&dev, 5));
-    dev.must(&["set", "env", "deployment/web", "COLOUR=blue"]);
-    dev.must(&["rollout", "status", "deployment/web", "--timeout=60s"]);
-    let blue = until("five new pods run", SOON, || running(&dev, 5));
-    let colour = |pod: &Value| pod["spec"]["containers"][0]["env"][1]["value"] == "blue";
-    assert!(blue.iter().all(colour));
-    dev.must(&["rollout", "undo", "deployment/web"]);
-    dev.must(&["rollout", "status", "deployment/web", "--timeout=60s"]);
-    let back = until("five old ones run", SOON, || running(&dev, 5));
-    assert!(!back.iter().any(colour));
+    dev.kubectl_ok(&["scale", "deployment/web", "--replicas=5"]);
+    until("five pods run", STEP_TIMEOUT, || running_pods(&dev, 5));
+    dev.kubectl_ok(&["set", "env", "deployment/web", "COLOUR=blue"]);
+    dev.kubectl_ok(&["rollout", "status", "deployment/web", "--timeout=60s"]);
+    let blue = until("five new pods run", STEP_TIMEOUT, || running_pods(&dev, 5));
+    let is_blue = |pod: &Value| pod["spec"]["containers"][0]["env"][1]["value"] == "blue";
+    assert!(blue.iter().all(is_blue));
+    dev.kubectl_ok(&["rollout", "undo", "deployment/web"]);
+    dev.kubectl_ok(&["rollout", "status", "deployment/web", "--timeout=60s"]);
+    let rolled_back = until("five old ones run", STEP_TIMEOUT, || running_pods(&dev, 5));
+    assert!(!rolled_back.iter().any(is_blue));
 
-    let described = dev.must(&["describe", "deployment", "web"]);
+    let described = dev.kubectl_ok(&["describe", "deployment", "web"]);
     assert!(described.contains("ScalingReplicaSet"), "{described}");
-    let events = dev.must(&["get", "events"]);
+    let events = dev.kubectl_ok(&["get", "events"]);
     assert!(events.contains("Started"), "{events}");
 
-    dev.must(&["delete", "deployment", "web"]);
-    until("no pod is left", SOON, || running(&dev, 0));
+    dev.kubectl_ok(&["delete", "deployment", "web"]);
+    until("no pod is left", STEP_TIMEOUT, || running_pods(&dev, 0));
     dev.stop();
 }
 
 /// All nodes run pods, their APIs give the same answers, and a watch receives the changes.
 #[test]
 fn two_schedulable_nodes() {
-    let dev = with_web(3);
+    let dev = cluster_with_web(3);
     for node in dev.get(&["nodes"])["items"].as_array().unwrap() {
         assert!(node["spec"]["taints"].is_null(), "{node}");
     }
-    let first = names(&running(&dev, 3).unwrap())
+    let pod_names = names(&running_pods(&dev, 3).unwrap())
         .into_iter()
         .map(str::to_owned)
         .collect::<BTreeSet<_>>();
     let contexts = ["", "-n1", "-n2", "-n3"].map(|node| format!("kagero-dev{node}"));
     for context in &contexts {
-        let wide = dev.must(&["--context", context, "get", "pods", "-o", "wide"]);
+        let wide = dev.kubectl_ok(&["--context", context, "get", "pods", "-o", "wide"]);
         let header = wide.lines().next().unwrap();
         assert!(
             header.starts_with("NAME") && header.contains("NODE"),
             "{wide}"
         );
         assert!(
-            first.iter().all(|name| wide.contains(name)),
+            pod_names.iter().all(|name| wide.contains(name)),
             "{context}:\n{wide}"
         );
         assert_eq!(wide.lines().count(), 4, "{wide}");
     }
-    let seen = tempfile::NamedTempFile::new().unwrap();
+    let watch_output = tempfile::NamedTempFile::new().unwrap();
     let mut watch = dev
         .kubectl_command(&[
             "--context",
@@ -129,30 +129,30 @@ fn two_schedulable_nodes() {
             "-w",
             "--no-headers",
         ])
-        .stdout(seen.reopen().unwrap())
+        .stdout(watch_output.reopen().unwrap())
         .stderr(Stdio::null())
         .spawn()
         .unwrap();
-    let lines = |wanted: &dyn Fn(&str) -> bool| {
-        let text = fs::read_to_string(seen.path()).unwrap();
+    let find_line = |wanted: &dyn Fn(&str) -> bool| {
+        let text = fs::read_to_string(watch_output.path()).unwrap();
         if text.lines().any(wanted) {
             Ok(())
         } else {
             Err(text)
         }
     };
-    until("the watch shows what is there", SOON, || {
-        lines(&|line| first.iter().any(|name| line.starts_with(name)))
+    until("the watch shows the existing pods", STEP_TIMEOUT, || {
+        find_line(&|line| pod_names.iter().any(|name| line.starts_with(name)))
     });
-    let victim = first.first().unwrap();
-    dev.must(&["--context", "kagero-dev-n3", "delete", "pod", victim]);
-    until("the watch shows the end", SOON, || {
-        lines(&|line| line.starts_with(victim) && line.contains("Terminating"))
+    let victim = pod_names.first().unwrap();
+    dev.kubectl_ok(&["--context", "kagero-dev-n3", "delete", "pod", victim]);
+    until("the watch shows the deletion", STEP_TIMEOUT, || {
+        find_line(&|line| line.starts_with(victim) && line.contains("Terminating"))
     });
-    until("the watch shows the successor", SOON, || {
-        lines(&|line| {
+    until("the watch shows the successor", STEP_TIMEOUT, || {
+        find_line(&|line| {
             line.starts_with("web-")
-                && !first.iter().any(|name| line.starts_with(name))
+                && !pod_names.iter().any(|name| line.starts_with(name))
                 && line.contains("Running")
         })
     });
@@ -162,7 +162,7 @@ fn two_schedulable_nodes() {
 }
 
 /// Status of the containers of each pod, by pod name.
-fn containers(pods: &[Value]) -> BTreeMap<String, Value> {
+fn container_statuses(pods: &[Value]) -> BTreeMap<String, Value> {
     let entry = |pod: &Value| {
         (
             pod["metadata"]["name"].as_str().unwrap().to_owned(),
@@ -174,7 +174,7 @@ fn containers(pods: &[Value]) -> BTreeMap<String, Value> {
 
 /// Process ids of these pods' containers, by pod. They are found by the host name in their environment.
 fn processes(pods: &[Value]) -> BTreeMap<String, BTreeSet<u32>> {
-    let of_pod = |name: &str| format!("HOSTNAME={name}").into_bytes();
+    let hostname_variable = |name: &str| format!("HOSTNAME={name}").into_bytes();
     let mut found: BTreeMap<String, BTreeSet<u32>> = names(pods)
         .into_iter()
         .map(|name| (name.to_owned(), BTreeSet::new()))
@@ -188,7 +188,7 @@ fn processes(pods: &[Value]) -> BTreeMap<String, BTreeSet<u32>> {
         for (name, pids) in &mut found {
             if environment
                 .split(|byte| *byte == 0)
-                .any(|v| v == of_pod(name))
+                .any(|v| v == hostname_variable(name))
             {
                 pids.insert(pid);
             }
@@ -219,10 +219,10 @@ impl Victim {
         signal(self.pid, Signal::KILL);
     }
 
-    /// Whether, according to `through`, the node votes with a new Raft identity and the killed one does not vote any
+    /// Whether, according to `api_node`, the node votes with a new Raft identity and the killed one does not vote any
     /// more. Until then the cluster cannot survive another loss.
-    fn votes_again(&self, through: &NodeLine) -> Result<(), String> {
-        let status = status_of(through)?;
+    fn votes_again(&self, api_node: &NodeLine) -> Result<(), String> {
+        let status = status_of(api_node)?;
         let same_node = |member: &&MemberStatus| member.name == self.name;
         let members: Vec<_> = status.members.iter().filter(same_node).collect();
         match members[..] {
@@ -234,44 +234,44 @@ impl Victim {
 
 #[test]
 fn a_killed_agent_comes_back_and_adopts_its_pods() {
-    let dev = with_web(3);
-    let pods = running(&dev, 3).unwrap();
-    let (reported, alive) = (containers(&pods), processes(&pods));
-    assert!(alive.values().all(|pids| pids.len() == 1), "{alive:?}");
-    for leads in [false, true] {
+    let dev = cluster_with_web(3);
+    let pods = running_pods(&dev, 3).unwrap();
+    let (reported, live_pids) = (container_statuses(&pods), processes(&pods));
+    assert!(live_pids.values().all(|pids| pids.len() == 1), "{live_pids:?}");
+    for should_kill_leader in [false, true] {
         let nodes = dev.nodes();
         let leader = status_of(&nodes[0]).unwrap().leader;
-        let victim = nodes.iter().find(|node| (node.name == leader) == leads);
-        let other = nodes.iter().find(|node| (node.name == leader) != leads);
+        let victim = nodes.iter().find(|node| (node.name == leader) == should_kill_leader);
+        let other = nodes.iter().find(|node| (node.name == leader) != should_kill_leader);
         let (victim, other) = (victim.unwrap(), other.unwrap());
         let victim = Victim::of(victim);
         victim.kill();
-        until("the killed node votes again", VOTES_AGAIN_WITHIN, || {
+        until("the killed node votes again", REJOIN_TIMEOUT, || {
             victim.votes_again(other)
         });
-        let again = dev.node(&victim.name);
-        let ready = || ask(client(&again.api).text("/readyz")).map_err(|error| error.to_string());
-        until("it is ready again", SOON, ready);
+        let restarted = dev.node(&victim.name);
+        let ready = || block_on(client(&restarted.api).text("/readyz")).map_err(|error| error.to_string());
+        until("the node is ready again", STEP_TIMEOUT, ready);
         // A node adopts its running pods before it starts a new one, so a running new pod proves that the adoption is
         // over.
-        dev.must(&[
+        dev.kubectl_ok(&[
             "run",
             "next",
             "--image=kagero.dev/web",
             "--env=PORT=0",
-            &on(&victim.name),
+            &node_override(&victim.name),
         ]);
-        dev.must(&["wait", "pod/next", "--for=condition=Ready", "--timeout=30s"]);
-        dev.must(&["delete", "pod", "next"]);
-        let pods = running(&dev, 3).unwrap();
-        assert_eq!(containers(&pods), reported, "same containers, no restart");
-        assert_eq!(processes(&pods), alive, "same processes");
+        dev.kubectl_ok(&["wait", "pod/next", "--for=condition=Ready", "--timeout=30s"]);
+        dev.kubectl_ok(&["delete", "pod", "next"]);
+        let pods = running_pods(&dev, 3).unwrap();
+        assert_eq!(container_statuses(&pods), reported, "same containers, no restart");
+        assert_eq!(processes(&pods), live_pids, "same processes");
     }
     dev.stop();
 }
 
 /// Arguments for `kubectl run` that bind the pod to a node.
-fn on(node: &str) -> String {
+fn node_override(node: &str) -> String {
     let overrides = json!({"spec": {"nodeName": node}});
     format!("--overrides={overrides}")
 }
@@ -279,9 +279,9 @@ fn on(node: &str) -> String {
 #[test]
 fn a_pods_failure_is_described() {
     let dev = Dev::start(1, "process");
-    dev.must(&["run", "bare", "--image=any"]);
-    dev.must(&["run", "wrong", "--image=any", "--", "/does/not/exist"]);
-    dev.must(&[
+    dev.kubectl_ok(&["run", "bare", "--image=any"]);
+    dev.kubectl_ok(&["run", "wrong", "--image=any", "--", "/does/not/exist"]);
+    dev.kubectl_ok(&[
         "run",
         "brief",
         "--image=any",
@@ -290,16 +290,16 @@ fn a_pods_failure_is_described() {
         "-c",
         "echo bye; exit 3",
     ]);
-    let describe = |pod: &str, wanted: &[&str]| {
-        until(&format!("what is wrong with {pod}"), SOON, || {
-            let described = dev.must(&["describe", "pod", pod]);
+    let await_description = |pod: &str, wanted: &[&str]| {
+        until(&format!("what is wrong with {pod}"), STEP_TIMEOUT, || {
+            let described = dev.kubectl_ok(&["describe", "pod", pod]);
             let missing = wanted.iter().find(|text| !described.contains(**text));
             missing.map_or(Ok(()), |text| Err(format!("no {text:?} in {described}")))
         });
     };
-    describe("bare", &["CreateContainerConfigError", "needs a command"]);
-    describe("wrong", &["StartError", "failed to start container wrong"]);
-    describe(
+    await_description("bare", &["CreateContainerConfigError", "needs a command"]);
+    await_description("wrong", &["StartError", "failed to start container wrong"]);
+    await_description(
         "brief",
         &[
             "Exit Code:    3",
@@ -307,20 +307,20 @@ fn a_pods_failure_is_described() {
             "Back-off restarting",
         ],
     );
-    assert_eq!(dev.must(&["logs", "brief", "--previous"]), "bye\n");
+    assert_eq!(dev.kubectl_ok(&["logs", "brief", "--previous"]), "bye\n");
     let refused = dev.kubectl(&["exec", "brief", "--", "ls"]);
     let error = String::from_utf8_lossy(&refused.stderr).into_owned();
     assert!(error.contains("does not run"), "{error}");
-    dev.must(&["delete", "pod", "--all"]);
+    dev.kubectl_ok(&["delete", "pod", "--all"]);
     dev.stop();
 }
 
 #[test]
 fn a_namespace_is_deleted_with_all_that_is_in_it() {
     let dev = Dev::start(1, "process");
-    dev.must(&["create", "namespace", "other"]);
-    dev.must(&["-n", "other", "apply", "-f", &dev.manifest(&web_manifest())]);
-    dev.must(&[
+    dev.kubectl_ok(&["create", "namespace", "other"]);
+    dev.kubectl_ok(&["-n", "other", "apply", "-f", &dev.manifest(&web_manifest())]);
+    dev.kubectl_ok(&[
         "-n",
         "other",
         "create",
@@ -328,7 +328,7 @@ fn a_namespace_is_deleted_with_all_that_is_in_it() {
         "c",
         "--from-literal=k=v",
     ]);
-    dev.must(&[
+    dev.kubectl_ok(&[
         "-n",
         "other",
         "rollout",
@@ -337,10 +337,10 @@ fn a_namespace_is_deleted_with_all_that_is_in_it() {
         "--timeout=60s",
     ]);
     let pods = dev.get(&["pods", "-n", "other"]);
-    let alive = || processes(items(&pods)).into_values().flatten().count();
-    assert_eq!(alive(), 3);
-    dev.must(&["delete", "namespace", "other", "--timeout=60s"]);
-    assert_eq!(alive(), 0);
+    let process_count = || processes(items(&pods)).into_values().flatten().count();
+    assert_eq!(process_count(), 3);
+    dev.kubectl_ok(&["delete", "namespace", "other", "--timeout=60s"]);
+    assert_eq!(process_count(), 0);
     let left = dev.get(&[
         "deployments,replicasets,pods,configmaps,events",
         "-n",
@@ -357,14 +357,14 @@ struct Writer {
 }
 
 impl Writer {
-    const PERIOD: Duration = Duration::from_millis(20);
+    const INTERVAL: Duration = Duration::from_millis(20);
     const TIMEOUT: Duration = Duration::from_millis(300);
     const PATH: &'static str = "/api/v1/namespaces/default/configmaps";
 
     fn new(addresses: &[String]) -> Self {
-        let patient = |address: &String| client(address).with_deadline(Self::TIMEOUT);
+        let with_timeout = |address: &String| client(address).with_deadline(Self::TIMEOUT);
         Self {
-            clients: addresses.iter().map(patient).collect(),
+            clients: addresses.iter().map(with_timeout).collect(),
             acknowledged: Vec::new(),
         }
     }
@@ -389,7 +389,7 @@ impl Writer {
     }
 
     /// The longest time between two acknowledgements.
-    fn gap(&self) -> Duration {
+    fn longest_gap(&self) -> Duration {
         let times = self
             .acknowledged
             .windows(2)
@@ -417,30 +417,30 @@ fn no_acknowledged_write_is_lost_when_the_leader_is_killed() {
             .collect::<Vec<_>>(),
     );
     let victim = Victim::of(&leader);
-    let mut killed = None;
-    ask(async {
+    let mut killed_at = None;
+    block_on(async {
         for number in 0..WRITES {
             if number == KILL_AT {
                 victim.kill();
-                killed = Some(Instant::now());
+                killed_at = Some(Instant::now());
             }
             writer.write(number).await;
-            sleep(Writer::PERIOD).await;
+            sleep(Writer::INTERVAL).await;
         }
     });
-    let killed = killed.unwrap();
-    let again = until("the killed node votes again", VOTES_AGAIN_WITHIN, || {
-        victim.votes_again(survivors[0]).map(|()| killed.elapsed())
+    let killed_at = killed_at.unwrap();
+    let rejoin_time = until("the killed node votes again", REJOIN_TIMEOUT, || {
+        victim.votes_again(survivors[0]).map(|()| killed_at.elapsed())
     });
-    let kept = ask(client(&survivors[1].api).get(Writer::PATH)).unwrap();
-    let kept: BTreeSet<_> = items(&kept)
+    let stored = block_on(client(&survivors[1].api).get(Writer::PATH)).unwrap();
+    let stored: BTreeSet<_> = items(&stored)
         .iter()
         .map(|object| object["metadata"]["name"].as_str().unwrap())
         .collect();
     let lost: Vec<_> = writer
         .acknowledged
         .iter()
-        .filter(|(name, _)| !kept.contains(&**name))
+        .filter(|(name, _)| !stored.contains(&**name))
         .collect();
     assert!(lost.is_empty(), "acknowledged and lost: {lost:?}");
     assert!(
@@ -449,16 +449,16 @@ fn no_acknowledged_write_is_lost_when_the_leader_is_killed() {
         writer.acknowledged.len()
     );
     println!(
-        "{} of {WRITES} acknowledged, none lost, longest gap {:?}, a voter again at most {again:?} after the kill",
+        "{} of {WRITES} acknowledged, none lost, longest gap {:?}, a voter again at most {rejoin_time:?} after the kill",
         writer.acknowledged.len(),
-        writer.gap()
+        writer.longest_gap()
     );
     dev.stop();
 }
 
 #[test]
 fn a_node_that_stays_silent_loses_its_pods_to_others() {
-    let dev = with_web(3);
+    let dev = cluster_with_web(3);
     let leader = status_of(&dev.nodes()[0]).unwrap().leader;
     let follower = dev
         .nodes()
@@ -468,11 +468,11 @@ fn a_node_that_stays_silent_loses_its_pods_to_others() {
     // Suspended, not dead: its connections stay open and its pods keep running, as on a machine that is cut off.
     signal(follower.pid, Signal::STOP);
     let witness = dev.node(&leader);
-    let elsewhere = until("its pods run elsewhere", REPLACED_WITHIN, || {
-        let list = ask(client(&witness.api).get("/api/v1/namespaces/default/pods"))
+    let elsewhere = until("its pods run elsewhere", REPLACEMENT_TIMEOUT, || {
+        let list = block_on(client(&witness.api).get("/api/v1/namespaces/default/pods"))
             .map_err(|error| error.to_string())?;
-        let away = |pod: &&Value| is_running(pod) && pod["spec"]["nodeName"] != *follower.name;
-        let count = items(&list).iter().filter(away).count();
+        let runs_elsewhere = |pod: &&Value| is_running(pod) && pod["spec"]["nodeName"] != *follower.name;
+        let count = items(&list).iter().filter(runs_elsewhere).count();
         if count == 3 {
             Ok(list)
         } else {
@@ -481,29 +481,29 @@ fn a_node_that_stays_silent_loses_its_pods_to_others() {
     });
     assert!(items(&elsewhere).len() >= 3);
     signal(follower.pid, Signal::CONT);
-    until("what it still ran is gone", SOON, || running(&dev, 3));
+    until("the node's old pods are gone", STEP_TIMEOUT, || running_pods(&dev, 3));
     dev.stop();
 }
 
 #[test]
 fn the_web_manifest_runs_on_docker() {
     let dev = Dev::start(1, "docker");
-    dev.must(&["apply", "-f", "deploy/manifests/web.yaml"]);
-    dev.must(&["rollout", "status", "deployment/web", "--timeout=60s"]);
-    until("it serves", SOON, || {
-        let logs = dev.must(&["logs", "deployment/web"]);
-        let serves = logs.starts_with("listening on http://");
-        serves.then_some(()).ok_or(logs)
+    dev.kubectl_ok(&["apply", "-f", "deploy/manifests/web.yaml"]);
+    dev.kubectl_ok(&["rollout", "status", "deployment/web", "--timeout=60s"]);
+    until("the web server listens", STEP_TIMEOUT, || {
+        let logs = dev.kubectl_ok(&["logs", "deployment/web"]);
+        let is_serving = logs.starts_with("listening on http://");
+        is_serving.then_some(()).ok_or(logs)
     });
-    dev.must(&["delete", "deployment", "web"]);
-    until("no pod is left", SOON, || running(&dev, 0));
+    dev.kubectl_ok(&["delete", "deployment", "web"]);
+    until("no pod is left", STEP_TIMEOUT, || running_pods(&dev, 0));
     dev.stop();
 }
 
 /// A cluster in which a pod has read its ConfigMap and its Secret.
-fn with_settings(runtime: &str) -> Dev {
+fn cluster_with_settings(runtime: &str) -> Dev {
     let dev = Dev::start(1, runtime);
-    dev.must(&["apply", "-f", "deploy/manifests/settings.yaml"]);
+    dev.kubectl_ok(&["apply", "-f", "deploy/manifests/settings.yaml"]);
     let ended = || {
         let pod = dev.get(&["pod", "settings"]);
         if pod["status"]["phase"] == "Succeeded" {
@@ -512,36 +512,36 @@ fn with_settings(runtime: &str) -> Dev {
             Err(pod["status"].to_string())
         }
     };
-    until("the pod has run", SOON, ended);
-    let logs = dev.must(&["logs", "settings"]);
+    until("the pod has run", STEP_TIMEOUT, ended);
+    let logs = dev.kubectl_ok(&["logs", "settings"]);
     assert_eq!(logs, "hello\ntoken has 9 letters\nhello from a file\n9\n");
-    dev.must(&["delete", "-f", "deploy/manifests/settings.yaml"]);
+    dev.kubectl_ok(&["delete", "-f", "deploy/manifests/settings.yaml"]);
     dev
 }
 
 #[test]
 fn settings_reach_a_pod_as_environment_and_files() {
-    with_settings("process").stop();
+    cluster_with_settings("process").stop();
 }
 
 #[test]
 fn settings_reach_a_pod_on_docker_and_an_absent_image_is_reported() {
     busybox_image();
-    let dev = with_settings("docker");
-    dev.must(&["run", "absent", "--image=registry.invalid/absent:1"]);
-    until("its image is said to be absent", SOON, || {
-        let described = dev.must(&["describe", "pod", "absent"]);
+    let dev = cluster_with_settings("docker");
+    dev.kubectl_ok(&["run", "absent", "--image=registry.invalid/absent:1"]);
+    until("the failed pull is reported", STEP_TIMEOUT, || {
+        let described = dev.kubectl_ok(&["describe", "pod", "absent"]);
         let reported = described.contains("Failed to pull image \"registry.invalid/absent:1\"");
         reported.then_some(()).ok_or(described)
     });
-    dev.must(&["delete", "pod", "absent"]);
+    dev.kubectl_ok(&["delete", "pod", "absent"]);
     dev.stop();
 }
 
 #[test]
 fn bad_input_is_refused_and_disturbs_nothing() {
-    let dev = with_web(1);
-    let refused = |manifest: &str, reason: &str| {
+    let dev = cluster_with_web(1);
+    let assert_refused = |manifest: &str, reason: &str| {
         let output = dev.kubectl(&["apply", "-f", &dev.manifest(manifest)]);
         let error = String::from_utf8_lossy(&output.stderr).into_owned();
         assert!(
@@ -549,20 +549,20 @@ fn bad_input_is_refused_and_disturbs_nothing() {
             "{error}"
         );
     };
-    refused(
+    assert_refused(
         &web_manifest().replace("replicas: 3", "replica: 3"),
         "replica",
     );
-    refused(
+    assert_refused(
         &web_manifest().replace("replicas: 3", "replicas: three"),
         "replicas",
     );
-    refused(
+    assert_refused(
         &web_manifest().replace("name: web\n  labels", "name: Not_A_Name\n  labels"),
         "Not_A_Name",
     );
     let missing = dev.kubectl(&["get", "pod", "nobody"]);
     assert!(String::from_utf8_lossy(&missing.stderr).contains("NotFound"));
-    until("the pods run on", SOON, || running(&dev, 3));
+    until("the pods run on", STEP_TIMEOUT, || running_pods(&dev, 3));
     dev.stop();
 }

@@ -15,28 +15,28 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 use tokio::time::Instant;
 
-use dev::{FORMED_WITHIN, KAGERO, SOON, exists, signal, until};
+use dev::{FORMATION_TIMEOUT, KAGERO, STEP_TIMEOUT, exists, signal, until};
 
 /// Time limit for the whole demo: forming the cluster, deploying, the failure detector's 15 s, and the return of the
 /// node.
-const PLAYED_WITHIN_SECONDS: &str = "150";
+const DEMO_TIMEOUT_SECONDS: &str = "150";
 /// Maximum time to clean up after a signal, with a dozen pods.
-const CLEANED_WITHIN: Duration = Duration::from_secs(30);
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A container that the engine was creating is listed within this time.
-const APPEARED_WITHIN: Duration = Duration::from_secs(3);
+const LISTING_DELAY: Duration = Duration::from_secs(3);
 
 /// The id of the user `nobody`, who has no privileges.
 const NOBODY: u32 = 65_534;
 
 /// Runs the program with a runtime directory of its own, in memory, so that leftovers are visible.
-struct Stage {
+struct Fixture {
     runtime: TempDir,
     /// A directory with a copy of the program. It is set if the program runs as a non-root user with access to Docker.
     home: Option<TempDir>,
 }
 
-impl Stage {
+impl Fixture {
     fn new() -> Self {
         let runtime = std::env::var("XDG_RUNTIME_DIR").unwrap_or_else(|_| "/dev/shm".into());
         Self {
@@ -61,10 +61,10 @@ impl Stage {
 
     fn command(&self, name: &str) -> Command {
         let mut command = Command::new(KAGERO);
-        if let Some(own) = &self.home {
+        if let Some(home) = &self.home {
             let docker = fs::metadata("/var/run/docker.sock").unwrap().gid();
-            command = Command::new(own.path().join("kagero"));
-            command.uid(NOBODY).gid(docker).current_dir(own);
+            command = Command::new(home.path().join("kagero"));
+            command.uid(NOBODY).gid(docker).current_dir(home);
         }
         command
             .arg(name)
@@ -86,8 +86,8 @@ impl Stage {
             .stderr(Stdio::null())
             .spawn()
             .unwrap();
-        until("containers come", FORMED_WITHIN, || {
-            let containers = self.containers();
+        until("containers are created", FORMATION_TIMEOUT, || {
+            let containers = self.container_count();
             (containers >= at_least)
                 .then_some(())
                 .ok_or_else(|| format!("{containers} of {at_least}"))
@@ -96,12 +96,12 @@ impl Stage {
     }
 
     /// Number of containers of its nodes.
-    fn containers(&self) -> usize {
-        let place = self.runtime.path().to_str().unwrap().to_owned();
-        let scopes = containers();
+    fn container_count(&self) -> usize {
+        let runtime_dir = self.runtime.path().to_str().unwrap().to_owned();
+        let scopes = container_scopes();
         scopes
             .lines()
-            .filter(|scope| scope.contains(&place))
+            .filter(|scope| scope.contains(&runtime_dir))
             .count()
     }
 
@@ -109,12 +109,12 @@ impl Stage {
     fn assert_empty(self) {
         let left: Vec<_> = fs::read_dir(self.runtime.path()).unwrap().collect();
         assert!(left.is_empty(), "{left:?}");
-        assert_eq!(self.containers(), 0);
+        assert_eq!(self.container_count(), 0);
     }
 }
 
 /// The scope labels of all nodes' containers at this engine.
-fn containers() -> String {
+fn container_scopes() -> String {
     let format = "{{.Label \"kagero.dev/scope\"}}";
     let listed = Command::new("docker")
         .args(["ps", "--all", "--format", format])
@@ -137,15 +137,15 @@ fn children(pid: u32) -> Vec<u32> {
 }
 
 /// Runs the demo and checks its report, and that no container stays at Docker.
-fn plays(stage: Stage, runtime: &str) {
-    let output = stage
+fn assert_demo_succeeds(fixture: Fixture, runtime: &str) {
+    let output = fixture
         .demo(&[
             "--pods",
             "12",
             "--runtime",
             runtime,
             "--deadline",
-            PLAYED_WITHIN_SECONDS,
+            DEMO_TIMEOUT_SECONDS,
         ])
         .output()
         .unwrap();
@@ -181,38 +181,38 @@ fn plays(stage: Stage, runtime: &str) {
     }
     assert!(
         !progress.contains('\r') && !progress.contains('\u{1b}'),
-        "no terminal, no redrawing"
+        "progress must not be redrawn without a terminal"
     );
     println!("{report}");
-    stage.assert_empty();
+    fixture.assert_empty();
 }
 
 #[test]
 fn demo_runs_on_processes() {
-    plays(Stage::new(), "process");
+    assert_demo_succeeds(Fixture::new(), "process");
 }
 
 #[test]
 fn demo_runs_without_an_engine() {
-    plays(Stage::new(), "kagero");
+    assert_demo_succeeds(Fixture::new(), "kagero");
 }
 
 #[test]
 fn demo_runs_on_docker() {
-    plays(Stage::new(), "docker");
+    assert_demo_succeeds(Fixture::new(), "docker");
 }
 
 #[test]
 fn a_user_of_docker_gets_pages_and_names_from_dev_and_leaves_nothing() {
-    for (end, code) in [(Signal::INT, Some(0)), (Signal::KILL, None)] {
-        let stage = Stage::without_root();
-        let files = stage.home.as_ref().unwrap().path();
+    for (stop_signal, code) in [(Signal::INT, Some(0)), (Signal::KILL, None)] {
+        let fixture = Fixture::without_root();
+        let files = fixture.home.as_ref().unwrap().path();
         let (kubeconfig, log) = (files.join("config"), files.join("log"));
-        let mut dev = stage.command("dev");
+        let mut dev = fixture.command("dev");
         dev.args(["--nodes", "1", "--kubeconfig", "config"]);
         let mut dev = dev.stderr(fs::File::create(&log).unwrap()).spawn().unwrap();
         let printed = || fs::read_to_string(&log).unwrap();
-        until("dev is ready", FORMED_WITHIN, || {
+        until("dev is ready", FORMATION_TIMEOUT, || {
             printed()
                 .contains("n1 leads")
                 .then_some(())
@@ -231,15 +231,15 @@ fn a_user_of_docker_gets_pages_and_names_from_dev_and_leaves_nothing() {
             .status();
         assert!(applied.unwrap().success());
         let script = "curl -sSf -m 1 http://localhost/ && busybox nslookup site.default.svc.cluster.local 10.43.0.10";
-        until("the page and its name are there", SOON, || {
+        until("the page and its name are there", STEP_TIMEOUT, || {
             let output = Command::new("sh").args(["-c", script]).output().unwrap();
             let is_page = output.status.success() && output.stdout.starts_with(b"site-");
             is_page.then_some(()).ok_or_else(|| format!("{output:?}"))
         });
-        signal(dev.id(), end);
+        signal(dev.id(), stop_signal);
         assert_eq!(dev.wait().unwrap().code(), code, "{}", printed());
-        until("the cluster is removed", CLEANED_WITHIN, || {
-            let files = fs::read_dir(stage.runtime.path()).unwrap().count();
+        until("the cluster is removed", CLEANUP_TIMEOUT, || {
+            let files = fs::read_dir(fixture.runtime.path()).unwrap().count();
             let script =
                 "docker ps --all --no-trunc | grep kagero-helper-; ip address | grep -F 10.42.0.1/";
             let left = Command::new("sh").args(["-c", script]).output().unwrap();
@@ -248,20 +248,20 @@ fn a_user_of_docker_gets_pages_and_names_from_dev_and_leaves_nothing() {
                 .then_some(())
                 .ok_or_else(|| format!("{left:?} {}", printed()))
         });
-        stage.assert_empty();
+        fixture.assert_empty();
     }
 }
 
 #[test]
-fn a_signal_ends_it_and_leaves_nothing() {
-    let stage = Stage::new();
-    let mut demo = stage
+fn a_signal_ends_the_demo_and_leaves_nothing() {
+    let fixture = Fixture::new();
+    let mut demo = fixture
         .demo(&["--pods", "12", "--runtime", "process"])
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         .spawn()
         .unwrap();
-    let nodes = until("nodes run", FORMED_WITHIN, || {
+    let nodes = until("nodes run", FORMATION_TIMEOUT, || {
         let nodes = children(demo.id());
         if nodes.len() == 3 {
             Ok(nodes)
@@ -270,26 +270,26 @@ fn a_signal_ends_it_and_leaves_nothing() {
         }
     });
     signal(demo.id(), Signal::INT);
-    let status = until("it ends", CLEANED_WITHIN, || {
+    let status = until("the demo ends", CLEANUP_TIMEOUT, || {
         demo.try_wait()
             .unwrap()
-            .ok_or_else(|| "it still runs".to_owned())
+            .ok_or_else(|| "the demo still runs".to_owned())
     });
     assert_eq!(status.code(), Some(1));
     for node in nodes {
         assert!(!exists(node), "a node still runs");
     }
-    stage.assert_empty();
+    fixture.assert_empty();
 }
 
 /// No registry has this image, and the failure comes quickly: no process listens on port 1 of loopback.
 #[test]
 fn an_unavailable_image_ends_the_demo_early() {
-    const GIVEN_UP_WITHIN: Duration = Duration::from_secs(100);
-    let stage = Stage::new();
-    let begun = Instant::now();
+    const GIVE_UP_TIMEOUT: Duration = Duration::from_secs(100);
+    let fixture = Fixture::new();
+    let started_at = Instant::now();
     let image = ["--image", "127.0.0.1:1/none:1", "--runtime", "docker"];
-    let output = stage
+    let output = fixture
         .demo(&[&["--pods", "3"], &image[..]].concat())
         .output()
         .unwrap();
@@ -302,62 +302,62 @@ fn an_unavailable_image_ends_the_demo_early() {
     ] {
         assert!(progress.contains(part), "{part} is missing in:\n{progress}");
     }
-    assert!(begun.elapsed() < GIVEN_UP_WITHIN, "{:?}", begun.elapsed());
-    stage.assert_empty();
+    assert!(started_at.elapsed() < GIVE_UP_TIMEOUT, "{:?}", started_at.elapsed());
+    fixture.assert_empty();
 }
 
 /// The engine does not list a container while it creates it, so each run ends while some are being created.
 #[test]
-fn stopping_it_at_any_point_leaves_nothing_in_docker() {
-    for begun in [1, 4, 9, 16] {
-        let stage = Stage::new();
-        let mut demo = stage.demo_with_containers("12", begun);
+fn stopping_the_demo_at_any_point_leaves_nothing_in_docker() {
+    for count in [1, 4, 9, 16] {
+        let fixture = Fixture::new();
+        let mut demo = fixture.demo_with_containers("12", count);
         signal(demo.id(), Signal::INT);
-        let status = until("it ends", CLEANED_WITHIN, || {
+        let status = until("the demo ends", CLEANUP_TIMEOUT, || {
             demo.try_wait()
                 .unwrap()
-                .ok_or_else(|| "it still runs".to_owned())
+                .ok_or_else(|| "the demo still runs".to_owned())
         });
-        assert_eq!(status.code(), Some(1), "after {begun} containers");
+        assert_eq!(status.code(), Some(1), "after {count} containers");
         // Containers that were being created would appear within moments, if the demo had not waited for them.
-        let settled = Instant::now() + APPEARED_WITHIN;
-        until("what was under way came", SOON, || {
-            assert_eq!(stage.containers(), 0, "after {begun} containers");
-            (Instant::now() > settled)
+        let settled_at = Instant::now() + LISTING_DELAY;
+        until("late containers had time to appear", STEP_TIMEOUT, || {
+            assert_eq!(fixture.container_count(), 0, "after {count} containers");
+            (Instant::now() > settled_at)
                 .then_some(())
                 .ok_or_else(String::new)
         });
-        stage.assert_empty();
+        fixture.assert_empty();
     }
 }
 
 #[test]
 fn the_next_start_removes_what_a_killed_demo_left() {
-    let stage = Stage::new();
-    let mut killed = stage.demo_with_containers("6", 4);
+    let fixture = Fixture::new();
+    let mut killed = fixture.demo_with_containers("6", 4);
     killed.kill().unwrap();
     killed.wait().unwrap();
-    assert_ne!(stage.containers(), 0, "nobody was left to remove them");
-    let next = stage
+    assert_ne!(fixture.container_count(), 0, "a killed demo leaves its containers");
+    let next = fixture
         .demo(&["--pods", "1", "--runtime", "process", "--deadline", "20"])
         .output()
         .unwrap();
     let progress = String::from_utf8(next.stderr).unwrap();
     let expected_line = "removed what a killed cluster left: ";
     assert_eq!(progress.matches(expected_line).count(), 1, "{progress}");
-    stage.assert_empty();
+    fixture.assert_empty();
 }
 
 #[test]
 fn a_demo_that_times_out_fails_and_leaves_nothing() {
-    let stage = Stage::new();
-    let output = stage
+    let fixture = Fixture::new();
+    let output = fixture
         .demo(&["--pods", "3", "--runtime", "process", "--deadline", "2"])
         .output()
         .unwrap();
     let progress = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.code(), Some(1), "{progress}");
-    assert!(output.stdout.is_empty(), "no report of what was not seen");
+    assert!(output.stdout.is_empty(), "a failed demo must print no report");
     assert!(progress.contains("error: "), "{progress}");
-    stage.assert_empty();
+    fixture.assert_empty();
 }

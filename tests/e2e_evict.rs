@@ -15,71 +15,71 @@ use kagero::env::clock::{Clock, SystemClock};
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
-use dev::{FORMED_WITHIN, SOON, ask, client, is_running, status_of, until};
+use dev::{FORMATION_TIMEOUT, STEP_TIMEOUT, block_on, client, is_running, status_of, until};
 use machines::{Machines, free_addresses};
 
 /// The time between notice and termination: the shortest that clouds give.
-const NOTICE: Duration = Duration::from_secs(30);
+const NOTICE_PERIOD: Duration = Duration::from_secs(30);
 /// Maximum time of a leadership transfer with a debug build on a busy machine. An election by timeout takes longer.
 const HAND_OVER_MAX: Duration = Duration::from_millis(450);
 /// How often to check for a new leader.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Starts four nodes, of which three vote, and three web servers; returns the leader's name too.
-fn four() -> (Machines, String) {
+fn start_four_nodes() -> (Machines, String) {
     let listens: [String; 4] = free_addresses();
     let mut machines = Machines::new(&listens[..3]);
     for (name, listen) in ["n1", "n2", "n3", "n4"].into_iter().zip(&listens) {
         machines.start(name, listen, &[]);
     }
-    let leader = until("three vote, one stands by", FORMED_WITHIN, || {
+    let leader = until("three vote, one stands by", FORMATION_TIMEOUT, || {
         let status = status_of(&machines.get("n1").line())?;
         let standby = status.members.iter().filter(|m| m.role == "learner");
-        let whole = status.members.len() == 4 && standby.count() == 1;
-        whole
+        let is_complete = status.members.len() == 4 && standby.count() == 1;
+        is_complete
             .then_some(status.leader)
             .ok_or_else(|| format!("{:?}", status.members))
     });
     machines.must("n1", &["apply", "-f", "deploy/manifests/web.yaml"]);
-    until("pods run", SOON, || ready(&machines, "n1", ""));
+    until("pods run", STEP_TIMEOUT, || check_pods_ready(&machines, "n1", ""));
     (machines, leader)
 }
 
 /// Checks that three pods are ready, and none of them runs on this node.
-fn ready(machines: &Machines, through: &str, not_on: &str) -> Result<(), String> {
-    let pods = machines.list(through, &["pods"]);
-    let elsewhere = |pod: &&Value| is_running(pod) && pod["spec"]["nodeName"] != not_on;
+fn check_pods_ready(machines: &Machines, api_node: &str, excluded: &str) -> Result<(), String> {
+    let pods = machines.list(api_node, &["pods"]);
+    let elsewhere = |pod: &&Value| is_running(pod) && pod["spec"]["nodeName"] != excluded;
     let count = pods.iter().filter(elsewhere).count();
-    let missing = || format!("{count} of {} run elsewhere than on {not_on:?}", pods.len());
+    let missing = || format!("{count} of {} run elsewhere than on {excluded:?}", pods.len());
     (count == 3).then_some(()).ok_or_else(missing)
 }
 
 /// A node other than this one.
-fn other_node<'a>(machines: &'a Machines, than: &str) -> &'a str {
+fn other_node<'a>(machines: &'a Machines, excluded: &str) -> &'a str {
     let mut names = machines.all.iter().map(|machine| machine.name.as_str());
-    names.find(|name| *name != than).unwrap()
+    names.find(|name| *name != excluded).unwrap()
 }
 
 /// A Raft metric of a node; 0 if it is missing, because nothing was counted yet.
-async fn figure(api: &str, name: &str) -> u64 {
+async fn metric(api: &str, name: &str) -> u64 {
     let text = client(api).text("/metrics").await.unwrap();
     let line = text.lines().find_map(|line| line.strip_prefix(name));
     line.map_or(0, |count| count.trim().parse().unwrap())
 }
 
 /// How often these nodes noticed that there is no leader.
-fn missed(apis: &[String]) -> u64 {
+fn pre_vote_count(apis: &[String]) -> u64 {
     let event = r#"kagero_raft_events_total{event="pre_vote"}"#;
-    let counts = apis.iter().map(|api| ask(figure(api, event)));
+    let counts = apis.iter().map(|api| block_on(metric(api, event)));
     counts.sum()
 }
 
 /// Waits until one of these nodes reports that it leads; returns the time.
-async fn leads(apis: &[String]) -> Timestamp {
-    let deadline = Instant::now() + SOON;
+async fn wait_for_leader(apis: &[String]) -> Timestamp {
+    let deadline = Instant::now() + STEP_TIMEOUT;
     loop {
         for api in apis {
-            if figure(api, "kagero_raft_is_leader").await == 1 {
+            if metric(api, "kagero_raft_is_leader").await == 1 {
                 return SystemClock::new().wall();
             }
         }
@@ -89,68 +89,68 @@ async fn leads(apis: &[String]) -> Timestamp {
 }
 
 /// The API addresses of all nodes except this one.
-fn others(machines: &Machines, than: &str) -> Vec<String> {
-    let others = machines.all.iter().filter(|machine| machine.name != than);
+fn other_apis(machines: &Machines, excluded: &str) -> Vec<String> {
+    let others = machines.all.iter().filter(|machine| machine.name != excluded);
     others.map(|machine| machine.api.clone()).collect()
 }
 
 #[test]
 fn a_leader_with_notice_is_replaced_before_its_machine_goes() {
-    let (mut machines, doomed) = four();
-    let through = other_node(&machines, &doomed).to_owned();
-    let api = machines.get(&through).api.clone();
+    let (mut machines, victim) = start_four_nodes();
+    let api_node = other_node(&machines, &victim).to_owned();
+    let api = machines.get(&api_node).api.clone();
     let (code, out, err) = machines.kagero(&["evict", "nobody", "--api", &api]);
     assert_eq!((code, out.as_str()), (1, ""), "{err}");
     assert!(err.contains(r#"no node "nobody""#), "{err}");
 
-    let survivors = others(&machines, &doomed);
-    let before = missed(&survivors);
-    let began = Instant::now();
-    let evict = ["evict", &doomed, "--in", "30s", "-o", "json", "--api", &api];
-    let (seen, evicted) = std::thread::scope(|scope| {
-        let watching = scope.spawn(|| ask(leads(&survivors)));
+    let survivors = other_apis(&machines, &victim);
+    let pre_votes_before = pre_vote_count(&survivors);
+    let started_at = Instant::now();
+    let evict = ["evict", &victim, "--in", "30s", "-o", "json", "--api", &api];
+    let (elected_at, evicted) = std::thread::scope(|scope| {
+        let watching = scope.spawn(|| block_on(wait_for_leader(&survivors)));
         let (code, out, err) = machines.kagero(&evict);
         assert_eq!(code, 0, "{err}");
         let evicted: Value = serde_json::from_str(&out).unwrap();
         (watching.join().unwrap(), evicted)
     });
     let since: Timestamp = evicted["since"].as_str().unwrap().parse().unwrap();
-    let took = Duration::try_from(seen.duration_since(since)).unwrap();
+    let took = Duration::try_from(elected_at.duration_since(since)).unwrap();
     println!("another leader {took:?} after the announcement");
     assert!(
         took < HAND_OVER_MAX,
         "the leadership transfer took {took:?}"
     );
 
-    until("pods run elsewhere", SOON, || {
-        ready(&machines, &through, &doomed)
+    until("pods run elsewhere", STEP_TIMEOUT, || {
+        check_pods_ready(&machines, &api_node, &victim)
     });
-    println!("pods run elsewhere {:?} after it", began.elapsed());
-    until("three others vote", SOON, || {
-        let status = status_of(&machines.get(&through).line())?;
+    println!("pods run elsewhere {:?} after it", started_at.elapsed());
+    until("three others vote", STEP_TIMEOUT, || {
+        let status = status_of(&machines.get(&api_node).line())?;
         let has_vote = |role: &str| matches!(role, "leader" | "voter");
         let mut voters = status.members.iter().filter(|m| has_vote(&m.role));
-        let doomed_votes = voters.clone().any(|member| member.name == doomed);
-        let whole = voters.by_ref().count() == 3 && !doomed_votes;
-        whole
+        let is_victim_voter = voters.clone().any(|member| member.name == victim);
+        let is_complete = voters.by_ref().count() == 3 && !is_victim_voter;
+        is_complete
             .then_some(())
             .ok_or_else(|| format!("{:?}", status.members))
     });
-    println!("three others vote {:?} after it", began.elapsed());
-    assert!(began.elapsed() < NOTICE, "the machine is gone by then");
-    let node = machines.must(&through, &["get", "node", &doomed]);
+    println!("three others vote {:?} after it", started_at.elapsed());
+    assert!(started_at.elapsed() < NOTICE_PERIOD, "the eviction outlasted the notice");
+    let node = machines.must(&api_node, &["get", "node", &victim]);
     assert!(node.contains("SchedulingDisabled"), "{node}");
 
-    machines.lose(&doomed, &machines.list(&through, &["pods"]));
-    assert_eq!(missed(&survivors), before, "nobody missed the leader");
-    ready(&machines, &through, &doomed).unwrap();
-    machines.must(&through, &["delete", "deployment", "web"]);
-    until("no pod is left", SOON, || {
-        let left = machines.list(&through, &["pods"]);
-        let here = left
+    machines.lose(&victim, &machines.list(&api_node, &["pods"]));
+    assert_eq!(pre_vote_count(&survivors), pre_votes_before, "no node may start an election");
+    check_pods_ready(&machines, &api_node, &victim).unwrap();
+    machines.must(&api_node, &["delete", "deployment", "web"]);
+    until("no pod is left", STEP_TIMEOUT, || {
+        let left = machines.list(&api_node, &["pods"]);
+        let on_survivors = left
             .iter()
-            .filter(|pod| pod["spec"]["nodeName"] != doomed.as_str());
-        let count = here.count();
+            .filter(|pod| pod["spec"]["nodeName"] != victim.as_str());
+        let count = on_survivors.count();
         (count == 0)
             .then_some(())
             .ok_or_else(|| format!("{count} are left"))
@@ -159,24 +159,24 @@ fn a_leader_with_notice_is_replaced_before_its_machine_goes() {
 
 #[test]
 fn a_leader_transfers_its_leadership_on_sigterm() {
-    let (mut machines, leader) = four();
-    let survivors = others(&machines, &leader);
-    let before = missed(&survivors);
-    let asked = SystemClock::new().wall();
-    let (code, seen) = std::thread::scope(|scope| {
-        let watching = scope.spawn(|| ask(leads(&survivors)));
+    let (mut machines, leader) = start_four_nodes();
+    let survivors = other_apis(&machines, &leader);
+    let pre_votes_before = pre_vote_count(&survivors);
+    let stopped_at = SystemClock::new().wall();
+    let (code, elected_at) = std::thread::scope(|scope| {
+        let watching = scope.spawn(|| block_on(wait_for_leader(&survivors)));
         (machines.stop(&leader), watching.join().unwrap())
     });
-    let took = Duration::try_from(seen.duration_since(asked)).unwrap();
+    let took = Duration::try_from(elected_at.duration_since(stopped_at)).unwrap();
     println!("another leader {took:?} after SIGTERM");
     assert_eq!(code, Some(0));
     assert!(
         took < HAND_OVER_MAX,
         "the leadership transfer took {took:?}"
     );
-    assert_eq!(missed(&survivors), before, "nobody missed the leader");
-    let through = other_node(&machines, &leader);
-    machines.must(through, &["delete", "deployment", "web"]);
+    assert_eq!(pre_vote_count(&survivors), pre_votes_before, "no node may start an election");
+    let api_node = other_node(&machines, &leader);
+    machines.must(api_node, &["delete", "deployment", "web"]);
 }
 
 /// A database of one pod, which adds a line to its file at each start. The volume moves with the pod.
@@ -209,7 +209,7 @@ fn a_volume_follows_its_pod_from_a_machine_with_notice() {
     for (name, listen) in ["n1", "n2", "n3"].into_iter().zip(&listens) {
         machines.start(name, listen, &["--snapshots", &url]);
     }
-    until("three vote", FORMED_WITHIN, || {
+    until("three vote", FORMATION_TIMEOUT, || {
         let status = status_of(&machines.get("n1").line())?;
         let voters = status.members.iter().filter(|m| m.role != "learner");
         (voters.count() == 3)
@@ -220,45 +220,45 @@ fn a_volume_follows_its_pod_from_a_machine_with_notice() {
     std::fs::write(&manifest, DATABASE).unwrap();
     machines.must("n1", &["apply", "-f", manifest.to_str().unwrap()]);
     // Returns the pod's node, once the pod has found this number of lines in its file.
-    let runs = |through: &str, lines: &str, not_on: &str| {
-        let pods = machines.list(through, &["pods"]);
+    let database_node = |api_node: &str, lines: &str, excluded: &str| {
+        let pods = machines.list(api_node, &["pods"]);
         let pod = pods.iter().find(|pod| is_running(pod)).ok_or_else(|| {
-            let events = machines.must(through, &["get", "events", "--sort-by=.lastTimestamp"]);
+            let events = machines.must(api_node, &["get", "events", "--sort-by=.lastTimestamp"]);
             format!("no pod runs\n{events}")
         })?;
         let node = pod["spec"]["nodeName"].as_str().unwrap().to_owned();
-        let found = machines.kubectl(through, &["logs", "db-0"]).stdout;
+        let found = machines.kubectl(api_node, &["logs", "db-0"]).stdout;
         let found = String::from_utf8(found).unwrap();
-        let is_there = found.trim() == lines && node != not_on;
+        let is_there = found.trim() == lines && node != excluded;
         is_there
             .then_some(node)
             .ok_or_else(|| format!("{found:?} lines"))
     };
-    let doomed = until("the database runs", SOON, || runs("n1", "1", ""));
-    let through = other_node(&machines, &doomed).to_owned();
-    let api = machines.get(&through).api.clone();
-    let began = Instant::now();
-    let (code, _, errors) = machines.kagero(&["evict", &doomed, "--in", "30s", "--api", &api]);
+    let victim = until("the database runs", STEP_TIMEOUT, || database_node("n1", "1", ""));
+    let api_node = other_node(&machines, &victim).to_owned();
+    let api = machines.get(&api_node).api.clone();
+    let started_at = Instant::now();
+    let (code, _, errors) = machines.kagero(&["evict", &victim, "--in", "30s", "--api", &api]);
     assert_eq!(code, 0, "{errors}");
-    until("it runs elsewhere, with its data", SOON, || {
-        runs(&through, "2", &doomed)
+    until("the database runs elsewhere, with its data", STEP_TIMEOUT, || {
+        database_node(&api_node, "2", &victim)
     });
     println!(
         "it runs elsewhere {:?} after the announcement",
-        began.elapsed()
+        started_at.elapsed()
     );
-    let claim = machines.must(&through, &["get", "pvc", "data-db-0", "-o", "yaml"]);
+    let claim = machines.must(&api_node, &["get", "pvc", "data-db-0", "-o", "yaml"]);
     assert!(!claim.contains("kagero.dev/restore"), "{claim}");
-    until("the old copy is removed", SOON, || {
-        let folders = machines.folders(&doomed);
+    until("the old copy is removed", STEP_TIMEOUT, || {
+        let folders = machines.folders(&victim);
         folders
             .is_empty()
             .then_some(())
             .ok_or(format!("{folders:?}"))
     });
-    machines.must(&through, &["delete", "statefulset", "db"]);
-    until("no pod is left", SOON, || {
-        let count = machines.list(&through, &["pods"]).len();
+    machines.must(&api_node, &["delete", "statefulset", "db"]);
+    until("no pod is left", STEP_TIMEOUT, || {
+        let count = machines.list(&api_node, &["pods"]).len();
         (count == 0)
             .then_some(())
             .ok_or(format!("{count} are left"))

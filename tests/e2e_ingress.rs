@@ -23,7 +23,7 @@ use tempfile::NamedTempFile;
 
 /// Time limit for forming a cluster and an order with two challenges. Pebble also rejects a few requests on purpose, to
 /// test clients' retries.
-const ISSUED_WITHIN: Duration = Duration::from_secs(120);
+const ISSUE_TIMEOUT: Duration = Duration::from_secs(120);
 const HOST: &str = "web.example.com";
 
 /// Two nodes with the same ACME server, and Pebble.
@@ -50,20 +50,20 @@ impl Cluster {
             second_http,
             second_https,
         ] = free_addresses();
-        let places = [a, b, c, d].map(|place| place.parse().unwrap());
-        let pebble = Pebble::start(places, second_http.parse().unwrap(), |program| {
+        let addresses = [a, b, c, d].map(|address| address.parse().unwrap());
+        let pebble = Pebble::start(addresses, second_http.parse().unwrap(), |program| {
             Command::new(program)
         });
         let mut machines = Machines::new(std::slice::from_ref(&first));
         machines.variables = vec![("SSL_CERT_FILE".to_owned(), pebble.own_authority())];
-        for (name, listen, places) in [
+        for (name, listen, addresses) in [
             ("n1", &first, format!("{http},{https}")),
             ("n2", &second, format!("{second_http},{second_https}")),
         ] {
             let email = "me@example.com";
             let acme = ["--acme-email", email, "--acme-server", &pebble.directory];
-            let more = ["--voters", "1", "--ingress", &places];
-            machines.start(name, listen, &[acme, more].concat());
+            let node_flags = ["--voters", "1", "--ingress", &addresses];
+            machines.start(name, listen, &[acme, node_flags].concat());
         }
         Self {
             machines,
@@ -73,7 +73,7 @@ impl Cluster {
     }
 
     /// Creates an Ingress for a host, whose certificate shall be in the Secret of the same name.
-    fn publish(&self, name: &str, host: &str) {
+    fn create_ingress(&self, name: &str, host: &str) {
         let backend = json!({"service": {"name": name, "port": {"number": 80}}});
         let tls = json!([{"hosts": [host], "secretName": name}]);
         let paths = json!([{"path": "/", "pathType": "Prefix", "backend": backend}]);
@@ -84,7 +84,7 @@ impl Cluster {
         let file = NamedTempFile::new().unwrap();
         fs::write(&file, ingress.to_string()).unwrap();
         let apply = ["apply", "-f", file.path().to_str().unwrap()];
-        until("an Ingress is taken", ISSUED_WITHIN, || {
+        until("the Ingress is accepted", ISSUE_TIMEOUT, || {
             let applied = self.machines.kubectl("n1", &apply);
             let errors = String::from_utf8_lossy(&applied.stderr).into_owned();
             applied.status.success().then_some(()).ok_or(errors)
@@ -93,8 +93,8 @@ impl Cluster {
 
     /// Requests the page from each node, as a client that trusts Pebble. Each result ends with the certificates that
     /// the client received. An error explains why a certificate is not trusted.
-    fn ask_all(&self) -> Result<Vec<String>, String> {
-        let page = |place: &String| {
+    fn fetch_from_all_nodes(&self) -> Result<Vec<String>, String> {
+        let page = |address: &String| {
             let mut curl = Command::new("curl");
             curl.args([
                 "-sS",
@@ -107,7 +107,7 @@ impl Cluster {
             ]);
             curl.args([
                 "--connect-to",
-                &format!("::{place}"),
+                &format!("::{address}"),
                 &format!("https://{HOST}/"),
             ]);
             let output = curl.output().unwrap();
@@ -124,10 +124,10 @@ impl Cluster {
 fn a_host_gets_a_certificate_that_clients_trust_and_a_new_one_in_time() {
     let cluster = Cluster::start();
     let machines = &cluster.machines;
-    cluster.publish("refused", REFUSED_HOST);
-    cluster.publish("web", HOST);
-    let first = until("clients trust the host", ISSUED_WITHIN, || {
-        cluster.ask_all()
+    cluster.create_ingress("refused", REFUSED_HOST);
+    cluster.create_ingress("web", HOST);
+    let first = until("clients trust the host", ISSUE_TIMEOUT, || {
+        cluster.fetch_from_all_nodes()
     });
     for page in &first {
         assert!(page.contains("there is no Service default/web"), "{page}");
@@ -136,12 +136,12 @@ fn a_host_gets_a_certificate_that_clients_trust_and_a_new_one_in_time() {
     let challenges = ["configmap", "kagero-acme-challenges"];
     let system = ["-n", "kube-system", "get"];
     let tokens = machines.must("n2", &[&system[..], &challenges].concat());
-    assert!(tokens.contains(" 0 "), "none is left: {tokens}");
+    assert!(tokens.contains(" 0 "), "challenges are left: {tokens}");
 
-    let due = "kagero.dev/renew-certificate-at=2020-01-01T00:00:00Z";
-    machines.must("n1", &["annotate", "secret", "web", "--overwrite", due]);
-    until("both nodes have a new certificate", ISSUED_WITHIN, || {
-        let pages = cluster.ask_all().unwrap();
+    let renew_annotation = "kagero.dev/renew-certificate-at=2020-01-01T00:00:00Z";
+    machines.must("n1", &["annotate", "secret", "web", "--overwrite", renew_annotation]);
+    until("both nodes have a new certificate", ISSUE_TIMEOUT, || {
+        let pages = cluster.fetch_from_all_nodes().unwrap();
         let is_new = pages.iter().all(|page| !first.contains(page));
         is_new.then_some(()).ok_or_else(|| machines.log("n1"))
     });
@@ -149,5 +149,5 @@ fn a_host_gets_a_certificate_that_clients_trust_and_a_new_one_in_time() {
     let events = machines.must("n1", &["get", "events"]);
     assert!(events.contains("CertificateIssued"), "{events}");
     assert!(events.contains("The next attempt is in 2 min"), "{events}");
-    assert!(!events.contains("is in 4 min"), "too early: {events}");
+    assert!(!events.contains("is in 4 min"), "retried too early: {events}");
 }

@@ -30,7 +30,7 @@ mod workloads;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use dev::{FORMED_WITHIN, SOON, until};
+use dev::{FORMATION_TIMEOUT, STEP_TIMEOUT, until};
 use network_lab::{IMAGE, Lab, ROUTER, Setup, ask_by_udp};
 use serde_json::{Value, json};
 
@@ -38,8 +38,8 @@ const NODES: usize = 3;
 const PODS: [&str; NODES] = ["pod-1", "pod-2", "pod-3"];
 
 /// The ranges of all nodes' pods, once all nodes are ready.
-fn ranges(lab: &Lab) -> Vec<Value> {
-    until("all nodes are ready", FORMED_WITHIN, || {
+fn wait_for_pod_cidrs(lab: &Lab) -> Vec<Value> {
+    until("all nodes are ready", FORMATION_TIMEOUT, || {
         let nodes = lab.get(1, "nodes")?;
         let ready = |node: &&Value| {
             let conditions = node["status"]["conditions"].as_array();
@@ -65,7 +65,7 @@ fn cluster(setup: Setup) -> Lab {
 /// Like [`cluster`], on existing machines. Each pod has the labels `app: web` and `name`.
 fn cluster_on(mut lab: Lab) -> Lab {
     (1..=NODES).for_each(|number| lab.start(number));
-    ranges(&lab);
+    wait_for_pod_cidrs(&lab);
     for (name, number) in PODS.into_iter().zip(1..) {
         let names = json!({"hostname": name, "subdomain": "peers"});
         lab.serve(name, number, &json!({"app": "web", "name": name}), &names);
@@ -104,8 +104,8 @@ macro_rules! in_one_cluster {
 }
 
 /// Every pod, including one on the host's network, sends a request to every address of every pod.
-fn all_reach_all(lab: &Lab) {
-    let both = |pod: String| {
+fn assert_all_pods_connect(lab: &Lab) {
+    let requests_to = |pod: String| {
         format!(
             "curl -sS -m 5 http://{}/\n{}\n",
             http(&pod),
@@ -113,9 +113,9 @@ fn all_reach_all(lab: &Lab) {
         )
     };
     let pods = PODS.into_iter().flat_map(|pod| addresses(lab, pod));
-    let script: String = pods.map(both).collect();
+    let script: String = pods.map(requests_to).collect();
     for from in PODS.into_iter().chain(["host"]) {
-        let printed = until("all answer", SOON, || lab.run_in(from, &script));
+        let printed = until("all answer", STEP_TIMEOUT, || lab.run_in(from, &script));
         let printed: Vec<_> = printed.lines().collect();
         let all = PODS
             .into_iter()
@@ -129,19 +129,19 @@ fn serve_on_host(lab: &Lab) {
     let command = json!({"name": "c", "image": IMAGE, "command": ["/bin/sleep", "1000"]});
     let host = json!({"hostNetwork": true, "containers": [command]});
     lab.serve("host", 1, &json!({}), &host);
-    let own = lab
+    let host_addresses = lab
         .setup
         .machines
         .iter()
         .map(|family| family.at(1, 0).ip().to_string());
-    assert_eq!(addresses(lab, "host"), own.collect::<Vec<_>>());
+    assert_eq!(addresses(lab, "host"), host_addresses.collect::<Vec<_>>());
 }
 
 /// Pods reach each other, even while a node's process is stopped and after it has restarted.
 fn pods_reach_each_other(lab: &mut Lab) {
-    let given = ranges(lab);
+    let pod_cidrs = wait_for_pod_cidrs(lab);
     let pods = PODS.map(|pod| addresses(lab, pod));
-    for (pod, ranges) in pods.iter().zip(&given) {
+    for (pod, ranges) in pods.iter().zip(&pod_cidrs) {
         assert_eq!(pod.len(), lab.setup.pods.len(), "{pod:?}");
         for (address, range) in pod.iter().zip(ranges.as_array().unwrap()) {
             let range = range.as_str().unwrap();
@@ -153,25 +153,25 @@ fn pods_reach_each_other(lab: &mut Lab) {
         }
     }
     serve_on_host(lab);
-    all_reach_all(lab);
+    assert_all_pods_connect(lab);
 
     lab.kill(3);
     let answer = lab.ask_from("pod-1", &http(&pods[2][0]));
     assert_eq!(answer.unwrap(), "pod-3", "a pod needs no agent");
     let registered = lab.get(1, "node n3").unwrap()["metadata"]["annotations"].clone();
     lab.start(3);
-    until("n3 is back", FORMED_WITHIN, || {
+    until("n3 is back", FORMATION_TIMEOUT, || {
         let now = lab.get(1, "node n3")?["metadata"]["annotations"].clone();
         (now != registered)
             .then_some(())
             .ok_or_else(|| now.to_string())
     });
-    assert_eq!(ranges(lab), given);
+    assert_eq!(wait_for_pod_cidrs(lab), pod_cidrs);
     let after = lab.get(3, "pod pod-3").unwrap()["status"].clone();
     assert_eq!(after["podIP"], pods[2][0].as_str());
     assert_eq!(ips(&after["podIPs"]), pods[2]);
     assert_eq!(after["containerStatuses"][0]["restartCount"], 0);
-    all_reach_all(lab);
+    assert_all_pods_connect(lab);
     assert_eq!(
         lab.dropped(),
         0,
@@ -185,9 +185,9 @@ fn service(name: &str, spec: Value) -> Value {
 
 /// Sends twenty requests to this address and returns the pods that answered. The client is a pod, or the router, which
 /// is outside of the cluster.
-fn answering(lab: &Lab, from: &str, address: &str) -> BTreeSet<String> {
+fn responding_pods(lab: &Lab, from: &str, address: &str) -> BTreeSet<String> {
     let script = format!("curl -sS -m 5 --fail-early 'http://{address}/[1-20]'");
-    let printed = until(&format!("{address} answers {from}"), SOON, || match from {
+    let printed = until(&format!("{address} answers {from}"), STEP_TIMEOUT, || match from {
         ROUTER => lab.try_on(ROUTER, &script),
         pod => lab.run_in(pod, &script),
     });
@@ -195,12 +195,12 @@ fn answering(lab: &Lab, from: &str, address: &str) -> BTreeSet<String> {
 }
 
 /// Waits until these pods answer, and no others.
-fn only_answer(lab: &Lab, from: &str, address: &str, pods: &[&str]) {
+fn await_only_responders(lab: &Lab, from: &str, address: &str, pods: &[&str]) {
     until(
         &format!("{pods:?} answer {from} at {address}"),
-        SOON,
+        STEP_TIMEOUT,
         || {
-            let found = answering(lab, from, address);
+            let found = responding_pods(lab, from, address);
             found
                 .iter()
                 .eq(pods)
@@ -212,7 +212,7 @@ fn only_answer(lab: &Lab, from: &str, address: &str, pods: &[&str]) {
 
 /// Waits until an Event of this object contains the text.
 fn await_event(lab: &Lab, object: &str, text: &str) {
-    until(&format!("an Event says {text:?}"), SOON, || {
+    until(&format!("an Event says {text:?}"), STEP_TIMEOUT, || {
         has_event(lab, object, text)
     });
 }
@@ -229,10 +229,10 @@ fn has_event(lab: &Lab, object: &str, text: &str) -> Result<(), String> {
 /// Waits until each pod has answered. On a busy machine a node may miss heartbeats, and then the other nodes send no
 /// connections to its pods for some time.
 fn all_answer(lab: &Lab, from: &str, address: &str) {
-    only_answer(lab, from, address, &PODS);
+    await_only_responders(lab, from, address, &PODS);
 }
 
-fn all() -> BTreeSet<String> {
+fn all_pod_names() -> BTreeSet<String> {
     PODS.map(str::to_owned).into()
 }
 
@@ -263,8 +263,8 @@ fn dns_pod_hostname_and_dns_pod_subdomain_and_dns_etc_hosts(lab: &Lab) {
             assert_eq!(lab.ask_from("pod-1", &name).unwrap(), pod);
         }
         let hosts = lab.run_in(pod, "cat /etc/hosts").unwrap();
-        let own = format!("{pod}.peers.default.svc.cluster.local\t{pod}");
-        assert!(hosts.contains(&own), "{hosts}");
+        let host_addresses = format!("{pod}.peers.default.svc.cluster.local\t{pod}");
+        assert!(hosts.contains(&host_addresses), "{hosts}");
     }
 }
 
@@ -273,7 +273,7 @@ fn dns_cluster(lab: &Lab) {
     let name = "kubernetes.default.svc.cluster.local";
     let printed = lab.run_in("pod-1", &format!("nslookup {name}")).unwrap();
     assert!(printed.contains("10.43.0.1"), "{printed}");
-    let question = r#"
+    let perl_script = r#"
         my $name = join "", map { chr(length) . $_ } qw(kubernetes default svc cluster local);
         my $query = pack("n6", 7, 256, 1, 0, 0, 0) . "$name\0" . pack("n2", 1, 1);
         my $server = IO::Socket::INET->new(PeerAddr => $ARGV[0], PeerPort => 53) or die $!;
@@ -282,7 +282,7 @@ fn dns_cluster(lab: &Lab) {
         sysread $server, my $answer, 999;
         print join ".", unpack("C4", substr $answer, -4)"#;
     let server = "$(sed -n 's/nameserver //p' /etc/resolv.conf)";
-    let script = format!("perl -MIO::Socket::INET -e '{question}' {server}");
+    let script = format!("perl -MIO::Socket::INET -e '{perl_script}' {server}");
     assert_eq!(lab.run_in("pod-1", &script).unwrap(), "10.43.0.1");
 }
 
@@ -293,9 +293,9 @@ fn node_port(lab: &Lab) -> String {
 
 /// The DNS records of a fully qualified name, as nslookup prints them.
 fn records(lab: &Lab, kind: &str, name: &str) -> String {
-    let full = format!("{name}.default.svc.cluster.local");
-    until("there are records", SOON, || {
-        lab.run_in("pod-1", &format!("nslookup -type={kind} {full}"))
+    let fqdn = format!("{name}.default.svc.cluster.local");
+    until("there are records", STEP_TIMEOUT, || {
+        lab.run_in("pod-1", &format!("nslookup -type={kind} {fqdn}"))
     })
 }
 
@@ -329,28 +329,28 @@ fn dns_externalname(lab: &Lab) {
     let alias = json!({"type": "ExternalName", "externalName": "web.default.svc.cluster.local"});
     lab.apply(&[service("alias", alias)]);
     all_answer(lab, "pod-1", "alias");
-    let follows = |kind: &str, expected: &str| {
-        until("the record follows", SOON, || {
+    let await_record = |kind: &str, expected: &str| {
+        until("the record follows", STEP_TIMEOUT, || {
             let printed = records(lab, kind, "alias");
             printed.contains(expected).then_some(()).ok_or(printed)
         });
     };
-    follows("cname", "canonical name = web.default.svc.cluster.local");
+    await_record("cname", "canonical name = web.default.svc.cluster.local");
     let patch = |spec: Value| {
         let patch = json!({ "spec": spec }).to_string();
         lab.ask(&["patch", "service", "alias", "-p", &patch])
             .unwrap();
     };
     patch(json!({"externalName": "other.example.com"}));
-    follows("cname", "canonical name = other.example.com");
+    await_record("cname", "canonical name = other.example.com");
     patch(json!({"type": "ClusterIP", "externalName": null, "ports": [{"port": 80}]}));
     let address = lab.get(1, "service alias").unwrap()["spec"]["clusterIP"].clone();
-    follows("a", address.as_str().unwrap());
+    await_record("a", address.as_str().unwrap());
 }
 
 fn pod_to_pod_http_and_pod_to_pod_udp_and_node_to_pod_http_and_node_to_pod_udp(lab: &Lab) {
     serve_on_host(lab);
-    all_reach_all(lab);
+    assert_all_pods_connect(lab);
 }
 
 fn service_nodeport(lab: &Lab) {
@@ -373,8 +373,8 @@ fn service_affinity_switch_clusterip_and_service_affinity_switch_nodeport(lab: &
         lab.kubectl(1, &format!("patch service web -p {patch}"))
             .unwrap();
         for address in ["web", &format!("10.77.2.2:{port}")] {
-            until("the affinity is in force", SOON, || {
-                let found = answering(lab, "pod-1", address);
+            until("the affinity is in force", STEP_TIMEOUT, || {
+                let found = responding_pods(lab, "pod-1", address);
                 (found.len() == count)
                     .then_some(())
                     .ok_or_else(|| format!("{found:?}"))
@@ -388,18 +388,18 @@ fn service_endpoint_latency(lab: &Lab) {
     let spec = json!({"selector": {"app": "web"}, "ports": [{"port": 80}]});
     let services = (0..100).map(|number| service(&format!("many-{number}"), spec.clone()));
     lab.apply(&services.collect::<Vec<_>>());
-    until("all have endpoints", SOON, || {
+    until("all have endpoints", STEP_TIMEOUT, || {
         let slices = lab.get(1, "endpointslices")?;
         let slices = slices["items"].as_array().unwrap().iter();
-        let full = slices.filter(|slice| {
+        let complete = slices.filter(|slice| {
             let name = slice["metadata"]["name"].as_str().unwrap();
             let endpoints = slice["endpoints"].as_array();
             name.starts_with("many-") && endpoints.is_some_and(|all| all.len() == NODES)
         });
-        let full = full.count();
-        (full == 100)
+        let complete = complete.count();
+        (complete == 100)
             .then_some(())
-            .ok_or_else(|| format!("only {full}"))
+            .ok_or_else(|| format!("only {complete}"))
     });
     all_answer(lab, "pod-3", "many-99");
 }
@@ -410,21 +410,21 @@ fn services() -> Lab {
     let selector = json!({"app": "web"});
     let http = json!({"name": "http", "port": 80});
     let ports = json!([http, {"name": "udp", "port": 80, "protocol": "UDP"}]);
-    let outside = json!({"type": "NodePort", "selector": selector, "ports": ports});
+    let node_port_spec = json!({"type": "NodePort", "selector": selector, "ports": ports});
     let headless = json!({"clusterIP": "None", "selector": selector, "ports": [http]});
-    lab.apply(&[service("web", outside), service("peers", headless)]);
+    lab.apply(&[service("web", node_port_spec), service("peers", headless)]);
     lab
 }
 
 /// The pods of a Service change, and in the end only one is left.
 fn a_service_follows_its_pods(lab: &Lab) {
     let by_udp = lab.run_in("pod-1", &ask_by_udp("web")).unwrap();
-    assert!(all().contains(by_udp.trim()), "{by_udp}");
+    assert!(all_pod_names().contains(by_udp.trim()), "{by_udp}");
     lab.kubectl(1, "delete pod pod-1 pod-2 --now").unwrap();
-    assert_eq!(answering(lab, "pod-3", "web"), ["pod-3".to_owned()].into());
+    assert_eq!(responding_pods(lab, "pod-3", "web"), ["pod-3".to_owned()].into());
     lab.kubectl(1, "label pod pod-3 app=other --overwrite")
         .unwrap();
-    until("nobody answers", SOON, || {
+    until("nobody answers", STEP_TIMEOUT, || {
         match lab.ask_from("pod-3", "web") {
             // After a timeout, curl prints a different message.
             Err(error) if error.contains("Couldn't connect") => Ok(()),

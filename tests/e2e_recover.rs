@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use dev::{FORMED_WITHIN, KAGERO, SOON, ask, client, is_running, status_of, until};
+use dev::{FORMATION_TIMEOUT, KAGERO, STEP_TIMEOUT, block_on, client, is_running, status_of, until};
 use machines::{Machines, Proxy, free_addresses, pids_of, processes};
 
 /// The pods of a lost node must run elsewhere within this time: 15 s of silence, then a start.
@@ -23,7 +23,7 @@ const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
 /// Waits until this many nodes vote; returns the leader.
 fn voters(machines: &Machines, through: &str, wanted: usize) -> String {
-    until("enough voters", FORMED_WITHIN, || {
+    until("enough voters", FORMATION_TIMEOUT, || {
         let status = status_of(&machines.get(through).line())
             .map_err(|error| format!("{error}\n{}", machines.log(through)))?;
         let votes = status.members.iter().filter(|m| m.role != "learner");
@@ -50,7 +50,7 @@ fn running(machines: &Machines, through: &str, wanted: usize) -> Vec<Value> {
 /// Starts a web server on a node.
 fn run_on(machines: &Machines, through: &str, name: &str, node: &str) -> Value {
     // Wait first: a pod that is bound to an unknown node is soon removed.
-    until("the node is ready", SOON, || {
+    until("the node is ready", STEP_TIMEOUT, || {
         let ready = r#"-o=jsonpath={.status.conditions[?(@.type=="Ready")].status}"#;
         let output = machines.kubectl(through, &["get", "node", node, ready]);
         let printed = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -60,7 +60,7 @@ fn run_on(machines: &Machines, through: &str, name: &str, node: &str) -> Value {
     let overrides = format!("--overrides={overrides}");
     let image = "--image=kagero.dev/web:built-in";
     machines.must(through, &["run", name, image, "--env=PORT=0", &overrides]);
-    until("the pod runs", SOON, || {
+    until("the pod runs", STEP_TIMEOUT, || {
         let pod = machines.must(through, &["get", "pod", name, "-o", "json"]);
         let pod: Value = serde_json::from_str(&pod).unwrap();
         let runs = is_running(&pod) && pids_of(&pod).len() == 1;
@@ -71,7 +71,7 @@ fn run_on(machines: &Machines, through: &str, name: &str, node: &str) -> Value {
 
 /// The message with which `kagero recover` refuses, once the survivor has noticed that there is no leader.
 fn refusal(machines: &Machines, api: &str, more: &[&str]) -> String {
-    until("no leader is heard", SOON, || {
+    until("no leader is heard", STEP_TIMEOUT, || {
         let arguments = [&["recover", "--api", api], more].concat();
         let (code, out, err) = machines.kagero(&arguments);
         assert_eq!((code, out.as_str()), (1, ""), "{err}");
@@ -161,7 +161,7 @@ fn shows_its_plan(machines: &Machines, api: &str) {
 
 /// Recovers while a watch is open. The watch must end, and a watch from an older revision must get 410 Gone.
 fn recovers_under_a_watch(api: &str) {
-    ask(async {
+    block_on(async {
         let client = client(api);
         let list = client
             .get(&format!("{CONFIG_MAPS}?resourceVersion=0"))
@@ -178,12 +178,12 @@ fn recovers_under_a_watch(api: &str) {
         );
         assert!(shown.contains("may be lost: every write"), "{shown}");
         assert_eq!(
-            watch.next(SOON).await.unwrap(),
+            watch.next(STEP_TIMEOUT).await.unwrap(),
             None,
             "nothing, then the end"
         );
         let mut again = client.watch(&path).await.unwrap();
-        let event = again.next(SOON).await.unwrap().unwrap();
+        let event = again.next(STEP_TIMEOUT).await.unwrap().unwrap();
         assert_eq!(event["object"]["code"], 410, "{event}");
     });
 }
@@ -207,7 +207,7 @@ fn serves_again(machines: &Machines, api: &str) {
         shown.contains("from epoch 0 with the log of n1; may be lost: every write"),
         "{shown}"
     );
-    let metrics = ask(client(api).text("/metrics")).unwrap();
+    let metrics = block_on(client(api).text("/metrics")).unwrap();
     assert!(metrics.contains("\nkagero_cluster_epoch 1\n"), "{metrics}");
     let record = ["get", "-n", "kube-system", "configmap", "kagero-recovery-1"];
     machines.must("n1", &record);
@@ -270,7 +270,7 @@ fn two_of_three_are_killed_for_good_and_an_operator_recovers() {
 
 /// Checks that the same pod runs again according to the API, and that an Event explains it.
 fn is_adopted(machines: &Machines, orphan: &Value) {
-    let adopted = until("the pod is adopted", SOON, || {
+    let adopted = until("the pod is adopted", STEP_TIMEOUT, || {
         let pod = machines.kubectl("n1", &["get", "pod", "orphan", "-o", "json"]);
         let pod: Value = serde_json::from_slice(&pod.stdout).map_err(|e| e.to_string())?;
         is_running(&pod)
@@ -278,7 +278,7 @@ fn is_adopted(machines: &Machines, orphan: &Value) {
             .ok_or_else(|| pod["status"].to_string())
     });
     assert_eq!(adopted["metadata"]["uid"], orphan["metadata"]["uid"]);
-    until("an event says so", SOON, || {
+    until("an event says so", STEP_TIMEOUT, || {
         let events = machines.must("n1", &["get", "events"]);
         let printed = events
             .lines()
@@ -304,7 +304,7 @@ fn unreplicated_writes_are_lost_and_running_pods_are_adopted() {
     voters(&machines, "n1", 3);
     let before = run_on(&machines, "n1", "before", "n4");
     proxy.cut();
-    until("n1 does not lead", SOON, || {
+    until("n1 does not lead", STEP_TIMEOUT, || {
         match status_of(&machines.get("n2").line()) {
             Ok(status) if status.leader != "n1" => Ok(()),
             other => Err(format!("{other:?}")),

@@ -9,7 +9,7 @@ use std::fs;
 use std::path::Path;
 use std::process::{Child, Command};
 
-use dev::{FORMED_WITHIN, KAGERO, ask, busybox_image, until};
+use dev::{FORMATION_TIMEOUT, KAGERO, block_on, busybox_image, until};
 use kagero::env::network::Network;
 use kagero::env::tcp::Tcp;
 use kagero_images::{Blobs, Digest};
@@ -24,7 +24,7 @@ struct Node {
 
 impl Node {
     fn start(files: &Path, name: &str, flags: &str) -> Self {
-        let [peer, api, port] = ask(async {
+        let [peer, api, port] = block_on(async {
             let free = async || Tcp.listen("127.0.0.1:0").await.unwrap();
             [free().await, free().await, free().await].map(|one| one.local_addr().unwrap().port())
         });
@@ -43,7 +43,7 @@ impl Node {
             api,
             registry: format!("localhost:{port}"),
         };
-        until("the registry has a cluster", FORMED_WITHIN, || {
+        until("the registry has a cluster", FORMATION_TIMEOUT, || {
             let printed = shell(
                 files,
                 &format!("curl -sS {}/v2/app/manifests/1", node.registry),

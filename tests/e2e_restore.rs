@@ -19,7 +19,7 @@ use kagero::actors::archive::{Header, decode};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use dev::{FORMED_WITHIN, KAGERO, ask, client, is_running, status_of, until};
+use dev::{FORMATION_TIMEOUT, KAGERO, block_on, client, is_running, status_of, until};
 use machines::{Machines, free_addresses, processes};
 use vms::Vms;
 
@@ -85,7 +85,7 @@ impl Cluster {
 
     /// Waits until three nodes vote.
     fn voters(&self) {
-        until("three voters", FORMED_WITHIN, || {
+        until("three voters", FORMATION_TIMEOUT, || {
             let status = status_of(&self.machines.get("n1").line())
                 .map_err(|error| format!("{error}\n{}", self.machines.log("n1")))?;
             let votes = status.members.iter().filter(|m| m.role != "learner");
@@ -208,7 +208,7 @@ fn reports_the_restore(cluster: &Cluster) {
     cluster.wait_for_snapshot();
     let metrics = NAMES.map(|name| {
         let api = cluster.machines.get(name).api.clone();
-        ask(client(&api).text("/metrics")).unwrap()
+        block_on(client(&api).text("/metrics")).unwrap()
     });
     let fresh = |text: &String| !text.contains("\nkagero_snapshot_fresh_timestamp_seconds 0\n");
     assert_eq!(
@@ -308,7 +308,7 @@ fn one_secret_makes_a_cluster_whose_kubeconfigs_outlive_all_machines() {
     fs::write(&kubeconfig, make_kubeconfig(&secret)).unwrap();
     for life in 0..2 {
         vms.start_all(&secret);
-        until("the operator sees three nodes", FORMED_WITHIN, || {
+        until("the operator sees three nodes", FORMATION_TIMEOUT, || {
             let nodes = vms.operator(&kubeconfig, "kubectl", &["get", "nodes", "-o", "name"]);
             let (nodes, errors) = (
                 nodes.stdout,
@@ -354,7 +354,7 @@ fn one_machine_comes_back_empty(vms: &mut Vms, kubeconfig: &Path, secret: &Path)
     assert!(made.status.success(), "{made:?}");
     vms.replace_last(secret);
     let server = format!("--server=https://{}:6443", vms::address(vms::MACHINES));
-    until("the empty machine has the state", FORMED_WITHIN, || {
+    until("the empty machine has the state", FORMATION_TIMEOUT, || {
         let read = vms.operator(kubeconfig, "kubectl", &["get", "namespace/before", &server]);
         let is_there = read.status.success();
         is_there.then_some(()).ok_or_else(|| format!("{read:?}"))
@@ -408,8 +408,8 @@ fn a_worker_joins_and_is_revoked(vms: &mut Vms, kubeconfig: &Path, secret: &Path
         done.ok_or_else(|| text(&ran.stderr))
     };
     let pod = pod.to_str().unwrap();
-    until("a pod", FORMED_WITHIN, || kubectl(&["apply", "-f", pod]));
-    until("it runs on the worker", FORMED_WITHIN, || {
+    until("a pod", FORMATION_TIMEOUT, || kubectl(&["apply", "-f", pod]));
+    until("it runs on the worker", FORMATION_TIMEOUT, || {
         let columns = "jsonpath={.spec.nodeName} {.status.phase}";
         let printed = kubectl(&["get", "pod", "web", "-o", columns])?;
         let runs = printed == "n4 Running";
@@ -419,7 +419,7 @@ fn a_worker_joins_and_is_revoked(vms: &mut Vms, kubeconfig: &Path, secret: &Path
     let revoke = ["revoke", "node/n4", "--api", &server, "--secret", secret];
     let revoked = vms.operator(kubeconfig, KAGERO, &revoke);
     assert!(revoked.status.success(), "{revoked:?}");
-    until("it is cut off", FORMED_WITHIN, || {
+    until("it is cut off", FORMATION_TIMEOUT, || {
         let nodes = kubectl(&["get", "nodes", "-o", "name"])?;
         let is_logged = vms.log(vms::WORKER).contains("was revoked");
         let gone = is_logged && nodes.lines().count() == vms::MACHINES;

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use dev::{Dev, KAGERO, SOON, is_running, signal, status_of, until};
+use dev::{Dev, KAGERO, STEP_TIMEOUT, is_running, signal, status_of, until};
 
 /// A pod for testing that `kubectl port-forward` also reaches a server that listens only on the pod's loopback address.
 const POD: &str = r#"
@@ -32,8 +32,8 @@ spec:
 /// The cluster with its pod, and the context of a node that does not run it.
 fn with_pod(port: &str) -> (Dev, String) {
     let dev = Dev::start(2, "process");
-    dev.must(&["apply", "-f", &dev.manifest(&POD.replace("PORT", port))]);
-    let pod = until("the pod runs", SOON, || {
+    dev.kubectl_ok(&["apply", "-f", &dev.manifest(&POD.replace("PORT", port))]);
+    let pod = until("the pod runs", STEP_TIMEOUT, || {
         let pod = dev.get(&["pod", "web"]);
         is_running(&pod)
             .then_some(pod.clone())
@@ -48,7 +48,7 @@ fn with_pod(port: &str) -> (Dev, String) {
 }
 
 fn shows_logs(dev: &Dev) {
-    let logs = |option: &str| dev.must(&["logs", "web", option]);
+    let logs = |option: &str| dev.kubectl_ok(&["logs", "web", option]);
     assert_eq!(logs("--tail=1"), "two\n");
     assert_eq!(logs("--limit-bytes=1"), "o");
     assert_eq!(logs("--since=24h"), "one\ntwo\n");
@@ -59,7 +59,7 @@ fn shows_logs(dev: &Dev) {
             "{line}"
         );
     }
-    until("both lines are old", SOON, || {
+    until("both lines are old", STEP_TIMEOUT, || {
         let recent = logs("--since=1s");
         recent.is_empty().then_some(()).ok_or(recent)
     });
@@ -115,8 +115,8 @@ fn pod_exec_websocket_and_kubectl_logs() {
     let near = files.path().join("near");
     fs::write(&near, &sent).unwrap();
     let path = |path: &std::path::Path| path.to_str().unwrap().to_owned();
-    dev.must(&["cp", &path(&near), &format!("web:{}", path(&there))]);
-    dev.must(&["cp", &format!("web:{}", path(&there)), &path(&back)]);
+    dev.kubectl_ok(&["cp", &path(&near), &format!("web:{}", path(&there))]);
+    dev.kubectl_ok(&["cp", &format!("web:{}", path(&there)), &path(&back)]);
     assert!(fs::read(back).unwrap() == sent);
 
     let missing = dev.kubectl(&["exec", "web", "--", "/does/not/exist"]);
@@ -137,7 +137,7 @@ fn ports_of_a_pod_are_forwarded() {
         .stdout(printed.reopen().unwrap())
         .spawn()
         .unwrap();
-    let port = until("the port is forwarded", SOON, || {
+    let port = until("the port is forwarded", STEP_TIMEOUT, || {
         let text = fs::read_to_string(printed.path()).unwrap();
         let port = text
             .strip_prefix("Forwarding from 127.0.0.1:")
@@ -202,20 +202,20 @@ fn an_operator_survives_the_loss_of_the_leader() {
         let found = String::from_utf8_lossy(&site.stdout).into_owned();
         (found == wanted.to_string()).then_some(()).ok_or(found)
     };
-    until("its kind is served", SOON, || {
+    until("its kind is served", STEP_TIMEOUT, || {
         kubectl(&["apply", "-f", "deploy/examples/site.yaml"])
     });
-    until("two servers are ready", SOON, || ready(2));
+    until("two servers are ready", STEP_TIMEOUT, || ready(2));
     let leader = status_of(&dev.nodes()[0]).unwrap().leader;
     signal(dev.node(&leader).pid, Signal::KILL);
     let patch = r#"{"spec": {"copies": 3}}"#;
-    until("another leader takes writes", SOON, || {
+    until("another leader takes writes", STEP_TIMEOUT, || {
         kubectl(&["patch", "site", "shop", "--type=merge", "-p", patch])
     });
     until("three servers are ready", REPLACED_WITHIN, || ready(3));
-    dev.must(&["delete", "site", "shop"]);
-    until("its Deployment goes with it", SOON, || {
-        let left = dev.must(&["get", "deployments", "-o", "name"]);
+    dev.kubectl_ok(&["delete", "site", "shop"]);
+    until("its Deployment goes with it", STEP_TIMEOUT, || {
+        let left = dev.kubectl_ok(&["get", "deployments", "-o", "name"]);
         left.is_empty().then_some(()).ok_or(left)
     });
     dev.stop();

@@ -14,7 +14,7 @@ use std::time::Duration;
 use kagero::cli::access::{Access, Credentials};
 use serde_json::Value;
 
-use dev::{Dev, ask, client, until, web_manifest};
+use dev::{Dev, block_on, client, until, web_manifest};
 
 /// The metrics that nodes publish; the dashboard may use no others.
 const METRICS: [&str; 27] = [
@@ -276,7 +276,7 @@ impl Prometheus {
         });
         let config = data.path().join("prometheus.yaml");
         fs::write(&config, text.to_string()).unwrap();
-        let address = ask(free_address());
+        let address = block_on(free_address());
         let child = Command::new("prometheus")
             .arg(format!("--config.file={}", config.display()))
             .arg(format!(
@@ -297,7 +297,7 @@ impl Prometheus {
     /// Number of series that an expression gives, without those whose value is NaN; an error if Prometheus refuses it.
     fn series(&self, expression: &str) -> Result<usize, String> {
         let path = format!("/api/v1/query?query={}", percent_encoded(expression));
-        let answer = ask(client(&self.address).get(&path)).map_err(|error| error.to_string())?;
+        let answer = block_on(client(&self.address).get(&path)).map_err(|error| error.to_string())?;
         let series = answer["data"]["result"].as_array().ok_or("no vector")?;
         Ok(series
             .iter()
@@ -333,16 +333,16 @@ fn percent_encoded(text: &str) -> String {
 fn every_panel_shows_data_of_a_live_cluster() {
     let dev = Dev::start(3, "process");
     let nodes = dev.nodes();
-    dev.must(&["apply", "-f", &dev.manifest(&web_manifest())]);
+    dev.kubectl_ok(&["apply", "-f", &dev.manifest(&web_manifest())]);
     let ingress = ["create", "ingress", "web", "--rule=/*=web:80"];
-    dev.must(&ingress);
+    dev.kubectl_ok(&ingress);
     let targets: Vec<_> = nodes.iter().map(|node| node.api.clone()).collect();
     let access = Access::of_kubeconfig(&dev.kubeconfig()).unwrap();
     let prometheus = Prometheus::start(&targets, &access.credentials.unwrap());
     let mut missing = expressions(&dashboard());
     until("every panel shows data", DATA_WITHIN, || {
         // One request per round, so that request rates are not empty.
-        dev.must(&["get", "pods"]);
+        dev.kubectl_ok(&["get", "pods"]);
         let mut asked = Command::new("curl");
         asked.args(["-s", "-m", "1", "-o", "/dev/null", "http://127.0.0.1/"]);
         // The Service does not exist, but the error response is counted too.

@@ -18,7 +18,7 @@ use kagero::env::runtime::{ContainerRuntime, LogQuery, StartError};
 use rustix::process::{Pid, Signal, kill_process};
 
 use common::Home;
-use pods::{TIMEOUT, await_text, container, ended, log, mount, pod, sandbox};
+use pods::{TIMEOUT, await_text, container, wait_for_exit, log, mount, pod, sandbox};
 
 fn runtime(dir: &Path) -> ProcessRuntime {
     ProcessRuntime::with_program(
@@ -49,7 +49,7 @@ async fn background_processes_end_with_their_container() {
     let runtime = runtime(dir.path());
     let spec = container("left", "left.0", "sleep 3600 & echo $!; exit 4");
     let id = runtime.start_container(&spec).await.unwrap().id;
-    assert_eq!(ended(&runtime, &id).await.code, 4);
+    assert_eq!(wait_for_exit(&runtime, &id).await.code, 4);
     wait_until_gone(log(&runtime, &id, LogQuery::default()).await.trim()).await;
     runtime.remove_container(&id).await.unwrap();
 }
@@ -63,7 +63,7 @@ async fn an_endless_log_takes_little_memory() {
         i=$((i+1)); sleep 0.01; done; echo last";
     let spec = container("long", "long.0", script);
     let id = runtime.start_container(&spec).await.unwrap().id;
-    assert_eq!(ended(&runtime, &id).await.code, 0);
+    assert_eq!(wait_for_exit(&runtime, &id).await.code, 0);
     let files = std::fs::read_dir(dir.path().join("run/pods/long/containers/c.0")).unwrap();
     let blocks = |file: std::io::Result<std::fs::DirEntry>| {
         std::os::unix::fs::MetadataExt::blocks(&file.unwrap().metadata().unwrap())
@@ -126,7 +126,7 @@ async fn another_user_can_access_only_its_own_files() {
         return;
     }
     let id = started.unwrap().id;
-    assert_eq!(ended(&runtime, &id).await.code, 0);
+    assert_eq!(wait_for_exit(&runtime, &id).await.code, 0);
     let text = log(&runtime, &id, LogQuery::default()).await;
     assert_eq!(text, "value\n65534\nclosed\n");
     runtime.remove_container(&id).await.unwrap();
@@ -150,7 +150,7 @@ async fn a_termination_message_behind_a_link_or_a_fifo_is_ignored() {
         let script = format!("cd $CONTAINER_SANDBOX_MOUNT_POINT && {script} && exit 3");
         let spec = container("u1", &sandbox_id, &script);
         let id = runtime.start_container(&spec).await.unwrap().id;
-        let exit = ended(&runtime, &id).await;
+        let exit = wait_for_exit(&runtime, &id).await;
         assert_eq!((exit.code, exit.message.as_str()), (3, message), "{script}");
     }
 }
@@ -181,7 +181,7 @@ async fn a_termination_message_in_a_volume_is_read_but_no_file_of_the_host() {
         spec.message_path = Some("/shared/msg".to_owned());
         spec.mounts = vec![mount("v", "/shared", "of/c")];
         let id = runtime.start_container(&spec).await.unwrap().id;
-        let exit = ended(&runtime, &id).await;
+        let exit = wait_for_exit(&runtime, &id).await;
         assert_eq!((exit.code, exit.message.as_str()), (3, message), "{script}");
     }
 }
@@ -205,7 +205,7 @@ async fn a_process_survives_its_keeper_and_the_next_keeper_ends_with_its_last_pr
     assert_eq!(runtime.usage().await.unwrap().len(), 2);
     for (id, reason) in [(orphan, Some("ContainerStatusUnknown")), (kept, None)] {
         runtime.stop_container(&id, TIMEOUT).await.unwrap();
-        assert_eq!(ended(&runtime, &id).await.reason.as_deref(), reason);
+        assert_eq!(wait_for_exit(&runtime, &id).await.reason.as_deref(), reason);
         runtime.remove_container(&id).await.unwrap();
     }
     wait_until_gone(&keeper).await;

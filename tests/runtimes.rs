@@ -25,7 +25,7 @@ use kagero::env::runtime::{ContainerRuntime, LogError, LogQuery, SandboxError, S
 use tokio::time::Instant;
 
 use node::{Kind, Node};
-use pods::{TIMEOUT, await_text, ended, found, log, log_bytes, mount, pod};
+use pods::{TIMEOUT, await_text, wait_for_exit, find_container, log, log_bytes, mount, pod};
 
 /// Generates a test for each check and each runtime, e.g. `a_container_ends_with_its_exit_code::docker`.
 macro_rules! with_each_runtime {
@@ -113,7 +113,7 @@ async fn start(runtime: &dyn ContainerRuntime, spec: &ContainerSpec) -> String {
 /// Runs a container to its end.
 async fn run(runtime: &dyn ContainerRuntime, spec: &ContainerSpec) -> (Exit, String) {
     let id = start(runtime, spec).await;
-    let exit = ended(runtime, &id).await;
+    let exit = wait_for_exit(runtime, &id).await;
     (exit, log(runtime, &id, LogQuery::default()).await)
 }
 
@@ -134,7 +134,7 @@ async fn a_container_ends_with_its_exit_code(runtime: &dyn ContainerRuntime, nod
     assert_eq!((exit.code, exit.reason), (7, None));
     let id = start(runtime, &again(spec, "exec sleep 1000")).await;
     runtime.stop_container(&id, Duration::ZERO).await.unwrap();
-    assert_eq!(ended(runtime, &id).await.code, 137, "128 + SIGKILL");
+    assert_eq!(wait_for_exit(runtime, &id).await.code, 137, "128 + SIGKILL");
 }
 
 async fn a_command_gets_its_environment_directory_and_arguments(
@@ -174,7 +174,7 @@ async fn a_log_has_all_lines_in_order(runtime: &dyn ContainerRuntime, node: &Nod
     let before = Timestamp::from_second(0).unwrap();
     let spec = in_pod(runtime, node, "for i in 1 2 3 4 5; do echo $i; done").await;
     let id = start(runtime, &spec).await;
-    ended(runtime, &id).await;
+    wait_for_exit(runtime, &id).await;
     let all = LogQuery {
         since: Some(before),
         ..LogQuery::default()
@@ -217,7 +217,7 @@ async fn following_a_log_ends_with_the_container(runtime: &dyn ContainerRuntime,
 async fn a_log_keeps_long_lines_and_binary_bytes(runtime: &dyn ContainerRuntime, node: &Node) {
     let script = "head -c 100000 /dev/zero | tr '\\0' x; echo; printf 'a\\377\\000b\\nunfinished'";
     let id = start(runtime, &in_pod(runtime, node, script).await).await;
-    ended(runtime, &id).await;
+    wait_for_exit(runtime, &id).await;
     let text = log_bytes(runtime, &id, &LogQuery::default()).await;
     let (long, rest) = text.split_at(100_000);
     assert!(long.iter().all(|byte| *byte == b'x'));
@@ -250,7 +250,7 @@ async fn a_pod_shares_what_it_asks_for(runtime: &dyn ContainerRuntime, node: &No
     let looks = start(runtime, &container("looks", &look)).await;
     let seen = format!("sh -c 'sleep 1000; true' of-{}", node.uid);
     start(runtime, &container("seen", &seen)).await;
-    assert_eq!(ended(runtime, &looks).await.code, 0);
+    assert_eq!(wait_for_exit(runtime, &looks).await.code, 0);
     let printed = log(runtime, &looks, LogQuery::default()).await;
     let (ipc, name) = printed.split_once('\n').unwrap();
     let of_host = std::fs::read_link("/proc/self/ns/ipc").unwrap();
@@ -270,7 +270,7 @@ async fn a_container_may_end_by_itself_before_it_is_killed(
     let id = start(runtime, &spec).await;
     await_text(runtime, &id, "ready").await;
     runtime.stop_container(&id, TIMEOUT).await.unwrap();
-    assert_eq!(ended(runtime, &id).await.code, 7);
+    assert_eq!(wait_for_exit(runtime, &id).await.code, 7);
 
     let stubborn = "trap '' TERM; echo ready; while :; do sleep 0.1; done";
     let id = start(runtime, &again(spec, stubborn)).await;
@@ -278,7 +278,7 @@ async fn a_container_may_end_by_itself_before_it_is_killed(
     let asked = Instant::now();
     runtime.stop_container(&id, GRACE).await.unwrap();
     assert!(asked.elapsed() >= GRACE, "{:?}", asked.elapsed());
-    assert_eq!(ended(runtime, &id).await.code, 137);
+    assert_eq!(wait_for_exit(runtime, &id).await.code, 137);
 }
 
 async fn everything_can_be_done_twice(runtime: &dyn ContainerRuntime, node: &Node) {
@@ -489,7 +489,7 @@ async fn a_new_agent_finds_what_an_earlier_one_started(_: &dyn ContainerRuntime,
         let running = start(earlier, &spec).await;
         await_text(earlier, &running, "ready").await;
         let exited = start(earlier, &again(spec.clone(), "exit 3")).await;
-        ended(earlier, &exited).await;
+        wait_for_exit(earlier, &exited).await;
         (spec.sandbox_id, running, exited)
     });
     let runtime = &*node.open().await;
@@ -499,8 +499,8 @@ async fn a_new_agent_finds_what_an_earlier_one_started(_: &dyn ContainerRuntime,
         (&sandboxes[0].pod, sandboxes[0].grace_seconds),
         (&pod(&node.uid), 5)
     );
-    assert_eq!(ended(runtime, &exited).await.code, 3);
-    let record = found(runtime, &running).await;
+    assert_eq!(wait_for_exit(runtime, &exited).await.code, 3);
+    let record = find_container(runtime, &running).await;
     assert!(
         matches!(record.state, ContainerState::Running { .. }),
         "{record:?}"
@@ -512,7 +512,7 @@ async fn a_new_agent_finds_what_an_earlier_one_started(_: &dyn ContainerRuntime,
     runtime.stop_container(&running, TIMEOUT).await.unwrap();
     let notification = tokio::time::timeout(TIMEOUT, changed.changed()).await;
     notification.expect("the end is told").unwrap();
-    let exit = ended(runtime, &running).await;
+    let exit = wait_for_exit(runtime, &running).await;
     assert_eq!((exit.code, exit.reason), (7, None));
 }
 

@@ -10,7 +10,7 @@ mod churn;
 use std::thread::sleep;
 use std::time::Duration;
 
-use churn::{Churn, WARM_UP, resident_bytes};
+use churn::{Churn, WARM_UP_CYCLES, resident_bytes};
 use kagero::env::allocator::tidy_up;
 
 #[global_allocator]
@@ -34,7 +34,7 @@ fn a_burst_gives_its_memory_back() {
     for n in 0..BURST {
         churn.delete(key(n));
     }
-    churn.cycles(WARM_UP);
+    churn.run_cycles(WARM_UP_CYCLES);
     let after = resident_bytes();
     println!("a burst of {BURST} objects: {before} → {height} → {after} bytes resident");
     assert!(height > before + BURST * BURST_BYTES as u64 / 2, "no burst");

@@ -18,7 +18,7 @@ fn a_million_cycles_end_with_the_memory_they_began_with() {
     let mut churn = Churn::new();
     let values = churn.store.view().value_bytes();
     let before = resident_bytes();
-    churn.cycles(CYCLES);
+    churn.run_cycles(CYCLES);
     let after = resident_bytes();
     println!("{CYCLES} cycles: {before} → {after} bytes resident");
     assert!(after < before + before / 10, "{before} → {after} bytes");

@@ -47,9 +47,9 @@ const SCENARIO_STREAM: u64 = 0x5ce2_a210;
 /// A running Kagero process.
 pub(crate) struct Process {
     /// The cluster state that the node last published.
-    pub(crate) known: watch::Receiver<Option<ClusterView>>,
+    pub(crate) cluster_view: watch::Receiver<Option<ClusterView>>,
     /// The node's Raft counters.
-    pub(crate) figures: RaftMetrics,
+    pub(crate) metrics: RaftMetrics,
     /// The Raft identity of this process.
     pub(crate) id: PeerId,
 }
@@ -70,16 +70,16 @@ struct Inner {
     cloud: SimCloud,
     bucket: Bucket,
     faults: RefCell<Vec<DriverAction>>,
-    chance: RefCell<StdRng>,
+    rng: RefCell<StdRng>,
     trace: Trace,
-    waiting: RefCell<String>,
+    waiting_for: RefCell<String>,
     broken: RefCell<Option<String>>,
     acknowledged: RefCell<Acknowledged>,
-    writing: Cell<bool>,
-    watching: Cell<bool>,
-    workload_changes: Cell<bool>,
+    is_writing: Cell<bool>,
+    is_watching: Cell<bool>,
+    is_workload_changing: Cell<bool>,
     storm: Cell<Storm>,
-    ends: RefCell<Vec<(String, String)>>,
+    self_exits: RefCell<Vec<(String, String)>>,
     coverage: RefCell<Coverage>,
     raft: RefCell<Since>,
     history: RefCell<History>,
@@ -119,16 +119,16 @@ impl World {
             cloud: SimCloud::new(plan.seed, plan.names(), plan.cloud_reports_state),
             bucket: Bucket::default(),
             faults: RefCell::default(),
-            chance: RefCell::new(StdRng::seed_from_u64(plan.seed ^ SCENARIO_STREAM)),
+            rng: RefCell::new(StdRng::seed_from_u64(plan.seed ^ SCENARIO_STREAM)),
             trace: trace.clone(),
-            waiting: RefCell::default(),
+            waiting_for: RefCell::default(),
             broken: RefCell::default(),
             acknowledged: RefCell::default(),
-            writing: Cell::new(true),
-            watching: Cell::new(true),
-            workload_changes: Cell::new(false),
+            is_writing: Cell::new(true),
+            is_watching: Cell::new(true),
+            is_workload_changing: Cell::new(false),
             storm: Cell::default(),
-            ends: RefCell::default(),
+            self_exits: RefCell::default(),
             coverage: RefCell::default(),
             raft: RefCell::default(),
             history: RefCell::default(),
@@ -161,13 +161,13 @@ impl World {
     }
 
     /// Draws a number from the scenario's own random stream.
-    pub fn chance(&self, range: std::ops::RangeInclusive<u64>) -> u64 {
-        self.inner.chance.borrow_mut().random_range(range)
+    pub fn random_range(&self, range: std::ops::RangeInclusive<u64>) -> u64 {
+        self.inner.rng.borrow_mut().random_range(range)
     }
 
     /// Sleeps for a random time, from a range of milliseconds.
     pub async fn sleep_random(&self, millis: std::ops::RangeInclusive<u64>) {
-        tokio::time::sleep(Duration::from_millis(self.chance(millis))).await;
+        tokio::time::sleep(Duration::from_millis(self.random_range(millis))).await;
     }
 
     /// Names of all machines.
@@ -195,19 +195,19 @@ impl World {
     }
 
     /// Published state of each running node, by name; nodes without a replica are absent.
-    pub fn known(&self) -> BTreeMap<String, ClusterView> {
+    pub fn cluster_views(&self) -> BTreeMap<String, ClusterView> {
         let processes = self.inner.processes.borrow();
         processes
             .iter()
-            .filter_map(|(name, process)| Some((name.clone(), process.known.borrow().clone()?)))
+            .filter_map(|(name, process)| Some((name.clone(), process.cluster_view.borrow().clone()?)))
             .collect()
     }
 
     /// Calls `visit` with each running node's published state, without copying it.
-    pub(crate) fn for_each_known(&self, mut visit: impl FnMut(&str, &ClusterView, &Process)) {
+    pub(crate) fn for_each_cluster_view(&self, mut visit: impl FnMut(&str, &ClusterView, &Process)) {
         for (name, process) in self.inner.processes.borrow().iter() {
-            if let Some(known) = process.known.borrow().as_ref() {
-                visit(name, known, process);
+            if let Some(state) = process.cluster_view.borrow().as_ref() {
+                visit(name, state, process);
             }
         }
     }
@@ -215,20 +215,20 @@ impl World {
     /// Records that a node's process started or, with `None`, that it ended. The counters of ended processes are kept.
     pub(crate) fn set_process(&self, node: &str, process: Option<Process>) {
         self.measure_process(node, process.as_ref().map(|process| process.id));
-        let mut all = self.inner.processes.borrow_mut();
-        let gone = match process {
-            Some(process) => all.insert(node.to_owned(), process),
-            None => all.remove(node),
+        let mut processes = self.inner.processes.borrow_mut();
+        let ended = match process {
+            Some(process) => processes.insert(node.to_owned(), process),
+            None => processes.remove(node),
         };
-        if let Some(gone) = gone {
+        if let Some(ended) = ended {
             let mut raft = self.inner.raft.borrow_mut();
-            raft.end(gone.figures.events());
+            raft.end(ended.metrics.events());
         }
     }
 
     /// How often an event happened in the Raft code of all processes, ended ones included.
-    pub fn raft_events(&self, wanted: &str) -> u64 {
-        self.raft_total().of(wanted)
+    pub fn raft_events(&self, event: &str) -> u64 {
+        self.raft_total().of(event)
     }
 
     /// Starts the count of Raft events here, because forming a cluster alone would take most branches.
@@ -241,12 +241,12 @@ impl World {
     /// Whether this node's process got its whole history from applied changes, and none from a snapshot.
     pub(crate) fn was_never_restored(&self, node: &str) -> bool {
         let processes = self.inner.processes.borrow();
-        let events = processes.get(node).map(|process| process.figures.events());
-        let installed = |events: Vec<(&str, u64)>| {
+        let events = processes.get(node).map(|process| process.metrics.events());
+        let has_snapshot = |events: Vec<(&str, u64)>| {
             let mut events = events.into_iter();
             events.any(|(event, times)| event == "snapshot_installed" && times > 0)
         };
-        events.is_some_and(|events| !installed(events))
+        events.is_some_and(|events| !has_snapshot(events))
     }
 
     /// Adds the Raft counters to the coverage. Must be called once, at the end.
@@ -261,7 +261,7 @@ impl World {
     fn raft_total(&self) -> Coverage {
         let mut total = self.inner.raft.borrow().gone().clone();
         for process in self.inner.processes.borrow().values() {
-            total.add_all(process.figures.events());
+            total.add_all(process.metrics.events());
         }
         total
     }
@@ -344,13 +344,13 @@ impl World {
     }
 
     /// Tells the meter that a process started, or that the previous one died.
-    fn measure_process(&self, node: &str, starts: Option<PeerId>) {
+    fn measure_process(&self, node: &str, started_id: Option<PeerId>) {
         let now = self.elapsed();
-        let dies = self.incarnations().get(node).copied();
-        if let Some(id) = dies {
+        let ended_id = self.incarnations().get(node).copied();
+        if let Some(id) = ended_id {
             self.with_seen(|meter, seen| meter.on_death(now, id, seen));
         }
-        if let Some(id) = starts {
+        if let Some(id) = started_id {
             self.inner.meter.borrow_mut().on_start(now, id);
         }
     }
@@ -367,10 +367,10 @@ impl World {
 
     fn with_seen(&self, f: impl FnOnce(&mut Meter, &[Seen<'_>])) {
         let processes = self.inner.processes.borrow();
-        let known: Vec<_> = processes.values().map(|of| of.known.borrow()).collect();
-        let known = known.iter().filter_map(|known| known.as_ref());
-        let seen: Vec<Seen<'_>> = known
-            .map(|known| (&known.soft_state, known.view.revision()))
+        let state: Vec<_> = processes.values().map(|process| process.cluster_view.borrow()).collect();
+        let state = state.iter().filter_map(|state| state.as_ref());
+        let seen: Vec<Seen<'_>> = state
+            .map(|state| (&state.soft_state, state.view.revision()))
             .collect();
         f(&mut self.inner.meter.borrow_mut(), &seen);
     }
@@ -396,14 +396,14 @@ impl World {
     /// measurement ends with the first write that is acknowledged in the new epoch.
     pub fn measure_recovery(&self) {
         let now = self.elapsed();
-        self.inner.quiet_period.borrow_mut().enable(now);
+        self.inner.quiet_period.borrow_mut().mark_able_to_serve(now);
         self.with_seen(|meter, seen| meter.on_recovery(now, seen));
     }
 
     /// Records that nothing prevents the cluster from serving any more, e.g. that the snapshot store has failed for the
     /// last time.
     pub fn note_can_serve(&self) {
-        self.inner.quiet_period.borrow_mut().enable(self.elapsed());
+        self.inner.quiet_period.borrow_mut().mark_able_to_serve(self.elapsed());
     }
 
     /// Reports the acknowledged writes that are missing at the end.
@@ -465,10 +465,10 @@ impl World {
         let processes = self.inner.processes.borrow();
         for name in self.machines() {
             let process = processes.get(name);
-            let known = process.map(|process| (process, process.known.borrow()));
-            let soft_state = known.as_ref().and_then(|(process, known)| {
-                let soft_state = &known.as_ref()?.soft_state;
-                Some((soft_state, process.figures.indexes()))
+            let state = process.map(|process| (process, process.cluster_view.borrow()));
+            let soft_state = state.as_ref().and_then(|(process, state)| {
+                let soft_state = &state.as_ref()?.soft_state;
+                Some((soft_state, process.metrics.indexes()))
             });
             trace.stands(name, soft_state);
         }
@@ -476,12 +476,12 @@ impl World {
 
     /// Records what the scenario waits for, for the error of a run that reaches its time limit.
     pub(crate) fn wait_for(&self, text: &str) {
-        text.clone_into(&mut self.inner.waiting.borrow_mut());
+        text.clone_into(&mut self.inner.waiting_for.borrow_mut());
     }
 
     /// What the scenario waits for.
-    pub(crate) fn waiting(&self) -> String {
-        self.inner.waiting.borrow().clone()
+    pub(crate) fn waiting_for(&self) -> String {
+        self.inner.waiting_for.borrow().clone()
     }
 
     /// Reports that a client saw a property violated; the run fails at the next step.
@@ -501,51 +501,51 @@ impl World {
 
     /// Whether the background writers should continue.
     pub(crate) fn writing(&self) -> bool {
-        self.inner.writing.get()
+        self.inner.is_writing.get()
     }
 
     /// Tells the background writers to stop.
     pub(crate) fn stop_writing(&self) {
-        self.inner.writing.set(false);
+        self.inner.is_writing.set(false);
     }
 
     /// Whether the background watchers should continue.
     pub(crate) fn watching(&self) -> bool {
-        self.inner.watching.get()
+        self.inner.is_watching.get()
     }
 
     /// Tells the background watchers to stop.
     pub(crate) fn stop_watching(&self) {
-        self.inner.watching.set(false);
+        self.inner.is_watching.set(false);
     }
 
     /// Allows containers on this machine to end because of its faults, until some time after the last of them is over.
     pub fn allow_container_ends(&self, machine: &str) {
         let now = turmoil::sim_elapsed().unwrap_or_else(|| self.elapsed());
-        self.inner.quiet_period.borrow_mut().disturb(now, machine);
+        self.inner.quiet_period.borrow_mut().allow_stops(now, machine);
     }
 
     /// Allows containers to end on any machine from now on, because a client changes the workload.
     pub fn change_workload(&self) {
-        self.inner.workload_changes.set(true);
+        self.inner.is_workload_changing.set(true);
     }
 
     /// Whether a container on this machine may end; `started` is when it was started.
     pub(crate) fn may_stop(&self, machine: &str, started: Duration) -> bool {
         let (now, quiet_period) = (self.elapsed(), self.quiet_period());
-        let may = quiet_period.may_stop(now, machine) || quiet_period.may_be_too_many(now, started);
-        self.inner.workload_changes.get() || may
+        let is_allowed = quiet_period.may_stop(now, machine) || quiet_period.may_be_surplus(now, started);
+        self.inner.is_workload_changing.get() || is_allowed
     }
 
     /// Records that a process ended itself, with its reason.
     pub(crate) fn note_self_ended(&self, machine: &str, reason: &str) {
-        let mut ends = self.inner.ends.borrow_mut();
-        ends.push((machine.to_owned(), reason.to_owned()));
+        let mut self_exits = self.inner.self_exits.borrow_mut();
+        self_exits.push((machine.to_owned(), reason.to_owned()));
     }
 
     /// Takes the processes that ended themselves since the last call, with their reasons.
-    pub(crate) fn take_ends(&self) -> Vec<(String, String)> {
-        self.inner.ends.take()
+    pub(crate) fn take_self_exits(&self) -> Vec<(String, String)> {
+        self.inner.self_exits.take()
     }
 
     /// Takes the unique pods that were lost with their machines since the last call, as namespace and name.
@@ -560,8 +560,8 @@ impl World {
     pub(crate) fn take_stops(&self) -> Vec<(String, Stop)> {
         let mut stops = Vec::new();
         for (name, machine) in &self.inner.machines {
-            let here = machine.with(|contents| std::mem::take(&mut contents.stops));
-            stops.extend(here.into_iter().map(|stop| (name.clone(), stop)));
+            let machine_stops = machine.with(|contents| std::mem::take(&mut contents.stops));
+            stops.extend(machine_stops.into_iter().map(|stop| (name.clone(), stop)));
         }
         stops
     }

@@ -12,23 +12,23 @@ use sim::core::{batch, describe, play};
 /// Number of seeds that an unoptimised build runs in about twenty seconds on one core.
 const SEEDS: u64 = 1_000;
 /// Seeds whose timelines are compared.
-const COMPARED: u64 = 20;
+const COMPARED_SEEDS: u64 = 20;
 
 #[test]
-fn seeds_hold_and_every_fault_fires() {
+fn seeds_pass_and_every_fault_fires() {
     let batch = batch::run(0..SEEDS, 1, &|_| {});
     if let Some(failure) = &batch.failure {
         panic!("{}", describe(failure));
     }
     let faults = batch.coverage.rows().filter(|row| row.1 == Kind::Fault);
-    let never: Vec<_> = faults.filter(|row| row.3 == 0).map(|row| row.2).collect();
-    assert_eq!(never, Vec::<&str>::new(), "faults that never fired");
+    let unfired: Vec<_> = faults.filter(|row| row.3 == 0).map(|row| row.2).collect();
+    assert_eq!(unfired, Vec::<&str>::new(), "faults that never fired");
 }
 
 fn timeline(seed: u64) -> Vec<String> {
     let lines = Rc::new(RefCell::new(Vec::new()));
-    let written = Rc::clone(&lines);
-    let sink = move |line: &str| written.borrow_mut().push(line.to_owned());
+    let sink_lines = Rc::clone(&lines);
+    let sink = move |line: &str| sink_lines.borrow_mut().push(line.to_owned());
     let outcome = play(seed, Some(Box::new(sink)));
     if let Some(failure) = &outcome.failure {
         panic!("{}", describe(failure));
@@ -38,7 +38,7 @@ fn timeline(seed: u64) -> Vec<String> {
 
 #[test]
 fn a_seed_gives_the_same_timeline_twice() {
-    for seed in 1..=COMPARED {
+    for seed in 1..=COMPARED_SEEDS {
         let first = timeline(seed);
         assert!(first.len() > 20, "seed {seed} has {} lines", first.len());
         assert_eq!(first, timeline(seed), "seed {seed}");

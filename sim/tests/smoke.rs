@@ -20,17 +20,17 @@ fn play_and_pass(name: &str, seed: u64) -> Vec<String> {
     played.lines
 }
 
-fn assert_saw(lines: &[String], expected: &str) {
-    let saw = lines.iter().any(|line| line.contains(expected));
-    assert!(saw, "the trace has no {expected:?}");
+fn assert_traced(lines: &[String], expected: &str) {
+    let is_traced = lines.iter().any(|line| line.contains(expected));
+    assert!(is_traced, "the trace has no {expected:?}");
 }
 
 #[test]
 fn the_leaders_machine_vanishes_and_all_pods_run_again() {
     let lines = play_and_pass("leader_lost", SEED);
-    assert_saw(&lines, "fault LoseMachine");
-    assert_saw(&lines, "fault ReturnMachine");
-    assert_saw(&lines, "settled");
+    assert_traced(&lines, "fault LoseMachine");
+    assert_traced(&lines, "fault ReturnMachine");
+    assert_traced(&lines, "settled");
 }
 
 #[test]
@@ -77,8 +77,8 @@ fn the_cloud_proves_deaths_for_replacement_and_recovery() {
 fn a_completely_lost_cluster_restores_its_snapshot() {
     for seed in [SEED, SEED + 1] {
         let lines = play_and_pass("everything_lost", seed);
-        assert_saw(&lines, "recovery point");
-        assert_saw(&lines, "settled");
+        assert_traced(&lines, "recovery point");
+        assert_traced(&lines, "settled");
     }
 }
 
@@ -90,7 +90,7 @@ fn a_zone_and_two_voters_vanish() {
 #[test]
 fn an_operator_recovers_from_the_loss_of_a_majority() {
     for seed in [SEED, SEED + 1] {
-        assert_saw(&play_and_pass("majority_lost", seed), "settled");
+        assert_traced(&play_and_pass("majority_lost", seed), "settled");
     }
 }
 
@@ -102,35 +102,35 @@ fn a_leader_that_is_cut_off_steps_down_and_rejoins() {
 #[test]
 fn a_leader_with_notice_is_replaced_before_its_machine_goes() {
     let lines = play_and_pass("noticed_eviction", SEED);
-    assert_saw(&lines, "leadership transferred to");
-    assert_saw(&lines, "replaced all pods in");
+    assert_traced(&lines, "leadership transferred to");
+    assert_traced(&lines, "replaced all pods in");
 }
 
 #[test]
 fn a_storm_with_notices_is_survived() {
     let lines = play_and_pass("noticed_storm", SEED);
-    assert_saw(&lines, "is taken away as");
+    assert_traced(&lines, "is taken away as");
 }
 
 #[test]
 fn unique_pods_run_once_whatever_happens() {
     let lines = play_and_pass("unique_pods", SEED);
-    assert_saw(&lines, "the user deletes db-");
-    assert_saw(&lines, "settled");
+    assert_traced(&lines, "the user deletes db-");
+    assert_traced(&lines, "settled");
 }
 
 #[test]
 fn unique_pods_run_once_over_a_change_of_epochs() {
     for seed in [SEED, SEED + 1] {
-        assert_saw(&play_and_pass("unique_over", seed), "settled");
+        assert_traced(&play_and_pass("unique_over", seed), "settled");
     }
 }
 
 #[test]
 fn a_minute_of_faults_is_survived() {
     let lines = play_and_pass("spot_storm", SEED);
-    assert_saw(&lines, "seen: the storm's end");
-    assert_saw(&lines, "settled");
+    assert_traced(&lines, "seen: the storm's end");
+    assert_traced(&lines, "settled");
 }
 
 #[test]
@@ -146,6 +146,6 @@ fn the_same_seed_gives_the_same_trace_and_another_seed_another() {
 #[test]
 fn a_storm_with_real_tls_repeats_and_the_leader_gets_forged_reports() {
     let [first, second] = [SEED; 2].map(|seed| play_and_pass("tls_storm", seed));
-    assert_saw(&first, "a worker spoke of pods that it does not have");
+    assert_traced(&first, "a worker spoke of pods that it does not have");
     assert_eq!(divergence(&first, &second), None);
 }

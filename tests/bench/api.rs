@@ -15,7 +15,7 @@ use hyper_util::rt::TokioIo;
 use kagero::actors::protocol::messages::ClusterStatus;
 use kagero::env::network::Network;
 
-use super::load::{Local, Store};
+use super::load::{LocalFuture, Store};
 
 /// API path of the load's ConfigMaps.
 const PATH: &str = "/api/v1/namespaces/default/configmaps";
@@ -62,7 +62,7 @@ impl Api {
     }
 
     /// Sends a GET whose answer does not end, on a connection of its own.
-    pub async fn open(&self, path: &str) -> Result<Incoming> {
+    pub async fn open_stream(&self, path: &str) -> Result<Incoming> {
         let mut connection = self.connection().await?;
         let response = self
             .send(&mut connection, "GET", path, Bytes::new())
@@ -91,12 +91,12 @@ impl Api {
 
 impl Api {
     /// Whether the node at this address leads.
-    pub async fn leads(&self) -> Result<bool> {
-        let (status, answer) = self
+    pub async fn is_leader(&self) -> Result<bool> {
+        let (status, response_body) = self
             .request("GET", "/kagero/v1/status", Bytes::new())
             .await?;
         ensure!(status == 200, "{status}");
-        let cluster: ClusterStatus = serde_json::from_slice(&answer)?;
+        let cluster: ClusterStatus = serde_json::from_slice(&response_body)?;
         let leader = cluster
             .members
             .iter()
@@ -106,14 +106,14 @@ impl Api {
 }
 
 /// Turns a key of the load into a name that Kubernetes allows.
-fn name(key: &str) -> String {
+fn object_name(key: &str) -> String {
     key.replace('/', "-")
 }
 
 impl Store for Api {
-    fn put(&self, key: String, value: Bytes) -> Local<'_, ()> {
+    fn put(&self, key: String, value: Bytes) -> LocalFuture<'_, ()> {
         Box::pin(async move {
-            let name = name(&key);
+            let name = object_name(&key);
             // A ConfigMap contains text. The base64 of 3/4 of the bytes is as long as the value.
             let text =
                 base64::engine::general_purpose::STANDARD.encode(&value[..value.len() * 3 / 4]);
@@ -121,42 +121,42 @@ impl Store for Api {
                 r#"{{"apiVersion":"v1","kind":"ConfigMap","metadata":{{"name":"{name}"}},"data":{{"value":"{text}"}}}}"#
             );
             let body = Bytes::from(body);
-            let (status, answer) = self
+            let (status, response_body) = self
                 .request("PUT", &format!("{PATH}/{name}"), body.clone())
                 .await?;
             if status == 404 {
-                let (status, answer) = self.request("POST", PATH, body).await?;
+                let (status, response_body) = self.request("POST", PATH, body).await?;
                 ensure!(
                     status == 201,
                     "{status}: {}",
-                    String::from_utf8_lossy(&answer)
+                    String::from_utf8_lossy(&response_body)
                 );
                 return Ok(());
             }
             ensure!(
                 status == 200,
                 "{status}: {}",
-                String::from_utf8_lossy(&answer)
+                String::from_utf8_lossy(&response_body)
             );
             Ok(())
         })
     }
 
-    fn get(&self, key: String) -> Local<'_, usize> {
+    fn get(&self, key: String) -> LocalFuture<'_, usize> {
         Box::pin(async move {
-            let path = format!("{PATH}/{}", name(&key));
-            let (status, answer) = self.request("GET", &path, Bytes::new()).await?;
+            let path = format!("{PATH}/{}", object_name(&key));
+            let (status, response_body) = self.request("GET", &path, Bytes::new()).await?;
             ensure!(
                 status == 200,
                 "{status}: {}",
-                String::from_utf8_lossy(&answer)
+                String::from_utf8_lossy(&response_body)
             );
-            let object: serde_json::Value = serde_json::from_slice(&answer)?;
+            let object: serde_json::Value = serde_json::from_slice(&response_body)?;
             Ok(object["data"]["value"].as_str().map_or(0, str::len))
         })
     }
 
-    fn watch(&self, _: usize, _: Rc<Cell<u64>>) -> Local<'_, ()> {
-        Box::pin(async { anyhow::bail!("watches are measured at the store's own door") })
+    fn watch(&self, _: usize, _: Rc<Cell<u64>>) -> LocalFuture<'_, ()> {
+        Box::pin(async { anyhow::bail!("watches are measured on the store, not through the API") })
     }
 }

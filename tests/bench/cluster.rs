@@ -22,9 +22,9 @@ use super::etcd::Etcd;
 use super::frames::Frames;
 
 /// All processes must run, and one of them lead, within this time.
-const READY_WITHIN: Duration = Duration::from_secs(30);
+const READY_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often to check for a leader.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Number of members of a cluster.
 const MEMBERS: usize = 3;
 /// `_SC_CLK_TCK` of Linux on all current architectures.
@@ -34,7 +34,7 @@ const TICKS_PER_SECOND: f64 = 100.0;
 pub struct Cluster {
     members: Vec<Child>,
     /// The client address of each member.
-    pub leader_client: Vec<String>,
+    pub client_addresses: Vec<String>,
     /// How clients connect.
     network: Rc<dyn Network>,
     _files: TempDir,
@@ -51,7 +51,7 @@ impl Drop for Cluster {
 }
 
 /// Free loopback addresses (the system does not give a port twice in a short time).
-async fn free(count: usize) -> Result<Vec<String>> {
+async fn free_addresses(count: usize) -> Result<Vec<String>> {
     let mut listeners = Vec::new();
     for _ in 0..count {
         listeners.push(Tcp.listen("127.0.0.1:0").await?);
@@ -66,14 +66,14 @@ fn kagero() -> Command {
     Command::new(std::env::var_os("KAGERO").unwrap_or(built))
 }
 
-fn output(command: &mut Command) -> Result<Vec<u8>> {
-    let ran = command.output()?;
+fn checked_stdout(command: &mut Command) -> Result<Vec<u8>> {
+    let output = command.output()?;
     ensure!(
-        ran.status.success(),
+        output.status.success(),
         "{}",
-        String::from_utf8_lossy(&ran.stderr)
+        String::from_utf8_lossy(&output.stderr)
     );
-    Ok(ran.stdout)
+    Ok(output.stdout)
 }
 
 fn spawn(command: &mut Command, log: &Path) -> Result<Child> {
@@ -88,9 +88,9 @@ fn spawn(command: &mut Command, log: &Path) -> Result<Child> {
 
 impl Cluster {
     /// Starts three members of only the replicated store; they run this benchmark's own program.
-    pub async fn members() -> Result<Self> {
-        let (contacts, leader_client, files) =
-            (free(MEMBERS).await?, free(MEMBERS).await?, in_memory()?);
+    pub async fn start_members() -> Result<Self> {
+        let (contacts, client_addresses, files) =
+            (free_addresses(MEMBERS).await?, free_addresses(MEMBERS).await?, tmpfs_dir()?);
         let members = (0..MEMBERS).map(|at| {
             let mut command = Command::new(std::env::current_exe()?);
             command
@@ -98,32 +98,32 @@ impl Cluster {
                     "--member",
                     &(at + 1).to_string(),
                     "--door",
-                    &leader_client[at],
+                    &client_addresses[at],
                 ])
                 .args(["--contacts", &contacts.join(",")]);
             spawn(&mut command, &files.path().join(format!("m{at}.log")))
         });
         Ok(Self {
             members: members.collect::<Result<_>>()?,
-            leader_client,
+            client_addresses,
             network: Rc::new(Tcp),
             _files: files,
         })
     }
 
     /// Starts three nodes of the shipped program, with agents and everything else. The variable `KAGERO` names another program.
-    pub async fn nodes() -> Result<Self> {
-        Self::nodes_with(None).await
+    pub async fn start_nodes() -> Result<Self> {
+        Self::start_nodes_with(None).await
     }
 
     /// Starts three such nodes with a cluster secret, so that all connections have TLS. Clients are administrators.
-    pub async fn secure_nodes() -> Result<Self> {
+    pub async fn start_secure_nodes() -> Result<Self> {
         let secret = tempfile::NamedTempFile::new()?;
-        fs::write(&secret, output(kagero().arg("secret"))?)?;
-        let mut cluster = Self::nodes_with(Some(secret.path())).await?;
+        fs::write(&secret, checked_stdout(kagero().arg("secret"))?)?;
+        let mut cluster = Self::start_nodes_with(Some(secret.path())).await?;
         let mut command = kagero();
-        command.args(["kubeconfig", "--server", &cluster.leader_client[0]]);
-        let config = output(command.arg("--secret").arg(secret.path()))?;
+        command.args(["kubeconfig", "--server", &cluster.client_addresses[0]]);
+        let config = checked_stdout(command.arg("--secret").arg(secret.path()))?;
         let config: serde_json::Value = serde_yaml_ng::from_slice(&config)?;
         let pem = |path: &str| -> Result<Vec<u8>> {
             let text = config.pointer(path).and_then(|text| text.as_str());
@@ -147,46 +147,46 @@ impl Cluster {
         Api::new(address, self.network.clone())
     }
 
-    async fn nodes_with(secret: Option<&Path>) -> Result<Self> {
-        let (peers, leader_client, files) =
-            (free(MEMBERS).await?, free(MEMBERS).await?, in_memory()?);
+    async fn start_nodes_with(secret: Option<&Path>) -> Result<Self> {
+        let (peers, client_addresses, files) =
+            (free_addresses(MEMBERS).await?, free_addresses(MEMBERS).await?, tmpfs_dir()?);
         let members = (0..MEMBERS).map(|at| {
             let name = format!("n{}", at + 1);
             let mut command = kagero();
             command
                 .args(["run", "--name", &name, "--runtime", "process"])
-                .args(["--listen", &peers[at], "--api", &leader_client[at]])
+                .args(["--listen", &peers[at], "--api", &client_addresses[at]])
                 .args(["--seeds", &peers.join(",")])
                 .arg("--run-dir")
                 .arg(files.path().join(format!("{name}.run")))
                 .arg("--data-dir")
                 .arg(files.path().join(format!("{name}.data")));
             if let Some(secret) = secret {
-                let own = files.path().join(format!("{name}.secret"));
-                fs::copy(secret, &own)?;
-                command.arg("--secret").arg(own);
+                let secret_copy = files.path().join(format!("{name}.secret"));
+                fs::copy(secret, &secret_copy)?;
+                command.arg("--secret").arg(secret_copy);
             }
             spawn(&mut command, &files.path().join(format!("{name}.log")))
         });
         Ok(Self {
             members: members.collect::<Result<_>>()?,
-            leader_client,
+            client_addresses,
             network: Rc::new(Tcp),
             _files: files,
         })
     }
 
     /// Starts three members of etcd, with their data in memory.
-    pub async fn etcd() -> Result<Self> {
-        let (peers, leader_client, files) =
-            (free(MEMBERS).await?, free(MEMBERS).await?, in_memory()?);
+    pub async fn start_etcd() -> Result<Self> {
+        let (peers, client_addresses, files) =
+            (free_addresses(MEMBERS).await?, free_addresses(MEMBERS).await?, tmpfs_dir()?);
         let initial: Vec<String> = (0..MEMBERS)
             .map(|at| format!("e{at}=http://{}", peers[at]))
             .collect();
         let members = (0..MEMBERS).map(|at| {
-            let (peer, door) = (
+            let (peer, client_address) = (
                 format!("http://{}", peers[at]),
-                format!("http://{}", leader_client[at]),
+                format!("http://{}", client_addresses[at]),
             );
             let mut command = Command::new("etcd");
             command
@@ -200,9 +200,9 @@ impl Cluster {
                 ])
                 .args([
                     "--listen-client-urls",
-                    &door,
+                    &client_address,
                     "--advertise-client-urls",
-                    &door,
+                    &client_address,
                 ])
                 .args([
                     "--initial-cluster",
@@ -215,7 +215,7 @@ impl Cluster {
         });
         Ok(Self {
             members: members.collect::<Result<_>>()?,
-            leader_client,
+            client_addresses,
             network: Rc::new(Tcp),
             _files: files,
         })
@@ -226,7 +226,7 @@ impl Cluster {
         let mut ticks = 0;
         for member in &self.members {
             let stat = fs::read_to_string(format!("/proc/{}/stat", member.id()))
-                .context("a member has ended; is it killed by another?")?;
+                .context("a member has ended; did another process kill it?")?;
             // The fields after the command's name, which may contain anything: state is field 3, utime 14, stime 15.
             let rest = stat
                 .rsplit_once(')')
@@ -249,7 +249,7 @@ impl Cluster {
             let status = fs::read_to_string(format!("/proc/{}/status", member.id()))?;
             let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
             let kib = line
-                .context("VmRSS is told")?
+                .context("/proc/PID/status has no VmRSS")?
                 .trim()
                 .trim_end_matches(" kB");
             Ok(kib.parse::<u64>()? * 1_024)
@@ -258,23 +258,23 @@ impl Cluster {
     }
 
     /// Waits for a leader; returns its client address.
-    pub async fn leader(&self, kind: Kind) -> Result<String> {
-        let until = Instant::now() + READY_WITHIN;
-        while Instant::now() < until {
-            for door in &self.leader_client {
-                let leads = match kind {
-                    Kind::Members => async { Frames::connect(door).await?.leads().await }.await,
-                    Kind::Etcd => async { Etcd::connect(door).await?.leads().await }.await,
-                    Kind::Nodes => self.api(door).leads().await,
+    pub async fn wait_for_leader(&self, kind: Kind) -> Result<String> {
+        let deadline = Instant::now() + READY_TIMEOUT;
+        while Instant::now() < deadline {
+            for client_address in &self.client_addresses {
+                let is_leader = match kind {
+                    Kind::Members => async { Frames::connect(client_address).await?.is_leader().await }.await,
+                    Kind::Etcd => async { Etcd::connect(client_address).await?.is_leader().await }.await,
+                    Kind::Nodes => self.api(client_address).is_leader().await,
                 };
                 // An error means that this member is not ready yet.
-                if leads.unwrap_or(false) {
-                    return Ok(door.clone());
+                if is_leader.unwrap_or(false) {
+                    return Ok(client_address.clone());
                 }
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
-        bail!("no {kind:?} leads after {READY_WITHIN:?}")
+        bail!("no {kind:?} leads after {READY_TIMEOUT:?}")
     }
 }
 
@@ -290,7 +290,7 @@ pub enum Kind {
 }
 
 /// A temporary directory in memory.
-fn in_memory() -> Result<TempDir> {
+fn tmpfs_dir() -> Result<TempDir> {
     tempfile::Builder::new()
         .prefix("kagero-bench-")
         .tempdir_in("/dev/shm")

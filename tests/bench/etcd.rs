@@ -12,7 +12,7 @@ use h2::client::SendRequest;
 use h2::{RecvStream, SendStream};
 use http::Request;
 
-use super::load::{Local, Store};
+use super::load::{LocalFuture, Store};
 
 /// Flow-control window; large, so that it does not limit the store.
 const WINDOW_BYTES: u32 = 16 << 20;
@@ -61,7 +61,7 @@ impl Etcd {
     /// Sends one message and returns the answer.
     async fn call(&self, path: &str, message: &[u8]) -> Result<Bytes> {
         let (response, mut body) = self.open(path).await?;
-        body.send_data(framed(message), true)?;
+        body.send_data(add_grpc_prefix(message), true)?;
         let mut received = response.await?.into_body();
         let mut answer = BytesMut::new();
         while let Some(data) = received.data().await {
@@ -81,15 +81,15 @@ impl Etcd {
     }
 
     /// Whether this member leads: its own id is the leader's (`StatusResponse`: header 1 with member id 2, leader 4).
-    pub async fn leads(&self) -> Result<bool> {
+    pub async fn is_leader(&self) -> Result<bool> {
         let answer = self.call("/etcdserverpb.Maintenance/Status", &[]).await?;
-        let (mut own, mut leader) = (0, 0);
-        for field in fields(&answer)? {
+        let (mut own_id, mut leader) = (0, 0);
+        for field in parse_fields(&answer)? {
             match field {
                 (1, Field::Bytes(header)) => {
-                    for inner in fields(&header)? {
+                    for inner in parse_fields(&header)? {
                         if let (2, Field::Number(id)) = inner {
-                            own = id;
+                            own_id = id;
                         }
                     }
                 }
@@ -97,13 +97,13 @@ impl Etcd {
                 _ => {}
             }
         }
-        Ok(leader != 0 && own == leader)
+        Ok(leader != 0 && own_id == leader)
     }
 }
 
 impl Store for Etcd {
     /// `PutRequest`: key 1, value 2.
-    fn put(&self, key: String, value: Bytes) -> Local<'_, ()> {
+    fn put(&self, key: String, value: Bytes) -> LocalFuture<'_, ()> {
         Box::pin(async move {
             let mut message = BytesMut::with_capacity(key.len() + value.len() + 16);
             put_bytes(&mut message, 1, key.as_bytes());
@@ -113,14 +113,14 @@ impl Store for Etcd {
     }
 
     /// `RangeRequest`: key 1; linearizable unless `serializable` is set. `RangeResponse`: kvs 2, in it value 5.
-    fn get(&self, key: String) -> Local<'_, usize> {
+    fn get(&self, key: String) -> LocalFuture<'_, usize> {
         Box::pin(async move {
             let mut message = BytesMut::new();
             put_bytes(&mut message, 1, key.as_bytes());
             let answer = self.call("/etcdserverpb.KV/Range", &message).await?;
-            for field in fields(&answer)? {
+            for field in parse_fields(&answer)? {
                 if let (2, Field::Bytes(pair)) = field {
-                    for inner in fields(&pair)? {
+                    for inner in parse_fields(&pair)? {
                         if let (5, Field::Bytes(value)) = inner {
                             return Ok(value.len());
                         }
@@ -132,7 +132,7 @@ impl Store for Etcd {
     }
 
     /// One stream with this many `WatchCreateRequest`s (1: key 1, range_end 2). `WatchResponse`: events 11.
-    fn watch(&self, watches: usize, seen: Rc<Cell<u64>>) -> Local<'_, ()> {
+    fn watch(&self, watches: usize, event_count: Rc<Cell<u64>>) -> LocalFuture<'_, ()> {
         Box::pin(async move {
             let (response, mut body) = self.open("/etcdserverpb.Watch/Watch").await?;
             let mut create = BytesMut::new();
@@ -141,13 +141,13 @@ impl Store for Etcd {
             let mut message = BytesMut::new();
             put_bytes(&mut message, 1, &create);
             for _ in 0..watches {
-                body.send_data(framed(&message), false)?;
+                body.send_data(add_grpc_prefix(&message), false)?;
             }
             let received = response.await?.into_body();
             tokio::task::spawn_local(async move {
                 // The stream ends when its sending half is dropped.
                 let _body = body;
-                if let Err(error) = count_events(received, &seen).await {
+                if let Err(error) = count_events(received, &event_count).await {
                     eprintln!("etcd's watch ended: {error}");
                 }
             });
@@ -156,17 +156,17 @@ impl Store for Etcd {
     }
 }
 
-async fn count_events(mut received: RecvStream, seen: &Cell<u64>) -> Result<()> {
+async fn count_events(mut received: RecvStream, event_count: &Cell<u64>) -> Result<()> {
     let mut buffer = BytesMut::new();
     while let Some(data) = received.data().await {
         let data = data?;
         received.flow_control().release_capacity(data.len())?;
         buffer.extend_from_slice(&data);
         while let Some(message) = next_message(&mut buffer) {
-            let events = fields(&message)?
+            let events = parse_fields(&message)?
                 .into_iter()
                 .filter(|(number, _)| *number == 11);
-            seen.set(seen.get() + events.count() as u64);
+            event_count.set(event_count.get() + events.count() as u64);
         }
     }
     Ok(())
@@ -182,7 +182,7 @@ fn next_message(buffer: &mut BytesMut) -> Option<Bytes> {
     Some(buffer.split_to(length).freeze())
 }
 
-fn framed(message: &[u8]) -> Bytes {
+fn add_grpc_prefix(message: &[u8]) -> Bytes {
     let mut frame = BytesMut::with_capacity(PREFIX_BYTES + message.len());
     frame.put_u8(0);
     frame.put_u32(message.len() as u32);
@@ -208,15 +208,15 @@ enum Field {
 }
 
 /// All fields of a message, with their numbers.
-fn fields(message: &Bytes) -> Result<Vec<(u64, Field)>> {
+fn parse_fields(message: &Bytes) -> Result<Vec<(u64, Field)>> {
     let mut rest = message.clone();
     let mut found = Vec::new();
     while rest.has_remaining() {
-        let tag = varint(&mut rest)?;
+        let tag = read_varint(&mut rest)?;
         let value = match tag & 7 {
-            0 => Field::Number(varint(&mut rest)?),
+            0 => Field::Number(read_varint(&mut rest)?),
             2 => {
-                let length = varint(&mut rest)? as usize;
+                let length = read_varint(&mut rest)? as usize;
                 ensure!(length <= rest.len(), "a cut-off field");
                 Field::Bytes(rest.split_to(length))
             }
@@ -227,7 +227,7 @@ fn fields(message: &Bytes) -> Result<Vec<(u64, Field)>> {
     Ok(found)
 }
 
-fn varint(rest: &mut Bytes) -> Result<u64> {
+fn read_varint(rest: &mut Bytes) -> Result<u64> {
     let mut value = 0;
     for shift in (0..64).step_by(7) {
         ensure!(rest.has_remaining(), "a cut-off number");

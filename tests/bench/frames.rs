@@ -11,21 +11,21 @@ use kagero::env::network::Network;
 use kagero::env::tcp::Tcp;
 use tokio::sync::oneshot;
 
-use super::load::{Local, Store};
-use super::member::{Answer, Ask, Question, Reply};
+use super::load::{LocalFuture, Store};
+use super::member::{Answer, RequestKind, Request, Reply};
 
 /// One connection.
 pub struct Frames {
-    outbox: Outbox<Question>,
-    asked: Rc<RefCell<Asked>>,
+    outbox: Outbox<Request>,
+    pending: Rc<RefCell<Pending>>,
 }
 
 /// Requests without an answer.
 #[derive(Default)]
-struct Asked {
+struct Pending {
     next_id: u64,
     waiting: BTreeMap<u64, oneshot::Sender<Answer>>,
-    watched: Option<Rc<Cell<u64>>>,
+    event_count: Option<Rc<Cell<u64>>>,
 }
 
 impl Frames {
@@ -33,21 +33,21 @@ impl Frames {
     pub async fn connect(address: &str) -> Result<Self> {
         let stream = Tcp.connect(address).await?;
         let (outbox, inbox) = frames::open(stream);
-        let asked = Rc::new(RefCell::new(Asked::default()));
-        tokio::task::spawn_local(listen(inbox, asked.clone()));
-        Ok(Self { outbox, asked })
+        let pending = Rc::new(RefCell::new(Pending::default()));
+        tokio::task::spawn_local(receive_replies(inbox, pending.clone()));
+        Ok(Self { outbox, pending })
     }
 
-    async fn ask(&self, ask: Ask) -> Result<Answer> {
+    async fn send_request(&self, ask: RequestKind) -> Result<Answer> {
         let (sender, answer) = oneshot::channel();
         let id = {
-            let mut asked = self.asked.borrow_mut();
-            asked.next_id += 1;
-            let id = asked.next_id;
-            asked.waiting.insert(id, sender);
+            let mut pending = self.pending.borrow_mut();
+            pending.next_id += 1;
+            let id = pending.next_id;
+            pending.waiting.insert(id, sender);
             id
         };
-        self.outbox.send(&Question { id, ask })?;
+        self.outbox.send(&Request { id, ask })?;
         match answer.await.context("the member went away")? {
             Answer::Failed(reason) => Err(anyhow!(reason)),
             answer => Ok(answer),
@@ -55,53 +55,53 @@ impl Frames {
     }
 
     /// Whether this member leads.
-    pub async fn leads(&self) -> Result<bool> {
-        match self.ask(Ask::Leads).await? {
+    pub async fn is_leader(&self) -> Result<bool> {
+        match self.send_request(RequestKind::Leads).await? {
             Answer::Leads(leads) => Ok(leads),
             other => bail!("unexpected {other:?}"),
         }
     }
 }
 
-async fn listen(mut inbox: Inbox<Reply>, asked: Rc<RefCell<Asked>>) {
+async fn receive_replies(mut inbox: Inbox<Reply>, pending: Rc<RefCell<Pending>>) {
     while let Some(Ok(Reply { id, answer })) = inbox.next().await {
         if matches!(answer, Answer::Changed(..)) {
-            if let Some(seen) = &asked.borrow().watched {
+            if let Some(seen) = &pending.borrow().event_count {
                 seen.set(seen.get() + 1);
             }
-        } else if let Some(waiting) = asked.borrow_mut().waiting.remove(&id) {
+        } else if let Some(waiting) = pending.borrow_mut().waiting.remove(&id) {
             // The benchmark's round may have ended.
             drop(waiting.send(answer));
         }
     }
     // Dropping the senders tells all pending requests that no answer will come.
-    asked.borrow_mut().waiting.clear();
+    pending.borrow_mut().waiting.clear();
 }
 
 impl Store for Frames {
-    fn put(&self, key: String, value: Bytes) -> Local<'_, ()> {
+    fn put(&self, key: String, value: Bytes) -> LocalFuture<'_, ()> {
         Box::pin(async move {
-            match self.ask(Ask::Put(key, value)).await? {
+            match self.send_request(RequestKind::Put(key, value)).await? {
                 Answer::Put(_) => Ok(()),
                 other => bail!("unexpected {other:?}"),
             }
         })
     }
 
-    fn get(&self, key: String) -> Local<'_, usize> {
+    fn get(&self, key: String) -> LocalFuture<'_, usize> {
         Box::pin(async move {
-            match self.ask(Ask::Get(key)).await? {
+            match self.send_request(RequestKind::Get(key)).await? {
                 Answer::Found(value) => Ok(value.map_or(0, |value| value.len())),
                 other => bail!("unexpected {other:?}"),
             }
         })
     }
 
-    fn watch(&self, watches: usize, seen: Rc<Cell<u64>>) -> Local<'_, ()> {
+    fn watch(&self, watches: usize, seen: Rc<Cell<u64>>) -> LocalFuture<'_, ()> {
         Box::pin(async move {
-            self.asked.borrow_mut().watched = Some(seen);
+            self.pending.borrow_mut().event_count = Some(seen);
             for _ in 0..watches {
-                match self.ask(Ask::Watch).await? {
+                match self.send_request(RequestKind::Watch).await? {
                     Answer::Watching => {}
                     other => bail!("unexpected {other:?}"),
                 }

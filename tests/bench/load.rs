@@ -18,21 +18,21 @@ use tokio::time::Instant;
 const STREAM_BYTES: usize = 1 << 16;
 
 /// A future that stays on this thread.
-pub type Local<'a, T> = Pin<Box<dyn Future<Output = Result<T>> + 'a>>;
+pub type LocalFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T>> + 'a>>;
 
 /// A client of a store. It allows many requests at a time.
 pub trait Store {
     /// Writes a value; returns when the store reports that it is committed.
-    fn put(&self, key: String, value: Bytes) -> Local<'_, ()>;
+    fn put(&self, key: String, value: Bytes) -> LocalFuture<'_, ()>;
     /// Reads a value linearizably; returns its length.
-    fn get(&self, key: String) -> Local<'_, usize>;
+    fn get(&self, key: String) -> LocalFuture<'_, usize>;
     /// Opens this many watches of all keys. Each change that one of them receives adds 1 to `seen`.
-    fn watch(&self, watches: usize, seen: Rc<Cell<u64>>) -> Local<'_, ()>;
+    fn watch(&self, watches: usize, seen: Rc<Cell<u64>>) -> LocalFuture<'_, ()>;
 }
 
 /// The kind of request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Work {
+pub enum RequestType {
     /// Writes.
     Put,
     /// Linearizable reads.
@@ -52,18 +52,18 @@ pub struct Outcome {
 
 /// The keys and values of the load.
 #[derive(Clone, Copy, Debug)]
-pub struct Shape {
+pub struct Dataset {
     /// Number of keys.
     pub keys: u64,
     /// Size of a value in bytes.
     pub value_bytes: usize,
 }
 
-impl Shape {
+impl Dataset {
     /// The key for a turn. The order looks random, covers all keys evenly, and is the same for every store.
     pub fn key(&self, turn: u64) -> String {
-        let place = turn.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 16;
-        format!("bench/key/{:010}", place % self.keys)
+        let hash = turn.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 16;
+        format!("bench/key/{:010}", hash % self.keys)
     }
 
     /// The value for a turn: a part of one random stream, so that it costs no time to create, and no store can compress
@@ -88,13 +88,13 @@ impl Shape {
 /// Keeps `outstanding` requests in flight over the connections for the given time.
 pub async fn drive(
     connections: &[Rc<dyn Store>],
-    work: Work,
-    shape: Shape,
+    work: RequestType,
+    shape: Dataset,
     outstanding: usize,
-    lasting: Duration,
+    duration: Duration,
 ) -> Result<Outcome> {
-    let began = Instant::now();
-    let until = began + lasting;
+    let started_at = Instant::now();
+    let deadline = started_at + duration;
     let turns = Rc::new(Cell::new(0_u64));
     let micros = Rc::new(RefCell::new(Vec::new()));
     let mut runners = Vec::new();
@@ -102,18 +102,18 @@ pub async fn drive(
         let store = connections[runner % connections.len()].clone();
         let (turns, micros) = (turns.clone(), micros.clone());
         runners.push(tokio::task::spawn_local(async move {
-            while Instant::now() < until {
+            while Instant::now() < deadline {
                 let turn = turns.replace(turns.get() + 1);
                 let (key, value) = (shape.key(turn), shape.value(turn));
-                let asked = Instant::now();
+                let sent_at = Instant::now();
                 match work {
-                    Work::Put => store.put(key, value).await?,
-                    Work::Get => {
+                    RequestType::Put => store.put(key, value).await?,
+                    RequestType::Get => {
                         let bytes = store.get(key).await?;
                         anyhow::ensure!(bytes == shape.value_bytes, "a value of {bytes} bytes");
                     }
                 }
-                micros.borrow_mut().push(asked.elapsed().as_micros() as u32);
+                micros.borrow_mut().push(sent_at.elapsed().as_micros() as u32);
             }
             Ok(())
         }));
@@ -124,15 +124,15 @@ pub async fn drive(
     let micros = micros.take();
     Ok(Outcome {
         done: micros.len() as u64,
-        took: began.elapsed(),
+        took: started_at.elapsed(),
         micros,
     })
 }
 
 /// Writes every key once, so that reads find a value.
-pub async fn fill(store: &dyn Store, shape: Shape) -> Result<()> {
+pub async fn fill(store: &dyn Store, shape: Dataset) -> Result<()> {
     for key in 0..shape.keys {
-        // `Shape::key` would need many turns to reach every key.
+        // `Dataset::key` would need many turns to reach every key.
         let name = format!("bench/key/{key:010}");
         store.put(name, shape.value(key)).await?;
     }
@@ -146,10 +146,10 @@ impl Outcome {
     }
 
     /// The time in microseconds within which this share of the requests ended.
-    pub fn percentile(&self, share: f64) -> u32 {
+    pub fn percentile(&self, quantile: f64) -> u32 {
         let mut sorted = self.micros.clone();
         sorted.sort_unstable();
-        let at = ((sorted.len() as f64 * share) as usize).min(sorted.len().saturating_sub(1));
+        let at = ((sorted.len() as f64 * quantile) as usize).min(sorted.len().saturating_sub(1));
         sorted.get(at).copied().unwrap_or(0)
     }
 

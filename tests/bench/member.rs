@@ -36,16 +36,16 @@ const CLUSTER: ClusterId = ClusterId {
 
 /// A request of the load.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Question {
+pub struct Request {
     /// Unique on the connection.
     pub id: u64,
     /// The request itself.
-    pub ask: Ask,
+    pub ask: RequestKind,
 }
 
 /// The kinds of requests.
 #[derive(Debug, Serialize, Deserialize)]
-pub enum Ask {
+pub enum RequestKind {
     /// Whether this member leads, with a complete view.
     Leads,
     /// Writes a value; answered when it is committed and applied on the leader.
@@ -83,17 +83,17 @@ pub enum Answer {
 }
 
 /// Runs a member until it is killed. `contacts` has the peer addresses of all voters, in the order of their ids from 1.
-pub async fn serve(own: u64, contacts: &[String], door: &str) -> Result<()> {
+pub async fn serve(member_id: u64, contacts: &[String], client_address: &str) -> Result<()> {
     let network: Rc<dyn Network> = Rc::new(Tcp);
     let configuration = configuration(contacts);
     let address = contacts
-        .get(own as usize - 1)
+        .get(member_id as usize - 1)
         .context("--member is one of --contacts")?;
-    let mut peers = network.listen(address).await?;
-    let mut load = network.listen(door).await?;
+    let mut peer_listener = network.listen(address).await?;
+    let mut client_listener = network.listen(client_address).await?;
     let clock: Rc<dyn Clock> = Rc::new(SystemClock::new());
     let hub = Hub::default().start();
-    let id = PeerId(own);
+    let id = PeerId(member_id);
     let introduction = PeerIntroduction {
         id,
         contact: configuration.contacts[&id].clone(),
@@ -101,15 +101,15 @@ pub async fn serve(own: u64, contacts: &[String], door: &str) -> Result<()> {
     let metrics = RaftMetrics::new(&prometheus::Registry::new())?;
     let (published, entropy) = (hub.clone().recipient(), Entropy::from_system());
     let peer = RaftPeer::create(|ctx| {
-        let gone = ctx.address().recipient();
-        let neighbours = ProgressListeners {
-            send: Peers::new(introduction, network, entropy.clone(), gone)
+        let disconnect_recipient = ctx.address().recipient();
+        let listeners = ProgressListeners {
+            send: Peers::new(introduction, network, entropy.clone(), disconnect_recipient)
                 .start()
                 .recipient(),
             published,
             leader_team: Vec::new(),
         };
-        RaftPeer::new(id, Config::default(), clock, entropy, neighbours, metrics)
+        RaftPeer::new(id, Config::default(), clock, entropy, listeners, metrics)
     });
     peer.do_send(StartRaft {
         cluster: CLUSTER,
@@ -117,12 +117,12 @@ pub async fn serve(own: u64, contacts: &[String], door: &str) -> Result<()> {
     });
     loop {
         tokio::select! {
-            dialled = peers.accept() => {
-                tokio::task::spawn_local(hear_peer(dialled?.0, peer.clone()));
+            dialled = peer_listener.accept() => {
+                tokio::task::spawn_local(receive_from_peer(dialled?.0, peer.clone()));
             }
-            asked = load.accept() => {
-                let (outbox, inbox) = frames::open(asked?.0);
-                tokio::task::spawn_local(answer_load(outbox, inbox, peer.clone(), hub.clone()));
+            accepted = client_listener.accept() => {
+                let (outbox, inbox) = frames::open(accepted?.0);
+                tokio::task::spawn_local(serve_client(outbox, inbox, peer.clone(), hub.clone()));
             }
         }
     }
@@ -159,7 +159,7 @@ fn configuration(contacts: &[String]) -> Configuration {
 }
 
 /// Forwards another member's envelopes to the Raft peer.
-async fn hear_peer(stream: BoxStream, peer: Addr<RaftPeer>) {
+async fn receive_from_peer(stream: BoxStream, peer: Addr<RaftPeer>) {
     let Ok(mut greeted) = greet(stream).await else {
         return;
     };
@@ -171,21 +171,21 @@ async fn hear_peer(stream: BoxStream, peer: Addr<RaftPeer>) {
 }
 
 /// Answers the requests of one connection, each in a task of its own.
-async fn answer_load(
+async fn serve_client(
     outbox: Outbox<Reply>,
-    mut inbox: Inbox<Question>,
+    mut inbox: Inbox<Request>,
     peer: Addr<RaftPeer>,
     hub: Addr<Hub>,
 ) {
     let outbox = Rc::new(outbox);
-    while let Some(Ok(Question { id, ask })) = inbox.next().await {
+    while let Some(Ok(Request { id, ask })) = inbox.next().await {
         let (outbox, peer, hub) = (outbox.clone(), peer.clone(), hub.clone());
         tokio::task::spawn_local(async move {
             let answer = match ask {
-                Ask::Leads => leads(&hub).await,
-                Ask::Put(key, value) => put(&peer, key, value).await,
-                Ask::Get(key) => get(&peer, &key).await,
-                Ask::Watch => watch(&hub, id, outbox.clone()).await,
+                RequestKind::Leads => is_leader(&hub).await,
+                RequestKind::Put(key, value) => put(&peer, key, value).await,
+                RequestKind::Get(key) => get(&peer, &key).await,
+                RequestKind::Watch => watch(&hub, id, outbox.clone()).await,
             };
             let answer = answer.unwrap_or_else(Answer::Failed);
             // If this fails, the load has ended.
@@ -194,7 +194,7 @@ async fn answer_load(
     }
 }
 
-async fn leads(hub: &Addr<Hub>) -> Result<Answer, String> {
+async fn is_leader(hub: &Addr<Hub>) -> Result<Answer, String> {
     let leads = hub.send(Leads).await.map_err(|e| e.to_string())?;
     Ok(Answer::Leads(leads))
 }

@@ -30,7 +30,7 @@ const MEASURED_MAX: usize = 15_000;
 
 /// What the pods ask for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Asks {
+enum Constraints {
     /// Only CPU and memory.
     Simple,
     /// Even zones, and no node twice if possible.
@@ -42,61 +42,61 @@ enum Asks {
 /// Prints how fast each kind of pods is placed, by the size of the cluster.
 fn main() -> Result<()> {
     println!("pods a second; {PODS_PER_NODE} pods a node, {PODS_PER_PLAN_MAX} at most in one plan");
-    for (asks, replicas) in [
-        (Asks::Simple, 100),
-        (Asks::Simple, 10),
-        (Asks::Simple, 1),
-        (Asks::Spread, 100),
-        (Asks::Spread, 1),
-        (Asks::Apart, 100),
-        (Asks::Apart, 10),
-        (Asks::Apart, 1),
+    for (constraints, replicas) in [
+        (Constraints::Simple, 100),
+        (Constraints::Simple, 10),
+        (Constraints::Simple, 1),
+        (Constraints::Spread, 100),
+        (Constraints::Spread, 1),
+        (Constraints::Apart, 100),
+        (Constraints::Apart, 10),
+        (Constraints::Apart, 1),
     ] {
         for nodes in NODES {
-            let rate = run(nodes, asks, replicas)?;
-            println!("{nodes:>5} nodes, {asks:?}, Deployments of {replicas:>3} pods: {rate:>8.0}");
+            let rate = measure_rate(nodes, constraints, replicas)?;
+            println!("{nodes:>5} nodes, {constraints:?}, Deployments of {replicas:>3} pods: {rate:>8.0}");
         }
     }
     Ok(())
 }
 
-fn run(size: usize, asks: Asks, replicas: usize) -> Result<f64> {
-    let cache = nodes(size)?;
+fn measure_rate(size: usize, constraints: Constraints, replicas: usize) -> Result<f64> {
+    let cache = cache_with_nodes(size)?;
     let mut cluster = Cluster::of(&cache);
     let pods = size * PODS_PER_NODE;
     // A tenth, so that all clusters are nearly full.
     let measured = (pods / 10).min(MEASURED_MAX);
-    let before = pods - measured;
-    fill(&mut cluster, &cache, Asks::Simple, 100, before, "before")?;
+    let preplaced = pods - measured;
+    schedule_pods(&mut cluster, &cache, Constraints::Simple, 100, preplaced, "before")?;
     #[expect(clippy::disallowed_methods, reason = "a benchmark measures time")]
     let started = Instant::now();
-    fill(&mut cluster, &cache, asks, replicas, measured, "app")?;
+    schedule_pods(&mut cluster, &cache, constraints, replicas, measured, "app")?;
     Ok(measured as f64 / started.elapsed().as_secs_f64())
 }
 
-fn fill(
+fn schedule_pods(
     cluster: &mut Cluster,
     cache: &Cache,
-    asks: Asks,
+    constraints: Constraints,
     replicas: usize,
     pods: usize,
     name: &str,
 ) -> Result<()> {
     let mut entropy = StdRng::seed_from_u64(1);
-    let all = (0..pods / replicas).flat_map(|app| {
+    let new_pods = (0..pods / replicas).flat_map(|app| {
         let app = format!("{name}-{app}");
-        let one = pod(&app, asks);
+        let template = pod(&app, constraints);
         (0..replicas).map(move |at| {
-            let (mut pod, name) = (one.clone(), format!("{app}-{at}"));
+            let (mut pod, name) = (template.clone(), format!("{app}-{at}"));
             pod.metadata.name = Some(name.clone());
             (ObjectKey::new("default", name), Arc::new(pod))
         })
     });
-    let mut all = all.peekable();
+    let mut new_pods = new_pods.peekable();
     let mut pending: Vec<(ObjectKey, Arc<Pod>)> = Vec::new();
-    while all.peek().is_some() || !pending.is_empty() {
+    while new_pods.peek().is_some() || !pending.is_empty() {
         while pending.len() < PODS_PER_PLAN_MAX
-            && let Some(pod) = all.next()
+            && let Some(pod) = new_pods.next()
         {
             pending.push(pod);
         }
@@ -111,7 +111,7 @@ fn fill(
     Ok(())
 }
 
-fn nodes(size: usize) -> Result<Cache> {
+fn cache_with_nodes(size: usize) -> Result<Cache> {
     let node = |at: usize| {
         let name = format!("node-{at:04}");
         let labels = json!({"kubernetes.io/hostname": name, "topology.kubernetes.io/zone": format!("zone-{}", at % 10)});
@@ -144,16 +144,16 @@ fn nodes(size: usize) -> Result<Cache> {
     Ok(cache)
 }
 
-fn pod(app: &str, asks: Asks) -> Pod {
+fn pod(app: &str, constraints: Constraints) -> Pod {
     let selector = json!({"matchLabels": {"app": app}});
     let term = json!({"labelSelector": selector, "topologyKey": "kubernetes.io/hostname"});
-    let apart = match asks {
-        Asks::Simple => Value::Null,
-        Asks::Spread => {
+    let affinity = match constraints {
+        Constraints::Simple => Value::Null,
+        Constraints::Spread => {
             json!({"podAntiAffinity": {"preferredDuringSchedulingIgnoredDuringExecution":
             [{"weight": 100, "podAffinityTerm": term}]}})
         }
-        Asks::Apart => {
+        Constraints::Apart => {
             json!({"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}})
         }
     };
@@ -165,9 +165,9 @@ fn pod(app: &str, asks: Asks) -> Pod {
         "metadata": {"namespace": "default", "labels": {"app": app}, "ownerReferences": [owner]},
         "spec": {
             "containers": [{"name": "c", "resources": requests}],
-            "affinity": apart,
-            "topologySpreadConstraints": if asks == Asks::Simple { Value::Null } else { zones },
+            "affinity": affinity,
+            "topologySpreadConstraints": if constraints == Constraints::Simple { Value::Null } else { zones },
         },
     });
-    serde_json::from_value(pod).expect("it is a pod")
+    serde_json::from_value(pod).expect("the JSON is a valid pod")
 }

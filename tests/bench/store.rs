@@ -23,14 +23,14 @@ use clap::Parser;
 use cluster::{Cluster, Kind};
 use etcd::Etcd;
 use frames::Frames;
-use load::{Outcome, Shape, Store, Work, drive, fill};
+use load::{Outcome, Dataset, Store, RequestType, drive, fill};
 
 /// The allocator of the shipped program.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Pause between rounds, so that work left over from one store does not affect the next.
-const REST: Duration = Duration::from_millis(500);
+const SETTLE_DELAY: Duration = Duration::from_millis(500);
 
 /// How long each of two clusters is written to, when the cost of TLS is measured.
 const TLS_TURN: Duration = Duration::from_millis(200);
@@ -101,24 +101,24 @@ struct Subject {
 
 /// The results of one measurement of one store, over all rounds.
 #[derive(Default)]
-struct Figures {
+struct Measurements {
     all: Outcome,
     rates: Vec<f64>,
     cpu_seconds: f64,
 }
 
-impl Figures {
+impl Measurements {
     /// Measures one more round.
-    async fn add(
+    async fn add_round(
         &mut self,
         subject: &Subject,
-        work: Work,
-        shape: Shape,
+        work: RequestType,
+        shape: Dataset,
         outstanding: usize,
-        lasting: Duration,
+        duration: Duration,
     ) -> Result<()> {
         let before = subject.cluster.cpu_seconds()?;
-        let outcome = drive(&subject.connections, work, shape, outstanding, lasting).await?;
+        let outcome = drive(&subject.connections, work, shape, outstanding, duration).await?;
         self.cpu_seconds += subject.cluster.cpu_seconds()? - before;
         self.rates.push(outcome.rate());
         self.all.merge(outcome);
@@ -130,13 +130,13 @@ fn main() -> Result<()> {
     let args = Args::parse();
     actix_rt::System::new().block_on(async {
         match (args.member, &args.door) {
-            (Some(own), Some(door)) => member::serve(own, &args.contacts, door).await,
+            (Some(member_id), Some(door)) => member::serve(member_id, &args.contacts, door).await,
             _ if args.api => {
                 let load = watched::Load {
                     watchers: args.watchers,
                     changes: args.changes,
                     pods: args.pods,
-                    lasting: Duration::from_secs(args.seconds),
+                    duration: Duration::from_secs(args.seconds),
                 };
                 watched::measure(load).await
             }
@@ -147,16 +147,16 @@ fn main() -> Result<()> {
 }
 
 async fn measure(args: &Args) -> Result<()> {
-    let shape = Shape {
+    let shape = Dataset {
         keys: args.keys,
         value_bytes: args.value_bytes,
     };
     let mut subjects = vec![
-        members(args).await?,
-        nodes("kagero API", Cluster::nodes().await?).await?,
+        start_members(args).await?,
+        connect_to_nodes("kagero API", Cluster::start_nodes().await?).await?,
     ];
     if !args.alone {
-        subjects.push(etcd(args).await?);
+        subjects.push(start_etcd(args).await?);
     }
     for subject in &subjects {
         fill(subject.connections[0].as_ref(), shape).await?;
@@ -166,16 +166,16 @@ async fn measure(args: &Args) -> Result<()> {
         args.keys, args.value_bytes, args.rounds, args.seconds
     );
     for (work, outstanding) in [
-        (Work::Put, 1),
-        (Work::Put, args.outstanding),
-        (Work::Get, 1),
-        (Work::Get, args.outstanding),
+        (RequestType::Put, 1),
+        (RequestType::Put, args.outstanding),
+        (RequestType::Get, 1),
+        (RequestType::Get, args.outstanding),
     ] {
         println!("\n{work:?}, {outstanding} outstanding");
-        let figures = in_turns(args, &subjects, work, shape, outstanding).await?;
-        print_figures(&subjects, &figures);
+        let measurements = measure_in_turns(args, &subjects, work, shape, outstanding).await?;
+        print_measurements(&subjects, &measurements);
     }
-    watched(args, &subjects, shape).await?;
+    measure_with_watches(args, &subjects, shape).await?;
     for subject in &subjects {
         let bytes = subject.cluster.resident_bytes()?;
         println!(
@@ -189,30 +189,30 @@ async fn measure(args: &Args) -> Result<()> {
 
 /// Both clusters run all the time and take short turns, so that a slow moment of the machine counts for both.
 async fn measure_tls(args: &Args) -> Result<()> {
-    let shape = Shape {
+    let shape = Dataset {
         keys: args.keys,
         value_bytes: args.value_bytes,
     };
     let subjects = [
-        nodes("without TLS", Cluster::nodes().await?).await?,
-        nodes("with TLS", Cluster::secure_nodes().await?).await?,
+        connect_to_nodes("without TLS", Cluster::start_nodes().await?).await?,
+        connect_to_nodes("with TLS", Cluster::start_secure_nodes().await?).await?,
     ];
-    let mut figures = [Figures::default(), Figures::default()];
+    let mut measurements = [Measurements::default(), Measurements::default()];
     for subject in &subjects {
-        watched::ready(&subject.cluster.api(&subject.cluster.leader_client[0])).await?;
+        watched::wait_until_ready(&subject.cluster.api(&subject.cluster.client_addresses[0])).await?;
         fill(subject.connections[0].as_ref(), shape).await?;
     }
     let turns = args.rounds as u128 * u128::from(args.seconds) * 1_000 / TLS_TURN.as_millis();
     for _ in 0..turns {
-        for (subject, figures) in subjects.iter().zip(&mut figures) {
-            figures.add(subject, Work::Put, shape, 1, TLS_TURN).await?;
+        for (subject, measurements) in subjects.iter().zip(&mut measurements) {
+            measurements.add_round(subject, RequestType::Put, shape, 1, TLS_TURN).await?;
         }
     }
-    print_figures(&subjects, &figures);
-    let [plain, secure] = figures.map(|one| {
+    print_measurements(&subjects, &measurements);
+    let [plain, secure] = measurements.map(|result| {
         (
-            f64::from(one.all.percentile(0.5)),
-            one.cpu_seconds / one.all.done as f64,
+            f64::from(result.all.percentile(0.5)),
+            result.cpu_seconds / result.all.done as f64,
         )
     });
     let bytes = |at: usize| subjects[at].cluster.resident_bytes();
@@ -225,12 +225,12 @@ async fn measure_tls(args: &Args) -> Result<()> {
     Ok(())
 }
 
-async fn members(args: &Args) -> Result<Subject> {
-    let cluster = Cluster::members().await?;
-    let door = cluster.leader(Kind::Members).await?;
+async fn start_members(args: &Args) -> Result<Subject> {
+    let cluster = Cluster::start_members().await?;
+    let leader_address = cluster.wait_for_leader(Kind::Members).await?;
     let mut connections: Vec<Rc<dyn Store>> = Vec::new();
     for _ in 0..args.connections {
-        connections.push(Rc::new(Frames::connect(&door).await?));
+        connections.push(Rc::new(Frames::connect(&leader_address).await?));
     }
     Ok(Subject {
         name: "kagero store",
@@ -239,21 +239,21 @@ async fn members(args: &Args) -> Result<Subject> {
     })
 }
 
-async fn nodes(name: &'static str, cluster: Cluster) -> Result<Subject> {
-    let door = cluster.leader(Kind::Nodes).await?;
+async fn connect_to_nodes(name: &'static str, cluster: Cluster) -> Result<Subject> {
+    let leader_address = cluster.wait_for_leader(Kind::Nodes).await?;
     Ok(Subject {
         name,
-        connections: vec![Rc::new(cluster.api(&door))],
+        connections: vec![Rc::new(cluster.api(&leader_address))],
         cluster,
     })
 }
 
-async fn etcd(args: &Args) -> Result<Subject> {
-    let cluster = Cluster::etcd().await?;
-    let door = cluster.leader(Kind::Etcd).await?;
+async fn start_etcd(args: &Args) -> Result<Subject> {
+    let cluster = Cluster::start_etcd().await?;
+    let leader_address = cluster.wait_for_leader(Kind::Etcd).await?;
     let mut connections: Vec<Rc<dyn Store>> = Vec::new();
     for _ in 0..args.connections {
-        connections.push(Rc::new(Etcd::connect(&door).await?));
+        connections.push(Rc::new(Etcd::connect(&leader_address).await?));
     }
     Ok(Subject {
         name: "etcd",
@@ -262,31 +262,31 @@ async fn etcd(args: &Args) -> Result<Subject> {
     })
 }
 
-async fn in_turns(
+async fn measure_in_turns(
     args: &Args,
     subjects: &[Subject],
-    work: Work,
-    shape: Shape,
+    work: RequestType,
+    shape: Dataset,
     outstanding: usize,
-) -> Result<Vec<Figures>> {
-    let mut figures: Vec<Figures> = subjects.iter().map(|_| Figures::default()).collect();
+) -> Result<Vec<Measurements>> {
+    let mut measurements: Vec<Measurements> = subjects.iter().map(|_| Measurements::default()).collect();
     for _ in 0..args.rounds {
-        for (subject, figures) in subjects.iter().zip(&mut figures) {
-            let lasting = Duration::from_secs(args.seconds);
-            figures
-                .add(subject, work, shape, outstanding, lasting)
+        for (subject, measurements) in subjects.iter().zip(&mut measurements) {
+            let duration = Duration::from_secs(args.seconds);
+            measurements
+                .add_round(subject, work, shape, outstanding, duration)
                 .await?;
-            tokio::time::sleep(REST).await;
+            tokio::time::sleep(SETTLE_DELAY).await;
         }
     }
-    Ok(figures)
+    Ok(measurements)
 }
 
-fn print_figures(subjects: &[Subject], figures: &[Figures]) {
-    for (subject, figures) in subjects.iter().zip(figures) {
-        let mut rates = figures.rates.clone();
+fn print_measurements(subjects: &[Subject], measurements: &[Measurements]) {
+    for (subject, measurements) in subjects.iter().zip(measurements) {
+        let mut rates = measurements.rates.clone();
         rates.sort_by(f64::total_cmp);
-        let (all, name) = (&figures.all, subject.name);
+        let (all, name) = (&measurements.all, subject.name);
         println!(
             "{name:<14} {:>8.0}/s ({:.0} to {:.0})  p50 {:>6} µs  p99 {:>6} µs  {:>6.1} µs of processor each",
             rates[rates.len() / 2],
@@ -294,34 +294,34 @@ fn print_figures(subjects: &[Subject], figures: &[Figures]) {
             rates[rates.len() - 1],
             all.percentile(0.50),
             all.percentile(0.99),
-            figures.cpu_seconds * 1e6 / all.done as f64,
+            measurements.cpu_seconds * 1e6 / all.done as f64,
         );
     }
 }
 
 /// Measures writes while there are many watches: throughput, latency, and the changes that watchers received.
-async fn watched(args: &Args, subjects: &[Subject], shape: Shape) -> Result<()> {
+async fn measure_with_watches(args: &Args, subjects: &[Subject], shape: Dataset) -> Result<()> {
     println!(
         "\nPut, 16 outstanding, {} watches of every key",
         args.watches
     );
     for subject in subjects.iter().filter(|s| s.name != "kagero API") {
         let seen = Rc::new(Cell::new(0));
-        let each = args.watches / subject.connections.len();
+        let watches_per_connection = args.watches / subject.connections.len();
         for connection in &subject.connections {
-            connection.watch(each, seen.clone()).await?;
+            connection.watch(watches_per_connection, seen.clone()).await?;
         }
-        let lasting = Duration::from_secs(args.seconds);
-        let outcome = drive(&subject.connections, Work::Put, shape, 16, lasting).await?;
+        let duration = Duration::from_secs(args.seconds);
+        let outcome = drive(&subject.connections, RequestType::Put, shape, 16, duration).await?;
         // Wait until no more changes arrive; late ones count too.
         let mut last = 0;
         while last != seen.replace(seen.get()) {
             last = seen.get();
-            tokio::time::sleep(REST).await;
+            tokio::time::sleep(SETTLE_DELAY).await;
         }
-        let due = outcome.done * (each * subject.connections.len()) as u64;
+        let expected = outcome.done * (watches_per_connection * subject.connections.len()) as u64;
         println!(
-            "{:<14} {:>8.0}/s  p50 {:>6} µs  p99 {:>6} µs  {} of {due} changes seen",
+            "{:<14} {:>8.0}/s  p50 {:>6} µs  p99 {:>6} µs  {} of {expected} changes seen",
             subject.name,
             outcome.rate(),
             outcome.percentile(0.50),

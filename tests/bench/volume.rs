@@ -42,27 +42,27 @@ struct Args {
 }
 
 /// A third of the files cannot be compressed, such as pictures; a third is text; a third is half empty pages of a database.
-fn fill(folder: &Path, bytes: usize) -> Result<()> {
-    let mut random = StdRng::seed_from_u64(1);
+fn write_files(folder: &Path, bytes: usize) -> Result<()> {
+    let mut rng = StdRng::seed_from_u64(1);
     let words: Vec<String> = (0..2_000)
-        .map(|_| format!("{:x} ", random.next_u32()))
+        .map(|_| format!("{:x} ", rng.next_u32()))
         .collect();
     for number in 0..bytes.div_ceil(FILE_BYTES) {
         let mut file = BufWriter::new(File::create(folder.join(format!("{number}.data")))?);
         for _ in 0..FILE_BYTES / PIECE_BYTES {
             let mut piece = vec![0; PIECE_BYTES];
             match number % 3 {
-                0 => random.fill_bytes(&mut piece),
+                0 => rng.fill_bytes(&mut piece),
                 1 => {
                     let text =
-                        std::iter::repeat_with(|| &words[random.random_range(0..words.len())]);
+                        std::iter::repeat_with(|| &words[rng.random_range(0..words.len())]);
                     let text = text.flat_map(|word| word.bytes());
                     piece
                         .iter_mut()
                         .zip(text)
                         .for_each(|(byte, letter)| *byte = letter);
                 }
-                _ => random.fill_bytes(&mut piece[..PIECE_BYTES / 2]),
+                _ => rng.fill_bytes(&mut piece[..PIECE_BYTES / 2]),
             }
             file.write_all(&piece)?;
         }
@@ -72,35 +72,35 @@ fn fill(folder: &Path, bytes: usize) -> Result<()> {
 }
 
 async fn measure(args: &Args) -> Result<()> {
-    let place = tempfile::tempdir_in(&args.dir)?;
-    let [here, there] = ["here", "there"].map(|node| {
+    let root = tempfile::tempdir_in(&args.dir)?;
+    let [source, destination] = ["here", "there"].map(|node| {
         VolumeStore::new(
-            place.path().join(node).join("run"),
-            place.path().join(node).join("data"),
+            root.path().join(node).join("run"),
+            root.path().join(node).join("data"),
         )
     });
-    let kept = place.path().join("store");
-    fs::create_dir(&kept)?;
-    let bucket = Bucket::open(&format!("file://{}", kept.canonicalize()?.display()))?;
-    let folder = here.make_folder("volume", None).await?;
-    fill(folder.as_ref(), args.megabytes * 1_000_000)?;
+    let store_dir = root.path().join("store");
+    fs::create_dir(&store_dir)?;
+    let bucket = Bucket::open(&format!("file://{}", store_dir.canonicalize()?.display()))?;
+    let folder = source.make_folder("volume", None).await?;
+    write_files(folder.as_ref(), args.megabytes * 1_000_000)?;
     println!("{} MB of files", args.megabytes);
-    let began = Instant::now();
+    let started_at = Instant::now();
     let bytes = bucket
-        .upload("volumes/1", here.pack_folder("volume"))
+        .upload("volumes/1", source.pack_folder("volume"))
         .await?;
     println!(
         "saved in {:.1} s, as {} MB",
-        began.elapsed().as_secs_f64(),
+        started_at.elapsed().as_secs_f64(),
         bytes / 1_000_000
     );
-    let began = Instant::now();
+    let started_at = Instant::now();
     let pieces = bucket
         .download("volumes/1")
         .await?
-        .context("it was just written")?;
-    there.unpack_folder("volume", None, pieces).await?;
-    println!("fetched in {:.1} s", began.elapsed().as_secs_f64());
+        .context("the uploaded volume is missing")?;
+    destination.unpack_folder("volume", None, pieces).await?;
+    println!("fetched in {:.1} s", started_at.elapsed().as_secs_f64());
     Ok(())
 }
 

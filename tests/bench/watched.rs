@@ -22,21 +22,21 @@ use super::load::Outcome;
 
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const PODS: &str = "/api/v1/namespaces/default/pods";
-/// Stands before the time in each change; the rest of its text follows.
-const MARK: &str = "\"sent\":\"";
+/// The text that precedes the send time in each change.
+const SENT_PREFIX: &str = "\"sent\":\"";
 /// How many objects the changes go to in turn.
 const OBJECTS: u64 = 1_000;
 /// Reads a second.
-const READS: u32 = 100;
+const READS_PER_SECOND: u32 = 100;
 /// Requests in flight while objects are created.
 const CREATORS: usize = 64;
-/// How often all pods are listed.
+/// Number of times that all pods are listed.
 const LISTS: usize = 100;
-/// Watchers are there and the first changes are through.
+/// Time for the watches to open and the first changes to pass; nothing is measured during it.
 const WARM_UP: Duration = Duration::from_secs(1);
 
 /// How long a new cluster may take to make its first namespace.
-const READY_WITHIN: Duration = Duration::from_secs(30);
+const READY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The load.
 #[derive(Clone, Copy, Debug)]
@@ -48,19 +48,19 @@ pub struct Load {
     /// Pods in the lists.
     pub pods: usize,
     /// How long the changes go on.
-    pub lasting: Duration,
+    pub duration: Duration,
 }
 
-/// Durations in microseconds, and whether they count already.
+/// Durations in microseconds, and whether they are being recorded yet.
 #[derive(Default)]
-struct Times {
-    counts: Cell<bool>,
+struct Latencies {
+    is_recording: Cell<bool>,
     micros: RefCell<Vec<u32>>,
 }
 
-impl Times {
+impl Latencies {
     fn add(&self, took: Duration) {
-        if self.counts.get() {
+        if self.is_recording.get() {
             self.micros.borrow_mut().push(took.as_micros() as u32);
         }
     }
@@ -77,30 +77,30 @@ impl Times {
 
 /// Runs the load against three nodes, and prints the figures.
 pub async fn measure(load: Load) -> Result<()> {
-    let cluster = Cluster::nodes().await?;
-    let leader = cluster.leader(Kind::Nodes).await?;
+    let cluster = Cluster::start_nodes().await?;
+    let leader = cluster.wait_for_leader(Kind::Nodes).await?;
     let nodes: Vec<_> = cluster
-        .leader_client
+        .client_addresses
         .iter()
         .map(|node| Rc::new(cluster.api(node)))
         .collect();
     let leader = Rc::new(cluster.api(&leader));
     println!(
         "three nodes on this machine, {} watchers, {} changes a second for {:?}",
-        load.watchers, load.changes, load.lasting
+        load.watchers, load.changes, load.duration
     );
     for node in &nodes {
-        ready(node).await?;
+        wait_until_ready(node).await?;
     }
     create(&leader, OBJECTS as usize, CONFIG_MAPS, |at| {
         config_map(at as u64, Duration::ZERO)
     })
     .await?;
-    changes(load, &leader, &nodes, cluster.leader_client.clone()).await?;
+    measure_changes(load, &leader, &nodes, cluster.client_addresses.clone()).await?;
     let empty = cluster.resident_bytes_of_each()?;
     create(&leader, load.pods, PODS, pod).await?;
-    statuses(&leader, load.pods).await?;
-    lists(load, &nodes).await?;
+    write_statuses(&leader, load.pods).await?;
+    measure_lists(load, &nodes).await?;
     let full = cluster.resident_bytes_of_each()?;
     for (at, (empty, full)) in empty.iter().zip(&full).enumerate() {
         let (empty, full) = (*empty as f64 / 1e6, *full as f64 / 1e6);
@@ -113,8 +113,8 @@ pub async fn measure(load: Load) -> Result<()> {
 }
 
 /// Waits until objects can be created.
-pub async fn ready(api: &Api) -> Result<()> {
-    let deadline = Instant::now() + READY_WITHIN;
+pub async fn wait_until_ready(api: &Api) -> Result<()> {
+    let deadline = Instant::now() + READY_TIMEOUT;
     let namespace = "/api/v1/namespaces/default";
     while api.request("GET", namespace, Bytes::new()).await?.0 != 200 {
         ensure!(Instant::now() < deadline, "there is no namespace yet");
@@ -124,38 +124,38 @@ pub async fn ready(api: &Api) -> Result<()> {
 }
 
 /// Changes objects while others read and watch them.
-async fn changes(
+async fn measure_changes(
     load: Load,
     leader: &Rc<Api>,
     nodes: &[Rc<Api>],
     addresses: Vec<String>,
 ) -> Result<()> {
-    let began = Instant::now();
-    let (writes, delays) = (Rc::new(Times::default()), Rc::new(Times::default()));
+    let started_at = Instant::now();
+    let (writes, delays) = (Rc::new(Latencies::default()), Rc::new(Latencies::default()));
     let mut watchers = Vec::new();
     for at in 0..load.watchers {
-        let watching = watch(nodes[at % nodes.len()].clone(), began, delays.clone());
+        let watching = watch(nodes[at % nodes.len()].clone(), started_at, delays.clone());
         watchers.push(tokio::task::spawn_local(watching));
     }
     // On this thread, reads would wait for the watchers, which take 100,000 changes a second.
     #[expect(clippy::disallowed_methods, reason = "this is no simulation")]
     let reader = tokio::task::spawn_blocking(move || {
-        actix_rt::System::new().block_on(read(&addresses, load.lasting))
+        actix_rt::System::new().block_on(read(&addresses, load.duration))
     });
     let mut ticks = interval(Duration::from_secs(1) / load.changes);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Burst);
-    let mut writing = Vec::new();
-    for turn in 0..u64::from(load.changes) * (WARM_UP + load.lasting).as_secs() {
+    let mut write_tasks = Vec::new();
+    for turn in 0..u64::from(load.changes) * (WARM_UP + load.duration).as_secs() {
         ticks.tick().await;
         if turn == u64::from(load.changes) * WARM_UP.as_secs() {
             for times in [&writes, &delays] {
-                times.counts.set(true);
+                times.is_recording.set(true);
             }
         }
         let (api, writes) = (leader.clone(), writes.clone());
-        writing.push(tokio::task::spawn_local(async move {
+        write_tasks.push(tokio::task::spawn_local(async move {
             let sent = Instant::now();
-            let body = config_map(turn % OBJECTS, began.elapsed()).to_string();
+            let body = config_map(turn % OBJECTS, started_at.elapsed()).to_string();
             let path = format!("{CONFIG_MAPS}/c{}", turn % OBJECTS);
             let (status, answer) = api.request("PUT", &path, body.into()).await?;
             ensure!(
@@ -167,7 +167,7 @@ async fn changes(
             Ok(())
         }));
     }
-    for writer in writing {
+    for writer in write_tasks {
         writer.await??;
     }
     sleep(WARM_UP).await;
@@ -184,14 +184,14 @@ async fn changes(
     print_times("PUT of an object", &writes);
     print_times("GET of an object", &reads);
     print_times("delay of a watch", &delays);
-    let due = writes.done * load.watchers as u64;
-    println!("{} of {due} changes seen by watchers", delays.done);
+    let expected = writes.done * load.watchers as u64;
+    println!("{} of {expected} changes seen by watchers", delays.done);
     Ok(())
 }
 
 /// Reads all changes, and notes how long they took.
-async fn watch(api: Rc<Api>, began: Instant, delays: Rc<Times>) -> Result<()> {
-    let mark = Finder::new(MARK);
+async fn watch(api: Rc<Api>, started_at: Instant, delays: Rc<Latencies>) -> Result<()> {
+    let finder = Finder::new(SENT_PREFIX);
     let mut body = api.open(&format!("{CONFIG_MAPS}?watch=true")).await?;
     let mut unread: Vec<u8> = Vec::new();
     while let Some(frame) = body.frame().await {
@@ -202,13 +202,13 @@ async fn watch(api: Rc<Api>, began: Instant, delays: Rc<Times>) -> Result<()> {
         let mut done = 0;
         while let Some(end) = memchr::memchr(b'\n', &unread[done..]) {
             let line = &unread[done..done + end];
-            let at = mark.find(line).context("a change says when it was sent")? + MARK.len();
+            let at = finder.find(line).context("a change has no send time")? + SENT_PREFIX.len();
             let text = line[at..]
                 .split(|byte| *byte == b'"')
                 .next()
                 .unwrap_or_default();
             let sent: u64 = std::str::from_utf8(text)?.parse()?;
-            delays.add(began.elapsed().saturating_sub(Duration::from_micros(sent)));
+            delays.add(started_at.elapsed().saturating_sub(Duration::from_micros(sent)));
             done += end + 1;
         }
         unread.drain(..done);
@@ -217,47 +217,47 @@ async fn watch(api: Rc<Api>, began: Instant, delays: Rc<Times>) -> Result<()> {
 }
 
 /// Reads objects at a fixed rate while the changes go on.
-async fn read(addresses: &[String], lasting: Duration) -> Result<Outcome> {
+async fn read(addresses: &[String], duration: Duration) -> Result<Outcome> {
     let api = |address: &String| Rc::new(Api::new(address, Rc::new(Tcp)));
     let nodes: Vec<_> = addresses.iter().map(api).collect();
-    let (reads, mut reading) = (Rc::new(Times::default()), Vec::new());
-    let mut ticks = interval(Duration::from_secs(1) / READS);
-    for turn in 0..u64::from(READS) * (WARM_UP + lasting).as_secs() {
+    let (reads, mut read_tasks) = (Rc::new(Latencies::default()), Vec::new());
+    let mut ticks = interval(Duration::from_secs(1) / READS_PER_SECOND);
+    for turn in 0..u64::from(READS_PER_SECOND) * (WARM_UP + duration).as_secs() {
         ticks.tick().await;
         reads
-            .counts
-            .set(turn >= u64::from(READS) * WARM_UP.as_secs());
+            .is_recording
+            .set(turn >= u64::from(READS_PER_SECOND) * WARM_UP.as_secs());
         let (api, reads) = (nodes[turn as usize % nodes.len()].clone(), reads.clone());
-        reading.push(tokio::task::spawn_local(async move {
-            let asked = Instant::now();
+        read_tasks.push(tokio::task::spawn_local(async move {
+            let sent_at = Instant::now();
             let path = format!("{CONFIG_MAPS}/c{}", turn * 7 % OBJECTS);
             let (status, _) = api.request("GET", &path, Bytes::new()).await?;
             ensure!(status == 200, "{status}");
-            reads.add(asked.elapsed());
+            reads.add(sent_at.elapsed());
             Ok(())
         }));
     }
-    for one in reading {
-        one.await??;
+    for task in read_tasks {
+        task.await??;
     }
     Ok(reads.outcome())
 }
 
 /// Lists all pods, one list after the other.
-async fn lists(load: Load, nodes: &[Rc<Api>]) -> Result<()> {
-    let (times, mut bytes) = (Times::default(), 0);
-    times.counts.set(true);
+async fn measure_lists(load: Load, nodes: &[Rc<Api>]) -> Result<()> {
+    let (times, mut bytes) = (Latencies::default(), 0);
+    times.is_recording.set(true);
     for turn in 0..LISTS {
-        let asked = Instant::now();
+        let sent_at = Instant::now();
         let (status, answer) = nodes[turn % nodes.len()]
             .request("GET", PODS, Bytes::new())
             .await?;
         ensure!(status == 200, "{status}");
-        times.add(asked.elapsed());
+        times.add(sent_at.elapsed());
         bytes = answer.len();
     }
     print_times(&format!("list of {} pods", load.pods), &times.outcome());
-    println!("it has {:.1} MB", bytes as f64 / 1e6);
+    println!("the list has {:.1} MB", bytes as f64 / 1e6);
     Ok(())
 }
 
@@ -296,7 +296,7 @@ async fn create(
 }
 
 /// Gives the pods the status that running ones have.
-async fn statuses(api: &Rc<Api>, count: usize) -> Result<()> {
+async fn write_statuses(api: &Rc<Api>, count: usize) -> Result<()> {
     in_parallel(count, |at| {
         let api = api.clone();
         async move {
@@ -322,7 +322,7 @@ where
     let mut running = tokio::task::JoinSet::new();
     for at in 0..count {
         if running.len() == CREATORS {
-            running.join_next().await.context("some run")???;
+            running.join_next().await.context("no task is running")???;
         }
         running.spawn_local(task(at));
     }

@@ -13,11 +13,11 @@ use kagero::store::{Command, Operation, ProposalId, Snapshot, Store, Transaction
 pub const POPULATION: u64 = 5_000;
 
 /// Size of each permanent object in bytes.
-const STAYING_BYTES: usize = 2_000;
+const PERMANENT_BYTES: usize = 2_000;
 
 /// Number of cycles until everything bounded (watch history, remembered outcomes, the allocator's pools) has reached
 /// its bound: several times the 16,384 events and outcomes that are kept. Afterwards only unbounded growth is visible.
-pub const WARM_UP: u64 = 100_000;
+pub const WARM_UP_CYCLES: u64 = 100_000;
 
 /// Number of cycles during which one view and one snapshot are held, as by a slow reader and a slow encoder.
 const HELD_CYCLES: u64 = 10_000;
@@ -38,14 +38,14 @@ impl Churn {
             held: None,
         };
         for n in 0..POPULATION {
-            churn.put(format!("pods/default/stays-{n}"), STAYING_BYTES);
+            churn.put(format!("pods/default/stays-{n}"), PERMANENT_BYTES);
         }
-        churn.cycles(WARM_UP);
+        churn.run_cycles(WARM_UP_CYCLES);
         churn
     }
 
     /// Creates and deletes objects of 0.5 to 4.5 KB, always with new names, and sometimes changes a permanent one.
-    pub fn cycles(&mut self, cycles: u64) {
+    pub fn run_cycles(&mut self, cycles: u64) {
         for n in 0..cycles {
             if n % HELD_CYCLES == 0 {
                 self.held = Some((self.store.view(), self.store.snapshot()));
@@ -56,7 +56,7 @@ impl Churn {
             self.delete(key);
             if n % 8 == 0 {
                 let key = format!("pods/default/stays-{}", n / 8 % POPULATION);
-                self.put(key, STAYING_BYTES);
+                self.put(key, PERMANENT_BYTES);
             }
         }
         self.held = None;
@@ -90,9 +90,9 @@ impl Churn {
 
 /// Resident memory of this process.
 pub fn resident_bytes() -> u64 {
-    let status = fs::read_to_string("/proc/self/status").expect("Linux has it");
+    let status = fs::read_to_string("/proc/self/status").expect("/proc/self/status is readable");
     let line = status.lines().find(|line| line.starts_with("VmRSS:"));
     let kib = line.and_then(|line| line.split_whitespace().nth(1));
     let kib = kib.and_then(|kib| kib.parse::<u64>().ok());
-    kib.expect("Linux says it as a number") << 10
+    kib.expect("VmRSS is a number") << 10
 }

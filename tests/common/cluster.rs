@@ -14,11 +14,11 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::node::Node;
-use crate::pods::{BUSYBOX, IMAGE, await_text, ended, log};
+use crate::pods::{BUSYBOX, IMAGE, await_text, wait_for_exit, log};
 use crate::support::client::{Answer, Api, get, post};
 
 pub const PODS: &str = "/api/v1/namespaces/default/pods";
-pub const MAPS: &str = "/api/v1/namespaces/default/configmaps";
+pub const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 pub const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 
 /// What a test needs to run pods.
@@ -43,17 +43,17 @@ macro_rules! with_cluster {
 
 impl<A: Api> Cluster<'_, A> {
     /// Creates a ConfigMap `m` and a Secret `s` with the same keys.
-    pub async fn with_maps(&self) -> &Self {
+    pub async fn create_map_and_secret(&self) -> &Self {
         let data = json!({"data-1": "value-1", "path.to.data-2": "value-2"});
         let map = json!({"metadata": {"name": "m"}, "data": data, "binaryData": {"dump.bin": "3q2+7wA="}});
-        assert_created(&post(&self.api, MAPS, &map).await);
+        assert_created(&post(&self.api, CONFIG_MAPS, &map).await);
         let secret = json!({"metadata": {"name": "s"}, "stringData": data});
         assert_created(&post(&self.api, SECRETS, &secret).await);
         self
     }
 
     /// Creates a pod with one volume at `/v`, and returns it as the API stored it.
-    pub async fn pod(&self, name: &str, volume: Value, script: &str, more: Value) -> Pod {
+    pub async fn create_pod(&self, name: &str, volume: Value, script: &str, overrides: Value) -> Pod {
         let mut source = volume;
         source["name"] = json!("v");
         let mut pod = json!({"metadata": {"name": name, "labels": {"a": "1"}, "annotations": {"b": "2"}}, "spec": {
@@ -65,7 +65,7 @@ impl<A: Api> Cluster<'_, A> {
             }],
             "volumes": [source],
         }});
-        merge(&mut pod, &more);
+        merge(&mut pod, &overrides);
         self.create(&pod).await
     }
 
@@ -81,7 +81,7 @@ impl<A: Api> Cluster<'_, A> {
                 Read::ConfigMap(_) => "configmaps",
                 Read::Secret(_) => "secrets",
                 Read::Tokens(_) => {
-                    let data = self.made_by_node(pod).await;
+                    let data = self.node_lookups(pod).await;
                     assignment.secrets.insert(TOKENS.to_owned(), data);
                     continue;
                 }
@@ -102,7 +102,7 @@ impl<A: Api> Cluster<'_, A> {
     }
 
     /// The data that a node looks up itself for the pod, from ClusterTrustBundles and RuntimeClasses.
-    async fn made_by_node(&self, pod: &Pod) -> Arc<Data> {
+    async fn node_lookups(&self, pod: &Pod) -> Arc<Data> {
         let list = async |uri: &str| {
             let list = get(&self.api, uri).await.json();
             list["items"].as_array().unwrap().clone()
@@ -110,7 +110,7 @@ impl<A: Api> Cluster<'_, A> {
         let bundles = list("/apis/certificates.k8s.io/v1/clustertrustbundles").await;
         let classes = list("/apis/node.k8s.io/v1/runtimeclasses").await;
         let found =
-            NodeReads::of(pod).map(|wanted| NodeObjects::new(bundles, classes).find(&wanted));
+            NodeReads::of(pod).map(|node_reads| NodeObjects::new(bundles, classes).find(&node_reads));
         let secret = Secret {
             data: found,
             ..Secret::default()
@@ -119,14 +119,14 @@ impl<A: Api> Cluster<'_, A> {
     }
 
     /// Returns the error that prevents the pod's volumes from being written now.
-    pub async fn blocks(&self, pod: &Pod) -> ConfigError {
+    pub async fn volume_error(&self, pod: &Pod) -> ConfigError {
         let node = node_info();
         let assignment = self.assignment(pod).await;
         volumes(&context(&assignment, &node)).0.unwrap_err()
     }
 
     /// Writes the current content of the pod's volumes.
-    pub async fn write(&self, assignment: &Assignment) {
+    pub async fn write_volumes(&self, assignment: &Assignment) {
         let node = node_info();
         let context = context(assignment, &node);
         let rendered = volumes(&context).0.unwrap();
@@ -146,7 +146,7 @@ impl<A: Api> Cluster<'_, A> {
 
     /// Like `try_to_run`, for a given assignment.
     pub async fn start(&self, assignment: &Assignment) -> Result<Vec<String>, ConfigError> {
-        self.write(assignment).await;
+        self.write_volumes(assignment).await;
         let node = node_info();
         let mut context = context(assignment, &node);
         let pod = pod_ref(&assignment.pod);
@@ -154,15 +154,15 @@ impl<A: Api> Cluster<'_, A> {
         let started = self.runtime.start_sandbox(&sandbox).await.unwrap();
         context.ips = &started.ips;
         let mut ids = Vec::new();
-        for one in &context.spec().containers {
-            let spec = container(&context, &pod, &started.id, one, 0).0?;
+        for container_spec in &context.spec().containers {
+            let spec = container(&context, &pod, &started.id, container_spec, 0).0?;
             ids.push(self.runtime.start_container(&spec).await.unwrap().id);
         }
         Ok(ids)
     }
 
     /// Creates a pod with one container, and returns it as the API stored it. `spec` has the pod's other fields.
-    pub async fn pod_of(&self, mut container: Value, spec: Value) -> Pod {
+    pub async fn create_pod_with(&self, mut container: Value, spec: Value) -> Pod {
         merge(&mut container, &json!({"name": "c", "image": IMAGE}));
         let mut pod = json!({"metadata": {"name": "p", "annotations": {"b": "2"}}, "spec": {
             "terminationGracePeriodSeconds": 1, "restartPolicy": "Never", "containers": [container],
@@ -181,26 +181,26 @@ impl<A: Api> Cluster<'_, A> {
     }
 
     /// Runs a pod with one container to its end; returns how it ended and its log.
-    pub async fn ends(&self, container: Value, spec: Value) -> (Exit, String) {
-        let pod = self.pod_of(container, spec).await;
+    pub async fn run_to_exit(&self, container: Value, spec: Value) -> (Exit, String) {
+        let pod = self.create_pod_with(container, spec).await;
         let ids = self.run(&pod).await;
-        let exit = ended(self.runtime, &ids[0]).await;
-        let printed = log(self.runtime, &ids[0], LogQuery::default()).await;
-        (exit, printed)
+        let exit = wait_for_exit(self.runtime, &ids[0]).await;
+        let output = log(self.runtime, &ids[0], LogQuery::default()).await;
+        (exit, output)
     }
 
     /// Runs a pod with one volume to its end; returns its script's output.
-    pub async fn prints(&self, volume: Value, script: &str, more: Value) -> String {
-        let pod = self.pod("p", volume, script, more).await;
+    pub async fn script_output(&self, volume: Value, script: &str, overrides: Value) -> String {
+        let pod = self.create_pod("p", volume, script, overrides).await;
         let ids = self.run(&pod).await;
-        let exit = ended(self.runtime, &ids[0]).await;
-        let printed = log(self.runtime, &ids[0], LogQuery::default()).await;
-        assert_eq!(exit.code, 0, "{printed}");
-        printed
+        let exit = wait_for_exit(self.runtime, &ids[0]).await;
+        let output = log(self.runtime, &ids[0], LogQuery::default()).await;
+        assert_eq!(exit.code, 0, "{output}");
+        output
     }
 
     /// Runs a pod until its script prints `before`, calls `change`, writes the volumes again, and waits for `after`.
-    pub async fn follows(
+    pub async fn assert_volume_updates(
         &self,
         volume: Value,
         script: &str,
@@ -208,26 +208,26 @@ impl<A: Api> Cluster<'_, A> {
         change: impl AsyncFnOnce(&A),
         after: &str,
     ) {
-        let pod = self.pod("p", volume, script, json!({})).await;
+        let pod = self.create_pod("p", volume, script, json!({})).await;
         let ids = self.run(&pod).await;
         await_text(self.runtime, &ids[0], before).await;
         change(&self.api).await;
         let answer = get(&self.api, &format!("{PODS}/p")).await;
         let mut changed: Pod = serde_json::from_slice(&answer.body).unwrap();
         changed.metadata.uid = pod.metadata.uid;
-        self.write(&self.assignment(&changed).await).await;
+        self.write_volumes(&self.assignment(&changed).await).await;
         await_text(self.runtime, &ids[0], after).await;
     }
 }
 
-pub fn merge(object: &mut Value, more: &Value) {
-    match (object, more) {
-        (Value::Object(members), Value::Object(more)) => {
-            for (key, value) in more {
+pub fn merge(object: &mut Value, overrides: &Value) {
+    match (object, overrides) {
+        (Value::Object(members), Value::Object(overrides)) => {
+            for (key, value) in overrides {
                 merge(members.entry(key).or_insert(Value::Null), value);
             }
         }
-        (object, more) => *object = more.clone(),
+        (object, overrides) => *object = overrides.clone(),
     }
 }
 

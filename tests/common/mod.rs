@@ -40,12 +40,12 @@ impl Drop for Home {
 }
 
 fn kill(container: &Path) {
-    let exited = container.join("exit.json").exists();
+    let has_exited = container.join("exit.json").exists();
     let Ok(text) = std::fs::read_to_string(container.join("kept/process.json")) else {
         return;
     };
     let state: Value = serde_json::from_str(&text).unwrap_or_default();
-    if let (false, Some(pid)) = (exited, state["process"]["pid"].as_i64()) {
+    if let (false, Some(pid)) = (has_exited, state["process"]["pid"].as_i64()) {
         let group = format!("-{pid}");
         let mut kill = Command::new("kill");
         let _ = kill

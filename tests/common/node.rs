@@ -57,14 +57,14 @@ pub struct Node {
 pub async fn on_new_node(kind: Kind, check: impl AsyncFnOnce(&dyn ContainerRuntime, &Node)) {
     let node = Node::new(kind);
     let runtime = node.open().await;
-    let checked = AssertUnwindSafe(check(&*runtime, &node))
+    let check_result = AssertUnwindSafe(check(&*runtime, &node))
         .catch_unwind()
         .await;
-    let removed = AssertUnwindSafe(remove_all(&*runtime)).catch_unwind().await;
+    let cleanup_result = AssertUnwindSafe(remove_all(&*runtime)).catch_unwind().await;
     drop(runtime);
     // Report the check's own failure first: it is more useful than the leftovers that it causes.
     checked
-        .and(removed)
+        .and(cleanup_result)
         .unwrap_or_else(|panic| resume_unwind(panic));
     node.await_nothing_left().await;
 }
@@ -92,8 +92,8 @@ impl Node {
     fn new(kind: Kind) -> Self {
         let directory = tempfile::Builder::new().prefix("kagero").tempdir().unwrap();
         // Containers of other users must be able to reach their files, as they can below `/run`.
-        let open = std::os::unix::fs::PermissionsExt::from_mode(0o755);
-        fs::set_permissions(directory.path(), open).unwrap();
+        let permissions = std::os::unix::fs::PermissionsExt::from_mode(0o755);
+        fs::set_permissions(directory.path(), permissions).unwrap();
         let name = directory.path().file_name().unwrap();
         Self {
             kind,
@@ -160,7 +160,7 @@ impl Node {
                 };
                 let kagero = env!("CARGO_BIN_EXE_kagero").into();
                 let runtime = NativeRuntime::open_with(kagero, options, clock).await;
-                let runtime = runtime.expect("this is root");
+                let runtime = runtime.expect("the test runs as root");
                 let config = json!({"Entrypoint": IMAGE_ENTRYPOINT, "Cmd": IMAGE_COMMAND});
                 let imported = runtime
                     .images()
@@ -192,39 +192,39 @@ impl Node {
     /// Killed processes need a moment to disappear.
     async fn await_nothing_left(&self) {
         let gone = async {
-            while !self.remains().is_empty() {
+            while !self.leftovers().is_empty() {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
         let gone = tokio::time::timeout(TIMEOUT, gone).await;
-        assert!(gone.is_ok(), "left on the machine: {:#?}", self.remains());
+        assert!(gone.is_ok(), "left on the machine: {:#?}", self.leftovers());
     }
 
     /// Lists the node's resources on the machine: processes, mounts, cgroups, network devices, firewall rules and
     /// Docker containers.
-    fn remains(&self) -> Vec<String> {
+    fn leftovers(&self) -> Vec<String> {
         let scope = self.scope();
         // `--runtime kagero` uses this number in the names of the node's cgroup, devices and rules. The UID is also the
         // directory's name.
         let number = format!("{:016x}", fingerprint(&self.path("run")));
         let is_own = |name: &str| name.contains(&self.uid) || name.contains(&number);
-        let mut found = Vec::new();
+        let mut leftovers = Vec::new();
         for process in entries(Path::new("/proc")) {
             let command = fs::read_to_string(process.join("cmdline")).unwrap_or_default();
             let directory = fs::read_link(process.join("cwd")).unwrap_or_default();
             if command.contains(&scope) || directory.starts_with(&scope) {
-                found.push(format!("{}: {command:?}", process.display()));
+                leftovers.push(format!("{}: {command:?}", process.display()));
             }
         }
         let tables = Command::new("nft").args(["list", "tables"]).output();
         let tables = String::from_utf8(tables.unwrap().stdout).unwrap();
         let mounts = fs::read_to_string("/proc/self/mounts").unwrap();
         let lines = tables.lines().chain(mounts.lines());
-        found.extend(lines.filter(|line| is_own(line)).map(str::to_owned));
+        leftovers.extend(lines.filter(|line| is_own(line)).map(str::to_owned));
         let mut groups = entries(Path::new("/sys/fs/cgroup"));
         while let Some(group) = groups.pop() {
             if is_own(&group.to_string_lossy()) {
-                found.push(group.display().to_string());
+                leftovers.push(group.display().to_string());
             } else {
                 groups.extend(entries(&group));
             }
@@ -232,15 +232,15 @@ impl Node {
         for device in entries(Path::new("/sys/class/net")) {
             let alias = fs::read_to_string(device.join("ifalias")).unwrap_or_default();
             if is_own(&alias) {
-                found.push(format!("{}: {alias}", device.display()));
+                leftovers.push(format!("{}: {alias}", device.display()));
             }
         }
         if self.kind.is_docker() {
             let filter = format!("label=kagero.dev/scope={scope}");
             let containers = docker(&["ps", "--all", "--quiet", "--filter", &filter]);
-            found.extend(containers.lines().map(str::to_owned));
+            leftovers.extend(containers.lines().map(str::to_owned));
         }
-        found
+        leftovers
     }
 }
 

@@ -40,13 +40,13 @@ pub fn image_files() -> Vec<u8> {
 
 /// Imports the image into the Docker engine, unless it is already there.
 pub fn import_image() {
-    let found = Command::new("docker")
+    let inspected = Command::new("docker")
         .args(["image", "inspect", IMAGE])
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         .status()
         .unwrap();
-    if found.success() {
+    if inspected.success() {
         return;
     }
     let archive = tempfile::NamedTempFile::new().unwrap();
@@ -56,7 +56,7 @@ pub fn import_image() {
     let changes = ["--change", &entrypoint, "--change", &command];
     let path = archive.path().to_str().unwrap();
     let imported = docker(&[&["import"], &changes[..], &[path, IMAGE]].concat());
-    assert!(imported.starts_with("sha256:"), "the engine takes an image");
+    assert!(imported.starts_with("sha256:"), "the image import failed");
 }
 
 pub fn pod(uid: &str) -> PodRef {
@@ -141,20 +141,20 @@ pub fn mount(volume: &str, target: &str, sub_path: &str) -> Mount {
     }
 }
 
-pub async fn found(runtime: &dyn ContainerRuntime, id: &str) -> ContainerRecord {
+pub async fn find_container(runtime: &dyn ContainerRuntime, id: &str) -> ContainerRecord {
     let containers = runtime.list().await.unwrap().containers;
     let mut found = containers
         .into_iter()
         .filter(|container| container.id == id);
-    found.next().expect("it is listed")
+    found.next().expect("the runtime lists the container")
 }
 
 /// Waits until a container ends, using the runtime's change notifications as the agent does.
-pub async fn ended(runtime: &dyn ContainerRuntime, id: &str) -> Exit {
+pub async fn wait_for_exit(runtime: &dyn ContainerRuntime, id: &str) -> Exit {
     let mut changed = runtime.changed();
     let wait = async {
         loop {
-            if let ContainerState::Exited(exit) = found(runtime, id).await.state {
+            if let ContainerState::Exited(exit) = find_container(runtime, id).await.state {
                 return exit;
             }
             changed.changed().await.unwrap();
@@ -190,7 +190,7 @@ pub async fn await_text(runtime: &dyn ContainerRuntime, id: &str, awaited: &str)
     let mut text = String::new();
     let read = async {
         while !text.contains(awaited) {
-            let piece = pieces.recv().await.expect("the text comes").unwrap();
+            let piece = pieces.recv().await.expect("the log contains the awaited text").unwrap();
             text.push_str(std::str::from_utf8(&piece).unwrap());
         }
     };

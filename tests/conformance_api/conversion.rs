@@ -15,21 +15,21 @@ fn convert(path: &str, review: &Value) -> Value {
         return json!({});
     }
     let request = &review["request"];
-    let wanted = request["desiredAPIVersion"].as_str().unwrap();
+    let desired_version = request["desiredAPIVersion"].as_str().unwrap();
     let converted = request["objects"].as_array().unwrap().iter().map(|object| {
         let mut object = object.clone();
-        assert_ne!(object["apiVersion"], wanted, "it is in that version");
-        object["apiVersion"] = json!(wanted);
+        assert_ne!(object["apiVersion"], desired_version, "the object already has that version");
+        object["apiVersion"] = json!(desired_version);
         let members = object.as_object_mut().unwrap();
-        if wanted.ends_with("/v2") {
-            let both = members.remove("hostPort").unwrap();
-            let (host, port) = both.as_str().unwrap().split_once(':').unwrap();
+        if desired_version.ends_with("/v2") {
+            let host_port = members.remove("hostPort").unwrap();
+            let (host, port) = host_port.as_str().unwrap().split_once(':').unwrap();
             members.insert("host".into(), json!(host));
             members.insert("port".into(), json!(port));
         } else {
             let [host, port] = ["host", "port"].map(|field| members.remove(field).unwrap());
-            let both = format!("{}:{}", host.as_str().unwrap(), port.as_str().unwrap());
-            members.insert("hostPort".into(), json!(both));
+            let host_port = format!("{}:{}", host.as_str().unwrap(), port.as_str().unwrap());
+            members.insert("hostPort".into(), json!(host_port));
         }
         object
     });
@@ -54,7 +54,7 @@ fn version(name: &str, is_stored: bool, fields: &[&str]) -> Value {
 }
 
 /// Defines the resource with a conversion webhook.
-async fn define(api: &impl Api, hooks: &Hooks) {
+async fn create_definition(api: &impl Api, hooks: &Hooks) {
     let conversion = json!({"strategy": "Webhook", "webhook": {
         "clientConfig": hooks.at("/convert"), "conversionReviewVersions": ["v1"]}});
     let definition = json!({
@@ -76,16 +76,16 @@ fn v1(name: &str, host_port: &str) -> Value {
 #[actix::test]
 async fn crd_convert_read() {
     let ((_backend, api), hooks) = (start().await, Hooks::start(convert).await);
-    define(&api, &hooks).await;
+    create_definition(&api, &hooks).await;
     assert_created(&post(&api, &format!("{GROUP}/v1/servers"), &v1("a", "x:80")).await);
-    let seen = get(&api, &format!("{GROUP}/v2/servers/a")).await.json();
+    let as_v2 = get(&api, &format!("{GROUP}/v2/servers/a")).await.json();
     assert_eq!(
-        (&seen["host"], &seen["port"]),
+        (&as_v2["host"], &as_v2["port"]),
         (&json!("x"), &json!("80")),
-        "{seen}"
+        "{as_v2}"
     );
     assert_eq!(
-        (&seen["apiVersion"], seen.get("hostPort")),
+        (&as_v2["apiVersion"], as_v2.get("hostPort")),
         (&json!("stable.example.com/v2"), None)
     );
     let patched = patch(
@@ -97,15 +97,15 @@ async fn crd_convert_read() {
     .await;
     assert_eq!(patched.code, 200, "{}", patched.text());
     assert_eq!(patched.json()["port"], "81");
-    assert_eq!(patched.json()["metadata"]["uid"], seen["metadata"]["uid"]);
-    let before = get(&api, &format!("{GROUP}/v1/servers/a")).await.json();
-    assert_eq!(before["hostPort"], "x:81");
+    assert_eq!(patched.json()["metadata"]["uid"], as_v2["metadata"]["uid"]);
+    let as_v1 = get(&api, &format!("{GROUP}/v1/servers/a")).await.json();
+    assert_eq!(as_v1["hostPort"], "x:81");
 
     // Without its webhook, an object can be read only in its stored version.
-    let place = "/spec/conversion/webhook/clientConfig";
-    let broken = json!([{"op": "replace", "path": place, "value": hooks.at("/broken")}]);
+    let pointer = "/spec/conversion/webhook/clientConfig";
+    let broken_patch = json!([{"op": "replace", "path": pointer, "value": hooks.at("/broken")}]);
     let uri = format!("{DEFINITIONS}/servers.stable.example.com");
-    let changed = patch(&api, &uri, "application/json-patch+json", &broken).await;
+    let changed = patch(&api, &uri, "application/json-patch+json", &broken_patch).await;
     assert_eq!(changed.code, 200, "{}", changed.text());
     let failure = get(&api, &format!("{GROUP}/v2/servers/a"))
         .await
@@ -122,7 +122,7 @@ async fn crd_convert_read() {
 #[actix::test]
 async fn crd_convert_mixed_list() {
     let ((_backend, api), hooks) = (start().await, Hooks::start(convert).await);
-    define(&api, &hooks).await;
+    create_definition(&api, &hooks).await;
     assert_created(&post(&api, &format!("{GROUP}/v1/servers"), &v1("a", "x:80")).await);
     let moved = json!([
         {"op": "replace", "path": "/spec/versions/0/storage", "value": false},
@@ -132,17 +132,17 @@ async fn crd_convert_mixed_list() {
     let moved = patch(&api, &uri, "application/json-patch+json", &moved).await;
     assert_eq!(moved.code, 200, "{}", moved.text());
     assert_created(&post(&api, &format!("{GROUP}/v1/servers"), &v1("b", "y:81")).await);
-    let asked = hooks.paths().len();
+    let calls_before = hooks.paths().len();
     let list = get(&api, &format!("{GROUP}/v2/servers")).await.json();
-    let seen = |at: usize| {
+    let describe_item = |at: usize| {
         let item = &list["items"][at];
         format!("{} {} {}", item["apiVersion"], item["host"], item["port"])
     };
-    assert_eq!(seen(0), r#""stable.example.com/v2" "x" "80""#, "{list}");
-    assert_eq!(seen(1), r#""stable.example.com/v2" "y" "81""#);
+    assert_eq!(describe_item(0), r#""stable.example.com/v2" "x" "80""#, "{list}");
+    assert_eq!(describe_item(1), r#""stable.example.com/v2" "y" "81""#);
     assert_eq!(
         hooks.paths().len(),
-        asked + 1,
+        calls_before + 1,
         "only the first is stored in another version"
     );
 }
@@ -150,43 +150,43 @@ async fn crd_convert_mixed_list() {
 #[actix::test]
 async fn crd_selectable_fields() {
     let ((_backend, api), hooks) = (start().await, Hooks::start(convert).await);
-    define(&api, &hooks).await;
-    let all = format!("{GROUP}/v1/servers");
+    create_definition(&api, &hooks).await;
+    let collection_uri = format!("{GROUP}/v1/servers");
     let (by_v1, by_v2) = (
-        format!("{all}?fieldSelector=hostPort%3Dx:80"),
+        format!("{collection_uri}?fieldSelector=hostPort%3Dx:80"),
         format!("{GROUP}/v2/servers?fieldSelector=host%3Dx,port%3D80"),
     );
     let mut watches = Vec::new();
-    for selected in [&by_v1, &by_v2] {
-        watches.push(Lines::open(&api, &format!("{selected}&watch=true"), "").await);
+    for selector_uri in [&by_v1, &by_v2] {
+        watches.push(Lines::open(&api, &format!("{selector_uri}&watch=true"), "").await);
     }
     for (name, host_port) in [("a", "x:80"), ("b", "y:80")] {
-        assert_created(&post(&api, &all, &v1(name, host_port)).await);
+        assert_created(&post(&api, &collection_uri, &v1(name, host_port)).await);
     }
-    for selected in [&by_v1, &by_v2] {
+    for selector_uri in [&by_v1, &by_v2] {
         assert_eq!(
-            names(&get(&api, selected).await.json()),
+            names(&get(&api, selector_uri).await.json()),
             ["a"],
-            "{selected}"
+            "{selector_uri}"
         );
     }
     for (name, host_port) in [("a", "x:81"), ("b", "x:80")] {
         patch(
             &api,
-            &format!("{all}/{name}"),
+            &format!("{collection_uri}/{name}"),
             MERGE,
             &json!({"hostPort": host_port}),
         )
         .await;
     }
-    for (selected, watch) in [&by_v1, &by_v2].into_iter().zip(&mut watches) {
+    for (selector_uri, watch) in [&by_v1, &by_v2].into_iter().zip(&mut watches) {
         assert_eq!(watch.event().await, event("ADDED", "a"));
         assert_eq!(watch.event().await, event("DELETED", "a"));
         assert_eq!(watch.event().await, event("ADDED", "b"));
         assert_eq!(
-            names(&get(&api, selected).await.json()),
+            names(&get(&api, selector_uri).await.json()),
             ["b"],
-            "{selected}"
+            "{selector_uri}"
         );
     }
 }

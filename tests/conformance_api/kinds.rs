@@ -10,7 +10,7 @@ const DEVICES: &str = "/apis/resource.k8s.io/v1";
 const FLOWS: &str = "/apis/flowcontrol.apiserver.k8s.io/v1";
 
 /// Asserts that discovery lists the kind, with `/status` if it has one.
-async fn is_discovered(api: &impl Api, uri: &str, has_status: bool) {
+async fn assert_discovered(api: &impl Api, uri: &str, has_status: bool) {
     let (group, plural) = (uri.split("/namespaces/").next(), uri.rsplit('/').next());
     let (mut group, plural) = (group.unwrap(), plural.unwrap());
     group = group.trim_end_matches(plural).trim_end_matches('/');
@@ -28,7 +28,7 @@ async fn is_discovered(api: &impl Api, uri: &str, has_status: bool) {
 /// Changes an object in every supported way, and then its status. A watch must see each step.
 async fn assert_all_writes_work(uri: &str, object: Value, status: Value) {
     let (_backend, api) = start().await;
-    is_discovered(&api, uri, !status.is_null()).await;
+    assert_discovered(&api, uri, !status.is_null()).await;
     let named = |name: &str| {
         let mut object = object.clone();
         object["metadata"] = json!({"name": name, "labels": {"test": "yes"}});
@@ -39,62 +39,62 @@ async fn assert_all_writes_work(uri: &str, object: Value, status: Value) {
         assert_created(&post(&api, uri, &named(name)).await);
         assert_eq!(watch.event().await, event("ADDED", name));
     }
-    let one = format!("{uri}/a");
-    let mut found = get(&api, &one).await.json();
-    found["metadata"]["annotations"] = json!({"updated": "yes"});
-    let updated = send(&api, TestRequest::put().uri(&one).set_json(&found)).await;
+    let object_uri = format!("{uri}/a");
+    let mut stored = get(&api, &object_uri).await.json();
+    stored["metadata"]["annotations"] = json!({"updated": "yes"});
+    let updated = send(&api, TestRequest::put().uri(&object_uri).set_json(&stored)).await;
     assert_eq!(updated.code, 200, "{}", updated.text());
     assert_eq!(watch.event().await, event("MODIFIED", "a"));
     let label = |name: &str| json!({"metadata": {"labels": {name: "yes"}}});
     let json_patch = json!([{"op": "add", "path": "/metadata/labels/json", "value": "yes"}]);
     let mut applied = label("applied");
     for field in ["apiVersion", "kind"] {
-        applied[field] = found[field].clone();
+        applied[field] = stored[field].clone();
     }
-    for (patch_type, place, change) in [
-        (MERGE, one.clone(), label("merged")),
-        ("application/json-patch+json", one.clone(), json_patch),
+    for (patch_type, patch_uri, change) in [
+        (MERGE, object_uri.clone(), label("merged")),
+        ("application/json-patch+json", object_uri.clone(), json_patch),
         (
             "application/strategic-merge-patch+json",
-            one.clone(),
+            object_uri.clone(),
             label("strategic"),
         ),
         (
             "application/apply-patch+yaml",
-            format!("{one}?fieldManager=me"),
+            format!("{object_uri}?fieldManager=me"),
             applied,
         ),
     ] {
-        let answer = patch(&api, &place, patch_type, &change).await;
+        let answer = patch(&api, &patch_uri, patch_type, &change).await;
         assert_eq!(answer.code, 200, "{patch_type}: {}", answer.text());
         assert_eq!(watch.event().await, event("MODIFIED", "a"), "{patch_type}");
     }
-    let found = get(&api, &one).await.json();
-    assert_eq!(found["metadata"]["annotations"]["updated"], "yes");
+    let stored = get(&api, &object_uri).await.json();
+    assert_eq!(stored["metadata"]["annotations"]["updated"], "yes");
     for name in ["applied", "json", "merged", "strategic", "test"] {
-        assert_eq!(found["metadata"]["labels"][name], "yes", "{name}");
+        assert_eq!(stored["metadata"]["labels"][name], "yes", "{name}");
     }
     if status["conditions"].is_array() {
-        status_is_written(&api, &one, &status).await;
+        assert_status_writes(&api, &object_uri, &status).await;
         assert_eq!(watch.event().await, event("MODIFIED", "a"));
         assert_eq!(watch.event().await, event("MODIFIED", "a"));
     }
     assert_eq!(names(&get(&api, uri).await.json()), ["a", "b", "c"]);
-    assert_eq!(send(&api, TestRequest::delete().uri(&one)).await.code, 200);
+    assert_eq!(send(&api, TestRequest::delete().uri(&object_uri)).await.code, 200);
     assert_eq!(watch.event().await, event("DELETED", "a"));
-    get(&api, &one).await.fails(404, "NotFound");
-    let rest = TestRequest::delete().uri(&format!("{uri}?labelSelector=test%3Dyes"));
-    assert_eq!(send(&api, rest).await.code, 200);
+    get(&api, &object_uri).await.fails(404, "NotFound");
+    let delete_rest = TestRequest::delete().uri(&format!("{uri}?labelSelector=test%3Dyes"));
+    assert_eq!(send(&api, delete_rest).await.code, 200);
     assert!(names(&get(&api, uri).await.json()).is_empty());
 }
 
 /// Asserts that `/status` accepts an update and a patch, and that only the status changes.
-async fn status_is_written(api: &impl Api, uri: &str, status: &Value) {
+async fn assert_status_writes(api: &impl Api, uri: &str, status: &Value) {
     let uri = format!("{uri}/status");
-    let mut found = get(api, &uri).await.json();
-    let spec = found["spec"].clone();
-    found["status"] = status.clone();
-    let updated = send(api, TestRequest::put().uri(&uri).set_json(&found)).await;
+    let mut stored = get(api, &uri).await.json();
+    let spec = stored["spec"].clone();
+    stored["status"] = status.clone();
+    let updated = send(api, TestRequest::put().uri(&uri).set_json(&stored)).await;
     assert_eq!(updated.code, 200, "{}", updated.text());
     assert_eq!(updated.json()["status"], *status);
     let mut condition = status["conditions"][0].clone();
@@ -155,9 +155,9 @@ async fn resourceclaim_crud() {
     let request = json!({"name": "r", "exactly": {"deviceClassName": "gpu"}});
     let claim = json!({"spec": {"devices": {"requests": [request]}}});
     let (_backend, api) = start().await;
-    let mut one = claim.clone();
-    one["metadata"] = json!({"name": "a"});
-    let claimed = post(&api, &uri, &one).await;
+    let mut named_claim = claim.clone();
+    named_claim["metadata"] = json!({"name": "a"});
+    let claimed = post(&api, &uri, &named_claim).await;
     assert_created(&claimed);
     assert!(claimed.header("warning").contains("no devices are given"));
     let exactly = &claimed.json()["spec"]["devices"]["requests"][0]["exactly"];
@@ -175,17 +175,17 @@ async fn resourceclaim_crud() {
     )
     .await;
     assert_eq!(patched.code, 200, "{}", patched.text());
-    let mut found = get(&api, &status).await.json();
-    assert_eq!(found["status"]["devices"], json!([device]));
-    found["status"]["devices"] = json!([]);
-    let updated = send(&api, TestRequest::put().uri(&status).set_json(&found)).await;
+    let mut stored = get(&api, &status).await.json();
+    assert_eq!(stored["status"]["devices"], json!([device]));
+    stored["status"]["devices"] = json!([]);
+    let updated = send(&api, TestRequest::put().uri(&status).set_json(&stored)).await;
     assert_eq!(updated.code, 200, "{}", updated.text());
     assert_eq!(
         get(&api, &status).await.json()["status"]["devices"],
         Value::Null
     );
-    let other = json!({"spec": {"devices": {"requests": []}}});
-    patch(&api, &format!("{uri}/a"), MERGE, &other)
+    let spec_patch = json!({"spec": {"devices": {"requests": []}}});
+    patch(&api, &format!("{uri}/a"), MERGE, &spec_patch)
         .await
         .fails(422, "Invalid");
     assert_all_writes_work(&uri, claim, json!({})).await;
@@ -216,36 +216,36 @@ async fn events_v1_lifecycle() {
     ] {
         assert_eq!(names(&get(&api, &uri).await.json()), ["e"], "{uri}");
     }
-    let one = format!("{EVENTS}/e");
-    let mut found = get(&api, &one).await.json();
+    let event_uri = format!("{EVENTS}/e");
+    let mut stored = get(&api, &event_uri).await.json();
     for (field, value) in event_named("e").as_object().unwrap() {
         if field != "metadata" {
-            assert_eq!(found[field], *value);
+            assert_eq!(stored[field], *value);
         }
     }
-    let same = get(&api, &format!("{core}/e")).await.json();
+    let core_event = get(&api, &format!("{core}/e")).await.json();
     assert_eq!(
-        (&same["message"], &same["apiVersion"]),
-        (&found["note"], &json!("v1"))
+        (&core_event["message"], &core_event["apiVersion"]),
+        (&stored["note"], &json!("v1"))
     );
     let series =
         |count: i32| json!({"count": count, "lastObservedTime": "2017-09-19T13:49:11.000000Z"});
     let strategic = "application/strategic-merge-patch+json";
     let change = |field: &str, value: Value| json!({field: value});
-    let patched = patch(&api, &one, strategic, &change("series", series(2))).await;
+    let patched = patch(&api, &event_uri, strategic, &change("series", series(2))).await;
     assert_eq!(patched.code, 200, "{}", patched.text());
-    found["series"] = series(2);
-    let mut now = get(&api, &one).await.json();
-    found["metadata"]["resourceVersion"] = now["metadata"]["resourceVersion"].clone();
-    assert_eq!(now, found);
-    now["series"] = series(100);
-    let updated = send(&api, TestRequest::put().uri(&one).set_json(&now)).await;
+    stored["series"] = series(2);
+    let mut current = get(&api, &event_uri).await.json();
+    stored["metadata"]["resourceVersion"] = current["metadata"]["resourceVersion"].clone();
+    assert_eq!(current, stored);
+    current["series"] = series(100);
+    let updated = send(&api, TestRequest::put().uri(&event_uri).set_json(&current)).await;
     assert_eq!(updated.code, 200, "{}", updated.text());
-    assert_eq!(get(&api, &one).await.json()["series"], series(100));
-    patch(&api, &one, strategic, &change("note", json!("no")))
+    assert_eq!(get(&api, &event_uri).await.json()["series"], series(100));
+    patch(&api, &event_uri, strategic, &change("note", json!("no")))
         .await
         .fails(422, "Invalid");
-    assert_eq!(send(&api, TestRequest::delete().uri(&one)).await.code, 200);
+    assert_eq!(send(&api, TestRequest::delete().uri(&event_uri)).await.code, 200);
     assert!(names(&get(&api, EVENTS).await.json()).is_empty());
 }
 
@@ -267,17 +267,17 @@ async fn discovery_group_resources() {
     let groups = get(&api, "/apis").await.json();
     for group in groups["groups"].as_array().unwrap() {
         for version in group["versions"].as_array().unwrap() {
-            let place = version["groupVersion"].as_str().unwrap();
-            let list = get(&api, &format!("/apis/{place}")).await.json();
-            assert_eq!(list["groupVersion"], place);
+            let group_version = version["groupVersion"].as_str().unwrap();
+            let list = get(&api, &format!("/apis/{group_version}")).await.json();
+            assert_eq!(list["groupVersion"], group_version);
             let first = &list["resources"][0];
             for field in ["name", "kind"] {
                 assert!(
                     first[field].as_str().is_some_and(|text| !text.is_empty()),
-                    "{place}"
+                    "{group_version}"
                 );
             }
-            assert!(!first["verbs"].as_array().unwrap().is_empty(), "{place}");
+            assert!(!first["verbs"].as_array().unwrap().is_empty(), "{group_version}");
         }
     }
 }
@@ -291,7 +291,7 @@ fn pod(name: &str, class: &str) -> Value {
 #[actix::test]
 async fn runtimeclass_missing_and_runtimeclass_deleted() {
     let (_backend, api) = start().await;
-    let refused = async |name: &str| {
+    let assert_rejected = async |name: &str| {
         let refused = post(&api, super::PODS, &pod(name, "gone"))
             .await
             .fails(403, "Forbidden");
@@ -301,7 +301,7 @@ async fn runtimeclass_missing_and_runtimeclass_deleted() {
             "{message}"
         );
     };
-    refused("never").await;
+    assert_rejected("never").await;
     assert_created(
         &post(
             &api,
@@ -316,7 +316,7 @@ async fn runtimeclass_missing_and_runtimeclass_deleted() {
         send(&api, TestRequest::delete().uri(&class)).await.code,
         200
     );
-    refused("later").await;
+    assert_rejected("later").await;
 }
 
 #[actix::test]
@@ -329,9 +329,9 @@ async fn csr_api() {
     let mut request = json!({"metadata": {"name": "r"}, "spec": spec});
     // The server sets the username of the requester, whatever the client sends.
     request["spec"]["username"] = json!("somebody else");
-    let asked = post(&api, uri, &request).await;
-    assert_created(&asked);
-    assert_eq!(asked.json()["spec"]["username"], "system:admin");
+    let created = post(&api, uri, &request).await;
+    assert_created(&created);
+    assert_eq!(created.json()["spec"]["username"], "system:admin");
     let condition =
         |kind: &str| json!({"type": kind, "status": "True", "reason": "E2E", "message": "m"});
     let types = |object: &Value| -> Vec<String> {
@@ -352,35 +352,35 @@ async fn csr_api() {
     )
     .await;
     assert_eq!(patched.code, 200, "{}", patched.text());
-    let mut found = get(&api, &approval).await.json();
-    found["status"]["conditions"]
+    let mut stored = get(&api, &approval).await.json();
+    stored["status"]["conditions"]
         .as_array_mut()
         .unwrap()
         .push(condition("Approved"));
-    found["status"]["certificate"] = json!("b25seSBhIHNpZ25lciB3cml0ZXMgaXQ=");
-    let updated = send(&api, TestRequest::put().uri(&approval).set_json(&found)).await;
+    stored["status"]["certificate"] = json!("b25seSBhIHNpZ25lciB3cml0ZXMgaXQ=");
+    let updated = send(&api, TestRequest::put().uri(&approval).set_json(&stored)).await;
     assert_eq!(updated.code, 200, "{}", updated.text());
-    let now = get(&api, &status).await.json();
-    assert_eq!(types(&now), ["Checked", "Approved"]);
-    assert!(now["status"]["certificate"].is_null());
-    assert!(now["status"]["conditions"][1]["lastUpdateTime"].is_string());
+    let current = get(&api, &status).await.json();
+    assert_eq!(types(&current), ["Checked", "Approved"]);
+    assert!(current["status"]["certificate"].is_null());
+    assert!(current["status"]["conditions"][1]["lastUpdateTime"].is_string());
 
     let certificate = k8s_openapi::ByteString(b"-----BEGIN CERTIFICATE-----".to_vec());
     let signed =
         json!({"status": {"certificate": certificate, "conditions": [condition("Denied")]}});
     let patched = patch(&api, &status, MERGE, &signed).await;
     assert_eq!(patched.code, 200, "{}", patched.text());
-    let mut found = get(&api, &status).await.json();
-    assert_eq!(found["status"]["certificate"], json!(certificate));
-    assert_eq!(types(&found), ["Approved"], "a signer decides nothing");
-    found["status"]["conditions"]
+    let mut stored = get(&api, &status).await.json();
+    assert_eq!(stored["status"]["certificate"], json!(certificate));
+    assert_eq!(types(&stored), ["Approved"], "`/status` must not change the approval");
+    stored["status"]["conditions"]
         .as_array_mut()
         .unwrap()
         .push(condition("Updated"));
-    let updated = send(&api, TestRequest::put().uri(&status).set_json(&found)).await;
+    let updated = send(&api, TestRequest::put().uri(&status).set_json(&stored)).await;
     assert_eq!(types(&updated.json()), ["Approved", "Updated"]);
-    let taken_back = json!({"status": {"conditions": []}});
-    patch(&api, &approval, MERGE, &taken_back)
+    let clear_approval = json!({"status": {"conditions": []}});
+    patch(&api, &approval, MERGE, &clear_approval)
         .await
         .fails(403, "Forbidden");
     assert_all_writes_work(uri, json!({ "spec": spec }), json!({})).await;

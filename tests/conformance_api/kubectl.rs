@@ -26,7 +26,7 @@ async fn with_pods(program: &Path) -> Kubectl {
     kubectl
 }
 
-fn images(pod: &Value) -> &Value {
+fn first_image(pod: &Value) -> &Value {
     &pod["spec"]["containers"][0]["image"]
 }
 
@@ -63,7 +63,7 @@ async fn kubectl_describe() {
             "conditions": [{"type": "Ready", "status": "True", "reason": "KubeletReady", "message": "ready"}],
         });
         kubectl.set_status("node n1", &status).await;
-        for (what, facts) in [
+        for (target, expected_texts) in [
             (
                 "pod store-a",
                 vec!["Name:", "Namespace:", "Labels:", "store:1", "Status:"],
@@ -99,9 +99,9 @@ async fn kubectl_describe() {
                 vec!["Name:", "Labels:", "Status:", "Active"],
             ),
         ] {
-            let printed = kubectl.run(&format!("describe {what}")).await.succeeds();
-            for fact in facts {
-                assert!(printed.contains(fact), "{fact} is missing in {printed}");
+            let printed = kubectl.run(&format!("describe {target}")).await.succeeds();
+            for text in expected_texts {
+                assert!(printed.contains(text), "{text} is missing in {printed}");
             }
         }
     }
@@ -117,11 +117,11 @@ async fn kubectl_diff() {
             .succeeds();
         let mut object = kubectl.get("deploy web").await;
         object["spec"]["template"]["spec"]["containers"][0]["image"] = json!("i:2");
-        let ran = kubectl
+        let result = kubectl
             .feed(&["diff", "-f", "-"], &object.to_string())
             .await;
         for line in ["-      - image: i:1", "+      - image: i:2"] {
-            assert!(ran.out.contains(line), "{ran:#?}");
+            assert!(result.out.contains(line), "{result:#?}");
         }
     }
 }
@@ -153,11 +153,11 @@ async fn kubectl_label_and_kubectl_patch() {
             .run("label pods store-a mark=yes")
             .await
             .prints("labeled");
-        let shown = kubectl.run("get pod store-a -L mark").await.succeeds();
-        assert!(shown.contains("yes"), "{shown}");
+        let table = kubectl.run("get pod store-a -L mark").await.succeeds();
+        assert!(table.contains("yes"), "{table}");
         kubectl.run("label pods store-a mark-").await.succeeds();
-        let shown = kubectl.run("get pod store-a -L mark").await.succeeds();
-        assert!(!shown.contains("yes"), "{shown}");
+        let table = kubectl.run("get pod store-a -L mark").await.succeeds();
+        assert!(!table.contains("yes"), "{table}");
 
         let pods = kubectl
             .run("get pods -l app=store -o name")
@@ -182,26 +182,26 @@ async fn kubectl_run_and_kubectl_replace_and_kubectl_dry_run() {
         let mut pod = kubectl.get("pod one").await;
         assert_eq!(pod["spec"]["containers"].as_array().unwrap().len(), 1);
         assert_eq!(
-            (images(&pod), &pod["spec"]["restartPolicy"]),
+            (first_image(&pod), &pod["spec"]["restartPolicy"]),
             (&json!("i:1"), &json!("Never"))
         );
 
         let image = r#"{"spec":{"containers":[{"name":"one","image":"i:2"}]}}"#;
-        let dry = ["patch", "pod", "one", "--dry-run=server", "-p", image];
-        kubectl.feed(&dry, "").await.prints("patched");
-        assert_eq!(images(&kubectl.get("pod one").await), "i:1");
+        let dry_run = ["patch", "pod", "one", "--dry-run=server", "-p", image];
+        kubectl.feed(&dry_run, "").await.prints("patched");
+        assert_eq!(first_image(&kubectl.get("pod one").await), "i:1");
 
         pod["spec"]["containers"][0]["image"] = json!("i:2");
         let replaced = kubectl
             .feed(&["replace", "-f", "-"], &pod.to_string())
             .await;
         replaced.prints("replaced");
-        assert_eq!(images(&kubectl.get("pod one").await), "i:2");
+        assert_eq!(first_image(&kubectl.get("pod one").await), "i:2");
     }
 }
 
 /// Asks kubectl's proxy for the versions of the API.
-async fn versions(mut stream: impl AsyncReadExt + AsyncWriteExt + Unpin) -> String {
+async fn request_versions(mut stream: impl AsyncReadExt + AsyncWriteExt + Unpin) -> String {
     let request = b"GET /api/ HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
     stream.write_all(request).await.unwrap();
     let mut answer = String::new();
@@ -221,14 +221,14 @@ async fn kubectl_proxy_port_0_and_kubectl_proxy_socket() {
         let line = proxy.line("Starting to serve on").await;
         let address = line.rsplit(' ').next().unwrap().trim().to_owned();
         let stream = tokio::net::TcpStream::connect(address).await.unwrap();
-        let printed = versions(stream).await;
+        let printed = request_versions(stream).await;
         assert!(printed.contains(r#""v1""#), "{printed}");
 
         let socket = kubectl.file("proxy.sock");
         let mut proxy = kubectl.start(&format!("proxy --unix-socket={}", socket.display()));
         proxy.line("Starting to serve on").await;
         let stream = tokio::net::UnixStream::connect(socket).await.unwrap();
-        let printed = versions(stream).await;
+        let printed = request_versions(stream).await;
         assert!(printed.contains(r#""v1""#), "{printed}");
     }
 }

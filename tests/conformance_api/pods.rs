@@ -64,13 +64,13 @@ async fn sysctl_invalid() {
     let sysctls = names.map(|name| json!({"name": name, "value": "1"}));
     pod["spec"]["securityContext"] = json!({"sysctls": sysctls});
     let refused = post(&api, PODS, &pod).await.fails(422, "Invalid");
-    let printed = refused["message"].as_str().unwrap();
+    let message = refused["message"].as_str().unwrap();
     for name in names {
-        let is_wrong = name == "foo-" || name == "bar..";
+        let is_invalid = name == "foo-" || name == "bar..";
         assert_eq!(
-            printed.contains(&format!("\"{name}\"")),
-            is_wrong,
-            "{printed}"
+            message.contains(&format!("\"{name}\"")),
+            is_invalid,
+            "{message}"
         );
     }
 }
@@ -78,28 +78,28 @@ async fn sysctl_invalid() {
 #[actix::test]
 async fn pod_create_delete_watch() {
     let (_backend, api) = start().await;
-    let selected = format!("{PODS}?labelSelector=a%3D1");
-    let mut watch = Lines::open(&api, &format!("{selected}&watch=1"), "").await;
+    let selector_uri = format!("{PODS}?labelSelector=a%3D1");
+    let mut watch = Lines::open(&api, &format!("{selector_uri}&watch=1"), "").await;
     assert_created(&post(&api, PODS, &pod(json!({}))).await);
-    assert_eq!(names(&get(&api, &selected).await.json()), ["p"]);
+    assert_eq!(names(&get(&api, &selector_uri).await.json()), ["p"]);
     assert_eq!(watch.event().await.0, "ADDED");
     bind(&api).await;
     assert_eq!(watch.event().await.0, "MODIFIED");
     let deletion = json!({"gracePeriodSeconds": 30});
     let delete = TestRequest::delete().uri(POD).set_json(&deletion);
     assert_eq!(send(&api, delete).await.code, 200);
-    let going = watch.next().await.unwrap();
-    let meta = &going["object"]["metadata"];
-    assert_eq!(going["type"], "MODIFIED");
-    assert!(meta["deletionTimestamp"].is_string(), "{going}");
+    let terminating = watch.next().await.unwrap();
+    let meta = &terminating["object"]["metadata"];
+    assert_eq!(terminating["type"], "MODIFIED");
+    assert!(meta["deletionTimestamp"].is_string(), "{terminating}");
     assert_eq!(meta["deletionGracePeriodSeconds"], 30);
     // Remove the pod, as its node does once its containers have ended.
-    let end = TestRequest::delete()
+    let final_delete = TestRequest::delete()
         .uri(POD)
         .set_json(json!({"gracePeriodSeconds": 0}));
-    assert_eq!(send(&api, end).await.code, 200);
+    assert_eq!(send(&api, final_delete).await.code, 200);
     assert_eq!(watch.event().await.0, "DELETED");
-    assert!(names(&get(&api, &selected).await.json()).is_empty());
+    assert!(names(&get(&api, &selector_uri).await.json()).is_empty());
 }
 
 #[actix::test]
@@ -114,35 +114,35 @@ async fn pod_lifecycle_status_and_pod_status_patch() {
     let status = format!("{POD}/status");
     let message = json!({"status": {"message": "patched"}});
     assert_eq!(patch(&api, &status, MERGE, &message).await.code, 200);
-    let mut found = get(&api, POD).await.json();
-    assert_eq!(found["status"]["message"], "patched");
-    assert_eq!(found["spec"]["containers"][0]["image"], "i:2");
-    found["status"] =
+    let mut stored = get(&api, POD).await.json();
+    assert_eq!(stored["status"]["message"], "patched");
+    assert_eq!(stored["spec"]["containers"][0]["image"], "i:2");
+    stored["status"] =
         json!({"phase": "Running", "conditions": [{"type": "Ready", "status": "False"}]});
-    let put = TestRequest::put().uri(&status).set_json(&found);
+    let put = TestRequest::put().uri(&status).set_json(&stored);
     assert_eq!(send(&api, put).await.code, 200);
-    let now = TestRequest::delete().uri(&format!("{PODS}?labelSelector=b%3D2"));
+    let force_delete = TestRequest::delete().uri(&format!("{PODS}?labelSelector=b%3D2"));
     assert_eq!(
-        send(&api, now.set_json(json!({"gracePeriodSeconds": 0})))
+        send(&api, force_delete.set_json(json!({"gracePeriodSeconds": 0})))
             .await
             .code,
         200
     );
-    let mut seen = Vec::new();
-    while seen
+    let mut events = Vec::new();
+    while events
         .last()
-        .is_none_or(|(what, _): &(String, _)| what != "DELETED")
+        .is_none_or(|(event_type, _): &(String, _)| event_type != "DELETED")
     {
         let event = watch.next().await.unwrap();
-        let what = event["type"].as_str().unwrap().to_owned();
-        seen.push((what, event["object"]["status"]["phase"].clone()));
+        let event_type = event["type"].as_str().unwrap().to_owned();
+        events.push((event_type, event["object"]["status"]["phase"].clone()));
     }
-    let kinds: Vec<&str> = seen.iter().map(|(what, _)| what.as_str()).collect();
+    let kinds: Vec<&str> = events.iter().map(|(event_type, _)| event_type.as_str()).collect();
     assert_eq!(
         kinds,
         [
             "ADDED", "MODIFIED", "MODIFIED", "MODIFIED", "MODIFIED", "DELETED"
         ]
     );
-    assert_eq!(seen[4].1, "Running");
+    assert_eq!(events[4].1, "Running");
 }

@@ -2,13 +2,13 @@
 
 use serde_json::{Value, json};
 
-use super::{MERGE, assert_created, lifecycle};
+use super::{MERGE, assert_created, assert_lifecycle};
 use crate::support::client::{Api, get, patch, post, start};
 
 const GROUP: &str = "/apis/admissionregistration.k8s.io/v1";
 const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
 
-fn of_deployments() -> Value {
+fn deployment_rules() -> Value {
     json!({"resourceRules": [
         {"operations": ["CREATE", "UPDATE"], "apiGroups": ["apps"], "apiVersions": ["v1"], "resources": ["deployments"]},
     ]})
@@ -23,20 +23,20 @@ fn deployment(name: &str, replicas: u32) -> Value {
 }
 
 /// Creates a policy and a binding for the namespaces with a certain label, and puts that label on `default`.
-async fn bind(api: &impl Api, policies: &str, mut spec: Value, actions: Value) {
-    spec["matchConstraints"] = of_deployments();
+async fn create_bound_policy(api: &impl Api, kind_prefix: &str, mut spec: Value, actions: Value) {
+    spec["matchConstraints"] = deployment_rules();
     let policy = json!({"metadata": {"name": "p"}, "spec": spec});
-    assert_created(&post(api, &format!("{GROUP}/{policies}policies"), &policy).await);
+    assert_created(&post(api, &format!("{GROUP}/{kind_prefix}policies"), &policy).await);
     let labels = json!({"metadata": {"labels": {"bound": "yes"}}});
     let labelled = patch(api, "/api/v1/namespaces/default", MERGE, &labels).await;
     assert_eq!(labelled.code, 200);
-    let selected = json!({"namespaceSelector": {"matchLabels": {"bound": "yes"}}});
-    let mut spec = json!({"policyName": "p", "matchResources": selected});
+    let match_resources = json!({"namespaceSelector": {"matchLabels": {"bound": "yes"}}});
+    let mut spec = json!({"policyName": "p", "matchResources": match_resources});
     if !actions.is_null() {
         spec["validationActions"] = actions;
     }
     let binding = json!({"metadata": {"name": "b"}, "spec": spec});
-    assert_created(&post(api, &format!("{GROUP}/{policies}policybindings"), &binding).await);
+    assert_created(&post(api, &format!("{GROUP}/{kind_prefix}policybindings"), &binding).await);
 }
 
 async fn assert_listed(plural: &str) {
@@ -50,9 +50,9 @@ async fn vap_policy_api() {
     assert_listed("validatingadmissionpolicies").await;
     assert_listed("validatingadmissionpolicies/status").await;
     let spec =
-        json!({"matchConstraints": of_deployments(), "validations": [{"expression": "true"}]});
+        json!({"matchConstraints": deployment_rules(), "validations": [{"expression": "true"}]});
     let uri = format!("{GROUP}/validatingadmissionpolicies");
-    lifecycle(&uri, json!({ "spec": spec })).await;
+    assert_lifecycle(&uri, json!({ "spec": spec })).await;
     let (_backend, api) = start().await;
     assert_created(
         &post(
@@ -63,12 +63,12 @@ async fn vap_policy_api() {
         .await,
     );
     let status = format!("{uri}/p/status");
-    let seen = json!({"status": {"observedGeneration": 1}});
+    let status_patch = json!({"status": {"observedGeneration": 1}});
     assert_eq!(
-        patch(&api, &status, MERGE, &seen).await.json()["status"],
-        seen["status"]
+        patch(&api, &status, MERGE, &status_patch).await.json()["status"],
+        status_patch["status"]
     );
-    assert_eq!(get(&api, &status).await.json()["status"], seen["status"]);
+    assert_eq!(get(&api, &status).await.json()["status"], status_patch["status"]);
 }
 
 #[actix::test]
@@ -76,7 +76,7 @@ async fn vap_binding_api() {
     assert_listed("validatingadmissionpolicybindings").await;
     let spec = json!({"policyName": "p", "validationActions": ["Deny"]});
     let uri = format!("{GROUP}/validatingadmissionpolicybindings");
-    lifecycle(&uri, json!({ "spec": spec })).await;
+    assert_lifecycle(&uri, json!({ "spec": spec })).await;
 }
 
 #[actix::test]
@@ -84,23 +84,23 @@ async fn map_policy_api() {
     assert_listed("mutatingadmissionpolicies").await;
     let expression = json!({"expression": "Object{}"});
     let mutation = json!({"patchType": "ApplyConfiguration", "applyConfiguration": expression});
-    let spec = json!({"matchConstraints": of_deployments(), "mutations": [mutation]});
+    let spec = json!({"matchConstraints": deployment_rules(), "mutations": [mutation]});
     let uri = format!("{GROUP}/mutatingadmissionpolicies");
-    lifecycle(&uri, json!({ "spec": spec })).await;
+    assert_lifecycle(&uri, json!({ "spec": spec })).await;
 }
 
 #[actix::test]
 async fn map_binding_api() {
     assert_listed("mutatingadmissionpolicybindings").await;
     let uri = format!("{GROUP}/mutatingadmissionpolicybindings");
-    lifecycle(&uri, json!({"spec": {"policyName": "p"}})).await;
+    assert_lifecycle(&uri, json!({"spec": {"policyName": "p"}})).await;
 }
 
 #[actix::test]
 async fn vap_checks_deployment() {
     let (_backend, api) = start().await;
     let rule = json!({"expression": "object.spec.replicas > 1", "messageExpression": "'wants ' + string(object.spec.replicas)"});
-    bind(
+    create_bound_policy(
         &api,
         "validatingadmission",
         json!({"validations": [rule]}),
@@ -111,13 +111,13 @@ async fn vap_checks_deployment() {
     let refused = post(&api, DEPLOYMENTS, &deployment("bad", 1))
         .await
         .fails(422, "Invalid");
-    let why = "ValidatingAdmissionPolicy 'p' with binding 'b' denied request: wants 1";
+    let expected_message = "ValidatingAdmissionPolicy 'p' with binding 'b' denied request: wants 1";
     assert!(
-        refused["message"].as_str().unwrap().ends_with(why),
+        refused["message"].as_str().unwrap().ends_with(expected_message),
         "{refused}"
     );
     let cause = &refused["details"]["causes"][0]["message"];
-    assert_eq!(cause, why, "kubectl shows nothing else");
+    assert_eq!(cause, expected_message, "kubectl shows only the cause");
     let scaled = json!({"spec": {"replicas": 1}});
     let uri = format!("{DEPLOYMENTS}/good");
     patch(&api, &uri, MERGE, &scaled)
@@ -125,8 +125,8 @@ async fn vap_checks_deployment() {
         .fails(422, "Invalid");
     let other = json!({"metadata": {"name": "other"}});
     assert_created(&post(&api, "/api/v1/namespaces", &other).await);
-    let elsewhere = DEPLOYMENTS.replace("/default/", "/other/");
-    assert_created(&post(&api, &elsewhere, &deployment("bad", 1)).await);
+    let other_namespace_uri = DEPLOYMENTS.replace("/default/", "/other/");
+    assert_created(&post(&api, &other_namespace_uri, &deployment("bad", 1)).await);
 }
 
 #[actix::test]
@@ -142,7 +142,7 @@ async fn vap_variables() {
             {"expression": "variables.oddReplicas", "message": "must be odd", "reason": "Forbidden"},
         ],
     });
-    bind(&api, "validatingadmission", spec, json!(["Deny"])).await;
+    create_bound_policy(&api, "validatingadmission", spec, json!(["Deny"])).await;
     assert_created(&post(&api, DEPLOYMENTS, &deployment("good", 3)).await);
     post(&api, DEPLOYMENTS, &deployment("few", 1))
         .await
@@ -155,22 +155,22 @@ async fn vap_variables() {
 #[actix::test]
 async fn map_mutates_deployment() {
     let (_backend, api) = start().await;
-    let merged = "Object{spec: Object.spec{replicas: object.spec.replicas + 1}}";
-    let patched =
+    let apply_expression = "Object{spec: Object.spec{replicas: object.spec.replicas + 1}}";
+    let patch_expression =
         "[JSONPatch{op: 'add', path: '/spec/minReadySeconds', value: object.spec.replicas}]";
     let spec = json!({"mutations": [
-        {"patchType": "ApplyConfiguration", "applyConfiguration": {"expression": merged}},
-        {"patchType": "JSONPatch", "jsonPatch": {"expression": patched}},
+        {"patchType": "ApplyConfiguration", "applyConfiguration": {"expression": apply_expression}},
+        {"patchType": "JSONPatch", "jsonPatch": {"expression": patch_expression}},
     ]});
-    bind(&api, "mutatingadmission", spec, Value::Null).await;
-    let made = post(&api, DEPLOYMENTS, &deployment("a", 1)).await.json();
+    create_bound_policy(&api, "mutatingadmission", spec, Value::Null).await;
+    let created = post(&api, DEPLOYMENTS, &deployment("a", 1)).await.json();
     assert_eq!(
-        (&made["spec"]["replicas"], &made["spec"]["minReadySeconds"]),
+        (&created["spec"]["replicas"], &created["spec"]["minReadySeconds"]),
         (&json!(2), &json!(2)),
-        "{made}"
+        "{created}"
     );
     assert_eq!(
-        made["spec"]["template"]["spec"]["containers"][0]["name"],
+        created["spec"]["template"]["spec"]["containers"][0]["name"],
         "c"
     );
 }
@@ -178,17 +178,17 @@ async fn map_mutates_deployment() {
 #[actix::test]
 async fn map_adds_annotations() {
     let (_backend, api) = start().await;
-    let merged = "Object{metadata: Object.metadata{annotations: {'my-annotation': 'yes', 'of': object.metadata.name}}}";
+    let apply_expression = "Object{metadata: Object.metadata{annotations: {'my-annotation': 'yes', 'of': object.metadata.name}}}";
     let mutation =
-        json!({"patchType": "ApplyConfiguration", "applyConfiguration": {"expression": merged}});
-    bind(
+        json!({"patchType": "ApplyConfiguration", "applyConfiguration": {"expression": apply_expression}});
+    create_bound_policy(
         &api,
         "mutatingadmission",
         json!({"mutations": [mutation]}),
         Value::Null,
     )
     .await;
-    let made = post(&api, DEPLOYMENTS, &deployment("a", 1)).await.json();
+    let created = post(&api, DEPLOYMENTS, &deployment("a", 1)).await.json();
     let annotations = json!({"my-annotation": "yes", "of": "a"});
-    assert_eq!(made["metadata"]["annotations"], annotations);
+    assert_eq!(created["metadata"]["annotations"], annotations);
 }

@@ -18,8 +18,8 @@ async fn webhook_discovery() {
     let (_backend, api) = start().await;
     let groups = get(&api, "/apis").await.json();
     let groups = groups["groups"].as_array().unwrap();
-    let is = |group: &&Value| group["name"] == "admissionregistration.k8s.io";
-    let versions = &groups.iter().find(is).unwrap()["versions"];
+    let is_admission_group = |group: &&Value| group["name"] == "admissionregistration.k8s.io";
+    let versions = &groups.iter().find(is_admission_group).unwrap()["versions"];
     assert_eq!(
         versions[0]["groupVersion"],
         "admissionregistration.k8s.io/v1"
@@ -36,23 +36,23 @@ async fn webhook_discovery() {
 #[actix::test]
 async fn webhook_deny_pod_configmap() {
     let ((_backend, api), hooks) = (start().await, hooks().await);
-    let mut of_pods = hook(hooks.at("/"), json!(["CREATE"]), "", "pods");
-    of_pods["name"] = json!("pods.example.com");
+    let mut pod_hook = hook(hooks.at("/"), json!(["CREATE"]), "", "pods");
+    pod_hook["name"] = json!("pods.example.com");
     let mut of_maps = of_maps(hooks.at("/"));
     let exempt = json!({"matchExpressions": [{"key": "exempt", "operator": "DoesNotExist"}]});
     of_maps["namespaceSelector"] = exempt;
-    configure(&api, VALIDATING, "deny", json!([of_pods, of_maps])).await;
+    configure(&api, VALIDATING, "deny", json!([pod_hook, of_maps])).await;
 
     let container = json!([{"name": "c", "image": "i"}]);
     let labels = json!({"webhook-e2e-test": "webhook-disallow"});
     let mut pod =
         json!({"metadata": {"name": "p", "labels": labels}, "spec": {"containers": container}});
-    let outcome = post(&api, PODS, &pod).await;
-    let why =
+    let response = post(&api, PODS, &pod).await;
+    let expected_message =
         "admission webhook \"pods.example.com\" denied the request: it contains unwanted data";
     assert_eq!(
-        (outcome.code, &outcome.json()["message"]),
-        (403, &json!(why))
+        (response.code, &response.json()["message"]),
+        (403, &json!(expected_message))
     );
     get(&api, &format!("{PODS}/p")).await.fails(404, "NotFound");
     pod["metadata"]["labels"] = json!({});
@@ -60,11 +60,11 @@ async fn webhook_deny_pod_configmap() {
 
     assert_eq!(post(&api, MAPS, &bad("a")).await.code, 403);
     assert_created(&post(&api, MAPS, &good("a")).await);
-    let (uri, worse) = (format!("{MAPS}/a"), bad("a"));
-    let put = send(&api, TestRequest::put().uri(&uri).set_json(&worse)).await;
+    let (uri, disallowed) = (format!("{MAPS}/a"), bad("a"));
+    let put = send(&api, TestRequest::put().uri(&uri).set_json(&disallowed)).await;
     assert_eq!(put.code, 403);
     assert_eq!(
-        patch(&api, &uri, MERGE, &json!({"data": worse["data"]}))
+        patch(&api, &uri, MERGE, &json!({"data": disallowed["data"]}))
             .await
             .code,
         403
@@ -74,21 +74,21 @@ async fn webhook_deny_pod_configmap() {
         json!({"mutation-start": "yes"})
     );
 
-    let free = json!({"metadata": {"name": "free", "labels": {"exempt": "yes"}}});
-    assert_created(&post(&api, "/api/v1/namespaces", &free).await);
-    assert_created(&post(&api, "/api/v1/namespaces/free/configmaps", &worse).await);
+    let exempt_namespace = json!({"metadata": {"name": "free", "labels": {"exempt": "yes"}}});
+    assert_created(&post(&api, "/api/v1/namespaces", &exempt_namespace).await);
+    assert_created(&post(&api, "/api/v1/namespaces/free/configmaps", &disallowed).await);
 
-    let mut hung = of_pods.clone();
+    let mut hung = pod_hook.clone();
     hung["clientConfig"] = hooks.at("/hang");
     hung["timeoutSeconds"] = json!(1);
     configure(&api, VALIDATING, "hung", json!([hung])).await;
     pod["metadata"]["name"] = json!("q");
-    let outcome = post(&api, PODS, &pod).await;
-    assert_eq!(outcome.code, 500);
+    let response = post(&api, PODS, &pod).await;
+    assert_eq!(response.code, 500);
     assert!(
-        outcome.text().contains("deadline exceeded"),
+        response.text().contains("deadline exceeded"),
         "{}",
-        outcome.text()
+        response.text()
     );
 }
 
@@ -104,10 +104,10 @@ async fn webhook_deny_attach() {
         )
         .await,
     );
-    let of_attach = hook(hooks.at("/never"), json!(["CONNECT"]), "", "pods/attach");
-    configure(&api, VALIDATING, "deny", json!([of_attach])).await;
-    let connect = async |part: &str| {
-        let request = TestRequest::get().uri(&format!("{PODS}/p/{part}"));
+    let attach_hook = hook(hooks.at("/never"), json!(["CONNECT"]), "", "pods/attach");
+    configure(&api, VALIDATING, "deny", json!([attach_hook])).await;
+    let connect = async |subresource: &str| {
+        let request = TestRequest::get().uri(&format!("{PODS}/p/{subresource}"));
         let request = request
             .insert_header(("connection", "Upgrade"))
             .insert_header(("upgrade", "websocket"))
@@ -116,20 +116,20 @@ async fn webhook_deny_attach() {
             .insert_header(("sec-websocket-protocol", "v5.channel.k8s.io"));
         send(&api, request).await
     };
-    let outcome = connect("attach?stdin=true").await;
-    assert_eq!(outcome.code, 400);
+    let response = connect("attach?stdin=true").await;
+    assert_eq!(response.code, 400);
     assert!(
-        outcome
+        response
             .text()
             .contains("attaching to pod 'p' is not allowed")
     );
-    let asked = hooks.asked.borrow()[0].1["request"].clone();
+    let request = hooks.asked.borrow()[0].1["request"].clone();
     assert_eq!(
-        (&asked["operation"], &asked["subResource"]),
+        (&request["operation"], &request["subResource"]),
         (&json!("CONNECT"), &json!("attach"))
     );
-    assert_eq!(asked["object"]["kind"], "PodAttachOptions");
-    assert_eq!(asked["object"]["stdin"], true);
+    assert_eq!(request["object"]["kind"], "PodAttachOptions");
+    assert_eq!(request["object"]["stdin"], true);
     assert_eq!(connect("exec?command=ls").await.code, 101);
 }
 
@@ -137,13 +137,13 @@ async fn webhook_deny_attach() {
 async fn webhook_deny_crd() {
     let ((_backend, api), hooks) = (start().await, hooks().await);
     let group = "apiextensions.k8s.io";
-    let of_definitions = hook(
+    let crd_hook = hook(
         hooks.at("/"),
         json!(["CREATE"]),
         group,
         "customresourcedefinitions",
     );
-    configure(&api, VALIDATING, "deny", json!([of_definitions])).await;
+    configure(&api, VALIDATING, "deny", json!([crd_hook])).await;
     let mut unwanted = definition(&schema());
     unwanted["metadata"]["labels"] = json!({"webhook-e2e-test": "webhook-disallow"});
     assert_eq!(post(&api, DEFINITIONS, &unwanted).await.code, 403);
@@ -155,18 +155,18 @@ async fn webhook_deny_crd() {
 async fn webhook_deny_custom_resource() {
     let ((_backend, api), hooks) = (start().await, hooks().await);
     assert_created(&post(&api, DEFINITIONS, &definition(&schema())).await);
-    let all = json!(["CREATE", "UPDATE", "DELETE"]);
-    let of_tabs = hook(hooks.at("/"), all, "stable.example.com", "crontabs");
+    let operations = json!(["CREATE", "UPDATE", "DELETE"]);
+    let cron_tab_hook = hook(hooks.at("/"), operations, "stable.example.com", "crontabs");
     let marked = json!({"metadata": {"labels": {"webhook-e2e-test": "webhook-disallow"}}});
     let mut tab = cron_tab("a", &json!({}));
     assert_created(&post(&api, CRON_TABS, &tab).await);
     let uri = format!("{CRON_TABS}/a");
     assert_eq!(patch(&api, &uri, MERGE, &marked).await.code, 200);
-    configure(&api, VALIDATING, "deny", json!([of_tabs])).await;
+    configure(&api, VALIDATING, "deny", json!([cron_tab_hook])).await;
     assert_eq!(delete(&api, &uri).await.code, 403);
     assert_eq!(delete(&api, CRON_TABS).await.code, 403);
-    let more = json!({"spec": {"replicas": 2}});
-    assert_eq!(patch(&api, &uri, MERGE, &more).await.code, 403);
+    let scale_patch = json!({"spec": {"replicas": 2}});
+    assert_eq!(patch(&api, &uri, MERGE, &scale_patch).await.code, 403);
     tab["metadata"] = json!({"name": "b", "labels": marked["metadata"]["labels"]});
     assert_eq!(post(&api, CRON_TABS, &tab).await.code, 403);
     let unmarked = json!({"metadata": {"labels": null}});
@@ -181,11 +181,11 @@ async fn webhook_fail_closed() {
     config.as_object_mut().unwrap().remove("caBundle");
     configure(&api, VALIDATING, "closed", json!([of_maps(config)])).await;
     for name in ["a", "b"] {
-        let outcome = post(&api, MAPS, &good(name)).await;
-        let outcome = outcome.fails(500, "InternalError")["message"].to_string();
-        assert!(outcome.contains("failed calling webhook"), "{outcome}");
+        let response = post(&api, MAPS, &good(name)).await;
+        let response = response.fails(500, "InternalError")["message"].to_string();
+        assert!(response.contains("failed calling webhook"), "{response}");
     }
-    assert!(hooks.paths().is_empty(), "nobody trusted it");
+    assert!(hooks.paths().is_empty(), "an untrusted webhook must not be called");
 }
 
 #[actix::test]
@@ -197,18 +197,18 @@ async fn webhook_mutation_order() {
     second["reinvocationPolicy"] = json!("IfNeeded");
     configure(&api, MUTATING, "a", json!([second])).await;
     configure(&api, MUTATING, "b", json!([of_maps(hooks.at("/stage-1"))])).await;
-    let made = post(&api, MAPS, &good("m")).await.json();
-    let all =
+    let created = post(&api, MAPS, &good("m")).await.json();
+    let expected =
         json!({"mutation-start": "yes", "mutation-stage-1": "yes", "mutation-stage-2": "yes"});
-    assert_eq!(made["data"], all);
+    assert_eq!(created["data"], expected);
     assert_eq!(hooks.paths(), ["/stage-2", "/stage-1", "/stage-2"]);
 }
 
 #[actix::test]
 async fn webhook_mutate_then_default() {
     let ((_backend, api), hooks) = (start().await, hooks().await);
-    let of_pods = hook(hooks.at("/add-init"), json!(["CREATE"]), "", "pods");
-    configure(&api, MUTATING, "a", json!([of_pods])).await;
+    let pod_hook = hook(hooks.at("/add-init"), json!(["CREATE"]), "", "pods");
+    configure(&api, MUTATING, "a", json!([pod_hook])).await;
     let spec = json!({"containers": [{"name": "c", "image": "i"}]});
     let pod = post(
         &api,
@@ -226,36 +226,36 @@ async fn webhook_mutate_then_default() {
 async fn webhook_mutate_custom_resource_and_webhook_mutate_pruned() {
     let ((_backend, api), hooks) = (start().await, hooks().await);
     assert_created(&post(&api, DEFINITIONS, &definition(&schema())).await);
-    let of_tabs = hook(
+    let cron_tab_hook = hook(
         hooks.at("/add-fields"),
         json!(["CREATE"]),
         "stable.example.com",
         "crontabs",
     );
-    configure(&api, MUTATING, "a", json!([of_tabs])).await;
-    let made = post(&api, CRON_TABS, &cron_tab("a", &json!({}))).await;
-    let spec = &made.json()["spec"];
-    assert_eq!((made.code, &spec["image"]), (201, &json!("added")));
+    configure(&api, MUTATING, "a", json!([cron_tab_hook])).await;
+    let created = post(&api, CRON_TABS, &cron_tab("a", &json!({}))).await;
+    let spec = &created.json()["spec"];
+    assert_eq!((created.code, &spec["image"]), (201, &json!("added")));
     assert_eq!(spec.get("unknown"), None);
 }
 
 #[actix::test]
 async fn webhook_mutate_storage_switch() {
     let ((_backend, api), hooks) = (start().await, hooks().await);
-    let mut two = definition(&schema());
-    let mut v2 = two["spec"]["versions"][0].clone();
+    let mut crd = definition(&schema());
+    let mut v2 = crd["spec"]["versions"][0].clone();
     (v2["name"], v2["storage"]) = (json!("v2"), json!(false));
-    two["spec"]["versions"].as_array_mut().unwrap().push(v2);
-    assert_created(&post(&api, DEFINITIONS, &two).await);
-    // The webhook's rule names only v1, but it must be called forevery version.
-    let mut of_tabs = hook(
+    crd["spec"]["versions"].as_array_mut().unwrap().push(v2);
+    assert_created(&post(&api, DEFINITIONS, &crd).await);
+    // The webhook's rule names only v1, but it must be called for every version.
+    let mut cron_tab_hook = hook(
         hooks.at("/add-fields"),
         json!(["UPDATE"]),
         "stable.example.com",
         "crontabs",
     );
-    of_tabs["rules"][0]["apiVersions"] = json!(["v1"]);
-    configure(&api, MUTATING, "a", json!([of_tabs])).await;
+    cron_tab_hook["rules"][0]["apiVersions"] = json!(["v1"]);
+    configure(&api, MUTATING, "a", json!([cron_tab_hook])).await;
     assert_created(&post(&api, CRON_TABS, &cron_tab("a", &json!({"color": "red"}))).await);
     let moved = json!([
         {"op": "replace", "path": "/spec/versions/0/storage", "value": false},
@@ -270,9 +270,9 @@ async fn webhook_mutate_storage_switch() {
     let spec = json!({"cronSpec": "* * * * */5", "color": "red", "image": "added", "replicas": 3});
     assert_eq!(patched.json()["spec"], spec);
     assert_eq!(patched.json()["apiVersion"], "stable.example.com/v2");
-    let asked = hooks.asked.borrow()[0].1["request"].clone();
-    assert_eq!(asked["object"]["apiVersion"], "stable.example.com/v1");
-    assert_eq!(asked["requestKind"]["version"], "v2");
+    let request = hooks.asked.borrow()[0].1["request"].clone();
+    assert_eq!(request["object"]["apiVersion"], "stable.example.com/v1");
+    assert_eq!(request["requestKind"]["version"], "v2");
 }
 
 #[actix::test]
@@ -283,9 +283,9 @@ async fn webhook_skip_by_condition() {
         json!([{"name": "not-me", "expression": "object.metadata.name != 'skip-me'"}]);
     configure(&api, MUTATING, "a", json!([of_maps])).await;
     for (name, is_changed) in [("skip-me", false), ("other", true)] {
-        let made = post(&api, MAPS, &good(name)).await.json();
+        let created = post(&api, MAPS, &good(name)).await.json();
         assert_eq!(
-            made["data"]["mutation-stage-1"] == "yes",
+            created["data"]["mutation-stage-1"] == "yes",
             is_changed,
             "{name}"
         );
@@ -300,13 +300,13 @@ async fn webhook_mutating_bad_cel_and_webhook_validating_bad_cel() {
         of_maps["matchConditions"] =
             json!([{"name": "bad", "expression": "... [] bad expression"}]);
         let refused = json!({"metadata": {"name": "a"}, "webhooks": [of_maps]});
-        let outcome = post(&api, uri, &refused).await.fails(422, "Invalid");
+        let response = post(&api, uri, &refused).await.fails(422, "Invalid");
         assert!(
-            outcome["message"]
+            response["message"]
                 .as_str()
                 .unwrap()
                 .contains("compilation failed"),
-            "{outcome}"
+            "{response}"
         );
     }
 }
@@ -320,16 +320,16 @@ async fn webhook_mutating_conditions_stored_and_webhook_validating_conditions_st
         let mut of_maps = of_maps(hooks.at("/"));
         of_maps["matchConditions"] = conditions("first");
         configure(&api, uri, "a", json!([of_maps])).await;
-        let own = format!("{uri}/a");
-        let mut stored = get(&api, &own).await.json();
+        let config_uri = format!("{uri}/a");
+        let mut stored = get(&api, &config_uri).await.json();
         assert_eq!(
             stored["webhooks"][0]["matchConditions"],
             conditions("first")
         );
         stored["webhooks"][0]["matchConditions"] = conditions("second");
-        let updated = send(&api, TestRequest::put().uri(&own).set_json(&stored)).await;
+        let updated = send(&api, TestRequest::put().uri(&config_uri).set_json(&stored)).await;
         assert_eq!(updated.code, 200, "{}", updated.text());
-        let stored = get(&api, &own).await.json();
+        let stored = get(&api, &config_uri).await.json();
         assert_eq!(
             stored["webhooks"][0]["matchConditions"],
             conditions("second")
@@ -355,14 +355,14 @@ async fn webhook_mutating_list_delete_and_webhook_validating_list_delete() {
             .await;
         }
         assert_eq!(names(&get(&api, &selected(uri)).await.json()).len(), 10);
-        let outcome = post(&api, MAPS, &object).await;
-        let is_altered = outcome.json()["data"]["mutation-stage-1"] == "yes";
-        assert!(outcome.code == 403 || is_altered, "{}", outcome.text());
+        let response = post(&api, MAPS, &object).await;
+        let is_altered = response.json()["data"]["mutation-stage-1"] == "yes";
+        assert!(response.code == 403 || is_altered, "{}", response.text());
         assert_eq!(delete(&api, &selected(uri)).await.code, 200);
         delete(&api, &format!("{MAPS}/m")).await;
-        let free = post(&api, MAPS, &object).await;
-        assert_created(&free);
-        assert_eq!(free.json()["data"], object["data"]);
+        let unhooked = post(&api, MAPS, &object).await;
+        assert_created(&unhooked);
+        assert_eq!(unhooked.json()["data"], object["data"]);
         delete(&api, &format!("{MAPS}/m")).await;
     }
 }
@@ -375,22 +375,22 @@ async fn webhook_mutating_rule_change_and_webhook_validating_rule_change() {
         (VALIDATING, "/", bad("m")),
     ] {
         let configured = configure(&api, uri, "a", json!([of_maps(hooks.at(path))])).await;
-        let own = format!("{uri}/a");
-        let mut without = configured.json();
-        without["webhooks"][0]["rules"][0]["operations"] = json!(["UPDATE"]);
-        let updated = send(&api, TestRequest::put().uri(&own).set_json(&without)).await;
+        let config_uri = format!("{uri}/a");
+        let mut update_only = configured.json();
+        update_only["webhooks"][0]["rules"][0]["operations"] = json!(["UPDATE"]);
+        let updated = send(&api, TestRequest::put().uri(&config_uri).set_json(&update_only)).await;
         assert_eq!(updated.code, 200, "{}", updated.text());
-        let free = post(&api, MAPS, &object).await;
-        assert_created(&free);
-        assert_eq!(free.json()["data"], object["data"]);
+        let unhooked = post(&api, MAPS, &object).await;
+        assert_created(&unhooked);
+        assert_eq!(unhooked.json()["data"], object["data"]);
         delete(&api, &format!("{MAPS}/m")).await;
-        let back = json!([{"op": "replace", "path": "/webhooks/0/rules/0/operations", "value": ["CREATE"]}]);
-        let patched = patch(&api, &own, "application/json-patch+json", &back).await;
+        let restore_create = json!([{"op": "replace", "path": "/webhooks/0/rules/0/operations", "value": ["CREATE"]}]);
+        let patched = patch(&api, &config_uri, "application/json-patch+json", &restore_create).await;
         assert_eq!(patched.code, 200, "{}", patched.text());
-        let outcome = post(&api, MAPS, &object).await;
-        let is_altered = outcome.json()["data"]["mutation-stage-1"] == "yes";
-        assert!(outcome.code == 403 || is_altered, "{}", outcome.text());
-        delete(&api, &own).await;
+        let response = post(&api, MAPS, &object).await;
+        let is_altered = response.json()["data"]["mutation-stage-1"] == "yes";
+        assert!(response.code == 403 || is_altered, "{}", response.text());
+        delete(&api, &config_uri).await;
         delete(&api, &format!("{MAPS}/m")).await;
     }
 }
@@ -423,7 +423,7 @@ async fn webhook_timeout_policy() {
 #[actix::test]
 async fn webhook_cannot_touch_itself() {
     let ((_backend, api), hooks) = (start().await, hooks().await);
-    let all = || {
+    let catch_all_hook = || {
         hook(
             hooks.at("/never"),
             json!(["*"]),
@@ -431,8 +431,8 @@ async fn webhook_cannot_touch_itself() {
             "*",
         )
     };
-    configure(&api, MUTATING, "m", json!([all()])).await;
-    configure(&api, VALIDATING, "v", json!([all()])).await;
+    configure(&api, MUTATING, "m", json!([catch_all_hook()])).await;
+    configure(&api, VALIDATING, "v", json!([catch_all_hook()])).await;
     let sent = of_maps(hooks.at("/"));
     let later = configure(&api, VALIDATING, "later", json!([sent]))
         .await

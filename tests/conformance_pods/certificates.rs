@@ -28,7 +28,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use crate::cluster::{Cluster, PODS, assert_created, merge};
-use crate::pods::{ended, log};
+use crate::pods::{wait_for_exit, log};
 use crate::support::client::{Api, get, patch, post, start};
 use crate::with_cluster;
 
@@ -36,14 +36,14 @@ const REQUESTS: &str = "/apis/certificates.k8s.io/v1/namespaces/default/podcerti
 const BUNDLES: &str = "/apis/certificates.k8s.io/v1/clustertrustbundles";
 const SIGNER: &str = "example.com/pods";
 /// The annotation with which a pod asks this signer for the path of its SPIFFE URI.
-const PATH: &str = "example.com/spiffe-path";
+const PATH_ANNOTATION: &str = "example.com/spiffe-path";
 /// A script that prints the files, each followed by a separator line.
-const SHOW: &str = "cd /v; for file in bundle key chain roots; do cat $file; echo @; done";
+const PRINT_FILES: &str = "cd /v; for file in bundle key chain roots; do cat $file; echo @; done";
 
 /// The public key in a PKCS #10 request.
-struct Public(Vec<u8>, &'static SignatureAlgorithm);
+struct RequestKey(Vec<u8>, &'static SignatureAlgorithm);
 
-impl Public {
+impl RequestKey {
     /// Extracts the key. It is the first bit string, and its length determines its type.
     fn of(stub: &[u8]) -> Self {
         let found = stub.windows(3).enumerate().find_map(|(at, head)| {
@@ -60,7 +60,7 @@ impl Public {
     }
 }
 
-impl PublicKeyData for Public {
+impl PublicKeyData for RequestKey {
     fn der_bytes(&self) -> &[u8] {
         &self.0
     }
@@ -74,21 +74,21 @@ impl PublicKeyData for Public {
 struct Signer {
     authority: CertifiedIssuer<'static, KeyPair>,
     /// The start of its certificates' validity, in seconds since 1970.
-    from: u64,
+    not_before: u64,
 }
 
 impl Signer {
     /// Creates a certificate authority, and publishes it as a ClusterTrustBundle.
     async fn new(api: &impl Api) -> Self {
-        let mut own = CertificateParams::default();
-        own.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        own.distinguished_name.push(DnType::CommonName, SIGNER);
-        let authority = CertifiedIssuer::self_signed(own, KeyPair::generate().unwrap()).unwrap();
+        let mut params = CertificateParams::default();
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.distinguished_name.push(DnType::CommonName, SIGNER);
+        let authority = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
         let spec = json!({"signerName": SIGNER, "trustBundle": authority.pem()});
         let bundle = json!({"metadata": {"name": "example.com:pods:a"}, "spec": spec});
         assert_created(&post(api, BUNDLES, &bundle).await);
-        let from = UnixTime::now().as_secs() - 60;
-        Self { authority, from }
+        let not_before = UnixTime::now().as_secs() - 60;
+        Self { authority, not_before }
     }
 
     /// Answers a request; returns it with its new status.
@@ -96,24 +96,24 @@ impl Signer {
         let spec = &request["spec"];
         let stub: ByteString = serde_json::from_value(spec["stubPKCS10Request"].clone()).unwrap();
         let pod = spec["podName"].as_str().unwrap();
-        let path = spec["unverifiedUserAnnotations"][PATH]
+        let path = spec["unverifiedUserAnnotations"][PATH_ANNOTATION]
             .as_str()
             .unwrap_or(pod);
         let uri = format!("spiffe://example.com/{path}").try_into().unwrap();
-        let until = self.from + spec["maxExpirationSeconds"].as_u64().unwrap();
+        let not_after = self.not_before + spec["maxExpirationSeconds"].as_u64().unwrap();
         let mut leaf = CertificateParams::new([pod.to_owned()]).unwrap();
         leaf.subject_alt_names.push(SanType::URI(uri));
         let date = |seconds| rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(seconds);
-        (leaf.not_before, leaf.not_after) = (date(self.from), date(until));
+        (leaf.not_before, leaf.not_after) = (date(self.not_before), date(not_after));
         let leaf = leaf
-            .signed_by(&Public::of(&stub.0), &self.authority)
+            .signed_by(&RequestKey::of(&stub.0), &self.authority)
             .unwrap();
         let time = |seconds: u64| Timestamp::from_second(seconds as i64).unwrap();
         let status = json!({"status": {
             "certificateChain": leaf.pem(),
-            "notBefore": time(self.from), "beginRefreshAt": time(until - 1_200), "notAfter": time(until),
+            "notBefore": time(self.not_before), "beginRefreshAt": time(not_after - 1_200), "notAfter": time(not_after),
             "conditions": [{"type": "Issued", "status": "True", "reason": "Signed", "message": "signed",
-                "lastTransitionTime": time(self.from)}],
+                "lastTransitionTime": time(self.not_before)}],
         }});
         let uri = format!(
             "{REQUESTS}/{}/status",
@@ -154,7 +154,7 @@ impl Files {
     }
 
     /// Asserts that the certificate is valid for exactly `seconds`, starting at `from`.
-    fn assert_life(&self, from: u64, seconds: u64) {
+    fn assert_lifetime(&self, not_before: u64, seconds: u64) {
         let is_valid = |seconds| {
             let time = UnixTime::since_unix_epoch(Duration::from_secs(seconds));
             let verified = self
@@ -162,7 +162,7 @@ impl Files {
                 .verify_client_cert(&self.chain[0], &[], time);
             verified.is_ok()
         };
-        let times = [from - 1, from, from + seconds, from + seconds + 1];
+        let times = [not_before - 1, not_before, not_before + seconds, not_before + seconds + 1];
         assert_eq!(times.map(is_valid), [false, true, true, false]);
     }
 }
@@ -172,7 +172,7 @@ fn provider() -> Arc<CryptoProvider> {
 }
 
 /// The SPIFFE URI in a certificate. The byte before it is its length.
-fn spiffe(certificate: &[u8]) -> &str {
+fn spiffe_uri(certificate: &[u8]) -> &str {
     let at = certificate
         .windows(9)
         .position(|part| part == b"spiffe://")
@@ -180,24 +180,24 @@ fn spiffe(certificate: &[u8]) -> &str {
     std::str::from_utf8(&certificate[at..][..usize::from(certificate[at - 1])]).unwrap()
 }
 
-fn volume(more: &Value) -> Value {
-    let mut own = json!({"signerName": SIGNER, "keyType": "ECDSAP256",
+fn volume(overrides: &Value) -> Value {
+    let mut source = json!({"signerName": SIGNER, "keyType": "ECDSAP256",
         "credentialBundlePath": "bundle", "keyPath": "key", "certificateChainPath": "chain"});
-    merge(&mut own, more);
+    merge(&mut source, overrides);
     let trusted = json!({"signerName": SIGNER, "labelSelector": {}, "path": "roots"});
-    json!({"projected": {"sources": [{"podCertificate": own}, {"clusterTrustBundle": trusted}]}})
+    json!({"projected": {"sources": [{"podCertificate": source}, {"clusterTrustBundle": trusted}]}})
 }
 
 /// Runs a pod whose source has these fields besides the usual ones.
-async fn files<A: Api>(
+async fn run_pod_and_read_files<A: Api>(
     cluster: &Cluster<'_, A>,
     signer: &Signer,
     name: &str,
-    more: Value,
+    overrides: Value,
 ) -> Files {
-    let pod = cluster.pod(name, volume(&more), SHOW, json!({})).await;
+    let pod = cluster.create_pod(name, volume(&overrides), PRINT_FILES, json!({})).await;
     assert!(matches!(
-        cluster.blocks(&pod).await,
+        cluster.volume_error(&pod).await,
         ConfigError::Certificate { .. }
     ));
     let mut renewal = Renewal::new(carrier::sources(&pod).next().unwrap());
@@ -215,39 +215,39 @@ async fn files<A: Api>(
     let mut assignment = cluster.assignment(&pod).await;
     let found = assignment.secrets[TOKENS].pairs();
     let found = found.map(|pair| (pair.key.to_owned(), ByteString(pair.value.to_vec())));
-    let all = Secret {
+    let secret = Secret {
         data: Some(found.chain(renewal.data()).collect()),
         ..Secret::default()
     };
     assignment
         .secrets
-        .insert(TOKENS.to_owned(), Arc::new(all.into()));
+        .insert(TOKENS.to_owned(), Arc::new(secret.into()));
     let ids = cluster.start(&assignment).await.unwrap();
-    assert_eq!(ended(cluster.runtime, &ids[0]).await.code, 0);
+    assert_eq!(wait_for_exit(cluster.runtime, &ids[0]).await.code, 0);
     Files::read(&log(cluster.runtime, &ids[0], LogQuery::default()).await)
 }
 
 /// Connects a client to a server with mutual TLS, and returns the server's greeting, which names the client.
 async fn greeting(server: &Files, client: &Files) -> String {
-    let serving =
+    let server_config =
         ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
-    let serving = serving
+    let server_config = server_config
         .unwrap()
         .with_client_cert_verifier(server.verifier());
-    let serving = serving.with_single_cert(server.chain.clone(), server.key.clone_key());
-    let calling =
+    let server_config = server_config.with_single_cert(server.chain.clone(), server.key.clone_key());
+    let client_config =
         ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
-    let calling = calling
+    let client_config = client_config
         .unwrap()
         .with_root_certificates(client.roots.clone());
-    let calling = calling.with_client_auth_cert(client.chain.clone(), client.key.clone_key());
-    let (near, far) = tokio::io::duplex(1 << 16);
-    let accepted = TlsAcceptor::from(Arc::new(serving.unwrap())).accept(far);
-    let connector = TlsConnector::from(Arc::new(calling.unwrap()));
-    let connected = connector.connect("server".try_into().unwrap(), near);
+    let client_config = client_config.with_client_auth_cert(client.chain.clone(), client.key.clone_key());
+    let (client_stream, server_stream) = tokio::io::duplex(1 << 16);
+    let accepted = TlsAcceptor::from(Arc::new(server_config.unwrap())).accept(server_stream);
+    let connector = TlsConnector::from(Arc::new(client_config.unwrap()));
+    let connected = connector.connect("server".try_into().unwrap(), client_stream);
     let (mut accepted, mut connected) = tokio::try_join!(accepted, connected).unwrap();
     let peer = &accepted.get_ref().1.peer_certificates().unwrap()[0];
-    let hello = format!("hello, {}", spiffe(peer));
+    let hello = format!("hello, {}", spiffe_uri(peer));
     accepted.write_all(hello.as_bytes()).await.unwrap();
     accepted.shutdown().await.unwrap();
     let mut received = String::new();
@@ -259,9 +259,9 @@ async fn greeting(server: &Files, client: &Files) -> String {
 async fn podcertificate_mtls() {
     with_cluster!(cluster => {
         let signer = Signer::new(&cluster.api).await;
-        let server = files(&cluster, &signer, "server", json!({})).await;
+        let server = run_pod_and_read_files(&cluster, &signer, "server", json!({})).await;
         for (name, key) in [("client-a", "ED25519"), ("client-b", "ECDSAP384")] {
-            let client = files(&cluster, &signer, name, json!({"keyType": key})).await;
+            let client = run_pod_and_read_files(&cluster, &signer, name, json!({"keyType": key})).await;
             assert_eq!(greeting(&server, &client).await, format!("hello, spiffe://example.com/{name}"));
         }
     });
@@ -271,8 +271,8 @@ async fn podcertificate_mtls() {
 async fn podcertificate_annotations() {
     with_cluster!(cluster => {
         let signer = Signer::new(&cluster.api).await;
-        let files = files(&cluster, &signer, "p", json!({"userAnnotations": {PATH: "shop/cart"}})).await;
-        assert_eq!(spiffe(&files.chain[0]), "spiffe://example.com/shop/cart");
+        let files = run_pod_and_read_files(&cluster, &signer, "p", json!({"userAnnotations": {PATH_ANNOTATION: "shop/cart"}})).await;
+        assert_eq!(spiffe_uri(&files.chain[0]), "spiffe://example.com/shop/cart");
     });
 }
 
@@ -280,7 +280,7 @@ async fn podcertificate_annotations() {
 async fn podcertificate_default_life() {
     with_cluster!(cluster => {
         let signer = Signer::new(&cluster.api).await;
-        files(&cluster, &signer, "p", json!({})).await.assert_life(signer.from, 86_400);
+        run_pod_and_read_files(&cluster, &signer, "p", json!({})).await.assert_lifetime(signer.not_before, 86_400);
     });
 }
 
@@ -288,8 +288,8 @@ async fn podcertificate_default_life() {
 async fn podcertificate_set_life() {
     with_cluster!(cluster => {
         let signer = Signer::new(&cluster.api).await;
-        let files = files(&cluster, &signer, "p", json!({"maxExpirationSeconds": 3_600})).await;
-        files.assert_life(signer.from, 3_600);
+        let files = run_pod_and_read_files(&cluster, &signer, "p", json!({"maxExpirationSeconds": 3_600})).await;
+        files.assert_lifetime(signer.not_before, 3_600);
     });
 }
 

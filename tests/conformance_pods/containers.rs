@@ -6,14 +6,14 @@ use kagero::env::runtime::LogQuery;
 use serde_json::{Value, json};
 
 use crate::cluster::PODS;
-use crate::pods::{BUSYBOX, await_text, ended, log};
+use crate::pods::{BUSYBOX, await_text, wait_for_exit, log};
 use crate::support::client::{patch, send};
 use crate::with_cluster;
 
-/// A container that runs a script, with the additional fields in `more`.
-fn script(script: &str, more: &Value) -> Value {
+/// A container that runs a script, with the additional fields in `overrides`.
+fn script(script: &str, overrides: &Value) -> Value {
     let mut container = json!({"command": [BUSYBOX, "sh", "-c", script]});
-    crate::cluster::merge(&mut container, more);
+    crate::cluster::merge(&mut container, overrides);
     container
 }
 
@@ -24,7 +24,7 @@ macro_rules! prints {
         #[actix::test]
         async fn $row() {
             with_cluster!(cluster => {
-                let (exit, printed) = cluster.with_maps().await.ends($container, json!($spec)).await;
+                let (exit, printed) = cluster.create_map_and_secret().await.run_to_exit($container, json!($spec)).await;
                 assert_eq!((exit.code, printed.as_str()), (0, $printed));
             });
         }
@@ -44,17 +44,17 @@ prints! {
 
     configmap_env_key: script("echo $K", &variable("K", &json!({"configMapKeyRef": {"name": "m", "key": "data-1"}}))), {} => "value-1\n";
     secret_env_key: script("echo $K", &variable("K", &json!({"secretKeyRef": {"name": "s", "key": "data-1"}}))), {} => "value-1\n";
-    configmap_env_all: script(VARIABLES, &all("configMapRef", "m", &["", "p_"])), {} => variables("data-1=value-1 p_data-1=value-1 p_path.to.data-2=value-2 path.to.data-2=value-2").as_str();
-    secret_env_all: script(VARIABLES, &all("secretRef", "s", &[""])), {} => variables("data-1=value-1 path.to.data-2=value-2").as_str();
-    configmap_env_prefixes: script(VARIABLES, &all("configMapRef", "m", &["1-2.3_", "$_-.!", "a:b#"])), {} => PREFIXED;
-    secret_env_prefixes: script(VARIABLES, &all("secretRef", "s", &["1-2.3_", "$_-.!", "a:b#"])), {} => PREFIXED;
+    configmap_env_all: script(PRINT_ENV, &env_from("configMapRef", "m", &["", "p_"])), {} => expected_env("data-1=value-1 p_data-1=value-1 p_path.to.data-2=value-2 path.to.data-2=value-2").as_str();
+    secret_env_all: script(PRINT_ENV, &env_from("secretRef", "s", &[""])), {} => expected_env("data-1=value-1 path.to.data-2=value-2").as_str();
+    configmap_env_prefixes: script(PRINT_ENV, &env_from("configMapRef", "m", &["1-2.3_", "$_-.!", "a:b#"])), {} => PREFIXED_ENV;
+    secret_env_prefixes: script(PRINT_ENV, &env_from("secretRef", "s", &["1-2.3_", "$_-.!", "a:b#"])), {} => PREFIXED_ENV;
 
-    downward_env_host_ip: script("echo $K", &field("status.hostIP")), {} => "10.0.0.1\n";
-    downward_env_host_ips: script("echo $K", &field("status.hostIPs")), {} => "10.0.0.1\n";
-    downward_env_resources: script("echo $K $L $M $N", &amounts(&json!({
+    downward_env_host_ip: script("echo $K", &field_env("status.hostIP")), {} => "10.0.0.1\n";
+    downward_env_host_ips: script("echo $K", &field_env("status.hostIPs")), {} => "10.0.0.1\n";
+    downward_env_resources: script("echo $K $L $M $N", &resource_env(&json!({
         "requests": {"cpu": "250m", "memory": "32Mi"}, "limits": {"cpu": "1250m", "memory": "64Mi"},
     }))), {} => "1 33554432 2 67108864\n";
-    downward_env_resource_defaults: script("echo $M $N", &amounts(&json!({}))), {} => "3 1073741824\n";
+    downward_env_resource_defaults: script("echo $M $N", &resource_env(&json!({}))), {} => "3 1073741824\n";
 
     run_as_user: script("id -u", &json!({"securityContext": {"runAsUser": 65534}})), {} => "65534\n";
     run_as_group_container: script("id -u; id -g", &json!({"securityContext": {"runAsUser": 1001, "runAsGroup": 2002}})), {} => "1001\n2002\n";
@@ -66,20 +66,20 @@ prints! {
     no_privilege_escalation: script("id -u; grep NoNewPrivs /proc/self/status", &json!({"securityContext": {"runAsUser": 1000, "allowPrivilegeEscalation": false}})), {} => "1000\nNoNewPrivs:\t1\n";
     sysctl_set: script("cat /proc/sys/kernel/shm_rmid_forced", &json!({})), {"securityContext": {"sysctls": [{"name": "kernel.shm_rmid_forced", "value": "1"}]}} => "1\n";
     host_aliases: script("grep example /etc/hosts", &json!({})), {"hostAliases": [{"ip": "123.45.67.89", "hostnames": ["a.example", "b.example"]}]} => "123.45.67.89\ta.example\tb.example\n";
-    subpathexpr: script("ls /whole", &expression("foo", "$(POD_NAME)")), {"volumes": [{"name": "v", "emptyDir": {}}]} => "foo\n";
+    subpathexpr: script("ls /whole", &sub_path_mounts("foo", "$(POD_NAME)")), {"volumes": [{"name": "v", "emptyDir": {}}]} => "foo\n";
 }
 
 /// A script that prints all variables. It reads them from `/proc`, because the shell drops names that contain dots.
-const VARIABLES: &str = "tr '\\0' ' ' </proc/self/environ; true";
+const PRINT_ENV: &str = "tr '\\0' ' ' </proc/self/environ; true";
 
-/// The output of [`VARIABLES`] if each key is imported with three prefixes, sorted by name.
-const PREFIXED: &str = "$_-.!data-1=value-1 $_-.!path.to.data-2=value-2 1-2.3_data-1=value-1 1-2.3_path.to.data-2=value-2 \
+/// The output of [`PRINT_ENV`] if each key is imported with three prefixes, sorted by name.
+const PREFIXED_ENV: &str = "$_-.!data-1=value-1 $_-.!path.to.data-2=value-2 1-2.3_data-1=value-1 1-2.3_path.to.data-2=value-2 \
     HOME=/ HOSTNAME=p PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin a:b#data-1=value-1 a:b#path.to.data-2=value-2 ";
 
-/// The output of [`VARIABLES`] if the container has the variables in `more` besides the usual ones.
-fn variables(more: &str) -> String {
+/// The output of [`PRINT_ENV`] if the container has the variables in `overrides` besides the usual ones.
+fn expected_env(overrides: &str) -> String {
     format!(
-        "HOME=/ HOSTNAME=p PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin {more} "
+        "HOME=/ HOSTNAME=p PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin {overrides} "
     )
 }
 
@@ -87,18 +87,18 @@ fn variable(name: &str, from: &Value) -> Value {
     json!({"env": [{"name": name, "valueFrom": from}]})
 }
 
-fn field(path: &str) -> Value {
+fn field_env(path: &str) -> Value {
     variable("K", &json!({"fieldRef": {"fieldPath": path}}))
 }
 
 /// Imports all keys of an object as variables, once with each prefix.
-fn all(kind: &str, name: &str, prefixes: &[&str]) -> Value {
+fn env_from(kind: &str, name: &str, prefixes: &[&str]) -> Value {
     let source = |prefix: &&str| json!({"prefix": prefix, kind: {"name": name}});
     json!({"envFrom": prefixes.iter().map(source).collect::<Vec<_>>()})
 }
 
 /// Sets the variables `K` and `L` to the resource requests, and `M` and `N` to the limits.
-fn amounts(resources: &Value) -> Value {
+fn resource_env(resources: &Value) -> Value {
     let fields = [
         ("K", "requests.cpu"),
         ("L", "requests.memory"),
@@ -110,7 +110,7 @@ fn amounts(resources: &Value) -> Value {
 }
 
 /// Mounts the volume `v` twice: completely at `/whole`, and with a `subPathExpr` at `/part`.
-fn expression(name: &str, path: &str) -> Value {
+fn sub_path_mounts(name: &str, path: &str) -> Value {
     let annotation = json!({"fieldRef": {"fieldPath": "metadata.annotations['path']"}});
     json!({
         "env": [{"name": "POD_NAME", "value": name}, {"name": "ANNOTATION", "valueFrom": annotation}],
@@ -128,7 +128,7 @@ async fn downward_env_name_ip_and_downward_env_uid() {
         let variables = fields.iter().zip(["A", "B", "C", "D"]);
         let env: Vec<_> = variables.map(|(path, name)| json!({"name": name, "valueFrom": {"fieldRef": {"fieldPath": path}}})).collect();
         let print = "echo $A $B $D; ip -4 addr | grep -c \"inet $C/\"";
-        let (_, printed) = cluster.ends(script(print, &json!({"env": env})), json!({})).await;
+        let (_, printed) = cluster.run_to_exit(script(print, &json!({"env": env})), json!({})).await;
         assert_eq!(printed, format!("p default {}-p\n1\n", cluster.node.uid));
     });
 }
@@ -139,14 +139,14 @@ async fn subpathexpr_absolute_and_subpathexpr_backticks() {
     with_cluster!(cluster => {
         for (number, value) in ["/tmp", "..", "`..`/.."].into_iter().enumerate() {
             let spec = json!({"volumes": [{"name": "v", "emptyDir": {}}]});
-            let pod = cluster.pod_of(script("true", &expression(value, "$(POD_NAME)")), spec).await;
+            let pod = cluster.create_pod_with(script("true", &sub_path_mounts(value, "$(POD_NAME)")), spec).await;
             let refused = cluster.try_to_run(&pod).await;
             assert_eq!(refused, Err(ConfigError::Path(value.to_owned())), "{number}");
             for sandbox in cluster.runtime.list().await.unwrap().sandboxes {
                 cluster.runtime.remove_sandbox(&sandbox.id).await.unwrap();
             }
-            let end = TestRequest::delete().uri("/api/v1/namespaces/default/pods/p");
-            assert_eq!(send(&cluster.api, end).await.code, 200);
+            let delete = TestRequest::delete().uri("/api/v1/namespaces/default/pods/p");
+            assert_eq!(send(&cluster.api, delete).await.code, 200);
         }
     });
 }
@@ -158,10 +158,10 @@ async fn subpathexpr_repaired_and_subpathexpr_write() {
     with_cluster!(cluster => {
         let container = script(
             "touch /whole/mine/foo/from-whole /part/from-part; ls /part /whole/mine/foo; sleep 1000",
-            &expression("foo", "$(ANNOTATION)/$(POD_NAME)"),
+            &sub_path_mounts("foo", "$(ANNOTATION)/$(POD_NAME)"),
         );
         let spec = json!({"volumes": [{"name": "v", "emptyDir": {}}]});
-        let pod = cluster.pod_of(container, spec).await;
+        let pod = cluster.create_pod_with(container, spec).await;
         let refused = cluster.try_to_run(&pod).await.unwrap_err();
         assert_eq!(refused, ConfigError::Path("/foo".to_owned()));
         for sandbox in cluster.runtime.list().await.unwrap().sandboxes {
@@ -176,10 +176,10 @@ async fn subpathexpr_repaired_and_subpathexpr_write() {
             pod.metadata.annotations = serde_json::from_value(patched.json()["metadata"]["annotations"].clone()).unwrap();
             if path == "mine" {
                 let ids = cluster.run(&pod).await;
-                let both = "/part:\nfrom-part\nfrom-whole\n\n/whole/mine/foo:\nfrom-part\nfrom-whole\n";
-                await_text(cluster.runtime, &ids[0], both).await;
+                let listing = "/part:\nfrom-part\nfrom-whole\n\n/whole/mine/foo:\nfrom-part\nfrom-whole\n";
+                await_text(cluster.runtime, &ids[0], listing).await;
             } else {
-                cluster.write(&cluster.assignment(&pod).await).await;
+                cluster.write_volumes(&cluster.assignment(&pod).await).await;
             }
         }
     });
@@ -188,17 +188,17 @@ async fn subpathexpr_repaired_and_subpathexpr_write() {
 #[actix::test]
 async fn managed_etc_hosts() {
     with_cluster!(cluster => {
-        let own = json!({"volumeMounts": [{"name": "v", "mountPath": "/etc/hosts", "subPath": "data-1"}]});
+        let hosts_mount = json!({"volumeMounts": [{"name": "v", "mountPath": "/etc/hosts", "subPath": "data-1"}]});
         let volume = json!({"volumes": [{"name": "v", "configMap": {"name": "m"}}]});
-        let pod = cluster.with_maps().await.pod_of(script("cat /etc/hosts", &own), volume).await;
-        let mut both = serde_json::to_value(&pod).unwrap();
-        let mut managed = both["spec"]["containers"][0].clone();
+        let pod = cluster.create_map_and_secret().await.create_pod_with(script("cat /etc/hosts", &hosts_mount), volume).await;
+        let mut two_containers = serde_json::to_value(&pod).unwrap();
+        let mut managed = two_containers["spec"]["containers"][0].clone();
         managed["name"] = json!("managed");
         managed["volumeMounts"] = json!([]);
-        both["spec"]["containers"].as_array_mut().unwrap().push(managed);
-        let ids = cluster.run(&serde_json::from_value(both).unwrap()).await;
+        two_containers["spec"]["containers"].as_array_mut().unwrap().push(managed);
+        let ids = cluster.run(&serde_json::from_value(two_containers).unwrap()).await;
         for (id, expected) in ids.iter().zip(["value-1", "localhost"]) {
-            ended(cluster.runtime, id).await;
+            wait_for_exit(cluster.runtime, id).await;
             let printed = log(cluster.runtime, id, LogQuery::default()).await;
             assert_eq!(printed.contains("localhost"), expected == "localhost", "{printed}");
             assert!(printed.contains(expected), "{printed}");
@@ -212,7 +212,7 @@ macro_rules! messages {
         #[actix::test]
         async fn $row() {
             with_cluster!(cluster => {
-                let (exit, _) = cluster.ends(script($script, &json!($container)), json!({})).await;
+                let (exit, _) = cluster.run_to_exit(script($script, &json!($container)), json!({})).await;
                 assert_eq!((exit.code, exit.message.as_str()), ($code, $message));
             });
         }

@@ -6,14 +6,14 @@ use kagero::env::runtime::LogQuery;
 use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, assert_created};
-use crate::pods::{BUSYBOX, ended, log};
+use crate::pods::{BUSYBOX, wait_for_exit, log};
 use crate::support::client::{Api, post};
 use crate::with_cluster;
 
 const BUNDLES: &str = "/apis/certificates.k8s.io/v1/clustertrustbundles";
 const SIGNER: &str = "example.com/s";
 /// Prints each file's name and the number of certificates in it.
-const COUNTS: &str = "cd /v; for file in *; do echo $file $(grep -c BEGIN $file); done";
+const PRINT_COUNTS: &str = "cd /v; for file in *; do echo $file $(grep -c BEGIN $file); done";
 
 /// A text that the API accepts as a CA certificate. Each number gives a different one.
 fn authority(number: u8) -> String {
@@ -27,17 +27,17 @@ fn authority(number: u8) -> String {
     )
 }
 
-async fn trust(api: &impl Api, name: &str, signer: &str, label: &str, number: u8) {
+async fn create_bundle(api: &impl Api, name: &str, signer: &str, label: &str, number: u8) {
     let metadata = json!({"name": name, "labels": {"is": label}});
     let spec = json!({"signerName": signer, "trustBundle": authority(number)});
     assert_created(&post(api, BUNDLES, &json!({"metadata": metadata, "spec": spec})).await);
 }
 
 /// Creates one bundle without a signer, and three bundles with the same signer.
-async fn trust_some(api: &impl Api) {
-    trust(api, "one", "", "live", 1).await;
+async fn create_bundles(api: &impl Api) {
+    create_bundle(api, "one", "", "live", 1).await;
     for (name, label, number) in [("a", "live", 2), ("b", "live", 3), ("c", "old", 4)] {
-        trust(api, &format!("example.com:s:{name}"), SIGNER, label, number).await;
+        create_bundle(api, &format!("example.com:s:{name}"), SIGNER, label, number).await;
     }
 }
 
@@ -55,14 +55,14 @@ fn by_signer(path: &str, selector: Value) -> Value {
 #[actix::test]
 async fn trustbundle_mount_one_and_trustbundle_mount_several() {
     with_cluster!(cluster => {
-        trust_some(&cluster.api).await;
+        create_bundles(&cluster.api).await;
         let live = json!({"matchLabels": {"is": "live"}});
         let sources = [
             json!({"path": "named", "name": "one"}),
             json!({"path": "missing", "name": "gone", "optional": true}),
             by_signer("live", live),
         ];
-        let printed = cluster.prints(projected(&sources), &format!("{COUNTS}; cat named"), json!({})).await;
+        let printed = cluster.script_output(projected(&sources), &format!("{PRINT_COUNTS}; cat named"), json!({})).await;
         assert_eq!(printed, format!("live 2\nmissing 0\nnamed 1\n{}", authority(1)));
     });
 }
@@ -71,14 +71,14 @@ async fn trustbundle_mount_one_and_trustbundle_mount_several() {
 async fn trustbundle_signer_all_and_trustbundle_signer_labels_and_trustbundle_no_match_optional_and_trustbundle_nil_selector_optional()
  {
     with_cluster!(cluster => {
-        trust_some(&cluster.api).await;
+        create_bundles(&cluster.api).await;
         let sources = [
             by_signer("all", json!({})),
             by_signer("labels", json!({"matchLabels": {"is": "old"}})),
             by_signer("nil", Value::Null),
             by_signer("no-match", json!({"matchLabels": {"is": "new"}})),
         ];
-        let printed = cluster.prints(projected(&sources), COUNTS, json!({})).await;
+        let printed = cluster.script_output(projected(&sources), PRINT_COUNTS, json!({})).await;
         assert_eq!(printed, "all 3\nlabels 1\nnil 0\nno-match 0\n");
     });
 }
@@ -86,23 +86,23 @@ async fn trustbundle_signer_all_and_trustbundle_signer_labels_and_trustbundle_no
 #[actix::test]
 async fn trustbundle_missing_blocks_and_trustbundle_no_match_blocks() {
     with_cluster!(cluster => {
-        trust_some(&cluster.api).await;
+        create_bundles(&cluster.api).await;
         let mut no_match = by_signer("p", json!({"matchLabels": {"is": "new"}}));
         no_match["optional"] = json!(false);
         for (name, source, missing) in [
             ("a", json!({"path": "p", "name": "gone"}), "gone"),
             ("b", no_match, SIGNER),
         ] {
-            let pod = cluster.pod(name, projected(&[source]), "true", json!({})).await;
+            let pod = cluster.create_pod(name, projected(&[source]), "true", json!({})).await;
             let expected = ConfigError::Missing { kind: "clustertrustbundle", name: missing.to_owned() };
-            assert_eq!(cluster.blocks(&pod).await, expected);
+            assert_eq!(cluster.volume_error(&pod).await, expected);
         }
     });
 }
 
-const MANY: u8 = 150;
+const BUNDLE_COUNT: u8 = 150;
 
-async fn pod_of_many<A: Api>(cluster: &Cluster<'_, A>) {
+async fn assert_one_volume_per_bundle<A: Api>(cluster: &Cluster<'_, A>) {
     let volume = |number: u8| {
         let mut volume = projected(&[json!({"path": "p", "name": format!("b{number}")})]);
         volume["name"] = json!(format!("v{number}"));
@@ -110,31 +110,31 @@ async fn pod_of_many<A: Api>(cluster: &Cluster<'_, A>) {
     };
     let mount =
         |number: u8| json!({"name": format!("v{number}"), "mountPath": format!("/v/{number}")});
-    let volumes: Value = (0..MANY).map(volume).collect();
-    let mounts: Value = (0..MANY).map(mount).collect();
+    let volumes: Value = (0..BUNDLE_COUNT).map(volume).collect();
+    let mounts: Value = (0..BUNDLE_COUNT).map(mount).collect();
     let command = json!([BUSYBOX, "sh", "-c", "cat /v/*/p | grep -c BEGIN"]);
     let container = json!({"command": command, "volumeMounts": mounts});
-    let (exit, printed) = cluster.ends(container, json!({ "volumes": volumes })).await;
+    let (exit, printed) = cluster.run_to_exit(container, json!({ "volumes": volumes })).await;
     assert_eq!((exit.code, printed.as_str()), (0, "150\n"));
 }
 
 #[actix::test]
 async fn trustbundle_mount_many() {
     with_cluster!(cluster => {
-        for number in 0..MANY {
-            trust(&cluster.api, &format!("b{number}"), "", "many", number).await;
-            trust(&cluster.api, &format!("example.com:s:{number}"), SIGNER, "many", number).await;
+        for number in 0..BUNDLE_COUNT {
+            create_bundle(&cluster.api, &format!("b{number}"), "", "many", number).await;
+            create_bundle(&cluster.api, &format!("example.com:s:{number}"), SIGNER, "many", number).await;
         }
-        let mut sources: Vec<Value> = (0..MANY)
+        let mut sources: Vec<Value> = (0..BUNDLE_COUNT)
             .map(|number| json!({"path": format!("{number}"), "name": format!("b{number}")}))
             .collect();
         sources.push(by_signer("merged", json!({})));
         let script = "cd /v; ls | wc -l; cat [0-9]* | grep -c BEGIN; grep -c BEGIN merged";
-        let pod = cluster.pod("q", projected(&sources), script, json!({})).await;
+        let pod = cluster.create_pod("q", projected(&sources), script, json!({})).await;
         let ids = cluster.run(&pod).await;
-        assert_eq!(ended(cluster.runtime, &ids[0]).await.code, 0);
+        assert_eq!(wait_for_exit(cluster.runtime, &ids[0]).await.code, 0);
         let printed = log(cluster.runtime, &ids[0], LogQuery::default()).await;
         assert_eq!(printed, "151\n150\n150\n");
-        pod_of_many(&cluster).await;
+        assert_one_volume_per_bundle(&cluster).await;
     });
 }

@@ -7,13 +7,13 @@ use k8s_openapi::api::core::v1::Pod;
 use kagero::env::runtime::LogQuery;
 use serde_json::{Value, json};
 
-use crate::cluster::{MAPS, PODS, SECRETS, assert_created};
-use crate::pods::{IMAGE, await_text, ended, log};
+use crate::cluster::{CONFIG_MAPS, PODS, SECRETS, assert_created};
+use crate::pods::{IMAGE, await_text, wait_for_exit, log};
 use crate::support::client::{patch, post, send};
 use crate::with_cluster;
 
 /// A script that prints the mode and the content of a file in `/v`.
-fn show(file: &str) -> String {
+fn print_file_script(file: &str) -> String {
     format!("stat -Lc %a /v/{file}; cat /v/{file}")
 }
 
@@ -45,7 +45,7 @@ macro_rules! files {
         async fn $row() {
             with_cluster!(cluster => {
                 let volume = source($kind, json!($fields), $mode);
-                let printed = cluster.with_maps().await.prints(volume, &show($file), json!($more)).await;
+                let printed = cluster.create_map_and_secret().await.script_output(volume, &print_file_script($file), json!($more)).await;
                 assert_eq!(printed, $printed);
             });
         }
@@ -82,17 +82,17 @@ macro_rules! pod_fields {
     ($($plain:ident $projected:ident: $item:tt $mode:expr, $resources:tt => $printed:literal;)*) => {$(
         #[actix::test]
         async fn $plain() {
-            pod_field("downwardAPI", json!($item), $mode, json!($resources), $printed).await;
+            assert_pod_field("downwardAPI", json!($item), $mode, json!($resources), $printed).await;
         }
 
         #[actix::test]
         async fn $projected() {
-            pod_field("projected-downwardAPI", json!($item), $mode, json!($resources), $printed).await;
+            assert_pod_field("projected-downwardAPI", json!($item), $mode, json!($resources), $printed).await;
         }
     )*};
 }
 
-async fn pod_field(
+async fn assert_pod_field(
     kind: &str,
     mut item: Value,
     mode: Option<i32>,
@@ -102,13 +102,13 @@ async fn pod_field(
     with_cluster!(cluster => {
         item["path"] = json!("file");
         let volume = source(kind, json!({"items": [item]}), mode);
-        let pod = cluster.pod("p", volume, &show("file"), json!({})).await;
+        let pod = cluster.create_pod("p", volume, &print_file_script("file"), json!({})).await;
         // The merge above cannot reach into a list.
         let mut value = serde_json::to_value(&pod).unwrap();
         value["spec"]["containers"][0]["resources"] = resources;
         let pod: Pod = serde_json::from_value(value).unwrap();
         let ids = cluster.run(&pod).await;
-        assert_eq!(ended(cluster.runtime, &ids[0]).await.code, 0);
+        assert_eq!(wait_for_exit(cluster.runtime, &ids[0]).await.code, 0);
         assert_eq!(log(cluster.runtime, &ids[0], LogQuery::default()).await, expected);
     });
 }
@@ -138,7 +138,7 @@ macro_rules! empty_dirs {
                 );
                 let more = json!({"spec": {"securityContext": {"runAsUser": $user}}});
                 let script = format!("{{ {script}; }} || true");
-                let printed = cluster.prints(volume, &script, more).await;
+                let printed = cluster.script_output(volume, &script, more).await;
                 let mounts = u8::from($medium == "Memory");
                 assert_eq!(printed, format!("{mounts}\n777\n{} {}\ncontent\n", $mode, $user));
             });
@@ -165,14 +165,14 @@ empty_dirs! {
 async fn emptydir_shared() {
     with_cluster!(cluster => {
         let script = "until cat /v/f 2>/dev/null; do sleep 0.1; done";
-        let pod = cluster.pod("p", json!({"emptyDir": {}}), script, json!({})).await;
+        let pod = cluster.create_pod("p", json!({"emptyDir": {}}), script, json!({})).await;
         let mut value = serde_json::to_value(&pod).unwrap();
         let mut writer = value["spec"]["containers"][0].clone();
         writer["name"] = json!("writer");
         writer["command"][3] = json!("echo hello > /v/t; mv /v/t /v/f");
         value["spec"]["containers"].as_array_mut().unwrap().push(writer);
         let ids = cluster.run(&serde_json::from_value(value).unwrap()).await;
-        assert_eq!(ended(cluster.runtime, &ids[0]).await.code, 0);
+        assert_eq!(wait_for_exit(cluster.runtime, &ids[0]).await.code, 0);
         assert_eq!(log(cluster.runtime, &ids[0], LogQuery::default()).await, "hello\n");
     });
 }
@@ -182,7 +182,7 @@ async fn configmap_volume_binary() {
     with_cluster!(cluster => {
         let script = "cat /v/data-1; echo; od -An -tx1 /v/dump.bin";
         let volume = json!({"configMap": {"name": "m"}});
-        let printed = cluster.with_maps().await.prints(volume, script, json!({})).await;
+        let printed = cluster.create_map_and_secret().await.script_output(volume, script, json!({})).await;
         assert_eq!(printed, "value-1\n de ad be ef 00\n");
     });
 }
@@ -193,7 +193,7 @@ async fn image_volume() {
     with_cluster!(cluster => {
         let volume = json!({"image": {"reference": IMAGE, "pullPolicy": "Always"}});
         let script = "cmp /bin/busybox /v/bin/busybox && ls /v/bin | grep -x cat";
-        assert_eq!(cluster.prints(volume, script, json!({})).await, "cat\n");
+        assert_eq!(cluster.script_output(volume, script, json!({})).await, "cat\n");
     });
 }
 
@@ -207,14 +207,14 @@ macro_rules! twice {
                 let mut other = volume.clone();
                 other["name"] = json!("w");
                 let script = "cat /v/data-1 /w/data-1";
-                cluster.with_maps().await;
-                let pod = cluster.pod("p", volume, script, json!({})).await;
+                cluster.create_map_and_secret().await;
+                let pod = cluster.create_pod("p", volume, script, json!({})).await;
                 let mut value = serde_json::to_value(&pod).unwrap();
                 value["spec"]["volumes"].as_array_mut().unwrap().push(other);
                 let mounts = value["spec"]["containers"][0]["volumeMounts"].as_array_mut().unwrap();
                 mounts.push(json!({"name": "w", "mountPath": "/w"}));
                 let ids = cluster.run(&serde_json::from_value(value).unwrap()).await;
-                assert_eq!(ended(cluster.runtime, &ids[0]).await.code, 0);
+                assert_eq!(wait_for_exit(cluster.runtime, &ids[0]).await.code, 0);
                 assert_eq!(log(cluster.runtime, &ids[0], LogQuery::default()).await, "value-1value-1");
             });
         }
@@ -242,15 +242,15 @@ macro_rules! updates {
                     assert_eq!(patched.code, 200, "{}", patched.text());
                 };
                 let volume = source($kind, json!($fields), None);
-                cluster.with_maps().await.follows(volume, &script, $before, change, $after).await;
+                cluster.create_map_and_secret().await.assert_volume_updates(volume, &script, $before, change, $after).await;
             });
         }
     )*};
 }
 
 updates! {
-    configmap_volume_update: "configMap" {"name": "m"} "data-1", "value-1" -> format!("{MAPS}/m"), {"data": {"data-1": "new"}} => "new";
-    projected_configmap_update: "projected-configMap" {"name": "m"} "data-1", "value-1" -> format!("{MAPS}/m"), {"data": {"data-1": "new"}} => "new";
+    configmap_volume_update: "configMap" {"name": "m"} "data-1", "value-1" -> format!("{CONFIG_MAPS}/m"), {"data": {"data-1": "new"}} => "new";
+    projected_configmap_update: "projected-configMap" {"name": "m"} "data-1", "value-1" -> format!("{CONFIG_MAPS}/m"), {"data": {"data-1": "new"}} => "new";
     downward_volume_labels: "downwardAPI" {"items": [{"path": "f", "fieldRef": {"fieldPath": "metadata.labels"}}]} "f", "a=\"1\"" -> format!("{PODS}/p"), {"metadata": {"labels": {"a": "new"}}} => "a=\"new\"";
     downward_volume_annotations: "downwardAPI" {"items": [{"path": "f", "fieldRef": {"fieldPath": "metadata.annotations"}}]} "f", "b=\"2\"" -> format!("{PODS}/p"), {"metadata": {"annotations": {"b": "new"}}} => "b=\"new\"";
     projected_downward_labels: "projected-downwardAPI" {"items": [{"path": "f", "fieldRef": {"fieldPath": "metadata.labels"}}]} "f", "a=\"1\"" -> format!("{PODS}/p"), {"metadata": {"labels": {"a": "new"}}} => "a=\"new\"";
@@ -268,25 +268,25 @@ macro_rules! optional {
                 let change_objects = async |api: &_| {
                     assert_created(&post(api, $uri, &json!({"metadata": {"name": "late"}, "data": {"came": "YQ=="}})).await);
                 };
-                cluster.follows(late, script, "[]", change_objects, "came").await;
-                let pod = cluster.with_maps().await.pod("q", source($kind, json!({"name": $name, "optional": true}), None), script, json!({})).await;
+                cluster.assert_volume_updates(late, script, "[]", change_objects, "came").await;
+                let pod = cluster.create_map_and_secret().await.create_pod("q", source($kind, json!({"name": $name, "optional": true}), None), script, json!({})).await;
                 let ids = cluster.run(&pod).await;
                 await_text(cluster.runtime, &ids[0], "data-1").await;
                 let uri = format!("{}/{}", $uri, $name);
                 assert_eq!(send(&cluster.api, TestRequest::delete().uri(&uri)).await.code, 200);
-                cluster.write(&cluster.assignment(&pod).await).await;
+                cluster.write_volumes(&cluster.assignment(&pod).await).await;
                 tokio::time::sleep(Duration::from_millis(300)).await;
-                let last = LogQuery { tail_lines: Some(1), ..LogQuery::default() };
-                assert_eq!(log(cluster.runtime, &ids[0], last).await.trim(), "[]");
+                let last_line = LogQuery { tail_lines: Some(1), ..LogQuery::default() };
+                assert_eq!(log(cluster.runtime, &ids[0], last_line).await.trim(), "[]");
             });
         }
     )*};
 }
 
 optional! {
-    configmap_volume_optional: "configMap" MAPS "m";
+    configmap_volume_optional: "configMap" CONFIG_MAPS "m";
     secret_volume_optional: "secret" SECRETS "s";
-    projected_configmap_optional: "projected-configMap" MAPS "m";
+    projected_configmap_optional: "projected-configMap" CONFIG_MAPS "m";
     projected_secret_optional: "projected-secret" SECRETS "s";
 }
 
@@ -300,7 +300,7 @@ async fn projected_all_sources() {
             {"downwardAPI": name},
         ]);
         let volume = json!({"projected": {"sources": sources}});
-        let printed = cluster.with_maps().await.prints(volume, "cat /v/map /v/secret /v/name", json!({})).await;
+        let printed = cluster.create_map_and_secret().await.script_output(volume, "cat /v/map /v/secret /v/name", json!({})).await;
         assert_eq!(printed, "value-1value-1p");
     });
 }
@@ -313,7 +313,7 @@ async fn secret_volume_own_namespace() {
         let other = json!({"metadata": {"name": "s"}, "stringData": {"data-1": "another's"}});
         assert_created(&post(&cluster.api, "/api/v1/namespaces/other/secrets", &other).await);
         let volume = json!({"secret": {"secretName": "s"}});
-        let printed = cluster.with_maps().await.prints(volume, "cat /v/data-1", json!({})).await;
+        let printed = cluster.create_map_and_secret().await.script_output(volume, "cat /v/data-1", json!({})).await;
         assert_eq!(printed, "value-1");
     });
 }
@@ -321,11 +321,11 @@ async fn secret_volume_own_namespace() {
 #[actix::test]
 async fn secret_and_configmap_volumes_and_many_configmap_volumes() {
     with_cluster!(cluster => {
-        cluster.with_maps().await;
+        cluster.create_map_and_secret().await;
         let secret = json!({"secret": {"secretName": "s"}});
         let mut pods = Vec::new();
         for name in ["a", "b", "c", "d", "e"] {
-            let pod = cluster.pod(name, secret.clone(), "cat /v/data-1 /m*/data-1 | wc -c", json!({})).await;
+            let pod = cluster.create_pod(name, secret.clone(), "cat /v/data-1 /m*/data-1 | wc -c", json!({})).await;
             let mut value = serde_json::to_value(&pod).unwrap();
             for number in 0..50 {
                 let name = format!("m{number}");
@@ -338,7 +338,7 @@ async fn secret_and_configmap_volumes_and_many_configmap_volumes() {
         }
         let started = pods.iter().map(|pod| cluster.run(pod));
         for ids in futures::future::join_all(started).await {
-            assert_eq!(ended(cluster.runtime, &ids[0]).await.code, 0);
+            assert_eq!(wait_for_exit(cluster.runtime, &ids[0]).await.code, 0);
             let printed = log(cluster.runtime, &ids[0], LogQuery::default()).await;
             assert_eq!(printed.trim(), (51 * "value-1".len()).to_string());
         }
@@ -353,13 +353,13 @@ macro_rules! sub_paths {
             with_cluster!(cluster => {
                 let volume = source($kind, json!($fields), None);
                 let script = concat!("cat ", $target);
-                cluster.with_maps().await;
-                let pod = cluster.pod("p", volume, script, json!({})).await;
+                cluster.create_map_and_secret().await;
+                let pod = cluster.create_pod("p", volume, script, json!({})).await;
                 let mut value = serde_json::to_value(&pod).unwrap();
                 value["spec"]["containers"][0]["volumeMounts"] =
                     json!([{"name": "v", "mountPath": $target, "subPath": $sub_path}]);
                 let ids = cluster.run(&serde_json::from_value(value).unwrap()).await;
-                assert_eq!(ended(cluster.runtime, &ids[0]).await.code, 0);
+                assert_eq!(wait_for_exit(cluster.runtime, &ids[0]).await.code, 0);
                 assert_eq!(log(cluster.runtime, &ids[0], LogQuery::default()).await, $printed);
             });
         }

@@ -29,21 +29,21 @@ use tokio::time::Instant;
 /// The program under test.
 pub const KAGERO: &str = env!("CARGO_BIN_EXE_kagero");
 /// A cluster must form within this time, on a busy machine and in a debug build.
-pub const FORMED_WITHIN: Duration = Duration::from_secs(90);
-/// Time limit foreverything that does not wait for the failure detector.
-pub const SOON: Duration = Duration::from_secs(30);
+pub const FORMATION_TIMEOUT: Duration = Duration::from_secs(90);
+/// Time limit for everything that does not wait for the failure detector.
+pub const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often to check a condition.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Waits until `check` succeeds and returns its result. Panics after `within`, with the last error.
-pub fn until<T>(what: &str, within: Duration, mut check: impl FnMut() -> Result<T, String>) -> T {
-    let deadline = Instant::now() + within;
+pub fn until<T>(what: &str, timeout: Duration, mut check: impl FnMut() -> Result<T, String>) -> T {
+    let deadline = Instant::now() + timeout;
     loop {
         match check() {
             Ok(found) => return found,
-            Err(missing) => assert!(
+            Err(error) => assert!(
                 Instant::now() < deadline,
-                "{what}, within {within:?}: {missing}"
+                "{what}, within {timeout:?}: {error}"
             ),
         }
         pause();
@@ -59,7 +59,7 @@ fn pause() {
 }
 
 /// Blocks until a request of the program's own client has finished.
-pub fn ask<T>(request: impl Future<Output = T>) -> T {
+pub fn block_on<T>(request: impl Future<Output = T>) -> T {
     actix_rt::System::new().block_on(request)
 }
 
@@ -78,8 +78,8 @@ pub fn client(address: &str) -> Client {
 }
 
 /// The cluster's status, according to this node.
-pub fn status_of(through: &NodeLine) -> Result<ClusterStatus, String> {
-    let status = ask(client(&through.api).get("/kagero/v1/status"));
+pub fn status_of(node: &NodeLine) -> Result<ClusterStatus, String> {
+    let status = block_on(client(&node.api).get("/kagero/v1/status"));
     let status = status.map_err(|error| error.to_string())?;
     serde_json::from_value(status).map_err(|error| error.to_string())
 }
@@ -110,7 +110,7 @@ pub struct Dev {
 }
 
 impl Dev {
-    /// Starts it and waits until it is ready.
+    /// Starts `kagero dev` and waits until it is ready.
     pub fn start(nodes: usize, runtime: &str) -> Self {
         let files = tempfile::tempdir().unwrap();
         let file = |name: &str| fs::File::create(files.path().join(name)).unwrap();
@@ -125,7 +125,7 @@ impl Dev {
             child: Some(child),
             files,
         };
-        until("dev is ready", FORMED_WITHIN, || {
+        until("dev is ready", FORMATION_TIMEOUT, || {
             let ended = dev.child.as_mut().unwrap().try_wait().unwrap();
             assert!(ended.is_none(), "dev ended:\n{}", dev.output("stderr"));
             let is_ready = dev.output("stdout").contains("export KUBECONFIG=");
@@ -188,7 +188,7 @@ impl Dev {
     }
 
     /// Runs `kubectl …`, which must succeed; returns its standard output.
-    pub fn must(&self, arguments: &[&str]) -> String {
+    pub fn kubectl_ok(&self, arguments: &[&str]) -> String {
         let output = self.kubectl(arguments);
         let errors = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "kubectl {arguments:?}: {errors}");
@@ -198,7 +198,7 @@ impl Dev {
     /// Runs `kubectl get … -o json`.
     pub fn get(&self, arguments: &[&str]) -> Value {
         let arguments = [&["get", "-o", "json"], arguments].concat();
-        serde_json::from_str(&self.must(&arguments)).unwrap()
+        serde_json::from_str(&self.kubectl_ok(&arguments)).unwrap()
     }
 
     /// Writes a manifest to a file for kubectl.
@@ -208,11 +208,11 @@ impl Dev {
         path.to_str().unwrap().to_owned()
     }
 
-    /// Ends it as Ctrl-C does, and checks that nothing stays behind.
+    /// Ends the cluster as Ctrl-C does, and checks that nothing stays behind.
     pub fn stop(mut self) {
         let nodes = self.nodes();
         let directory = self.kubeconfig().parent().unwrap().to_owned();
-        let status = self.end(Signal::INT).unwrap();
+        let status = self.signal_and_wait(Signal::INT).unwrap();
         assert_eq!(status.code(), Some(0), "{}", self.output("stderr"));
         for node in nodes {
             assert!(!exists(node.pid), "{} still runs", node.name);
@@ -224,16 +224,16 @@ impl Dev {
         );
     }
 
-    fn end(&mut self, with: Signal) -> Option<ExitStatus> {
+    fn signal_and_wait(&mut self, stop_signal: Signal) -> Option<ExitStatus> {
         let mut child = self.child.take()?;
-        signal(child.id(), with);
+        signal(child.id(), stop_signal);
         Some(child.wait().unwrap())
     }
 }
 
 impl Drop for Dev {
     fn drop(&mut self) {
-        self.end(Signal::TERM);
+        self.signal_and_wait(Signal::TERM);
     }
 }
 
@@ -258,11 +258,11 @@ pub fn web_manifest() -> String {
 
 /// Imports this machine's static busybox into Docker as `busybox:1.36`, unless the image exists.
 pub fn busybox_image() {
-    let known = Command::new("docker")
+    let inspected = Command::new("docker")
         .args(["image", "inspect", "busybox:1.36"])
         .output()
         .unwrap();
-    if known.status.success() {
+    if inspected.status.success() {
         return;
     }
     let root = tempfile::tempdir().unwrap();

@@ -3,9 +3,9 @@
 use rustix::process::Signal;
 use serde_json::json;
 
-use crate::dev::{SOON, signal, until};
+use crate::dev::{STEP_TIMEOUT, signal, until};
 use crate::network_lab::{Lab, Setup};
-use crate::{addresses, all_answer, await_event, has_event, http, only_answer, service, services};
+use crate::{addresses, all_answer, await_event, has_event, http, await_only_responders, service, services};
 
 #[test]
 fn a_node_refuses_ranges_that_its_machine_reaches_elsewhere() {
@@ -16,7 +16,7 @@ fn a_node_refuses_ranges_that_its_machine_reaches_elsewhere() {
     ] {
         lab.on("n1", &format!("ip route add {route} dev eth0"));
         lab.start(1);
-        let log = until("it ends", SOON, || lab.failure(1).ok_or_else(String::new));
+        let log = until("the node exits", STEP_TIMEOUT, || lab.failure(1).ok_or_else(String::new));
         assert!(log.contains(&format!("{flag} overlaps {route}")), "{log}");
         lab.on("n1", &format!("ip route del {route}"));
     }
@@ -52,7 +52,7 @@ fn flushed_policies_return_while_services_keep_changing(lab: &Lab) {
         json!({"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": {"name": "any"}, "spec": spec}),
     ]);
     let has_policies = || lab.try_on("n2", "nft list table ip kagero_policies");
-    until("the policy is in force", SOON, has_policies);
+    until("the policy is in force", STEP_TIMEOUT, has_policies);
     let mut port = 1_000;
     let mut change = || {
         port += 1;
@@ -63,7 +63,7 @@ fn flushed_policies_return_while_services_keep_changing(lab: &Lab) {
     all_answer(lab, "pod-2", "changing:1001");
     change();
     lab.on("n2", "nft flush ruleset");
-    until("the policy is back", SOON, || {
+    until("the policy is back", STEP_TIMEOUT, || {
         change();
         has_policies()
     });
@@ -72,16 +72,16 @@ fn flushed_policies_return_while_services_keep_changing(lab: &Lab) {
 
 /// Sets up the firewall like a ufw on which the administrator has opened only the TCP ports.
 fn a_firewall_is_reported_with_the_command_that_opens_it(lab: &Lab) {
-    let allowed = ["-p tcp", "-i lo"].map(|what| format!("iptables-nft -A INPUT {what} -j ACCEPT"));
+    let allowed = ["-p tcp", "-i lo"].map(|filter| format!("iptables-nft -A INPUT {filter} -j ACCEPT"));
     lab.on(
         "n2",
         &format!("{}; iptables-nft -P INPUT DROP", allowed.join("; ")),
     );
-    let far = http(&addresses(lab, "pod-3")[0]);
-    for (address, command) in [("web", "from 10.42.0.0/16"), (&far, "7443/udp")] {
-        until("an Event has the command", SOON, || {
-            let asked = lab.run_in("pod-2", &format!("curl -sS -m 1 http://{address}/"));
-            asked.unwrap_err();
+    let remote_pod = http(&addresses(lab, "pod-3")[0]);
+    for (address, command) in [("web", "from 10.42.0.0/16"), (&remote_pod, "7443/udp")] {
+        until("an Event has the command", STEP_TIMEOUT, || {
+            let response = lab.run_in("pod-2", &format!("curl -sS -m 1 http://{address}/"));
+            response.unwrap_err();
             has_event(lab, "n2", &format!("`ufw allow {command}`"))
         });
     }
@@ -95,14 +95,14 @@ fn a_machine_dies_while_connections_are_open(lab: &Lab) {
         service(&format!("only-{number}"), spec)
     });
     lab.apply(&pods);
-    only_answer(lab, "pod-1", "only-2", &["pod-2"]);
-    only_answer(lab, "pod-1", "only-3", &["pod-3"]);
+    await_only_responders(lab, "pod-1", "only-2", &["pod-2"]);
+    await_only_responders(lab, "pod-1", "only-3", &["pod-3"]);
     std::thread::scope(|scope| {
         let slow = |name| {
             scope.spawn(move || lab.run_in("pod-1", &format!("curl -sS -m 25 http://{name}/slow")))
         };
         let [living, dead] = ["only-2", "only-3"].map(slow);
-        until("both connections are open", SOON, || {
+        until("both connections are open", STEP_TIMEOUT, || {
             let sockets = lab.run_in("pod-1", "busybox netstat -tn")?;
             (sockets.matches("ESTABLISHED").count() == 2)
                 .then_some(())
@@ -114,7 +114,7 @@ fn a_machine_dies_while_connections_are_open(lab: &Lab) {
         dead.join().unwrap().unwrap_err();
     });
     await_event(lab, "n3", "NotReady");
-    only_answer(lab, "pod-1", "web", &["pod-1", "pod-2"]);
+    await_only_responders(lab, "pod-1", "web", &["pod-1", "pod-2"]);
     let refused = lab.ask_from("pod-1", "only-3").unwrap_err();
     assert!(refused.contains("Couldn't connect"), "{refused}");
 }

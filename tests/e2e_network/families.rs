@@ -3,14 +3,14 @@
 
 use serde_json::{Value, json};
 
-use crate::dev::{SOON, until};
+use crate::dev::{STEP_TIMEOUT, until};
 use crate::network_lab::Family::{V4, V6};
 use crate::network_lab::{IMAGE, Lab, ROUTER, Setup, ask_by_udp};
 use crate::pods::serviceaccount_files_mounted;
 use crate::{
-    NODES, addresses, all, all_answer, cluster, cluster_on,
+    NODES, addresses, all_pod_names, all_answer, cluster, cluster_on,
     dns_pod_hostname_and_dns_pod_subdomain_and_dns_etc_hosts, http, ingress, ips, node_port,
-    pods_reach_each_other, published, records, service, traffic,
+    pods_reach_each_other, await_event, records, service, traffic,
 };
 
 #[test]
@@ -48,7 +48,7 @@ fn nodes_may_talk_in_another_family_than_pods() {
     });
     let far = http(&addresses(&lab, "pod-3")[0]);
     assert_eq!(
-        until("pod-3 answers", SOON, || lab.ask_from("pod-1", &far)),
+        until("pod-3 answers", STEP_TIMEOUT, || lab.ask_from("pod-1", &far)),
         "pod-3"
     );
     pods_reach_the_api(&lab);
@@ -78,7 +78,7 @@ fn check(setup: Setup) {
 
 fn pods_reach_the_api(lab: &Lab) {
     let script = "curl -sSk -m 5 https://${KUBERNETES_PORT#tcp://}/version";
-    until("the API answers", SOON, || lab.run_in("pod-1", script));
+    until("the API answers", STEP_TIMEOUT, || lab.run_in("pod-1", script));
     serviceaccount_files_mounted(lab);
 }
 
@@ -108,7 +108,7 @@ fn services_and_their_names(lab: &Lab) {
             all_answer(lab, from, &http(address));
         }
         let by_udp = lab.run_in("pod-1", &ask_by_udp(address)).unwrap();
-        assert!(all().contains(by_udp.trim()), "{by_udp}");
+        assert!(all_pod_names().contains(by_udp.trim()), "{by_udp}");
         let printed = records(lab, if *family == V6 { "aaaa" } else { "a" }, "web");
         assert!(printed.contains(address), "{printed}");
         let printed = lab.run_in("pod-1", &format!("nslookup {address}")).unwrap();
@@ -135,7 +135,7 @@ fn clients_outside_reach_services_and_ingresses(lab: &Lab) {
         .flat_map(|family| (1..=NODES).map(|number| family.at(number, 0)));
     let nodes: Vec<_> = nodes.map(|node| node.ip().to_string()).collect();
     for object in ["service balanced", "ingress web"] {
-        until(&format!("{object} has all nodes' addresses"), SOON, || {
+        until(&format!("{object} has all nodes' addresses"), STEP_TIMEOUT, || {
             let published = ips(&lab.get(1, object)?["status"]["loadBalancer"]["ingress"]);
             (published == nodes)
                 .then_some(())
@@ -158,7 +158,7 @@ fn a_service_gets_a_taken_port_only_when_it_is_free(lab: &Lab) {
     let spec = json!({"type": "LoadBalancer", "selector": {"app": "web"}, "ports": [{"port": 8082, "targetPort": 80}]});
     lab.apply(&[service("rival", spec)]);
     let taken = lab.setup.pods[0].at(2, 8082);
-    published(
+    await_event(
         lab,
         "n2",
         &format!("listens at TCP port 8082 of {}", taken.ip()),
@@ -196,7 +196,7 @@ fn a_policy_admits_only_the_listed_clients(lab: &Lab) {
     apply_policy(lab, &spec);
     for address in addresses(lab, "pod-3") {
         is_dropped(lab, "pod-2", &http(&address));
-        let answer = until("pod-1 is let in", SOON, || {
+        let answer = until("pod-1 is let in", STEP_TIMEOUT, || {
             lab.ask_from("pod-1", &http(&address))
         });
         assert_eq!(answer, "pod-3");
@@ -236,7 +236,7 @@ fn apply_policy(lab: &Lab, spec: &Value) {
 
 /// Waits until a pod's connections to an address get no answer at all.
 fn is_dropped(lab: &Lab, pod: &str, address: &str) {
-    until(&format!("{pod} does not reach {address}"), SOON, || {
+    until(&format!("{pod} does not reach {address}"), STEP_TIMEOUT, || {
         match lab.run_in(pod, &format!("curl -sS -m 1 http://{address}/")) {
             Err(error) if error.contains("(28)") => Ok(()), // curl's number for a time-out
             other => Err(format!("{other:?}")),
@@ -248,7 +248,7 @@ fn a_service_without_endpoints_refuses(lab: &Lab) {
     lab.kubectl(1, "label pods -l app=web app-").unwrap();
     for address in cluster_ips(lab) {
         for from in ["pod-1", "host"] {
-            until("nobody answers", SOON, || {
+            until("nobody answers", STEP_TIMEOUT, || {
                 match lab.ask_from(from, &http(&address)) {
                     Err(error) if error.contains("Couldn't connect") => Ok(()),
                     other => Err(format!("{other:?}")),

@@ -21,7 +21,7 @@ use kagero::cli::client::{Client, Patch};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use serde_json::json;
 
-use crate::dev::{FORMED_WITHIN, ask, until};
+use crate::dev::{FORMATION_TIMEOUT, block_on, until};
 use crate::network_lab::{IMAGE, Lab, ROUTER, Setup};
 use crate::{NODES, PODS, all_answer, cluster_on, http, service};
 
@@ -40,7 +40,7 @@ fn enter(lab: &Lab, machine: &str) {
 fn change(api: &Client, number: u32) -> &'static str {
     let pod = PODS[number as usize % 2];
     let patch = json!({"spec": {"selector": {"name": pod}}});
-    ask(api.patch(&format!("{SERVICES}/measured"), Patch::Merge, &patch)).unwrap();
+    block_on(api.patch(&format!("{SERVICES}/measured"), Patch::Merge, &patch)).unwrap();
     pod
 }
 
@@ -55,7 +55,7 @@ fn until_answered(lab: &Lab, machine: usize, address: &str, pod: &str) {
         server.read_to_string(&mut page).map(|_| page)
     };
     while !page().is_ok_and(|page| page.contains(pod)) {
-        assert!(begun.elapsed() < FORMED_WITHIN, "{pod} never answers");
+        assert!(begun.elapsed() < FORMATION_TIMEOUT, "{pod} never answers");
         thread::sleep(Duration::from_millis(1));
     }
 }
@@ -102,7 +102,7 @@ fn work_of_a_change(lab: &Lab, api: &Client) {
     let busy = processor_times(lab);
     thread::sleep(begun.elapsed());
     let idle = processor_times(lab);
-    let leader = &ask(api.get("/kagero/v1/status")).unwrap()["leader"];
+    let leader = &block_on(api.get("/kagero/v1/status")).unwrap()["leader"];
     for index in 0..NODES {
         let work = (busy[index] + busy[index]).saturating_sub(before[index] + idle[index]);
         println!(
@@ -123,9 +123,9 @@ fn add_services(lab: &Lab, api: &Client, numbers: std::ops::RangeInclusive<usize
             .await
             .unwrap();
     };
-    ask(futures::stream::iter(numbers).for_each_concurrent(4, create));
+    block_on(futures::stream::iter(numbers).for_each_concurrent(4, create));
     for pod in PODS {
-        until("the last one answers", FORMED_WITHIN, || {
+        until("the last one answers", FORMATION_TIMEOUT, || {
             lab.ask_from(pod, &last)
         });
     }
@@ -136,7 +136,7 @@ fn memory_with_pods(lab: &Lab, api: &Client) {
     let spec = json!({"nodeName": "n2", "enableServiceLinks": false, "containers": [sleeps]});
     let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"generateName": "idle-"}, "spec": spec});
     for _ in 0..99 {
-        ask(api.post("/api/v1/namespaces/default/pods", &pod)).unwrap();
+        block_on(api.post("/api/v1/namespaces/default/pods", &pod)).unwrap();
     }
     lab.kubectl(1, "wait pods --all --for condition=Ready --timeout 90s")
         .unwrap();

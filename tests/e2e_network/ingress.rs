@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use serde_json::json;
 
-use crate::dev::{FORMED_WITHIN, SOON, until};
+use crate::dev::{FORMATION_TIMEOUT, STEP_TIMEOUT, until};
 use crate::network_lab::{Lab, ROUTER};
 use crate::pebble::Pebble;
 use crate::{NODES, all_answer};
@@ -55,7 +55,7 @@ pub fn check(lab: &Lab, pebble: &Pebble) {
                 pebble.issuer(),
                 family.at(node, 443)
             );
-            let page = until("the certificate is trusted", FORMED_WITHIN, || {
+            let page = until("the certificate is trusted", FORMATION_TIMEOUT, || {
                 lab.try_on(ROUTER, &format!("{curl}/two/x"))
             });
             assert_eq!(page, "pod-2\n2 200");
@@ -67,7 +67,7 @@ pub fn check(lab: &Lab, pebble: &Pebble) {
             family.on_wire(3, 2)
         );
         assert_eq!(
-            until("the WebSocket opens", SOON, || lab.try_on(ROUTER, &script)),
+            until("the WebSocket opens", STEP_TIMEOUT, || lab.try_on(ROUTER, &script)),
             "hello\n"
         );
     }

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::dev::{SOON, until};
+use crate::dev::{STEP_TIMEOUT, until};
 use crate::in_one_cluster;
 use crate::network_lab::{IMAGE, Lab, Setup};
 use crate::workloads::{
@@ -95,7 +95,7 @@ fn ephemeral_container_start_and_ephemeral_container_second(lab: &Lab) {
             json!({"name": name, "image": IMAGE, "imagePullPolicy": "Never", "command": command});
         let patch = json!({"spec": {"ephemeralContainers": [container]}});
         change(lab, "PATCH", "pod-2/ephemeralcontainers", &patch);
-        until(&format!("the {name} one runs"), SOON, || {
+        until(&format!("the {name} one runs"), STEP_TIMEOUT, || {
             let printed = lab.kubectl(1, &format!("logs pod-2 -c {name}"))?;
             (printed == format!("hello from {name}\n"))
                 .then_some(())
@@ -116,7 +116,7 @@ const LIMITS: &str = "cd /sys/fs/cgroup; cat memory/memory.limit_in_bytes cpu/cp
 /// Waits until a container's status and cgroup have these limits: millicores, and MiB.
 fn await_limits(lab: &Lab, pod: &str, container: &str, cpu: u64, memory: u64) {
     let expected = format!("{}\n{}\n", memory << 20, cpu * 100);
-    until(&format!("{container} is resized"), SOON, || {
+    until(&format!("{container} is resized"), STEP_TIMEOUT, || {
         let all = lab.get(1, &format!("pod {pod}"))?["status"]["containerStatuses"].clone();
         let mut all = all.as_array().unwrap().iter();
         let status = all.find(|status| status["name"] == container).unwrap();
@@ -180,7 +180,7 @@ fn resize_by_update_and_resize_equivalent(lab: &Lab) {
         .unwrap()
         .remove("annotations");
     change(lab, "PUT", "one/resize", &pod);
-    until("the status shows it", SOON, || {
+    until("the status shows it", STEP_TIMEOUT, || {
         let pod = lab.get(1, "pod one")?;
         let status = &pod["status"]["containerStatuses"][0]["resources"];
         (*status == resources("1m"))
@@ -195,7 +195,7 @@ fn resize_by_update_and_resize_equivalent(lab: &Lab) {
 /// Like [`await_limits`], for the limits of the whole pod. The nodes share this machine's cgroups.
 fn await_limits_of_pod(lab: &Lab, pod: &str, resources: &Value, cpu: u64, memory: u64) {
     let expected = format!("{}\n{}\n", memory << 20, cpu * 100);
-    until(&format!("{pod} is resized"), SOON, || {
+    until(&format!("{pod} is resized"), STEP_TIMEOUT, || {
         let found = lab.get(1, &format!("pod {pod}"))?;
         let status = &found["status"];
         if status["resources"] != *resources

@@ -5,9 +5,9 @@ use std::net::SocketAddr;
 
 use serde_json::{Value, json};
 
-use crate::dev::{SOON, until};
+use crate::dev::{STEP_TIMEOUT, until};
 use crate::network_lab::{Family, IMAGE, Lab, ROUTER};
-use crate::{PODS, addresses, all_answer, answering, http, ips, only_answer, service};
+use crate::{PODS, addresses, all_answer, responding_pods, http, ips, await_only_responders, service};
 
 pub fn check(lab: &Lab) {
     large_answers_cross_machines(lab);
@@ -51,7 +51,7 @@ fn local_traffic_from_outside_keeps_the_clients_address(lab: &Lab) {
         .iter()
         .map(|family| family.on_wire(3, 2).to_string())
         .collect();
-    let spec = until("only the pod's node is listed", SOON, || {
+    let spec = until("only the pod's node is listed", STEP_TIMEOUT, || {
         let local = lab.get(1, "service local")?;
         let listed = ips(&local["status"]["loadBalancer"]["ingress"]);
         (listed == third)
@@ -68,7 +68,7 @@ fn local_traffic_from_outside_keeps_the_clients_address(lab: &Lab) {
     };
     for family in families {
         for port in [8090, node_port] {
-            let seen = until("the pod answers", SOON, || curl("", family.at(3, port)));
+            let seen = until("the pod answers", STEP_TIMEOUT, || curl("", family.at(3, port)));
             assert!(
                 seen.trim().ends_with(&family.on_wire(3, 1).to_string()),
                 "{seen}"
@@ -77,7 +77,7 @@ fn local_traffic_from_outside_keeps_the_clients_address(lab: &Lab) {
         for (node, code) in [(3, "200"), (1, "503")] {
             let options = "-o /dev/null -w '%{http_code}'";
             assert_eq!(
-                until("the check answers", SOON, || curl(
+                until("the check answers", STEP_TIMEOUT, || curl(
                     options,
                     family.at(node, health)
                 )),
@@ -92,7 +92,7 @@ fn local_traffic_from_pods_stays_on_their_machine(lab: &Lab) {
     let spec = json!({"internalTrafficPolicy": "Local", "selector": {"app": "web"}});
     for address in create(lab, "near", &spec) {
         for pod in PODS {
-            only_answer(lab, pod, &address, &[pod]);
+            await_only_responders(lab, pod, &address, &[pod]);
         }
     }
 }
@@ -124,7 +124,7 @@ fn external_addresses_and_names_lead_to_pods(lab: &Lab) {
 fn a_client_sticks_to_one_pod(lab: &Lab) {
     let spec = json!({"sessionAffinity": "ClientIP", "selector": {"app": "web"}});
     for address in create(lab, "sticky", &spec) {
-        assert_eq!(answering(lab, "pod-3", &address).len(), 1);
+        assert_eq!(responding_pods(lab, "pod-3", &address).len(), 1);
     }
 }
 
@@ -147,7 +147,7 @@ fn slices_made_by_hand_are_served(lab: &Lab) {
         .map(slice);
     lab.apply(&slices.collect::<Vec<_>>());
     for address in create(lab, "by-hand", &json!({})) {
-        only_answer(lab, "pod-3", &address, &["pod-2"]);
+        await_only_responders(lab, "pod-3", &address, &["pod-2"]);
     }
 }
 
@@ -179,11 +179,11 @@ fn pods_that_are_not_ready_or_terminate_serve_only_if_they_must(lab: &Lab) {
     };
     let (usual, published) = (last("usual", false), last("published", true));
     for (usual, published) in usual.iter().zip(&published) {
-        only_answer(lab, "pod-3", usual, &["leaving"]);
-        only_answer(lab, "pod-3", published, &["leaving", "unready"]);
+        await_only_responders(lab, "pod-3", usual, &["leaving"]);
+        await_only_responders(lab, "pod-3", published, &["leaving", "unready"]);
     }
     start("ready", json!({}));
     for address in usual {
-        only_answer(lab, "pod-3", &address, &["ready"]);
+        await_only_responders(lab, "pod-3", &address, &["ready"]);
     }
 }

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::dev::{SOON, items, until};
+use crate::dev::{STEP_TIMEOUT, items, until};
 use crate::network_lab::{IMAGE, Lab};
 
 /// The three components of a guest book: `primary` stores entries, `replica` copies them, and `front` writes to
@@ -39,7 +39,7 @@ fn template(app: &str, more: &Value) -> Value {
 
 /// Waits until `count` replicas run, and each answers with its own name through the API.
 fn each_serves(lab: &Lab, app: &str, count: usize) {
-    until(&format!("{count} replicas serve"), SOON, || {
+    until(&format!("{count} replicas serve"), STEP_TIMEOUT, || {
         let pods = lab.get(1, &format!("pods -l app={app}"))?;
         let names = items(&pods)
             .iter()
@@ -95,12 +95,12 @@ pub fn kubectl_guestbook(lab: &Lab) {
     let parts = [("front", 3), ("primary", 1), ("replica", 2)];
     lab.apply(&parts.into_iter().flat_map(part).collect::<Vec<_>>());
     let is_read = |text: &str| {
-        until("the entry reads back", SOON, || {
+        until("the entry reads back", STEP_TIMEOUT, || {
             let printed = lab.ask_from("pod-1", "front")?;
             printed.contains(text).then_some(()).ok_or(printed)
         });
     };
-    until("an entry is written", SOON, || {
+    until("an entry is written", STEP_TIMEOUT, || {
         let printed = lab.ask_from("pod-1", "front/first")?;
         printed.contains("first").then_some(()).ok_or(printed)
     });

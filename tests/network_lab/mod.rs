@@ -26,7 +26,7 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::dev::{KAGERO, SOON, signal, until};
+use crate::dev::{KAGERO, STEP_TIMEOUT, signal, until};
 
 /// Time between two attempts to stop a runtime's keeper process, which may still be starting.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -429,7 +429,7 @@ impl Lab {
         self.apply(&[
             json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}),
         ]);
-        until(&format!("{name} runs"), SOON, || {
+        until(&format!("{name} runs"), STEP_TIMEOUT, || {
             let status = self.get(1, &format!("pod {name}"))?["status"].clone();
             let address = status["podIP"]
                 .as_str()

@@ -16,7 +16,7 @@ use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, 
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::dev::{SOON, until};
+use crate::dev::{STEP_TIMEOUT, until};
 
 /// Pebble refuses to issue a certificate for this host.
 pub const REFUSED_HOST: &str = "refused.example.com";
@@ -82,7 +82,7 @@ impl Pebble {
         // Pebble generates a new CA at each start, and serves its certificate for tests. Wait for it: an order that is
         // sent before Pebble listens would fail, and the next attempt would come only two minutes later.
         let root = format!("https://{management}/roots/0");
-        until("Pebble answers", SOON, || {
+        until("Pebble answers", STEP_TIMEOUT, || {
             let mut curl = command("curl");
             curl.args(["-sS", "-m", "5", "--noproxy", "*", &root]);
             let output = curl

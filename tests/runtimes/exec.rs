@@ -7,7 +7,7 @@ use kagero::env::exec::{EXEC_PIECES_MAX, Exec, ExecError, ExecOutput, ExecSpec, 
 use kagero::env::runtime::ContainerRuntime;
 
 use crate::node::{Kind, Node};
-use crate::pods::{BUSYBOX, TIMEOUT, ended};
+use crate::pods::{BUSYBOX, TIMEOUT, wait_for_exit};
 use crate::{again, in_pod, start};
 
 with_each_runtime! {
@@ -148,7 +148,7 @@ async fn a_command_does_not_wait_for_its_background_processes(
 async fn a_command_needs_a_container_that_runs(runtime: &dyn ContainerRuntime, node: &Node) {
     let spec = in_pod(runtime, node, "exit 0").await;
     let id = start(runtime, &spec).await;
-    ended(runtime, &id).await;
+    wait_for_exit(runtime, &id).await;
     for id in [&id, "no.such.0"] {
         let refused = runtime.exec(id, &script("true")).await;
         assert!(

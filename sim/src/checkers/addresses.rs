@@ -36,7 +36,7 @@ impl Addresses {
             return Ok(0);
         }
         self.last = now;
-        let mut epochs = world.known().into_values();
+        let mut epochs = world.cluster_views().into_values();
         if epochs.any(|known| known.soft_state.cluster.epoch > 0) {
             return Ok(0);
         }

@@ -125,7 +125,7 @@ impl Checks {
         let mut looked: Result<(), Broken> = Ok(());
         self.steps += 1;
         let check_memory = self.steps.is_multiple_of(STEPS_PER_MEMORY_CHECK);
-        world.for_each_known(|node, known, process| {
+        world.for_each_cluster_view(|node, known, process| {
             if looked.is_ok() {
                 looked = self.check_node(world, node, known, process, check_memory);
             }
@@ -153,7 +153,7 @@ impl Checks {
         if stops.is_empty() && !compare {
             return Ok(());
         }
-        let known = world.known();
+        let known = world.cluster_views();
         for (machine, stop) in stops {
             // A unique pod is stopped when its lease ends, even if it is healthy. A pod that the leader no longer wants
             // was stopped for a different reason.
@@ -187,7 +187,7 @@ impl Checks {
         self.leaders.observe(known)?;
         self.ends.observe(known);
         self.revisions.observe(node, known)?;
-        let (epoch, term, applied, revision) = process.figures.reached();
+        let (epoch, term, applied, revision) = process.metrics.reached();
         let mut applied_history = world.applied_history();
         applied_history.reach(Reach {
             epoch,
@@ -201,7 +201,7 @@ impl Checks {
             world.count(step, 1);
         }
         if check_memory {
-            let held = process.figures.held_bytes();
+            let held = process.metrics.held_bytes();
             bounded::check(node, held, &Bounds::of(world.plan(), known))?;
         }
         Ok(())
@@ -209,7 +209,7 @@ impl Checks {
 
     /// Checks processes that ended themselves.
     fn check_exits(&mut self, world: &World, check_memory: bool) -> Result<(), Broken> {
-        let ends = world.take_ends();
+        let ends = world.take_self_exits();
         if ends.is_empty() && !check_memory {
             return Ok(());
         }

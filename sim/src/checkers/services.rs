@@ -60,7 +60,7 @@ impl Services {
         if !self.steps.is_multiple_of(STEPS) {
             return Ok(0);
         }
-        let known = world.known();
+        let known = world.cluster_views();
         let leader = known.values().filter(|known| known.soft_state.leads);
         let Some(leader) = leader.max_by_key(|known| known.soft_state.term) else {
             self.wrong.clear();
@@ -80,7 +80,7 @@ impl Services {
             let machine = world.machine(node);
             let state = &known.soft_state;
             // A node that cannot answer still receives heartbeats, but the leader sends it no entries.
-            let is_out = machine.pause_switch().is_shut() || world.quiet_period().is_silenced(node);
+            let is_out = machine.pause_switch().is_paused() || world.quiet_period().is_silenced(node);
             if state.leader.is_none() || state.term != term || is_out {
                 continue;
             }

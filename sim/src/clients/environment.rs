@@ -72,7 +72,7 @@ impl Environment for World {
     }
 
     fn chance(&self, range: RangeInclusive<u64>) -> u64 {
-        self.chance(range)
+        self.random_range(range)
     }
 
     fn writing(&self) -> bool {
@@ -112,7 +112,7 @@ impl Environment for World {
     }
 
     async fn sleep_random(&self, millis: RangeInclusive<u64>) {
-        let pause = Duration::from_millis(self.chance(millis));
+        let pause = Duration::from_millis(self.random_range(millis));
         tokio::time::sleep(pause * self.plan().client_pause).await;
     }
 }

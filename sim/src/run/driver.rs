@@ -61,7 +61,7 @@ where
     loop {
         world.set_elapsed(sim.elapsed());
         breaker.do_all(&mut sim, world);
-        let waiting = |error| format!("{error}; waiting for {}", world.waiting());
+        let waiting = |error| format!("{error}; waiting for {}", world.waiting_for());
         let done = sim.step().map_err(waiting)?;
         checks.observe(world)?;
         world.measure();
@@ -130,8 +130,8 @@ async fn host(world: World, name: String, entropy: Entropy) -> turmoil::Result {
         worker.stay(node.replicas.clone());
     }
     let process = Process {
-        known: node.known.clone(),
-        figures: node.figures,
+        cluster_view: node.known.clone(),
+        metrics: node.figures,
         id: node.id,
     };
     world.set_process(&name, Some(process));
@@ -174,7 +174,7 @@ async fn secure(
 
 /// The pods that the leader has placed on other nodes than this one.
 fn pods_of_others(world: &World, node: &str) -> Vec<Value> {
-    let known = world.known();
+    let known = world.cluster_views();
     let leaders = known.values().filter(|known| known.soft_state.leads);
     let pods = leaders.flat_map(|known| known.view.range("pods/"));
     let pods = pods.filter_map(|(_, record)| serde_json::from_slice::<Value>(&record.value).ok());
@@ -266,7 +266,7 @@ impl Breaker {
     fn apply(&mut self, sim: &mut turmoil::Sim<'_>, world: &World, fault: &DriverAction) {
         let now = sim.elapsed();
         world.note_at(now, &format!("fault {fault:?}"));
-        if let Some(name) = fault.fault() {
+        if let Some(name) = fault.counter_name() {
             if world.quiet_period().since().is_none() {
                 world.count_from_now();
             }
@@ -280,7 +280,7 @@ impl Breaker {
                 links.lost.insert(name.clone());
                 links.sync(sim, world);
                 sim.crash(name.as_str());
-                world.cloud().take_away(name);
+                world.cloud().mark_stopped(name);
                 world.machine(name).lose();
                 world.set_process(name, None);
             }
@@ -290,7 +290,7 @@ impl Breaker {
             DriverAction::ReturnMachine(name) => {
                 links.lost.remove(name);
                 links.sync(sim, world);
-                world.cloud().give_back(name);
+                world.cloud().mark_running(name);
                 sim.bounce(name.as_str());
             }
             DriverAction::RestartProcess(name) | DriverAction::StartNext(name) => {
@@ -299,11 +299,11 @@ impl Breaker {
             }
             DriverAction::Pause(name) => {
                 world.machine(name).clock().freeze(now);
-                world.machine(name).pause_switch().shut();
+                world.machine(name).pause_switch().pause();
             }
             DriverAction::Resume(name) => {
                 world.machine(name).clock().thaw();
-                world.machine(name).pause_switch().reopen();
+                world.machine(name).pause_switch().resume();
             }
             DriverAction::Skew(name, percent, jump_ms) => {
                 world.machine(name).clock().skew(now, *percent, *jump_ms);

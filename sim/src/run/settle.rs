@@ -15,7 +15,7 @@ use crate::run::scenarios::until;
 use crate::world::World;
 
 /// An idle cluster must write nothing for this long; two controllers that keep reacting to each other would write.
-const QUIET: Duration = Duration::from_secs(3);
+const QUIET_TIME: Duration = Duration::from_secs(3);
 /// Number of standbys that a cluster keeps beside its voters (`raft::Limits`).
 const STANDBYS: usize = 2;
 
@@ -28,18 +28,18 @@ pub(crate) async fn settle(
     let plan = world.plan().clone();
     let replicas_wanted = plan.nodes.min(plan.voters + STANDBYS);
     until(world, "all nodes ready and all voters there", async || {
-        is_whole(world, replicas_wanted).await
+        check_membership(world, replicas_wanted).await
     })
     .await;
-    is_in_time(world)?;
+    check_recovery_times(world)?;
     world.stop_writing();
     for writer in writers {
         writer.await?;
     }
     until(world, "quiet and equal replicas", async || {
-        let before = one_revision(world, replicas_wanted)?;
-        tokio::time::sleep(QUIET).await;
-        (one_revision(world, replicas_wanted)? == before).then_some(())
+        let before = common_revision(world, replicas_wanted)?;
+        tokio::time::sleep(QUIET_TIME).await;
+        (common_revision(world, replicas_wanted)? == before).then_some(())
     })
     .await;
     until(world, "all watchers up to date", async || {
@@ -50,14 +50,14 @@ pub(crate) async fn settle(
     for watcher in watchers {
         watcher.await?;
     }
-    let known = world.known();
+    let known = world.cluster_views();
     replicas::check(&known)?;
-    if let Some(one) = known.values().next() {
-        let owned = orphans::check(&one.view)?;
+    if let Some(replica) = known.values().next() {
+        let owned = orphans::check(&replica.view)?;
         world.count("orphans: objects with an owner", owned);
     }
-    has_no_gap(world)?;
-    judge_initial_states(world)?;
+    check_no_history_gap(world)?;
+    check_initial_states(world)?;
     for (at, name) in world.machines().enumerate() {
         let api = world.client(name);
         let list = api
@@ -69,13 +69,13 @@ pub(crate) async fn settle(
         acknowledged::check(&world.acknowledged(), &list)
             .map_err(|lost| format!("on {name}: {lost}"))?;
     }
-    judge(world)?;
+    check_client_history(world)?;
     let count = world.acknowledged().len();
     world.note(&format!("settled; {count} acknowledged writes are there"));
     Ok(())
 }
 
-async fn is_whole(world: &World, replicas_wanted: usize) -> Option<()> {
+async fn check_membership(world: &World, replicas_wanted: usize) -> Option<()> {
     let plan = world.plan();
     for name in world.machines() {
         let api = world.client(name);
@@ -87,7 +87,7 @@ async fn is_whole(world: &World, replicas_wanted: usize) -> Option<()> {
             continue;
         }
         let roles = member_roles(&api).await?;
-        let count = |role: &str| roles.values().filter(|of| *of == role).count();
+        let count = |role: &str| roles.values().filter(|other| *other == role).count();
         let voters = count("leader") + count("voter");
         world.wait_for(&format!(
             "all voters there; so far {voters} of {}",
@@ -99,8 +99,8 @@ async fn is_whole(world: &World, replicas_wanted: usize) -> Option<()> {
 }
 
 /// The revision of all replicas, if they are at the same one.
-fn one_revision(world: &World, replicas_wanted: usize) -> Option<u64> {
-    let known = world.known();
+fn common_revision(world: &World, replicas_wanted: usize) -> Option<u64> {
+    let known = world.cluster_views();
     let mut revisions = known.values().map(|known| known.view.revision());
     let first = revisions.next()?;
     (known.len() == replicas_wanted && revisions.all(|revision| revision == first)).then_some(first)
@@ -113,12 +113,12 @@ fn have_caught_up(world: &World) -> bool {
 }
 
 /// Checks how long it took until clients were served and until the cluster was complete.
-fn is_in_time(world: &World) -> turmoil::Result {
+fn check_recovery_times(world: &World) -> turmoil::Result {
     liveness::check(world.quiet_period().since(), world.elapsed())?;
-    let (able, served) = (world.quiet_period().able(), world.quiet_period().served());
-    liveness::check_served(able, served, world.elapsed())?;
-    if let (Some(able), Some(served)) = (able, served) {
-        let took = served.saturating_sub(able);
+    let (able_at, served_at) = (world.quiet_period().able_since(), world.quiet_period().first_served_at());
+    liveness::check_served(able_at, served_at, world.elapsed())?;
+    if let (Some(able_at), Some(served_at)) = (able_at, served_at) {
+        let took = served_at.saturating_sub(able_at);
         world.count(liveness::within(took), 1);
     }
     Ok(())
@@ -126,7 +126,7 @@ fn is_in_time(world: &World) -> turmoil::Result {
 
 /// Fails if the history has a gap, because then nothing can be checked. A gap has two possible causes. Either all
 /// replicas that applied a change died before the next step, which no scenario does, or the recording missed changes.
-fn has_no_gap(world: &World) -> Result<(), String> {
+fn check_no_history_gap(world: &World) -> Result<(), String> {
     let gaps = world.applied_history().gaps();
     gaps.is_empty()
         .then_some(())
@@ -134,21 +134,21 @@ fn has_no_gap(world: &World) -> Result<(), String> {
 }
 
 /// Checks the state with which later epochs began.
-fn judge_initial_states(world: &World) -> turmoil::Result {
+fn check_initial_states(world: &World) -> turmoil::Result {
     let judged = initial_states::check(&world.applied_history(), &world.history().operations)?;
     for begun in judged {
-        let what = match begun {
+        let counter = match begun {
             Begun::Restored => "judged: a restored state",
             Begun::Recovered => "judged: a recovered state",
             Begun::RecoveredMore => "judged: a recovered state with what was not committed",
         };
-        world.count(what, 1);
+        world.count(counter, 1);
     }
     Ok(())
 }
 
 /// Checks what clients saw.
-fn judge(world: &World) -> turmoil::Result {
+fn check_client_history(world: &World) -> turmoil::Result {
     let (applied_history, history) = (world.applied_history(), world.history());
     let excused = compacted::check(
         &history.chains,
@@ -158,7 +158,7 @@ fn judge(world: &World) -> turmoil::Result {
     world.count("watch: gone with an epoch", excused.by_epoch);
     world.count("watch: gone before a snapshot", excused.by_snapshot);
     world.count("watch: gone for want of room", excused.by_bounds);
-    judge_history(&history, &applied_history, |what, times| {
-        world.count(what, times)
+    judge_history(&history, &applied_history, |counter, times| {
+        world.count(counter, times)
     })
 }

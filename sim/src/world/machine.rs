@@ -209,7 +209,7 @@ fn is_running(record: &ContainerRecord) -> bool {
 
 impl Contents {
     /// A new id.
-    pub fn id(&mut self, prefix: &str) -> String {
+    pub fn new_id(&mut self, prefix: &str) -> String {
         self.next_id += 1;
         format!("{prefix}-{}-{}", self.boot, self.next_id)
     }
@@ -268,7 +268,7 @@ impl Contents {
     }
 
     /// Ends a running container.
-    pub fn end(&mut self, id: &str, code: i32, now: Timestamp) {
+    pub fn exit_container(&mut self, id: &str, code: i32, now: Timestamp) {
         let Some(record) = self.containers.get_mut(id) else {
             return;
         };

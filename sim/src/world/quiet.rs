@@ -12,15 +12,15 @@ use crate::world::DriverAction;
 /// How long containers may still end on a machine after its last fault. If the machine was silent for 15 s, its pods
 /// were replaced on other machines; a leader then needs some seconds to reach it again and to have the old pods
 /// deleted.
-pub(crate) const AFTERMATH: Duration = Duration::from_secs(30);
+pub(crate) const GRACE_PERIOD: Duration = Duration::from_secs(30);
 
 /// Faults that are active, and when the last one began or ended.
 #[derive(Debug, Default)]
 pub(crate) struct QuietPeriod {
     since: Option<Duration>,
     /// Since when the cluster is able to serve: like `since`, but an operator's command also resets it.
-    able: Option<Duration>,
-    served: Option<Duration>,
+    able_since: Option<Duration>,
+    first_served_at: Option<Duration>,
     /// The kinds of faults that are active on each machine.
     active_faults: BTreeMap<String, BTreeSet<&'static str>>,
     /// Machines on which containers may end, with the time of their last fault.
@@ -28,7 +28,7 @@ pub(crate) struct QuietPeriod {
     /// Machines whose termination is announced, with the time of the notice.
     announced: BTreeMap<String, Duration>,
     /// Terminations that are over: when each was announced, and when the machine came back.
-    taken_back: Vec<(Duration, Duration)>,
+    returns: Vec<(Duration, Duration)>,
 }
 
 /// The machines that a fault concerns, its kind, and whether it begins (true) or ends. A restart has no duration, hence
@@ -66,14 +66,14 @@ impl QuietPeriod {
             return;
         }
         self.since = Some(now);
-        self.enable(now);
+        self.mark_able_to_serve(now);
         match fault {
             DriverAction::Announce(name, _) => {
                 self.announced.insert(name.clone(), now);
             }
             DriverAction::ReturnMachine(name) => {
                 let announced = self.announced.remove(name);
-                self.taken_back.extend(announced.map(|since| (since, now)));
+                self.returns.extend(announced.map(|since| (since, now)));
             }
             _ => {}
         }
@@ -97,27 +97,27 @@ impl QuietPeriod {
     }
 
     /// Records that nothing prevents the cluster from serving any more: a fault ended, or an operator gave a command.
-    pub(crate) fn enable(&mut self, now: Duration) {
-        (self.able, self.served) = (Some(now), None);
+    pub(crate) fn mark_able_to_serve(&mut self, now: Duration) {
+        (self.able_since, self.first_served_at) = (Some(now), None);
     }
 
     /// When the last obstacle to serving went away; `None` if there was none.
-    pub(crate) fn able(&self) -> Option<Duration> {
-        self.able
+    pub(crate) fn able_since(&self) -> Option<Duration> {
+        self.able_since
     }
 
     /// Records that a client's write was acknowledged.
     pub(crate) fn on_served(&mut self, now: Duration) {
-        self.served.get_or_insert(now);
+        self.first_served_at.get_or_insert(now);
     }
 
-    /// When the first write was acknowledged after the time that [`Self::able`] returns.
-    pub(crate) fn served(&self) -> Option<Duration> {
-        self.served
+    /// When the first write was acknowledged after the time that [`Self::able_since`] returns.
+    pub(crate) fn first_served_at(&self) -> Option<Duration> {
+        self.first_served_at
     }
 
     /// Allows containers on this machine to end, because of a fault that is about to begin.
-    pub(crate) fn disturb(&mut self, now: Duration, machine: &str) {
+    pub(crate) fn allow_stops(&mut self, now: Duration, machine: &str) {
         self.disturbed.insert(machine.to_owned(), now);
     }
 
@@ -132,16 +132,16 @@ impl QuietPeriod {
         let active_faults = self
             .active_faults
             .get(machine)
-            .is_some_and(|of| !of.is_empty());
+            .is_some_and(|faults| !faults.is_empty());
         let disturbed = self.disturbed.get(machine);
-        disturbed.is_some_and(|last| active_faults || now <= *last + AFTERMATH)
+        disturbed.is_some_and(|last| active_faults || now <= *last + GRACE_PERIOD)
     }
 
     /// Whether a container that was started at `started` may be surplus, on any machine. That is the case if it may
     /// have replaced a pod of a machine with a termination notice, and that machine is back, so its pods count again.
-    pub(crate) fn may_be_too_many(&self, now: Duration, started: Duration) -> bool {
-        let mut taken_back = self.taken_back.iter();
-        taken_back.any(|(since, back)| *since <= started && now <= *back + AFTERMATH)
+    pub(crate) fn may_be_surplus(&self, now: Duration, started: Duration) -> bool {
+        let mut returns = self.returns.iter();
+        returns.any(|(since, back)| *since <= started && now <= *back + GRACE_PERIOD)
     }
 }
 
@@ -163,24 +163,24 @@ mod tests {
         quiet_period.on_fault(at(10), &DriverAction::Announce(name(), at(30)));
         quiet_period.on_fault(at(12), &DriverAction::LoseMachine(name()));
         assert!(
-            !quiet_period.may_be_too_many(at(13), at(11)),
-            "it is not back"
+            !quiet_period.may_be_surplus(at(13), at(11)),
+            "the machine has not returned yet"
         );
         quiet_period.on_fault(at(14), &DriverAction::ReturnMachine(name()));
-        assert!(quiet_period.may_be_too_many(at(15), at(11)));
-        assert!(!quiet_period.may_be_too_many(at(15), at(9)), "from before");
+        assert!(quiet_period.may_be_surplus(at(15), at(11)));
+        assert!(!quiet_period.may_be_surplus(at(15), at(9)), "started before the notice");
         assert!(
-            quiet_period.may_be_too_many(at(16), at(15)),
-            "placed before"
+            quiet_period.may_be_surplus(at(16), at(15)),
+            "may have been scheduled before the return"
         );
         assert!(
-            !quiet_period.may_be_too_many(at(45), at(11)),
-            "that is long over"
+            !quiet_period.may_be_surplus(at(45), at(11)),
+            "the grace period is over"
         );
         quiet_period.on_fault(at(50), &DriverAction::LoseMachine(name()));
         quiet_period.on_fault(at(52), &DriverAction::ReturnMachine(name()));
         assert!(
-            !quiet_period.may_be_too_many(at(53), at(51)),
+            !quiet_period.may_be_surplus(at(53), at(51)),
             "nothing was announced"
         );
     }
@@ -189,14 +189,14 @@ mod tests {
     fn containers_may_end_during_a_fault_and_some_time_after() {
         let mut quiet_period = QuietPeriod::default();
         quiet_period.on_fault(at(1), &DriverAction::Slow(name(), 100));
-        assert!(!quiet_period.may_stop(at(2), "n1"), "nobody said so");
-        quiet_period.disturb(at(5), "n1");
+        assert!(!quiet_period.may_stop(at(2), "n1"), "stops were not allowed");
+        quiet_period.allow_stops(at(5), "n1");
         quiet_period.on_fault(at(5), &DriverAction::CutOff(name()));
         quiet_period.on_fault(at(80), &DriverAction::Slow(name(), 0));
-        assert!(quiet_period.may_stop(at(200), "n1"), "it is cut off");
+        assert!(quiet_period.may_stop(at(200), "n1"), "n1 is still cut off");
         quiet_period.on_fault(at(200), &DriverAction::Heal(name()));
         assert!(quiet_period.may_stop(at(230), "n1"));
-        assert!(!quiet_period.may_stop(at(231), "n1"), "that is long over");
+        assert!(!quiet_period.may_stop(at(231), "n1"), "the grace period is over");
         quiet_period.on_fault(at(300), &DriverAction::CutOff(name()));
         assert!(!quiet_period.may_stop(at(331), "n2"));
     }
@@ -209,20 +209,20 @@ mod tests {
         quiet_period.on_served(at(3));
         quiet_period.on_fault(at(9), &DriverAction::StartNext(name()));
         assert_eq!(
-            (quiet_period.since(), quiet_period.served()),
+            (quiet_period.since(), quiet_period.first_served_at()),
             (Some(at(1)), Some(at(2)))
         );
         quiet_period.on_fault(at(10), &DriverAction::RestartProcess(name()));
         assert_eq!(
-            (quiet_period.since(), quiet_period.served()),
+            (quiet_period.since(), quiet_period.first_served_at()),
             (Some(at(10)), None)
         );
         quiet_period.on_served(at(11));
-        quiet_period.enable(at(20));
+        quiet_period.mark_able_to_serve(at(20));
         assert_eq!(
-            (quiet_period.able(), quiet_period.served()),
+            (quiet_period.able_since(), quiet_period.first_served_at()),
             (Some(at(20)), None)
         );
-        assert_eq!(quiet_period.since(), Some(at(10)), "a word is no fault");
+        assert_eq!(quiet_period.since(), Some(at(10)), "a command is not a fault");
     }
 }

@@ -1,4 +1,4 @@
-//! [`Api`]: the API's application over a small cluster without consensus, which has the same state forevery input.
+//! [`Api`]: the API's application over a small cluster without consensus, which has the same state for every input.
 
 use std::cell::OnceCell;
 use std::mem::ManuallyDrop;

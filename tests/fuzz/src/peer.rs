@@ -159,7 +159,7 @@ fn assert_round_trip(store: &Store) {
     assert_eq!(again.snapshot().encode(), snapshot);
 }
 
-/// An object store with a single object, which it returns forevery name.
+/// An object store with a single object, which it returns for every name.
 struct Single {
     name: String,
     content: Bytes,

@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use super::everything_lost::newest;
-use super::steps::formed;
+use super::steps::wait_for_cluster;
 use super::until;
 use crate::world::{DriverAction, Plan, World};
 
@@ -43,37 +43,37 @@ pub(super) fn plan(seed: u64) -> Plan {
 }
 
 pub(super) async fn play(world: World) -> turmoil::Result {
-    formed(&world).await;
+    wait_for_cluster(&world).await;
     until(&world, "all replicas", async || {
-        (world.known().len() == MACHINES).then_some(())
+        (world.cluster_views().len() == MACHINES).then_some(())
     })
     .await;
     until(&world, "a snapshot", async || newest(&world)).await;
     world.allow_container_ends(SEED);
     world.inflict(DriverAction::CutOff(SEED.to_owned()));
     world.inflict(DriverAction::RestartProcess(SEED.to_owned()));
-    world.bucket().slow(SLOW);
+    world.bucket().add_latency(SLOW);
     world.wait_for("a claim");
     while world.bucket().content(CLAIM).is_none() {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    let dies = world.chance(0..=1) == 1;
+    let dies = world.random_range(0..=1) == 1;
     if dies {
         world.inflict(DriverAction::RestartProcess(SEED.to_owned()));
     } else {
-        world.bucket().slow(SLOWER);
+        world.bucket().add_latency(SLOWER);
     }
     world.inflict(DriverAction::Heal(SEED.to_owned()));
-    let known = world.known();
+    let known = world.cluster_views();
     let revisions = known.values().map(|known| known.view.revision());
     let claimed_at = revisions.max().unwrap_or_default();
     until(&world, "the seed in the cluster that lives", async || {
-        let known = world.known();
+        let known = world.cluster_views();
         let soft_state = &known.get(SEED)?.soft_state;
         (soft_state.cluster.epoch == 0).then_some(())
     })
     .await;
-    world.bucket().slow(Duration::ZERO);
+    world.bucket().add_latency(Duration::ZERO);
     until(&world, "a void claim", async || {
         world.bucket().content(VOID)
     })

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use super::steps::{all_running, deploy, formed, leader, lose, nodes_in_role};
+use super::steps::{all_running, deploy, wait_for_cluster, leader, lose, nodes_in_role};
 use super::until;
 use crate::world::{DriverAction, Plan, World};
 
@@ -30,7 +30,7 @@ pub(super) fn plan(seed: u64) -> Plan {
 }
 
 pub(super) async fn play(world: World) -> turmoil::Result {
-    let api = world.client(&formed(&world).await);
+    let api = world.client(&wait_for_cluster(&world).await);
     deploy(&world, &api, PODS).await?;
     a_voter_is_replaced(&world).await?;
     the_majority_is_recovered(&world).await?;
@@ -57,7 +57,7 @@ async fn a_voter_is_replaced(world: &World) -> turmoil::Result {
     })
     .await;
     let others: Vec<_> = before.iter().filter(|name| **name != leader_then).collect();
-    let lost = others[usize::from(world.chance(0..=1) == 1)].clone();
+    let lost = others[usize::from(world.random_range(0..=1) == 1)].clone();
     let since = world.elapsed();
     world.inflict(DriverAction::LoseMachine(lost.clone()));
     until(world, "another in the lost voter's place", async || {
@@ -74,7 +74,7 @@ async fn a_voter_is_replaced(world: &World) -> turmoil::Result {
     world.inflict(DriverAction::ReturnMachine(lost));
     // A recovery counts only members, so all five machines must be members again with their current processes.
     until(world, "five members that live", async || {
-        let known = world.known();
+        let known = world.cluster_views();
         let configuration = &known.get(&leader_then)?.soft_state.configuration;
         let member = |name: &str| {
             let known = known.get(name);
@@ -89,11 +89,11 @@ async fn a_voter_is_replaced(world: &World) -> turmoil::Result {
 async fn the_majority_is_recovered(world: &World) -> turmoil::Result {
     let survivor = until(world, "a leader", async || leader(world)).await;
     let others = world.others(&survivor);
-    let lives = world.chance(0..=1) == 1;
+    let lives = world.random_range(0..=1) == 1;
     lose(world, &others, lives);
     if lives {
         world.sleep_random(CUT_OFF_MS.0..=CUT_OFF_MS.1).await;
-        let known = world.known();
+        let known = world.cluster_views();
         if known
             .values()
             .any(|known| known.soft_state.cluster.epoch > 0)
@@ -105,7 +105,7 @@ async fn the_majority_is_recovered(world: &World) -> turmoil::Result {
     }
     world.measure_recovery();
     let begun = until(world, "the survivor leads a new epoch", async || {
-        let known = world.known();
+        let known = world.cluster_views();
         let soft_state = &known.get(&survivor)?.soft_state;
         // The epoch is higher than 1 if the object store failed during an earlier attempt, which used up its epoch.
         let begun = soft_state.cluster.epoch;
@@ -117,7 +117,7 @@ async fn the_majority_is_recovered(world: &World) -> turmoil::Result {
         world.inflict(DriverAction::ReturnMachine(name));
     }
     until(world, "everybody in the new epoch", async || {
-        let known = world.known();
+        let known = world.cluster_views();
         let mut machines = world.machines();
         machines
             .all(|name| {

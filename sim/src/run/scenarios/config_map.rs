@@ -5,7 +5,7 @@ use kagero::agent::{File, VolumeContent};
 use kagero::cli::client::{Client, Patch};
 use serde_json::{Value, json};
 
-use super::steps::{PODS, formed, is_running, leader};
+use super::steps::{PODS, wait_for_cluster, is_running, leader};
 use super::until;
 use crate::clients::CONFIG_MAPS;
 use crate::world::{DriverAction, World};
@@ -16,10 +16,10 @@ const AFTER_MS: (u64, u64) = (0, 300);
 const AWAY_MS: (u64, u64) = (100, 20_000);
 
 pub(super) async fn play(world: World) -> turmoil::Result {
-    let leader_then = formed(&world).await;
+    let leader_then = wait_for_cluster(&world).await;
     let api = world.client(&leader_then);
     let followers = world.others(&leader_then);
-    let on = &followers[usize::from(world.chance(0..=1) == 1)];
+    let on = &followers[usize::from(world.random_range(0..=1) == 1)];
     create(&api, on).await?;
     until(
         &world,

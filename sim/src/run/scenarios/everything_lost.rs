@@ -13,7 +13,7 @@ use kagero::actors::leader::manifests::Manifest;
 use kagero::store::Revision;
 use serde_json::{Value, json};
 
-use super::steps::{all_running, deploy, formed, items, leader};
+use super::steps::{all_running, deploy, wait_for_cluster, items, leader};
 use super::until;
 use crate::clients::CONFIG_MAPS;
 use crate::world::edges::START_SECONDS;
@@ -61,14 +61,14 @@ pub(super) fn plan(seed: u64) -> Plan {
 }
 
 pub(super) async fn play(world: World) -> turmoil::Result {
-    let first = formed(&world).await;
+    let first = wait_for_cluster(&world).await;
     deploy(&world, &world.client(&first), PODS).await?;
-    let deployed = world.known()[&first].view.revision();
+    let deployed = world.cluster_views()[&first].view.revision();
     until(&world, "the running pods are kept", async || {
         (newest(&world)?.1.revision >= deployed).then_some(())
     })
     .await;
-    let damages_snapshot = world.chance(0..=2) == 0;
+    let damages_snapshot = world.random_range(0..=2) == 0;
     if damages_snapshot {
         // Wait for a second snapshot that contains the pods, because the newest one will be damaged.
         let (_, older) = newest(&world).expect("it was just seen");
@@ -80,7 +80,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     world.sleep_random(0..=15_000).await;
     let containers = world.running_containers();
     let lost_at = world.elapsed();
-    let with_machines = world.chance(0..=1) == 1;
+    let with_machines = world.random_range(0..=1) == 1;
     world.measure_disaster();
     lose(&world, with_machines);
     // Wait until all processes are dead; no cluster can form so soon.
@@ -161,7 +161,7 @@ async fn bring_back(world: &World, with_machines: bool) -> Duration {
         world.sleep_random(1_000..=20_000).await;
         let mut machines: Vec<String> = world.machines().map(str::to_owned).collect();
         while !machines.is_empty() {
-            let at = world.chance(0..=machines.len() as u64 - 1);
+            let at = world.random_range(0..=machines.len() as u64 - 1);
             let at = usize::try_from(at).expect("a handful of machines");
             world.inflict(DriverAction::ReturnMachine(machines.swap_remove(at)));
             world.sleep_random(0..=2_000).await;
@@ -177,7 +177,7 @@ pub(super) async fn restored(world: &World) -> Value {
     let record = until(world, "the restored cluster", async || {
         let leader = leader(world)?;
         // The epoch is usually 1. It is higher if the object store saved a claim but reported an error.
-        if world.known()[&leader].soft_state.cluster.epoch == 0 {
+        if world.cluster_views()[&leader].soft_state.cluster.epoch == 0 {
             return None;
         }
         let status = world.client(&leader).get(STATUS).await.ok()?;

@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
-use super::steps::{deploy, formed, leader, living_voters};
+use super::steps::{deploy, wait_for_cluster, leader, living_voters};
 use super::until;
-use crate::world::faults::quorum::majority_without;
+use crate::world::faults::quorum::keeps_majority_without;
 use crate::world::{DriverAction, Plan, World};
 
 const MACHINES: usize = 10;
@@ -41,15 +41,15 @@ pub(super) async fn play_noticed(world: World) -> turmoil::Result {
 }
 
 async fn evict(world: World, announced: bool) -> turmoil::Result {
-    let first = formed(&world).await;
+    let first = wait_for_cluster(&world).await;
     deploy(&world, &world.client(&first), PODS).await?;
     for turn in 1..=EVICTIONS {
         let next = tokio::time::Instant::now() + INTERVAL;
         let leader_then = until(&world, "a leader", async || leader(&world)).await;
         let voters = voters(&world, &leader_then)?;
-        let chosen = usize::try_from(world.chance(0..=VOTERS as u64 - 1)).expect("one of three");
+        let chosen = usize::try_from(world.random_range(0..=VOTERS as u64 - 1)).expect("one of three");
         let lost = voters[chosen].clone();
-        if !majority_without(&world, &lost) {
+        if !keeps_majority_without(&world, &lost) {
             return Err(format!("eviction {turn}, of {lost}, would take the quorum").into());
         }
         let elections = world.raft_events("pre_vote");

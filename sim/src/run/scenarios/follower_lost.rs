@@ -1,7 +1,7 @@
 //! A follower's machine vanishes without closing its connections. The leader keeps leading, the pods run on other
 //! machines, and the machine returns.
 
-use super::steps::{all_running, deploy, formed, is_running, leader, pods};
+use super::steps::{all_running, deploy, wait_for_cluster, is_running, leader, pods};
 use super::until;
 use crate::world::{DriverAction, World};
 
@@ -11,12 +11,12 @@ const PODS: usize = 6;
 const AWAY_MS: (u64, u64) = (100, 30_000);
 
 pub(super) async fn play(world: World) -> turmoil::Result {
-    let leader_then = formed(&world).await;
+    let leader_then = wait_for_cluster(&world).await;
     let api = world.client(&leader_then);
     deploy(&world, &api, PODS).await?;
-    let term = world.known()[&leader_then].soft_state.term;
+    let term = world.cluster_views()[&leader_then].soft_state.term;
     let followers = world.others(&leader_then);
-    let lost = &followers[usize::from(world.chance(0..=1) == 1)];
+    let lost = &followers[usize::from(world.random_range(0..=1) == 1)];
     let kept: Vec<Vec<String>> = followers
         .iter()
         .filter(|name| *name != lost)
@@ -32,7 +32,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     })
     .await;
     if leader(&world).as_ref() != Some(&leader_then)
-        || world.known()[&leader_then].soft_state.term != term
+        || world.cluster_views()[&leader_then].soft_state.term != term
     {
         return Err("the loss of a follower changed the leader".into());
     }

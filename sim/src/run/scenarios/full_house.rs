@@ -10,7 +10,7 @@ use kagero::cli::client::Client;
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
-use super::steps::{DEPLOYMENTS, PODS, formed, is_ready, is_running, leader, pods};
+use super::steps::{DEPLOYMENTS, PODS, wait_for_cluster, is_ready, is_running, leader, pods};
 use super::until;
 use crate::clients::random_machine;
 use crate::world::faults::draw::{Shape, draw};
@@ -62,7 +62,7 @@ pub(super) fn plan(seed: u64) -> Plan {
 }
 
 pub(super) async fn play(world: World) -> turmoil::Result {
-    let first = formed(&world).await;
+    let first = wait_for_cluster(&world).await;
     world.change_workload();
     let api = world.client(&first);
     let machines = world.plan().nodes;
@@ -144,7 +144,7 @@ async fn keep_evicting(world: World, least: usize) {
         let Some(end) = ready.len().checked_sub(1) else {
             continue;
         };
-        let chosen = usize::try_from(world.chance(0..=end as u64)).expect("a handful");
+        let chosen = usize::try_from(world.random_range(0..=end as u64)).expect("a handful");
         let name = ready[chosen]["metadata"]["name"]
             .as_str()
             .expect("a name")

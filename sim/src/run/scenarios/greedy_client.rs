@@ -10,7 +10,7 @@ use kagero::cli::client::{Client, ClientError, Lines, Patch};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::steps::{DEPLOYMENTS, all_running, deploy, formed, leader};
+use super::steps::{DEPLOYMENTS, all_running, deploy, wait_for_cluster, leader};
 use super::until;
 use crate::clients::CONFIG_MAPS;
 use crate::world::World;
@@ -48,9 +48,9 @@ pub(super) const COVERS: &[&str] = &[
 ];
 
 pub(super) async fn play(world: World) -> turmoil::Result {
-    let first = formed(&world).await;
+    let first = wait_for_cluster(&world).await;
     deploy(&world, &world.client(&first), PODS).await?;
-    let term = world.known()[&first].soft_state.term;
+    let term = world.cluster_views()[&first].soft_state.term;
     let until_then = Instant::now() + LASTS;
     for number in 0..GREEDY {
         tokio::task::spawn_local(be_greedy(world.clone(), number, until_then));
@@ -58,7 +58,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     let (mut asked, mut served) = (0_u64, 0_u64);
     while Instant::now() < until_then {
         let machines: Vec<_> = world.machines().collect();
-        let at = world.chance(0..=machines.len() as u64 - 1);
+        let at = world.random_range(0..=machines.len() as u64 - 1);
         let client = world.client(machines[usize::try_from(at)?]);
         let client = client.with_deadline(Duration::from_secs(1));
         asked += 1;
@@ -71,7 +71,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     if served * 1_000 < asked * SERVED_PER_MILLE {
         return Err(format!("of {asked} ordinary requests only {served} succeeded").into());
     }
-    if leader(&world).as_ref() != Some(&first) || world.known()[&first].soft_state.term != term {
+    if leader(&world).as_ref() != Some(&first) || world.cluster_views()[&first].soft_state.term != term {
         return Err("a client's requests changed the leader".into());
     }
     let api = world.client(&first);
@@ -106,7 +106,7 @@ async fn be_greedy(world: World, number: usize, until_then: Instant) {
     let unread = unread(&client).await;
     world.count("greedy: unread watch", unread.len() as u64);
     while Instant::now() < until_then {
-        let (counter, answer) = match world.chance(0..=8) {
+        let (counter, answer) = match world.random_range(0..=8) {
             0 => {
                 let large = object(json!({ "a": "x".repeat(LARGE_BYTES) }));
                 (
@@ -115,7 +115,7 @@ async fn be_greedy(world: World, number: usize, until_then: Instant) {
                 )
             }
             1 => {
-                let change = nested(LEVELS[usize::from(world.chance(0..=1) == 1)]);
+                let change = nested(LEVELS[usize::from(world.random_range(0..=1) == 1)]);
                 let answer = client.patch(&path, Patch::Json, &change).await;
                 ("greedy: deep patch", answer)
             }

@@ -6,7 +6,7 @@ use kagero::env::clock::Clock;
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
-use super::steps::{formed, leader, pods};
+use super::steps::{wait_for_cluster, leader, pods};
 use super::until;
 use crate::world::{DriverAction, World};
 
@@ -20,45 +20,45 @@ pub(super) const COVERS: &[&str] = &[
 const JOBS: &str = "/apis/batch/v1/namespaces/default/jobs";
 const INDEXES: usize = 9;
 /// Every third index fails on every attempt. An index has two attempts.
-const FAILING: usize = 3;
+const FAILING_EVERY: usize = 3;
 const LOSSES: usize = 3;
 /// Time from the start of the Job, or of the machine's return, to the next loss.
-const INTO_MS: (u64, u64) = (500, 8_000);
-const AWAY_MS: (u64, u64) = (2_000, 30_000);
+const LOSS_DELAY_MS: (u64, u64) = (500, 8_000);
+const DOWNTIME_MS: (u64, u64) = (2_000, 30_000);
 /// How often the simulated programs check whether they are done.
-const WORK_MS: (u64, u64) = (200, 1_500);
+const EXIT_INTERVAL_MS: (u64, u64) = (200, 1_500);
 
 pub(super) async fn play(world: World) -> turmoil::Result {
-    let first = formed(&world).await;
+    let first_leader = wait_for_cluster(&world).await;
     world.change_workload();
-    world.client(&first).post(JOBS, &job()).await?;
-    let programs: JoinHandle<()> = tokio::task::spawn_local(work(world.clone()));
+    world.client(&first_leader).post(JOBS, &job()).await?;
+    let programs: JoinHandle<()> = tokio::task::spawn_local(run_programs(world.clone()));
     for _ in 0..LOSSES {
-        world.sleep_random(INTO_MS.0..=INTO_MS.1).await;
+        world.sleep_random(LOSS_DELAY_MS.0..=LOSS_DELAY_MS.1).await;
         let machines: Vec<String> = world.machines().map(str::to_owned).collect();
-        let chosen = world.chance(0..=machines.len() as u64 - 1);
+        let chosen = world.random_range(0..=machines.len() as u64 - 1);
         let lost = machines[usize::try_from(chosen).expect("a handful")].clone();
         let running = world.machine(&lost).running_pods().len() as u64;
         world.count(COVERS[2], running);
         world.inflict(DriverAction::LoseMachine(lost.clone()));
-        world.sleep_random(AWAY_MS.0..=AWAY_MS.1).await;
+        world.sleep_random(DOWNTIME_MS.0..=DOWNTIME_MS.1).await;
         world.inflict(DriverAction::ReturnMachine(lost));
     }
     let status = until(&world, "the end of the Job", async || {
         let api = world.client(&leader(&world)?);
         let job = api.get(&format!("{JOBS}/work")).await.ok()?;
         let conditions = job["status"]["conditions"].as_array()?;
-        let mut ends = conditions.iter().filter(|one| one["type"] == "Failed");
-        ends.next().map(|_| job["status"].clone())
+        let mut failures = conditions.iter().filter(|one| one["type"] == "Failed");
+        failures.next().map(|_| job["status"].clone())
     })
     .await;
     programs.abort();
-    let failing = INDEXES / FAILING;
-    let found = ["completedIndexes", "failedIndexes", "succeeded", "failed"];
-    let found = found.map(|field| status[field].clone());
-    let wanted = json!(["1-2,4-5,7-8", "0,3,6", INDEXES - failing, 2 * failing]);
-    if json!(found) != wanted {
-        return Err(format!("the Job ended with {}, not {wanted}", json!(found)).into());
+    let failing = INDEXES / FAILING_EVERY;
+    let results = ["completedIndexes", "failedIndexes", "succeeded", "failed"];
+    let results = results.map(|field| status[field].clone());
+    let expected = json!(["1-2,4-5,7-8", "0,3,6", INDEXES - failing, 2 * failing]);
+    if json!(results) != expected {
+        return Err(format!("the Job ended with {}, not {expected}", json!(results)).into());
     }
     until(&world, "nothing left of the Job", async || {
         let api = world.client(&leader(&world)?);
@@ -73,15 +73,15 @@ pub(super) async fn play(world: World) -> turmoil::Result {
 }
 
 /// Simulates the programs in the containers: from time to time one exits, with the exit code for its index.
-async fn work(world: World) {
+async fn run_programs(world: World) {
     loop {
-        world.sleep_random(WORK_MS.0..=WORK_MS.1).await;
+        world.sleep_random(EXIT_INTERVAL_MS.0..=EXIT_INTERVAL_MS.1).await;
         let machines: Vec<String> = world.machines().map(str::to_owned).collect();
         for name in machines {
             let machine = world.machine(&name);
             let now = machine.clock().wall();
             let running = machine.running_containers();
-            let chosen = world.chance(0..=3);
+            let chosen = world.random_range(0..=3);
             let Some(id) = running.get(usize::try_from(chosen).expect("small")) else {
                 continue;
             };
@@ -91,8 +91,8 @@ async fn work(world: World) {
                     .split('-')
                     .nth(1)
                     .and_then(|text| text.parse::<usize>().ok());
-                let fails = index.is_some_and(|index| index.is_multiple_of(FAILING));
-                contents.end(id, i32::from(fails), now);
+                let should_fail = index.is_some_and(|index| index.is_multiple_of(FAILING_EVERY));
+                contents.exit_container(id, i32::from(should_fail), now);
             });
         }
     }

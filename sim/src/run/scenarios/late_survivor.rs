@@ -10,7 +10,7 @@ use std::time::Duration;
 use kagero::store::Revision;
 
 use super::everything_lost::{newest, restored};
-use super::steps::{formed, recover};
+use super::steps::{wait_for_cluster, recover};
 use super::until;
 use crate::checkers::initial_states;
 use crate::world::{DriverAction, Plan, World};
@@ -25,74 +25,74 @@ pub(super) const COVERS: &[&str] = &[
 
 const MACHINES: usize = 4;
 /// Snapshot interval: long enough that no snapshot is taken between the registration and the loss.
-const INTERVAL: Duration = Duration::from_secs(45);
-const LATE: &str = "n4";
+const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(45);
+const LATE_NODE: &str = "n4";
 /// How long the standby stays alone: long enough for seeds to form a cluster if they did not look for it.
-const WAITS_MS: (u64, u64) = (10_000, 25_000);
+const ALONE_MS: (u64, u64) = (10_000, 25_000);
 /// The first revision of epoch 1.
 const EPOCH_1_START: Revision = 1 << 40;
 
 pub(super) fn plan(seed: u64) -> Plan {
     Plan {
-        snapshot_interval: Some(INTERVAL),
+        snapshot_interval: Some(SNAPSHOT_INTERVAL),
         ..Plan::of(seed, MACHINES)
     }
 }
 
 pub(super) async fn play(world: World) -> turmoil::Result {
-    formed(&world).await;
-    let (first, _) = until(&world, "a snapshot", async || newest(&world)).await;
-    world.inflict(DriverAction::LoseMachine(LATE.to_owned()));
+    wait_for_cluster(&world).await;
+    let (first_snapshot, _) = until(&world, "a snapshot", async || newest(&world)).await;
+    world.inflict(DriverAction::LoseMachine(LATE_NODE.to_owned()));
     world.sleep_random(500..=3_000).await;
-    world.inflict(DriverAction::ReturnMachine(LATE.to_owned()));
+    world.inflict(DriverAction::ReturnMachine(LATE_NODE.to_owned()));
     until(&world, "the latecomer in the node list", async || {
-        let id = world.incarnations().get(LATE)?.to_string();
+        let id = world.incarnations().get(LATE_NODE)?.to_string();
         let node_lists = world.bucket().names("rosters/");
         let node_list = world.bucket().content(node_lists.last()?)?;
-        let holds = world.known().contains_key(LATE);
+        let has_replica = world.cluster_views().contains_key(LATE_NODE);
         let text = String::from_utf8_lossy(&node_list);
-        (holds && text.contains(&id)).then_some(())
+        (has_replica && text.contains(&id)).then_some(())
     })
     .await;
-    let late = newest(&world).map(|(name, _)| name) == Some(first);
-    for name in world.others(LATE) {
+    let is_after_snapshot = newest(&world).map(|(name, _)| name) == Some(first_snapshot);
+    for name in world.others(LATE_NODE) {
         world.inflict(DriverAction::RestartProcess(name));
     }
     world.measure_disaster();
-    world.sleep_random(WAITS_MS.0..=WAITS_MS.1).await;
+    world.sleep_random(ALONE_MS.0..=ALONE_MS.1).await;
     let claims = world.bucket().names("generations/");
     if claims.len() != 1 {
         return Err(format!("a cluster was formed without the survivor: {claims:?}").into());
     }
-    let gives_up = world.chance(0..=1) == 1;
-    if gives_up {
-        world.inflict(DriverAction::LoseMachine(LATE.to_owned()));
+    let should_give_up = world.random_range(0..=1) == 1;
+    if should_give_up {
+        world.inflict(DriverAction::LoseMachine(LATE_NODE.to_owned()));
         world.measure_recovery();
         let record = restored(&world).await;
         let revision = record["revision"].as_u64().ok_or("no revision")?;
         world.acknowledged().excuse(revision, EPOCH_1_START);
-        world.inflict(DriverAction::ReturnMachine(LATE.to_owned()));
+        world.inflict(DriverAction::ReturnMachine(LATE_NODE.to_owned()));
     } else {
-        recover_late(&world).await?;
+        recover_from_standby(&world).await?;
     }
-    if late {
-        world.count(COVERS[usize::from(gives_up)], 1);
+    if is_after_snapshot {
+        world.count(COVERS[usize::from(should_give_up)], 1);
     }
     Ok(())
 }
 
 /// The operator recovers the cluster from the standby's log. The other nodes' new processes prove that the old ones are
 /// dead.
-async fn recover_late(world: &World) -> turmoil::Result {
+async fn recover_from_standby(world: &World) -> turmoil::Result {
     // The object store sometimes fails while the epoch is claimed, so the operator tries again.
     until(world, "a recovery", async || {
-        recover(world, LATE, &[]).await.ok()
+        recover(world, LATE_NODE, &[]).await.ok()
     })
     .await;
-    let kept = until(world, "the epoch's record", async || {
+    let last_kept_revision = until(world, "the epoch's record", async || {
         initial_states::kept_up_to(&world.applied_history())
     })
     .await?;
-    world.acknowledged().excuse(kept, EPOCH_1_START);
+    world.acknowledged().excuse(last_kept_revision, EPOCH_1_START);
     Ok(())
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use super::steps::{all_running, ask_recovery, bring_back, deploy, formed, lose, recover};
+use super::steps::{all_running, request_recovery, bring_back, deploy, wait_for_cluster, lose, recover};
 use super::until;
 use crate::world::World;
 
@@ -20,31 +20,31 @@ const ALONE_MS: (u64, u64) = (0, 40_000);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) async fn play(world: World) -> turmoil::Result {
-    let survivor = formed(&world).await;
+    let survivor = wait_for_cluster(&world).await;
     let api = world.client(&survivor).with_deadline(REQUEST_TIMEOUT);
     deploy(&world, &api, PODS).await?;
     world.sleep_random(0..=5_000).await;
-    let kept = world.machine(&survivor).running_containers();
+    let containers_before = world.machine(&survivor).running_containers();
     let others = world.others(&survivor);
     // At most one of the machines declared dead may be alive. Two would form a majority of the old epoch as soon as
     // they reach each other, and the writes that they acknowledge would be lost because of the operator's false
     // declaration.
-    let lives = world.chance(0..=1) == 1;
-    lose(&world, &others, lives);
+    let is_first_alive = world.random_range(0..=1) == 1;
+    lose(&world, &others, is_first_alive);
     until(&world, "a refusal for want of proof", async || {
-        let refused = ask_recovery(&world, &survivor, json!({})).await.err()?;
-        refused.contains("not proven dead").then_some(())
+        let error = request_recovery(&world, &survivor, json!({})).await.err()?;
+        error.contains("not proven dead").then_some(())
     })
     .await;
     recover(&world, &survivor, &others).await?;
     until(&world, "the survivor leads a new epoch", async || {
-        let known = world.known();
+        let known = world.cluster_views();
         let soft_state = &known.get(&survivor)?.soft_state;
         (soft_state.leads && soft_state.cluster.epoch == 1).then_some(())
     })
     .await;
     world.sleep_random(ALONE_MS.0..=ALONE_MS.1).await;
-    bring_back(&world, &others, lives);
+    bring_back(&world, &others, is_first_alive);
     until(&world, "all pods running again", async || {
         all_running(&world, &api, PODS).await
     })
@@ -56,15 +56,15 @@ pub(super) async fn play(world: World) -> turmoil::Result {
             .then_some(())
     })
     .await;
-    let now = world.machine(&survivor).running_containers();
-    if !kept.iter().all(|container| now.contains(container)) {
+    let containers_after = world.machine(&survivor).running_containers();
+    if !containers_before.iter().all(|container| containers_after.contains(container)) {
         return Err("the recovery ended containers of the survivor".into());
     }
     Ok(())
 }
 
 fn is_in_new_epoch(world: &World, name: &str) -> bool {
-    let known = world.known();
+    let known = world.cluster_views();
     let known = known.get(name);
     known.is_some_and(|known| known.soft_state.cluster.epoch == 1)
 }

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use super::steps::{all_running, deploy, formed, leader, living_voters};
+use super::steps::{all_running, deploy, wait_for_cluster, leader, living_voters};
 use super::until;
 use crate::world::{DriverAction, Plan, World};
 
@@ -22,7 +22,7 @@ const PODS: usize = 9;
 /// Maximum number of the five voters in one zone.
 const VOTERS_IN_A_ZONE_MAX: usize = 2;
 /// Pause between two losses.
-const PAUSE_MS: (u64, u64) = (0, 10_000);
+const LOSS_DELAY_MS: (u64, u64) = (0, 10_000);
 
 pub(super) fn plan(seed: u64) -> Plan {
     Plan {
@@ -33,34 +33,34 @@ pub(super) fn plan(seed: u64) -> Plan {
 }
 
 pub(super) async fn play(world: World) -> turmoil::Result {
-    let first = formed(&world).await;
-    deploy(&world, &world.client(&first), PODS).await?;
-    spread(&world).await;
-    world.sleep_random(PAUSE_MS.0..=PAUSE_MS.1).await;
-    let chosen = world.chance(1..=ZONES as u64);
-    let chosen = Some(format!("z{chosen}"));
-    let zone: Vec<String> = world.machines().map(str::to_owned).collect();
-    let mut lost: Vec<String> = zone
+    let first_leader = wait_for_cluster(&world).await;
+    deploy(&world, &world.client(&first_leader), PODS).await?;
+    wait_for_spread_voters(&world).await;
+    world.sleep_random(LOSS_DELAY_MS.0..=LOSS_DELAY_MS.1).await;
+    let lost_zone = world.random_range(1..=ZONES as u64);
+    let lost_zone = Some(format!("z{lost_zone}"));
+    let machines: Vec<String> = world.machines().map(str::to_owned).collect();
+    let mut lost: Vec<String> = machines
         .into_iter()
-        .filter(|name| world.plan().zone(name) == chosen)
+        .filter(|name| world.plan().zone(name) == lost_zone)
         .collect();
-    vanish(&world, &lost).await;
+    lose_and_wait_for_leader(&world, &lost).await;
     // Six machines are left: five voters and one standby.
-    vote(&world, VOTERS).await;
+    wait_for_voter_count(&world, VOTERS).await;
 
-    world.sleep_random(PAUSE_MS.0..=PAUSE_MS.1).await;
+    world.sleep_random(LOSS_DELAY_MS.0..=LOSS_DELAY_MS.1).await;
     let voters = voters(&world).await;
-    let (one, other) = two_of(&world, &voters);
-    vanish(&world, &[one.clone(), other.clone()]).await;
+    let (one, other) = pick_two(&world, &voters);
+    lose_and_wait_for_leader(&world, &[one.clone(), other.clone()]).await;
     lost.extend([one, other]);
     // The four remaining machines all vote. One dead voter stays in the configuration, because removing it gains
     // nothing: with five voters or with four, the cluster survives one more loss.
-    vote(&world, MACHINES - lost.len()).await;
+    wait_for_voter_count(&world, MACHINES - lost.len()).await;
 
     for name in lost {
         world.inflict(DriverAction::ReturnMachine(name));
     }
-    spread(&world).await;
+    wait_for_spread_voters(&world).await;
     until(&world, "all pods running", async || {
         let leader = leader(&world)?;
         all_running(&world, &world.client(&leader), PODS).await
@@ -70,35 +70,35 @@ pub(super) async fn play(world: World) -> turmoil::Result {
 }
 
 /// Loses these machines at once and waits for a living leader.
-async fn vanish(world: &World, lost: &[String]) {
-    let (before, led) = (voters(world).await, leader(world));
-    let voted = lost.iter().filter(|name| before.contains(name)).count();
-    let changes = joint_changes(world);
-    world.count(COVERS[0], u64::from(voted > 1));
+async fn lose_and_wait_for_leader(world: &World, lost: &[String]) {
+    let (old_voters, old_leader) = (voters(world).await, leader(world));
+    let lost_voters = lost.iter().filter(|name| old_voters.contains(name)).count();
+    let changes_before = joint_changes(world);
+    world.count(COVERS[0], u64::from(lost_voters > 1));
     world.count(
         COVERS[1],
-        u64::from(led.is_some_and(|led| lost.contains(&led))),
+        u64::from(old_leader.is_some_and(|old_leader| lost.contains(&old_leader))),
     );
     for name in lost {
         world.allow_container_ends(name);
         world.inflict(DriverAction::LoseMachine(name.clone()));
     }
-    until(world, "their end", async || {
-        let gone = lost.iter().all(|name| !world.is_running(name));
-        gone.then_some(())
+    until(world, "the end of the lost machines", async || {
+        let are_gone = lost.iter().all(|name| !world.is_running(name));
+        are_gone.then_some(())
     })
     .await;
     until(world, "a leader that lives", async || {
         leader(world).filter(|leader| !lost.contains(leader))
     })
     .await;
-    if voted > 1 {
-        let left = world
+    if lost_voters > 1 {
+        let remaining = world
             .machines()
             .filter(|name| world.is_running(name))
             .count();
-        vote(world, left.min(VOTERS)).await;
-        world.count(COVERS[2], u64::from(joint_changes(world) == changes + 1));
+        wait_for_voter_count(world, remaining.min(VOTERS)).await;
+        world.count(COVERS[2], u64::from(joint_changes(world) == changes_before + 1));
     }
 }
 
@@ -115,7 +115,7 @@ async fn voters(world: &World) -> Vec<String> {
 }
 
 /// Waits until this many living machines vote.
-async fn vote(world: &World, wanted: usize) {
+async fn wait_for_voter_count(world: &World, wanted: usize) {
     let what = format!("{wanted} living voters");
     until(world, &what, async || {
         let (living, _) = living_voters(world, &leader(world)?)?;
@@ -125,26 +125,26 @@ async fn vote(world: &World, wanted: usize) {
 }
 
 /// Waits until all wanted voters live, and no zone has so many of them that its loss would cost the quorum.
-async fn spread(world: &World) {
+async fn wait_for_spread_voters(world: &World) {
     until(world, "voters in all zones", async || {
         let (living, voters) = living_voters(world, &leader(world)?)?;
         let mut zones: BTreeMap<_, usize> = BTreeMap::new();
         for name in &living {
             *zones.entry(world.plan().zone(name)).or_default() += 1;
         }
-        let most = zones.values().max();
-        let spread = zones.len() == ZONES && most <= Some(&VOTERS_IN_A_ZONE_MAX);
-        (spread && living.len() == VOTERS && voters == VOTERS).then_some(())
+        let zone_voters_max = zones.values().max();
+        let is_spread = zones.len() == ZONES && zone_voters_max <= Some(&VOTERS_IN_A_ZONE_MAX);
+        (is_spread && living.len() == VOTERS && voters == VOTERS).then_some(())
     })
     .await;
 }
 
 /// Two of the voters, at random.
-fn two_of(world: &World, voters: &[String]) -> (String, String) {
-    let mut left = voters.to_vec();
+fn pick_two(world: &World, voters: &[String]) -> (String, String) {
+    let mut remaining = voters.to_vec();
     let mut draw = || {
-        let at = world.chance(0..=left.len() as u64 - 1);
-        left.swap_remove(usize::try_from(at).expect("one of five"))
+        let at = world.random_range(0..=remaining.len() as u64 - 1);
+        remaining.swap_remove(usize::try_from(at).expect("one of five"))
     };
     (draw(), draw())
 }

@@ -38,7 +38,7 @@ use futures::future::LocalBoxFuture;
 use crate::world::{Plan, World};
 
 /// How often a scenario checks a condition that it waits for.
-const POLL_MS: u64 = 100;
+const POLL_INTERVAL_MS: u64 = 100;
 
 /// A named scenario.
 pub struct Scenario {
@@ -71,10 +71,10 @@ macro_rules! scenario {
 pub const COVERING_SEEDS: u64 = 20;
 
 /// Coverage counter: the clients' history was checked in a run in which the epoch changed.
-const JUDGED_OVER: &str = "judged: over a change of epochs";
+const CHECKED_ACROSS_EPOCHS: &str = "judged: over a change of epochs";
 
 /// Coverage counter: a cluster continued from a survivor's log or from a snapshot.
-const BEGUN: &str = "cluster: epoch begun";
+const EPOCH_BEGUN: &str = "cluster: epoch begun";
 
 /// All scenarios.
 pub const ALL: &[Scenario] = &[
@@ -173,7 +173,7 @@ pub const ALL: &[Scenario] = &[
         name: "majority_lost",
         about: "both followers are lost, or one is only cut off; an operator recovers the cluster; they join it",
         plan: |seed| Plan::of(seed, 3),
-        covers: &["fault: lose", "fault: cut-off", BEGUN, JUDGED_OVER],
+        covers: &["fault: lose", "fault: cut-off", EPOCH_BEGUN, CHECKED_ACROSS_EPOCHS],
         play: |world| Box::pin(majority_lost::play(world)),
     },
     Scenario {
@@ -187,8 +187,8 @@ pub const ALL: &[Scenario] = &[
             "fault: lose",
             "fault: cut-off",
             "membership: joint change",
-            BEGUN,
-            JUDGED_OVER,
+            EPOCH_BEGUN,
+            CHECKED_ACROSS_EPOCHS,
         ],
         play: |world| Box::pin(cloud_tells::play(world)),
     },
@@ -351,6 +351,6 @@ pub(crate) async fn until<T>(
             world.note(&format!("seen: {description}"));
             return found;
         }
-        tokio::time::sleep(Duration::from_millis(POLL_MS)).await;
+        tokio::time::sleep(Duration::from_millis(POLL_INTERVAL_MS)).await;
     }
 }

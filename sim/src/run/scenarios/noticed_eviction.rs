@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use super::services::serve;
-use super::steps::{all_running, deploy, formed, is_ready, items, leader, nodes_in_role, pods};
+use super::services::create_service;
+use super::steps::{all_running, deploy, wait_for_cluster, is_ready, items, leader, nodes_in_role, pods};
 use super::until;
 use crate::measure::figures::Figure;
 use crate::world::{DriverAction, World};
@@ -15,7 +15,7 @@ use crate::world::{DriverAction, World};
 /// Three voters, two standbys and a worker.
 pub(super) const MACHINES: usize = 6;
 const REPLICAS: usize = 8;
-const NOTICE: Duration = Duration::from_secs(30);
+const NOTICE_PERIOD: Duration = Duration::from_secs(30);
 /// Maximum time from the moment that the leader's process learns of the notice until another leader serves.
 const HAND_OVER_MAX: Duration = Duration::from_millis(100);
 /// Maximum time from the same moment until all pods run elsewhere, too.
@@ -25,70 +25,70 @@ const STEP: Duration = Duration::from_millis(5);
 /// How often the pods are checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long to watch, after the machine's end, for an election or a missing pod.
-const AFTERWARDS: Duration = Duration::from_secs(10);
+const OBSERVATION_TIME: Duration = Duration::from_secs(10);
 /// How long the machine stays away.
-const AWAY_MS: (u64, u64) = (100, 30_000);
+const DOWNTIME_MS: (u64, u64) = (100, 30_000);
 
 pub(super) async fn play(world: World) -> turmoil::Result {
-    let evicted = formed(&world).await;
+    let evicted = wait_for_cluster(&world).await;
     let api = world.client(&evicted);
     until(&world, "two standbys", async || {
         let standbys = nodes_in_role(&api, &["learner"]).await?;
         (standbys.len() == 2).then_some(())
     })
     .await;
-    serve(&api).await?;
+    create_service(&api).await?;
     deploy(&world, &api, REPLICAS).await?;
     world.sleep_random(0..=3_000).await;
 
     let elections = world.raft_events("pre_vote");
-    let left: BTreeSet<_> = world.machine(&evicted).addresses().into_iter().collect();
-    let announced = world.elapsed();
-    let deadline = announced + NOTICE;
-    world.inflict(DriverAction::Announce(evicted.clone(), NOTICE));
-    let (next, took) = handed_over(&world, &evicted).await?;
-    world.note(&format!("leadership transferred to {next} in {took:?}"));
+    let old_pod_ips: BTreeSet<_> = world.machine(&evicted).addresses().into_iter().collect();
+    let announced_at = world.elapsed();
+    let deadline = announced_at + NOTICE_PERIOD;
+    world.inflict(DriverAction::Announce(evicted.clone(), NOTICE_PERIOD));
+    let (new_leader, took) = wait_for_leader_transfer(&world, &evicted).await?;
+    world.note(&format!("leadership transferred to {new_leader} in {took:?}"));
     world.measure_time(Figure::HandOver, took);
     if took >= HAND_OVER_MAX {
         return Err(format!("the leadership transfer took {took:?}").into());
     }
     check_until_deadline(&world, &evicted, deadline).await?;
-    let voters = nodes_in_role(&world.client(&next), &["leader", "voter"]).await;
+    let voters = nodes_in_role(&world.client(&new_leader), &["leader", "voter"]).await;
     let voters = voters.ok_or("the next leader does not describe the cluster")?;
     if voters.len() != 3 || voters.contains(&evicted) {
         return Err(format!("at the deadline of {evicted} {voters:?} vote").into());
     }
 
     world.inflict(DriverAction::LoseMachine(evicted.clone()));
-    check_after_loss(&world, &evicted, &left, deadline + AFTERWARDS).await?;
-    if leader(&world).as_ref() != Some(&next) || world.raft_events("pre_vote") != elections {
-        return Err(format!("an election after the leadership transfer to {next}").into());
+    check_after_loss(&world, &evicted, &old_pod_ips, deadline + OBSERVATION_TIME).await?;
+    if leader(&world).as_ref() != Some(&new_leader) || world.raft_events("pre_vote") != elections {
+        return Err(format!("an election after the leadership transfer to {new_leader}").into());
     }
-    world.sleep_random(AWAY_MS.0..=AWAY_MS.1).await;
+    world.sleep_random(DOWNTIME_MS.0..=DOWNTIME_MS.1).await;
     world.inflict(DriverAction::ReturnMachine(evicted.clone()));
-    let api = world.client(&next);
+    let api = world.client(&new_leader);
     until(&world, "the machine as good as new", async || {
         all_running(&world, &api, REPLICAS).await?;
-        is_schedulable(&world, &next, &evicted).await
+        is_schedulable(&world, &new_leader, &evicted).await
     })
     .await;
     Ok(())
 }
 
 /// Waits until another node leads. Returns its name, and the time since the old leader learned of the notice.
-async fn handed_over(world: &World, evicted: &str) -> Result<(String, Duration), String> {
+async fn wait_for_leader_transfer(world: &World, evicted: &str) -> Result<(String, Duration), String> {
     world.wait_for("another leader after the notice");
     loop {
         tokio::time::sleep(STEP).await;
-        let next = leader(world).filter(|next| next != evicted);
+        let new_leader = leader(world).filter(|new_leader| new_leader != evicted);
         let noticed_at = world.cloud().notice_received_at(evicted);
-        match (noticed_at, next) {
-            (Some(noticed_at), Some(next)) => {
-                return Ok((next, world.elapsed().saturating_sub(noticed_at)));
+        match (noticed_at, new_leader) {
+            (Some(noticed_at), Some(new_leader)) => {
+                return Ok((new_leader, world.elapsed().saturating_sub(noticed_at)));
             }
-            (None, Some(next)) => {
+            (None, Some(new_leader)) => {
                 return Err(format!(
-                    "{next} leads before {evicted} learned of its notice"
+                    "{new_leader} leads before {evicted} learned of its notice"
                 ));
             }
             (_, None) => {}
@@ -98,7 +98,7 @@ async fn handed_over(world: &World, evicted: &str) -> Result<(String, Duration),
 
 /// Checks until the deadline that enough pods are always ready, and that all of them soon run on other machines.
 async fn check_until_deadline(world: &World, evicted: &str, deadline: Duration) -> turmoil::Result {
-    let mut replaced = None;
+    let mut replaced_after = None;
     while world.elapsed() < deadline {
         if let Some(leader) = leader(world) {
             let pods = pods(&world.client(&leader)).await?;
@@ -107,18 +107,18 @@ async fn check_until_deadline(world: &World, evicted: &str, deadline: Duration) 
                 return Err(format!("fewer than {REPLICAS} pods are ready: {pods:?}").into());
             }
         }
-        if replaced.is_none() && running_elsewhere(world, evicted) >= REPLICAS {
+        if replaced_after.is_none() && running_elsewhere(world, evicted) >= REPLICAS {
             let noticed_at = world.cloud().notice_received_at(evicted);
             let took = world
                 .elapsed()
                 .saturating_sub(noticed_at.unwrap_or_default());
             world.note(&format!("replaced all pods in {took:?}"));
             world.measure_time(Figure::Replaced, took);
-            replaced = Some(took);
+            replaced_after = Some(took);
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    match replaced {
+    match replaced_after {
         Some(took) if took <= REPLACED_MAX => Ok(()),
         other => Err(format!("all pods ran elsewhere {other:?} after the notice").into()),
     }
@@ -129,13 +129,13 @@ async fn check_until_deadline(world: &World, evicted: &str, deadline: Duration) 
 async fn check_after_loss(
     world: &World,
     lost: &str,
-    left: &BTreeSet<IpAddr>,
+    old_pod_ips: &BTreeSet<IpAddr>,
     until: Duration,
 ) -> turmoil::Result {
     while world.elapsed() < until {
         for name in world.others(lost) {
             let endpoints = world.machine(&name).endpoints();
-            if endpoints.iter().any(|pod| left.contains(pod)) {
+            if endpoints.iter().any(|pod| old_pod_ips.contains(pod)) {
                 return Err(format!("{name} still sends connections to {lost}").into());
             }
         }
@@ -148,8 +148,8 @@ async fn check_after_loss(
     Ok(())
 }
 
-fn running_elsewhere(world: &World, than: &str) -> usize {
-    let others = world.others(than);
+fn running_elsewhere(world: &World, excluded: &str) -> usize {
+    let others = world.others(excluded);
     let running = others
         .iter()
         .map(|name| world.machine(name).running_pods().len());
@@ -157,12 +157,12 @@ fn running_elsewhere(world: &World, than: &str) -> usize {
 }
 
 /// Whether the scheduler may place pods on a node again.
-async fn is_schedulable(world: &World, through: &str, name: &str) -> Option<()> {
-    let nodes = items(&world.client(through), "/api/v1/nodes").await.ok()?;
+async fn is_schedulable(world: &World, api_node: &str, name: &str) -> Option<()> {
+    let nodes = items(&world.client(api_node), "/api/v1/nodes").await.ok()?;
     let node = nodes.iter().find(|node| node["metadata"]["name"] == name)?;
     let spec = &node["spec"];
-    let tainted = spec["taints"]
+    let is_tainted = spec["taints"]
         .as_array()
         .is_some_and(|taints| !taints.is_empty());
-    (!tainted && spec["unschedulable"] != true).then_some(())
+    (!is_tainted && spec["unschedulable"] != true).then_some(())
 }

@@ -1,35 +1,35 @@
 //! The nodes' processes die and start again, one after the other. The new process adopts the running containers, whose
 //! ids stay the same, and votes under a new Raft identity.
 
-use super::steps::{all_running, deploy, formed, leader, member_roles};
+use super::steps::{all_running, deploy, wait_for_cluster, leader, member_roles};
 use super::until;
 use crate::world::{DriverAction, World};
 
 const PODS: usize = 6;
 /// Pause between two restarts.
-const PAUSE_MS: (u64, u64) = (0, 3_000);
+const RESTART_DELAY_MS: (u64, u64) = (0, 3_000);
 
 pub(super) async fn play(world: World) -> turmoil::Result {
-    let leader_then = formed(&world).await;
-    deploy(&world, &world.client(&leader_then), PODS).await?;
+    let first_leader = wait_for_cluster(&world).await;
+    deploy(&world, &world.client(&first_leader), PODS).await?;
     let machines: Vec<String> = world.machines().map(str::to_owned).collect();
-    let first = usize::try_from(world.chance(0..=2)).expect("one of three");
+    let first_index = usize::try_from(world.random_range(0..=2)).expect("one of three");
     let containers = world.running_containers();
     for at in 0..machines.len() {
-        let name = &machines[(first + at) % machines.len()];
-        let old = world.known()[name].soft_state.id.to_string();
+        let name = &machines[(first_index + at) % machines.len()];
+        let old_id = world.cluster_views()[name].soft_state.id.to_string();
         world.inflict(DriverAction::RestartProcess(name.clone()));
         until(&world, "the new incarnation votes", async || {
-            let known = world.known();
-            let new = known.get(name)?.soft_state.id.to_string();
+            let known = world.cluster_views();
+            let new_id = known.get(name)?.soft_state.id.to_string();
             let roles = member_roles(&world.client(&leader(&world)?)).await?;
-            let votes = roles
-                .get(&new)
+            let is_voter = roles
+                .get(&new_id)
                 .is_some_and(|role| role == "voter" || role == "leader");
-            (votes && !roles.contains_key(&old)).then_some(())
+            (is_voter && !roles.contains_key(&old_id)).then_some(())
         })
         .await;
-        world.sleep_random(PAUSE_MS.0..=PAUSE_MS.1).await;
+        world.sleep_random(RESTART_DELAY_MS.0..=RESTART_DELAY_MS.1).await;
     }
     let leader = until(&world, "a leader", async || leader(&world)).await;
     let api = world.client(&leader);
@@ -37,9 +37,9 @@ pub(super) async fn play(world: World) -> turmoil::Result {
         all_running(&world, &api, PODS).await
     })
     .await;
-    let now = world.running_containers();
-    if now != containers {
-        return Err(format!("containers changed from {containers:?} to {now:?}").into());
+    let containers_after = world.running_containers();
+    if containers_after != containers {
+        return Err(format!("containers changed from {containers:?} to {containers_after:?}").into());
     }
     Ok(())
 }

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
 use super::steps::{
-    DEPLOYMENTS, MAX_SURGE, MAX_UNAVAILABLE, all_running, deploy, formed, is_ready, items, pods,
+    DEPLOYMENTS, MAX_SURGE, MAX_UNAVAILABLE, all_running, deploy, wait_for_cluster, is_ready, items, pods,
 };
 use super::until;
 use crate::world::{DriverAction, World};
@@ -15,50 +15,50 @@ const PODS: usize = 8;
 const NEW_IMAGE: &str = "kagero.dev/web:2";
 const REPLICA_SETS: &str = "/apis/apps/v1/namespaces/default/replicasets";
 /// Time from the start of the rollout to the loss of the machine.
-const INTO_MS: (u64, u64) = (0, 4_000);
-const AWAY_MS: (u64, u64) = (5_000, 40_000);
+const LOSS_DELAY_MS: (u64, u64) = (0, 4_000);
+const DOWNTIME_MS: (u64, u64) = (5_000, 40_000);
 /// How often to check the pods.
-const POLL_MS: u64 = 200;
+const POLL_INTERVAL_MS: u64 = 200;
 
 pub(super) async fn play(world: World) -> turmoil::Result {
-    let leader = formed(&world).await;
+    let leader = wait_for_cluster(&world).await;
     let api = world.client(&leader);
     deploy(&world, &api, PODS).await?;
     let followers = world.others(&leader);
-    let chosen = world.chance(0..=followers.len() as u64 - 1);
+    let chosen = world.random_range(0..=followers.len() as u64 - 1);
     let lost = &followers[usize::try_from(chosen).expect("a handful of followers")];
     // The rollout may place more pods on the machine before it vanishes. Their number is not known yet, so allow for
     // the most that can be there at once: the machine's current pods and the surge.
     let lost_pods_max = world.machine(lost).running_pods().len() + MAX_SURGE + MAX_UNAVAILABLE;
 
     world.change_workload();
-    let image = json!({ "spec": { "template": { "spec": {
+    let image_patch = json!({ "spec": { "template": { "spec": {
         "containers": [{ "name": "web", "image": NEW_IMAGE }],
     } } } });
-    api.patch(&format!("{DEPLOYMENTS}/web"), Patch::Strategic, &image)
+    api.patch(&format!("{DEPLOYMENTS}/web"), Patch::Strategic, &image_patch)
         .await?;
-    let watcher: JoinHandle<()> =
-        tokio::task::spawn_local(watch(world.clone(), api.clone(), lost_pods_max));
-    world.sleep_random(INTO_MS.0..=INTO_MS.1).await;
+    let checker: JoinHandle<()> =
+        tokio::task::spawn_local(check_pod_counts(world.clone(), api.clone(), lost_pods_max));
+    world.sleep_random(LOSS_DELAY_MS.0..=LOSS_DELAY_MS.1).await;
     world.inflict(DriverAction::LoseMachine(lost.clone()));
-    world.sleep_random(AWAY_MS.0..=AWAY_MS.1).await;
+    world.sleep_random(DOWNTIME_MS.0..=DOWNTIME_MS.1).await;
     world.inflict(DriverAction::ReturnMachine(lost.clone()));
     until(&world, "all pods rolled", async || {
         all_running(&world, &api, PODS).await?;
         let pods = pods(&api).await.ok()?;
-        pods.iter().all(is_new).then_some(())
+        pods.iter().all(has_new_image).then_some(())
     })
     .await;
-    watcher.abort();
+    checker.abort();
     Ok(())
 }
 
-fn is_new(pod: &Value) -> bool {
+fn has_new_image(pod: &Value) -> bool {
     pod["spec"]["containers"][0]["image"] == NEW_IMAGE
 }
 
 /// Checks the number of pods until the scenario ends.
-async fn watch(world: World, api: Client, lost_pods_max: usize) {
+async fn check_pod_counts(world: World, api: Client, lost_pods_max: usize) {
     loop {
         if let Ok(pods) = pods(&api).await {
             let ready = pods.iter().filter(|pod| is_ready(pod)).count();
@@ -67,14 +67,14 @@ async fn watch(world: World, api: Client, lost_pods_max: usize) {
             }
         }
         if let Ok(sets) = items(&api, REPLICA_SETS).await {
-            let wanted = |set: &Value| set["spec"]["replicas"].as_u64().unwrap_or_default();
-            let sum: u64 = sets.iter().map(wanted).sum();
+            let desired_replicas = |set: &Value| set["spec"]["replicas"].as_u64().unwrap_or_default();
+            let sum: u64 = sets.iter().map(desired_replicas).sum();
             if sum > (PODS + MAX_SURGE) as u64 {
                 world.report_broken(format!(
                     "{sum} pods are wanted of {PODS} and {MAX_SURGE} more"
                 ));
             }
         }
-        world.sleep_random(POLL_MS..=POLL_MS).await;
+        world.sleep_random(POLL_INTERVAL_MS..=POLL_INTERVAL_MS).await;
     }
 }

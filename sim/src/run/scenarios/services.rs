@@ -9,7 +9,7 @@ use kagero::cli::client::{Client, Patch};
 use serde_json::json;
 use tokio::time::sleep;
 
-use super::steps::{DEPLOYMENTS, all_running, deploy, formed};
+use super::steps::{DEPLOYMENTS, all_running, deploy, wait_for_cluster};
 use super::until;
 use crate::checkers::services::has_route;
 use crate::world::{DriverAction, Plan, World};
@@ -17,23 +17,23 @@ use crate::world::{DriverAction, Plan, World};
 const PODS: usize = 6;
 const SERVICES: &str = "/api/v1/namespaces/default/services";
 const POLICIES: &str = "/apis/networking.k8s.io/v1/namespaces/default/networkpolicies";
-const AWAY_MS: (u64, u64) = (5_000, 40_000);
-const NOTICE: Duration = Duration::from_secs(30);
+const DOWNTIME_MS: (u64, u64) = (5_000, 40_000);
+const NOTICE_PERIOD: Duration = Duration::from_secs(30);
 /// How long requests continue after the machine is gone.
-const AFTERWARDS: Duration = Duration::from_secs(5);
+const OBSERVATION_TIME: Duration = Duration::from_secs(5);
 /// Maximum number of attempts for one request.
 const TRIES_MAX: u32 = 3;
 /// Pause between two attempts.
-const RETRY: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Time between two requests.
-const PAUSE: Duration = Duration::from_millis(5);
+const REQUEST_INTERVAL: Duration = Duration::from_millis(5);
 
-const REQUESTS: &str = "services: requests during an eviction";
+const REQUESTS_COUNTER: &str = "services: requests during an eviction";
 pub(super) const COVERS: &[&str] = &[
     "fault: lose",
     "services: endpoints found right",
     "policies: pairs of pods kept apart",
-    REQUESTS,
+    REQUESTS_COUNTER,
 ];
 
 pub(super) fn plan(seed: u64) -> Plan {
@@ -44,17 +44,17 @@ pub(super) fn plan(seed: u64) -> Plan {
 }
 
 pub(super) async fn play(world: World) -> turmoil::Result {
-    let leader = formed(&world).await;
+    let leader = wait_for_cluster(&world).await;
     let api = world.client(&leader);
-    serve(&api).await?;
+    create_service(&api).await?;
     isolate_pods(&world, &api).await?;
     deploy(&world, &api, PODS).await?;
     wait_for_endpoints(&world, PODS).await;
     let followers = world.others(&leader);
-    let chosen = world.chance(0..=followers.len() as u64 - 1);
+    let chosen = world.random_range(0..=followers.len() as u64 - 1);
     let lost = &followers[usize::try_from(chosen).expect("a handful of followers")];
     world.inflict(DriverAction::LoseMachine(lost.clone()));
-    world.sleep_random(AWAY_MS.0..=AWAY_MS.1).await;
+    world.sleep_random(DOWNTIME_MS.0..=DOWNTIME_MS.1).await;
     world.inflict(DriverAction::ReturnMachine(lost.clone()));
     until(&world, "all pods running again", async || {
         all_running(&world, &api, PODS).await
@@ -64,14 +64,14 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     world.change_workload();
     scale(&world, &api, 1).await?;
     evict_the_only_pod(&world).await?;
-    let leader = formed(&world).await;
+    let leader = wait_for_cluster(&world).await;
     scale(&world, &world.client(&leader), 0).await
 }
 
 async fn scale(world: &World, api: &Client, pods: usize) -> turmoil::Result {
-    let wish = json!({ "spec": { "replicas": pods } });
+    let scale_patch = json!({ "spec": { "replicas": pods } });
     let web = format!("{DEPLOYMENTS}/web");
-    api.patch(&web, Patch::Strategic, &wish).await?;
+    api.patch(&web, Patch::Strategic, &scale_patch).await?;
     until(world, "the other pods' end", async || {
         all_running(world, api, pods).await
     })
@@ -84,20 +84,20 @@ async fn scale(world: &World, api: &Client, pods: usize) -> turmoil::Result {
 async fn evict_the_only_pod(world: &World) -> turmoil::Result {
     let has_pod = |name: &&str| !world.machine(name).running_pods().is_empty();
     let evicted = world.machines().find(has_pod).ok_or("no pod runs")?;
-    world.inflict(DriverAction::Announce(evicted.to_owned(), NOTICE));
-    ask_for(world, &world.others(evicted), NOTICE).await?;
+    world.inflict(DriverAction::Announce(evicted.to_owned(), NOTICE_PERIOD));
+    send_requests(world, &world.others(evicted), NOTICE_PERIOD).await?;
     world.inflict(DriverAction::LoseMachine(evicted.to_owned()));
-    ask_for(world, &world.others(evicted), AFTERWARDS).await?;
+    send_requests(world, &world.others(evicted), OBSERVATION_TIME).await?;
     world.inflict(DriverAction::ReturnMachine(evicted.to_owned()));
     Ok(())
 }
 
 /// Makes requests from these nodes for some time. Fails if one of them gets no answer in any of its tries.
-async fn ask_for(world: &World, nodes: &[String], time: Duration) -> turmoil::Result {
-    let end = world.elapsed() + time;
+async fn send_requests(world: &World, nodes: &[String], duration: Duration) -> turmoil::Result {
+    let end = world.elapsed() + duration;
     while world.elapsed() < end {
         for node in nodes {
-            world.count(REQUESTS, 1);
+            world.count(REQUESTS_COUNTER, 1);
             let mut tries = 1;
             while !is_answered(world, node) {
                 if tries == TRIES_MAX {
@@ -105,10 +105,10 @@ async fn ask_for(world: &World, nodes: &[String], time: Duration) -> turmoil::Re
                 }
                 tries += 1;
                 world.count("services: requests tried again", 1);
-                sleep(RETRY).await;
+                sleep(RETRY_DELAY).await;
             }
         }
-        sleep(PAUSE).await;
+        sleep(REQUEST_INTERVAL).await;
     }
     Ok(())
 }
@@ -116,7 +116,7 @@ async fn ask_for(world: &World, nodes: &[String], time: Duration) -> turmoil::Re
 /// Whether a connection from a node to the Service is answered, whichever endpoint it gets.
 fn is_answered(world: &World, node: &str) -> bool {
     let endpoints = world.machine(node).endpoints();
-    let answers = |pod| {
+    let is_serving = |pod| {
         world
             .machines()
             .any(|name| world.machine(name).answers_at(pod))
@@ -124,7 +124,7 @@ fn is_answered(world: &World, node: &str) -> bool {
     !endpoints.is_empty()
         && endpoints
             .into_iter()
-            .all(|pod| answers(pod) && has_route(world, node, pod))
+            .all(|pod| is_serving(pod) && has_route(world, node, pod))
 }
 
 /// Creates a NetworkPolicy that lets only nodes connect to pods, and waits until all machines have it.
@@ -148,7 +148,7 @@ pub(super) async fn isolate_pods(world: &World, api: &Client) -> turmoil::Result
 }
 
 /// Creates a Service for the pods of [`deploy`].
-pub(super) async fn serve(api: &Client) -> turmoil::Result {
+pub(super) async fn create_service(api: &Client) -> turmoil::Result {
     let service = json!({
         "apiVersion": "v1", "kind": "Service", "metadata": { "name": "web" },
         "spec": { "selector": { "app": "web" }, "ports": [{ "port": 80, "targetPort": 8080 }] },
@@ -161,8 +161,8 @@ pub(super) async fn serve(api: &Client) -> turmoil::Result {
 async fn wait_for_endpoints(world: &World, pods: usize) {
     until(world, "the Service on all machines", async || {
         let mut machines = world.machines();
-        let all = machines.all(|name| world.machine(name).endpoints().len() == pods);
-        all.then_some(())
+        let is_complete = machines.all(|name| world.machine(name).endpoints().len() == pods);
+        is_complete.then_some(())
     })
     .await;
 }

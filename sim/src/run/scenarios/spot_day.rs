@@ -10,7 +10,7 @@ use std::time::Duration;
 use kagero::control::machines::{MachineOptions, Wish};
 use tokio::time::{Instant, sleep};
 
-use super::steps::{deploy, formed, leader, living_voters};
+use super::steps::{deploy, wait_for_cluster, leader, living_voters};
 use super::until;
 use crate::world::edges::POOL;
 use crate::world::{DriverAction, Plan, World};
@@ -18,9 +18,9 @@ use crate::world::{DriverAction, Plan, World};
 const MACHINES: usize = 3;
 const PODS: usize = 6;
 const DAY: Duration = Duration::from_secs(24 * 3_600);
-const NOTICE: Duration = Duration::from_secs(30);
+const NOTICE_PERIOD: Duration = Duration::from_secs(30);
 /// Once the cluster has been complete for this time, the rest of a pause between two evictions is skipped.
-const QUIET: Duration = Duration::from_secs(10);
+const SKIP_AFTER: Duration = Duration::from_secs(10);
 /// How long a machine takes from its start to its first process.
 const BOOT_MS: (u64, u64) = (20_000, 90_000);
 /// How often to check for a leader and for running pods.
@@ -49,24 +49,24 @@ pub(super) fn plan(seed: u64) -> Plan {
 }
 
 pub(super) async fn play(world: World, days: u32) -> turmoil::Result {
-    let first = formed(&world).await;
-    deploy(&world, &world.client(&first), PODS).await?;
-    let meter = tokio::task::spawn_local(measure(world.clone()));
-    let mut passed = Duration::ZERO;
+    let first_leader = wait_for_cluster(&world).await;
+    deploy(&world, &world.client(&first_leader), PODS).await?;
+    let meter = tokio::task::spawn_local(measure_downtime(world.clone()));
+    let mut elapsed = Duration::ZERO;
     loop {
-        let pause = until_next(&world);
-        passed += pause;
-        pass(&world, pause).await;
-        if passed >= days * DAY {
+        let pause = draw_eviction_delay(&world);
+        elapsed += pause;
+        wait_for_next_eviction(&world, pause).await;
+        if elapsed >= days * DAY {
             break;
         }
-        let chosen = world.chance(1..=MACHINES as u64);
-        let taken = format!("n{chosen}");
-        if !world.is_running(&taken) || world.cloud().is_announced(&taken) {
-            continue; // it is away already
+        let chosen = world.random_range(1..=MACHINES as u64);
+        let evicted = format!("n{chosen}");
+        if !world.is_running(&evicted) || world.cloud().is_announced(&evicted) {
+            continue; // The machine is already being evicted.
         }
         world.count("spot: evictions", 1);
-        tokio::task::spawn_local(evict(world.clone(), taken));
+        tokio::task::spawn_local(evict(world.clone(), evicted));
     }
     meter.abort();
     world.count("spot: days", days.into());
@@ -77,23 +77,23 @@ pub(super) async fn play(world: World, days: u32) -> turmoil::Result {
     Ok(())
 }
 
-/// Waits for the pause between two evictions. Returns early once the cluster has been complete for [`QUIET`].
-async fn pass(world: &World, pause: Duration) {
+/// Waits for the pause between two evictions. Returns early once the cluster has been complete for [`SKIP_AFTER`].
+async fn wait_for_next_eviction(world: &World, pause: Duration) {
     world.wait_for("the cluster to be whole after an eviction");
-    let begun = Instant::now();
-    let mut whole = begun;
-    while begun.elapsed() < pause && whole.elapsed() < QUIET {
+    let started_at = Instant::now();
+    let mut last_degraded_at = started_at;
+    while started_at.elapsed() < pause && last_degraded_at.elapsed() < SKIP_AFTER {
         sleep(POLL_INTERVAL).await;
-        if !is_whole(world) {
-            whole = Instant::now();
+        if !is_fully_recovered(world) {
+            last_degraded_at = Instant::now();
         }
     }
 }
 
 /// Whether all machines are back and vote, and all pods run.
-fn is_whole(world: &World) -> bool {
-    let stays = |name| world.is_running(name) && !world.cloud().is_announced(name);
-    if !world.machines().all(stays) || running_pods(world) < PODS {
+fn is_fully_recovered(world: &World) -> bool {
+    let is_staying = |name| world.is_running(name) && !world.cloud().is_announced(name);
+    if !world.machines().all(is_staying) || running_pods(world) < PODS {
         return false;
     }
     let voters = leader(world).and_then(|leader| living_voters(world, &leader));
@@ -107,16 +107,16 @@ fn running_pods(world: &World) -> usize {
 }
 
 /// The time until the next eviction of any machine, drawn from an exponential distribution.
-fn until_next(world: &World) -> Duration {
+fn draw_eviction_delay(world: &World) -> Duration {
     const STEPS: u64 = 1_000_000;
-    let share = world.chance(1..=STEPS) as f64 / STEPS as f64;
+    let share = world.random_range(1..=STEPS) as f64 / STEPS as f64;
     DAY.mul_f64(-share.ln() / MACHINES as f64)
 }
 
 /// Evicts a machine, and brings it back when the cluster has asked the cloud to start it.
 async fn evict(world: World, name: String) {
-    world.inflict(DriverAction::Announce(name.clone(), NOTICE));
-    sleep(NOTICE).await;
+    world.inflict(DriverAction::Announce(name.clone(), NOTICE_PERIOD));
+    sleep(NOTICE_PERIOD).await;
     world.inflict(DriverAction::LoseMachine(name.clone()));
     until(&world, "somebody starts the machine again", async || {
         world.cloud().is_start_requested(&name).then_some(())
@@ -128,21 +128,21 @@ async fn evict(world: World, name: String) {
 }
 
 /// Counts the time without a leader, without pods that should run, and without machines.
-async fn measure(world: World) {
+async fn measure_downtime(world: World) {
     let mut last = Instant::now();
     loop {
         sleep(POLL_INTERVAL).await;
-        let passed = last.elapsed().as_millis() as u64;
+        let elapsed = last.elapsed().as_millis() as u64;
         last = Instant::now();
         if leader(&world).is_none() {
-            world.count("spot: ms without a leader", passed);
+            world.count("spot: ms without a leader", elapsed);
         }
-        let pods = PODS.saturating_sub(running_pods(&world)) as u64;
-        world.count("spot: ms that pods did not run", pods * passed);
+        let missing_pods = PODS.saturating_sub(running_pods(&world)) as u64;
+        world.count("spot: ms that pods did not run", missing_pods * elapsed);
         let away = world.machines().filter(|name| !world.is_running(name));
         world.count(
             "spot: ms that machines were off",
-            away.count() as u64 * passed,
+            away.count() as u64 * elapsed,
         );
     }
 }

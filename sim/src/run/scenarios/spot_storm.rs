@@ -11,8 +11,8 @@ use kagero::store::HistoryBounds;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-use super::services::{isolate_pods, serve};
-use super::steps::{all_running, deploy, formed, leader};
+use super::services::{isolate_pods, create_service};
+use super::steps::{all_running, deploy, wait_for_cluster, leader};
 use super::until;
 use crate::world::faults::draw::{Shape, draw};
 use crate::world::{Plan, Storm, World};
@@ -21,7 +21,7 @@ const PODS: usize = 6;
 const MACHINES: (u64, u64) = (5, 10);
 /// Time limit of a run. Forming the cluster takes at most 20 s. The faults take a minute, and at most half a minute
 /// more to end. Then the cluster has a minute to regain all members, and the pods another minute to run.
-const LIMIT: Duration = Duration::from_secs(300);
+const TIME_LIMIT: Duration = Duration::from_secs(300);
 /// A separate random stream for the bounds.
 const BOUNDS_STREAM: u64 = 0xb0d5_5a11;
 /// The limit on uncommitted bytes in runs with small bounds: many times what a storm's clients and controllers have in
@@ -102,16 +102,16 @@ pub(super) fn network_plan(seed: u64) -> Plan {
 }
 
 pub(super) fn plan(seed: u64) -> Plan {
-    small_bounds(plan_of(seed, Shape::storm, LIMIT))
+    maybe_shrink_bounds(storm_plan(seed, Shape::storm, TIME_LIMIT))
 }
 
 /// The same storm with termination notices, which may come two minutes ahead.
 pub(super) fn noticed_plan(seed: u64) -> Plan {
-    let limit = LIMIT + Duration::from_secs(120);
-    small_bounds(plan_of(seed, Shape::noticed, limit))
+    let limit = TIME_LIMIT + Duration::from_secs(120);
+    maybe_shrink_bounds(storm_plan(seed, Shape::noticed, limit))
 }
 
-fn plan_of(seed: u64, shape: fn(u8) -> Shape, limit: Duration) -> Plan {
+fn storm_plan(seed: u64, shape: fn(u8) -> Shape, limit: Duration) -> Plan {
     // Neighbouring seeds differ in size, so that even a small batch has clusters of all sizes.
     let machines = MACHINES.0 + seed % (MACHINES.1 - MACHINES.0 + 1);
     let shape = shape(u8::try_from(machines).expect("at most ten"));
@@ -125,22 +125,22 @@ fn plan_of(seed: u64, shape: fn(u8) -> Shape, limit: Duration) -> Plan {
 /// In half of the seeds, bounds the Raft log and the watch history so tightly that the thousand writes of a storm
 /// exceed them many times; the other half uses the shipped bounds. A separate random stream keeps the rest of the seed
 /// unchanged.
-fn small_bounds(plan: Plan) -> Plan {
-    let mut chance = StdRng::seed_from_u64(plan.seed ^ BOUNDS_STREAM);
-    if chance.random::<bool>() {
+fn maybe_shrink_bounds(plan: Plan) -> Plan {
+    let mut rng = StdRng::seed_from_u64(plan.seed ^ BOUNDS_STREAM);
+    if rng.random::<bool>() {
         return plan;
     }
     Plan {
         consensus: Config {
-            log_entries_kept: chance.random_range(10..=200),
-            log_bytes_kept: chance.random_range(32..=128) << 10,
+            log_entries_kept: rng.random_range(10..=200),
+            log_bytes_kept: rng.random_range(32..=128) << 10,
             uncommitted_bytes_max: UNCOMMITTED_BYTES_MAX,
-            snapshot_chunk_bytes: chance.random_range(8..=64) << 10,
+            snapshot_chunk_bytes: rng.random_range(8..=64) << 10,
             ..plan.consensus
         },
         watch_history: HistoryBounds {
-            events_max: chance.random_range(50..=400),
-            bytes_max: chance.random_range(64..=256) << 10,
+            events_max: rng.random_range(50..=400),
+            bytes_max: rng.random_range(64..=256) << 10,
         },
         ..plan
     }
@@ -150,10 +150,10 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     if world.plan().watch_history != HistoryBounds::default() {
         world.count("plan: small bounds", 1);
     }
-    let first = formed(&world).await;
-    let api = world.client(&first);
+    let first_leader = wait_for_cluster(&world).await;
+    let api = world.client(&first_leader);
     if world.plan().pod_network {
-        serve(&api).await?;
+        create_service(&api).await?;
         isolate_pods(&world, &api).await?;
     }
     deploy(&world, &api, PODS).await?;

@@ -8,7 +8,7 @@ use crate::clients::random_machine;
 use crate::world::World;
 
 /// Number of unique pods that the StatefulSet keeps.
-pub const UNIQUE: usize = 4;
+pub const UNIQUE_PODS: usize = 4;
 const STATEFUL_SETS: &str = "/apis/apps/v1/namespaces/default/statefulsets";
 
 /// Creates the StatefulSet `db`.
@@ -23,22 +23,22 @@ pub async fn create_stateful_set(world: &World) {
 }
 
 /// Waits until each unique pod runs exactly once, and `others` other pods run.
-pub async fn everything_runs(world: &World, others: usize) {
+pub async fn wait_for_all_pods(world: &World, others: usize) {
     until(world, "all pods running, each once", async || {
         let leader = leader(world)?;
-        all_running(world, &world.client(&leader), UNIQUE + others).await
+        all_running(world, &world.client(&leader), UNIQUE_PODS + others).await
     })
     .await;
 }
 
 /// The name of a random unique pod.
-pub fn some_pod(world: &World) -> String {
-    format!("db-{}", world.chance(0..=UNIQUE as u64 - 1))
+pub fn random_pod_name(world: &World) -> String {
+    format!("db-{}", world.random_range(0..=UNIQUE_PODS as u64 - 1))
 }
 
 /// Acts as the user: deletes a random unique pod through any node.
-pub async fn delete_some(world: &World) {
-    let name = some_pod(world);
+pub async fn delete_random_pod(world: &World) {
+    let name = random_pod_name(world);
     let (api, _) = random_machine(world);
     // It does not matter whether the pod existed.
     if api.delete(&format!("{PODS}/{name}")).await.is_ok() {
@@ -55,7 +55,7 @@ fn stateful_set() -> Value {
         "kind": "StatefulSet",
         "metadata": { "name": "db" },
         "spec": {
-            "replicas": UNIQUE,
+            "replicas": UNIQUE_PODS,
             "podManagementPolicy": "Parallel",
             "selector": { "matchLabels": labels },
             "template": {

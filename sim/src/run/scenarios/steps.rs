@@ -17,7 +17,7 @@ pub const PODS: &str = "/api/v1/namespaces/default/pods";
 /// The node that leads and has a complete view; `None` if several nodes claim to lead.
 pub fn leader(world: &World) -> Option<String> {
     let mut leaders = Vec::new();
-    world.for_each_known(|name, known, _| {
+    world.for_each_cluster_view(|name, known, _| {
         if known.soft_state.leads {
             leaders.push(name.to_owned());
         }
@@ -27,7 +27,7 @@ pub fn leader(world: &World) -> Option<String> {
 
 /// The machines of the living voters in a node's configuration, and the number of all its voters.
 pub fn living_voters(world: &World, node: &str) -> Option<(Vec<String>, usize)> {
-    let known = world.known();
+    let known = world.cluster_views();
     let voters = &known.get(node)?.soft_state.configuration.voters;
     let living = world.incarnations().into_iter();
     let living = living.filter(|(_, id)| voters.contains(id));
@@ -35,7 +35,7 @@ pub fn living_voters(world: &World, node: &str) -> Option<(Vec<String>, usize)> 
 }
 
 /// Waits until there is a leader and the default namespace; returns the leader.
-pub async fn formed(world: &World) -> String {
+pub async fn wait_for_cluster(world: &World) -> String {
     until(world, "a formed cluster", async || {
         let leader = leader(world)?;
         let api = world.client(&leader);
@@ -46,12 +46,12 @@ pub async fn formed(world: &World) -> String {
     .await
 }
 
-/// Loses these machines at once; if `first_lives`, the first one is only cut off.
-pub fn lose(world: &World, machines: &[String], first_lives: bool) {
+/// Loses these machines at once; if `is_first_alive`, the first one is only cut off.
+pub fn lose(world: &World, machines: &[String], is_first_alive: bool) {
     world.measure_disaster();
     for (at, name) in machines.iter().enumerate() {
         world.allow_container_ends(name);
-        world.inflict(if first_lives && at == 0 {
+        world.inflict(if is_first_alive && at == 0 {
             DriverAction::CutOff(name.clone())
         } else {
             DriverAction::LoseMachine(name.clone())
@@ -60,9 +60,9 @@ pub fn lose(world: &World, machines: &[String], first_lives: bool) {
 }
 
 /// Brings back the machines that [`lose`] took.
-pub fn bring_back(world: &World, machines: &[String], first_lived: bool) {
+pub fn bring_back(world: &World, machines: &[String], is_first_alive: bool) {
     for (at, name) in machines.iter().enumerate() {
-        world.inflict(if first_lived && at == 0 {
+        world.inflict(if is_first_alive && at == 0 {
             DriverAction::Heal(name.clone())
         } else {
             DriverAction::ReturnMachine(name.clone())
@@ -74,7 +74,7 @@ pub fn bring_back(world: &World, machines: &[String], first_lived: bool) {
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Sends a request about the recovery of a lost majority to this node.
-pub async fn ask_recovery(world: &World, node: &str, request: Value) -> Result<Value, String> {
+pub async fn request_recovery(world: &World, node: &str, request: Value) -> Result<Value, String> {
     let client = world.client(node).with_deadline(REQUEST_TIMEOUT);
     let answer = client.post("/kagero/v1/recovery", &request).await;
     answer.map_err(|error| error.to_string())
@@ -83,22 +83,22 @@ pub async fn ask_recovery(world: &World, node: &str, request: Value) -> Result<V
 /// Acts as the operator: declares these machines dead and confirms the plan. The time of a recovery is measured from
 /// the confirmation. The recovered log must be this node's.
 pub async fn recover(world: &World, node: &str, dead: &[String]) -> Result<(), String> {
-    let plan = ask_recovery(world, node, json!({ "dead": dead })).await?;
+    let plan = request_recovery(world, node, json!({ "dead": dead })).await?;
     let confirmed = json!({ "dead": dead, "confirm": plan["confirm"] });
     world.measure_recovery();
-    let recovered = ask_recovery(world, node, confirmed).await?;
+    let recovered = request_recovery(world, node, confirmed).await?;
     if recovered["record"]["winner"] == node {
         return Ok(());
     }
-    let wrong = format!("another log won: {recovered}");
-    world.report_broken(wrong.clone());
-    Err(wrong)
+    let violation = format!("another log won: {recovered}");
+    world.report_broken(violation.clone());
+    Err(violation)
 }
 
 /// Waits for a leader other than this node.
-pub async fn next_leader(world: &World, than: &str) -> String {
+pub async fn wait_for_new_leader(world: &World, old_leader: &str) -> String {
     until(world, "another leader", async || {
-        leader(world).filter(|found| found != than)
+        leader(world).filter(|found| found != old_leader)
     })
     .await
 }
@@ -145,10 +145,10 @@ pub async fn all_running(world: &World, api: &Client, wanted: usize) -> Option<(
     let pods = pods(api).await.ok()?;
     let running = pods.iter().filter(|pod| is_running(pod)).count();
     let machines = world.machines();
-    let here: usize = machines
+    let on_machines: usize = machines
         .map(|name| world.machine(name).running_pods().len())
         .sum();
-    (pods.len() == wanted && running == wanted && here == wanted).then_some(())
+    (pods.len() == wanted && running == wanted && on_machines == wanted).then_some(())
 }
 
 /// Whether a pod runs and is not being deleted.
@@ -191,9 +191,9 @@ pub async fn member_roles(api: &Client) -> Option<BTreeMap<String, String>> {
 /// Names of the nodes whose member has one of these roles.
 pub async fn nodes_in_role(api: &Client, roles: &[&str]) -> Option<Vec<String>> {
     let members = members(api).await?;
-    let wanted = |member: &&Value| roles.iter().any(|role| member["role"] == *role);
+    let has_role = |member: &&Value| roles.iter().any(|role| member["role"] == *role);
     let name = |member: &Value| member["name"].as_str().map(str::to_owned);
-    Some(members.iter().filter(wanted).filter_map(name).collect())
+    Some(members.iter().filter(has_role).filter_map(name).collect())
 }
 
 async fn members(api: &Client) -> Option<Vec<Value>> {
@@ -202,11 +202,11 @@ async fn members(api: &Client) -> Option<Vec<Value>> {
 }
 
 /// Whether this condition of an object is true.
-pub fn has_condition(object: &Value, wanted: &str) -> bool {
+pub fn has_condition(object: &Value, condition_type: &str) -> bool {
     let conditions = object["status"]["conditions"].as_array();
     conditions.is_some_and(|conditions| {
-        let holds =
-            |condition: &Value| condition["type"] == wanted && condition["status"] == "True";
-        conditions.iter().any(holds)
+        let is_true =
+            |condition: &Value| condition["type"] == condition_type && condition["status"] == "True";
+        conditions.iter().any(is_true)
     })
 }

@@ -1,16 +1,16 @@
 //! Ten machines: three voters, two standbys, and five workers, which have no replica but still answer API requests. A
 //! voter's machine vanishes, and a standby replaces it.
 
-use super::steps::{deploy, formed, items, leader, nodes_in_role, pods};
+use super::steps::{deploy, wait_for_cluster, items, leader, nodes_in_role, pods};
 use super::until;
 use crate::world::{DriverAction, World};
 
 const PODS: usize = 20;
-const AWAY_MS: (u64, u64) = (20_000, 40_000);
+const DOWNTIME_MS: (u64, u64) = (20_000, 40_000);
 
 pub(super) async fn play(world: World) -> turmoil::Result {
-    let leader_then = formed(&world).await;
-    let api = world.client(&leader_then);
+    let first_leader = wait_for_cluster(&world).await;
+    let api = world.client(&first_leader);
     let standbys = until(&world, "two standbys", async || {
         nodes_in_role(&api, &["learner"])
             .await
@@ -30,18 +30,18 @@ pub(super) async fn play(world: World) -> turmoil::Result {
         .collect();
     check_workers(&world, &workers).await?;
 
-    let chosen = usize::try_from(world.chance(0..=2)).expect("one of three");
+    let chosen = usize::try_from(world.random_range(0..=2)).expect("one of three");
     let lost = voters[chosen].clone();
     world.inflict(DriverAction::LoseMachine(lost.clone()));
     until(&world, "a standby in the lost voter's place", async || {
         let leader = leader(&world).filter(|leader| *leader != lost)?;
         let voters = nodes_in_role(&world.client(&leader), &["leader", "voter"]).await?;
-        let promoted = standbys.iter().any(|standby| voters.contains(standby));
-        (voters.len() == 3 && promoted && !voters.contains(&lost)).then_some(())
+        let is_promoted = standbys.iter().any(|standby| voters.contains(standby));
+        (voters.len() == 3 && is_promoted && !voters.contains(&lost)).then_some(())
     })
     .await;
     check_workers(&world, &workers).await?;
-    world.sleep_random(AWAY_MS.0..=AWAY_MS.1).await;
+    world.sleep_random(DOWNTIME_MS.0..=DOWNTIME_MS.1).await;
     world.inflict(DriverAction::ReturnMachine(lost));
     let worker = world.client(&workers[0]);
     until(&world, "all pods running, says a worker", async || {
@@ -54,7 +54,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
 /// Checks that every worker has no replica and still answers requests for nodes and pods.
 async fn check_workers(world: &World, workers: &[String]) -> turmoil::Result {
     for name in workers {
-        if world.known().contains_key(name) {
+        if world.cluster_views().contains_key(name) {
             return Err(format!("{name} has an unexpected replica").into());
         }
         let api = world.client(name);

@@ -12,7 +12,7 @@ use kagero::cli::client::{Client, ClientError, Lines, Patch};
 use serde_json::json;
 use tokio::time::sleep;
 
-use super::steps::{PODS, all_running, deploy, formed, leader};
+use super::steps::{PODS, all_running, deploy, wait_for_cluster, leader};
 use super::until;
 use crate::checkers::forged;
 use crate::world::edges::credentials;
@@ -23,10 +23,10 @@ const MACHINES: u8 = 7;
 const WORKERS: usize = 2;
 const REPLICAS: usize = 7;
 /// The time within which `kagero revoke` promises to take effect.
-const REVOKED_WITHIN: Duration = Duration::from_secs(5);
+const REVOCATION_TIMEOUT: Duration = Duration::from_secs(5);
 const CONFIG_MAPS: &str = "/api/v1/namespaces/kube-system/configmaps";
 const BINDINGS: &str = "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings";
-const REFUSED: &str = "client: revoked and refused";
+const REFUSED_COUNTER: &str = "client: revoked and refused";
 
 /// Coverage counters that must not be zero after a batch of runs.
 pub(super) const COVERS: &[&str] = &[
@@ -36,7 +36,7 @@ pub(super) const COVERS: &[&str] = &[
     "fault: skew",
     "raft: election_won",
     "worker: lied about a pod",
-    REFUSED,
+    REFUSED_COUNTER,
 ];
 
 pub(super) fn plan(seed: u64) -> Plan {
@@ -50,11 +50,11 @@ pub(super) fn plan(seed: u64) -> Plan {
 }
 
 pub(super) async fn play(world: World) -> turmoil::Result {
-    let api = world.client(&formed(&world).await);
+    let api = world.client(&wait_for_cluster(&world).await);
     let mut checks = vec![tokio::task::spawn_local(check_for_forgeries(world.clone()))];
     deploy(&world, &api, REPLICAS).await?;
     for revoked in revoke_user(&world, &api).await? {
-        checks.push(tokio::task::spawn_local(keep_asking(
+        checks.push(tokio::task::spawn_local(retry_as_revoked_user(
             world.clone(),
             revoked,
         )));
@@ -87,11 +87,11 @@ async fn revoke_user(world: &World, api: &Client) -> turmoil::Result<Vec<Client>
     let clients: Vec<_> = world.machines().map(client).collect();
     let (path, mut watches) = (format!("{PODS}?watch=true"), Vec::new());
     for client in &clients {
-        watches.push(until(world, "her watch", async || client.watch(&path).await.ok()).await);
+        watches.push(until(world, "the user's watch", async || client.watch(&path).await.ok()).await);
     }
-    let list = json!({ "metadata": { "name": "kagero-revoked" }, "data": { "users": "alice" } });
-    api.post(CONFIG_MAPS, &list).await?;
-    sleep(REVOKED_WITHIN).await;
+    let revocations = json!({ "metadata": { "name": "kagero-revoked" }, "data": { "users": "alice" } });
+    api.post(CONFIG_MAPS, &revocations).await?;
+    sleep(REVOCATION_TIMEOUT).await;
     for (client, watch) in clients.iter().zip(watches) {
         if is_open(watch).await {
             return Err(format!("a revoked user still watches at {}", client.address()).into());
@@ -112,11 +112,11 @@ async fn is_open(mut watch: Lines) -> bool {
 }
 
 /// Keeps sending a list request as the revoked user. A node answers this request by itself, even without a leader.
-async fn keep_asking(world: World, client: Client) {
+async fn retry_as_revoked_user(world: World, client: Client) {
     loop {
         match client.get(&format!("{PODS}?resourceVersion=0")).await {
             Ok(_) => world.report_broken(format!("{} served a revoked user", client.address())),
-            Err(error) => world.count(REFUSED, (error.code() == Some(401)).into()),
+            Err(error) => world.count(REFUSED_COUNTER, (error.code() == Some(401)).into()),
         }
         world.sleep_random(0..=2_000).await;
     }
@@ -126,16 +126,16 @@ async fn keep_asking(world: World, client: Client) {
 async fn revoke_worker(world: &World, api: &Client) -> turmoil::Result {
     let worker = world.plan().workers().remove(0);
     let node = format!("/api/v1/nodes/{worker}");
-    let list = format!("{CONFIG_MAPS}/kagero-revoked");
+    let revocations = format!("{CONFIG_MAPS}/kagero-revoked");
     let revoke = async |nodes: &str| {
         let change = json!({ "data": { "nodes": nodes } });
-        api.patch(&list, Patch::Merge, &change).await
+        api.patch(&revocations, Patch::Merge, &change).await
     };
     api.get(&node).await?;
     world.change_workload();
     revoke(&worker).await?;
     for when in ["after it was revoked", "after its restart"] {
-        sleep(REVOKED_WITHIN).await;
+        sleep(REVOCATION_TIMEOUT).await;
         if api.get(&node).await.err().and_then(|error| error.code()) != Some(404) {
             return Err(format!("{worker} is still a node 5 s {when}").into());
         }
@@ -149,9 +149,9 @@ async fn revoke_worker(world: &World, api: &Client) -> turmoil::Result {
 async fn check_for_forgeries(world: World) {
     let mut before = kagero::store::Store::new().view();
     loop {
-        if let Some(known) = leader(&world).and_then(|name| world.known().remove(&name)) {
-            if let Err(believed) = forged::check(&before, &known.view) {
-                world.report_broken(believed.to_string());
+        if let Some(known) = leader(&world).and_then(|name| world.cluster_views().remove(&name)) {
+            if let Err(forgery) = forged::check(&before, &known.view) {
+                world.report_broken(forgery.to_string());
             }
             before = known.view;
         }

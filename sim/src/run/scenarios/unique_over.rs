@@ -11,8 +11,8 @@ use std::time::Duration;
 use kagero::store::Revision;
 
 use super::everything_lost::{newest, restored};
-use super::stateful::{create_stateful_set, delete_some, everything_runs};
-use super::steps::{bring_back, deploy, formed, leader, lose, nodes_in_role, recover};
+use super::stateful::{create_stateful_set, delete_random_pod, wait_for_all_pods};
+use super::steps::{bring_back, deploy, wait_for_cluster, leader, lose, nodes_in_role, recover};
 use super::until;
 use crate::world::{DriverAction, Plan, World};
 
@@ -33,56 +33,56 @@ pub(super) const COVERS: &[&str] = &[
 ];
 
 /// Number of other pods: one for each machine. So every machine has the image, and can take a deleted unique pod.
-const OTHERS: usize = MACHINES.1;
+const OTHER_PODS: usize = MACHINES.1;
 /// Number of machines. With three, all vote, so losing two loses the majority. With seven, two have no replica.
 const MACHINES: (usize, usize) = (3, 7);
 /// Time limit of a run. It allows for forming the cluster and a first snapshot, a minute until all machines are back,
 /// the leader's wait of 30 s and the pods' restart, and a minute until the cluster is complete and quiet.
-const LIMIT: Duration = Duration::from_secs(420);
+const TIME_LIMIT: Duration = Duration::from_secs(420);
 /// Time between two snapshots.
-const INTERVAL: Duration = Duration::from_secs(20);
+const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(20);
 /// The first revision of epoch 1.
 const EPOCH_1_START: Revision = 1 << 40;
 /// Time before the operator acts, and before the lost machines return. The range includes times that are shorter and
 /// longer than a unique pod's lease, and than the time for which a leader waits before it replaces such a pod.
 const ALONE_MS: (u64, u64) = (0, 45_000);
 /// How long a worker stays cut off after the restore.
-const APART_MS: (u64, u64) = (0, 30_000);
+const CUT_OFF_MS: (u64, u64) = (0, 30_000);
 /// Pause between two deletions by the user.
-const DELETE_MS: (u64, u64) = (0, 4_000);
+const DELETE_DELAY_MS: (u64, u64) = (0, 4_000);
 /// Number of deletions before the loss.
 const DELETIONS: (u64, u64) = (1, 6);
 
 pub(super) fn plan(seed: u64) -> Plan {
-    let restores = seed.is_multiple_of(2);
+    let should_restore = seed.is_multiple_of(2);
     Plan {
-        limit: LIMIT,
-        snapshot_interval: restores.then_some(INTERVAL),
-        ..Plan::of(seed, if restores { MACHINES.1 } else { MACHINES.0 })
+        limit: TIME_LIMIT,
+        snapshot_interval: should_restore.then_some(SNAPSHOT_INTERVAL),
+        ..Plan::of(seed, if should_restore { MACHINES.1 } else { MACHINES.0 })
     }
 }
 
 pub(super) async fn play(world: World) -> turmoil::Result {
-    let first = formed(&world).await;
-    deploy(&world, &world.client(&first), OTHERS).await?;
+    let first_leader = wait_for_cluster(&world).await;
+    deploy(&world, &world.client(&first_leader), OTHER_PODS).await?;
     create_stateful_set(&world).await;
-    everything_runs(&world, OTHERS).await;
+    wait_for_all_pods(&world, OTHER_PODS).await;
     if world.plan().snapshot_interval.is_some() {
         lose_everything(&world).await?;
     } else {
         lose_majority(&world).await?;
     }
-    everything_runs(&world, OTHERS).await;
+    wait_for_all_pods(&world, OTHER_PODS).await;
     Ok(())
 }
 
 async fn lose_majority(world: &World) -> turmoil::Result {
     // Some deleted pods may still be on their way to a node when the machines are lost.
-    delete_now_and_then(world).await;
+    delete_random_pods(world).await;
     let survivor = until(world, "one leader", async || leader(world)).await;
     let others = world.others(&survivor);
-    let lives = world.chance(0..=1) == 1;
-    lose(world, &others, lives);
+    let is_first_alive = world.random_range(0..=1) == 1;
+    lose(world, &others, is_first_alive);
     world.sleep_random(ALONE_MS.0..=ALONE_MS.1).await;
     // The survivor may need some seconds to notice that there is no leader.
     until(world, "a recovery", async || {
@@ -90,27 +90,27 @@ async fn lose_majority(world: &World) -> turmoil::Result {
     })
     .await;
     world.sleep_random(ALONE_MS.0..=ALONE_MS.1).await;
-    bring_back(world, &others, lives);
+    bring_back(world, &others, is_first_alive);
     world.count(COVERS[1], 1);
-    world.count(COVERS[2], u64::from(lives));
+    world.count(COVERS[2], u64::from(is_first_alive));
     Ok(())
 }
 
 async fn lose_everything(world: &World) -> turmoil::Result {
-    let running = world
-        .known()
+    let running_revision = world
+        .cluster_views()
         .values()
         .map(|known| known.view.revision())
         .max();
-    until(world, "the running pods are kept", async || {
-        (Some(newest(world)?.1.revision) >= running).then_some(())
+    until(world, "a snapshot with the running pods", async || {
+        (Some(newest(world)?.1.revision) >= running_revision).then_some(())
     })
     .await;
-    let places = places_now(world);
-    delete_now_and_then(world).await;
-    let moved = places_now(world) != places;
-    let apart = cut_off_a_worker(world).await;
-    for name in world.others(&apart) {
+    let placements = current_placements(world);
+    delete_random_pods(world).await;
+    let has_moved = current_placements(world) != placements;
+    let cut_off_worker = cut_off_a_worker(world).await;
+    for name in world.others(&cut_off_worker) {
         world.inflict(DriverAction::RestartProcess(name));
     }
     world.measure_disaster();
@@ -118,33 +118,33 @@ async fn lose_everything(world: &World) -> turmoil::Result {
     let record = restored(world).await;
     let revision = record["revision"].as_u64().ok_or("no revision")?;
     world.acknowledged().excuse(revision, EPOCH_1_START);
-    world.sleep_random(APART_MS.0..=APART_MS.1).await;
-    world.inflict(DriverAction::Heal(apart));
+    world.sleep_random(CUT_OFF_MS.0..=CUT_OFF_MS.1).await;
+    world.inflict(DriverAction::Heal(cut_off_worker));
     world.count(COVERS[3], 1);
-    world.count(COVERS[4], u64::from(moved));
+    world.count(COVERS[4], u64::from(has_moved));
     Ok(())
 }
 
 /// Cuts off a worker without a replica, which then cannot learn that its pods are placed elsewhere; its leases
 /// continue.
 async fn cut_off_a_worker(world: &World) -> String {
-    let apart = until(world, "a worker", async || {
+    let cut_off_worker = until(world, "a worker", async || {
         let leader = leader(world)?;
         let api = world.client(&leader);
-        let holders = nodes_in_role(&api, &["leader", "voter", "learner"]).await?;
+        let members = nodes_in_role(&api, &["leader", "voter", "learner"]).await?;
         let workers = world.plan().names().into_iter();
-        let mut workers = workers.filter(|name| !holders.contains(name));
-        let skipped = world.chance(0..=1);
+        let mut workers = workers.filter(|name| !members.contains(name));
+        let skipped = world.random_range(0..=1);
         workers.nth(usize::try_from(skipped).expect("0 or 1"))
     })
     .await;
-    world.allow_container_ends(&apart);
-    world.inflict(DriverAction::CutOff(apart.clone()));
-    apart
+    world.allow_container_ends(&cut_off_worker);
+    world.inflict(DriverAction::CutOff(cut_off_worker.clone()));
+    cut_off_worker
 }
 
 /// The running unique pods of each machine.
-fn places_now(world: &World) -> Vec<Vec<(String, String)>> {
+fn current_placements(world: &World) -> Vec<Vec<(String, String)>> {
     let machines = world.machines();
     machines
         .map(|name| world.machine(name).running_unique())
@@ -152,9 +152,9 @@ fn places_now(world: &World) -> Vec<Vec<(String, String)>> {
 }
 
 /// Deletes a few random pods.
-async fn delete_now_and_then(world: &World) {
-    for _ in 0..world.chance(DELETIONS.0..=DELETIONS.1) {
-        world.sleep_random(DELETE_MS.0..=DELETE_MS.1).await;
-        delete_some(world).await;
+async fn delete_random_pods(world: &World) {
+    for _ in 0..world.random_range(DELETIONS.0..=DELETIONS.1) {
+        world.sleep_random(DELETE_DELAY_MS.0..=DELETE_DELAY_MS.1).await;
+        delete_random_pod(world).await;
     }
 }

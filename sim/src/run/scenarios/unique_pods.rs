@@ -7,24 +7,24 @@
 
 use std::time::Duration;
 
-use super::stateful::{create_stateful_set, delete_some, everything_runs, some_pod};
-use super::steps::{deploy, formed};
+use super::stateful::{create_stateful_set, delete_random_pod, wait_for_all_pods, random_pod_name};
+use super::steps::{deploy, wait_for_cluster};
 use super::until;
 use crate::world::faults::draw::{Shape, draw};
 use crate::world::{DriverAction, Plan, Storm, World};
 
 /// Number of ordinary pods. They must keep running even if their node cannot reach a leader.
-const OTHERS: usize = 3;
+const OTHER_PODS: usize = 3;
 const MACHINES: (u64, u64) = (5, 7);
 /// Longest duration of a fault: twice as long as a leader waits before it replaces a unique pod.
-const LONGEST_MS: u64 = 60_000;
+const LONGEST_FAULT_MS: u64 = 60_000;
 /// Time limit of a run. It allows for forming the cluster and one restart, a minute in which faults begin and another
 /// until the last ends, the leader's wait of 30 s and the pods' restart, and a minute until the cluster is quiet.
-const LIMIT: Duration = Duration::from_secs(420);
+const TIME_LIMIT: Duration = Duration::from_secs(420);
 /// Pause between two deletions by the user.
-const DELETE_MS: (u64, u64) = (2_000, 20_000);
+const DELETE_DELAY_MS: (u64, u64) = (2_000, 20_000);
 /// How long to watch after the restart: longer than any lease from before it.
-const AFTER_RESTART: Duration = Duration::from_secs(15);
+const OBSERVATION_TIME: Duration = Duration::from_secs(15);
 
 /// Coverage counters that must not be zero after a batch of runs.
 pub(super) const COVERS: &[&str] = &[
@@ -49,49 +49,49 @@ pub(super) const COVERS: &[&str] = &[
 pub(super) fn plan(seed: u64) -> Plan {
     let machines = MACHINES.0 + seed % (MACHINES.1 - MACHINES.0 + 1);
     let shape = Shape {
-        longest_ms: LONGEST_MS,
+        longest_ms: LONGEST_FAULT_MS,
         ..Shape::storm(u8::try_from(machines).expect("at most seven"))
     };
     Plan {
-        limit: LIMIT,
+        limit: TIME_LIMIT,
         schedule: draw(seed, &shape),
         ..Plan::of(seed, usize::try_from(machines).expect("at most seven"))
     }
 }
 
 pub(super) async fn play(world: World) -> turmoil::Result {
-    let first = formed(&world).await;
-    deploy(&world, &world.client(&first), OTHERS).await?;
+    let first_leader = wait_for_cluster(&world).await;
+    deploy(&world, &world.client(&first_leader), OTHER_PODS).await?;
     create_stateful_set(&world).await;
-    everything_runs(&world, OTHERS).await;
+    wait_for_all_pods(&world, OTHER_PODS).await;
     restart_without_faults(&world).await?;
 
     world.start_faults();
     until(&world, "the storm's end", async || {
-        world.sleep_random(DELETE_MS.0..=DELETE_MS.1).await;
-        delete_some(&world).await;
+        world.sleep_random(DELETE_DELAY_MS.0..=DELETE_DELAY_MS.1).await;
+        delete_random_pod(&world).await;
         (world.storm() == Storm::Over).then_some(())
     })
     .await;
-    everything_runs(&world, OTHERS).await;
+    wait_for_all_pods(&world, OTHER_PODS).await;
     Ok(())
 }
 
 /// Restarts the process on the machine of a unique pod, which may be the leader's; the container must keep running.
 async fn restart_without_faults(world: &World) -> turmoil::Result {
-    let name = some_pod(world);
-    let runs_on = |machine: &&str| world.machine(machine).running_pods().contains(&name);
+    let name = random_pod_name(world);
+    let runs_pod = |machine: &&str| world.machine(machine).running_pods().contains(&name);
     let machine = world
         .machines()
-        .find(runs_on)
+        .find(runs_pod)
         .ok_or("no machine runs the pod")?;
     let before = world.machine(machine).running_containers();
     world.inflict(DriverAction::RestartProcess(machine.to_owned()));
-    tokio::time::sleep(AFTER_RESTART).await;
+    tokio::time::sleep(OBSERVATION_TIME).await;
     let after = world.machine(machine).running_containers();
     if before != after {
         return Err(format!("a restart of {machine} changed {before:?} to {after:?}").into());
     }
-    everything_runs(world, OTHERS).await;
+    wait_for_all_pods(world, OTHER_PODS).await;
     Ok(())
 }

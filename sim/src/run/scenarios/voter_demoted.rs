@@ -3,17 +3,17 @@
 
 use std::time::Duration;
 
-use super::steps::{all_running, deploy, formed, leader, nodes_in_role, ready_nodes};
+use super::steps::{all_running, deploy, wait_for_cluster, leader, nodes_in_role, ready_nodes};
 use super::until;
 use crate::world::{DriverAction, World};
 
 const PODS: usize = 10;
-/// How much longer it stays cut off after its replacement; by then its pods are being replaced too.
-const MORE_MS: (u64, u64) = (0, 10_000);
+/// How much longer the voter stays cut off after its replacement; by then its pods are being replaced too.
+const HEAL_DELAY_MS: (u64, u64) = (0, 10_000);
 
 pub(super) async fn play(world: World) -> turmoil::Result {
-    let first = formed(&world).await;
-    let api = world.client(&first);
+    let first_leader = wait_for_cluster(&world).await;
+    let api = world.client(&first_leader);
     let voters = until(&world, "two standbys", async || {
         let standbys = nodes_in_role(&api, &["learner"]).await?;
         let voters = nodes_in_role(&api, &["leader", "voter"]).await?;
@@ -22,7 +22,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     .await;
     deploy(&world, &api, PODS).await?;
 
-    let lost = &voters[usize::try_from(world.chance(0..=2)).expect("one of three")];
+    let lost = &voters[usize::try_from(world.random_range(0..=2)).expect("one of three")];
     world.allow_container_ends(lost);
     world.inflict(DriverAction::CutOff(lost.clone()));
     until(&world, "a standby in its place", async || {
@@ -31,7 +31,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
         (voters.len() == 3 && !voters.contains(lost)).then_some(())
     })
     .await;
-    world.sleep_random(MORE_MS.0..=MORE_MS.1).await;
+    world.sleep_random(HEAL_DELAY_MS.0..=HEAL_DELAY_MS.1).await;
     world.inflict(DriverAction::Heal(lost.clone()));
 
     let api = world.client(lost).with_deadline(Duration::from_secs(2));

@@ -20,71 +20,71 @@ pub const TRUE_PERCENT: u32 = 100;
 ///
 /// Invariant: the monotonic clock never goes back.
 #[derive(Clone, Debug, Default)]
-pub struct SimClock(Rc<RefCell<Setting>>);
+pub struct SimClock(Rc<RefCell<ClockState>>);
 
 #[derive(Debug)]
-struct Setting {
+struct ClockState {
     /// Simulated time of the last change of the rate, and what the clock showed then.
-    since: Duration,
-    then: Duration,
+    changed_at: Duration,
+    reading_at_change: Duration,
     percent: u32,
     /// Offset between the wall clock and the monotonic clock, beyond the start date.
-    ahead: SignedDuration,
-    frozen: Option<Duration>,
-    last: Duration,
+    wall_offset: SignedDuration,
+    frozen_at: Option<Duration>,
+    last_reading: Duration,
 }
 
-impl Default for Setting {
+impl Default for ClockState {
     fn default() -> Self {
         Self {
-            since: Duration::ZERO,
-            then: Duration::ZERO,
+            changed_at: Duration::ZERO,
+            reading_at_change: Duration::ZERO,
             percent: TRUE_PERCENT,
-            ahead: SignedDuration::ZERO,
-            frozen: None,
-            last: Duration::ZERO,
+            wall_offset: SignedDuration::ZERO,
+            frozen_at: None,
+            last_reading: Duration::ZERO,
         }
     }
 }
 
-impl Setting {
-    fn at(&self, world: Duration) -> Duration {
-        self.then + world.saturating_sub(self.since) * self.percent / TRUE_PERCENT
+impl ClockState {
+    fn reading_at(&self, sim_time: Duration) -> Duration {
+        self.reading_at_change + sim_time.saturating_sub(self.changed_at) * self.percent / TRUE_PERCENT
     }
 }
 
 impl SimClock {
     /// Sets the rate to this percentage of simulated time, and moves the wall clock by this many milliseconds.
-    pub fn skew(&self, world: Duration, percent: u32, jump_ms: i64) {
-        let mut setting = self.0.borrow_mut();
-        setting.then = setting.at(world);
-        setting.since = world;
-        setting.percent = percent;
-        setting.ahead += SignedDuration::from_millis(jump_ms);
+    pub fn skew(&self, sim_time: Duration, percent: u32, jump_ms: i64) {
+        let mut state = self.0.borrow_mut();
+        state.reading_at_change = state.reading_at(sim_time);
+        state.changed_at = sim_time;
+        state.percent = percent;
+        state.wall_offset += SignedDuration::from_millis(jump_ms);
     }
 
     /// Stops the clock, to imitate a process that is not scheduled.
-    pub fn freeze(&self, world: Duration) {
-        let mut setting = self.0.borrow_mut();
-        setting.frozen = Some(setting.at(world));
+    pub fn freeze(&self, sim_time: Duration) {
+        let mut state = self.0.borrow_mut();
+        state.frozen_at = Some(state.reading_at(sim_time));
     }
 
     /// Restarts the clock, which jumps forward by the time that passed while it was stopped.
     pub fn thaw(&self) {
-        self.0.borrow_mut().frozen = None;
+        self.0.borrow_mut().frozen_at = None;
     }
 
-    fn read(&self, world: Duration) -> Duration {
-        let mut setting = self.0.borrow_mut();
-        let now = setting.frozen.unwrap_or_else(|| setting.at(world));
-        setting.last = setting.last.max(now);
-        setting.last
+    fn read(&self, sim_time: Duration) -> Duration {
+        let mut state = self.0.borrow_mut();
+        let now = state.frozen_at.unwrap_or_else(|| state.reading_at(sim_time));
+        state.last_reading = state.last_reading.max(now);
+        state.last_reading
     }
 
-    fn wall_at(&self, world: Duration) -> Timestamp {
+    fn wall_at(&self, sim_time: Duration) -> Timestamp {
         let epoch = Timestamp::from_second(START_SECONDS).expect("a constant within jiff's range");
-        let now = SignedDuration::try_from(self.read(world)).expect("simulated hours fit");
-        epoch + now + self.0.borrow().ahead
+        let now = SignedDuration::try_from(self.read(sim_time)).expect("simulated hours fit");
+        epoch + now + self.0.borrow().wall_offset
     }
 }
 

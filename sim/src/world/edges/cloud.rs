@@ -22,11 +22,11 @@ use super::{PauseSwitch, START_SECONDS};
 use crate::world::machine::Machine;
 
 /// One-way latency of a request, minimum and maximum.
-const HALF_MS: (u64, u64) = (20, 400);
+const LATENCY_MS: (u64, u64) = (20, 400);
 /// Percentage of requests that fail.
 const FAILURES_PERCENT: u64 = 10;
 /// Percentage of machine starts that fail because the cloud has no capacity.
-const FULL_PERCENT: u64 = 30;
+const NO_CAPACITY_PERCENT: u64 = 30;
 /// The pool of all machines.
 pub const POOL: &str = "main";
 /// The cloud providers. The seed, modulo their number, selects one.
@@ -47,9 +47,9 @@ impl SimCloud {
     /// Creates a cloud in which these machines run. Unless `reports_state` is true, a node cannot query the state of
     /// other machines, and learns only of its own termination.
     pub fn new(seed: u64, machines: Vec<String>, reports_state: bool) -> Self {
-        let runs = |name| (name, (Some(POOL), Power::On));
+        let running_entry = |name| (name, (Some(POOL), Power::On));
         let state = State {
-            machines: machines.into_iter().map(runs).collect(),
+            machines: machines.into_iter().map(running_entry).collect(),
             is_closed: !reports_state,
             ..State::default()
         };
@@ -67,25 +67,25 @@ impl SimCloud {
 
     /// Announces the termination of a machine for this simulated time.
     pub fn announce(&self, machine: &str, deadline: Duration) {
-        self.forget(machine);
+        self.clear_notice(machine);
         let start = Timestamp::from_second(START_SECONDS).expect("a constant within jiff's range");
         let mut state = self.0.state.borrow_mut();
         state.ends.insert(machine.to_owned(), start + deadline);
     }
 
     /// Marks a machine as stopped, and removes its termination notice.
-    pub fn take_away(&self, machine: &str) {
-        self.forget(machine);
-        self.set(machine, Power::Off);
+    pub fn mark_stopped(&self, machine: &str) {
+        self.clear_notice(machine);
+        self.set_power(machine, Power::Off);
     }
 
     /// Marks a machine, or its replacement, as running again.
-    pub fn give_back(&self, machine: &str) {
-        self.forget(machine);
-        self.set(machine, Power::On);
+    pub fn mark_running(&self, machine: &str) {
+        self.clear_notice(machine);
+        self.set_power(machine, Power::On);
     }
 
-    fn forget(&self, machine: &str) {
+    fn clear_notice(&self, machine: &str) {
         let mut state = self.0.state.borrow_mut();
         state.ends.remove(machine);
         state.heard.remove(machine);
@@ -93,10 +93,10 @@ impl SimCloud {
         self.0.notices_received.borrow_mut().remove(machine);
     }
 
-    fn set(&self, machine: &str, power: Power) {
+    fn set_power(&self, machine: &str, power: Power) {
         let mut state = self.0.state.borrow_mut();
-        let is = (Some(POOL), power);
-        state.machines.insert(machine.to_owned(), is);
+        let entry = (Some(POOL), power);
+        state.machines.insert(machine.to_owned(), entry);
     }
 
     /// Whether a node has asked the cloud to start the machine since it was taken away.
@@ -129,9 +129,9 @@ impl SimCloud {
         });
         let web = Web::without_network(Rc::new(move |request| {
             let connection = connection.clone();
-            Box::pin(async move { connection.ask(&request).await })
+            Box::pin(async move { connection.send(&request).await })
         }))?;
-        machine.pause_switch().open().await;
+        machine.pause_switch().wait_while_paused().await;
         let clock = Rc::new(machine.clock().clone());
         detect::connect_by(web, self.provider(), clock).await
     }
@@ -157,29 +157,29 @@ struct CloudConnection {
 }
 
 impl CloudConnection {
-    async fn ask(&self, request: &Request<Bytes>) -> Answer {
+    async fn send(&self, request: &Request<Bytes>) -> Answer {
         if is_metadata(request) {
-            self.pause_switch.open().await;
+            self.pause_switch.wait_while_paused().await;
             return self.cloud.answer(&self.name, request);
         }
-        let mut chance = self.entropy.clone();
-        self.pass(&mut chance).await;
-        let answer = if chance.random_range(0..100) < FAILURES_PERCENT {
+        let mut rng = self.entropy.clone();
+        self.wait_for_latency(&mut rng).await;
+        let answer = if rng.random_range(0..100) < FAILURES_PERCENT {
             refuse(503, "out of order for a moment")
         } else {
-            let is_full = chance.random_range(0..100) < FULL_PERCENT;
+            let is_full = rng.random_range(0..100) < NO_CAPACITY_PERCENT;
             self.cloud.0.state.borrow_mut().full = is_full;
             self.cloud.answer(&self.name, request)
         };
-        self.pass(&mut chance).await;
+        self.wait_for_latency(&mut rng).await;
         answer
     }
 
     /// Waits for the one-way latency of a request.
-    async fn pass(&self, chance: &mut Entropy) {
-        self.pause_switch.open().await;
-        let half = chance.random_range(HALF_MS.0..=HALF_MS.1);
-        sleep(Duration::from_millis(half)).await;
-        self.pause_switch.open().await;
+    async fn wait_for_latency(&self, rng: &mut Entropy) {
+        self.pause_switch.wait_while_paused().await;
+        let latency_ms = rng.random_range(LATENCY_MS.0..=LATENCY_MS.1);
+        sleep(Duration::from_millis(latency_ms)).await;
+        self.pause_switch.wait_while_paused().await;
     }
 }

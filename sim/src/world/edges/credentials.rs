@@ -22,7 +22,7 @@ pub(super) static SECRET: LazyLock<ClusterSecret> = LazyLock::new(|| {
 });
 
 /// The time after which a machine's supervisor restarts a worker that the cluster rejected.
-const RESTART: Duration = Duration::from_secs(2);
+const RESTART_DELAY: Duration = Duration::from_secs(2);
 
 /// The clients' identity, unless a scenario has its own users.
 pub(crate) fn administrator() -> Certificate {
@@ -48,8 +48,8 @@ pub(crate) fn user(network: Rc<dyn Network>, name: &str, groups: &[String]) -> R
     let pair = pair.expect("scenarios use plain names");
     let roots: String = authorities.roots().map(certificate_pem).collect();
     let (certificate, key) = (certificate_pem(&pair.chain[0]), key_pem(&pair.key));
-    let own = Some((certificate.as_bytes(), key.as_bytes()));
-    let user = User::new(network, roots.as_bytes(), own, SERVER_NAME);
+    let identity = Some((certificate.as_bytes(), key.as_bytes()));
+    let user = User::new(network, roots.as_bytes(), identity, SERVER_NAME);
     Rc::new(
         user.expect("certificates that were just made")
             .in_simulated_time(),
@@ -88,6 +88,6 @@ pub(crate) async fn secure_worker(env: &mut Env, node: &str, seeds: &[String]) -
             Ok(worker) => return worker,
             Err(error) => tracing::info!(%error, "the worker starts again"),
         }
-        tokio::time::sleep(RESTART).await;
+        tokio::time::sleep(RESTART_DELAY).await;
     }
 }

@@ -36,7 +36,7 @@ impl FakeDataPlane {
 #[async_trait(?Send)]
 impl DataPlane for FakeDataPlane {
     async fn serve(&self, changes: ServiceChanges) {
-        self.machine.pause_switch().open().await;
+        self.machine.pause_switch().wait_while_paused().await;
         self.machine.with(|contents| {
             if !self.services_loaded.replace(true) {
                 contents.services.clear();
@@ -53,12 +53,12 @@ impl DataPlane for FakeDataPlane {
     async fn name(&self, _: NameChanges) {}
 
     async fn reach(&self, machines: Machines) {
-        self.machine.pause_switch().open().await;
+        self.machine.pause_switch().wait_while_paused().await;
         self.machine.with(|contents| contents.routes = machines);
     }
 
     async fn limit(&self, pods: Option<PodPolicies>) {
-        self.machine.pause_switch().open().await;
+        self.machine.pause_switch().wait_while_paused().await;
         self.machine.with(|contents| contents.policies = pods);
         self.policies_loaded.send_replace(true);
     }
@@ -66,7 +66,7 @@ impl DataPlane for FakeDataPlane {
     async fn wait_for_policies(&self) {
         let mut policies_loaded = self.policies_loaded.subscribe();
         let waited = policies_loaded.wait_for(|is_loaded| *is_loaded).await;
-        waited.expect("this has the sender");
+        waited.expect("`self` owns the sender");
     }
 
     fn problems(&self) -> watch::Receiver<Problems> {

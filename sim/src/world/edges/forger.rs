@@ -15,7 +15,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 /// The reason in all forged messages.
 pub(crate) const FORGED: &str = "ForgedByAWorker";
 /// The header of the frame that closes a connection. It has no body.
-const FAREWELL: u32 = u32::MAX;
+const CLOSE_HEADER: u32 = u32::MAX;
 /// Size of the buffer between the node and the forger.
 const BUFFER_BYTES: usize = 64 << 10;
 
@@ -102,24 +102,24 @@ async fn forward(
         let header = from.read_u32().await?;
         let mut body = vec![
             0;
-            if header == FAREWELL {
+            if header == CLOSE_HEADER {
                 0
             } else {
                 header as usize
             }
         ];
         from.read_exact(&mut body).await?;
-        let mut out = header.to_be_bytes().to_vec();
-        out.extend(&body);
+        let mut frames = header.to_be_bytes().to_vec();
+        frames.extend(&body);
         if let Ok(FromListener::Link(ToLeader::Alive(_))) = rmp_serde::from_slice(&body) {
-            for lie in victims().iter().flat_map(forged_messages) {
-                let lie = rmp_serde::to_vec_named(&FromListener::Link(lie));
-                let lie = lie.map_err(io::Error::other)?;
-                out.extend((lie.len() as u32).to_be_bytes());
-                out.extend(lie);
+            for forged in victims().iter().flat_map(forged_messages) {
+                let forged = rmp_serde::to_vec_named(&FromListener::Link(forged));
+                let forged = forged.map_err(io::Error::other)?;
+                frames.extend((forged.len() as u32).to_be_bytes());
+                frames.extend(forged);
             }
         }
-        to.write_all(&out).await?;
+        to.write_all(&frames).await?;
         to.flush().await?;
     }
 }

@@ -25,20 +25,20 @@ pub struct Cuts(Rc<RefCell<BTreeSet<(String, String)>>>);
 
 impl Cuts {
     /// Cuts one direction between two hosts, or repairs it. Returns whether that is a change.
-    pub fn set(&self, from: &str, to: &str, cut: bool) -> bool {
+    pub fn set(&self, from: &str, to: &str, is_cut: bool) -> bool {
         let pair = (from.to_owned(), to.to_owned());
         let mut pairs = self.0.borrow_mut();
-        if cut {
+        if is_cut {
             pairs.insert(pair)
         } else {
             pairs.remove(&pair)
         }
     }
 
-    fn between(&self, one: &str, other: &str) -> bool {
+    fn is_cut_between(&self, one: &str, other: &str) -> bool {
         let pairs = self.0.borrow();
-        let has = |from: &str, to: &str| pairs.contains(&(from.to_owned(), to.to_owned()));
-        has(one, other) || has(other, one)
+        let is_cut_one_way = |from: &str, to: &str| pairs.contains(&(from.to_owned(), to.to_owned()));
+        is_cut_one_way(one, other) || is_cut_one_way(other, one)
     }
 }
 
@@ -90,11 +90,11 @@ impl Network for SimNetwork {
     }
 
     async fn connect(&self, address: &str) -> io::Result<BoxStream> {
-        self.pause_switch.open().await;
+        self.pause_switch.wait_while_paused().await;
         let to = address.rsplit_once(':').map_or(address, |(host, _)| host);
         match TcpStream::connect(address).await {
             Ok(stream) => Ok(self.stream(stream)),
-            Err(_) if self.cuts.between(&self.host, to) => std::future::pending().await,
+            Err(_) if self.cuts.is_cut_between(&self.host, to) => std::future::pending().await,
             Err(error) => Err(error),
         }
     }
@@ -112,7 +112,7 @@ impl Listener for SimListener {
 
     async fn accept(&mut self) -> io::Result<(BoxStream, Remote)> {
         let (stream, peer) = self.listener.accept().await?;
-        self.network.pause_switch.open().await;
+        self.network.pause_switch.wait_while_paused().await;
         let remote = Remote {
             certificate: Some(Rc::new(credentials::administrator())),
             ..peer.into()
@@ -134,7 +134,7 @@ impl AsyncRead for SimStream {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        std::task::ready!(self.pause_switch.poll_open(cx));
+        std::task::ready!(self.pause_switch.poll_resumed(cx));
         Pin::new(&mut self.stream).poll_read(cx, buf)
     }
 }
@@ -148,17 +148,17 @@ impl AsyncWrite for SimStream {
         if bytes.is_empty() {
             return Poll::Ready(Ok(0));
         }
-        std::task::ready!(self.pause_switch.poll_open(cx));
+        std::task::ready!(self.pause_switch.poll_resumed(cx));
         Pin::new(&mut self.stream).poll_write(cx, bytes)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        std::task::ready!(self.pause_switch.poll_open(cx));
+        std::task::ready!(self.pause_switch.poll_resumed(cx));
         Pin::new(&mut self.stream).poll_flush(cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        std::task::ready!(self.pause_switch.poll_open(cx));
+        std::task::ready!(self.pause_switch.poll_resumed(cx));
         Pin::new(&mut self.stream).poll_shutdown(cx)
     }
 }

@@ -18,7 +18,7 @@ use tokio::time::sleep;
 use super::PauseSwitch;
 
 /// One-way latency of an operation, minimum and maximum.
-const HALF_MS: (u64, u64) = (5, 100);
+const LATENCY_MS: (u64, u64) = (5, 100);
 /// Percentage of operations that fail before they take effect. The same percentage fails afterwards.
 const FAILURES_PERCENT: u64 = 2;
 const URL: &str = "sim://bucket";
@@ -27,7 +27,7 @@ const URL: &str = "sim://bucket";
 #[derive(Clone, Debug, Default)]
 pub struct Bucket {
     objects: Rc<RefCell<BTreeMap<String, Bytes>>>,
-    slower: Rc<Cell<Duration>>,
+    extra_latency: Rc<Cell<Duration>>,
 }
 
 impl Bucket {
@@ -44,8 +44,8 @@ impl Bucket {
     }
 
     /// Adds this much to the one-way latency of each operation.
-    pub fn slow(&self, by: Duration) {
-        self.slower.set(by);
+    pub fn add_latency(&self, by: Duration) {
+        self.extra_latency.set(by);
     }
 
     /// Flips a bit in the middle of an object.
@@ -77,16 +77,16 @@ impl SimObjects {
     }
 
     /// Simulates one direction of an operation, the request or the response: it takes time and may fail.
-    async fn pass(&self, operation: &'static str, name: &str) -> Result<(), ObjectsError> {
-        self.pause_switch.open().await;
-        let mut chance = self.entropy.clone();
+    async fn transmit(&self, operation: &'static str, name: &str) -> Result<(), ObjectsError> {
+        self.pause_switch.wait_while_paused().await;
+        let mut rng = self.entropy.clone();
         sleep(Duration::from_millis(
-            chance.random_range(HALF_MS.0..=HALF_MS.1),
+            rng.random_range(LATENCY_MS.0..=LATENCY_MS.1),
         ))
         .await;
-        sleep(self.bucket.slower.get()).await;
-        self.pause_switch.open().await;
-        if chance.random_range(0..100) >= FAILURES_PERCENT {
+        sleep(self.bucket.extra_latency.get()).await;
+        self.pause_switch.wait_while_paused().await;
+        if rng.random_range(0..100) >= FAILURES_PERCENT {
             return Ok(());
         }
         Err(ObjectsError {
@@ -101,11 +101,11 @@ impl SimObjects {
         &self,
         operation: &'static str,
         name: &str,
-        done: impl FnOnce(&mut BTreeMap<String, Bytes>) -> T,
+        apply: impl FnOnce(&mut BTreeMap<String, Bytes>) -> T,
     ) -> Result<T, ObjectsError> {
-        self.pass(operation, name).await?;
-        let result = done(&mut self.bucket.objects.borrow_mut());
-        self.pass(operation, name).await?;
+        self.transmit(operation, name).await?;
+        let result = apply(&mut self.bucket.objects.borrow_mut());
+        self.transmit(operation, name).await?;
         Ok(result)
     }
 }
@@ -119,11 +119,11 @@ impl Objects for SimObjects {
     async fn create(&self, name: &str, pieces: Vec<Bytes>) -> Result<bool, ObjectsError> {
         let content = Bytes::from(pieces.concat());
         let create = |objects: &mut BTreeMap<String, Bytes>| {
-            let absent = !objects.contains_key(name);
-            if absent {
+            let is_absent = !objects.contains_key(name);
+            if is_absent {
                 objects.insert(name.to_owned(), content);
             }
-            absent
+            is_absent
         };
         self.perform("write", name, create).await
     }

@@ -15,50 +15,50 @@ pub struct PauseSwitch(Rc<RefCell<Inner>>);
 
 #[derive(Debug, Default)]
 struct Inner {
-    shut: bool,
-    waiting: Vec<Waker>,
+    is_paused: bool,
+    wakers: Vec<Waker>,
 }
 
 impl PauseSwitch {
     /// Stops all traffic.
-    pub fn shut(&self) {
-        self.0.borrow_mut().shut = true;
+    pub fn pause(&self) {
+        self.0.borrow_mut().is_paused = true;
     }
 
     /// Lets traffic pass again, including what waited.
-    pub fn reopen(&self) {
-        let waiting = {
+    pub fn resume(&self) {
+        let wakers = {
             let mut inner = self.0.borrow_mut();
-            inner.shut = false;
-            std::mem::take(&mut inner.waiting)
+            inner.is_paused = false;
+            std::mem::take(&mut inner.wakers)
         };
-        waiting.into_iter().for_each(Waker::wake);
+        wakers.into_iter().for_each(Waker::wake);
     }
 
     /// Whether the process is paused.
-    pub fn is_shut(&self) -> bool {
-        self.0.borrow().shut
+    pub fn is_paused(&self) -> bool {
+        self.0.borrow().is_paused
     }
 
     /// Ready while traffic may pass.
-    pub fn poll_open(&self, cx: &Context<'_>) -> Poll<()> {
+    pub fn poll_resumed(&self, cx: &Context<'_>) -> Poll<()> {
         let mut inner = self.0.borrow_mut();
-        if !inner.shut {
+        if !inner.is_paused {
             return Poll::Ready(());
         }
         if !inner
-            .waiting
+            .wakers
             .iter()
             .any(|waker| waker.will_wake(cx.waker()))
         {
-            inner.waiting.push(cx.waker().clone());
+            inner.wakers.push(cx.waker().clone());
         }
         Poll::Pending
     }
 
     /// Waits until traffic may pass.
-    pub async fn open(&self) {
-        poll_fn(|cx| self.poll_open(cx)).await;
+    pub async fn wait_while_paused(&self) {
+        poll_fn(|cx| self.poll_resumed(cx)).await;
     }
 }
 
@@ -71,10 +71,10 @@ mod tests {
     #[test]
     fn nothing_passes_while_the_process_is_paused() {
         let pause_switch = PauseSwitch::default();
-        assert_eq!(pause_switch.open().now_or_never(), Some(()));
-        pause_switch.shut();
-        assert_eq!(pause_switch.open().now_or_never(), None);
-        pause_switch.clone().reopen();
-        assert_eq!(pause_switch.open().now_or_never(), Some(()));
+        assert_eq!(pause_switch.wait_while_paused().now_or_never(), Some(()));
+        pause_switch.pause();
+        assert_eq!(pause_switch.wait_while_paused().now_or_never(), None);
+        pause_switch.clone().resume();
+        assert_eq!(pause_switch.wait_while_paused().now_or_never(), Some(()));
     }
 }

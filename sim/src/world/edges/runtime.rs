@@ -63,19 +63,19 @@ impl FakeRuntime {
     }
 
     /// Waits while the process is paused.
-    async fn awake(&self) {
-        self.machine.pause_switch().open().await;
+    async fn wait_while_paused(&self) {
+        self.machine.pause_switch().wait_while_paused().await;
     }
 
     /// Waits for a random time, from `millis` to three times that. Operations take effect afterwards.
-    async fn take(&self, millis: u64) {
-        self.awake().await;
-        let drawn = self.entropy.clone().random_range(millis..=3 * millis);
-        sleep(Duration::from_millis(drawn)).await;
-        self.awake().await;
+    async fn simulate_latency(&self, millis: u64) {
+        self.wait_while_paused().await;
+        let latency_ms = self.entropy.clone().random_range(millis..=3 * millis);
+        sleep(Duration::from_millis(latency_ms)).await;
+        self.wait_while_paused().await;
     }
 
-    fn change(&self) {
+    fn notify_change(&self) {
         self.changed.send_modify(|count| *count += 1);
     }
 }
@@ -95,7 +95,7 @@ impl ContainerRuntime for FakeRuntime {
     }
 
     async fn version(&self) -> Result<RuntimeVersion, VersionError> {
-        self.awake().await;
+        self.wait_while_paused().await;
         let owned = |text: &str| text.to_owned();
         Ok(RuntimeVersion {
             runtime: owned("fake://1"),
@@ -105,15 +105,15 @@ impl ContainerRuntime for FakeRuntime {
     }
 
     async fn use_pod_range(&self, range: Option<&str>) -> Result<(), NetworkError> {
-        self.awake().await;
-        let first = range.and_then(|range| range.split_once('/')?.0.parse::<Ipv4Addr>().ok());
-        let Some(first) = first else {
+        self.wait_while_paused().await;
+        let network_address = range.and_then(|range| range.split_once('/')?.0.parse::<Ipv4Addr>().ok());
+        let Some(network_address) = network_address else {
             return Err(NetworkError("the leader has given no range".to_owned()));
         };
-        let gateway = Ipv4Addr::from_bits(first.to_bits() + 1);
+        let gateway = Ipv4Addr::from_bits(network_address.to_bits() + 1);
         if self.machine.with(|contents| contents.use_gateway(gateway)) {
             self.gateway.send_replace(Some(as_gateway(gateway)));
-            self.change();
+            self.notify_change();
         }
         Ok(())
     }
@@ -127,12 +127,12 @@ impl ContainerRuntime for FakeRuntime {
     }
 
     async fn list(&self) -> Result<Inventory, ListError> {
-        self.awake().await;
+        self.wait_while_paused().await;
         Ok(self.machine.with(|contents| contents.inventory()))
     }
 
     async fn write_volumes(&self, pod: &PodRef, volumes: &[Volume]) -> Result<(), VolumeError> {
-        self.awake().await;
+        self.wait_while_paused().await;
         self.machine.with(|contents| {
             let uid = pod.uid.clone();
             contents.volumes.insert(uid, volumes.to_vec());
@@ -141,20 +141,20 @@ impl ContainerRuntime for FakeRuntime {
     }
 
     async fn remove_pod(&self, uid: &str) -> Result<(), RemoveError> {
-        self.awake().await;
+        self.wait_while_paused().await;
         self.machine.with(|contents| contents.volumes.remove(uid));
         Ok(())
     }
 
     async fn make_folder(&self, name: &str, _size: Option<u64>) -> Result<String, VolumeError> {
-        self.awake().await;
+        self.wait_while_paused().await;
         Ok(format!("/storage/{name}"))
     }
 
     async fn start_sandbox(&self, spec: &SandboxSpec) -> Result<StartedSandbox, SandboxError> {
-        self.take(SANDBOX_MS).await;
+        self.simulate_latency(SANDBOX_MS).await;
         let started = self.machine.with(|contents| {
-            let id = contents.id("sandbox");
+            let id = contents.new_id("sandbox");
             let address = contents.free_address().filter(|_| !spec.host_network);
             let ips: Vec<IpAddr> = address.into_iter().map(IpAddr::V4).collect();
             let record = SandboxRecord {
@@ -173,14 +173,14 @@ impl ContainerRuntime for FakeRuntime {
     }
 
     async fn remove_sandbox(&self, id: &str) -> Result<(), RemoveError> {
-        self.awake().await;
+        self.wait_while_paused().await;
         self.machine.with(|contents| {
-            let members = contents.containers.values();
-            let members = members.filter(|record| record.sandbox_id == id);
-            let members: Vec<String> = members.map(|record| record.id.clone()).collect();
-            for member in members {
-                contents.note_stop(&member);
-                contents.end(&member, KILLED, self.clock.wall());
+            let container_ids = contents.containers.values();
+            let container_ids = container_ids.filter(|record| record.sandbox_id == id);
+            let container_ids: Vec<String> = container_ids.map(|record| record.id.clone()).collect();
+            for container_id in container_ids {
+                contents.note_stop(&container_id);
+                contents.exit_container(&container_id, KILLED, self.clock.wall());
             }
             contents.sandboxes.remove(id);
         });
@@ -188,13 +188,13 @@ impl ContainerRuntime for FakeRuntime {
     }
 
     async fn start_container(&self, spec: &ContainerSpec) -> Result<StartedContainer, StartError> {
-        self.take(CONTAINER_MS).await;
+        self.simulate_latency(CONTAINER_MS).await;
         let started_at = self.clock.wall();
         let id = self.machine.with(|contents| {
             if !contents.sandboxes.contains_key(&spec.sandbox_id) {
                 return Err(StartError::NoSandbox(spec.sandbox_id.clone()));
             }
-            let id = contents.id("container");
+            let id = contents.new_id("container");
             let record = ContainerRecord {
                 id: id.clone(),
                 pod: spec.pod.clone(),
@@ -213,23 +213,23 @@ impl ContainerRuntime for FakeRuntime {
             contents.environments.insert(id.clone(), spec.env.clone());
             Ok(id)
         })?;
-        self.change();
+        self.notify_change();
         Ok(StartedContainer { id, started_at })
     }
 
     async fn stop_container(&self, id: &str, grace: Duration) -> Result<(), StopError> {
-        self.awake().await;
+        self.wait_while_paused().await;
         self.machine.with(|contents| contents.note_stop(id));
         sleep(Duration::from_millis(TERMINATE_MS).min(grace)).await;
-        self.awake().await;
+        self.wait_while_paused().await;
         self.machine
-            .with(|contents| contents.end(id, TERMINATED, self.clock.wall()));
-        self.change();
+            .with(|contents| contents.exit_container(id, TERMINATED, self.clock.wall()));
+        self.notify_change();
         Ok(())
     }
 
     async fn resize_container(&self, id: &str, limits: Limits) -> Result<(), ResizeError> {
-        self.awake().await;
+        self.wait_while_paused().await;
         self.machine.with(|contents| {
             if let Some(record) = contents.containers.get_mut(id) {
                 record.limits = Some(limits);
@@ -239,31 +239,31 @@ impl ContainerRuntime for FakeRuntime {
     }
 
     async fn remove_container(&self, id: &str) -> Result<(), RemoveError> {
-        self.awake().await;
+        self.wait_while_paused().await;
         self.machine.with(|contents| {
             contents.note_stop(id);
             contents.containers.remove(id)
         });
-        self.change();
+        self.notify_change();
         Ok(())
     }
 
     async fn find_image(&self, image: &str) -> Result<Option<String>, ListError> {
-        self.awake().await;
+        self.wait_while_paused().await;
         Ok(Some(format!("fake:{image}")))
     }
 
     async fn pull_image(&self, image: &str, _: &[Vec<u8>]) -> Result<String, PullError> {
-        self.awake().await;
+        self.wait_while_paused().await;
         Ok(format!("fake:{image}"))
     }
 
     async fn open_log(&self, id: &str, _: &LogQuery) -> Result<LogPieces, LogError> {
-        self.awake().await;
-        let known = self
+        self.wait_while_paused().await;
+        let is_known = self
             .machine
             .with(|contents| contents.containers.contains_key(id));
-        if !known {
+        if !is_known {
             return Err(LogError::NotFound(id.to_owned()));
         }
         let (pieces, log) = mpsc::channel(1);
@@ -274,7 +274,7 @@ impl ContainerRuntime for FakeRuntime {
     }
 
     async fn exec(&self, _: &str, _: &ExecSpec) -> Result<Exec, ExecError> {
-        self.awake().await;
+        self.wait_while_paused().await;
         Err(ExecError::Unsupported(
             "simulated containers run no commands".to_owned(),
         ))
@@ -289,7 +289,7 @@ impl ContainerRuntime for FakeRuntime {
     }
 
     async fn usage(&self) -> Result<Vec<PodUsage>, ListError> {
-        self.awake().await;
+        self.wait_while_paused().await;
         Ok(Vec::new())
     }
 }
@@ -337,10 +337,10 @@ mod tests {
             let sandboxes = || machine.with(|contents| contents.sandboxes.len());
             let starting = spawn_local(async move { runtime.start_sandbox(&sandbox()).await });
             sleep(Duration::from_millis(SANDBOX_MS / 2)).await;
-            machine.pause_switch().shut();
+            machine.pause_switch().pause();
             sleep(Duration::from_millis(10 * SANDBOX_MS)).await;
-            assert_eq!(sandboxes(), 0, "the process is not scheduled");
-            machine.pause_switch().reopen();
+            assert_eq!(sandboxes(), 0, "nothing starts during the pause");
+            machine.pause_switch().resume();
             starting.await??;
             assert_eq!(sandboxes(), 1);
             Ok(())

@@ -50,7 +50,7 @@ pub enum DriverAction {
 
 impl DriverAction {
     /// The fault's name in coverage tables; `None` for an action that ends a fault.
-    pub fn fault(&self) -> Option<&'static str> {
+    pub fn counter_name(&self) -> Option<&'static str> {
         Some(match self {
             Self::Announce(..) => "fault: notice",
             Self::LoseMachine(_) => "fault: lose",
@@ -82,12 +82,12 @@ mod tests {
     #[test]
     fn the_end_of_a_fault_is_not_counted() {
         let name = || "n1".to_owned();
-        assert_eq!(DriverAction::Slow(name(), 20).fault(), Some("fault: slow"));
-        assert_eq!(DriverAction::Slow(name(), 0).fault(), None);
+        assert_eq!(DriverAction::Slow(name(), 20).counter_name(), Some("fault: slow"));
+        assert_eq!(DriverAction::Slow(name(), 0).counter_name(), None);
         assert_eq!(
-            DriverAction::Skew(name(), 100, 5).fault(),
+            DriverAction::Skew(name(), 100, 5).counter_name(),
             Some("fault: skew")
         );
-        assert_eq!(DriverAction::SetRight(name(), -5).fault(), None);
+        assert_eq!(DriverAction::SetRight(name(), -5).counter_name(), None);
     }
 }

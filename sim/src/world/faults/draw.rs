@@ -16,20 +16,20 @@ const NOTICE_STREAM: u64 = 0xfa17_5c4e_d01e_0002;
 /// A separate random stream for partitions between more than two machines.
 const PARTITION_STREAM: u64 = 0xfa17_5c4e_d01e_0004;
 /// Pause between two partitions.
-const PARTITION_PAUSE_MS: (u64, u64) = (3_000, 25_000);
+const PARTITION_INTERVAL_MS: (u64, u64) = (3_000, 25_000);
 /// Percentage of partitions that separate two groups; the others separate two machines.
 const SPLITS_PERCENT: u32 = 60;
 /// Pause between two termination notices.
-const NOTICE_PAUSE_MS: (u64, u64) = (3_000, 20_000);
+const NOTICE_INTERVAL_MS: (u64, u64) = (3_000, 20_000);
 /// How many seconds ahead clouds announce a termination, each with its percentage: GCP and Azure 30 s, AWS 120 s, some
 /// not at all.
 const NOTICES: [(u32, u32); 3] = [(30, 60), (120, 20), (0, 20)];
 /// Pause between two groups of faults; so short that they overlap most of the time.
-const PAUSE_MS: (u64, u64) = (200, 6_000);
+const GROUP_INTERVAL_MS: (u64, u64) = (200, 6_000);
 /// Duration of a fault: from less than an election to more than the 15 s after which a silent node's pods are replaced.
-const LAST_MS: (u64, u64) = (100, 20_000);
+const DURATION_MS: (u64, u64) = (100, 20_000);
 /// Duration of a pause, as in a stop-the-world collection or a live migration.
-const PAUSED_MS: (u64, u64) = (50, 8_000);
+const PAUSE_DURATION_MS: (u64, u64) = (50, 8_000);
 /// One-way latency of a slow machine: from an intercontinental latency up to an election timeout.
 const SLOW_MS: (u32, u32) = (20, 400);
 /// Rates of bad clocks, in percent. Real clocks err by a thousandth of this; larger errors find more bugs.
@@ -45,7 +45,7 @@ pub struct Shape {
     /// Number of machines.
     pub machines: u8,
     /// Latest start of a fault, in milliseconds.
-    pub last_ms: u64,
+    pub latest_start_ms: u64,
     /// Whether the schedule contains termination notices.
     pub notices: bool,
     /// Longest duration of a fault, in milliseconds.
@@ -57,9 +57,9 @@ impl Shape {
     pub fn storm(machines: u8) -> Self {
         Self {
             machines,
-            last_ms: 60_000,
+            latest_start_ms: 60_000,
             notices: false,
-            longest_ms: LAST_MS.1,
+            longest_ms: DURATION_MS.1,
         }
     }
 
@@ -74,127 +74,127 @@ impl Shape {
 
 /// Draws the schedule of a seed.
 pub fn draw(seed: u64, shape: &Shape) -> Schedule {
-    let mut drawer = Drawer {
-        chance: StdRng::seed_from_u64(seed ^ STREAM),
+    let mut generator = Generator {
+        rng: StdRng::seed_from_u64(seed ^ STREAM),
         shape: *shape,
         faults: Vec::new(),
     };
-    let mut at = drawer.within(0, PAUSE_MS.1);
-    while at < shape.last_ms {
-        drawer.group(at);
-        at += drawer.within(PAUSE_MS.0, PAUSE_MS.1);
+    let mut at = generator.random_between(0, GROUP_INTERVAL_MS.1);
+    while at < shape.latest_start_ms {
+        generator.add_group(at);
+        at += generator.random_between(GROUP_INTERVAL_MS.0, GROUP_INTERVAL_MS.1);
     }
     if shape.notices {
-        drawer.chance = StdRng::seed_from_u64(seed ^ NOTICE_STREAM);
-        drawer.notices();
+        generator.rng = StdRng::seed_from_u64(seed ^ NOTICE_STREAM);
+        generator.add_notices();
     }
-    drawer.chance = StdRng::seed_from_u64(seed ^ PARTITION_STREAM);
-    drawer.partitions();
-    Schedule::new(drawer.faults)
+    generator.rng = StdRng::seed_from_u64(seed ^ PARTITION_STREAM);
+    generator.add_partitions();
+    Schedule::new(generator.faults)
 }
 
-struct Drawer {
-    chance: StdRng,
+struct Generator {
+    rng: StdRng,
     shape: Shape,
     faults: Vec<Planned>,
 }
 
-impl Drawer {
-    fn within(&mut self, low: u64, high: u64) -> u64 {
-        self.chance.random_range(low..=high)
+impl Generator {
+    fn random_between(&mut self, low: u64, high: u64) -> u64 {
+        self.rng.random_range(low..=high)
     }
 
-    fn lasting(&mut self) -> u64 {
+    fn draw_duration(&mut self) -> u64 {
         // The cube makes short faults frequent, also those that end before any node notices.
-        let part: f64 = self.chance.random();
-        LAST_MS.0 + (part.powi(3) * (self.shape.longest_ms - LAST_MS.0) as f64) as u64
+        let fraction: f64 = self.rng.random();
+        DURATION_MS.0 + (fraction.powi(3) * (self.shape.longest_ms - DURATION_MS.0) as f64) as u64
     }
 
-    fn group(&mut self, at: u64) {
-        match self.chance.random_range(0..100_u32) {
-            0..80 => self.single(at),
-            80..86 => self.together(at),
-            86..91 => self.swizzle(at),
-            91..95 => self.rolling(at),
-            _ => self.join_storm(at),
+    fn add_group(&mut self, at: u64) {
+        match self.rng.random_range(0..100_u32) {
+            0..80 => self.add_single(at),
+            80..86 => self.add_together(at),
+            86..91 => self.add_swizzle(at),
+            91..95 => self.add_rolling(at),
+            _ => self.add_join_storm(at),
         }
     }
 
-    fn add(&mut self, at_ms: u64, fault: Fault, target: Target, for_ms: u64, pattern: Pattern) {
+    fn add(&mut self, at_ms: u64, fault: Fault, target: Target, duration_ms: u64, pattern: Pattern) {
         self.faults.push(Planned {
             at_ms,
             fault,
             target,
-            for_ms,
+            duration_ms,
             pattern,
         });
     }
 
-    fn single(&mut self, at: u64) {
-        let for_ms = self.lasting();
-        let (fault, for_ms) = match self.chance.random_range(0..100_u32) {
-            0..25 => (Fault::Lose, for_ms),
+    fn add_single(&mut self, at: u64) {
+        let duration_ms = self.draw_duration();
+        let (fault, duration_ms) = match self.rng.random_range(0..100_u32) {
+            0..25 => (Fault::Lose, duration_ms),
             25..40 => (Fault::Restart, 0),
-            40..52 => (Fault::CutOff, for_ms),
-            52..60 => (Fault::Mute, for_ms),
-            60..68 => (Fault::Deaf, for_ms),
+            40..52 => (Fault::CutOff, duration_ms),
+            52..60 => (Fault::Mute, duration_ms),
+            60..68 => (Fault::Deaf, duration_ms),
             68..78 => {
-                let millis = self.chance.random_range(SLOW_MS.0..=SLOW_MS.1);
-                (Fault::Slow(millis), for_ms)
+                let millis = self.rng.random_range(SLOW_MS.0..=SLOW_MS.1);
+                (Fault::Slow(millis), duration_ms)
             }
-            78..90 => (Fault::Pause, self.within(PAUSED_MS.0, PAUSED_MS.1)),
+            78..90 => (Fault::Pause, self.random_between(PAUSE_DURATION_MS.0, PAUSE_DURATION_MS.1)),
             _ => {
                 let skew = Fault::Skew {
-                    percent: self.chance.random_range(SKEW_PERCENT.0..=SKEW_PERCENT.1),
-                    jump_ms: self.chance.random_range(JUMP_MS.0..=JUMP_MS.1),
+                    percent: self.rng.random_range(SKEW_PERCENT.0..=SKEW_PERCENT.1),
+                    jump_ms: self.rng.random_range(JUMP_MS.0..=JUMP_MS.1),
                 };
-                (skew, for_ms)
+                (skew, duration_ms)
             }
         };
-        let target = self.target();
-        self.add(at, fault, target, for_ms, Pattern::Single);
+        let target = self.draw_target();
+        self.add(at, fault, target, duration_ms, Pattern::Single);
     }
 
-    fn notices(&mut self) {
-        let mut at = self.within(0, NOTICE_PAUSE_MS.1);
-        while at < self.shape.last_ms {
-            let mut left = self.chance.random_range(0..100_u32);
+    fn add_notices(&mut self) {
+        let mut at = self.random_between(0, NOTICE_INTERVAL_MS.1);
+        while at < self.shape.latest_start_ms {
+            let mut roll = self.rng.random_range(0..100_u32);
             let drawn = NOTICES.iter().find(|(_, share)| {
-                let found = left < *share;
-                left = left.saturating_sub(*share);
-                found
+                let is_drawn = roll < *share;
+                roll = roll.saturating_sub(*share);
+                is_drawn
             });
-            let (seconds, _) = drawn.expect("the shares are a hundred");
-            let (target, for_ms) = (self.target(), self.lasting());
-            self.add(at, Fault::Notice(*seconds), target, for_ms, Pattern::Single);
-            at += self.within(NOTICE_PAUSE_MS.0, NOTICE_PAUSE_MS.1);
+            let (seconds, _) = drawn.expect("the shares add up to 100");
+            let (target, duration_ms) = (self.draw_target(), self.draw_duration());
+            self.add(at, Fault::Notice(*seconds), target, duration_ms, Pattern::Single);
+            at += self.random_between(NOTICE_INTERVAL_MS.0, NOTICE_INTERVAL_MS.1);
         }
     }
 
-    fn partitions(&mut self) {
-        let mut at = self.within(0, PARTITION_PAUSE_MS.1);
-        while at < self.shape.last_ms {
-            let mut all: Vec<u8> = (1..=self.shape.machines).collect();
-            all.shuffle(&mut self.chance);
-            let splits = self.chance.random_range(0..100) < SPLITS_PERCENT;
-            let (fault, count) = if splits {
-                let count = self.chance.random_range(1..=all.len() / 2);
+    fn add_partitions(&mut self) {
+        let mut at = self.random_between(0, PARTITION_INTERVAL_MS.1);
+        while at < self.shape.latest_start_ms {
+            let mut numbers: Vec<u8> = (1..=self.shape.machines).collect();
+            numbers.shuffle(&mut self.rng);
+            let is_split = self.rng.random_range(0..100) < SPLITS_PERCENT;
+            let (fault, count) = if is_split {
+                let count = self.rng.random_range(1..=numbers.len() / 2);
                 (Fault::Split, count)
             } else {
                 (Fault::Link, 2)
             };
-            let group = all[..count]
+            let group = numbers[..count]
                 .iter()
                 .fold(Group::default(), |group, number| group.with(*number));
-            let for_ms = self.lasting();
-            self.add(at, fault, Target::Machines(group), for_ms, Pattern::Single);
-            at += self.within(PARTITION_PAUSE_MS.0, PARTITION_PAUSE_MS.1);
+            let duration_ms = self.draw_duration();
+            self.add(at, fault, Target::Machines(group), duration_ms, Pattern::Single);
+            at += self.random_between(PARTITION_INTERVAL_MS.0, PARTITION_INTERVAL_MS.1);
         }
     }
 
-    fn target(&mut self) -> Target {
-        let number = self.chance.random_range(0..self.shape.machines);
-        match self.chance.random_range(0..100_u32) {
+    fn draw_target(&mut self) -> Target {
+        let number = self.rng.random_range(0..self.shape.machines);
+        match self.rng.random_range(0..100_u32) {
             0..30 => Target::Leader,
             30..55 => Target::Follower(number),
             55..70 => Target::Learner(number),
@@ -204,51 +204,51 @@ impl Drawer {
     }
 
     /// Some machines, in random order.
-    fn several(&mut self) -> Vec<Target> {
-        let mut all: Vec<u8> = (1..=self.shape.machines).collect();
-        all.shuffle(&mut self.chance);
-        let most = GROUP_MAX.min(all.len());
-        let count = self.chance.random_range(2..=most);
-        all.truncate(count);
-        all.into_iter().map(Target::Machine).collect()
+    fn draw_machines(&mut self) -> Vec<Target> {
+        let mut numbers: Vec<u8> = (1..=self.shape.machines).collect();
+        numbers.shuffle(&mut self.rng);
+        let count_max = GROUP_MAX.min(numbers.len());
+        let count = self.rng.random_range(2..=count_max);
+        numbers.truncate(count);
+        numbers.into_iter().map(Target::Machine).collect()
     }
 
-    fn together(&mut self, at: u64) {
-        for target in self.several() {
-            let for_ms = self.lasting();
-            self.add(at, Fault::Lose, target, for_ms, Pattern::Together);
+    fn add_together(&mut self, at: u64) {
+        for target in self.draw_machines() {
+            let duration_ms = self.draw_duration();
+            self.add(at, Fault::Lose, target, duration_ms, Pattern::Together);
         }
     }
 
-    fn swizzle(&mut self, at: u64) {
-        let targets = self.several();
-        let mut heals: Vec<u64> = targets
+    fn add_swizzle(&mut self, at: u64) {
+        let targets = self.draw_machines();
+        let mut durations: Vec<u64> = targets
             .iter()
-            .map(|_| self.within(3_000, LAST_MS.1))
+            .map(|_| self.random_between(3_000, DURATION_MS.1))
             .collect();
-        heals.shuffle(&mut self.chance);
+        durations.shuffle(&mut self.rng);
         let mut from = at;
-        for (target, heal) in targets.into_iter().zip(heals) {
-            self.add(from, Fault::CutOff, target, heal, Pattern::Swizzle);
-            from += self.within(50, 1_500);
+        for (target, duration_ms) in targets.into_iter().zip(durations) {
+            self.add(from, Fault::CutOff, target, duration_ms, Pattern::Swizzle);
+            from += self.random_between(50, 1_500);
         }
     }
 
     /// Draws which machines restart, and when each turn may begin at the earliest. `rolling.rs` decides the order at
     /// run time.
-    fn rolling(&mut self, at: u64) {
-        let mut all: Vec<u8> = (1..=self.shape.machines).collect();
-        all.shuffle(&mut self.chance);
+    fn add_rolling(&mut self, at: u64) {
+        let mut numbers: Vec<u8> = (1..=self.shape.machines).collect();
+        numbers.shuffle(&mut self.rng);
         let mut from = at;
-        for machine in all {
+        for machine in numbers {
             let target = Target::Machine(machine);
             self.add(from, Fault::Restart, target, 0, Pattern::Rolling);
-            from += self.within(500, 4_000);
+            from += self.random_between(500, 4_000);
         }
     }
 
-    fn join_storm(&mut self, at: u64) {
-        for target in self.several() {
+    fn add_join_storm(&mut self, at: u64) {
+        for target in self.draw_machines() {
             self.add(at, Fault::Restart, target, 0, Pattern::JoinStorm);
         }
     }

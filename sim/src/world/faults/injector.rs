@@ -12,14 +12,14 @@ use rand::{Rng, SeedableRng};
 
 use super::action::DriverAction;
 use super::quorum::majority_survives;
-use super::roles::{find, role};
+use super::roles::{resolve_target, role_name};
 use super::rolling::{Rolling, Turn};
 use super::{Fault, Planned, Schedule};
 use crate::run::scenarios::steps::leader;
 use crate::world::World;
 
 /// A fault that is still unsafe, or still has no target, is left out after this time.
-const WAIT: Duration = Duration::from_secs(8);
+const SKIP_TIMEOUT: Duration = Duration::from_secs(8);
 /// A machine that is unreachable for longer may lose its pods: they are replaced after 15 s without a heartbeat, and
 /// the leader needs some seconds to reach the machine again.
 const UNREACHABLE_MAX: Duration = Duration::from_secs(8);
@@ -28,10 +28,10 @@ const FAULT_GAP_MIN: Duration = Duration::from_secs(10);
 
 /// Minimum time between the end of a machine's fault and a pause. Without it, two pauses in a row could stop a node for
 /// longer than the 11 s that `deploy/README.md` assumes for unique pods.
-const PAUSE_REST: Duration = Duration::from_secs(1);
+const PAUSE_GAP_MIN: Duration = Duration::from_secs(1);
 
 /// How often to check whether a machine whose notice has run out can be taken away safely.
-const EVICT_AGAIN: Duration = Duration::from_secs(1);
+const EVICT_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// For notices of 0 s: the machine goes within this many milliseconds after the notice. Its process asks the cloud
 /// every second, so it mostly learns of the notice, but too late to act.
@@ -42,39 +42,39 @@ const TOO_LATE_STREAM: u64 = 0xfa17_5c4e_d01e_0003;
 
 /// The state of a schedule that is being injected.
 pub struct Injector {
-    began: Duration,
+    started_at: Duration,
     /// Faults that have not begun, latest first.
-    due: Vec<Planned>,
+    upcoming: Vec<Planned>,
     waiting: Vec<Planned>,
     rolling: Rolling,
-    active: Vec<Active>,
+    active: Vec<ActiveFault>,
     /// When the last fault of each machine ended.
     fault_ended_at: BTreeMap<String, Duration>,
 }
 
 /// The machines that a fault hits.
 #[derive(Debug)]
-struct Hit {
+struct Victims {
     machines: Vec<String>,
     /// The machines among them that may be unable to work as voters.
-    hampered: Vec<String>,
+    impaired: Vec<String>,
 }
 
 /// A fault that has begun and not ended.
-struct Active {
+struct ActiveFault {
     fault: Fault,
-    hit: Hit,
-    until: Duration,
+    victims: Victims,
+    ends_at: Duration,
     /// After a termination notice: how long the machine is away.
-    away: Duration,
+    downtime: Duration,
 }
 
 impl Injector {
     /// Begins a schedule now.
     pub fn new(schedule: &Schedule, now: Duration) -> Self {
         Self {
-            began: now,
-            due: schedule.faults().iter().rev().copied().collect(),
+            started_at: now,
+            upcoming: schedule.faults().iter().rev().copied().collect(),
             waiting: Vec::new(),
             rolling: Rolling::default(),
             active: Vec::new(),
@@ -84,56 +84,56 @@ impl Injector {
 
     /// Whether all faults have ended.
     pub fn is_over(&self) -> bool {
-        let begun = self.due.is_empty() && self.waiting.is_empty() && self.rolling.is_over();
-        begun && self.active.is_empty()
+        let have_all_begun = self.upcoming.is_empty() && self.waiting.is_empty() && self.rolling.is_over();
+        have_all_begun && self.active.is_empty()
     }
 
     /// The next action that is due, if any. Call it again after each action.
     pub fn next(&mut self, now: Duration, world: &World) -> Option<DriverAction> {
         // Forget the notice of a machine that another fault has taken away meanwhile.
         self.active.retain(|active| {
-            let noticed = matches!(active.fault, Fault::Notice(_));
-            !noticed || world.cloud().is_announced(active.hit.first())
+            let is_notice = matches!(active.fault, Fault::Notice(_));
+            !is_notice || world.cloud().is_announced(active.victims.first())
         });
-        while let Some(at) = self.active.iter().position(|active| active.until <= now) {
-            let over = self.active.remove(at);
-            if matches!(over.fault, Fault::Notice(_)) {
-                if let Some(action) = self.take_away(over, now, world) {
+        while let Some(at) = self.active.iter().position(|active| active.ends_at <= now) {
+            let ended = self.active.remove(at);
+            if matches!(ended.fault, Fault::Notice(_)) {
+                if let Some(action) = self.evict(ended, now, world) {
                     return Some(action);
                 }
                 continue;
             }
-            for machine in &over.hit.machines {
+            for machine in &ended.victims.machines {
                 self.fault_ended_at.insert(machine.clone(), now);
             }
-            return Some(undo(over.fault, &over.hit));
+            return Some(end_action(ended.fault, &ended.victims));
         }
         while let Some(next) = self
-            .due
-            .pop_if(|next| self.began + millis(next.at_ms) <= now)
+            .upcoming
+            .pop_if(|next| self.started_at + millis(next.at_ms) <= now)
         {
-            if !self.rolling.take(now, &next) {
+            if !self.rolling.try_enqueue(now, &next) {
                 self.waiting.push(next);
             }
         }
-        match self.turn(now, world) {
+        match self.next_rolling_turn(now, world) {
             Some(Turn::Restart(planned, machine)) => {
-                let hit = Hit::one(planned.fault, machine);
-                return Some(self.begin(&planned, hit, now, world));
+                let victims = Victims::one(planned.fault, machine);
+                return Some(self.begin(&planned, victims, now, world));
             }
-            Some(Turn::LeftOut(planned)) => leave_out(&planned, now, world),
+            Some(Turn::LeftOut(planned)) => record_skipped(&planned, now, world),
             None => {}
         }
         let mut at = 0;
         while at < self.waiting.len() {
             let planned = self.waiting[at];
-            if let Some(hit) = self.victims(&planned, now, world) {
+            if let Some(victims) = self.choose_victims(&planned, now, world) {
                 self.waiting.remove(at);
-                return Some(self.begin(&planned, hit, now, world));
+                return Some(self.begin(&planned, victims, now, world));
             }
-            if self.began + millis(planned.at_ms) + WAIT <= now {
+            if self.started_at + millis(planned.at_ms) + SKIP_TIMEOUT <= now {
                 self.waiting.remove(at);
-                leave_out(&planned, now, world);
+                record_skipped(&planned, now, world);
             } else {
                 at += 1;
             }
@@ -142,25 +142,25 @@ impl Injector {
     }
 
     /// The machines that a fault hits now; `None` if that is not safe yet.
-    fn victims(&self, planned: &Planned, now: Duration, world: &World) -> Option<Hit> {
-        let mut found = find(planned.target, world);
+    fn choose_victims(&self, planned: &Planned, now: Duration, world: &World) -> Option<Victims> {
+        let mut machines = resolve_target(planned.target, world);
         match planned.fault {
-            Fault::Split => self.parted(found, world),
-            Fault::Link => self.linked(found, world),
+            Fault::Split => self.choose_split_side(machines, world),
+            Fault::Link => self.choose_link(machines, world),
             fault => {
-                let machine = found.pop().filter(|_| found.is_empty())?;
-                let over = self.fault_ended_at.get(&machine);
-                let rested = over.is_none_or(|over| *over + PAUSE_REST <= now);
-                let may = fault != Fault::Pause || rested;
-                let may = may && self.may_have(fault, &machine, world);
-                may.then(|| Hit::one(fault, machine))
+                let machine = machines.pop().filter(|_| machines.is_empty())?;
+                let ended = self.fault_ended_at.get(&machine);
+                let has_gap = ended.is_none_or(|ended| *ended + PAUSE_GAP_MIN <= now);
+                let is_allowed = fault != Fault::Pause || has_gap;
+                let is_allowed = is_allowed && self.can_inject(fault, &machine, world);
+                is_allowed.then(|| Victims::one(fault, machine))
             }
         }
     }
 
     /// Chooses which of two groups is cut off: one without a majority of the voters. It must not contain all seeds
     /// either: seeds that are all empty and reach no other node bootstrap a new cluster (see README).
-    fn parted(&self, group: Vec<String>, world: &World) -> Option<Hit> {
+    fn choose_split_side(&self, group: Vec<String>, world: &World) -> Option<Victims> {
         let others = world
             .machines()
             .filter(|name| !group.iter().any(|one| one == name));
@@ -169,158 +169,158 @@ impl Injector {
             return None;
         }
         let seeds = &world.plan().names()[..world.plan().seeds];
-        let may = |side: &Vec<String>| {
-            let bootstraps = seeds.iter().all(|seed| side.contains(seed));
-            !bootstraps && self.is_safe(side, world)
+        let is_allowed = |side: &Vec<String>| {
+            let has_all_seeds = seeds.iter().all(|seed| side.contains(seed));
+            !has_all_seeds && self.is_safe(side, world)
         };
-        let hampered = [group, others].into_iter().find(may)?;
-        Some(Hit {
-            machines: hampered.clone(),
-            hampered,
+        let impaired = [group, others].into_iter().find(is_allowed)?;
+        Some(Victims {
+            machines: impaired.clone(),
+            impaired,
         })
     }
 
     /// Chooses two machines to separate, if the voters keep their majority without either. If one of them leads, the
     /// other counts as unable to vote; the remaining majority stays connected.
-    fn linked(&self, pair: Vec<String>, world: &World) -> Option<Hit> {
-        let safe = |name: &String| self.is_safe(std::slice::from_ref(name), world);
-        if pair.len() != 2 || !pair.iter().all(safe) {
+    fn choose_link(&self, pair: Vec<String>, world: &World) -> Option<Victims> {
+        let can_fail = |name: &String| self.is_safe(std::slice::from_ref(name), world);
+        if pair.len() != 2 || !pair.iter().all(can_fail) {
             return None;
         }
         let leader = leader(world);
-        let hampered = pair.iter().find(|name| leader.as_ref() != Some(*name));
-        Some(Hit {
-            hampered: hampered.into_iter().cloned().collect(),
+        let impaired = pair.iter().find(|name| leader.as_ref() != Some(*name));
+        Some(Victims {
+            impaired: impaired.into_iter().cloned().collect(),
             machines: pair,
         })
     }
 
     /// The next restart of a rolling upgrade.
-    fn turn(&mut self, now: Duration, world: &World) -> Option<Turn> {
+    fn next_rolling_turn(&mut self, now: Duration, world: &World) -> Option<Turn> {
         let mut rolling = std::mem::take(&mut self.rolling);
-        let turn = rolling.next(now, world, self.due.iter().rev(), |machine| {
-            self.may_have(Fault::Restart, machine, world)
+        let turn = rolling.next(now, world, self.upcoming.iter().rev(), |machine| {
+            self.can_inject(Fault::Restart, machine, world)
         });
         self.rolling = rolling;
         turn
     }
 
     /// Whether a machine may have this fault now, apart from faults of groups.
-    fn may_have(&self, fault: Fault, machine: &str, world: &World) -> bool {
+    fn can_inject(&self, fault: Fault, machine: &str, world: &World) -> bool {
         let name = machine.to_owned();
-        let busy = if fault.hampers() {
-            self.is_hampered(machine)
+        let is_busy = if fault.can_disable_voter() {
+            self.is_impaired(machine)
         } else {
-            let mut active = self.active.iter().filter(|active| !active.fault.hampers());
-            active.any(|active| active.hit.machines.contains(&name))
+            let mut active = self.active.iter().filter(|active| !active.fault.can_disable_voter());
+            active.any(|active| active.victims.machines.contains(&name))
         };
-        let may = !busy && world.is_running(machine);
-        may && (!fault.hampers() || self.is_safe(&[name], world))
+        let is_allowed = !is_busy && world.is_running(machine);
+        is_allowed && (!fault.can_disable_voter() || self.is_safe(&[name], world))
     }
 
     /// Whether an active fault keeps this machine from working as a voter.
-    fn is_hampered(&self, machine: &str) -> bool {
-        let mut hampered = self.active.iter().flat_map(|active| &active.hit.hampered);
-        hampered.any(|name| name == machine)
+    fn is_impaired(&self, machine: &str) -> bool {
+        let mut impaired = self.active.iter().flat_map(|active| &active.victims.impaired);
+        impaired.any(|name| name == machine)
     }
 
     /// Whether the voters keep their majority if these machines fail in addition.
     fn is_safe(&self, machines: &[String], world: &World) -> bool {
-        majority_survives(world, machines, |name| self.is_hampered(name))
+        majority_survives(world, machines, |name| self.is_impaired(name))
     }
 
     /// Takes away a machine whose notice has run out; if that is not safe, tries again later.
-    fn take_away(&mut self, noticed: Active, now: Duration, world: &World) -> Option<DriverAction> {
-        let (machine, away) = (noticed.hit.first().to_owned(), noticed.away);
-        if !self.may_have(Fault::Lose, &machine, world) {
-            let until = now + EVICT_AGAIN;
-            self.active.push(Active { until, ..noticed });
+    fn evict(&mut self, noticed: ActiveFault, now: Duration, world: &World) -> Option<DriverAction> {
+        let (machine, downtime) = (noticed.victims.first().to_owned(), noticed.downtime);
+        if !self.can_inject(Fault::Lose, &machine, world) {
+            let ends_at = now + EVICT_RETRY_DELAY;
+            self.active.push(ActiveFault { ends_at, ..noticed });
             return None;
         }
-        let part = role(&machine, world);
-        world.count(&format!("notice: taken away as {part}"), 1);
+        let role = role_name(&machine, world);
+        world.count(&format!("notice: taken away as {role}"), 1);
         if noticed.fault == Fault::Notice(0) {
-            let received = world.cloud().notice_received_at(&machine).is_some();
-            world.count("notice: 0 s, heard", u64::from(received));
+            let was_received = world.cloud().notice_received_at(&machine).is_some();
+            world.count("notice: 0 s, heard", u64::from(was_received));
         }
-        world.note_at(now, &format!("{machine} is taken away as {part}"));
-        let hit = || Hit::one(Fault::Lose, machine.clone());
-        self.active.push(Active {
+        world.note_at(now, &format!("{machine} is taken away as {role}"));
+        let victims = || Victims::one(Fault::Lose, machine.clone());
+        self.active.push(ActiveFault {
             fault: Fault::Lose,
-            hit: hit(),
-            until: now + away,
-            away: Duration::ZERO,
+            victims: victims(),
+            ends_at: now + downtime,
+            downtime: Duration::ZERO,
         });
-        Some(action_of(Fault::Lose, &hit()))
+        Some(start_action(Fault::Lose, &victims()))
     }
 
-    fn begin(&mut self, planned: &Planned, hit: Hit, now: Duration, world: &World) -> DriverAction {
-        let Planned { fault, for_ms, .. } = *planned;
+    fn begin(&mut self, planned: &Planned, victims: Victims, now: Duration, world: &World) -> DriverAction {
+        let Planned { fault, duration_ms, .. } = *planned;
         world.count(&format!("pattern: {}", planned.pattern.name()), 1);
-        let machine_names = hit.machines.join("+");
+        let machine_names = victims.machines.join("+");
         world.note_at(now, &format!("planned {planned} hits {machine_names}"));
-        let noticed = notice_of(planned, world.plan().seed);
-        for machine in &hit.machines {
+        let notice = notice_period(planned, world.plan().seed);
+        for machine in &victims.machines {
             let fault_end = self.fault_ended_at.get(machine);
-            let again = fault_end.is_some_and(|fault_end| now < *fault_end + FAULT_GAP_MIN);
-            if noticed.is_some() || fault.hampers() && (millis(for_ms) > UNREACHABLE_MAX || again) {
+            let is_repeated = fault_end.is_some_and(|fault_end| now < *fault_end + FAULT_GAP_MIN);
+            if notice.is_some() || fault.can_disable_voter() && (millis(duration_ms) > UNREACHABLE_MAX || is_repeated) {
                 world.allow_container_ends(machine);
             }
         }
-        count(fault, &hit, world);
-        let action = action_of(fault, &hit);
+        count_coverage(fault, &victims, world);
+        let action = start_action(fault, &victims);
         if fault != Fault::Restart {
-            self.active.push(Active {
+            self.active.push(ActiveFault {
                 fault,
-                hit,
-                until: now + noticed.unwrap_or(millis(for_ms)),
-                away: millis(for_ms),
+                victims,
+                ends_at: now + notice.unwrap_or(millis(duration_ms)),
+                downtime: millis(duration_ms),
             });
         }
         action
     }
 }
 
-impl Hit {
+impl Victims {
     /// A fault that hits only this machine.
     fn one(fault: Fault, machine: String) -> Self {
-        let hampered = fault.hampers().then(|| machine.clone());
+        let impaired = fault.can_disable_voter().then(|| machine.clone());
         Self {
             machines: vec![machine],
-            hampered: hampered.into_iter().collect(),
+            impaired: impaired.into_iter().collect(),
         }
     }
 
     fn first(&self) -> &str {
-        self.machines.first().expect("a fault hits somebody")
+        self.machines.first().expect("a fault hits at least one machine")
     }
 
     fn last(&self) -> &str {
-        self.machines.last().expect("a fault hits somebody")
+        self.machines.last().expect("a fault hits at least one machine")
     }
 }
 
 /// Counts details of a fault in the coverage.
-fn count(fault: Fault, hit: &Hit, world: &World) {
+fn count_coverage(fault: Fault, victims: &Victims, world: &World) {
     let leader = leader(world);
-    let leads = |name: &String| leader.as_ref() == Some(name);
+    let is_leader = |name: &String| leader.as_ref() == Some(name);
     match fault {
         Fault::Notice(seconds) => {
-            let part = role(hit.first(), world);
-            world.count(&format!("notice: to {part}"), 1);
+            let role = role_name(victims.first(), world);
+            world.count(&format!("notice: to {role}"), 1);
             world.count(&format!("notice: {seconds} s"), 1);
         }
-        Fault::Split if hit.hampered.iter().any(leads) => {
+        Fault::Split if victims.impaired.iter().any(is_leader) => {
             world.count("split: with the leader in the minority", 1);
         }
         Fault::Split => world.count("split: with the leader in the majority", 1),
-        Fault::Link if hit.machines.iter().any(leads) => world.count("link: of the leader", 1),
+        Fault::Link if victims.machines.iter().any(is_leader) => world.count("link: of the leader", 1),
         Fault::Link => world.count("link: of others", 1),
         _ => {}
     }
 }
 
-fn leave_out(planned: &Planned, now: Duration, world: &World) {
+fn record_skipped(planned: &Planned, now: Duration, world: &World) {
     world.count(&format!("left out: {}", planned.fault.name()), 1);
     world.note_at(now, &format!("left out: {planned}"));
 }
@@ -330,20 +330,20 @@ const fn millis(millis: u64) -> Duration {
 }
 
 /// The time between a termination notice and the machine's end; `None` for other faults.
-fn notice_of(planned: &Planned, seed: u64) -> Option<Duration> {
+fn notice_period(planned: &Planned, seed: u64) -> Option<Duration> {
     match planned.fault {
         Fault::Notice(0) => {
             let seed = seed ^ TOO_LATE_STREAM ^ planned.at_ms.rotate_left(32);
-            let mut chance = StdRng::seed_from_u64(seed);
-            Some(millis(chance.random_range(TOO_LATE_MS.0..=TOO_LATE_MS.1)))
+            let mut rng = StdRng::seed_from_u64(seed);
+            Some(millis(rng.random_range(TOO_LATE_MS.0..=TOO_LATE_MS.1)))
         }
         Fault::Notice(seconds) => Some(Duration::from_secs(seconds.into())),
         _ => None,
     }
 }
 
-fn action_of(fault: Fault, hit: &Hit) -> DriverAction {
-    let machine = hit.first().to_owned();
+fn start_action(fault: Fault, victims: &Victims) -> DriverAction {
+    let machine = victims.first().to_owned();
     match fault {
         Fault::Lose => DriverAction::LoseMachine(machine),
         Fault::Notice(seconds) => {
@@ -356,13 +356,13 @@ fn action_of(fault: Fault, hit: &Hit) -> DriverAction {
         Fault::Slow(latency_ms) => DriverAction::Slow(machine, latency_ms),
         Fault::Pause => DriverAction::Pause(machine),
         Fault::Skew { percent, jump_ms } => DriverAction::Skew(machine, percent, jump_ms.into()),
-        Fault::Split => DriverAction::Split(hit.machines.clone()),
-        Fault::Link => DriverAction::CutLink(machine, hit.last().to_owned()),
+        Fault::Split => DriverAction::Split(victims.machines.clone()),
+        Fault::Link => DriverAction::CutLink(machine, victims.last().to_owned()),
     }
 }
 
-fn undo(fault: Fault, hit: &Hit) -> DriverAction {
-    let machine = hit.first().to_owned();
+fn end_action(fault: Fault, victims: &Victims) -> DriverAction {
+    let machine = victims.first().to_owned();
     match fault {
         Fault::Lose => DriverAction::ReturnMachine(machine),
         Fault::Restart => unreachable!("a restart has no duration"),
@@ -371,8 +371,8 @@ fn undo(fault: Fault, hit: &Hit) -> DriverAction {
         Fault::Slow(_) => DriverAction::Slow(machine, 0),
         Fault::Pause => DriverAction::Resume(machine),
         Fault::Skew { jump_ms, .. } => DriverAction::SetRight(machine, -i64::from(jump_ms)),
-        Fault::Split => DriverAction::Unite(hit.machines.clone()),
-        Fault::Link => DriverAction::HealLink(machine, hit.last().to_owned()),
+        Fault::Split => DriverAction::Unite(victims.machines.clone()),
+        Fault::Link => DriverAction::HealLink(machine, victims.last().to_owned()),
     }
 }
 
@@ -389,7 +389,7 @@ mod tests {
         let mut injector = Injector::new(&schedule, Duration::ZERO);
         assert_eq!(injector.next(Duration::ZERO, &world), None);
         assert!(!injector.is_over());
-        assert_eq!(injector.next(WAIT, &world), None);
+        assert_eq!(injector.next(SKIP_TIMEOUT, &world), None);
         assert!(injector.is_over());
         assert_eq!(world.coverage().of("left out: lose"), 1);
     }
@@ -400,13 +400,13 @@ mod tests {
         for seed in 1..=20 {
             let schedule: Schedule = "700 notice:0 machine:1 1000 single".parse().unwrap();
             let planned = &schedule.faults()[0];
-            let within = notice_of(planned, seed).unwrap();
-            assert!(within >= millis(TOO_LATE_MS.0), "seed {seed}: {within:?}");
-            assert!(within <= millis(TOO_LATE_MS.1), "seed {seed}: {within:?}");
-            assert_eq!(notice_of(planned, seed), Some(within));
-            all.push(within);
+            let period = notice_period(planned, seed).unwrap();
+            assert!(period >= millis(TOO_LATE_MS.0), "seed {seed}: {period:?}");
+            assert!(period <= millis(TOO_LATE_MS.1), "seed {seed}: {period:?}");
+            assert_eq!(notice_period(planned, seed), Some(period));
+            all.push(period);
         }
         all.dedup();
-        assert!(all.len() > 1, "every seed has its own");
+        assert!(all.len() > 1, "the delay must depend on the seed");
     }
 }

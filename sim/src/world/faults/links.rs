@@ -27,22 +27,22 @@ pub struct Links {
     /// One-way latency of each slow machine, in milliseconds.
     pub slow: BTreeMap<String, u32>,
     /// Links that do not have the usual latency now.
-    slowed: BTreeMap<(String, String), u32>,
+    applied_latencies: BTreeMap<(String, String), u32>,
 }
 
 impl Links {
     fn is_cut(&self, from: &str, to: &str) -> bool {
         let lost = self.lost.contains(from) || self.lost.contains(to);
-        let silent = || {
+        let is_dropped = || {
             let cut = self.cut.contains(from) || self.cut.contains(to);
-            let apart = |group: &BTreeSet<String>| group.contains(from) != group.contains(to);
-            let severed = |pair: &BTreeSet<String>| pair.contains(from) && pair.contains(to);
+            let splits_them = |group: &BTreeSet<String>| group.contains(from) != group.contains(to);
+            let is_their_link = |pair: &BTreeSet<String>| pair.contains(from) && pair.contains(to);
             cut || self.mute.contains(from)
                 || self.deaf.contains(to)
-                || self.splits.iter().any(apart)
-                || self.links.iter().any(severed)
+                || self.splits.iter().any(splits_them)
+                || self.links.iter().any(is_their_link)
         };
-        lost || (from != CLIENT && to != CLIENT && silent())
+        lost || (from != CLIENT && to != CLIENT && is_dropped())
     }
 
     /// Applies an action that changes the network; lost machines are handled by the driver.
@@ -63,12 +63,12 @@ impl Links {
                 }
             }
             DriverAction::Split(names) => self.splits.push(names.iter().cloned().collect()),
-            DriverAction::Unite(names) => end_one(&mut self.splits, names),
+            DriverAction::Unite(names) => remove_one(&mut self.splits, names),
             DriverAction::CutLink(one, other) => {
                 self.links.push([one.clone(), other.clone()].into());
             }
             DriverAction::HealLink(one, other) => {
-                end_one(&mut self.links, &[one.clone(), other.clone()]);
+                remove_one(&mut self.links, &[one.clone(), other.clone()]);
             }
             DriverAction::Slow(name, 0) => {
                 self.slow.remove(name);
@@ -117,15 +117,15 @@ impl Links {
     fn sync_latency(&mut self, sim: &turmoil::Sim<'_>, one: &str, other: &str) {
         let pair = (one.to_owned(), other.to_owned());
         let wanted = self.latency(one, other);
-        if self.slowed.get(&pair).copied() == wanted {
+        if self.applied_latencies.get(&pair).copied() == wanted {
             return;
         }
         let millis = Duration::from_millis;
         if let Some(latency) = wanted {
-            self.slowed.insert(pair, latency);
+            self.applied_latencies.insert(pair, latency);
             sim.set_link_latency(one, other, millis(latency.into()));
         } else {
-            self.slowed.remove(&pair);
+            self.applied_latencies.remove(&pair);
             sim.set_link_latency(one, other, millis(LATENCY_MS.0));
             sim.set_link_max_message_latency(one, other, millis(LATENCY_MS.1));
         }
@@ -133,10 +133,10 @@ impl Links {
 }
 
 /// Ends one fault between these machines. A second, equal fault may have begun meanwhile; it stays active.
-fn end_one(all: &mut Vec<BTreeSet<String>>, names: &[String]) {
+fn remove_one(all: &mut Vec<BTreeSet<String>>, names: &[String]) {
     let names = names.iter().cloned().collect();
-    let found = all.iter().position(|group| *group == names);
-    all.remove(found.expect("what ends has begun"));
+    let position = all.iter().position(|group| *group == names);
+    all.remove(position.expect("only an active fault can end"));
 }
 
 #[cfg(test)]
@@ -148,9 +148,9 @@ mod tests {
         let mut links = Links::default();
         links.cut.extend(["n1".to_owned(), "n2".to_owned()]);
         assert!(links.is_cut("n1", "n2") && links.is_cut("n2", "n3"));
-        assert!(!links.is_cut("n1", CLIENT), "clients still reach it");
+        assert!(!links.is_cut("n1", CLIENT), "clients still reach n1");
         links.cut.remove("n1");
-        assert!(links.is_cut("n1", "n2"), "n2 is cut off still");
+        assert!(links.is_cut("n1", "n2"), "n2 is still cut off");
         assert!(!links.is_cut("n1", "n3"));
     }
 

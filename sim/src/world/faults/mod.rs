@@ -115,7 +115,7 @@ pub struct Planned {
     /// The machine or role that it hits.
     pub target: Target,
     /// Duration in milliseconds; 0 if the fault has none.
-    pub for_ms: u64,
+    pub duration_ms: u64,
     /// The group of faults that it belongs to.
     pub pattern: Pattern,
 }
@@ -174,7 +174,7 @@ impl Fault {
     }
 
     /// Whether this fault may keep a voter from working.
-    pub fn hampers(self) -> bool {
+    pub fn can_disable_voter(self) -> bool {
         !matches!(self, Self::Skew { .. } | Self::Notice(_))
     }
 }

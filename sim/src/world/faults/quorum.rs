@@ -12,43 +12,43 @@ use kagero::raft::{Configuration, PeerId, Term};
 
 use crate::world::World;
 
-/// Whether the voters keep their majority if these machines fail in addition to those that are `hampered`.
+/// Whether the voters keep their majority if these machines fail in addition to those that are `is_impaired`.
 pub fn majority_survives(
     world: &World,
     machines: &[String],
-    hampered: impl Fn(&str) -> bool,
+    is_impaired: impl Fn(&str) -> bool,
 ) -> bool {
-    let able: BTreeSet<PeerId> = world
+    let working: BTreeSet<PeerId> = world
         .incarnations()
         .iter()
-        .filter(|(name, _)| !machines.contains(name) && !hampered(name))
+        .filter(|(name, _)| !machines.contains(name) && !is_impaired(name))
         .map(|(_, id)| *id)
         .collect();
-    let mut held = Vec::new();
-    world.for_each_known(|name, known, _| {
-        if !hampered(name) {
+    let mut configurations = Vec::new();
+    world.for_each_cluster_view(|name, known, _| {
+        if !is_impaired(name) {
             let SoftState {
                 term,
                 configuration,
                 ..
             } = &known.soft_state;
-            held.push((*term, configuration.clone()));
+            configurations.push((*term, configuration.clone()));
         }
     });
-    let replicas = held.iter().map(|(term, configuration)| Replica {
+    let replicas = configurations.iter().map(|(term, configuration)| Replica {
         term: *term,
         configuration,
     });
     let replicas: Vec<Replica<'_>> = replicas.collect();
-    keeps_majority(&replicas, &able)
+    keeps_majority(&replicas, &working)
 }
 
 /// Like [`majority_survives`] for one machine, if only lost machines count as failed.
-pub fn majority_without(world: &World, machine: &str) -> bool {
+pub fn keeps_majority_without(world: &World, machine: &str) -> bool {
     majority_survives(world, &[machine.to_owned()], |_| false)
 }
 
-/// A replica that no fault hampers.
+/// A replica that no fault impairs.
 #[derive(Clone, Debug)]
 pub struct Replica<'a> {
     /// The replica's term.
@@ -58,19 +58,19 @@ pub struct Replica<'a> {
 }
 
 /// Whether a majority of the voters remains if only these processes work.
-pub fn keeps_majority(replicas: &[Replica<'_>], able: &BTreeSet<PeerId>) -> bool {
-    let Some(newest) = replicas.iter().map(|replica| replica.term).max() else {
+pub fn keeps_majority(replicas: &[Replica<'_>], working: &BTreeSet<PeerId>) -> bool {
+    let Some(newest_term) = replicas.iter().map(|replica| replica.term).max() else {
         return false;
     };
-    let half = |voters: &BTreeSet<PeerId>| {
-        let left = voters.intersection(able).count();
-        voters.is_empty() || left > voters.len() / 2
+    let has_quorum = |voters: &BTreeSet<PeerId>| {
+        let remaining = voters.intersection(working).count();
+        voters.is_empty() || remaining > voters.len() / 2
     };
     replicas
         .iter()
-        .filter(|replica| replica.term == newest)
+        .filter(|replica| replica.term == newest_term)
         .all(|Replica { configuration, .. }| {
-            half(&configuration.voters) && half(&configuration.outgoing)
+            has_quorum(&configuration.voters) && has_quorum(&configuration.outgoing)
         })
 }
 
@@ -90,7 +90,7 @@ mod tests {
         }
     }
 
-    fn keeps(configurations: &[(Term, &Configuration)], able: &[u64]) -> bool {
+    fn keeps(configurations: &[(Term, &Configuration)], working: &[u64]) -> bool {
         let replicas: Vec<Replica<'_>> = configurations
             .iter()
             .map(|(term, configuration)| Replica {
@@ -98,7 +98,7 @@ mod tests {
                 configuration,
             })
             .collect();
-        keeps_majority(&replicas, &peers(able))
+        keeps_majority(&replicas, &peers(working))
     }
 
     #[test]
@@ -106,7 +106,7 @@ mod tests {
         let three = configuration(&[1, 2, 3], &[]);
         assert!(keeps(&[(1, &three)], &[1, 2, 9]));
         assert!(!keeps(&[(1, &three)], &[1, 8, 9]));
-        assert!(!keeps(&[], &[1, 2, 3]), "nobody is there");
+        assert!(!keeps(&[], &[1, 2, 3]), "no replicas, no majority");
     }
 
     #[test]
@@ -121,6 +121,6 @@ mod tests {
         let joint = configuration(&[1, 2, 4], &[1, 2, 3]);
         let new = configuration(&[1, 2, 4], &[]);
         assert!(!keeps(&[(5, &new), (5, &joint)], &[2, 4]));
-        assert!(keeps(&[(5, &new), (4, &joint)], &[2, 4]), "of the past");
+        assert!(keeps(&[(5, &new), (4, &joint)], &[2, 4]), "older terms are ignored");
     }
 }

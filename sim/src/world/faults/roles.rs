@@ -10,7 +10,7 @@ use crate::world::World;
 
 /// A machine's role, in the order in which a cluster is upgraded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Part {
+pub enum Role {
     /// Has no replica.
     Worker,
     /// Has a replica and does not vote.
@@ -21,7 +21,7 @@ pub enum Part {
     Leader,
 }
 
-impl Part {
+impl Role {
     /// The role's name.
     pub fn name(self) -> &'static str {
         match self {
@@ -34,29 +34,29 @@ impl Part {
 }
 
 /// The role of a machine now; `None` if there is no leader.
-pub fn part(machine: &str, world: &World) -> Option<Part> {
-    let (leader, all) = led(world)?;
+pub fn role(machine: &str, world: &World) -> Option<Role> {
+    let (leader, configuration) = leader_and_configuration(world)?;
     if leader == machine {
-        return Some(Part::Leader);
+        return Some(Role::Leader);
     }
     let id = world.incarnations().get(machine).copied();
     Some(match id {
-        Some(id) if all.is_voter(id) => Part::Voter,
-        Some(id) if all.learners.contains(&id) => Part::Standby,
-        _ => Part::Worker,
+        Some(id) if configuration.is_voter(id) => Role::Voter,
+        Some(id) if configuration.learners.contains(&id) => Role::Standby,
+        _ => Role::Worker,
     })
 }
 
 /// The name of a machine's role, or "anybody" if there is no leader.
-pub fn role(machine: &str, world: &World) -> &'static str {
-    part(machine, world).map_or("anybody", Part::name)
+pub fn role_name(machine: &str, world: &World) -> &'static str {
+    role(machine, world).map_or("anybody", Role::name)
 }
 
 /// The leader, and the configuration that it leads.
-fn led(world: &World) -> Option<(String, Arc<Configuration>)> {
+fn leader_and_configuration(world: &World) -> Option<(String, Arc<Configuration>)> {
     let leader = leader(world)?;
     let mut configuration = None;
-    world.for_each_known(|name, known, _| {
+    world.for_each_cluster_view(|name, known, _| {
         if name == leader {
             configuration = Some(known.soft_state.configuration.clone());
         }
@@ -65,22 +65,22 @@ fn led(world: &World) -> Option<(String, Arc<Configuration>)> {
 }
 
 /// Resolves a target to the machines that currently match it; there may be none.
-pub fn find(target: Target, world: &World) -> Vec<String> {
-    let named = |number: u8| {
+pub fn resolve_target(target: Target, world: &World) -> Vec<String> {
+    let by_number = |number: u8| {
         let mut machines = world.machines();
         let found = machines.find(|name| *name == format!("n{number}"));
         found.map(str::to_owned)
     };
     match target {
-        Target::Machine(number) => named(number).into_iter().collect(),
-        Target::Machines(group) => group.numbers().filter_map(named).collect(),
-        _ => in_part(target, world).into_iter().collect(),
+        Target::Machine(number) => by_number(number).into_iter().collect(),
+        Target::Machines(group) => group.numbers().filter_map(by_number).collect(),
+        _ => machine_in_role(target, world).into_iter().collect(),
     }
 }
 
 /// The machine that has the target's role now.
-fn in_part(target: Target, world: &World) -> Option<String> {
-    let (leader, configuration) = led(world)?;
+fn machine_in_role(target: Target, world: &World) -> Option<String> {
+    let (leader, configuration) = leader_and_configuration(world)?;
     let incarnations = world.incarnations();
     let machines_where = |wanted: &dyn Fn(&PeerId) -> bool| -> Vec<String> {
         let others = incarnations.iter().filter(|(name, _)| **name != leader);
@@ -89,7 +89,7 @@ fn in_part(target: Target, world: &World) -> Option<String> {
     };
     let is_voter = |id: &PeerId| configuration.voters.contains(id);
     let is_learner = |id: &PeerId| configuration.learners.contains(id);
-    let (all, number) = match target {
+    let (candidates, number) = match target {
         Target::Leader => return Some(leader),
         Target::Follower(number) => (machines_where(&is_voter), number),
         Target::Learner(number) => (machines_where(&is_learner), number),
@@ -97,8 +97,8 @@ fn in_part(target: Target, world: &World) -> Option<String> {
             machines_where(&|id| !is_voter(id) && !is_learner(id)),
             number,
         ),
-        Target::Machine(_) | Target::Machines(_) => unreachable!("was found by its name"),
+        Target::Machine(_) | Target::Machines(_) => unreachable!("the caller resolves machines by name"),
     };
-    let at = usize::from(number).checked_rem(all.len())?;
-    Some(all[at].clone())
+    let at = usize::from(number).checked_rem(candidates.len())?;
+    Some(candidates[at].clone())
 }

@@ -13,16 +13,16 @@ use kagero::raft::PeerId;
 use kagero::resource::cache::nodes::INCARNATION;
 use serde_json::Value;
 
-use super::roles::{Part, part};
+use super::roles::{Role, role};
 use super::{Fault, Pattern, Planned, Target};
 use crate::run::scenarios::steps::{has_condition, leader};
 use crate::world::World;
 
 /// After this time the upgrade continues even if the previous machine is not Ready, because another fault may have hit
 /// it.
-const READY_MAX: Duration = Duration::from_secs(15);
+const READY_TIMEOUT: Duration = Duration::from_secs(15);
 /// A machine that could not be restarted safely for this time is left out.
-const WAIT: Duration = Duration::from_secs(8);
+const SKIP_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The state of the rolling upgrades of a schedule.
 ///
@@ -32,12 +32,12 @@ pub struct Rolling {
     /// Restarts whose time has come, with that time.
     turns: VecDeque<(Duration, Planned)>,
     /// Machines that have not restarted yet, in the schedule's order.
-    left: Vec<String>,
-    before: Option<Restarted>,
+    remaining: Vec<String>,
+    previous: Option<Restarted>,
     /// Whether the previous machine of this upgrade was Ready again before the upgrade continued.
     was_ready: bool,
     /// When the upgrade could continue after the previous machine.
-    free: Duration,
+    unblocked_at: Duration,
 }
 
 /// The machine that restarted last.
@@ -45,7 +45,7 @@ pub struct Rolling {
 struct Restarted {
     machine: String,
     /// The Raft identity of the process before the restart.
-    old: Option<PeerId>,
+    old_id: Option<PeerId>,
     at: Duration,
 }
 
@@ -59,7 +59,7 @@ pub enum Turn {
 }
 
 /// The machine that a fault restarts, if the fault is part of a rolling upgrade.
-fn takes_part(planned: &Planned) -> Option<String> {
+fn upgraded_machine(planned: &Planned) -> Option<String> {
     match (planned.fault, planned.pattern, planned.target) {
         (Fault::Restart, Pattern::Rolling, Target::Machine(number)) => Some(format!("n{number}")),
         _ => None,
@@ -73,65 +73,65 @@ impl Rolling {
     }
 
     /// Takes over a restart whose time has come; false if it is not part of an upgrade.
-    pub fn take(&mut self, now: Duration, planned: &Planned) -> bool {
-        let takes = takes_part(planned).is_some();
-        if takes {
+    pub fn try_enqueue(&mut self, now: Duration, planned: &Planned) -> bool {
+        let is_upgrade = upgraded_machine(planned).is_some();
+        if is_upgrade {
             self.turns.push_back((now, *planned));
         }
-        takes
+        is_upgrade
     }
 
     /// Begins an upgrade: collects the machines of the due and the later restarts, until one would come a second time.
     /// That one begins the next upgrade.
-    fn gather<'a>(&mut self, later: impl Iterator<Item = &'a Planned>) {
+    fn begin_upgrade<'a>(&mut self, later: impl Iterator<Item = &'a Planned>) {
         let mut seen = BTreeSet::new();
         let turns = self.turns.iter();
-        let turns = turns.filter_map(|(_, planned)| takes_part(planned));
-        let all = turns.chain(later.filter_map(takes_part));
-        self.left = all
+        let turns = turns.filter_map(|(_, planned)| upgraded_machine(planned));
+        let all = turns.chain(later.filter_map(upgraded_machine));
+        self.remaining = all
             .take_while(|machine| seen.insert(machine.clone()))
             .collect();
     }
 
-    /// The outcome of the next turn, if it can be decided now. `later` are the faults to come, in order; `may` says
+    /// The outcome of the next turn, if it can be decided now. `later` are the faults to come, in order; `can_restart` says
     /// whether a machine can be restarted safely.
     pub fn next<'a>(
         &mut self,
         now: Duration,
         world: &World,
         later: impl Iterator<Item = &'a Planned>,
-        may: impl Fn(&str) -> bool,
+        can_restart: impl Fn(&str) -> bool,
     ) -> Option<Turn> {
         let (due_at, planned) = *self.turns.front()?;
         if !self.may_continue(now, world) {
             return None;
         }
-        if self.left.is_empty() {
-            self.gather(later);
+        if self.remaining.is_empty() {
+            self.begin_upgrade(later);
             self.was_ready = false;
         }
-        let first = first(&self.left, |machine| part(machine, world));
-        match first {
-            Some((at, part)) if may(&self.left[at]) => {
-                let machine = self.left.remove(at);
+        let candidate = next_to_restart(&self.remaining, |machine| role(machine, world));
+        match candidate {
+            Some((at, role)) if can_restart(&self.remaining[at]) => {
+                let machine = self.remaining.remove(at);
                 self.turns.pop_front();
                 world.count(
                     "rolling: the one before was Ready",
                     u64::from(self.was_ready),
                 );
-                let last = part == Part::Leader && self.left.is_empty();
-                world.count("rolling: the leader last", u64::from(last));
-                self.before = Some(Restarted {
-                    old: world.incarnations().get(&machine).copied(),
+                let is_leader_last = role == Role::Leader && self.remaining.is_empty();
+                world.count("rolling: the leader last", u64::from(is_leader_last));
+                self.previous = Some(Restarted {
+                    old_id: world.incarnations().get(&machine).copied(),
                     machine: machine.clone(),
                     at: now,
                 });
                 Some(Turn::Restart(planned, machine))
             }
-            first if now >= due_at.max(self.free) + WAIT => {
-                self.left.remove(first.map_or(0, |(at, _)| at));
+            candidate if now >= due_at.max(self.unblocked_at) + SKIP_TIMEOUT => {
+                self.remaining.remove(candidate.map_or(0, |(at, _)| at));
                 self.turns.pop_front();
-                self.free = now;
+                self.unblocked_at = now;
                 Some(Turn::LeftOut(planned))
             }
             _ => None,
@@ -140,29 +140,29 @@ impl Rolling {
 
     /// Whether the upgrade can continue: the previous machine is Ready again, or has taken too long.
     fn may_continue(&mut self, now: Duration, world: &World) -> bool {
-        let Some(before) = &self.before else {
+        let Some(previous) = &self.previous else {
             return true;
         };
-        self.was_ready = is_ready_again(before, world);
-        if !self.was_ready && now < before.at + READY_MAX {
+        self.was_ready = is_ready_again(previous, world);
+        if !self.was_ready && now < previous.at + READY_TIMEOUT {
             return false;
         }
         world.count("rolling: went on without one", u64::from(!self.was_ready));
-        self.before = None;
-        self.free = now;
+        self.previous = None;
+        self.unblocked_at = now;
         true
     }
 }
 
 /// Whether the machine's new process is registered and its node is Ready, according to the leader.
-fn is_ready_again(before: &Restarted, world: &World) -> bool {
-    let id = world.incarnations().get(&before.machine).copied();
-    let Some((id, leader)) = id.filter(|id| before.old != Some(*id)).zip(leader(world)) else {
+fn is_ready_again(previous: &Restarted, world: &World) -> bool {
+    let id = world.incarnations().get(&previous.machine).copied();
+    let Some((id, leader)) = id.filter(|id| previous.old_id != Some(*id)).zip(leader(world)) else {
         return false;
     };
     let mut ready = false;
-    world.for_each_known(|name, known, _| {
-        let key = format!("nodes//{}", before.machine);
+    world.for_each_cluster_view(|name, known, _| {
+        let key = format!("nodes//{}", previous.machine);
         let record = known.view.get(&key).filter(|_| name == leader);
         let node = record.and_then(|record| serde_json::from_slice::<Value>(&record.value).ok());
         ready |= node.is_some_and(|node| {
@@ -174,10 +174,10 @@ fn is_ready_again(before: &Restarted, world: &World) -> bool {
 }
 
 /// Position and role of the machine that restarts next; `None` if none is left, or if there is no leader.
-fn first(left: &[String], part: impl Fn(&str) -> Option<Part>) -> Option<(usize, Part)> {
-    let parts = left.iter().enumerate();
-    let parts = parts.filter_map(|(at, machine)| Some((at, part(machine)?)));
-    parts.min_by_key(|(at, part)| (*part, *at))
+fn next_to_restart(remaining: &[String], role: impl Fn(&str) -> Option<Role>) -> Option<(usize, Role)> {
+    let roles = remaining.iter().enumerate();
+    let roles = roles.filter_map(|(at, machine)| Some((at, role(machine)?)));
+    roles.min_by_key(|(at, role)| (*role, *at))
 }
 
 #[cfg(test)]
@@ -187,15 +187,15 @@ mod tests {
     use crate::measure::trace::Trace;
     use crate::world::Plan;
 
-    fn taken(schedule: &str, first: usize) -> Rolling {
+    fn rolling_with(schedule: &str, due_count: usize) -> Rolling {
         let schedule: Schedule = schedule.parse().unwrap();
         let faults = schedule.faults();
         let mut rolling = Rolling::default();
-        for planned in &faults[..first] {
+        for planned in &faults[..due_count] {
             let time = Duration::from_millis(planned.at_ms);
-            assert!(rolling.take(time, planned));
+            assert!(rolling.try_enqueue(time, planned));
         }
-        rolling.gather(faults[first..].iter());
+        rolling.begin_upgrade(faults[due_count..].iter());
         rolling
     }
 
@@ -203,44 +203,44 @@ mod tests {
     fn each_scheduled_machine_restarts_once_per_upgrade() {
         let schedule = "0 restart machine:3 0 rolling; 1 restart machine:1 0 rolling; 2 lose machine:9 9 single; \
              3 restart machine:2 0 rolling; 4 restart machine:3 0 rolling";
-        assert_eq!(taken(schedule, 1).left, ["n3", "n1", "n2"]);
-        assert_eq!(taken(schedule, 2).turns.len(), 2);
+        assert_eq!(rolling_with(schedule, 1).remaining, ["n3", "n1", "n2"]);
+        assert_eq!(rolling_with(schedule, 2).turns.len(), 2);
         let other: Schedule = "0 restart machine:1 0 join-storm".parse().unwrap();
-        assert!(!Rolling::default().take(Duration::ZERO, &other.faults()[0]));
+        assert!(!Rolling::default().try_enqueue(Duration::ZERO, &other.faults()[0]));
     }
 
     #[test]
     fn the_leader_is_last_and_voters_come_after_standbys() {
-        let left = ["n1", "n2", "n3", "n4", "n5"].map(str::to_owned);
-        let parts = [
-            Part::Leader,
-            Part::Voter,
-            Part::Standby,
-            Part::Worker,
-            Part::Worker,
+        let remaining = ["n1", "n2", "n3", "n4", "n5"].map(str::to_owned);
+        let roles = [
+            Role::Leader,
+            Role::Voter,
+            Role::Standby,
+            Role::Worker,
+            Role::Worker,
         ];
         let mut order = Vec::new();
-        let mut rest = left.to_vec();
-        let of = |machine: &str| {
-            parts
-                .get(left.iter().position(|name| name == machine)?)
+        let mut rest = remaining.to_vec();
+        let role_of = |machine: &str| {
+            roles
+                .get(remaining.iter().position(|name| name == machine)?)
                 .copied()
         };
-        while let Some((at, _)) = first(&rest, of) {
+        while let Some((at, _)) = next_to_restart(&rest, role_of) {
             order.push(rest.remove(at));
         }
         assert_eq!(order, ["n4", "n5", "n3", "n2", "n1"]);
-        assert_eq!(first(&left, |_| None), None, "nobody leads");
+        assert_eq!(next_to_restart(&remaining, |_| None), None, "roles are unknown without a leader");
     }
 
     #[test]
     fn a_turn_that_stays_unsafe_is_left_out() {
         let world = World::new(&Plan::of(1, 3), &Trace::none());
-        let mut rolling = taken("0 restart machine:3 0 rolling", 1);
-        let may = |_: &str| true;
-        assert_eq!(rolling.next(Duration::ZERO, &world, [].iter(), may), None);
+        let mut rolling = rolling_with("0 restart machine:3 0 rolling", 1);
+        let can_restart = |_: &str| true;
+        assert_eq!(rolling.next(Duration::ZERO, &world, [].iter(), can_restart), None);
         assert!(!rolling.is_over());
-        let turn = rolling.next(WAIT, &world, [].iter(), may);
+        let turn = rolling.next(SKIP_TIMEOUT, &world, [].iter(), can_restart);
         assert!(matches!(turn, Some(Turn::LeftOut(_))), "{turn:?}");
         assert!(rolling.is_over());
     }

@@ -8,7 +8,7 @@ use super::{Fault, Group, Pattern, Planned, Schedule, Target};
 
 /// A text that is not a schedule.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{text:?} is no fault; one reads `12340 lose leader 8200 single`")]
+#[error("{text:?} is not a fault; expected e.g. `12340 lose leader 8200 single`")]
 pub struct ParseError {
     text: String,
 }
@@ -48,10 +48,10 @@ impl fmt::Display for Planned {
             at_ms,
             fault,
             target,
-            for_ms,
+            duration_ms,
             pattern,
         } = self;
-        write!(f, "{at_ms} {fault} {target} {for_ms} {}", pattern.name())
+        write!(f, "{at_ms} {fault} {target} {duration_ms} {}", pattern.name())
     }
 }
 
@@ -62,7 +62,7 @@ impl fmt::Display for Schedule {
     }
 }
 
-fn fault(text: &str) -> Option<Fault> {
+fn parse_fault(text: &str) -> Option<Fault> {
     let mut words = text.split(':');
     let name = words.next()?;
     let mut number = || words.next()?.parse::<i32>().ok();
@@ -86,10 +86,10 @@ fn fault(text: &str) -> Option<Fault> {
     Some(fault)
 }
 
-fn target(text: &str) -> Option<Target> {
+fn parse_target(text: &str) -> Option<Target> {
     let (name, number) = text.split_once(':').unwrap_or((text, "0"));
     if name == "machines" {
-        return Some(Target::Machines(group(number)?));
+        return Some(Target::Machines(parse_group(number)?));
     }
     let number = number.parse().ok()?;
     match name {
@@ -102,7 +102,7 @@ fn target(text: &str) -> Option<Target> {
     }
 }
 
-fn group(text: &str) -> Option<Group> {
+fn parse_group(text: &str) -> Option<Group> {
     text.split('+').try_fold(Group::default(), |group, number| {
         let number: u8 = number.parse().ok()?;
         (1..=Group::NUMBER_MAX)
@@ -111,13 +111,13 @@ fn group(text: &str) -> Option<Group> {
     })
 }
 
-fn planned(text: &str) -> Option<Planned> {
+fn parse_planned(text: &str) -> Option<Planned> {
     let mut words = text.split_whitespace();
     let planned = Planned {
         at_ms: words.next()?.parse().ok()?,
-        fault: fault(words.next()?)?,
-        target: target(words.next()?)?,
-        for_ms: words.next()?.parse().ok()?,
+        fault: parse_fault(words.next()?)?,
+        target: parse_target(words.next()?)?,
+        duration_ms: words.next()?.parse().ok()?,
         pattern: {
             let name = words.next()?;
             Pattern::ALL
@@ -137,7 +137,7 @@ impl FromStr for Schedule {
             .filter(|line| !line.is_empty())
             .map(|line| {
                 let text = line.to_owned();
-                planned(line).ok_or(ParseError { text })
+                parse_planned(line).ok_or(ParseError { text })
             })
             .collect();
         Ok(Self::new(faults?))
