@@ -52,8 +52,8 @@ mod contact;
 mod keepers;
 mod registry;
 
-use consensus::{Consensus, Outside};
-use contact::{address, cannot_listen, contact, for_pods, node_info};
+use consensus::{Consensus, OutboundActors};
+use contact::{address, cannot_listen, contact, listen_for_pods, node_info};
 pub use registry::RegistryOptions;
 
 /// An operator's options for a node (`kagero run`).
@@ -132,9 +132,9 @@ pub struct Node {
     /// This incarnation.
     pub id: PeerId,
     /// The node's current view of its cluster. Readiness and the simulation's checkers read it.
-    pub known: watch::Receiver<Option<ClusterView>>,
+    pub cluster_view: watch::Receiver<Option<ClusterView>>,
     /// Its Raft metrics, as in `/metrics`.
-    pub figures: RaftMetrics,
+    pub raft_metrics: RaftMetrics,
     /// Serves the API's watches.
     pub watch: Recipient<Watch>,
     /// Set to the reason when this process must exit.
@@ -143,81 +143,81 @@ pub struct Node {
     pub replicas: Recipient<FindReplicas>,
     leave: Recipient<Leave>,
     session: Addr<LeaderSession>,
-    keep: Option<Recipient<SaveNow>>,
+    save_now: Option<Recipient<SaveNow>>,
     /// Whether a volume that follows its pods must still be saved.
-    saves: Box<dyn Fn() -> bool>,
+    has_unsaved_volumes: Box<dyn Fn() -> bool>,
 }
 
 /// Whether the cluster's state was saved when its last leader's process ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum LastState {
+pub enum FinalSave {
     /// The complete state is in the archive.
-    Kept,
+    Saved,
     /// There is no archive.
     NoArchive,
     /// It could not be saved, for this reason.
-    Lost(String),
+    Failed(String),
     /// This node does not lead.
     NotLeader,
 }
 
 impl Node {
     /// Announces that this machine is shutting down, and waits until its pods are gone and the volumes that follow them
-    /// are saved. Waits for at most `patience`.
-    pub async fn drain(&self, patience: Duration) {
-        const LOOK: Duration = Duration::from_millis(200);
-        let deadline = Instant::now() + patience;
+    /// are saved. Waits for at most `time_limit`.
+    pub async fn drain(&self, time_limit: Duration) {
+        const POLL_INTERVAL: Duration = Duration::from_millis(200);
+        let deadline = Instant::now() + time_limit;
         self.session.do_send(Announced(Some(deadline)));
         self.leave.do_send(Leave(Leaving::Announced));
         let drained = async {
-            while matches!(self.session.send(IsDrained).await, Ok(false)) || (self.saves)() {
-                sleep(LOOK).await;
+            while matches!(self.session.send(IsDrained).await, Ok(false)) || (self.has_unsaved_volumes)() {
+                sleep(POLL_INTERVAL).await;
             }
         };
-        if timeout(patience, drained).await.is_err() {
+        if timeout(time_limit, drained).await.is_err() {
             tracing::warn!(
                 "pods or unsaved volumes are left on this machine, which is shutting down"
             );
         }
     }
 
-    /// Transfers leadership before the process ends, and waits for at most `patience` until another voter leads.
+    /// Transfers leadership before the process ends, and waits for at most `time_limit` until another voter leads.
     /// Returns true if this node is not the leader afterwards. Returns at once if this node is not the leader, or is
     /// the only voter.
-    pub async fn transfer_leadership(&mut self, patience: Duration) -> bool {
-        let leads = |known: &Option<ClusterView>| {
-            let soft_state = known.as_ref().map(|known| &known.soft_state);
+    pub async fn transfer_leadership(&mut self, time_limit: Duration) -> bool {
+        let is_leader = |cluster_view: &Option<ClusterView>| {
+            let soft_state = cluster_view.as_ref().map(|cluster_view| &cluster_view.soft_state);
             soft_state.is_some_and(|soft_state| soft_state.role == Role::Leader)
         };
-        let voters = |known: &ClusterView| known.soft_state.configuration.voters.len();
-        let alone = self.known.borrow().as_ref().map(voters) == Some(1);
-        if alone || !leads(&self.known.borrow()) {
-            return !leads(&self.known.borrow());
+        let voter_count = |cluster_view: &ClusterView| cluster_view.soft_state.configuration.voters.len();
+        let is_only_voter = self.cluster_view.borrow().as_ref().map(voter_count) == Some(1);
+        if is_only_voter || !is_leader(&self.cluster_view.borrow()) {
+            return !is_leader(&self.cluster_view.borrow());
         }
         self.leave.do_send(Leave(Leaving::Now));
-        let deposed = self.known.wait_for(|known| !leads(known));
-        timeout(patience, deposed).await.is_ok()
+        let stepped_down = self.cluster_view.wait_for(|cluster_view| !is_leader(cluster_view));
+        timeout(time_limit, stepped_down).await.is_ok()
     }
 
-    /// Saves the state to the archive, within `patience`. A leader calls this before it exits if it could not transfer
+    /// Saves the state to the archive within `time_limit`. A leader calls this before it exits if it could not transfer
     /// leadership, because writes since the last snapshot may exist nowhere else.
-    pub async fn keep_state(&self, patience: Duration) -> LastState {
-        let Some(keep) = &self.keep else {
-            return LastState::NoArchive;
+    pub async fn save_state(&self, time_limit: Duration) -> FinalSave {
+        let Some(save_now) = &self.save_now else {
+            return FinalSave::NoArchive;
         };
-        match timeout(patience, keep.send(SaveNow)).await {
-            Ok(Ok(Ok(true))) => LastState::Kept,
+        match timeout(time_limit, save_now.send(SaveNow)).await {
+            Ok(Ok(Ok(true))) => FinalSave::Saved,
             // No answer means that the node is stopping.
-            Ok(Ok(Ok(false)) | Err(_)) => LastState::NotLeader,
-            Ok(Ok(Err(error))) => LastState::Lost(error.to_string()),
-            Err(_) => LastState::Lost(format!("it took more than {} s", patience.as_secs())),
+            Ok(Ok(Ok(false)) | Err(_)) => FinalSave::NotLeader,
+            Ok(Ok(Err(error))) => FinalSave::Failed(error.to_string()),
+            Err(_) => FinalSave::Failed(format!("it took more than {} s", time_limit.as_secs())),
         }
     }
 
     /// Whether this node is the leader and the only voter. If it stops, the cluster is down until it is restored.
     pub fn is_last_voter(&self) -> bool {
-        let known = self.known.borrow();
-        known
+        let cluster_view = self.cluster_view.borrow();
+        cluster_view
             .as_ref()
             .is_some_and(|ClusterView { soft_state, .. }| {
                 soft_state.role == Role::Leader && soft_state.configuration.voters.len() == 1
@@ -246,65 +246,65 @@ pub enum StartError {
 /// Starts a node inside the current actix system (or simulated host). Returns once it listens; it looks for its cluster
 /// in the background.
 pub async fn start(env: Env, options: Options) -> Result<Node, StartError> {
-    let peers = env.network.listen(&options.listen).await;
-    let peers = peers.map_err(cannot_listen("--listen", &options.listen))?;
+    let peer_listener = env.network.listen(&options.listen).await;
+    let peer_listener = peer_listener.map_err(cannot_listen("--listen", &options.listen))?;
     let api = env.network.listen_for_clients(&options.api).await;
     let api = api.map_err(cannot_listen("--api", &options.api))?;
     let id = PeerId(env.entropy.clone().next_u64());
     let (peer_address, api_address) = (
-        address(peers.as_ref(), "--listen")?,
+        address(peer_listener.as_ref(), "--listen")?,
         address(api.as_ref(), "--api")?,
     );
     let mut contact = contact(&options, peer_address, api_address);
-    let (api, at_gateway) = for_pods(&env, api, &contact)?;
+    let (api, at_gateway) = listen_for_pods(&env, api, &contact)?;
     (contact.api_at_gateway, contact.pod_network) = (at_gateway, env.data_plane.info());
     tracing::info!(name = options.name, %id, address = contact.address, "incarnation starts");
 
     let registry = Registry::new();
     env.machine.register(&registry)?;
     env.machine.measure_thread(&registry)?;
-    let parts = Parts::start(&env, &options, id, &contact, &registry)?;
-    let images = registry::start(&env, &options, &parts).await?;
-    let peer_router = parts.peer_router(&env, id, contact, images);
-    tokio::task::spawn_local(server::serve(peers, peer_router));
-    keepers::folders(&env, &options.name, &parts.store_service);
-    let saves = keepers::saves(&env, &options.name, parts.known.clone());
-    keepers::network(&parts, &env, &options.name, id);
+    let actors = NodeActors::start(&env, &options, id, &contact, &registry)?;
+    let images = registry::start(&env, &options, &actors).await?;
+    let peer_router = actors.peer_router(&env, id, contact, images);
+    tokio::task::spawn_local(server::serve(peer_listener, peer_router));
+    keepers::start_folders(&env, &options.name, &actors.store_service);
+    let has_unsaved_volumes = keepers::unsaved_volumes_check(&env, &options.name, actors.cluster_view.clone());
+    keepers::start_pod_network(&actors, &env, &options.name, id);
     let (audit, login) = (options.audit.clone(), options.login.clone());
-    parts.serve_ingresses(&env, options, id, &registry)?;
+    actors.serve_ingresses(&env, options, id, &registry)?;
     let proxy = ApiProxy::new(
         api,
         env.network.clone(),
-        parts.known.clone(),
-        parts.cluster.clone(),
-        parts.joiner.clone(),
+        actors.cluster_view.clone(),
+        actors.cluster.clone(),
+        actors.joiner.clone(),
     );
     tokio::task::spawn_local(http::serve(
         env.network.greet_clients(Box::new(proxy)),
         http::State {
             login,
             audit,
-            ..parts.http(&env, registry, api_address)
+            ..actors.http_state(&env, registry, api_address)
         },
     ));
     Ok(Node {
         peer_address,
         api_address,
         id,
-        known: parts.known,
-        figures: parts.figures,
-        watch: parts.store_service.recipient(),
-        ended: parts.ended,
-        replicas: parts.joiner.recipient(),
-        leave: parts.membership.recipient(),
-        session: parts.leader_session,
-        keep: parts.keep,
-        saves,
+        cluster_view: actors.cluster_view,
+        raft_metrics: actors.raft_metrics,
+        watch: actors.store_service.recipient(),
+        ended: actors.ended,
+        replicas: actors.joiner.recipient(),
+        leave: actors.membership.recipient(),
+        session: actors.leader_session,
+        save_now: actors.save_now,
+        has_unsaved_volumes,
     })
 }
 
 /// The actors of one node.
-struct Parts {
+struct NodeActors {
     peer: Addr<RaftPeer>,
     store_service: Addr<StoreService>,
     rpc_client: Addr<RpcClient>,
@@ -313,24 +313,24 @@ struct Parts {
     recoverer: Addr<RecoveryCoordinator>,
     leader_session: Addr<LeaderSession>,
     agent: Addr<NodeAgent>,
-    outside: Outside,
-    figures: RaftMetrics,
-    known: watch::Receiver<Option<ClusterView>>,
+    outbound: OutboundActors,
+    raft_metrics: RaftMetrics,
+    cluster_view: watch::Receiver<Option<ClusterView>>,
     /// This node's view of the cluster's state while it has no replica.
     followed: watch::Receiver<Option<View>>,
     cluster: watch::Receiver<Option<ClusterId>>,
     ended: watch::Receiver<Option<String>>,
-    keep: Option<Recipient<SaveNow>>,
+    save_now: Option<Recipient<SaveNow>>,
 }
 
 /// Starts the agent and the session with the leader, which need each other.
-fn agent(
+fn start_agent(
     env: &Env,
     info: NodeInfo,
     boot_id: String,
     id: PeerId,
     (joiner, rpc_client): (Addr<Joiner>, Addr<RpcClient>),
-    (known, followed): (
+    (cluster_view, followed): (
         watch::Receiver<Option<ClusterView>>,
         watch::Receiver<Option<View>>,
     ),
@@ -340,24 +340,24 @@ fn agent(
     let mut agent = None;
     let leader_session = LeaderSession::create(|ctx| {
         let reports = ctx.address().recipient();
-        let started = NodeAgent::new(info, runtime, clock.clone(), entropy, reports);
-        let started = started.with_leases(leases).with_workers(&env.workers);
-        let started = started.on_machine(env.machine.clone());
-        let started = started.in_cloud(env.cloud.clone());
-        let started = started.after_policies(env.data_plane.clone());
-        let notes = ctx.address().recipient();
-        let started = started.with_probes(env.prober.clone(), notes);
-        let started = started.with_tokens(TokenMaker {
+        let node_agent = NodeAgent::new(info, runtime, clock.clone(), entropy, reports);
+        let node_agent = node_agent.with_leases(leases).with_workers(&env.workers);
+        let node_agent = node_agent.on_machine(env.machine.clone());
+        let node_agent = node_agent.in_cloud(env.cloud.clone());
+        let node_agent = node_agent.after_policies(env.data_plane.clone());
+        let probe_notes = ctx.address().recipient();
+        let node_agent = node_agent.with_probes(env.prober.clone(), probe_notes);
+        let node_agent = node_agent.with_tokens(TokenMaker {
             signer: Signer::new(env.network.clone()),
-            known,
+            known: cluster_view,
             followed,
             entropy: env.entropy.clone(),
             rpc_client,
             leader: ctx.address().recipient(),
         });
-        let started = started.start();
-        agent = Some(started.clone());
-        LeaderSession::new(id, clock, started, joiner)
+        let node_agent = node_agent.start();
+        agent = Some(node_agent.clone());
+        LeaderSession::new(id, clock, node_agent, joiner)
     });
     (
         leader_session,
@@ -366,7 +366,7 @@ fn agent(
 }
 
 /// Makes the joiner, which finds the node's cluster; if there is an archive, it can restore the cluster from there.
-fn joiner(
+fn build_joiner(
     env: &Env,
     introduction: Introduction,
     rpc_client: Addr<RpcClient>,
@@ -384,7 +384,7 @@ fn joiner(
     }
 }
 
-impl Parts {
+impl NodeActors {
     /// Starts all actors.
     fn start(
         env: &Env,
@@ -398,11 +398,11 @@ impl Parts {
             peer,
             store_service,
             membership,
-            figures,
-            known,
+            raft_metrics,
+            cluster_view,
             archive_owner,
-            keep,
-            outside,
+            save_now,
+            outbound,
         } = Consensus::start(env, options, (id, contact), rpc_client.clone(), registry)?;
         let introduction = Introduction {
             id,
@@ -412,14 +412,14 @@ impl Parts {
             voters_wanted: options.voters,
         };
         let archive = archive_owner.as_ref().map(|owner| owner.archive.clone());
-        let joiner = joiner(env, introduction, rpc_client.clone(), &peer, archive);
+        let joiner = build_joiner(env, introduction, rpc_client.clone(), &peer, archive);
         let (cluster, ended) = (joiner.subscribe(), joiner.ends());
         let joiner = joiner.start();
-        let (info, boot) = (node_info(env, options, contact), options.boot_id.clone());
-        let followed = keepers::follow(env, &joiner, &known, &cluster);
-        let asks = (joiner.clone(), rpc_client.clone());
-        let knows = (known.clone(), followed.clone());
-        let (leader_session, agent) = agent(env, info, boot, id, asks, knows);
+        let (info, boot_id) = (node_info(env, options, contact), options.boot_id.clone());
+        let followed = keepers::start_follower(env, &joiner, &cluster_view, &cluster);
+        let clients = (joiner.clone(), rpc_client.clone());
+        let views = (cluster_view.clone(), followed.clone());
+        let (leader_session, agent) = start_agent(env, info, boot_id, id, clients, views);
         let recoverer = RecoveryCoordinator::new(Dependencies {
             id,
             contact: contact.clone(),
@@ -429,15 +429,15 @@ impl Parts {
             joiner: joiner.clone(),
             rpc_client: rpc_client.clone(),
             archive_owner,
-            known: known.clone(),
+            known: cluster_view.clone(),
             clock: env.clock.clone(),
             entropy: env.entropy.clone(),
             cloud: env.cloud.clone(),
             unattended: options.auto_recover,
         })
         .start();
-        keepers::watch_for_end(env, contact, (&leader_session, &membership), known.clone());
-        keepers::certificates(env, known.clone(), &store_service);
+        keepers::watch_for_end(env, contact, (&leader_session, &membership), &cluster_view);
+        keepers::start_signers(env, cluster_view.clone(), &store_service);
         Ok(Self {
             peer,
             store_service,
@@ -447,35 +447,35 @@ impl Parts {
             recoverer,
             leader_session,
             agent,
-            outside,
-            figures,
-            known,
+            outbound,
+            raft_metrics,
+            cluster_view,
             followed,
             cluster,
             ended,
-            keep,
+            save_now,
         })
     }
 
-    fn http(&self, env: &Env, registry: Registry, address: SocketAddr) -> http::State {
-        let (known, replica) = (self.known.clone(), self.known.clone());
+    fn http_state(&self, env: &Env, registry: Registry, address: SocketAddr) -> http::State {
+        let (cluster_view, replica) = (self.cluster_view.clone(), self.cluster_view.clone());
         http::State {
             submit: self.store_service.clone().recipient(),
-            admission: self.outside.admission.clone(),
+            admission: self.outbound.admission.clone(),
             read: self.store_service.clone().recipient(),
             newest: Rc::new(move || Some(replica.borrow().as_ref()?.view.clone())),
             watch: self.store_service.clone().recipient(),
-            logs: self.outside.logs.clone().recipient(),
-            streams: self.outside.logs.clone().recipient(),
+            logs: self.outbound.logs.clone().recipient(),
+            streams: self.outbound.logs.clone().recipient(),
             cluster: self.store_service.clone().recipient(),
             usage: self.store_service.clone().recipient(),
             recovery: self.recoverer.clone().recipient(),
             registry,
             clock: env.clock.clone(),
             entropy: env.entropy.clone(),
-            readiness: Rc::new(move || match known.borrow().as_ref() {
+            readiness: Rc::new(move || match cluster_view.borrow().as_ref() {
                 None => Err("not yet part of a cluster".to_owned()),
-                Some(known) if known.soft_state.leader.is_none() => {
+                Some(cluster_view) if cluster_view.soft_state.leader.is_none() => {
                     Err("the cluster has no leader".to_owned())
                 }
                 Some(_) => Ok(()),
@@ -502,7 +502,7 @@ impl Parts {
         };
         let neighbours = ingress::Neighbours {
             node: (id, options.name),
-            known: self.known.clone(),
+            known: self.cluster_view.clone(),
             submit: self.store_service.clone().recipient(),
             clock: env.clock.clone(),
             entropy: env.entropy.clone(),
@@ -531,7 +531,7 @@ impl Parts {
                 signer: Signer::new(env.network.clone()),
                 clock: env.clock.clone(),
                 entropy: env.entropy.clone(),
-                known: self.known.clone(),
+                known: self.cluster_view.clone(),
                 revoked: LastRevoked::default(),
                 queue: CallQueue::default(),
             },

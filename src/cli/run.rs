@@ -30,7 +30,7 @@ use crate::env::bucket::{self, Bucket};
 use crate::env::objects::Objects;
 use crate::env::runtime::RuntimeOptions;
 use crate::env::workers;
-use crate::node::{self, LastState, Node, Options};
+use crate::node::{self, FinalSave, Node, Options};
 use crate::resource::PodSecurity;
 use crate::resource::request::names;
 
@@ -420,13 +420,13 @@ async fn save_state(node: &Node) {
             "could not transfer leadership; the other voters will elect a leader if they have a majority"
         );
     }
-    match node.keep_state(SAVE_TIMEOUT).await {
-        LastState::Kept => info!("saved the cluster's state to the object store"),
-        LastState::NoArchive if node.is_last_voter() => {
+    match node.save_state(SAVE_TIMEOUT).await {
+        FinalSave::Saved => info!("saved the cluster's state to the object store"),
+        FinalSave::NoArchive if node.is_last_voter() => {
             warn!("no --snapshots are configured: the state that only this node holds is lost");
         }
-        LastState::Lost(reason) => warn!(reason, "could not save the cluster's last state"),
-        LastState::NoArchive | LastState::NotLeader => {}
+        FinalSave::Failed(reason) => warn!(reason, "could not save the cluster's last state"),
+        FinalSave::NoArchive | FinalSave::NotLeader => {}
     }
 }
 

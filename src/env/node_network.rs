@@ -178,7 +178,7 @@ impl NodeNetwork {
         let ports: Vec<_> = spec.ports.iter().map(host_port).collect();
         let connected = self.with(|network| {
             let address = network.attach(namespace, pod, None).map_err(engine)?;
-            let allowed = network.let_ask_cloud(pod, spec.asks_cloud);
+            let allowed = network.set_metadata_access(pod, spec.asks_cloud);
             allowed.map_err(engine)?;
             let published = network.publish(pod, &ports);
             published.map_err(|error| match error {

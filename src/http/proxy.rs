@@ -122,7 +122,7 @@ pub(super) async fn pass_on(
     let request = request(&call.headers, method, &target, body.bytes())?;
     let sending = async {
         if server.has_tls {
-            send(kagero_ingress::trust_anybody(stream, None).await?, request).await
+            send(kagero_ingress::connect_tls_unverified(stream, None).await?, request).await
         } else {
             send(stream, request).await
         }

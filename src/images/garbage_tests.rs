@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 use tempfile::TempDir;
 use tokio::sync::watch;
 
-use crate::testing::registry::{Packed, Server};
+use crate::testing::registry::{PackedImage, Server};
 use crate::testing::{Mounted, Tar};
 use crate::{Credentials, ImageStore, Limits, Options, Progress, RemoveError};
 
@@ -16,7 +16,7 @@ use crate::{Credentials, ImageStore, Limits, Options, Progress, RemoveError};
 fn registry() -> Server {
     let packed = |letter: &str| {
         let own = Tar::default().file("own", &letter.repeat(1 << 20));
-        let image = Packed::new(&[Tar::default().file("shared", "shared"), own]);
+        let image = PackedImage::new(&[Tar::default().file("shared", "shared"), own]);
         (letter.to_owned(), image)
     };
     let images = BTreeMap::from(["a", "b", "c", "d", "e", "f"].map(packed));

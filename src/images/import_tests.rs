@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::testing::registry::Packed;
+use crate::testing::registry::PackedImage;
 use crate::testing::{Tar, run};
 use crate::{Digest, ImageError, ImageStore, Options};
 
@@ -52,7 +52,7 @@ fn output_of_docker_save_is_imported_through_a_pipe() {
 }
 
 /// An OCI layout with this image under this name.
-fn layout(image: &Packed, notes: &serde_json::Value) -> Tar {
+fn layout(image: &PackedImage, notes: &serde_json::Value) -> Tar {
     let digest = Digest::of(&image.manifest);
     let index = json!({"schemaVersion": 2, "manifests": [{"mediaType": "application/vnd.oci.image.manifest.v1+json",
         "digest": digest, "size": image.manifest.len(), "annotations": notes}]});
@@ -66,7 +66,7 @@ fn layout(image: &Packed, notes: &serde_json::Value) -> Tar {
 
 #[test]
 fn an_oci_layout_is_imported_by_its_own_or_a_given_name() {
-    let packed = Packed::new(&[Tar::default().file("a", "a"), Tar::default().file("b", "b")]);
+    let packed = PackedImage::new(&[Tar::default().file("a", "a"), Tar::default().file("b", "b")]);
     let (_directory, store) = store();
     let named = layout(
         &packed,
@@ -92,8 +92,8 @@ fn an_oci_layout_is_imported_by_its_own_or_a_given_name() {
 
 #[test]
 fn image_for_this_machine_is_imported_out_of_several() {
-    let ours = Packed::new(&[Tar::default().file("a", "a")]);
-    let foreign = Packed::for_platform(&[Tar::default().file("b", "b")], "m68k");
+    let ours = PackedImage::new(&[Tar::default().file("a", "a")]);
+    let foreign = PackedImage::for_platform(&[Tar::default().file("b", "b")], "m68k");
     let mut tar = Tar::default();
     let mut manifests = Vec::new();
     for image in [&foreign, &ours] {
@@ -120,7 +120,7 @@ fn image_for_this_machine_is_imported_out_of_several() {
 
 #[test]
 fn an_incomplete_or_invalid_archive_is_refused() {
-    let mut packed = Packed::new(&[Tar::default().file("a", "a")]);
+    let mut packed = PackedImage::new(&[Tar::default().file("a", "a")]);
     packed.blobs.retain(|digest, _| *digest == packed.id);
     let without_layer = layout(&packed, &json!({}));
     let exported = Tar::default().file("bin/sh", "#!");

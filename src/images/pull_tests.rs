@@ -11,7 +11,7 @@ use serde_json::json;
 use tempfile::TempDir;
 use tokio::sync::watch;
 
-use crate::testing::registry::{Answer, DockerRegistry, Packed, Request, Server};
+use crate::testing::registry::{Answer, DockerRegistry, PackedImage, Request, Server};
 use crate::testing::{Mounted, Tar};
 use crate::{Credentials, Deadlines, Digest, Image, ImageError, ImageStore, Options, Progress};
 
@@ -95,7 +95,7 @@ async fn an_image_of_a_real_registry_is_whole_and_found() {
         .file("b", "b")
         .file("c", "c");
     let above = Tar::default().file(".wh.b", "").file("c", &content);
-    let packed = Packed::new(&[below, above]);
+    let packed = PackedImage::new(&[below, above]);
     registry.push("team/app", "1", &packed);
     let store = Store::new();
     let name = format!("{}/team/app:1", registry.address);
@@ -143,7 +143,7 @@ async fn an_image_of_a_real_registry_is_whole_and_found() {
 #[tokio::test]
 async fn a_download_resumes_after_a_broken_or_stalled_connection() {
     for (behaviour, ranged) in [("breaks", true), ("breaks", false), ("stalls", true)] {
-        let packed = Packed::new(&[Tar::default().file("a", &noise(100_000))]);
+        let packed = PackedImage::new(&[Tar::default().file("a", &noise(100_000))]);
         let (id, layer_length) = (
             packed.id.clone(),
             packed.blobs.values().map(Vec::len).max().unwrap(),
@@ -155,7 +155,7 @@ async fn a_download_resumes_after_a_broken_or_stalled_connection() {
                 return answer;
             }
             let answer = if ranged {
-                answer.ranged(request.from())
+                answer.ranged(request.range_start())
             } else {
                 answer
             };
@@ -176,7 +176,7 @@ async fn a_download_resumes_after_a_broken_or_stalled_connection() {
         let image = store.pull(&format!("{}/a", server.address)).await.unwrap();
         let content = fs::read_to_string(image.layers[0].join("a")).unwrap();
         assert_eq!(content, noise(100_000), "{behaviour} {ranged}");
-        let asked = server.asked();
+        let asked = server.requests();
         let from: Vec<usize> = asked
             .iter()
             .filter(|request| request.headers.contains_key("range"))
@@ -191,13 +191,13 @@ async fn a_download_resumes_after_a_broken_or_stalled_connection() {
 
 #[tokio::test]
 async fn a_download_without_progress_fails() {
-    let packed = Packed::new(&[Tar::default().file("a", &noise(10_000))]);
+    let packed = PackedImage::new(&[Tar::default().file("a", &noise(10_000))]);
     let id = packed.id.clone();
     let server = Server::start(move |request| {
         let answer = packed.answer(&request.path);
         let is_layer = request.path.contains("/blobs/") && !request.path.contains(id.as_str());
         if is_layer {
-            answer.ranged(request.from()).breaks_after(0)
+            answer.ranged(request.range_start()).breaks_after(0)
         } else {
             answer
         }
@@ -213,13 +213,13 @@ async fn a_download_without_progress_fails() {
 
 #[tokio::test]
 async fn wrong_blob_is_refused_and_leaves_nothing() {
-    type Corruption = fn(&mut Packed, &Digest);
+    type Corruption = fn(&mut PackedImage, &Digest);
     let lies: [(&str, Corruption); 4] = [
         ("another layer", |packed, layer| {
             let mut content = noise(10_000).into_bytes();
             content.reverse(); // as long when it is compressed
             let content = String::from_utf8(content).unwrap();
-            let other = Packed::new(&[Tar::default().file("a", &content)]);
+            let other = PackedImage::new(&[Tar::default().file("a", &content)]);
             let blob = other
                 .blobs
                 .into_iter()
@@ -240,7 +240,7 @@ async fn wrong_blob_is_refused_and_leaves_nothing() {
         }),
     ];
     for (what, lie) in lies {
-        let mut packed = Packed::new(&[Tar::default().file("a", &noise(10_000))]);
+        let mut packed = PackedImage::new(&[Tar::default().file("a", &noise(10_000))]);
         let layer = packed
             .blobs
             .keys()
@@ -265,7 +265,7 @@ async fn a_pull_that_does_not_fit_on_the_disk_says_so_and_leaves_nothing() {
     let disk = Mounted::new("tmpfs", "size=256k");
     let store = ImageStore::open(disk.0.path(), Options::default()).unwrap();
     let pull = async |content: &str| {
-        let packed = Packed::new(&[Tar::default().file("a", content)]);
+        let packed = PackedImage::new(&[Tar::default().file("a", content)]);
         let server = Server::start(move |request| packed.answer(&request.path));
         let progress = watch::Sender::new(Progress::default());
         let name = format!("{}/a", server.address);
@@ -292,7 +292,7 @@ async fn a_pull_that_does_not_fit_on_the_disk_says_so_and_leaves_nothing() {
 
 /// A registry that requires a token, and issues one for a password or an identity token.
 fn guarded() -> Server {
-    let packed = Packed::new(&[Tar::default().file("a", "a")]);
+    let packed = PackedImage::new(&[Tar::default().file("a", "a")]);
     let address = std::sync::OnceLock::new();
     let tokens = AtomicUsize::new(0);
     Server::start(move |request| {
@@ -356,7 +356,7 @@ async fn a_host_behind_a_redirect_does_not_get_the_password() {
     let login = Credentials::of_secret(secret.to_string().as_bytes()).unwrap();
     let name = format!("{}/a", registry.address);
     Store::new().pull_as(&name, &login).await.unwrap_err();
-    let asked = other.asked();
+    let asked = other.requests();
     assert!(!asked.is_empty());
     assert!(
         asked
@@ -367,7 +367,7 @@ async fn a_host_behind_a_redirect_does_not_get_the_password() {
 
 #[tokio::test]
 async fn mirrors_are_asked_first_and_in_order() {
-    let packed = Packed::new(&[Tar::default().file("a", "a")]);
+    let packed = PackedImage::new(&[Tar::default().file("a", "a")]);
     let empty = Server::start(|_| Answer::new(404, b"{}"));
     let server = Server::start(move |request| packed.answer(&request.path));
     let dead = "http://127.0.0.1:1".to_owned();
@@ -384,13 +384,13 @@ async fn mirrors_are_asked_first_and_in_order() {
     let image = store.pull("a:1").await.unwrap();
     assert_eq!(image.names, ["docker.io/library/a:1"]);
     assert!(
-        empty.asked()[0]
+        empty.requests()[0]
             .path
             .starts_with("/v2/library/a/manifests/1"),
         "{:?}",
-        empty.asked()
+        empty.requests()
     );
-    let asked = server.asked();
+    let asked = server.requests();
     assert!(
         asked.iter().all(
             |request| request.path.starts_with("/v2/hub/library/a/") && request.method == "GET"
@@ -401,7 +401,7 @@ async fn mirrors_are_asked_first_and_in_order() {
 
 #[tokio::test]
 async fn an_image_for_another_processor_is_refused_by_its_name() {
-    let packed = Packed::for_platform(&[Tar::default().file("a", "a")], "m68k");
+    let packed = PackedImage::for_platform(&[Tar::default().file("a", "a")], "m68k");
     let server = Server::start(move |request| packed.answer(&request.path));
     let error = Store::new()
         .pull(&format!("{}/a", server.address))
@@ -415,7 +415,7 @@ async fn an_image_for_another_processor_is_refused_by_its_name() {
 
 #[tokio::test]
 async fn two_pulls_at_once_download_once() {
-    let packed = Packed::new(&[Tar::default().file("a", &noise(300_000))]);
+    let packed = PackedImage::new(&[Tar::default().file("a", &noise(300_000))]);
     let id = packed.id.clone();
     let server = Server::start(move |request| packed.answer(&request.path));
     let store = Store::new();
@@ -424,12 +424,12 @@ async fn two_pulls_at_once_download_once() {
     assert_eq!(one.unwrap(), other.unwrap());
     let layers =
         |request: &Request| request.path.contains("/blobs/") && !request.path.contains(id.as_str());
-    assert_eq!(server.asked().into_iter().filter(layers).count(), 1);
+    assert_eq!(server.requests().into_iter().filter(layers).count(), 1);
 }
 
 #[tokio::test]
 async fn a_registry_that_stalls_does_not_block_the_same_layer_of_another() {
-    let packed = || Packed::new(&[Tar::default().file("a", &noise(10_000))]);
+    let packed = || PackedImage::new(&[Tar::default().file("a", &noise(10_000))]);
     let (slow, quick) = (packed(), packed());
     let stalling = Server::start(move |request| {
         let answer = slow.answer(&request.path);
@@ -459,7 +459,7 @@ async fn a_registry_that_stalls_does_not_block_the_same_layer_of_another() {
 
 #[tokio::test]
 async fn unchanged_image_is_not_pulled_again() {
-    let packed = |content: &str| Packed::new(&[Tar::default().file("a", content)]);
+    let packed = |content: &str| PackedImage::new(&[Tar::default().file("a", content)]);
     let asked = AtomicUsize::new(0);
     let server = Server::start(move |request| {
         // From the second HEAD request on, the tag resolves to another image.
@@ -474,9 +474,9 @@ async fn unchanged_image_is_not_pulled_again() {
     let store = Store::new();
     let name = format!("{}/a", server.address);
     let first = store.pull(&name).await.unwrap();
-    let before = server.asked().len();
+    let before = server.requests().len();
     assert_eq!(store.pull(&name).await.unwrap(), first);
-    let methods: Vec<_> = server.asked()[before..]
+    let methods: Vec<_> = server.requests()[before..]
         .iter()
         .map(|request| request.method.clone())
         .collect();
@@ -503,7 +503,7 @@ async fn a_layer_does_not_change_directories_that_it_does_not_describe() {
         .directory("lib/described/")
         .file("lib/described/c", "c");
     let later = Tar::default().file("usr/lib/module/b", "newer");
-    let packed = Packed::new(&[links, twice(), careless, twice(), later]);
+    let packed = PackedImage::new(&[links, twice(), careless, twice(), later]);
     let server = Server::start(move |request| packed.answer(&request.path));
     let image = Store::new();
     let store = image;

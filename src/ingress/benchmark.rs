@@ -28,11 +28,11 @@ use tempfile::TempDir;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const ROUNDS: usize = 5;
-const SECONDS: u32 = 4;
+const ROUND_SECONDS: u32 = 4;
 const CONNECTIONS: u32 = 64;
 const BACKEND: &str = "127.0.0.1:18090";
 const NGINX: &str = "127.0.0.1:18091";
-const OURS: &str = "127.0.0.1:18092";
+const KAGERO_PROXY: &str = "127.0.0.1:18092";
 
 /// An observer that ignores all answers.
 #[derive(Debug)]
@@ -45,9 +45,9 @@ impl Observer for NoObserver {
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 /// A child process that is killed when this is dropped.
-struct Running(Child);
+struct ChildGuard(Child);
 
-impl Drop for Running {
+impl Drop for ChildGuard {
     fn drop(&mut self) {
         // It may have ended already.
         let _ = self.0.kill();
@@ -59,25 +59,25 @@ fn main() -> Result<()> {
     if std::env::args().any(|argument| argument == "serve") {
         return serve();
     }
-    let files = TempDir::new()?;
-    let own = std::env::current_exe()?.display().to_string();
+    let config_dir = TempDir::new()?;
+    let own_executable = std::env::current_exe()?.display().to_string();
     let backend = "keepalive_requests 1000000000; location / { return 200 hello; }";
     let proxy = "keepalive_requests 1000000000; location / { proxy_pass http://web; proxy_http_version 1.1; \
         proxy_set_header Connection ''; proxy_set_header Host $host; proxy_set_header X-Forwarded-For $remote_addr; }";
-    let _backend = nginx(files.path(), "backend", BACKEND, backend, "1")?;
-    let _nginx = nginx(files.path(), "proxy", NGINX, proxy, "0")?;
-    let _ours = on_processor("0", &[&own, "serve"])?;
+    let _backend = start_nginx(config_dir.path(), "backend", BACKEND, backend, "1")?;
+    let _nginx = start_nginx(config_dir.path(), "proxy", NGINX, proxy, "0")?;
+    let _ours = spawn_on_processor("0", &[&own_executable, "serve"])?;
     thread::sleep(Duration::from_secs(1));
     let (mut nginx, mut ours) = (Vec::new(), Vec::new());
     for _ in 0..ROUNDS {
-        nginx.push(load(NGINX)?);
-        ours.push(load(OURS)?);
+        nginx.push(run_load(NGINX)?);
+        ours.push(run_load(KAGERO_PROXY)?);
     }
-    for (name, found) in [("nginx", &mut nginx), ("kagero-ingress", &mut ours)] {
-        let rates = median(found.iter().map(|(rate, _)| *rate).collect());
-        let late = median(found.iter().map(|(_, late)| *late).collect());
+    for (name, results) in [("nginx", &mut nginx), ("kagero-ingress", &mut ours)] {
+        let rate = median(results.iter().map(|(rate, _)| *rate).collect());
+        let p99_latency = median(results.iter().map(|(_, p99_latency)| *p99_latency).collect());
         println!(
-            "{name:15} {rates:8.0} requests/s, 99 % within {late:.2} ms (medians of {ROUNDS})"
+            "{name:15} {rate:8.0} requests/s, 99 % within {p99_latency:.2} ms (medians of {ROUNDS})"
         );
     }
     Ok(())
@@ -88,7 +88,7 @@ fn serve() -> Result<()> {
     let route = Route {
         name: "backend".to_owned(),
         endpoints: [BACKEND.to_owned()].into(),
-        silence_max: Duration::from_secs(60),
+        read_timeout: Duration::from_secs(60),
         ..Route::default()
     };
     let rule = Rule {
@@ -103,7 +103,7 @@ fn serve() -> Result<()> {
         challenges: BTreeMap::new(),
     };
     let listeners = Listeners {
-        http: bind(OURS.parse()?)?,
+        http: bind(KAGERO_PROXY.parse()?)?,
         https: bind("127.0.0.1:0".parse()?)?,
     };
     let settings = Settings {
@@ -118,43 +118,43 @@ fn serve() -> Result<()> {
     }
 }
 
-fn nginx(
-    files: &Path,
+fn start_nginx(
+    config_dir: &Path,
     name: &str,
     address: &str,
     server: &str,
     processor: &str,
-) -> Result<Running> {
-    let directory = files.join(name);
+) -> Result<ChildGuard> {
+    let directory = config_dir.join(name);
     fs::create_dir_all(&directory)?;
     let directory = directory.display();
-    let temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
-    let temporary = temporary.map(|kind| format!("{kind}_temp_path {directory}/{kind};"));
+    let temp_paths = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
+    let temp_paths = temp_paths.map(|kind| format!("{kind}_temp_path {directory}/{kind};"));
     let configuration = format!(
         "worker_processes 1; daemon off; master_process off; pid {directory}/pid; error_log stderr crit;\n\
          events {{ worker_connections 4096; }}\n\
          http {{ access_log off; {}\n\
          upstream web {{ server {BACKEND}; keepalive 64; keepalive_requests 1000000000; }}\n\
          server {{ listen {address}; {server} }} }}\n",
-        temporary.join(" ")
+        temp_paths.join(" ")
     );
     let path = format!("{directory}/nginx.conf");
     fs::write(&path, configuration)?;
-    on_processor(
+    spawn_on_processor(
         processor,
         &["nginx", "-p", &directory.to_string(), "-c", &path],
     )
 }
 
-fn on_processor(number: &str, command: &[&str]) -> Result<Running> {
+fn spawn_on_processor(number: &str, command: &[&str]) -> Result<ChildGuard> {
     let mut taskset = Command::new("taskset");
     let child = taskset.args(["-c", number]).args(command).spawn();
-    Ok(Running(child.map_err(|error| format!("taskset: {error}"))?))
+    Ok(ChildGuard(child.map_err(|error| format!("taskset: {error}"))?))
 }
 
 /// Runs `wrk`. Returns the requests per second and the 99th percentile of the latency in milliseconds.
-fn load(address: &str) -> Result<(f64, f64)> {
-    let (connections, seconds) = (format!("-c{CONNECTIONS}"), format!("-d{SECONDS}s"));
+fn run_load(address: &str) -> Result<(f64, f64)> {
+    let (connections, seconds) = (format!("-c{CONNECTIONS}"), format!("-d{ROUND_SECONDS}s"));
     let url = format!("http://{address}/");
     let output = Command::new("taskset")
         .args([
@@ -179,12 +179,12 @@ fn load(address: &str) -> Result<(f64, f64)> {
             .ok_or_else(|| format!("wrk says no {name}:\n{text}"))?
             .trim())
     };
-    let late = field("99%")?;
-    let (number, factor) = match late.strip_suffix("us") {
+    let p99_latency = field("99%")?;
+    let (number, factor) = match p99_latency.strip_suffix("us") {
         Some(number) => (number, 0.001),
-        None => match late.strip_suffix("ms") {
+        None => match p99_latency.strip_suffix("ms") {
             Some(number) => (number, 1.0),
-            None => (late.trim_end_matches('s'), 1_000.0),
+            None => (p99_latency.trim_end_matches('s'), 1_000.0),
         },
     };
     Ok((

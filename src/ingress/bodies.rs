@@ -16,18 +16,18 @@ use tokio::time::{Instant, Sleep, sleep};
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BodyError {
     #[error("the other side is gone: {0}")]
-    Gone(#[from] hyper::Error),
+    Disconnected(#[from] hyper::Error),
     #[error("the body is larger than this Ingress allows")]
     TooLong,
     #[error("the backend was silent for {} s", .0.as_secs())]
-    Silent(Duration),
+    ReadTimeout(Duration),
 }
 
 /// A response body, from a backend or from the proxy itself.
-pub(crate) type AnswerBody = UnsyncBoxBody<Bytes, BodyError>;
+pub(crate) type ResponseBody = UnsyncBoxBody<Bytes, BodyError>;
 
-/// A short text.
-pub(crate) fn text(text: impl Into<Bytes>) -> AnswerBody {
+/// A response body with a short text.
+pub(crate) fn text_body(text: impl Into<Bytes>) -> ResponseBody {
     let text = http_body_util::Full::new(text.into());
     text.map_err(|never| match never {}).boxed_unsync()
 }
@@ -35,24 +35,24 @@ pub(crate) fn text(text: impl Into<Bytes>) -> AnswerBody {
 /// The progress of a request's body, for the task that waits for the answer.
 #[derive(Debug)]
 pub(crate) struct Progress {
-    began: Instant,
-    /// When the last chunk was read, in milliseconds after `began`.
-    last_ms: AtomicU64,
+    started_at: Instant,
+    /// When the last chunk was read, in milliseconds after `started_at`.
+    last_read_ms: AtomicU64,
     too_long: AtomicBool,
 }
 
 impl Progress {
     fn new() -> Arc<Self> {
         Arc::new(Self {
-            began: Instant::now(),
-            last_ms: AtomicU64::new(0),
+            started_at: Instant::now(),
+            last_read_ms: AtomicU64::new(0),
             too_long: AtomicBool::new(false),
         })
     }
 
     /// When the last chunk was read, or when the request arrived if none was read yet.
-    pub(crate) fn last(&self) -> Instant {
-        self.began + Duration::from_millis(self.last_ms.load(Ordering::Relaxed))
+    pub(crate) fn last_read_at(&self) -> Instant {
+        self.started_at + Duration::from_millis(self.last_read_ms.load(Ordering::Relaxed))
     }
 
     pub(crate) fn is_too_long(&self) -> bool {
@@ -109,9 +109,9 @@ impl Source {
         };
         Upload {
             source: self.clone(),
-            reading: None,
+            active_body: None,
             size,
-            left: self.bytes_max,
+            bytes_left: self.bytes_max,
         }
     }
 }
@@ -120,9 +120,9 @@ impl Source {
 #[derive(Debug)]
 pub(crate) struct Upload {
     source: Source,
-    reading: Option<Incoming>,
+    active_body: Option<Incoming>,
     size: SizeHint,
-    left: Option<u64>,
+    bytes_left: Option<u64>,
 }
 
 impl Body for Upload {
@@ -136,7 +136,7 @@ impl Body for Upload {
         if self.source.is_empty {
             return Poll::Ready(None);
         }
-        if self.reading.is_none() {
+        if self.active_body.is_none() {
             let mut unread = self
                 .source
                 .unread
@@ -144,35 +144,35 @@ impl Body for Upload {
                 .unwrap_or_else(PoisonError::into_inner);
             let taken = unread.take();
             drop(unread);
-            self.reading = taken;
+            self.active_body = taken;
         }
-        let Some(body) = &mut self.reading else {
+        let Some(body) = &mut self.active_body else {
             return Poll::Ready(None);
         };
         let frame = ready!(Pin::new(body).poll_frame(cx));
         let progress = self.source.progress.clone();
-        let ms = u64::try_from(progress.began.elapsed().as_millis()).unwrap_or(u64::MAX);
-        progress.last_ms.store(ms, Ordering::Relaxed);
+        let elapsed_ms = u64::try_from(progress.started_at.elapsed().as_millis()).unwrap_or(u64::MAX);
+        progress.last_read_ms.store(elapsed_ms, Ordering::Relaxed);
         let bytes = match &frame {
             Some(Ok(frame)) => frame.data_ref().map_or(0, Bytes::len) as u64,
             _ => 0,
         };
-        if let Some(left) = &mut self.left {
-            let Some(rest) = left.checked_sub(bytes) else {
+        if let Some(bytes_left) = &mut self.bytes_left {
+            let Some(remaining) = bytes_left.checked_sub(bytes) else {
                 progress.too_long.store(true, Ordering::Relaxed);
                 return Poll::Ready(Some(Err(BodyError::TooLong)));
             };
-            *left = rest;
+            *bytes_left = remaining;
         }
         Poll::Ready(frame.map(|frame| frame.map_err(BodyError::from)))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.source.is_empty || self.reading.as_ref().is_some_and(Body::is_end_stream)
+        self.source.is_empty || self.active_body.as_ref().is_some_and(Body::is_end_stream)
     }
 
     fn size_hint(&self) -> SizeHint {
-        match &self.reading {
+        match &self.active_body {
             Some(body) => body.size_hint(),
             None => self.size,
         }
@@ -183,17 +183,17 @@ impl Body for Upload {
 #[derive(Debug)]
 pub(crate) struct Download {
     body: Incoming,
-    silence_max: Duration,
+    read_timeout: Duration,
     /// The idle timer, set while waiting for the next chunk.
-    waiting: Option<Pin<Box<Sleep>>>,
+    idle_timer: Option<Pin<Box<Sleep>>>,
 }
 
 impl Download {
-    pub(crate) fn new(body: Incoming, silence_max: Duration) -> Self {
+    pub(crate) fn new(body: Incoming, read_timeout: Duration) -> Self {
         Self {
             body,
-            silence_max,
-            waiting: None,
+            read_timeout,
+            idle_timer: None,
         }
     }
 }
@@ -207,15 +207,15 @@ impl Body for Download {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         if let Poll::Ready(frame) = Pin::new(&mut self.body).poll_frame(cx) {
-            self.waiting = None;
+            self.idle_timer = None;
             return Poll::Ready(frame.map(|frame| frame.map_err(BodyError::from)));
         }
-        let silence_max = self.silence_max;
-        let waiting = self
-            .waiting
-            .get_or_insert_with(|| Box::pin(sleep(silence_max)));
-        ready!(waiting.as_mut().poll(cx));
-        Poll::Ready(Some(Err(BodyError::Silent(silence_max))))
+        let read_timeout = self.read_timeout;
+        let idle_timer = self
+            .idle_timer
+            .get_or_insert_with(|| Box::pin(sleep(read_timeout)));
+        ready!(idle_timer.as_mut().poll(cx));
+        Poll::Ready(Some(Err(BodyError::ReadTimeout(read_timeout))))
     }
 
     fn is_end_stream(&self) -> bool {
@@ -229,18 +229,18 @@ impl Body for Download {
 
 /// A response body that keeps a value alive until the client has received the whole body.
 #[derive(Debug)]
-pub(crate) struct Held<T> {
-    body: AnswerBody,
-    _held: T,
+pub(crate) struct GuardedBody<T> {
+    body: ResponseBody,
+    _guard: T,
 }
 
-impl<T> Held<T> {
-    pub(crate) fn new(body: AnswerBody, held: T) -> Self {
-        Self { body, _held: held }
+impl<T> GuardedBody<T> {
+    pub(crate) fn new(body: ResponseBody, guard: T) -> Self {
+        Self { body, _guard: guard }
     }
 }
 
-impl<T: Unpin> Body for Held<T> {
+impl<T: Unpin> Body for GuardedBody<T> {
     type Data = Bytes;
     type Error = BodyError;
 

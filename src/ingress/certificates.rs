@@ -30,7 +30,7 @@ pub enum CertificateError {
     Pair(rustls::Error),
     /// A certificate could not be made.
     #[error("cannot make a certificate: {0}")]
-    Make(#[from] rcgen::Error),
+    Generate(#[from] rcgen::Error),
 }
 
 /// Reads a chain of certificates and its private key, both in PEM.
@@ -48,9 +48,9 @@ pub fn parse(chain: &[u8], key: &[u8]) -> Result<Arc<CertifiedKey>, CertificateE
 /// A certificate that no client trusts, for hosts that have none.
 pub fn self_signed() -> Result<Arc<CertifiedKey>, CertificateError> {
     let names = vec!["ingress.kagero.invalid".to_owned()];
-    let made = rcgen::generate_simple_self_signed(names)?;
-    let key = PrivatePkcs8KeyDer::from(made.signing_key.serialize_der());
-    let chain = vec![made.cert.der().clone()];
+    let generated = rcgen::generate_simple_self_signed(names)?;
+    let key = PrivatePkcs8KeyDer::from(generated.signing_key.serialize_der());
+    let chain = vec![generated.cert.der().clone()];
     let pair = CertifiedKey::from_der(chain, key.into(), &default_provider());
     pair.map(Arc::new).map_err(CertificateError::Pair)
 }
@@ -59,23 +59,23 @@ pub fn self_signed() -> Result<Arc<CertifiedKey>, CertificateError> {
 #[derive(Clone)]
 pub struct Certificates {
     hosts: BTreeMap<String, Arc<CertifiedKey>>,
-    other: Arc<CertifiedKey>,
+    default: Arc<CertifiedKey>,
 }
 
 impl Certificates {
     /// Takes the certificates by host in lower case (`a.example.com`, `*.example.com`), and a default certificate.
-    pub fn new(hosts: BTreeMap<String, Arc<CertifiedKey>>, other: Arc<CertifiedKey>) -> Self {
-        Self { hosts, other }
+    pub fn new(hosts: BTreeMap<String, Arc<CertifiedKey>>, default: Arc<CertifiedKey>) -> Self {
+        Self { hosts, default }
     }
 
     /// The certificate for a host name. `name` is `None` if the client sent no SNI.
     pub(crate) fn find(&self, name: Option<&str>) -> &Arc<CertifiedKey> {
         let exact = name.and_then(|name| self.hosts.get(name));
-        let parent = || {
+        let wildcard = || {
             let (_, rest) = name?.split_once('.')?;
             self.hosts.get(&format!("*.{rest}"))
         };
-        exact.or_else(parent).unwrap_or(&self.other)
+        exact.or_else(wildcard).unwrap_or(&self.default)
     }
 }
 
@@ -102,19 +102,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_host_has_its_own_certificate_or_its_parents() {
-        let [own, parent, other] = [(); 3].map(|()| self_signed().unwrap());
+    fn a_host_gets_the_exact_wildcard_or_default_certificate() {
+        let [exact, wildcard, default] = [(); 3].map(|()| self_signed().unwrap());
         let hosts = BTreeMap::from([
-            ("a.example.com".to_owned(), own.clone()),
-            ("*.example.com".to_owned(), parent.clone()),
+            ("a.example.com".to_owned(), exact.clone()),
+            ("*.example.com".to_owned(), wildcard.clone()),
         ]);
-        let certificates = Certificates::new(hosts, other.clone());
+        let certificates = Certificates::new(hosts, default.clone());
         for (name, expected) in [
-            (Some("a.example.com"), &own),
-            (Some("b.example.com"), &parent),
-            (Some("c.b.example.com"), &other),
-            (Some("example.com"), &other),
-            (None, &other),
+            (Some("a.example.com"), &exact),
+            (Some("b.example.com"), &wildcard),
+            (Some("c.b.example.com"), &default),
+            (Some("example.com"), &default),
+            (None, &default),
         ] {
             assert!(Arc::ptr_eq(certificates.find(name), expected), "{name:?}");
         }
@@ -122,17 +122,17 @@ mod tests {
 
     #[test]
     fn a_key_of_another_certificate_is_refused() {
-        let make = || {
-            let made = rcgen::generate_simple_self_signed(vec!["a".to_owned()]).unwrap();
+        let generate = || {
+            let generated = rcgen::generate_simple_self_signed(vec!["a".to_owned()]).unwrap();
             (
-                pem("CERTIFICATE", made.cert.der()),
-                pem("PRIVATE KEY", &made.signing_key.serialize_der()),
+                pem("CERTIFICATE", generated.cert.der()),
+                pem("PRIVATE KEY", &generated.signing_key.serialize_der()),
             )
         };
-        let ((chain, key), (_, another)) = (make(), make());
+        let ((chain, key), (_, other_key)) = (generate(), generate());
         assert!(parse(&chain, &key).is_ok());
         assert!(matches!(
-            parse(&chain, &another),
+            parse(&chain, &other_key),
             Err(CertificateError::Pair(_))
         ));
         assert!(matches!(parse(b"", &key), Err(CertificateError::Empty)));
@@ -144,17 +144,17 @@ mod tests {
         const DIGITS: &[u8; 64] =
             b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
         let mut text = format!("-----BEGIN {kind}-----\n");
-        for piece in der.chunks(3) {
-            let bits = piece
+        for chunk in der.chunks(3) {
+            let bits = chunk
                 .iter()
                 .fold(0_u32, |bits, byte| bits << 8 | u32::from(*byte));
-            let bits = bits << (8 * (3 - piece.len()));
+            let bits = bits << (8 * (3 - chunk.len()));
             for digit in 0..4 {
-                let at = (bits >> (18 - 6 * digit)) & 63;
-                text.push(if digit > piece.len() {
+                let index = (bits >> (18 - 6 * digit)) & 63;
+                text.push(if digit > chunk.len() {
                     '='
                 } else {
-                    char::from(DIGITS[at as usize])
+                    char::from(DIGITS[index as usize])
                 });
             }
         }

@@ -19,8 +19,8 @@ use tokio::sync::watch;
 use tokio::time::{sleep_until, timeout};
 
 use crate::State;
-use crate::bodies::{AnswerBody, Download, Source, text};
-use crate::path::{climbs, lenient, normal};
+use crate::bodies::{ResponseBody, Download, Source, text_body};
+use crate::path::{has_parent_segment, lenient_form, normalize};
 use crate::spawner::Spawner;
 use crate::table::{AddressRanges, Protocol, Route};
 use crate::upstream::Upstream;
@@ -32,7 +32,7 @@ const ENDPOINTS_TRIED_MAX: usize = 3;
 /// too long for them must not get past a rule.
 const PATH_BYTES_MAX: usize = 8 << 10;
 /// Where an ACME server looks for the answer to its challenge (RFC 8555, 8.3).
-const CHALLENGES: &str = "/.well-known/acme-challenge/";
+const ACME_CHALLENGE_PREFIX: &str = "/.well-known/acme-challenge/";
 /// Headers that concern one connection, not the request (RFC 9110, 7.6.1).
 const HOP_BY_HOP: [HeaderName; 6] = [
     header::CONNECTION,
@@ -88,127 +88,127 @@ pub(crate) struct Forwarder {
     /// The port of HTTPS, for redirects.
     pub(crate) tls_port: u16,
     /// Counts requests, for round-robin load balancing.
-    pub(crate) turn: AtomicUsize,
+    pub(crate) request_counter: AtomicUsize,
 }
 
-pub(crate) fn reply(code: StatusCode, why: impl Into<String>) -> Response<AnswerBody> {
-    let mut answer = Response::new(text(why.into() + "\n"));
-    *answer.status_mut() = code;
-    let plain = HeaderValue::from_static("text/plain; charset=utf-8");
-    answer.headers_mut().insert(header::CONTENT_TYPE, plain);
-    answer
+pub(crate) fn reply(code: StatusCode, message: impl Into<String>) -> Response<ResponseBody> {
+    let mut response = Response::new(text_body(message.into() + "\n"));
+    *response.status_mut() = code;
+    let content_type = HeaderValue::from_static("text/plain; charset=utf-8");
+    response.headers_mut().insert(header::CONTENT_TYPE, content_type);
+    response
 }
 
 impl Forwarder {
-    /// The answer to a request.
-    pub(crate) async fn answer(
+    /// Routes a request, and returns the response for the client.
+    pub(crate) async fn handle_request(
         &self,
         request: Request<Incoming>,
         client: Client,
-    ) -> Response<AnswerBody> {
+    ) -> Response<ResponseBody> {
         let state = self.state.borrow().clone();
-        let Some(host) = host(&request).filter(|host| is_host(host)) else {
+        let Some(host) = host(&request).filter(|host| is_valid_host(host)) else {
             return reply(StatusCode::BAD_REQUEST, "the request names no host");
         };
         if request.uri().path().len() > PATH_BYTES_MAX {
             return reply(StatusCode::URI_TOO_LONG, "the path is too long");
         }
-        let Some(path) = normal(request.uri().path()) else {
+        let Some(path) = normalize(request.uri().path()) else {
             return reply(StatusCode::BAD_REQUEST, "the path leads nowhere");
         };
-        let token = path.strip_prefix(CHALLENGES);
-        if let Some(proof) = token.and_then(|token| state.challenges.get(token)) {
-            return Response::new(text(proof.clone()));
+        let token = path.strip_prefix(ACME_CHALLENGE_PREFIX);
+        if let Some(key_authorization) = token.and_then(|token| state.challenges.get(token)) {
+            return Response::new(text_body(key_authorization.clone()));
         }
-        let name = name_of(&host);
-        let Some(found) = state.table.find(&name, &path) else {
+        let name = normalize_host(&host);
+        let Some(matched) = state.table.find(&name, &path) else {
             return reply(StatusCode::NOT_FOUND, "no Ingress leads here");
         };
         // `/admin/../a` was matched as `/a`, and a rewrite to `/static/$1` may turn `/app../a` into `/static/../a`.
-        if climbs(request.uri().path()) || found.path.as_deref().is_some_and(climbs) {
+        if has_parent_segment(request.uri().path()) || matched.path.as_deref().is_some_and(has_parent_segment) {
             return reply(StatusCode::BAD_REQUEST, "the path must not contain `..`");
         }
-        let route = found.route;
-        let other = lenient(&path).and_then(|path| state.table.find(&name, &path));
-        if other.is_some_and(|other| !Arc::ptr_eq(other.route, route)) {
+        let route = matched.route;
+        let lenient_match = lenient_form(&path).and_then(|path| state.table.find(&name, &path));
+        if lenient_match.is_some_and(|other| !Arc::ptr_eq(other.route, route)) {
             return reply(
                 StatusCode::BAD_REQUEST,
                 "without its `;` and `\\` the path leads elsewhere",
             );
         }
-        if let Some(refusal) = self.refuse(route, &request, &host, client) {
-            return refusal;
+        if let Some(rejection) = self.check_conditions(route, &request, &host, client) {
+            return rejection;
         }
         if let Some(users) = &route.users
             && !users
                 .accepts(request.headers().get(header::AUTHORIZATION))
                 .await
         {
-            let mut answer = reply(StatusCode::UNAUTHORIZED, "the password is wrong or missing");
-            let headers = answer.headers_mut();
+            let mut response = reply(StatusCode::UNAUTHORIZED, "the password is wrong or missing");
+            let headers = response.headers_mut();
             headers.insert(header::WWW_AUTHENTICATE, users.challenge());
-            return answer;
+            return response;
         }
         let Some(auth) = &route.external_auth else {
             return self
-                .forward(route, request, &host, found.path, client, None)
+                .forward(route, request, &host, matched.path, client, None)
                 .await;
         };
-        let asked = self.ask_auth_server(auth, &state, &request, &host, client);
-        let headers = match asked.await {
+        let auth_check = self.ask_auth_server(auth, &state, &request, &host, client);
+        let headers = match auth_check.await {
             Ok(headers) => headers,
-            Err(refusal) => return *refusal,
+            Err(rejection) => return *rejection,
         };
-        let answer = self.forward(route, request, &host, found.path, client, Some(&headers));
-        let mut answer = answer.await;
-        headers.change_answer(answer.headers_mut());
-        answer
+        let response = self.forward(route, request, &host, matched.path, client, Some(&headers));
+        let mut response = response.await;
+        headers.apply_to_response(response.headers_mut());
+        response
     }
 
     /// Checks the route's conditions. Returns the error response or redirect if the request does not meet them.
-    fn refuse(
+    fn check_conditions(
         &self,
         route: &Route,
         request: &Request<Incoming>,
         host: &str,
         client: Client,
-    ) -> Option<Response<AnswerBody>> {
-        if let Some(why) = &route.closed {
-            return Some(reply(StatusCode::SERVICE_UNAVAILABLE, why.as_str()));
+    ) -> Option<Response<ResponseBody>> {
+        if let Some(message) = &route.closed {
+            return Some(reply(StatusCode::SERVICE_UNAVAILABLE, message.as_str()));
         }
-        let has = |ranges: &AddressRanges| ranges.contains(client.address);
-        if !route.allowed_from.as_ref().is_none_or(has)
-            || route.denied_from.as_ref().is_some_and(has)
+        let contains_client = |ranges: &AddressRanges| ranges.contains(client.address);
+        if !route.allowed_from.as_ref().is_none_or(contains_client)
+            || route.denied_from.as_ref().is_some_and(contains_client)
         {
             return Some(reply(StatusCode::FORBIDDEN, "not from your address"));
         }
         if route.needs_tls && !client.is_tls {
-            return Some(self.to_tls(request.uri(), host));
+            return Some(self.redirect_to_https(request.uri(), host));
         }
         let length = request.headers().get(header::CONTENT_LENGTH);
         let length = length.and_then(|length| length.to_str().ok()?.parse::<u64>().ok());
         if length > route.body_bytes_max && route.body_bytes_max.is_some() {
-            return Some(too_long());
+            return Some(payload_too_large());
         }
         if route.endpoints.is_empty() {
-            let why = format!("{} has no ready endpoint", route.name);
-            return Some(reply(StatusCode::SERVICE_UNAVAILABLE, why));
+            let message = format!("{} has no ready endpoint", route.name);
+            return Some(reply(StatusCode::SERVICE_UNAVAILABLE, message));
         }
         None
     }
 
-    fn to_tls(&self, uri: &Uri, host: &str) -> Response<AnswerBody> {
+    fn redirect_to_https(&self, uri: &Uri, host: &str) -> Response<ResponseBody> {
         let name = without_port(host);
         let port = match self.tls_port {
             443 => String::new(),
             port => format!(":{port}"),
         };
         let path = uri.path_and_query().map_or("/", |path| path.as_str());
-        let mut answer = reply(StatusCode::PERMANENT_REDIRECT, "use https");
+        let mut response = reply(StatusCode::PERMANENT_REDIRECT, "use https");
         if let Ok(location) = HeaderValue::try_from(format!("https://{name}{port}{path}")) {
-            answer.headers_mut().insert(header::LOCATION, location);
+            response.headers_mut().insert(header::LOCATION, location);
         }
-        answer
+        response
     }
 
     async fn forward(
@@ -219,21 +219,21 @@ impl Forwarder {
         path: Option<String>,
         client: Client,
         auth: Option<&AuthHeaders>,
-    ) -> Response<AnswerBody> {
+    ) -> Response<ResponseBody> {
         let is_http1 = request.version() <= Version::HTTP_11;
         let upgrade = request.headers().get(header::UPGRADE).cloned();
-        let upgrade = upgrade.filter(|to| is_http1 && !is_grpc(route.protocol) && !is_to_http2(to));
-        let client_side = upgrade.as_ref().map(|_| hyper::upgrade::on(&mut request));
+        let upgrade = upgrade.filter(|to| is_http1 && !is_grpc(route.protocol) && !is_http2_upgrade(to));
+        let client_upgrade = upgrade.as_ref().map(|_| hyper::upgrade::on(&mut request));
         let (mut parts, body) = request.into_parts();
         // The remaining extensions belong to the client's connection.
         parts.extensions.clear();
-        headers_for_backend(&mut parts.headers, host, upgrade, client);
+        rewrite_headers_for_backend(&mut parts.headers, host, upgrade, client);
         // Add these headers last, because a client could name them in `Connection` to have them removed.
         if let Some(auth) = auth {
-            auth.change_request(&mut parts.headers);
+            auth.apply_to_request(&mut parts.headers);
         }
-        if let Some(Ok(own)) = route.host.as_ref().map(HeaderValue::try_from) {
-            parts.headers.insert(header::HOST, own);
+        if let Some(Ok(route_host)) = route.host.as_ref().map(HeaderValue::try_from) {
+            parts.headers.insert(header::HOST, route_host);
         }
         if is_grpc(route.protocol) {
             parts.headers.remove(header::HOST);
@@ -251,12 +251,12 @@ impl Forwarder {
             (Some(path), Some(query)) => format!("{path}?{query}"),
         };
         let source = Source::new(body, route.body_bytes_max);
-        let answer = self.try_endpoints(route, &parts, &path, &source).await;
-        let answer = match answer {
-            Ok(answer) => answer,
-            Err(refusal) => return *refusal,
+        let response = self.try_endpoints(route, &parts, &path, &source).await;
+        let response = match response {
+            Ok(response) => response,
+            Err(rejection) => return *rejection,
         };
-        self.pass_on(answer, client_side, route)
+        self.to_client_response(response, client_upgrade, route)
     }
 
     /// Sends the request to an endpoint, and retries with other endpoints where that is safe.
@@ -266,52 +266,52 @@ impl Forwarder {
         parts: &Parts,
         path: &str,
         source: &Source,
-    ) -> Result<Response<Incoming>, Box<Response<AnswerBody>>> {
-        let turn = self.turn.fetch_add(1, Ordering::Relaxed);
-        let tries = if route.endpoints.len() == 1 {
+    ) -> Result<Response<Incoming>, Box<Response<ResponseBody>>> {
+        let offset = self.request_counter.fetch_add(1, Ordering::Relaxed);
+        let attempts_max = if route.endpoints.len() == 1 {
             2
         } else {
             ENDPOINTS_TRIED_MAX
         };
-        let mut last = None;
-        for number in 0..tries {
-            let at = endpoint_to_try(turn, number, route.endpoints.len());
-            let endpoint = &route.endpoints[at];
-            let Some(request) = Self::request(route.protocol, parts, endpoint, path, source) else {
+        let mut last_error = None;
+        for attempt in 0..attempts_max {
+            let index = endpoint_to_try(offset, attempt, route.endpoints.len());
+            let endpoint = &route.endpoints[index];
+            let Some(request) = Self::backend_request(route.protocol, parts, endpoint, path, source) else {
                 return Err(Box::new(reply(
                     StatusCode::BAD_REQUEST,
                     "the path leads nowhere",
                 )));
             };
-            let sending = self.upstream.send(route.protocol, request);
-            let error = match in_time(sending, route, source).await {
-                Some(Ok(answer)) => return Ok(answer),
+            let response_future = self.upstream.send(route.protocol, request);
+            let error = match with_read_timeout(response_future, route, source).await {
+                Some(Ok(response)) => return Ok(response),
                 Some(Err(error)) => error,
-                None if source.progress.is_too_long() => return Err(Box::new(too_long())),
+                None if source.progress.is_too_long() => return Err(Box::new(payload_too_large())),
                 None => {
-                    let seconds = route.silence_max.as_secs();
-                    let why = format!("{} did not answer within {seconds} s", route.name);
-                    return Err(Box::new(reply(StatusCode::GATEWAY_TIMEOUT, why)));
+                    let seconds = route.read_timeout.as_secs();
+                    let message = format!("{} did not answer within {seconds} s", route.name);
+                    return Err(Box::new(reply(StatusCode::GATEWAY_TIMEOUT, message)));
                 }
             };
             if source.progress.is_too_long() {
-                return Err(Box::new(too_long()));
+                return Err(Box::new(payload_too_large()));
             }
             tracing::debug!(route = route.name, %endpoint, %error, "an endpoint failed");
             // Retry only if nothing has reached the endpoint, or if the request is safe to repeat.
-            let is_harmless = source.is_empty() && is_idempotent(&parts.method);
-            if !(error.is_connect() && source.is_unread() || is_harmless) {
-                last = Some(error);
+            let is_repeatable = source.is_empty() && is_idempotent(&parts.method);
+            if !(error.is_connect() && source.is_unread() || is_repeatable) {
+                last_error = Some(error);
                 break;
             }
             // Retry a single endpoint only if a stale pooled connection may have caused the error.
             if route.endpoints.len() == 1 && error.is_connect() {
-                last = Some(error);
+                last_error = Some(error);
                 break;
             }
-            last = Some(error);
+            last_error = Some(error);
         }
-        let why = match last {
+        let message = match last_error {
             Some(error) if error.is_connect() => {
                 format!(
                     "no endpoint of {} takes connections; do its pods listen at its targetPort?",
@@ -320,10 +320,10 @@ impl Forwarder {
             }
             _ => format!("{} ended the connection without an answer", route.name),
         };
-        Err(Box::new(reply(StatusCode::BAD_GATEWAY, why)))
+        Err(Box::new(reply(StatusCode::BAD_GATEWAY, message)))
     }
 
-    fn request(
+    fn backend_request(
         protocol: Protocol,
         parts: &Parts,
         endpoint: &str,
@@ -347,52 +347,52 @@ impl Forwarder {
     }
 
     /// Turns an endpoint's response into the response for the client.
-    fn pass_on(
+    fn to_client_response(
         &self,
-        mut answer: Response<Incoming>,
-        client_side: Option<OnUpgrade>,
+        mut response: Response<Incoming>,
+        client_upgrade: Option<OnUpgrade>,
         route: &Route,
-    ) -> Response<AnswerBody> {
-        if answer.status() == StatusCode::SWITCHING_PROTOCOLS {
-            let Some(client_side) = client_side else {
-                let why = format!("{} changes the protocol without being asked", route.name);
-                return reply(StatusCode::BAD_GATEWAY, why);
+    ) -> Response<ResponseBody> {
+        if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+            let Some(client_upgrade) = client_upgrade else {
+                let message = format!("{} changes the protocol without being asked", route.name);
+                return reply(StatusCode::BAD_GATEWAY, message);
             };
-            let backend_side = hyper::upgrade::on(&mut answer);
+            let backend_upgrade = hyper::upgrade::on(&mut response);
             self.spawner.spawn(async move {
-                if let (Ok(client), Ok(backend)) = (client_side.await, backend_side.await) {
+                if let (Ok(client), Ok(backend)) = (client_upgrade.await, backend_upgrade.await) {
                     let (mut client, mut backend) = (TokioIo::new(client), TokioIo::new(backend));
                     // Ignore errors: both sides see their connection close.
                     let _ = copy_bidirectional(&mut client, &mut backend).await;
                 }
             });
-            return answer.map(|_| text(""));
+            return response.map(|_| text_body(""));
         }
-        strip(answer.headers_mut());
+        remove_hop_by_hop(response.headers_mut());
         // An old backend may answer with HTTP/1.0, but the client can go on using its connection.
-        *answer.version_mut() = Version::HTTP_11;
-        let silence_max = route.silence_max;
-        answer.map(|body| Download::new(body, silence_max).boxed_unsync())
+        *response.version_mut() = Version::HTTP_11;
+        let read_timeout = route.read_timeout;
+        response.map(|body| Download::new(body, read_timeout).boxed_unsync())
     }
 }
 
 /// Waits for the response. Returns `None` if the client sends nothing and the backend does not answer for
-/// `silence_max`.
-async fn in_time<T>(
-    sending: impl Future<Output = Result<T, Error>>,
+/// `read_timeout`.
+async fn with_read_timeout<T>(
+    response_future: impl Future<Output = Result<T, Error>>,
     route: &Route,
     source: &Source,
 ) -> Option<Result<T, Error>> {
     if source.is_empty() {
-        return timeout(route.silence_max, sending).await.ok();
+        return timeout(route.read_timeout, response_future).await.ok();
     }
-    let mut sending = std::pin::pin!(sending);
+    let mut response_future = std::pin::pin!(response_future);
     loop {
-        let until = source.progress.last() + route.silence_max;
+        let deadline = source.progress.last_read_at() + route.read_timeout;
         tokio::select! {
-            answer = &mut sending => return Some(answer),
-            () = sleep_until(until) => {
-                if source.progress.last() + route.silence_max <= until {
+            response = &mut response_future => return Some(response),
+            () = sleep_until(deadline) => {
+                if source.progress.last_read_at() + route.read_timeout <= deadline {
                     return None;
                 }
             }
@@ -400,7 +400,7 @@ async fn in_time<T>(
     }
 }
 
-fn too_long() -> Response<AnswerBody> {
+fn payload_too_large() -> Response<ResponseBody> {
     reply(
         StatusCode::PAYLOAD_TOO_LARGE,
         "the body is larger than this Ingress allows",
@@ -426,7 +426,7 @@ fn host(request: &Request<Incoming>) -> Option<String> {
 
 /// Whether `host` is a valid name or address with an optional port. Otherwise `a@admin.example.com` or
 /// `admin.example.com:x` would bypass the rules for `admin.example.com`, although a backend may read them as that host.
-fn is_host(host: &str) -> bool {
+fn is_valid_host(host: &str) -> bool {
     let name = without_port(host);
     let address = name
         .strip_prefix('[')
@@ -440,7 +440,7 @@ fn is_host(host: &str) -> bool {
 }
 
 /// Whether a client requests an upgrade to HTTP/2. Its later requests would then bypass all rules.
-fn is_to_http2(upgrade: &HeaderValue) -> bool {
+fn is_http2_upgrade(upgrade: &HeaderValue) -> bool {
     let mut parts = upgrade.as_bytes().windows(2);
     parts.any(|part| part.eq_ignore_ascii_case(b"h2"))
 }
@@ -453,15 +453,15 @@ fn without_port(host: &str) -> &str {
 }
 
 /// Normalizes a host for matching: lower case, without port and trailing dot.
-pub(crate) fn name_of(host: &str) -> String {
+pub(crate) fn normalize_host(host: &str) -> String {
     let name = without_port(host).to_ascii_lowercase();
     name.trim_end_matches('.').to_owned()
 }
 
 /// Removes the headers that concern one connection.
-fn strip(headers: &mut HeaderMap) {
-    if let Some(named) = headers.get(header::CONNECTION).cloned() {
-        for name in named.to_str().unwrap_or_default().split(',') {
+fn remove_hop_by_hop(headers: &mut HeaderMap) {
+    if let Some(connection_header) = headers.get(header::CONNECTION).cloned() {
+        for name in connection_header.to_str().unwrap_or_default().split(',') {
             if let Ok(name) = HeaderName::try_from(name.trim()) {
                 headers.remove(name);
             }
@@ -473,15 +473,15 @@ fn strip(headers: &mut HeaderMap) {
 }
 
 /// Removes headers, including spellings with `_` instead of `-`, which many backends treat as the same header.
-pub(crate) fn remove_alike(headers: &mut HeaderMap, names: &[&str]) {
-    let is_same = |(sent, own): (u8, u8)| sent == own || (sent, own) == (b'_', b'-');
+pub(crate) fn remove_header_spellings(headers: &mut HeaderMap, names: &[&str]) {
+    let is_same = |(sent, expected): (u8, u8)| sent == expected || (sent, expected) == (b'_', b'-');
     let is_named = |sent: &str| {
         let mut names = names.iter();
         names.any(|name| name.len() == sent.len() && sent.bytes().zip(name.bytes()).all(is_same))
     };
-    let found = headers.keys().filter(|sent| is_named(sent.as_str()));
-    let found: Vec<HeaderName> = found.cloned().collect();
-    for name in found {
+    let matching_names = headers.keys().filter(|sent| is_named(sent.as_str()));
+    let matching_names: Vec<HeaderName> = matching_names.cloned().collect();
+    for name in matching_names {
         headers.remove(name);
     }
 }
@@ -499,14 +499,14 @@ fn join_cookies(headers: &mut HeaderMap) {
     }
 }
 
-pub(crate) fn headers_for_backend(
+pub(crate) fn rewrite_headers_for_backend(
     headers: &mut HeaderMap,
     host: &str,
     upgrade: Option<HeaderValue>,
     client: Client,
 ) {
-    strip(headers);
-    remove_alike(headers, &PROXY_HEADERS);
+    remove_hop_by_hop(headers);
+    remove_header_spellings(headers, &PROXY_HEADERS);
     join_cookies(headers);
     // This proxy sends `100 Continue` itself, when it starts to read the body.
     headers.remove(header::EXPECT);
@@ -529,9 +529,9 @@ pub(crate) fn headers_for_backend(
 
 /// The index of the endpoint to try after `failed` attempts. Attempts are spread over the list, because adjacent
 /// endpoints are often on the same machine, which may be down.
-fn endpoint_to_try(turn: usize, failed: usize, count: usize) -> usize {
-    let distance = failed.max(failed * count / ENDPOINTS_TRIED_MAX);
-    (turn % count + distance) % count
+fn endpoint_to_try(offset: usize, failed_attempts: usize, count: usize) -> usize {
+    let distance = failed_attempts.max(failed_attempts * count / ENDPOINTS_TRIED_MAX);
+    (offset % count + distance) % count
 }
 
 #[cfg(test)]
@@ -541,10 +541,10 @@ mod tests {
     #[test]
     fn retries_reach_the_other_half_of_the_endpoints() {
         for count in 2..40 {
-            for turn in (0..count).chain([usize::MAX]) {
+            for offset in (0..count).chain([usize::MAX]) {
                 let failures = 0..ENDPOINTS_TRIED_MAX;
-                let mut tried = failures.map(|failed| endpoint_to_try(turn, failed, count));
-                assert!(tried.any(|at| at >= count / 2), "{turn} of {count}");
+                let mut tried = failures.map(|failed_attempts| endpoint_to_try(offset, failed_attempts, count));
+                assert!(tried.any(|index| index >= count / 2), "{offset} of {count}");
             }
         }
     }

@@ -12,7 +12,7 @@ use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, SHA256, digest};
 use tokio::sync::Semaphore;
 
 /// Limits the number of concurrent password checks. By design, a bcrypt check may take 100 ms of processor time.
-static CHECKS: Semaphore = Semaphore::const_new(2);
+static CHECK_PERMITS: Semaphore = Semaphore::const_new(2);
 /// The highest accepted bcrypt cost, which takes about a second. Without a limit, a Secret could contain hashes that take
 /// a year to check, and two such checks would block all others.
 const BCRYPT_COST_MAX: u32 = 14;
@@ -21,7 +21,7 @@ const PASSWORD_BYTES_MAX: usize = 1 << 10;
 /// The size of the cache of correct passwords, which avoids a check for every request. A full cache is cleared.
 const CACHED_MAX: usize = 1_000;
 /// The base-64 alphabet of the MD5 scheme.
-const LETTERS: &[u8; 64] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
+const CRYPT_ALPHABET: &[u8; 64] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
 
 /// The users of a route with basic authentication.
 pub struct Users {
@@ -29,9 +29,9 @@ pub struct Users {
     /// Password hashes by user name.
     hashes: BTreeMap<String, Hash>,
     /// A cache with the digests of correct name and password pairs.
-    known: Mutex<BTreeSet<[u8; 32]>>,
+    verified: Mutex<BTreeSet<[u8; 32]>>,
     /// Allows one check at a time, so that guessing the passwords of one Ingress delays only that Ingress' users.
-    turn: Arc<Semaphore>,
+    check_permit: Arc<Semaphore>,
 }
 
 #[derive(Clone, Debug)]
@@ -39,7 +39,7 @@ enum Hash {
     /// `$apr1$`, the default of `htpasswd`, and `$1$`.
     Md5 {
         magic: &'static str,
-        whole: String,
+        encoded_hash: String,
     },
     Bcrypt(String),
     Sha1(Vec<u8>),
@@ -83,8 +83,8 @@ impl Users {
         Ok(Self {
             realm: realm.map_err(|_| "the realm has control characters")?,
             hashes: hashes.collect::<Result<_, String>>()?,
-            known: Mutex::default(),
-            turn: Arc::new(Semaphore::new(1)),
+            verified: Mutex::default(),
+            check_permit: Arc::new(Semaphore::new(1)),
         })
     }
 
@@ -99,24 +99,24 @@ impl Users {
             return false;
         };
         // An unknown name is checked against another user's hash, so that the time does not show which names exist.
-        let own = self.hashes.get(&name);
-        let exists = own.is_some();
-        let Some(hash) = own.or_else(|| self.hashes.values().next()) else {
+        let user_hash = self.hashes.get(&name);
+        let user_exists = user_hash.is_some();
+        let Some(hash) = user_hash.or_else(|| self.hashes.values().next()) else {
             return false;
         };
-        let pair = digest(&SHA256, format!("{name}:{password}").as_bytes());
-        let pair: [u8; 32] = pair.as_ref().try_into().expect("SHA-256 has 32 bytes");
-        let known = || self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        if known().contains(&pair) {
+        let cache_key = digest(&SHA256, format!("{name}:{password}").as_bytes());
+        let cache_key: [u8; 32] = cache_key.as_ref().try_into().expect("SHA-256 has 32 bytes");
+        let verified = || self.verified.lock().unwrap_or_else(PoisonError::into_inner);
+        if verified().contains(&cache_key) {
             return true;
         }
-        let Ok(own_turn) = self.turn.clone().acquire_owned().await else {
+        let Ok(route_permit) = self.check_permit.clone().acquire_owned().await else {
             return false;
         };
-        if known().contains(&pair) {
+        if verified().contains(&cache_key) {
             return true;
         }
-        let Ok(turn) = CHECKS.acquire().await else {
+        let Ok(global_permit) = CHECK_PERMITS.acquire().await else {
             return false;
         };
         let hash = hash.clone();
@@ -124,23 +124,23 @@ impl Users {
             clippy::disallowed_methods,
             reason = "no simulation has an Ingress, and the other connections of this thread must go on"
         )]
-        let checked = tokio::task::spawn_blocking(move || {
+        let check = tokio::task::spawn_blocking(move || {
             // The check continues if the client disconnects, so it must own the semaphore permits.
-            let is_right = std::hint::black_box(hash.verify(&password)) && exists;
-            drop(turn);
-            (is_right, own_turn)
+            let is_correct = std::hint::black_box(hash.verify(&password)) && user_exists;
+            drop(global_permit);
+            (is_correct, route_permit)
         });
-        let Ok((is_right, _own_turn)) = checked.await else {
+        let Ok((is_correct, _route_permit)) = check.await else {
             return false;
         };
-        if is_right {
-            let mut known = known();
-            if known.len() >= CACHED_MAX {
-                known.clear();
+        if is_correct {
+            let mut verified = verified();
+            if verified.len() >= CACHED_MAX {
+                verified.clear();
             }
-            known.insert(pair);
+            verified.insert(cache_key);
         }
-        is_right
+        is_correct
     }
 }
 
@@ -163,8 +163,8 @@ impl Hash {
         for magic in ["$apr1$", "$1$"] {
             let rest = text.strip_prefix(magic);
             if rest.is_some_and(|rest| rest.split('$').count() == 2) {
-                let whole = text.to_owned();
-                return Some(Self::Md5 { magic, whole });
+                let encoded_hash = text.to_owned();
+                return Some(Self::Md5 { magic, encoded_hash });
             }
         }
         let mut magics = ["$2a$", "$2b$", "$2y$"].iter();
@@ -179,9 +179,9 @@ impl Hash {
             Self::Sha1(hash) => {
                 digest(&SHA1_FOR_LEGACY_USE_ONLY, password.as_bytes()).as_ref() == hash
             }
-            Self::Md5 { magic, whole } => {
-                let salt = whole[magic.len()..].split('$').next();
-                md5_crypt(magic, salt.unwrap_or_default(), password) == *whole
+            Self::Md5 { magic, encoded_hash } => {
+                let salt = encoded_hash[magic.len()..].split('$').next();
+                md5_crypt(magic, salt.unwrap_or_default(), password) == *encoded_hash
             }
         }
     }
@@ -190,19 +190,19 @@ impl Hash {
 /// FreeBSD's MD5-crypt, by Poul-Henning Kamp. Apache uses it with a different `magic` (`apr_md5_encode`).
 fn md5_crypt(magic: &str, salt: &str, password: &str) -> String {
     let (salt, password) = (salt.as_bytes(), password.as_bytes());
-    let all = |parts: &[&[u8]]| {
+    let md5_of = |parts: &[&[u8]]| {
         let hash = parts.iter().fold(Md5::new(), Md5::chain_update);
         <[u8; 16]>::from(hash.finalize())
     };
-    let mut hash = all(&[password, salt, password]);
+    let mut hash = md5_of(&[password, salt, password]);
     let mut first = Md5::new_with_prefix(password);
     first.update(magic);
     first.update(salt);
-    let mut left = password.len();
-    while left > 0 {
-        let part = left.min(hash.len());
+    let mut bytes_left = password.len();
+    while bytes_left > 0 {
+        let part = bytes_left.min(hash.len());
         first.update(&hash[..part]);
-        left -= part;
+        bytes_left -= part;
     }
     let mut bits = password.len();
     while bits > 0 {
@@ -218,13 +218,13 @@ fn md5_crypt(magic: &str, salt: &str, password: &str) -> String {
             (&hash[..], password)
         };
         let salt: &[u8] = if round % 3 == 0 { &[] } else { salt };
-        let again: &[u8] = if round % 7 == 0 { &[] } else { password };
-        hash = all(&[begin, salt, again, end]);
+        let middle: &[u8] = if round % 7 == 0 { &[] } else { password };
+        hash = md5_of(&[begin, salt, middle, end]);
     }
     let mut text = format!("{magic}{}$", String::from_utf8_lossy(salt));
     let mut push = |mut bits: u32, letters: usize| {
         for _ in 0..letters {
-            text.push(char::from(LETTERS[bits as usize & 63]));
+            text.push(char::from(CRYPT_ALPHABET[bits as usize & 63]));
             bits >>= 6;
         }
     };
@@ -240,7 +240,7 @@ mod tests {
     use super::*;
 
     /// Generated with `openssl passwd`, except for the bcrypt hash, which is from the C library's `crypt`.
-    const SECRET: [&str; 4] = [
+    const HASHES_OF_SECRET: [&str; 4] = [
         "$apr1$xxxxxxxx$/mULyOsdWlXlIt5U99q7h1",
         "$1$xxxxxxxx$bH1lrXyGkOmN4z/eqsnKd0",
         "{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ=",
@@ -252,8 +252,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_user_has_one_password() {
-        for hash in SECRET {
+    async fn only_the_correct_name_and_password_are_accepted() {
+        for hash in HASHES_OF_SECRET {
             let users = Users::parse("r", &format!("# users\nme:{hash}\n\n")).unwrap();
             for (pair, expected) in [
                 ("me:secret", true),
@@ -280,16 +280,16 @@ mod tests {
 
     #[tokio::test]
     async fn an_unknown_name_waits_for_a_check_like_a_known_one() {
-        let users = Users::parse("r", &format!("me:{}", SECRET[3])).unwrap();
-        let _turn = users.turn.acquire().await.unwrap();
-        let (header, soon) = (basic("you:guess"), std::time::Duration::from_millis(10));
-        let answer = tokio::time::timeout(soon, users.know(Some(&header))).await;
+        let users = Users::parse("r", &format!("me:{}", HASHES_OF_SECRET[3])).unwrap();
+        let _permit = users.check_permit.acquire().await.unwrap();
+        let (header, short_timeout) = (basic("you:guess"), std::time::Duration::from_millis(10));
+        let answer = tokio::time::timeout(short_timeout, users.accepts(Some(&header))).await;
         assert!(answer.is_err());
     }
 
     #[test]
     fn unsupported_password_hash_is_refused() {
-        for (file, why) in [
+        for (file, expected_error) in [
             ("me", "no colon"),
             ("me:secret", "password of me"),
             ("me:$6$salt$hash", "htpasswd -B"),
@@ -301,7 +301,7 @@ mod tests {
             ),
         ] {
             let error = Users::parse("r", file).unwrap_err();
-            assert!(error.contains(why), "{error}");
+            assert!(error.contains(expected_error), "{error}");
         }
         let users = Users::parse("a \"b\"", "").unwrap();
         assert_eq!(users.challenge(), "Basic realm=\"a b\"");
@@ -309,20 +309,20 @@ mod tests {
 
     #[tokio::test]
     async fn a_check_keeps_its_permit_when_its_client_disconnects() {
-        let slow = SECRET[3].replace("$04$", "$08$");
+        let slow = HASHES_OF_SECRET[3].replace("$04$", "$08$");
         let users = Users::parse("r", &format!("me:{slow}")).unwrap();
         let header = basic("me:guess");
         // Other tests may hold the global permits, in which case no check starts.
-        let mut is_kept = false;
+        let mut is_permit_held = false;
         for _ in 0..1_000 {
-            let soon = std::time::Duration::from_millis(1);
-            let _ = tokio::time::timeout(soon, users.accepts(Some(&header))).await;
-            is_kept = users.turn.available_permits() == 0;
-            if is_kept {
+            let short_timeout = std::time::Duration::from_millis(1);
+            let _ = tokio::time::timeout(short_timeout, users.accepts(Some(&header))).await;
+            is_permit_held = users.check_permit.available_permits() == 0;
+            if is_permit_held {
                 break;
             }
         }
-        assert!(is_kept);
+        assert!(is_permit_held);
         let long = format!("me:{}", "a".repeat(PASSWORD_BYTES_MAX + 1));
         assert_eq!(credentials(&basic(&long)), None);
     }

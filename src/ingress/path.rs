@@ -4,11 +4,11 @@ use std::borrow::Cow;
 use std::fmt::Write;
 
 /// Characters of a path that need no escape (RFC 3986, `pchar` and `/`), beside letters and digits.
-const PLAIN: &[u8] = b"-._~!$&'()*+,;=:@/";
+const UNESCAPED_CHARACTERS: &[u8] = b"-._~!$&'()*+,;=:@/";
 
 /// The path without escapes, empty elements, `.` and `..`; `None` if it leaves the root, has a broken escape, or has a `..`
 /// that only some backends would see.
-pub(crate) fn normal(path: &str) -> Option<Cow<'_, str>> {
+pub(crate) fn normalize(path: &str) -> Option<Cow<'_, str>> {
     if !path.contains('%') && !path.contains("//") && !path.contains("/.") && !path.contains("\\.")
     {
         return Some(Cow::Borrowed(path));
@@ -19,21 +19,21 @@ pub(crate) fn normal(path: &str) -> Option<Cow<'_, str>> {
         match element {
             "" | "." => {}
             ".." => drop(elements.pop()?),
-            element if is_parent(element) => return None,
+            element if is_parent_segment(element) => return None,
             element => elements.push(element),
         }
     }
-    let mut normal = format!("/{}", elements.join("/"));
-    let is_directory = ["/", "/.", "/.."].iter().any(|end| decoded.ends_with(end));
+    let mut normalized = format!("/{}", elements.join("/"));
+    let is_directory = ["/", "/.", "/.."].iter().any(|suffix| decoded.ends_with(suffix));
     if is_directory && !elements.is_empty() {
-        normal.push('/');
+        normalized.push('/');
     }
-    Some(Cow::Owned(normal))
+    Some(Cow::Owned(normalized))
 }
 
 /// Returns a normalized path as Java and Windows read it: `;` parameters are dropped and `\` becomes `/`. Returns `None`
 /// if the path contains neither character.
-pub(crate) fn lenient(path: &str) -> Option<String> {
+pub(crate) fn lenient_form(path: &str) -> Option<String> {
     path.contains([';', '\\']).then(|| {
         let elements = path
             .split(['/', '\\'])
@@ -41,25 +41,25 @@ pub(crate) fn lenient(path: &str) -> Option<String> {
         let elements: Vec<_> = elements
             .filter(|element| !["", "."].contains(element))
             .collect();
-        let end = if path.ends_with('/') && !elements.is_empty() {
+        let suffix = if path.ends_with('/') && !elements.is_empty() {
             "/"
         } else {
             ""
         };
-        format!("/{}{end}", elements.join("/"))
+        format!("/{}{suffix}", elements.join("/"))
     })
 }
 
 /// Whether a backend may read an element as `..`: Windows and Node.js take `\` for `/`, and Java drops what follows `;`.
-fn is_parent(element: &str) -> bool {
+fn is_parent_segment(element: &str) -> bool {
     let mut parts = element.split('\\');
     parts.any(|part| part.split(';').next() == Some(".."))
 }
 
-/// Whether a path has a `..` in any spelling. Not every backend resolves it as [`normal`] does.
-pub(crate) fn climbs(path: &str) -> bool {
-    let may_have = path.contains("..") || path.contains('%');
-    may_have && decode(path).is_some_and(|decoded| decoded.split('/').any(is_parent))
+/// Whether a path has a `..` in any spelling. Not every backend resolves it as [`normalize`] does.
+pub(crate) fn has_parent_segment(path: &str) -> bool {
+    let may_have_parent = path.contains("..") || path.contains('%');
+    may_have_parent && decode(path).is_some_and(|decoded| decoded.split('/').any(is_parent_segment))
 }
 
 fn decode(path: &str) -> Option<String> {
@@ -81,7 +81,7 @@ fn decode(path: &str) -> Option<String> {
 pub(crate) fn encode(path: &str) -> String {
     let mut encoded = String::with_capacity(path.len());
     for byte in path.bytes() {
-        if byte.is_ascii_alphanumeric() || PLAIN.contains(&byte) {
+        if byte.is_ascii_alphanumeric() || UNESCAPED_CHARACTERS.contains(&byte) {
             encoded.push(char::from(byte));
         } else {
             // Writing to a `String` cannot fail.
@@ -98,13 +98,13 @@ mod tests {
     #[test]
     fn some_backends_read_semicolons_and_backslashes_differently() {
         for path in ["/admin;x/y", "/.;/admin/y", "/admin\\y", "/;/admin/y;a=b"] {
-            assert_eq!(lenient(path).as_deref(), Some("/admin/y"), "{path}");
+            assert_eq!(lenient_form(path).as_deref(), Some("/admin/y"), "{path}");
         }
-        assert_eq!(lenient("/admin/y"), None);
+        assert_eq!(lenient_form("/admin/y"), None);
     }
 
     #[test]
-    fn one_path_has_one_spelling() {
+    fn spellings_of_a_path_are_normalized() {
         let table = [
             ("/a/b", Some("/a/b")),
             ("/", Some("/")),
@@ -125,9 +125,9 @@ mod tests {
             ("/%00", None),
         ];
         for (path, expected) in table {
-            assert_eq!(normal(path).as_deref(), expected, "{path}");
+            assert_eq!(normalize(path).as_deref(), expected, "{path}");
         }
-        assert!(climbs("/static/../a") && climbs("/a/.%2e%2fb") && !climbs("/a..b/%20"));
+        assert!(has_parent_segment("/static/../a") && has_parent_segment("/a/.%2e%2fb") && !has_parent_segment("/a..b/%20"));
         assert_eq!(encode("/a b?%ä"), "/a%20b%3F%25%C3%A4");
     }
 }

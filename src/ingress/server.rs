@@ -31,21 +31,21 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 
 use crate::State;
-use crate::bodies::Held;
+use crate::bodies::GuardedBody;
 use crate::certificates::CurrentCertificates;
 use crate::forward::{Client, Forwarder, reply};
 use crate::spawner::{Guard, Spawner};
-use crate::stalls::Stalling;
+use crate::stalls::WriteTimeoutStream;
 use crate::upstream::Upstream;
 
 /// Longest time for a TLS handshake.
-const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for reading a request's head, and for waiting for the next request. nginx has the same default.
-const HEAD_MAX: Duration = Duration::from_secs(60);
+const HEAD_TIMEOUT: Duration = Duration::from_secs(60);
 /// Largest head of a request, bytes. nginx takes 32 KiB by default.
 const HEAD_BYTES_MAX: usize = 64 << 10;
 /// How long a client may go without reading any of its response.
-const STALL_MAX: Duration = Duration::from_secs(60);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The maximum number of concurrent requests on one HTTP/2 connection. nginx has the same default.
 const STREAMS_MAX: u32 = 128;
 /// The HTTP/2 flow-control window of a connection in bytes, which limits unread request bodies. HTTP/2 has no other way
@@ -53,13 +53,13 @@ const STREAMS_MAX: u32 = 128;
 const WINDOW_BYTES: u32 = 128 << 10;
 /// The send buffer of one HTTP/2 response, in bytes. The default is 400 KB for each of 128 requests, so a hundred
 /// connections that read nothing would use 5 GB.
-const ANSWER_BYTES_MAX: usize = 64 << 10;
+const SEND_BUFFER_BYTES: usize = 64 << 10;
 /// Interval of pings to HTTP/2 clients, and the time limit for their answers.
 const PING_INTERVAL: Duration = Duration::from_secs(30);
 /// One client may have at most a quarter of all connections; this is the divisor.
-const CLIENT_SHARE: usize = 4;
+const CLIENT_SHARE_DIVISOR: usize = 4;
 /// The pause after `accept` fails, which means that file descriptors or memory are short.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The listening sockets.
 #[derive(Debug)]
@@ -70,10 +70,10 @@ pub struct Listeners {
     pub https: TcpListener,
 }
 
-/// Is notified of each response, with its status code and how long the client waited for its head.
+/// Receives a report of each response, with its status code and how long the client waited for its head.
 pub trait Observer: fmt::Debug + Send + Sync {
     /// Called when a response is sent to its client.
-    fn on_answer(&self, code: u16, after: Duration);
+    fn on_answer(&self, code: u16, latency: Duration);
 }
 
 /// The proxy's settings.
@@ -102,69 +102,69 @@ pub fn bind(address: SocketAddr) -> io::Result<TcpListener> {
 pub struct Proxy {
     state: watch::Sender<Arc<State>>,
     /// Dropping this stops the threads.
-    _running: watch::Sender<()>,
+    _stop_sender: watch::Sender<()>,
 }
 
 impl Proxy {
     /// Starts to serve.
     pub fn start(listeners: &Listeners, state: State, settings: Settings) -> io::Result<Self> {
-        let (state, states) = watch::channel(Arc::new(state));
-        let (running, runs) = watch::channel(());
+        let (state, state_receiver) = watch::channel(Arc::new(state));
+        let (stop_sender, stop_receiver) = watch::channel(());
         let mut tls = ServerConfig::builder_with_provider(Arc::new(default_provider()))
             .with_safe_default_protocol_versions()
             .map_err(io::Error::other)?
             .with_no_client_auth()
-            .with_cert_resolver(Arc::new(CurrentCertificates(states.clone())));
+            .with_cert_resolver(Arc::new(CurrentCertificates(state_receiver.clone())));
         tls.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         let tls = TlsAcceptor::from(Arc::new(tls));
-        let clients = Arc::new(Clients::new(settings.connections_max));
-        let requests = Arc::new(Clients::new(settings.connections_max));
+        let connections = Arc::new(ClientLimiter::new(settings.connections_max));
+        let requests = Arc::new(ClientLimiter::new(settings.connections_max));
         let tls_port = listeners.https.local_addr()?.port();
         for number in 0..settings.threads.max(1) {
             let spawner = Spawner(settings.guard);
-            let entrance = PortServer {
+            let port_server = PortServer {
                 forwarder: Arc::new(Forwarder {
-                    state: states.clone(),
+                    state: state_receiver.clone(),
                     upstream: Upstream::new(spawner).map_err(io::Error::other)?,
                     spawner,
                     tls_port,
-                    turn: AtomicUsize::new(number),
+                    request_counter: AtomicUsize::new(number),
                 }),
-                clients: clients.clone(),
+                connections: connections.clone(),
                 requests: requests.clone(),
                 observer: settings.observer.clone(),
                 tls: None,
             };
-            let http = (listeners.http.try_clone()?, entrance.clone());
+            let http = (listeners.http.try_clone()?, port_server.clone());
             let https = listeners.https.try_clone()?;
             let https = (
                 https,
                 PortServer {
                     tls: Some(tls.clone()),
-                    ..entrance
+                    ..port_server
                 },
             );
             let runtime = tokio::runtime::Builder::new_current_thread()
                 .enable_all()
                 .build()?;
-            let mut runs = runs.clone();
-            let work = move || {
+            let mut stop_receiver = stop_receiver.clone();
+            let run_thread = move || {
                 runtime.block_on(async move {
                     tokio::select! {
                         () = http.1.accept_all(http.0) => {}
                         () = https.1.accept_all(https.0) => {}
                         // An error means that the proxy was dropped.
-                        _ = runs.changed() => {}
+                        _ = stop_receiver.changed() => {}
                     }
                 });
             };
             thread::Builder::new()
                 .name(format!("ingress-{number}"))
-                .spawn(work)?;
+                .spawn(run_thread)?;
         }
         Ok(Self {
             state,
-            _running: running,
+            _stop_sender: stop_sender,
         })
     }
 
@@ -178,9 +178,9 @@ impl Proxy {
 #[derive(Clone)]
 struct PortServer {
     forwarder: Arc<Forwarder>,
-    clients: Arc<Clients>,
+    connections: Arc<ClientLimiter>,
     /// The requests that are being answered.
-    requests: Arc<Clients>,
+    requests: Arc<ClientLimiter>,
     observer: Arc<dyn Observer>,
     tls: Option<TlsAcceptor>,
 }
@@ -197,21 +197,21 @@ impl PortServer {
                 Ok(accepted) => accepted,
                 Err(error) => {
                     tracing::debug!(%error, "cannot accept a connection");
-                    sleep(ACCEPT_PAUSE).await;
+                    sleep(ACCEPT_RETRY_DELAY).await;
                     continue;
                 }
             };
-            let Some(ticket) = self.clients.enter(from.ip().to_canonical()) else {
+            let Some(permit) = self.connections.try_acquire(from.ip().to_canonical()) else {
                 continue;
             };
-            let entrance = self.clone();
+            let port_server = self.clone();
             self.forwarder.spawner.spawn(async move {
-                entrance.serve(stream, from, port, ticket).await;
+                port_server.serve(stream, from, port, permit).await;
             });
         }
     }
 
-    async fn serve(self, stream: TcpStream, from: SocketAddr, port: u16, ticket: Ticket) {
+    async fn serve(self, stream: TcpStream, from: SocketAddr, port: u16, permit: Permit) {
         // This fails only if the connection is already closed.
         let _ = stream.set_nodelay(true);
         let client = Client {
@@ -219,10 +219,10 @@ impl PortServer {
             is_tls: self.tls.is_some(),
             port,
         };
-        let stream = Stalling::new(stream, STALL_MAX, ticket);
+        let stream = WriteTimeoutStream::new(stream, WRITE_TIMEOUT, permit);
         match &self.tls {
             None => self.serve_http(stream, client).await,
-            Some(tls) => match timeout(HANDSHAKE_MAX, tls.accept(stream)).await {
+            Some(tls) => match timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await {
                 Ok(Ok(stream)) => self.serve_http(stream, client).await,
                 Ok(Err(error)) => tracing::debug!(%from, %error, "no TLS"),
                 Err(_) => tracing::debug!(%from, "no TLS in time"),
@@ -238,7 +238,7 @@ impl PortServer {
         builder
             .http1()
             .timer(TokioTimer::new())
-            .header_read_timeout(HEAD_MAX)
+            .header_read_timeout(HEAD_TIMEOUT)
             .max_buf_size(HEAD_BYTES_MAX);
         builder
             .http2()
@@ -247,48 +247,48 @@ impl PortServer {
             .max_header_list_size(HEAD_BYTES_MAX as u32)
             .initial_stream_window_size(WINDOW_BYTES)
             .initial_connection_window_size(WINDOW_BYTES)
-            .max_send_buf_size(ANSWER_BYTES_MAX)
+            .max_send_buf_size(SEND_BUFFER_BYTES)
             .keep_alive_interval(PING_INTERVAL)
             .keep_alive_timeout(PING_INTERVAL);
-        let used = Arc::new(AtomicBool::new(false));
+        let was_used = Arc::new(AtomicBool::new(false));
         let service = service_fn(|request: Request<Incoming>| {
-            used.store(true, Ordering::Relaxed);
-            let in_work = used.clone();
+            was_used.store(true, Ordering::Relaxed);
+            let in_flight = was_used.clone();
             let (forwarder, observer) = (self.forwarder.clone(), self.observer.clone());
-            let permit = self.requests.enter(client.address);
+            let permit = self.requests.try_acquire(client.address);
             async move {
                 // An error response would stay buffered until the client reads it, up to 128 per connection. So reset the stream.
                 if permit.is_none() && request.version() == Version::HTTP_2 {
                     observer.on_answer(StatusCode::SERVICE_UNAVAILABLE.as_u16(), Duration::ZERO);
                     return Err(io::Error::other("too many requests at once"));
                 }
-                let began = Instant::now();
-                let answer = if permit.is_some() {
-                    forwarder.answer(request, client).await
+                let started_at = Instant::now();
+                let response = if permit.is_some() {
+                    forwarder.handle_request(request, client).await
                 } else {
                     reply(
                         StatusCode::SERVICE_UNAVAILABLE,
                         "too many requests at once: wait for the answers",
                     )
                 };
-                observer.on_answer(answer.status().as_u16(), began.elapsed());
+                observer.on_answer(response.status().as_u16(), started_at.elapsed());
                 // Keep the request counted until the client has received the whole response.
-                let held = (permit, in_work);
-                Ok::<_, io::Error>(answer.map(|body| Held::new(body, held).boxed_unsync()))
+                let guard = (permit, in_flight);
+                Ok::<_, io::Error>(response.map(|body| GuardedBody::new(body, guard).boxed_unsync()))
             }
         });
-        let serving = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
-        let mut serving = pin!(serving);
+        let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
+        let mut connection = pin!(connection);
         tokio::select! {
-            served = serving.as_mut() => if let Err(error) = served {
+            result = connection.as_mut() => if let Err(error) = result {
                 tracing::trace!(%error, "a connection ended early");
             },
-            () = until_idle(&used, HEAD_MAX) => {
+            () = wait_until_idle(&was_used, HEAD_TIMEOUT) => {
                 // Notify the client first, and still answer a request that is already on its way.
-                serving.as_mut().graceful_shutdown();
+                connection.as_mut().graceful_shutdown();
                 tokio::select! {
-                    _ = serving => {}
-                    () = until_idle(&used, SHUTDOWN_GRACE) => {}
+                    _ = connection => {}
+                    () = wait_until_idle(&was_used, SHUTDOWN_GRACE) => {}
                 }
             }
         }
@@ -298,13 +298,13 @@ impl PortServer {
 /// How long an idle connection stays open after the graceful shutdown has begun.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
 
-/// Returns when a connection has had no request for a whole `interval`. A request sets `used`, and holds a clone of it
+/// Returns when a connection has had no request for a whole `interval`. A request sets `was_used`, and holds a clone
 /// until it is answered. hyper's own timeout applies neither to HTTP/2 nor before the first bytes have arrived.
-async fn until_idle(used: &Arc<AtomicBool>, interval: Duration) {
+async fn wait_until_idle(was_used: &Arc<AtomicBool>, interval: Duration) {
     loop {
         sleep(interval).await;
-        let is_in_work = Arc::strong_count(used) > 1;
-        if !used.swap(is_in_work, Ordering::Relaxed) && !is_in_work {
+        let is_in_flight = Arc::strong_count(was_used) > 1;
+        if !was_used.swap(is_in_flight, Ordering::Relaxed) && !is_in_flight {
             return;
         }
     }
@@ -312,52 +312,52 @@ async fn until_idle(used: &Arc<AtomicBool>, interval: Duration) {
 
 /// Counts connections or requests, so that no client can have all of them.
 #[derive(Debug)]
-struct Clients {
-    all_max: usize,
-    one_max: usize,
-    open: Mutex<Open>,
+struct ClientLimiter {
+    total_max: usize,
+    per_client_max: usize,
+    usage: Mutex<Usage>,
 }
 
 #[derive(Debug, Default)]
-struct Open {
-    all: usize,
+struct Usage {
+    total: usize,
     by_client: BTreeMap<IpAddr, usize>,
 }
 
 /// Counts as one connection or request of a client until it is dropped.
 #[derive(Debug)]
-struct Ticket(Arc<Clients>, IpAddr);
+struct Permit(Arc<ClientLimiter>, IpAddr);
 
-impl Clients {
-    fn new(all_max: usize) -> Self {
+impl ClientLimiter {
+    fn new(total_max: usize) -> Self {
         Self {
-            all_max,
-            one_max: (all_max / CLIENT_SHARE).max(1),
-            open: Mutex::default(),
+            total_max,
+            per_client_max: (total_max / CLIENT_SHARE_DIVISOR).max(1),
+            usage: Mutex::default(),
         }
     }
 
-    fn enter(self: &Arc<Self>, client: IpAddr) -> Option<Ticket> {
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
-        let own = open.by_client.get(&client).copied().unwrap_or_default();
-        if open.all >= self.all_max || own >= self.one_max {
+    fn try_acquire(self: &Arc<Self>, client: IpAddr) -> Option<Permit> {
+        let mut usage = self.usage.lock().unwrap_or_else(PoisonError::into_inner);
+        let client_count = usage.by_client.get(&client).copied().unwrap_or_default();
+        if usage.total >= self.total_max || client_count >= self.per_client_max {
             return None;
         }
-        open.all += 1;
-        open.by_client.insert(client, own + 1);
-        Some(Ticket(self.clone(), client))
+        usage.total += 1;
+        usage.by_client.insert(client, client_count + 1);
+        Some(Permit(self.clone(), client))
     }
 }
 
-impl Drop for Ticket {
+impl Drop for Permit {
     fn drop(&mut self) {
-        let mut open = self.0.open.lock().unwrap_or_else(PoisonError::into_inner);
-        open.all -= 1;
-        let own = open.by_client.get(&self.1).copied().unwrap_or_default();
-        if own > 1 {
-            open.by_client.insert(self.1, own - 1);
+        let mut usage = self.0.usage.lock().unwrap_or_else(PoisonError::into_inner);
+        usage.total -= 1;
+        let client_count = usage.by_client.get(&self.1).copied().unwrap_or_default();
+        if client_count > 1 {
+            usage.by_client.insert(self.1, client_count - 1);
         } else {
-            open.by_client.remove(&self.1);
+            usage.by_client.remove(&self.1);
         }
     }
 }
@@ -368,23 +368,23 @@ mod tests {
 
     #[test]
     fn one_client_cannot_use_all_connections() {
-        let clients = Arc::new(Clients::new(8));
+        let connections = Arc::new(ClientLimiter::new(8));
         let (greedy, other) = ("10.0.0.1".parse().unwrap(), "10.0.0.2".parse().unwrap());
-        let held: Vec<_> = (0..9).filter_map(|_| clients.enter(greedy)).collect();
-        assert_eq!(held.len(), 2);
-        assert!(clients.enter(other).is_some());
-        drop(held);
-        assert!(clients.enter(greedy).is_some());
-        assert!(clients.open.lock().unwrap().by_client.is_empty());
+        let permits: Vec<_> = (0..9).filter_map(|_| connections.try_acquire(greedy)).collect();
+        assert_eq!(permits.len(), 2);
+        assert!(connections.try_acquire(other).is_some());
+        drop(permits);
+        assert!(connections.try_acquire(greedy).is_some());
+        assert!(connections.usage.lock().unwrap().by_client.is_empty());
     }
 
     #[tokio::test]
     async fn a_connection_is_idle_only_without_requests() {
-        let (used, interval) = (Arc::new(AtomicBool::new(false)), Duration::from_millis(1));
-        let in_work = used.clone();
-        let waited = timeout(20 * interval, until_idle(&used, interval)).await;
+        let (was_used, interval) = (Arc::new(AtomicBool::new(false)), Duration::from_millis(1));
+        let in_flight = was_used.clone();
+        let waited = timeout(20 * interval, wait_until_idle(&was_used, interval)).await;
         assert!(waited.is_err());
-        drop(in_work);
-        until_idle(&used, interval).await;
+        drop(in_flight);
+        wait_until_idle(&was_used, interval).await;
     }
 }

@@ -12,8 +12,8 @@ pub type Guard = fn(Guarded) -> Guarded;
 pub(crate) struct Spawner(pub(crate) Guard);
 
 impl Spawner {
-    pub(crate) fn spawn(self, work: impl Future<Output = ()> + Send + 'static) {
-        tokio::spawn((self.0)(Box::pin(work)));
+    pub(crate) fn spawn(self, future: impl Future<Output = ()> + Send + 'static) {
+        tokio::spawn((self.0)(Box::pin(future)));
     }
 }
 
@@ -22,7 +22,7 @@ where
     F: Future + Send + 'static,
     F::Output: Send,
 {
-    fn execute(&self, work: F) {
-        self.spawn(async move { drop(work.await) });
+    fn execute(&self, future: F) {
+        self.spawn(async move { drop(future.await) });
     }
 }

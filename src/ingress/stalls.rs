@@ -1,4 +1,4 @@
-//! [`Stalling`]: a connection that fails if the other side reads nothing for too long.
+//! [`WriteTimeoutStream`]: a connection that fails if the other side reads nothing for too long.
 //!
 //! Without this limit, a client that requests a lot and reads nothing could keep two connections and their buffers for
 //! ever.
@@ -14,45 +14,45 @@ use tokio::time::{Sleep, sleep};
 /// A stream with a write timeout; reads have none. It keeps `T` alive as long as the connection is open, even after a
 /// protocol upgrade.
 #[derive(Debug)]
-pub(crate) struct Stalling<S, T> {
+pub(crate) struct WriteTimeoutStream<S, T> {
     stream: S,
-    _held: T,
-    stall_max: Duration,
+    _guard: T,
+    write_timeout: Duration,
     /// The timer, set while writes are blocked.
-    stalled: Option<Pin<Box<Sleep>>>,
+    stall_timer: Option<Pin<Box<Sleep>>>,
 }
 
-impl<S, T> Stalling<S, T> {
-    pub(crate) fn new(stream: S, stall_max: Duration, held: T) -> Self {
+impl<S, T> WriteTimeoutStream<S, T> {
+    pub(crate) fn new(stream: S, write_timeout: Duration, guard: T) -> Self {
         Self {
             stream,
-            _held: held,
-            stall_max,
-            stalled: None,
+            _guard: guard,
+            write_timeout,
+            stall_timer: None,
         }
     }
 
-    fn limited<R>(
+    fn apply_timeout<R>(
         &mut self,
         cx: &mut Context<'_>,
         written: Poll<io::Result<R>>,
     ) -> Poll<io::Result<R>> {
         if written.is_ready() {
-            self.stalled = None;
+            self.stall_timer = None;
             return written;
         }
-        let stall_max = self.stall_max;
-        let stalled = self
-            .stalled
-            .get_or_insert_with(|| Box::pin(sleep(stall_max)));
-        match stalled.as_mut().poll(cx) {
+        let write_timeout = self.write_timeout;
+        let stall_timer = self
+            .stall_timer
+            .get_or_insert_with(|| Box::pin(sleep(write_timeout)));
+        match stall_timer.as_mut().poll(cx) {
             Poll::Ready(()) => Poll::Ready(Err(io::ErrorKind::TimedOut.into())),
             Poll::Pending => Poll::Pending,
         }
     }
 }
 
-impl<S: AsyncRead + Unpin, T: Unpin> AsyncRead for Stalling<S, T> {
+impl<S: AsyncRead + Unpin, T: Unpin> AsyncRead for WriteTimeoutStream<S, T> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -62,23 +62,23 @@ impl<S: AsyncRead + Unpin, T: Unpin> AsyncRead for Stalling<S, T> {
     }
 }
 
-impl<S: AsyncWrite + Unpin, T: Unpin> AsyncWrite for Stalling<S, T> {
+impl<S: AsyncWrite + Unpin, T: Unpin> AsyncWrite for WriteTimeoutStream<S, T> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write(cx, bytes);
-        self.limited(cx, written)
+        self.apply_timeout(cx, written)
     }
 
     fn poll_write_vectored(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        pieces: &[io::IoSlice<'_>],
+        buffers: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let written = Pin::new(&mut self.stream).poll_write_vectored(cx, pieces);
-        self.limited(cx, written)
+        let written = Pin::new(&mut self.stream).poll_write_vectored(cx, buffers);
+        self.apply_timeout(cx, written)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -87,11 +87,11 @@ impl<S: AsyncWrite + Unpin, T: Unpin> AsyncWrite for Stalling<S, T> {
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let flushed = Pin::new(&mut self.stream).poll_flush(cx);
-        self.limited(cx, flushed)
+        self.apply_timeout(cx, flushed)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let shut = Pin::new(&mut self.stream).poll_shutdown(cx);
-        self.limited(cx, shut)
+        let shutdown = Pin::new(&mut self.stream).poll_shutdown(cx);
+        self.apply_timeout(cx, shutdown)
     }
 }

@@ -75,7 +75,7 @@ pub struct Route {
     /// The protocol of the backend.
     pub protocol: Protocol,
     /// How long the backend may be silent before the request fails.
-    pub silence_max: Duration,
+    pub read_timeout: Duration,
     /// Largest body of a request, in bytes.
     pub body_bytes_max: Option<u64>,
     /// Redirect plain HTTP to HTTPS.
@@ -108,7 +108,7 @@ pub struct ExternalAuth {
     /// The page to which browsers without permission are redirected.
     pub(crate) sign_in: Option<String>,
     /// Headers of the server's answer that are passed on to the backend.
-    pub(crate) answer_headers: Vec<HeaderName>,
+    pub(crate) response_headers: Vec<HeaderName>,
 }
 
 /// The protocol of a backend.
@@ -147,18 +147,18 @@ impl AddressRanges {
 
     /// Whether an address is in one of the ranges.
     pub fn contains(&self, client: IpAddr) -> bool {
-        let is_in = |(range, bits): &(IpAddr, u32)| match (*range, client.to_canonical()) {
+        let contains_client = |(range, bits): &(IpAddr, u32)| match (*range, client.to_canonical()) {
             (IpAddr::V4(range), IpAddr::V4(client)) => {
-                let differ = range.to_bits() ^ client.to_bits();
-                differ.leading_zeros() >= *bits
+                let differing_bits = range.to_bits() ^ client.to_bits();
+                differing_bits.leading_zeros() >= *bits
             }
             (IpAddr::V6(range), IpAddr::V6(client)) => {
-                let differ = range.to_bits() ^ client.to_bits();
-                differ.leading_zeros() >= *bits
+                let differing_bits = range.to_bits() ^ client.to_bits();
+                differing_bits.leading_zeros() >= *bits
             }
             _ => false,
         };
-        self.0.iter().any(is_in)
+        self.0.iter().any(contains_client)
     }
 }
 
@@ -179,7 +179,7 @@ struct Entry {
 
 /// The route for a request.
 #[derive(Debug)]
-pub(crate) struct Found<'a> {
+pub(crate) struct RouteMatch<'a> {
     pub(crate) route: &'a Arc<Route>,
     /// The path for the backend, if it is not the client's.
     pub(crate) path: Option<String>,
@@ -188,25 +188,25 @@ pub(crate) struct Found<'a> {
 impl Table {
     /// A table of these rules. Also returns the patterns that cannot be used, with the reasons; nothing matches them.
     pub fn new(rules: Vec<Rule>) -> (Self, Vec<String>) {
-        let (mut hosts, mut broken) = (BTreeMap::<String, Vec<Entry>>::new(), Vec::new());
+        let (mut hosts, mut errors) = (BTreeMap::<String, Vec<Entry>>::new(), Vec::new());
         let mut sizes = BTreeMap::<String, usize>::new();
         for rule in rules {
             let pattern = match &rule.path {
                 PathMatch::Pattern(text) => match compile(text) {
                     Ok((pattern, bytes)) => {
-                        let all = sizes.entry(rule.host.clone()).or_default();
-                        if *all + bytes > PATTERNS_BYTES_MAX {
+                        let host_bytes = sizes.entry(rule.host.clone()).or_default();
+                        if *host_bytes + bytes > PATTERNS_BYTES_MAX {
                             let host = &rule.host;
-                            broken.push(format!(
+                            errors.push(format!(
                                 "{text}: the patterns of host {host:?} are too large together"
                             ));
                             continue;
                         }
-                        *all += bytes;
+                        *host_bytes += bytes;
                         Some(pattern)
                     }
                     Err(error) => {
-                        broken.push(format!("{text}: {error}"));
+                        errors.push(format!("{text}: {error}"));
                         continue;
                     }
                 },
@@ -226,17 +226,17 @@ impl Table {
                 Reverse((entry.path.text().len(), is_exact))
             });
         }
-        (Self { hosts }, broken)
+        (Self { hosts }, errors)
     }
 
-    /// The route of a request. `path` is [normal](crate::path::normal), `host` is in lower case and without a port.
-    pub(crate) fn find(&self, host: &str, path: &str) -> Option<Found<'_>> {
-        let any = || self.find_in("", path);
-        self.find_by_name(host, path).or_else(any)
+    /// The route of a request. `path` is [normalized](crate::path::normalize), `host` is in lower case, without a port.
+    pub(crate) fn find(&self, host: &str, path: &str) -> Option<RouteMatch<'_>> {
+        let any_host = || self.find_in("", path);
+        self.find_by_name(host, path).or_else(any_host)
     }
 
     /// Like [`find`](Self::find), but ignores the rules for any host.
-    pub(crate) fn find_by_name(&self, host: &str, path: &str) -> Option<Found<'_>> {
+    pub(crate) fn find_by_name(&self, host: &str, path: &str) -> Option<RouteMatch<'_>> {
         let wildcard = || {
             let (_, rest) = host.split_once('.')?;
             self.find_in(&format!("*.{rest}"), path)
@@ -244,9 +244,9 @@ impl Table {
         self.find_in(host, path).or_else(wildcard)
     }
 
-    fn find_in(&self, host: &str, path: &str) -> Option<Found<'_>> {
+    fn find_in(&self, host: &str, path: &str) -> Option<RouteMatch<'_>> {
         let mut entries = self.hosts.get(host)?.iter();
-        entries.find_map(|entry| entry.found(path))
+        entries.find_map(|entry| entry.match_path(path))
     }
 }
 
@@ -254,19 +254,19 @@ impl Table {
 fn compile(pattern: &str) -> Result<(Regex, usize), regex_lite::Error> {
     let mut builder = RegexBuilder::new(&format!("^(?:{pattern})"));
     builder.case_insensitive(true);
-    let mut within = |size: usize| {
+    let mut compile_within = |size: usize| {
         let regex = builder.size_limit(size).build();
         regex.map(|regex| (regex, size))
     };
-    let mut compiled = within(PATTERN_BYTES[0]);
+    let mut compiled = compile_within(PATTERN_BYTES[0]);
     for size in &PATTERN_BYTES[1..] {
-        compiled = compiled.or_else(|_| within(*size));
+        compiled = compiled.or_else(|_| compile_within(*size));
     }
     compiled
 }
 
 impl Entry {
-    fn found(&self, path: &str) -> Option<Found<'_>> {
+    fn match_path(&self, path: &str) -> Option<RouteMatch<'_>> {
         let groups = match (&self.path, &self.pattern) {
             (_, Some(pattern)) => Some(pattern.captures(path)?),
             (PathMatch::Exact(text), _) => (path == text).then_some(None)?,
@@ -276,17 +276,17 @@ impl Entry {
             }
         };
         let rewritten = self.rewrite.as_ref().map(|target| {
-            let mut new = String::new();
+            let mut new_path = String::new();
             match groups {
-                Some(groups) => groups.expand(&braced(target), &mut new),
-                None => new.push_str(target),
+                Some(groups) => groups.expand(&brace_group_numbers(target), &mut new_path),
+                None => new_path.push_str(target),
             }
-            if !new.starts_with('/') {
-                new.insert(0, '/');
+            if !new_path.starts_with('/') {
+                new_path.insert(0, '/');
             }
-            encode(&new)
+            encode(&new_path)
         });
-        Some(Found {
+        Some(RouteMatch {
             route: &self.route,
             path: rewritten,
         })
@@ -294,19 +294,19 @@ impl Entry {
 }
 
 /// nginx reads `$1a` as the first group and an `a`; regex-lite would look for a group `1a`.
-fn braced(target: &str) -> String {
-    let mut braced = String::with_capacity(target.len() + 4);
+fn brace_group_numbers(target: &str) -> String {
+    let mut result = String::with_capacity(target.len() + 4);
     let mut rest = target.chars().peekable();
     while let Some(c) = rest.next() {
         match rest.peek() {
             Some(digit) if c == '$' && digit.is_ascii_digit() => {
-                braced.extend(['$', '{', *digit, '}']);
+                result.extend(['$', '{', *digit, '}']);
                 rest.next();
             }
-            _ => braced.push(c),
+            _ => result.push(c),
         }
     }
-    braced
+    result
 }
 
 #[cfg(test)]
@@ -332,8 +332,8 @@ mod tests {
     fn table(rules: &[(&str, PathMatch)]) -> Table {
         let rules = rules.iter().enumerate();
         let rules = rules.map(|(at, (host, path))| rule(host, path.clone(), &at.to_string()));
-        let (table, broken) = Table::new(rules.collect());
-        assert_eq!(broken, [""; 0]);
+        let (table, errors) = Table::new(rules.collect());
+        assert_eq!(errors, [""; 0]);
         table
     }
 
@@ -345,7 +345,7 @@ mod tests {
         PathMatch::Exact(text.to_owned())
     }
 
-    fn found(table: &Table, host: &str, path: &str) -> Option<String> {
+    fn route_name(table: &Table, host: &str, path: &str) -> Option<String> {
         table.find(host, path).map(|found| found.route.name.clone())
     }
 
@@ -366,12 +366,12 @@ mod tests {
             (prefix("/aaa/bbb"), "/aaa/bbb/ccc", true),
             (prefix("/aaa/bbb"), "/aaa/bbbxyz", false),
         ];
-        for (path, asked, expected) in cases {
+        for (path, request_path, expected) in cases {
             let table = table(&[("", path.clone())]);
             assert_eq!(
-                found(&table, "h", asked).is_some(),
+                route_name(&table, "h", request_path).is_some(),
                 expected,
-                "{path:?} {asked}"
+                "{path:?} {request_path}"
             );
         }
     }
@@ -399,7 +399,7 @@ mod tests {
         ];
         for (host, path, expected) in cases {
             assert_eq!(
-                found(&table, host, path).as_deref(),
+                route_name(&table, host, path).as_deref(),
                 Some(expected),
                 "{host}{path}"
             );
@@ -425,13 +425,13 @@ mod tests {
             ("/a", "/", "/a/b", Some("/")),
             ("/a/(.*)", "$1", "/a/@127.0.0.1/b", Some("/@127.0.0.1/b")),
         ];
-        for (path, target, asked, expected) in cases {
+        for (path, target, request_path, expected) in cases {
             let (table, _) = Table::new(vec![rewriting(path, target)]);
-            let found = table.find("h", asked).map(|found| found.path.unwrap());
-            assert_eq!(found.as_deref(), expected, "{path} {asked}");
+            let found = table.find("h", request_path).map(|found| found.path.unwrap());
+            assert_eq!(found.as_deref(), expected, "{path} {request_path}");
         }
-        let (table, broken) = Table::new(vec![rewriting("/a(", "/"), rewriting("/b", "/")]);
-        assert_eq!(broken.len(), 1, "{broken:?}");
+        let (table, errors) = Table::new(vec![rewriting("/a(", "/"), rewriting("/b", "/")]);
+        assert_eq!(errors.len(), 1, "{errors:?}");
         assert!(table.find("h", "/a(").is_none() && table.find("h", "/b").is_some());
     }
 
@@ -446,9 +446,9 @@ mod tests {
             )
         };
         let rules = (0..100).map(|number| hostile("a", number));
-        let (table, broken) = Table::new(rules.chain([hostile("b", 0)]).collect());
+        let (table, errors) = Table::new(rules.chain([hostile("b", 0)]).collect());
         assert!((1..100).contains(&table.hosts["a"].len()));
-        assert_eq!(table.hosts["a"].len() + broken.len(), 100);
+        assert_eq!(table.hosts["a"].len() + errors.len(), 100);
         assert_eq!(table.hosts["b"].len(), 1);
         let usual =
             (0..100).map(|n| rule("a", PathMatch::Pattern(format!("/app{n}(/|$)(.*)")), "r"));
@@ -475,8 +475,8 @@ mod tests {
         }
         let all = AddressRanges::parse("0.0.0.0/0").unwrap();
         assert!(all.contains("8.8.8.8".parse().unwrap()));
-        for wrong in ["", "10.0.0.0/33", "a", "10.0.0.1;10.0.0.2"] {
-            assert_eq!(AddressRanges::parse(wrong), None, "{wrong}");
+        for invalid in ["", "10.0.0.0/33", "a", "10.0.0.1;10.0.0.2"] {
+            assert_eq!(AddressRanges::parse(invalid), None, "{invalid}");
         }
     }
 }

@@ -28,25 +28,25 @@ fn route(endpoints: &[SocketAddr]) -> Route {
     Route {
         name: "Service default/web".to_owned(),
         endpoints: endpoints.iter().map(ToString::to_string).collect(),
-        silence_max: Duration::from_secs(5),
+        read_timeout: Duration::from_secs(5),
         ..Route::default()
     }
 }
 
 /// The codes of all answers.
 #[derive(Debug, Default)]
-struct Codes(Mutex<Vec<u16>>);
+struct StatusRecorder(Mutex<Vec<u16>>);
 
-impl Observer for Codes {
+impl Observer for StatusRecorder {
     fn on_answer(&self, code: u16, _: Duration) {
         self.0.lock().unwrap().push(code);
     }
 }
 
 /// A proxy with one route for each path.
-struct Started {
+struct TestProxy {
     proxy: Proxy,
-    codes: Arc<Codes>,
+    codes: Arc<StatusRecorder>,
     http: SocketAddr,
     https: SocketAddr,
 }
@@ -65,11 +65,11 @@ fn state(routes: Vec<(&str, Route)>) -> State {
     }
 }
 
-fn start(routes: Vec<(&str, Route)>) -> Started {
+fn start(routes: Vec<(&str, Route)>) -> TestProxy {
     let any = "127.0.0.1:0".parse().unwrap();
     let (http, https) = (bind(any).unwrap(), bind(any).unwrap());
     let addresses = (http.local_addr().unwrap(), https.local_addr().unwrap());
-    let codes = Arc::new(Codes::default());
+    let codes = Arc::new(StatusRecorder::default());
     let settings = Settings {
         threads: 1,
         connections_max: 100,
@@ -77,7 +77,7 @@ fn start(routes: Vec<(&str, Route)>) -> Started {
         observer: codes.clone(),
     };
     let proxy = Proxy::start(&Listeners { http, https }, state(routes), settings).unwrap();
-    Started {
+    TestProxy {
         proxy,
         codes,
         http: addresses.0,
@@ -121,23 +121,23 @@ async fn closed_address() -> SocketAddr {
 }
 
 /// Sends a raw request and reads the response until the connection closes.
-async fn ask(to: SocketAddr, request: &str) -> String {
+async fn send_raw(to: SocketAddr, request: &str) -> String {
     let mut stream = TcpStream::connect(to).await.unwrap();
     stream.write_all(request.as_bytes()).await.unwrap();
-    let mut answer = Vec::new();
-    stream.read_to_end(&mut answer).await.unwrap();
-    String::from_utf8(answer).unwrap()
+    let mut response = Vec::new();
+    stream.read_to_end(&mut response).await.unwrap();
+    String::from_utf8(response).unwrap()
 }
 
 async fn get(to: SocketAddr, path: &str) -> String {
     let head = "Host: A.example.com:8080\r\nX-Forwarded-For: 8.8.8.8\r\nConnection: close, x-hop\r\nX-Hop: 1\r\n";
-    ask(to, &format!("GET {path} HTTP/1.1\r\n{head}\r\n")).await
+    send_raw(to, &format!("GET {path} HTTP/1.1\r\n{head}\r\n")).await
 }
 
 #[tokio::test]
 async fn a_request_reaches_its_backend_with_forwarding_headers() {
-    let started = start(vec![("/a", route(&[backend().await]))]);
-    let answer = get(started.http, "/a/b?c=d").await;
+    let server = start(vec![("/a", route(&[backend().await]))]);
+    let response = get(server.http, "/a/b?c=d").await;
     for part in [
         "HTTP/1.1 200",
         "GET /a/b?c=d\n",
@@ -146,21 +146,21 @@ async fn a_request_reaches_its_backend_with_forwarding_headers() {
         "x-forwarded-proto: http\n",
         "x-forwarded-host: A.example.com:8080\n",
     ] {
-        assert!(answer.contains(part), "{part} in {answer}");
+        assert!(response.contains(part), "{part} in {response}");
     }
     assert!(
-        !answer.contains("x-hop") && !answer.contains("8.8.8.8"),
-        "{answer}"
+        !response.contains("x-hop") && !response.contains("8.8.8.8"),
+        "{response}"
     );
-    assert!(get(started.http, "/b").await.starts_with("HTTP/1.1 404"));
-    let climbed = get(started.http, "/admin/..%2fa/b?c").await;
-    assert!(climbed.starts_with("HTTP/1.1 400"), "{climbed}");
-    let proof = get(started.http, "/.well-known/acme-challenge/token").await;
+    assert!(get(server.http, "/b").await.starts_with("HTTP/1.1 404"));
+    let traversal = get(server.http, "/admin/..%2fa/b?c").await;
+    assert!(traversal.starts_with("HTTP/1.1 400"), "{traversal}");
+    let proof = get(server.http, "/.well-known/acme-challenge/token").await;
     assert!(proof.ends_with("proof"), "{proof}");
-    started
+    server
         .proxy
         .set(state(vec![("/b", route(&[backend().await]))]));
-    assert!(get(started.http, "/b").await.starts_with("HTTP/1.1 200"));
+    assert!(get(server.http, "/b").await.starts_with("HTTP/1.1 200"));
 }
 
 #[tokio::test]
@@ -170,23 +170,23 @@ async fn a_refused_request_is_retried_on_another_endpoint() {
         closed_address().await,
         backend().await,
     ];
-    let started = start(vec![
+    let server = start(vec![
         ("/", route(&endpoints)),
         ("/none", route(&endpoints[..2])),
     ]);
     for _ in 0..3 {
         let body =
             "POST / HTTP/1.1\r\nHost: a\r\nConnection: close\r\nContent-Length: 3\r\n\r\nabc";
-        let answer = ask(started.http, body).await;
-        assert!(answer.contains("bytes: 3"), "{answer}");
+        let response = send_raw(server.http, body).await;
+        assert!(response.contains("bytes: 3"), "{response}");
     }
-    assert!(get(started.http, "/none").await.starts_with("HTTP/1.1 502"));
+    assert!(get(server.http, "/none").await.starts_with("HTTP/1.1 502"));
 }
 
 #[tokio::test]
 async fn an_old_backend_does_not_end_the_clients_connection() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let started = start(vec![("/", route(&[listener.local_addr().unwrap()]))]);
+    let server = start(vec![("/", route(&[listener.local_addr().unwrap()]))]);
     tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
             let read = stream.read(&mut [0; 1_000]).await.unwrap();
@@ -199,48 +199,48 @@ async fn an_old_backend_does_not_end_the_clients_connection() {
     });
     let one = "GET / HTTP/1.1\r\nHost: a\r\n";
     let both = format!("{one}\r\n{one}Connection: close\r\n\r\n");
-    let answers = ask(started.http, &both).await;
-    assert_eq!(answers.matches("HTTP/1.1 200").count(), 2, "{answers}");
+    let responses = send_raw(server.http, &both).await;
+    assert_eq!(responses.matches("HTTP/1.1 200").count(), 2, "{responses}");
 }
 
 #[tokio::test]
 async fn conditions_of_a_route_are_enforced() {
     let web = route(&[backend().await]);
-    let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let with = |change: fn(&mut Route)| {
+    let silent_backend = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let web_with = |change: fn(&mut Route)| {
         let mut route = web.clone();
         change(&mut route);
         route
     };
-    let started = start(vec![
-        ("/tls", with(|route| route.needs_tls = true)),
+    let server = start(vec![
+        ("/tls", web_with(|route| route.needs_tls = true)),
         (
             "/closed",
-            with(|route| route.closed = Some("why".to_owned())),
+            web_with(|route| route.closed = Some("why".to_owned())),
         ),
         (
             "/inside",
-            with(|route| route.allowed_from = AddressRanges::parse("10.0.0.0/8")),
+            web_with(|route| route.allowed_from = AddressRanges::parse("10.0.0.0/8")),
         ),
         (
             "/outside",
-            with(|route| route.denied_from = AddressRanges::parse("127.0.0.1")),
+            web_with(|route| route.denied_from = AddressRanges::parse("127.0.0.1")),
         ),
         (
             "/self",
-            with(|route| route.endpoints = ["localhost:80".to_owned()].into()),
+            web_with(|route| route.endpoints = ["localhost:80".to_owned()].into()),
         ),
         (
             "/users",
-            with(|route| route.users = Users::parse("r", "").ok().map(Arc::new)),
+            web_with(|route| route.users = Users::parse("r", "").ok().map(Arc::new)),
         ),
-        ("/empty", with(|route| route.endpoints = Arc::default())),
-        ("/small", with(|route| route.body_bytes_max = Some(2))),
+        ("/empty", web_with(|route| route.endpoints = Arc::default())),
+        ("/small", web_with(|route| route.body_bytes_max = Some(2))),
         (
             "/silent",
             Route {
-                silence_max: Duration::from_millis(50),
-                ..route(&[silent.local_addr().unwrap()])
+                read_timeout: Duration::from_millis(50),
+                ..route(&[silent_backend.local_addr().unwrap()])
             },
         ),
     ]);
@@ -258,19 +258,19 @@ async fn conditions_of_a_route_are_enforced() {
         ("/small", 200),
         ("/silent", 504),
     ] {
-        let answer = get(started.http, path).await;
+        let response = get(server.http, path).await;
         assert!(
-            answer.starts_with(&format!("HTTP/1.1 {code}")),
-            "{path}: {answer}"
+            response.starts_with(&format!("HTTP/1.1 {code}")),
+            "{path}: {response}"
         );
     }
-    let codes = started.codes.0.lock().unwrap().clone();
+    let codes = server.codes.0.lock().unwrap().clone();
     assert_eq!(codes[..6], [308, 503, 403, 403, 502, 401]);
-    let place = format!(
+    let location_header = format!(
         "location: https://A.example.com:{}/tls?a\r\n",
-        started.https.port()
+        server.https.port()
     );
-    assert!(get(started.http, "/tls?a").await.contains(&place));
+    assert!(get(server.http, "/tls?a").await.contains(&location_header));
 }
 
 #[tokio::test]
@@ -279,21 +279,21 @@ async fn a_body_that_is_too_long_is_refused_even_without_content_length() {
         body_bytes_max: Some(2),
         ..route(&[backend().await])
     };
-    let started = start(vec![("/small", small)]);
+    let server = start(vec![("/small", small)]);
     let head = "POST /small HTTP/1.1\r\nHost: a\r\nConnection: close\r\n";
     for body in [
         "Content-Length: 3\r\n\r\nabc",
         "Transfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n0\r\n\r\n",
     ] {
-        let answer = ask(started.http, &format!("{head}{body}")).await;
-        assert!(answer.starts_with("HTTP/1.1 413"), "{answer}");
+        let response = send_raw(server.http, &format!("{head}{body}")).await;
+        assert!(response.starts_with("HTTP/1.1 413"), "{response}");
     }
 }
 
 #[tokio::test]
 async fn a_web_socket_passes_both_ways() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let started = start(vec![("/", route(&[listener.local_addr().unwrap()]))]);
+    let server = start(vec![("/", route(&[listener.local_addr().unwrap()]))]);
     tokio::spawn(async move {
         let (mut stream, _) = listener.accept().await.unwrap();
         let mut head = Vec::new();
@@ -308,7 +308,7 @@ async fn a_web_socket_passes_both_ways() {
         let (mut from, mut to) = stream.split();
         tokio::io::copy(&mut from, &mut to).await.unwrap();
     });
-    let mut client = TcpStream::connect(started.http).await.unwrap();
+    let mut client = TcpStream::connect(server.http).await.unwrap();
     let upgrade = "GET / HTTP/1.1\r\nHost: a\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\r\n";
     client.write_all(upgrade.as_bytes()).await.unwrap();
     let mut head = Vec::new();
@@ -330,7 +330,7 @@ async fn http2_by_tls_reaches_a_backend_that_speaks_grpc() {
         protocol: Protocol::Grpc,
         ..route(&[backend().await])
     };
-    let started = start(vec![("/", grpc)]);
+    let server = start(vec![("/", grpc)]);
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let tls = ClientConfig::builder_with_provider(provider.clone());
     let tls = tls.with_safe_default_protocol_versions().unwrap();
@@ -340,34 +340,34 @@ async fn http2_by_tls_reaches_a_backend_that_speaks_grpc() {
         .with_no_client_auth();
     strict.alpn_protocols = vec![b"h2".to_vec()];
     let name = ServerName::try_from("a.example.com").unwrap();
-    let stream = TcpStream::connect(started.https).await.unwrap();
+    let stream = TcpStream::connect(server.https).await.unwrap();
     let refused = TlsConnector::from(Arc::new(strict))
         .connect(name.clone(), stream)
         .await;
-    assert!(refused.is_err(), "nobody has signed the certificate");
+    assert!(refused.is_err(), "a self-signed certificate must not be trusted");
 
-    let anybody = Arc::new(crate::upstream::AcceptAny(provider));
+    let verifier = Arc::new(crate::upstream::AcceptAny(provider));
     let mut tls = tls
         .dangerous()
-        .with_custom_certificate_verifier(anybody)
+        .with_custom_certificate_verifier(verifier)
         .with_no_client_auth();
     tls.alpn_protocols = vec![b"h2".to_vec()];
-    let stream = TcpStream::connect(started.https).await.unwrap();
+    let stream = TcpStream::connect(server.https).await.unwrap();
     let stream = TlsConnector::from(Arc::new(tls))
         .connect(name, stream)
         .await
         .unwrap();
-    let shaken = hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream));
-    let (mut sender, connection) = shaken.await.unwrap();
+    let handshake = hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream));
+    let (mut sender, connection) = handshake.await.unwrap();
     tokio::spawn(connection);
     let request = Request::post("https://a.example.com/pkg.Service/Method")
         .header(header::TE, "trailers")
         .header(header::COOKIE, "a=1")
         .header(header::COOKIE, "b=2")
         .body(Empty::<Bytes>::new());
-    let answer = sender.send_request(request.unwrap()).await.unwrap();
-    assert_eq!(answer.status(), 200);
-    let echoed = answer.into_body().collect().await.unwrap().to_bytes();
+    let response = sender.send_request(request.unwrap()).await.unwrap();
+    assert_eq!(response.status(), 200);
+    let echoed = response.into_body().collect().await.unwrap().to_bytes();
     let echoed = String::from_utf8(echoed.to_vec()).unwrap();
     assert!(echoed.starts_with("POST /pkg.Service/Method\n"), "{echoed}");
     assert!(echoed.contains("cookie: a=1; b=2\n"), "{echoed}");
@@ -379,7 +379,7 @@ async fn http2_by_tls_reaches_a_backend_that_speaks_grpc() {
 
 /// An authentication server that answers each request with the status code in the request's cookie.
 async fn auth_server() -> Route {
-    async fn answer(request: Request<Incoming>) -> Result<Response<String>, hyper::Error> {
+    async fn respond(request: Request<Incoming>) -> Result<Response<String>, hyper::Error> {
         let headers = request.headers();
         let get = |name: &str| headers.get(name).map_or("", |v| v.to_str().unwrap());
         let echoed = (get("x-original-method"), get("content-length"));
@@ -387,9 +387,9 @@ async fn auth_server() -> Route {
         assert!(get("x-original-url").ends_with("/app?a"));
         assert_eq!(get("x_original_url"), "");
         let code = get("cookie").parse().unwrap_or(401);
-        let answer = Response::builder().status(code);
-        let answer = answer.header("x-user", "me").header("set-cookie", "new");
-        Ok(answer.body(request.uri().to_string()).unwrap())
+        let reply = Response::builder().status(code);
+        let reply = reply.header("x-user", "me").header("set-cookie", "new");
+        Ok(reply.body(request.uri().to_string()).unwrap())
     }
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let server = route(&[listener.local_addr().unwrap()]);
@@ -397,7 +397,7 @@ async fn auth_server() -> Route {
         while let Ok((stream, _)) = listener.accept().await {
             let builder = auto::Builder::new(TokioExecutor::new());
             let stream = TokioIo::new(stream);
-            let _ = builder.serve_connection(stream, service_fn(answer)).await;
+            let _ = builder.serve_connection(stream, service_fn(respond)).await;
         }
     });
     server
@@ -414,7 +414,7 @@ async fn an_authentication_server_decides_which_requests_pass() {
             ..web.clone()
         }
     };
-    let started = start(vec![
+    let server = start(vec![
         (
             "/app",
             guarded("http://$host/auth/check", Some("http://$host/in")),
@@ -423,29 +423,29 @@ async fn an_authentication_server_decides_which_requests_pass() {
         ("/fixed/app", guarded("http://auth.example.com/", None)),
         ("/round/app", guarded("http://$host/round/app", None)),
     ]);
-    let ask = async |path: &str, cookie: &str| {
+    let send_raw = async |path: &str, cookie: &str| {
         let head = "Host: a\r\nX-User: root\r\nX_User: root\r\nForwarded: for=root\r\nX_Real_IP: root\r\n\
                     X_Original_URL: /open\r\nConnection: close, x-user\r\nContent-Length: 3";
         let request = format!("POST {path}?a HTTP/1.1\r\n{head}\r\nCookie: {cookie}\r\n\r\nabc");
-        ask(started.http, &request).await
+        send_raw(server.http, &request).await
     };
     for path in ["/app", "/fixed/app"] {
-        let answer = ask(path, "200").await;
-        assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
+        let response = send_raw(path, "200").await;
+        assert!(response.starts_with("HTTP/1.1 200"), "{response}");
         assert!(
-            answer.contains("x-user: me\n") && !answer.contains("root"),
-            "{answer}"
+            response.contains("x-user: me\n") && !response.contains("root"),
+            "{response}"
         );
         assert!(
-            answer.contains("bytes: 3") && answer.contains("set-cookie: new"),
-            "{answer}"
+            response.contains("bytes: 3") && response.contains("set-cookie: new"),
+            "{response}"
         );
     }
-    let answer = ask("/app", "401").await;
-    assert!(answer.starts_with("HTTP/1.1 302"), "{answer}");
+    let response = send_raw("/app", "401").await;
+    assert!(response.starts_with("HTTP/1.1 302"), "{response}");
     assert!(
-        answer.contains("location: http://a/in?rd=http%3A%2F%2Fa%2Fapp%3Fa\r\n"),
-        "{answer}"
+        response.contains("location: http://a/in?rd=http%3A%2F%2Fa%2Fapp%3Fa\r\n"),
+        "{response}"
     );
     for (path, cookie, code) in [
         ("/app", "403", 403),
@@ -453,34 +453,34 @@ async fn an_authentication_server_decides_which_requests_pass() {
         ("/fixed/app", "401", 401),
         ("/round/app", "200", 503),
     ] {
-        let answer = ask(path, cookie).await;
+        let response = send_raw(path, cookie).await;
         assert!(
-            answer.starts_with(&format!("HTTP/1.1 {code}")),
-            "{path}: {answer}"
+            response.starts_with(&format!("HTTP/1.1 {code}")),
+            "{path}: {response}"
         );
     }
 }
 
 #[tokio::test]
 async fn streams_beyond_a_clients_share_are_reset() {
-    let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let started = start(vec![("/", route(&[silent.local_addr().unwrap()]))]);
-    let stream = TokioIo::new(TcpStream::connect(started.http).await.unwrap());
-    let shaken = hyper::client::conn::http2::handshake(TokioExecutor::new(), stream);
-    let (mut sender, connection) = shaken.await.unwrap();
+    let silent_backend = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let server = start(vec![("/", route(&[silent_backend.local_addr().unwrap()]))]);
+    let stream = TokioIo::new(TcpStream::connect(server.http).await.unwrap());
+    let handshake = hyper::client::conn::http2::handshake(TokioExecutor::new(), stream);
+    let (mut sender, connection) = handshake.await.unwrap();
     tokio::spawn(connection);
     // One more than a client's share, which is a quarter of the limit of 100.
-    let mut asked = tokio::task::JoinSet::new();
+    let mut pending_responses = tokio::task::JoinSet::new();
     for _ in 0..26 {
         let request = Request::get("http://a/").body(Empty::<Bytes>::new());
-        asked.spawn(sender.send_request(request.unwrap()));
+        pending_responses.spawn(sender.send_request(request.unwrap()));
     }
-    assert!(asked.join_next().await.unwrap().unwrap().is_err());
+    assert!(pending_responses.join_next().await.unwrap().unwrap().is_err());
 }
 
 #[tokio::test]
 async fn neither_a_malformed_host_nor_an_upgrade_bypasses_the_rules() {
-    let started = start(vec![("/", route(&[backend().await]))]);
+    let server = start(vec![("/", route(&[backend().await]))]);
     for (host, code) in [
         ("u@a", 400),
         ("a:x", 400),
@@ -489,16 +489,16 @@ async fn neither_a_malformed_host_nor_an_upgrade_bypasses_the_rules() {
         ("[::1]:80", 200),
     ] {
         let head = format!("Host: {host}\r\nUpgrade: h2c\r\nConnection: close");
-        let answer = ask(started.http, &format!("GET / HTTP/1.1\r\n{head}\r\n\r\n")).await;
-        assert!(answer.starts_with(&format!("HTTP/1.1 {code}")), "{answer}");
-        assert!(!answer.contains("h2c"), "{answer}");
+        let response = send_raw(server.http, &format!("GET / HTTP/1.1\r\n{head}\r\n\r\n")).await;
+        assert!(response.starts_with(&format!("HTTP/1.1 {code}")), "{response}");
+        assert!(!response.contains("h2c"), "{response}");
     }
 }
 
 #[tokio::test]
 async fn the_read_buffer_for_backends_is_small() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let started = start(vec![("/", route(&[listener.local_addr().unwrap()]))]);
+    let server = start(vec![("/", route(&[listener.local_addr().unwrap()]))]);
     tokio::spawn(async move {
         // A response head must fit into the read buffer, so a large one reveals the buffer's size.
         let head = format!("HTTP/1.1 204 \r\nA: {}\r\n\r\n", "a".repeat(300 << 10));
@@ -507,5 +507,5 @@ async fn the_read_buffer_for_backends_is_small() {
             let _ = stream.write_all(head.as_bytes()).await;
         }
     });
-    assert!(get(started.http, "/").await.starts_with("HTTP/1.1 502"));
+    assert!(get(server.http, "/").await.starts_with("HTTP/1.1 502"));
 }

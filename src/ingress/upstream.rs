@@ -28,9 +28,9 @@ use crate::spawner::Spawner;
 use crate::table::Protocol;
 
 /// Longest time to connect to an endpoint before the next is tried. A pod's node answers within milliseconds.
-const CONNECT_MAX: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long an unused connection is kept, and how many for each endpoint.
-const IDLE_MAX: Duration = Duration::from_secs(30);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 const IDLE_PER_ENDPOINT_MAX: usize = 64;
 /// The read buffer for a backend in bytes, which also limits the size of a response head. With hyper's default of 400 KB,
 /// a download that the client does not read uses 1.3 MB.
@@ -62,22 +62,22 @@ impl Service<Name> for ExternalResolver {
     }
 
     fn call(&mut self, name: Name) -> Self::Future {
-        let found = self.0.call(name);
+        let addresses = self.0.call(name);
         Box::pin(async move {
-            let found = found.await?.filter(|address| is_outside(address.ip()));
-            let found: Vec<_> = found.collect();
-            if found.is_empty() {
+            let addresses = addresses.await?.filter(|address| is_remote_address(address.ip()));
+            let addresses: Vec<_> = addresses.collect();
+            if addresses.is_empty() {
                 return Err(io::Error::other("the name leads to this machine itself"));
             }
-            Ok(found.into_iter())
+            Ok(addresses.into_iter())
         })
     }
 }
 
 /// Whether an address may belong to another machine.
-pub fn is_outside(address: IpAddr) -> bool {
+pub fn is_remote_address(address: IpAddr) -> bool {
     let address = address.to_canonical();
-    let is_near = match address {
+    let is_link_local_or_metadata = match address {
         // Azure has a second metadata service at a public address.
         IpAddr::V4(address) => address.is_link_local() || address.octets() == [168, 63, 129, 16],
         IpAddr::V6(address) => {
@@ -89,7 +89,7 @@ pub fn is_outside(address: IpAddr) -> bool {
             address.is_unicast_link_local() || is_metadata_service
         }
     };
-    !(is_near || address.is_loopback() || address.is_unspecified() || address.is_multicast())
+    !(is_link_local_or_metadata || address.is_loopback() || address.is_unspecified() || address.is_multicast())
 }
 
 impl Upstream {
@@ -97,8 +97,8 @@ impl Upstream {
         let mut tcp = HttpConnector::new_with_resolver(ExternalResolver(GaiResolver::new()));
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
-        tcp.set_connect_timeout(Some(CONNECT_MAX));
-        let tls = tls_to_anybody(None)?;
+        tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
+        let tls = unverified_tls_config(None)?;
         let connector = || {
             let connector = HttpsConnectorBuilder::new().with_tls_config(tls.clone());
             connector.https_or_http()
@@ -110,7 +110,7 @@ impl Upstream {
             .http1_max_buf_size(READ_BYTES_MAX)
             .http2_initial_stream_window_size(STREAM_WINDOW_BYTES)
             .http2_initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-            .pool_idle_timeout(IDLE_MAX)
+            .pool_idle_timeout(IDLE_TIMEOUT)
             .pool_max_idle_per_host(IDLE_PER_ENDPOINT_MAX);
         let http1 = builder.build(connector().enable_http1().wrap_connector(tcp.clone()));
         let http2 = connector().enable_http2().wrap_connector(tcp);
@@ -133,27 +133,27 @@ impl Upstream {
 }
 
 /// A client certificate with its chain, and its private key.
-pub type Proof = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
+pub type ClientIdentity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
-/// Starts TLS on a connection to a pod and accepts any certificate. `own` is the client certificate, if one is needed.
-pub async fn trust_anybody<S>(stream: S, own: Option<Proof>) -> io::Result<TlsStream<S>>
+/// Starts TLS on a connection to a pod and accepts any certificate. Presents `client_identity`, if there is one.
+pub async fn connect_tls_unverified<S>(stream: S, client_identity: Option<ClientIdentity>) -> io::Result<TlsStream<S>>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    let tls = tls_to_anybody(own).map_err(io::Error::other)?;
+    let tls = unverified_tls_config(client_identity).map_err(io::Error::other)?;
     let name = ServerName::try_from("pod.invalid").map_err(io::Error::other)?;
     TlsConnector::from(Arc::new(tls))
         .connect(name, stream)
         .await
 }
 
-fn tls_to_anybody(own: Option<Proof>) -> Result<ClientConfig, rustls::Error> {
+fn unverified_tls_config(client_identity: Option<ClientIdentity>) -> Result<ClientConfig, rustls::Error> {
     let provider = Arc::new(ring::default_provider());
     let tls = ClientConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(AcceptAny(provider)));
-    match own {
+    match client_identity {
         Some((chain, key)) => tls.with_client_auth_cert(chain, key),
         None => Ok(tls.with_no_client_auth()),
     }
@@ -181,8 +181,8 @@ impl ServerCertVerifier for AcceptAny {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        let known = &self.0.signature_verification_algorithms;
-        verify_tls12_signature(message, certificate, signed, known)
+        let algorithms = &self.0.signature_verification_algorithms;
+        verify_tls12_signature(message, certificate, signed, algorithms)
     }
 
     fn verify_tls13_signature(
@@ -191,8 +191,8 @@ impl ServerCertVerifier for AcceptAny {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        let known = &self.0.signature_verification_algorithms;
-        verify_tls13_signature(message, certificate, signed, known)
+        let algorithms = &self.0.signature_verification_algorithms;
+        verify_tls13_signature(message, certificate, signed, algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -219,7 +219,7 @@ mod tests {
             ("fe80::1", false),
             ("fd00:ec2::254", false),
         ] {
-            assert_eq!(is_outside(address.parse().unwrap()), expected, "{address}");
+            assert_eq!(is_remote_address(address.parse().unwrap()), expected, "{address}");
         }
     }
 }

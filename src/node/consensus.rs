@@ -38,22 +38,22 @@ use crate::raft::PeerId;
 
 /// How often the cluster's secret is checked for a change. Pods keep trusting the old secret's authority for much
 /// longer.
-const SECRET_LOOK: Duration = Duration::from_secs(10);
+const SECRET_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The Raft peer and the actors that work with it.
 pub(super) struct Consensus {
-    pub(super) outside: Outside,
+    pub(super) outbound: OutboundActors,
     pub(super) peer: Addr<RaftPeer>,
     pub(super) store_service: Addr<StoreService>,
     pub(super) membership: Addr<Membership>,
-    pub(super) figures: RaftMetrics,
-    pub(super) known: watch::Receiver<Option<ClusterView>>,
+    pub(super) raft_metrics: RaftMetrics,
+    pub(super) cluster_view: watch::Receiver<Option<ClusterView>>,
     pub(super) archive_owner: Option<ArchiveOwner>,
-    pub(super) keep: Option<Recipient<SaveNow>>,
+    pub(super) save_now: Option<Recipient<SaveNow>>,
 }
 
 /// The actors that connect to programs in pods, and to webhooks.
-pub(super) struct Outside {
+pub(super) struct OutboundActors {
     pub(super) logs: Addr<Logs>,
     pub(super) admission: Admission,
 }
@@ -69,71 +69,70 @@ impl Consensus {
         registry: &Registry,
     ) -> Result<Self, StartError> {
         let voters = options.voters;
-        let own = dial::PeerIntroduction {
-            id,
-            contact: contact.encode(),
-        };
-        let kept = SnapshotMetrics::new(registry)?;
-        let (figures, objects) = (RaftMetrics::new(registry)?, ClusterMetrics::new(registry)?);
-        let costs = MachineMetrics::new(registry)?;
-        let (sender, known) = watch::channel(None);
+        let snapshot_metrics = SnapshotMetrics::new(registry)?;
+        let raft_metrics = RaftMetrics::new(registry)?;
+        let cluster_metrics = ClusterMetrics::new(registry)?;
+        let machine_metrics = MachineMetrics::new(registry)?;
+        let (sender, cluster_view) = watch::channel(None);
         let (clock, entropy) = (env.clock.clone(), env.entropy.clone());
-        let mut made = None;
+        let mut created = None;
         let peer = RaftPeer::create(|ctx| {
             let peer = ctx.address();
-            let (status_sender, kept_status) = watch::channel(None);
+            let (status_sender, snapshot_status) = watch::channel(None);
             let archive_owner =
                 keepers::archive_owner(env, options, (id, contact), &rpc_client, &peer);
             let store_service =
                 StoreService::new(id, sender, peer.clone(), rpc_client.clone(), env, voters);
-            let store_service = store_service.telling_of(kept_status, objects.usage());
+            let store_service = store_service.telling_of(snapshot_status, cluster_metrics.usage());
             let store_service = store_service.allowing(options.pod_security).start();
-            let outside = Outside::start(env, &store_service);
+            let outbound = OutboundActors::start(env, &store_service);
             let submit = LeaderOnly::new(store_service.clone()).start().recipient();
-            let (asked, write, cloud) = (rpc_client.clone(), submit.clone(), env.cloud.clone());
-            let membership = Membership::new(id, peer.clone(), write, asked, voters, cloud).start();
+            let (rpc, writer, cloud) = (rpc_client.clone(), submit.clone(), env.cloud.clone());
+            let membership = Membership::new(id, peer.clone(), writer, rpc, voters, cloud).start();
             let writers = (&submit, store_service.clone().recipient());
-            let machines = keepers::machines(env, options, writers, (costs, known.clone()));
-            let team = (submit.clone(), peer.clone(), &membership);
-            let informer = informer(env, options, team, (&outside, &known), objects, machines);
+            let inputs = (machine_metrics, cluster_view.clone());
+            let machines = keepers::machine_keeper(env, options, writers, inputs);
+            let addrs = (submit.clone(), peer.clone(), &membership);
+            let sources = (&outbound, &cluster_view);
+            let informer = start_informer(env, options, addrs, sources, cluster_metrics, machines);
             let mut leader_team = vec![
                 LeaderMember::of(&membership),
                 LeaderMember::of(&informer),
-                keepers::manifests(env, options, &submit, &peer),
-                keepers::alarm(env, &submit, figures.room()),
+                keepers::start_manifests(env, options, &submit, &peer),
+                keepers::start_alarm(env, &submit, raft_metrics.room()),
             ];
             let keepers = archive_owner.clone().map(|archive_owner| {
-                keepers::snapshots(env, options, &submit, archive_owner, (kept, status_sender))
+                let reporting = (snapshot_metrics, status_sender);
+                keepers::start_snapshots(env, options, &submit, archive_owner, reporting)
             });
-            let (keep, keepers) = keepers.unzip();
+            let (save_now, keepers) = keepers.unzip();
             leader_team.extend(keepers.into_iter().flatten());
-            let peers = Peers::new(own, env.network.clone(), entropy.clone(), peer.recipient());
             let neighbours = ProgressListeners {
-                send: peers.start().recipient(),
+                send: start_transport(env, id, contact, peer).recipient(),
                 published: store_service.clone().recipient(),
                 leader_team,
             };
-            made = Some((store_service, membership, archive_owner, keep, outside));
+            created = Some((store_service, membership, archive_owner, save_now, outbound));
             let config = options.consensus.clone();
-            RaftPeer::new(id, config, clock, entropy, neighbours, figures.clone())
+            RaftPeer::new(id, config, clock, entropy, neighbours, raft_metrics.clone())
                 .keeping(options.history)
                 .within(env.machine.clone(), options.process_memory_bytes)
         });
-        let (store_service, membership, archive_owner, keep, outside) = made.expect("it ran");
+        let (store_service, membership, archive_owner, save_now, outbound) = created.expect("the closure ran");
         Ok(Self {
-            outside,
+            outbound,
             peer,
             store_service,
             membership,
-            figures,
-            known,
+            raft_metrics,
+            cluster_view,
             archive_owner,
-            keep,
+            save_now,
         })
     }
 }
 
-impl Outside {
+impl OutboundActors {
     fn start(env: &Env, store_service: &Addr<StoreService>) -> Self {
         let network = env.network.clone();
         let logs = Logs::new(network.clone(), store_service.clone().recipient()).start();
@@ -149,6 +148,16 @@ impl Outside {
     }
 }
 
+/// Starts the actor that sends Raft's messages to the other peers.
+fn start_transport(env: &Env, id: PeerId, contact: &Contact, peer: Addr<RaftPeer>) -> Addr<Peers> {
+    let introduction = dial::PeerIntroduction {
+        id,
+        contact: contact.encode(),
+    };
+    let (network, entropy) = (env.network.clone(), env.entropy.clone());
+    Peers::new(introduction, network, entropy, peer.recipient()).start()
+}
+
 /// The initial settings of a new cluster.
 fn bootstrap(env: &Env, options: &Options) -> Bootstrap {
     Bootstrap {
@@ -159,12 +168,12 @@ fn bootstrap(env: &Env, options: &Options) -> Bootstrap {
 
 /// The authorities of the API's certificates. The value is updated when the cluster's secret changes.
 fn root_ca(signer: Signer) -> RootCa {
-    let (tell, authorities) = watch::channel(signer.authorities());
+    let (sender, authorities) = watch::channel(signer.authorities());
     if authorities.borrow().is_some() {
         tokio::task::spawn_local(async move {
-            while !tell.is_closed() {
-                tokio::time::sleep(SECRET_LOOK).await;
-                tell.send_replace(signer.authorities());
+            while !sender.is_closed() {
+                tokio::time::sleep(SECRET_CHECK_INTERVAL).await;
+                sender.send_replace(signer.authorities());
             }
         });
     }
@@ -172,49 +181,49 @@ fn root_ca(signer: Signer) -> RootCa {
 }
 
 /// Starts the leader's own actors, and the informer that sends them all objects.
-fn informer(
+fn start_informer(
     env: &Env,
     options: &Options,
     (submit, peer, membership): (Recipient<Submit>, Addr<RaftPeer>, &Addr<Membership>),
-    (outside, known): (&Outside, &watch::Receiver<Option<ClusterView>>),
+    (outbound, cluster_view): (&OutboundActors, &watch::Receiver<Option<ClusterView>>),
     metrics: ClusterMetrics,
     machines: MachineKeeper,
 ) -> Addr<Informer> {
     let machines = machines.start();
     let (clock, entropy) = (env.clock.clone(), env.entropy.clone());
     let workers = env.workers.clone();
-    let spoke = membership.clone().recipient();
+    let contact_listener = membership.clone().recipient();
     let usage = metrics.usage();
-    let links = Dispatcher::new(env, submit.clone(), peer, spoke, metrics).start();
+    let dispatcher = Dispatcher::new(env, submit.clone(), peer, contact_listener, metrics).start();
     let servers = MetricServers {
-        servers: outside.admission.webhooks().clone(),
+        servers: outbound.admission.webhooks().clone(),
         signer: Signer::new(env.network.clone()),
         clock: clock.clone(),
         entropy: entropy.clone(),
     };
-    let newest = known.clone();
-    let view = move || newest.borrow().as_ref().map(|known| known.view.clone());
+    let latest_view = cluster_view.clone();
+    let view = move || latest_view.borrow().as_ref().map(|cluster_view| cluster_view.view.clone());
     let (metrics_reader, outside_metrics) = MetricsReader::new(servers, view);
     let metrics_reader = metrics_reader.start();
     // Controllers write through the dispatcher, which knows which node may still run a unique pod.
-    let guarded = links.clone().recipient();
-    let admission = outside.admission.clone().through(guarded.clone());
+    let guarded_submit = dispatcher.clone().recipient();
+    let admission = outbound.admission.clone().through(guarded_submit.clone());
     let controllers = ControllerHost::new(
         controllers(bootstrap(env, options)),
-        guarded,
+        guarded_submit,
         clock.clone(),
         entropy.clone(),
     )
     .measuring(usage, outside_metrics)
-    .admitting(admission, known.clone());
+    .admitting(admission, cluster_view.clone());
     // Separate threads, so that these actors do not wait behind clients' requests.
-    let own_workers = workers.apart();
-    let controllers = controllers.with_workers(own_workers.clone()).start();
+    let dedicated_workers = workers.apart();
+    let controllers = controllers.with_workers(dedicated_workers.clone()).start();
     let scheduler = Scheduler::new(submit, clock, entropy);
-    let scheduler = scheduler.with_workers(own_workers).start();
+    let scheduler = scheduler.with_workers(dedicated_workers).start();
     // The dispatcher comes first, so that it knows every pod that a controller can want to delete.
     let readers = vec![
-        CacheReader::of(&links),
+        CacheReader::of(&dispatcher),
         CacheReader::of(&controllers),
         CacheReader::of(&scheduler),
         CacheReader::of(&machines),

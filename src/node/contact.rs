@@ -90,27 +90,27 @@ pub(super) fn contact(options: &Options, peer: SocketAddr, api: SocketAddr) -> C
 /// Makes the API also listen at the pods' gateway, if pods could not reach it otherwise: it listens on loopback, or in
 /// another IP family than the Service `kubernetes`. This needs a gateway, and clients must authenticate. Returns
 /// whether pods can reach the API this way.
-pub(super) fn for_pods(
+pub(super) fn listen_for_pods(
     env: &Env,
     api: Box<dyn Listener>,
     contact: &Contact,
 ) -> Result<(Box<dyn Listener>, bool), StartError> {
     let (address, gateway) = (address(api.as_ref(), "--api")?, env.runtime.gateway());
-    let never_has_one = gateway.has_changed().is_err();
-    let pods = contact
+    let never_has_gateway = gateway.has_changed().is_err();
+    let pod_ranges = contact
         .pod_cidr
         .as_ref()
         .and_then(|text| text.parse::<Ranges>().ok());
     let advertised = contact.api.parse::<SocketAddr>().ok();
-    let is_other_family = pods
+    let is_other_family = pod_ranges
         .zip(advertised)
-        .is_some_and(|(pods, advertised)| !pods.first().family().has(advertised.ip()));
+        .is_some_and(|(pod_ranges, advertised)| !pod_ranges.first().family().has(advertised.ip()));
     let is_needed = address.ip().is_loopback() || is_other_family;
-    if !is_needed || env.network.secret().is_none() || never_has_one {
+    if !is_needed || env.network.secret().is_none() || never_has_gateway {
         return Ok((api, false));
     }
     // `::` covers all addresses of both families, and `0.0.0.0` all IPv4 addresses, including the gateway.
-    let has_ipv4_gateway = pods.is_some_and(|pods| pods.first().first().is_ipv4());
+    let has_ipv4_gateway = pod_ranges.is_some_and(|pod_ranges| pod_ranges.first().first().is_ipv4());
     if address.ip().is_unspecified() && (address.is_ipv6() || has_ipv4_gateway) {
         return Ok((api, true));
     }

@@ -7,7 +7,7 @@
 use actix::prelude::*;
 use tokio::sync::watch;
 
-use super::{Options, Parts};
+use super::{Options, NodeActors};
 use crate::actors::account_secrets::AccountSecrets;
 use crate::actors::api::store_service::StoreService;
 use crate::actors::archive::Archive;
@@ -62,7 +62,7 @@ pub(super) fn archive_owner(
 }
 
 /// Starts the actor that applies the operator's manifests.
-pub(super) fn manifests(
+pub(super) fn start_manifests(
     env: &Env,
     options: &Options,
     submit: &Recipient<Submit>,
@@ -80,38 +80,38 @@ pub(super) fn manifests(
 }
 
 /// Starts the actor that warns when the state is full.
-pub(super) fn alarm(env: &Env, submit: &Recipient<Submit>, room: StateRoom) -> LeaderMember {
+pub(super) fn start_alarm(env: &Env, submit: &Recipient<Submit>, room: StateRoom) -> LeaderMember {
     let (clock, entropy) = (env.clock.clone(), env.entropy.clone());
     LeaderMember::of(&StateAlarm::new(submit.clone(), clock, entropy, room).start())
 }
 
 /// Makes the actor that starts and stops the cloud's machines.
-pub(super) fn machines(
+pub(super) fn machine_keeper(
     env: &Env,
     options: &Options,
     (submit, report): (&Recipient<Submit>, Recipient<Submit>),
-    (metrics, known): (MachineMetrics, watch::Receiver<Option<ClusterView>>),
+    (metrics, cluster_view): (MachineMetrics, watch::Receiver<Option<ClusterView>>),
 ) -> MachineKeeper {
-    let cluster = known.clone();
+    let cluster = cluster_view.clone();
     // A node that is not a member does not see elections. It assumes a leader, and leaves machines to the members.
     let has_leader = move || {
-        let known = cluster.borrow();
-        let known = known.as_ref();
-        known.is_none_or(|known| known.soft_state.leader.is_some())
+        let cluster_view = cluster.borrow();
+        let cluster_view = cluster_view.as_ref();
+        cluster_view.is_none_or(|cluster_view| cluster_view.soft_state.leader.is_some())
     };
-    let state = known.clone();
+    let state = cluster_view.clone();
     let spent = move |now| {
         let state = state.borrow();
         state
             .as_ref()
-            .map_or(0.0, |known| Ledger::spent(&known.view, now))
+            .map_or(0.0, |cluster_view| Ledger::spent(&cluster_view.view, now))
     };
     let voters = move || {
-        let known = known.borrow();
-        let known = known.iter();
-        let voters = known.flat_map(|known| {
-            let voters = known.soft_state.configuration.voters.iter();
-            voters.filter_map(|id| Some(known.contact(*id)?.name))
+        let cluster_view = cluster_view.borrow();
+        let cluster_view = cluster_view.iter();
+        let voters = cluster_view.flat_map(|cluster_view| {
+            let voters = cluster_view.soft_state.configuration.voters.iter();
+            voters.filter_map(|id| Some(cluster_view.contact(*id)?.name))
         });
         voters.collect()
     };
@@ -130,7 +130,7 @@ pub(super) fn machines(
 }
 
 /// Starts the actors that save snapshots and node lists. Also returns the address for an immediate save.
-pub(super) fn snapshots(
+pub(super) fn start_snapshots(
     env: &Env,
     options: &Options,
     submit: &Recipient<Submit>,
@@ -153,7 +153,7 @@ pub(super) fn snapshots(
 }
 
 /// Starts the actor that makes and removes the folders of this node's volumes.
-pub(super) fn folders(env: &Env, node: &str, store_service: &Addr<StoreService>) {
+pub(super) fn start_folders(env: &Env, node: &str, store_service: &Addr<StoreService>) {
     Folders(folders::Dependencies {
         node: node.to_owned(),
         runtime: env.runtime.clone(),
@@ -168,13 +168,13 @@ pub(super) fn folders(env: &Env, node: &str, store_service: &Addr<StoreService>)
 }
 
 /// Starts the actors that sign users' certificates, and the tokens in Secrets, while this node is the leader.
-pub(super) fn certificates(
+pub(super) fn start_signers(
     env: &Env,
-    known: watch::Receiver<Option<ClusterView>>,
+    cluster_view: watch::Receiver<Option<ClusterView>>,
     store_service: &Addr<StoreService>,
 ) {
     let secrets = AccountSecrets {
-        known: known.clone(),
+        known: cluster_view.clone(),
         signer: Signer::new(env.network.clone()),
         submit: store_service.clone().recipient(),
         clock: env.clock.clone(),
@@ -182,7 +182,7 @@ pub(super) fn certificates(
     };
     tokio::task::spawn_local(secrets.run());
     let signer = CertificateSigner {
-        known,
+        known: cluster_view,
         network: env.network.clone(),
         submit: store_service.clone().recipient(),
         clock: env.clock.clone(),
@@ -192,18 +192,18 @@ pub(super) fn certificates(
 }
 
 /// Returns a function that reports whether this node still has volumes to save before its machine ends.
-pub(super) fn saves(
+pub(super) fn unsaved_volumes_check(
     env: &Env,
     node: &str,
-    known: watch::Receiver<Option<ClusterView>>,
+    cluster_view: watch::Receiver<Option<ClusterView>>,
 ) -> Box<dyn Fn() -> bool> {
     let (has_store, node) = (env.objects.is_some(), node.to_owned());
     Box::new(move || {
-        let known = known.borrow();
+        let cluster_view = cluster_view.borrow();
         has_store
-            && known
+            && cluster_view
                 .as_ref()
-                .is_some_and(|known| has_unsaved(&known.view, &node))
+                .is_some_and(|cluster_view| has_unsaved(&cluster_view.view, &node))
     })
 }
 
@@ -212,35 +212,36 @@ pub(super) fn watch_for_end(
     env: &Env,
     contact: &Contact,
     (leader_session, membership): (&Addr<LeaderSession>, &Addr<Membership>),
-    known: watch::Receiver<Option<ClusterView>>,
+    cluster_view: &watch::Receiver<Option<ClusterView>>,
 ) {
-    let saves = saves(env, &contact.name, known.clone());
-    let votes = move || {
-        let known = known.borrow();
-        let soft_state = known.as_ref().map(|known| &known.soft_state);
+    let cluster_view = cluster_view.clone();
+    let has_unsaved_volumes = unsaved_volumes_check(env, &contact.name, cluster_view.clone());
+    let is_voter = move || {
+        let cluster_view = cluster_view.borrow();
+        let soft_state = cluster_view.as_ref().map(|cluster_view| &cluster_view.soft_state);
         // A node that is not a member has no configuration.
-        soft_state.is_some_and(|own| own.configuration.voters.contains(&own.id))
+        soft_state.is_some_and(|state| state.configuration.voters.contains(&state.id))
     };
-    let around = Neighbours {
+    let neighbours = Neighbours {
         leader_session: leader_session.clone().recipient(),
         drained: leader_session.clone().recipient(),
         membership: membership.clone().recipient(),
-        is_needed: Box::new(move || votes() || saves()),
+        is_needed: Box::new(move || is_voter() || has_unsaved_volumes()),
     };
-    TerminationWatcher::new(env.cloud.clone(), around).start();
+    TerminationWatcher::new(env.cloud.clone(), neighbours).start();
 }
 
 /// Follows the cluster's state while this node has no replica.
-pub(super) fn follow(
+pub(super) fn start_follower(
     env: &Env,
     joiner: &Addr<Joiner>,
-    known: &watch::Receiver<Option<ClusterView>>,
+    cluster_view: &watch::Receiver<Option<ClusterView>>,
     cluster: &watch::Receiver<Option<ClusterId>>,
 ) -> watch::Receiver<Option<View>> {
     let follower = Follower {
         network: env.network.clone(),
         joiner: joiner.clone(),
-        known: known.clone(),
+        known: cluster_view.clone(),
         cluster: cluster.clone(),
         entropy: env.entropy.clone(),
     };
@@ -248,9 +249,9 @@ pub(super) fn follow(
 }
 
 /// Starts the tasks that configure Services, NetworkPolicies and the routes to other nodes for this node's pods.
-pub(super) fn network(parts: &Parts, env: &Env, node: &str, id: PeerId) {
+pub(super) fn start_pod_network(actors: &NodeActors, env: &Env, node: &str, id: PeerId) {
     let replica = || {
-        let replica = Replica::new(parts.known.clone()).or(parts.followed.clone());
+        let replica = Replica::new(actors.cluster_view.clone()).or(actors.followed.clone());
         replica.after_registration(node, id)
     };
     let services = ServiceProxy::new(services::Dependencies {
@@ -258,8 +259,8 @@ pub(super) fn network(parts: &Parts, env: &Env, node: &str, id: PeerId) {
         replica: replica(),
         data_plane: env.data_plane.clone(),
         network: env.network.clone(),
-        agent: parts.agent.clone().recipient(),
-        submit: parts.store_service.clone().recipient(),
+        agent: actors.agent.clone().recipient(),
+        submit: actors.store_service.clone().recipient(),
         clock: env.clock.clone(),
         entropy: env.entropy.clone(),
     });

@@ -11,7 +11,7 @@ use kagero_images::Blobs;
 use tokio::task::spawn_local;
 
 use super::contact::cannot_listen;
-use super::{Options, Parts, StartError};
+use super::{Options, NodeActors, StartError};
 use crate::actors::protocol::client::RpcClient;
 use crate::actors::registry::Registry;
 use crate::actors::registry::desk::ImageDesk;
@@ -31,13 +31,13 @@ pub struct RegistryOptions {
 pub(super) async fn start(
     env: &Env,
     options: &Options,
-    parts: &Parts,
+    actors: &NodeActors,
 ) -> Result<ImageDesk, StartError> {
     let mut desk = ImageDesk {
         blobs: None,
-        known: parts.known.clone(),
-        read: parts.store_service.clone().recipient(),
-        submit: parts.store_service.clone().recipient(),
+        known: actors.cluster_view.clone(),
+        read: actors.store_service.clone().recipient(),
+        submit: actors.store_service.clone().recipient(),
     };
     let Some(RegistryOptions { port, directory }) = &options.registry else {
         return Ok(desk);
@@ -48,7 +48,7 @@ pub(super) async fn start(
         blobs: desk.blobs.insert(Blobs(directory.clone())).clone(),
         desk: desk.clone(),
         rpc_client: RpcClient::new(env.network.clone()).start(),
-        replicas: parts.joiner.clone().recipient(),
+        replicas: actors.joiner.clone().recipient(),
         clock: env.clock.clone(),
         entropy: env.entropy.clone(),
     });

@@ -96,9 +96,9 @@ pub fn octets(address: IpAddr) -> Vec<u8> {
 
 /// Parses an address of 4 or 16 bytes.
 pub fn read_address(octets: &[u8]) -> Option<IpAddr> {
-    let four = <[u8; 4]>::try_from(octets).map(IpAddr::from);
-    let either = four.or_else(|_| <[u8; 16]>::try_from(octets).map(IpAddr::from));
-    either.ok()
+    let ipv4 = <[u8; 4]>::try_from(octets).map(IpAddr::from);
+    let address = ipv4.or_else(|_| <[u8; 16]>::try_from(octets).map(IpAddr::from));
+    address.ok()
 }
 
 /// An address range in CIDR notation, e.g. `10.42.1.0/24`. Invariant: all host bits of its first address are zero.
@@ -168,14 +168,14 @@ impl Range {
     }
 
     /// The address at this offset in the range, counted from 0. Bits of the offset that do not fit are ignored.
-    pub fn at(self, number: u128) -> IpAddr {
-        let number = number & self.last_number();
-        self.family().address(bits(self.first) | number)
+    pub fn at(self, offset: u128) -> IpAddr {
+        let offset = offset & self.last_offset();
+        self.family().address(bits(self.first) | offset)
     }
 
     /// Whether an address is in it.
     pub fn contains(self, address: IpAddr) -> bool {
-        self.family().has(address) && bits(address) & !self.last_number() == bits(self.first)
+        self.family().has(address) && bits(address) & !self.last_offset() == bits(self.first)
     }
 
     /// Whether both have an address in common.
@@ -185,11 +185,11 @@ impl Range {
 
     /// The network mask.
     pub(crate) fn mask(self) -> IpAddr {
-        self.family().address(!self.last_number())
+        self.family().address(!self.last_offset())
     }
 
     /// The offset of the highest address.
-    fn last_number(self) -> u128 {
+    fn last_offset(self) -> u128 {
         !u128::MAX.checked_shl(self.host_bits().into()).unwrap_or(0)
     }
 }
@@ -247,17 +247,17 @@ impl Ranges {
 
     /// All addresses of the pod with this address, in the order of the ranges.
     pub fn addresses(self, pod: IpAddr) -> impl Iterator<Item = IpAddr> {
-        let number = bits(pod) & self.for_pods().last_number();
-        self.all().map(move |range| range.at(number))
+        let offset = bits(pod) & self.for_pods().last_offset();
+        self.all().map(move |range| range.at(offset))
     }
 
     /// The part of the first range whose offsets exist in all ranges.
     pub(crate) fn for_pods(self) -> Range {
-        let usable = |range: Range| match range.family() {
+        let usable_bits = |range: Range| match range.family() {
             IpFamily::V4 => range.host_bits(),
             IpFamily::V6 => range.host_bits().min(IPV6_POD_BITS),
         };
-        let host_bits = self.all().map(usable).fold(u8::MAX, u8::min);
+        let host_bits = self.all().map(usable_bits).fold(u8::MAX, u8::min);
         Range {
             first: self.first.first,
             prefix: self.first.prefix + (self.first.host_bits() - host_bits),
@@ -307,14 +307,14 @@ pub const fn node_prefixes(family: IpFamily) -> (u8, u8) {
 impl FreeAddresses {
     /// All addresses of a range except `used`. Allocation continues after the highest used one, probably the newest.
     pub fn new(range: Range, used: &[IpAddr]) -> Self {
-        let mut free: VecDeque<_> = (GATEWAY + 1..range.last_number())
-            .map(|number| range.at(number))
+        let mut free: VecDeque<_> = (GATEWAY_OFFSET + 1..range.last_offset())
+            .map(|offset| range.at(offset))
             .filter(|address| !used.contains(address))
             .collect();
-        let given = used.iter().max().map_or(0, |highest| {
+        let rotation = used.iter().max().map_or(0, |highest| {
             free.partition_point(|address| address < highest)
         });
-        free.rotate_left(given);
+        free.rotate_left(rotation);
         Self(free)
     }
 
@@ -324,24 +324,24 @@ impl FreeAddresses {
     }
 
     /// Allocates a specific address. Returns false if it is in use or not available to pods.
-    pub fn take_this(&mut self, address: IpAddr) -> bool {
-        let place = self.0.iter().position(|free| *free == address);
-        place.and_then(|place| self.0.remove(place)).is_some()
+    pub fn take_specific(&mut self, address: IpAddr) -> bool {
+        let index = self.0.iter().position(|free| *free == address);
+        index.and_then(|index| self.0.remove(index)).is_some()
     }
 
     /// Frees an address.
-    pub fn give_back(&mut self, address: IpAddr) {
+    pub fn release(&mut self, address: IpAddr) {
         debug_assert!(!self.0.contains(&address), "{address} was not in use");
         self.0.push_back(address);
     }
 }
 
 /// The offset of the node's own address in its pods' range.
-const GATEWAY: u128 = 1;
+const GATEWAY_OFFSET: u128 = 1;
 
 /// The node's own address in its pods' range: their gateway, and their DNS server's address.
 pub fn gateway(range: Range) -> IpAddr {
-    range.at(GATEWAY)
+    range.at(GATEWAY_OFFSET)
 }
 
 #[cfg(test)]
@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_has_the_same_number_in_each_range() {
+    fn a_pod_has_the_same_offset_in_each_range() {
         let text = "fd00:1::/64,10.42.1.0/24";
         let ranges: Ranges = text.parse().unwrap();
         assert_eq!(ranges.to_string(), text);
@@ -392,25 +392,25 @@ mod tests {
         for address in both {
             assert!(ranges.addresses(address).eq(both));
         }
-        for wrong in [
+        for invalid in [
             "",
             "10.0.0.0/8,",
             "10.0.0.0/8,11.0.0.0/8",
             "::/0,0.0.0.0/0,::/0",
         ] {
-            assert!(wrong.parse::<Ranges>().is_err(), "{wrong:?}");
+            assert!(invalid.parse::<Ranges>().is_err(), "{invalid:?}");
         }
     }
 
     #[test]
     fn the_least_recently_used_address_is_allocated() {
         let mut free = FreeAddresses::new(range("10.0.0.0/29"), &[]);
-        let given: Vec<_> = std::iter::from_fn(|| free.take())
+        let allocated: Vec<_> = std::iter::from_fn(|| free.take())
             .map(|address| octets(address)[3])
             .collect();
-        assert_eq!(given, [2, 3, 4, 5, 6]);
+        assert_eq!(allocated, [2, 3, 4, 5, 6]);
         for octet in [4, 2] {
-            free.give_back(IpAddr::from([10, 0, 0, octet]));
+            free.release(IpAddr::from([10, 0, 0, octet]));
         }
         assert_eq!(free.take(), Some(IpAddr::from([10, 0, 0, 4])));
     }
@@ -419,21 +419,21 @@ mod tests {
     fn after_a_restart_allocation_continues_after_the_used_addresses() {
         let used = [IpAddr::from([10, 0, 0, 3]), IpAddr::from([10, 0, 0, 4])];
         let mut free = FreeAddresses::new(range("10.0.0.0/29"), &used);
-        let given: Vec<_> = std::iter::from_fn(|| free.take())
+        let allocated: Vec<_> = std::iter::from_fn(|| free.take())
             .map(|address| octets(address)[3])
             .collect();
-        assert_eq!(given, [5, 6, 2]);
+        assert_eq!(allocated, [5, 6, 2]);
     }
 
     #[test]
     fn a_specific_address_is_allocated_only_once() {
         let mut free = FreeAddresses::new(range("10.0.0.0/29"), &[]);
-        assert!(free.take_this(IpAddr::from([10, 0, 0, 4])));
-        assert!(!free.take_this(IpAddr::from([10, 0, 0, 4])));
-        for nobodys in [0, 1, 7, 8] {
+        assert!(free.take_specific(IpAddr::from([10, 0, 0, 4])));
+        assert!(!free.take_specific(IpAddr::from([10, 0, 0, 4])));
+        for reserved in [0, 1, 7, 8] {
             assert!(
-                !free.take_this(IpAddr::from([10, 0, 0, nobodys])),
-                "{nobodys}"
+                !free.take_specific(IpAddr::from([10, 0, 0, reserved])),
+                "{reserved}"
             );
         }
     }

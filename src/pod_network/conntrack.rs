@@ -9,7 +9,7 @@ use rustix::io::Errno;
 
 use crate::address::{IpFamily, read_address};
 use crate::netlink::{
-    Attributes, Family, Found, Message, Refusal, Socket, body_and_attributes, flags,
+    Attributes, Family, ReceivedAttributes, Message, NetlinkError, Socket, body_and_attributes, flags,
 };
 
 const SUBSYSTEM: u16 = 1;
@@ -31,9 +31,9 @@ pub struct Conntrack(Socket);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Flow {
     /// The destination address and port of the first packet, before translation.
-    pub asked: (IpAddr, u16),
+    pub original_destination: (IpAddr, u16),
     /// The destination after translation.
-    pub answering: (IpAddr, u16),
+    pub translated_destination: (IpAddr, u16),
     /// The attributes that identify the flow to the kernel.
     key: Attributes,
 }
@@ -45,11 +45,11 @@ impl Conntrack {
     }
 
     /// Deletes the UDP flows whose translated destination is `address`. Flows that this address has started stay.
-    pub fn forget_udp_to(&mut self, address: IpAddr) -> Result<(), Refusal> {
+    pub fn delete_udp_flows_to(&mut self, address: IpAddr) -> Result<(), NetlinkError> {
         let flows = self.udp_flows(IpFamily::of(address))?;
         // The kernel could filter by address, but many versions invert the comparison of IPv6 addresses.
-        let answered = flows.iter().filter(|flow| flow.answering.0 == address);
-        self.delete(answered.filter(|flow| flow.asked != flow.answering))
+        let to_address = flows.iter().filter(|flow| flow.translated_destination.0 == address);
+        self.delete(to_address.filter(|flow| flow.original_destination != flow.translated_destination))
     }
 
     /// All UDP flows of a family.
@@ -57,25 +57,25 @@ impl Conntrack {
         const BY_PROTOCOL: u32 = 1 << 3;
         let tuple = Attributes::new().nested(2, &Attributes::new().bytes(1, &[UDP]));
         let filter = Attributes::new().number(1, 0).number(2, BY_PROTOCOL);
-        let wanted = Attributes::new()
+        let attributes = Attributes::new()
             .nested(REPLY, &tuple)
             .nested(FILTER, &filter);
-        let answers = self.0.ask(&message(family, GET, flags::DUMP, &wanted))?;
-        Ok(answers
+        let responses = self.0.query(&message(family, GET, flags::DUMP, &attributes))?;
+        Ok(responses
             .iter()
-            .filter_map(|answer| read_flow(family, body_and_attributes(answer, 4).1))
+            .filter_map(|response| read_flow(family, body_and_attributes(response, 4).1))
             .collect())
     }
 
     /// Deletes flows. Flows that have already ended are ignored.
-    pub fn delete<'a>(&mut self, flows: impl IntoIterator<Item = &'a Flow>) -> Result<(), Refusal> {
+    pub fn delete<'a>(&mut self, flows: impl IntoIterator<Item = &'a Flow>) -> Result<(), NetlinkError> {
         for flow in flows {
-            let family = IpFamily::of(flow.asked.0);
+            let family = IpFamily::of(flow.original_destination.0);
             match self
                 .0
                 .perform(&[message(family, DELETE, flags::ACK, &flow.key)])
             {
-                Err(refusal) if refusal.errno != Errno::NOENT => return Err(refusal),
+                Err(error) if error.errno != Errno::NOENT => return Err(error),
                 _ => {}
             }
         }
@@ -92,24 +92,24 @@ fn message(family: IpFamily, kind: u16, flags: u16, attributes: &Attributes) -> 
     )
 }
 
-fn read_flow(family: IpFamily, found: Found) -> Option<Flow> {
+fn read_flow(family: IpFamily, attributes: ReceivedAttributes) -> Option<Flow> {
     const SENDER: u16 = 1;
     const RECEIVER: u16 = 2;
     // The attributes for IPv6 addresses follow the two for IPv4.
-    let skipped = if family == IpFamily::V6 { 2 } else { 0 };
-    let end = |tuple: u16, end: u16| {
-        let tuple = found.inner(tuple);
-        let address = read_address(tuple.inner(1).get(skipped + end)?)?;
-        let port = <[u8; 2]>::try_from(tuple.inner(2).get(end + 1)?).ok()?;
+    let kind_offset = if family == IpFamily::V6 { 2 } else { 0 };
+    let endpoint = |tuple: u16, endpoint: u16| {
+        let tuple = attributes.inner(tuple);
+        let address = read_address(tuple.inner(1).get(kind_offset + endpoint)?)?;
+        let port = <[u8; 2]>::try_from(tuple.inner(2).get(endpoint + 1)?).ok()?;
         Some((address, u16::from_be_bytes(port)))
     };
     // Include the id, so that a new flow between the same endpoints is not deleted by mistake.
     let key = Attributes::new()
-        .nested_bytes(ORIGINAL, found.get(ORIGINAL)?)
-        .bytes(ID, found.get(ID)?);
+        .nested_bytes(ORIGINAL, attributes.get(ORIGINAL)?)
+        .bytes(ID, attributes.get(ID)?);
     Some(Flow {
-        asked: end(ORIGINAL, RECEIVER)?,
-        answering: end(REPLY, SENDER)?,
+        original_destination: endpoint(ORIGINAL, RECEIVER)?,
+        translated_destination: endpoint(REPLY, SENDER)?,
         key,
     })
 }

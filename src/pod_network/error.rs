@@ -8,7 +8,7 @@ use rustix::io::Errno;
 
 use crate::address::{Range, node_prefixes};
 use crate::host_port::Binding;
-use crate::netlink::Refusal;
+use crate::netlink::NetlinkError;
 
 /// The maximum length of a node's name. A device's alias, `kagero NODE POD`, is limited to 255 bytes.
 pub const NODE_NAME_BYTES_MAX: usize = 160;
@@ -145,7 +145,7 @@ pub trait Step<T> {
     fn step(self, step: &'static str) -> Result<T, KernelError>;
 }
 
-impl<T, E: Into<Refusal>> Step<T> for Result<T, E> {
+impl<T, E: Into<NetlinkError>> Step<T> for Result<T, E> {
     fn step(self, step: &'static str) -> Result<T, KernelError> {
         self.map_err(|error| KernelError {
             step,

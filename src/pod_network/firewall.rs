@@ -42,7 +42,7 @@ use rustix::io::Errno;
 use crate::address::{IpFamily, Range, Ranges, gateway, octets, read_address};
 use crate::device_names::{DEVICE_PREFIX, POD_DEVICE_PREFIX, VXLAN_DEVICE, WIREGUARD_DEVICE};
 use crate::host_port::{Binding, Protocol};
-use crate::netlink::Refusal;
+use crate::netlink::NetlinkError;
 use crate::netlink::expression::{
     Expression, Meta, Part, Register, Verdict, both_addresses, compare_range, destination_is_local,
     differs, dnat, equal, is_new, lookup, lookup_absent, map, masquerade, meta, payload, port_key,
@@ -52,10 +52,10 @@ use crate::netlink::nftables::{Element, Field, Hook, Nftables, Point, Transactio
 
 const PORTS: &str = "ports";
 const ADDRESS_PORTS: &str = "address_ports";
-const ITSELF: &str = "itself";
-const CLOUD: &str = "cloud";
+const HAIRPIN_SET: &str = "itself";
+const METADATA_SET: &str = "cloud";
 /// The table that contains iptables' chain `FORWARD`.
-const IPTABLES: &str = "filter";
+const IPTABLES_TABLE: &str = "filter";
 const FORWARD: &str = "FORWARD";
 const COMMENT: &str = "kagero pods";
 const DNS_PORT: u16 = 53;
@@ -73,7 +73,7 @@ pub struct Forwarding {
 
 impl Forwarding {
     /// The host's port with its family: only one program or pod can have it.
-    pub fn place(&self) -> (Binding, IpFamily) {
+    pub fn host_key(&self) -> (Binding, IpFamily) {
         (self.binding, IpFamily::of(self.address))
     }
 }
@@ -107,57 +107,57 @@ impl Firewall {
     }
 
     /// The pods to which an earlier process gave access to the cloud's metadata service.
-    pub fn cloud(&mut self) -> Result<Vec<IpAddr>, Errno> {
+    pub fn metadata_clients(&mut self) -> Result<Vec<IpAddr>, Errno> {
         let family = self.ranges.first().family();
-        let all = self.nftables.elements(family, &self.table, CLOUD)?;
+        let all = self.nftables.elements(family, &self.table, METADATA_SET)?;
         Ok(all
             .iter()
             .filter_map(|(key, _)| read_address(key))
             .collect())
     }
 
-    /// Replaces the tables atomically. `cloud` lists the pods that may access the cloud's metadata service.
+    /// Replaces the tables atomically. `metadata_clients` lists the pods that may access the cloud's metadata service.
     pub fn load(
         &mut self,
-        (pods, cloud): (&[IpAddr], &[IpAddr]),
+        (pods, metadata_clients): (&[IpAddr], &[IpAddr]),
         forwardings: &[Forwarding],
-    ) -> Result<(), Refusal> {
-        let (pods, cloud) = (self.addresses(pods), self.addresses(cloud));
+    ) -> Result<(), NetlinkError> {
+        let (pods, metadata_clients) = (self.addresses(pods), self.addresses(metadata_clients));
         self.change(|table, range| {
-            add_forwardings(fixed_part(table, range), forwardings)
-                .add_elements(ITSELF, &elements(range.family(), &pods, itself))
-                .add_elements(CLOUD, &elements(range.family(), &cloud, alone))
+            add_forwardings(base_table(table, range), forwardings)
+                .add_elements(HAIRPIN_SET, &elements(range.family(), &pods, hairpin_element))
+                .add_elements(METADATA_SET, &elements(range.family(), &metadata_clients, address_element))
         })
     }
 
     /// Deletes the tables.
-    pub fn remove(&mut self) -> Result<(), Refusal> {
+    pub fn remove(&mut self) -> Result<(), NetlinkError> {
         self.change(|table, _| table.delete_table())
     }
 
     /// Removes a table that all nodes of the machine share.
-    pub fn remove_table(&mut self, family: IpFamily, table: &str) -> Result<(), Refusal> {
+    pub fn remove_table(&mut self, family: IpFamily, table: &str) -> Result<(), NetlinkError> {
         self.nftables
             .commit(Transaction::new(family, table).delete_table())
     }
 
     /// Lets a pod reach itself through its host ports.
-    pub fn add_pod(&mut self, pod: IpAddr) -> Result<(), Refusal> {
+    pub fn add_pod(&mut self, pod: IpAddr) -> Result<(), NetlinkError> {
         let pod = self.addresses(&[pod]);
         self.change(|table, range| {
-            table.add_elements(ITSELF, &elements(range.family(), &pod, itself))
+            table.add_elements(HAIRPIN_SET, &elements(range.family(), &pod, hairpin_element))
         })
     }
 
     /// Allows or denies a pod access to the cloud's metadata service.
-    pub fn set_cloud(&mut self, pod: IpAddr, may: bool) -> Result<(), Refusal> {
+    pub fn set_metadata_access(&mut self, pod: IpAddr, is_allowed: bool) -> Result<(), NetlinkError> {
         let pod = self.addresses(&[pod]);
         self.change(|table, range| {
-            let pod = elements(range.family(), &pod, alone);
-            if may {
-                table.add_elements(CLOUD, &pod)
+            let pod = elements(range.family(), &pod, address_element);
+            if is_allowed {
+                table.add_elements(METADATA_SET, &pod)
             } else {
-                table.delete_elements(CLOUD, &pod)
+                table.delete_elements(METADATA_SET, &pod)
             }
         })
     }
@@ -167,16 +167,16 @@ impl Firewall {
         &mut self,
         pods: &[IpAddr],
         forwardings: &[Forwarding],
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), NetlinkError> {
         let pods = self.addresses(pods);
         self.change(|table, range| {
             delete_forwardings(table, forwardings)
-                .delete_elements(ITSELF, &elements(range.family(), &pods, itself))
+                .delete_elements(HAIRPIN_SET, &elements(range.family(), &pods, hairpin_element))
         })
     }
 
     /// Removes and adds host ports in one transaction.
-    pub fn forward(&mut self, removed: &[Forwarding], added: &[Forwarding]) -> Result<(), Refusal> {
+    pub fn update_forwardings(&mut self, removed: &[Forwarding], added: &[Forwarding]) -> Result<(), NetlinkError> {
         self.change(|table, _| add_forwardings(delete_forwardings(table, removed), added))
     }
 
@@ -191,9 +191,9 @@ impl Firewall {
     fn change(
         &mut self,
         changes: impl Fn(Transaction, Range) -> Transaction,
-    ) -> Result<(), Refusal> {
-        let of = |range: Range| changes(Transaction::new(range.family(), &self.table), range);
-        self.nftables.commit_all(self.ranges.all().map(of))
+    ) -> Result<(), NetlinkError> {
+        let transaction_for = |range: Range| changes(Transaction::new(range.family(), &self.table), range);
+        self.nftables.commit_all(self.ranges.all().map(transaction_for))
     }
 
     /// The nftables generation, which changes whenever any process changes any rule.
@@ -213,7 +213,7 @@ impl Firewall {
 
     /// Lets packets from and to our devices pass the chain `FORWARD` of iptables and ip6tables, if there is one. Returns true if
     /// a rule was added.
-    pub fn accept_forwarded(&mut self) -> Result<bool, Refusal> {
+    pub fn add_accept_rules(&mut self) -> Result<bool, NetlinkError> {
         let accept = |device| {
             [
                 meta(device, R0),
@@ -223,10 +223,10 @@ impl Firewall {
         };
         let mut was_missing = false;
         for family in self.ranges.families() {
-            let Some(there) = self.accepting(family)?.filter(|there| there.len() < 2) else {
+            let Some(handles) = self.accept_rule_handles(family)?.filter(|handles| handles.len() < 2) else {
                 continue;
             };
-            let changes = delete_accepting(family, &there)
+            let changes = delete_accept_rules(family, &handles)
                 .insert_rule(FORWARD, &accept(Meta::InputDevice), COMMENT)
                 .insert_rule(FORWARD, &accept(Meta::OutputDevice), COMMENT);
             self.nftables.commit(changes)?;
@@ -236,7 +236,7 @@ impl Firewall {
     }
 
     /// Whether other nodes have tables on this machine.
-    pub fn other_nodes(&mut self) -> Result<bool, Errno> {
+    pub fn has_other_nodes(&mut self) -> Result<bool, Errno> {
         let mut tables = self.nftables.tables(IpFamily::V4)?;
         tables.extend(self.nftables.tables(IpFamily::V6)?);
         Ok(tables
@@ -244,28 +244,28 @@ impl Firewall {
             .any(|table| table.starts_with("kagero-") && *table != self.table))
     }
 
-    /// Removes the rules that [`accept_forwarded`](Self::accept_forwarded) added.
-    pub fn forget_forwarded(&mut self, family: IpFamily) -> Result<(), Refusal> {
-        let there = self.accepting(family)?.unwrap_or_default();
-        self.nftables.commit(delete_accepting(family, &there))
+    /// Removes the rules that [`add_accept_rules`](Self::add_accept_rules) added.
+    pub fn remove_accept_rules(&mut self, family: IpFamily) -> Result<(), NetlinkError> {
+        let handles = self.accept_rule_handles(family)?.unwrap_or_default();
+        self.nftables.commit(delete_accept_rules(family, &handles))
     }
 
     /// The handles of our rules in the chain `FORWARD`; `None` if there is no such chain.
-    fn accepting(&mut self, family: IpFamily) -> Result<Option<Vec<u64>>, Errno> {
-        if !self.nftables.has_chain(family, IPTABLES, FORWARD)? {
+    fn accept_rule_handles(&mut self, family: IpFamily) -> Result<Option<Vec<u64>>, Errno> {
+        if !self.nftables.has_chain(family, IPTABLES_TABLE, FORWARD)? {
             return Ok(None);
         }
         self.nftables
-            .rules_with_comment(family, IPTABLES, FORWARD, COMMENT)
+            .rules_with_comment(family, IPTABLES_TABLE, FORWARD, COMMENT)
             .map(Some)
     }
 }
 
-fn delete_accepting(family: IpFamily, rules: &[u64]) -> Transaction {
-    let none = Transaction::new(family, IPTABLES);
+fn delete_accept_rules(family: IpFamily, rules: &[u64]) -> Transaction {
+    let empty = Transaction::new(family, IPTABLES_TABLE);
     rules
         .iter()
-        .fold(none, |all, rule| all.delete_rule(FORWARD, *rule))
+        .fold(empty, |transaction, rule| transaction.delete_rule(FORWARD, *rule))
 }
 
 const R0: Register = Register(0);
@@ -273,7 +273,7 @@ const R0: Register = Register(0);
 /// The chain that is written last.
 const LAST_CHAIN: &str = "input";
 
-fn fixed_part(table: Transaction, range: Range) -> Transaction {
+fn base_table(table: Transaction, range: Range) -> Transaction {
     use Field::{Address, Port, Protocol};
     let family = range.family();
     let pod_port = Values::Fields(&[Address, Port]);
@@ -297,8 +297,8 @@ fn fixed_part(table: Transaction, range: Range) -> Transaction {
         .recreate_table()
         .add_set(PORTS, &[Protocol, Port], pod_port)
         .add_set(ADDRESS_PORTS, &[Address, Protocol, Port], pod_port)
-        .add_set(ITSELF, &[Address, Address], Values::None)
-        .add_set(CLOUD, &[Address], Values::None)
+        .add_set(HAIRPIN_SET, &[Address, Address], Values::None)
+        .add_set(METADATA_SET, &[Address], Values::None)
         .add_chain("host_ports", None)
         .add_rule("host_ports", &translate(ADDRESS_PORTS, Some(family)))
         .add_rule("host_ports", &translate(PORTS, None))
@@ -307,7 +307,7 @@ fn fixed_part(table: Transaction, range: Range) -> Transaction {
         .add_chain("output", hook("nat", Point::Output, -100))
         .add_rule("output", &to_host_ports)
         .add_chain("postrouting", hook("nat", Point::PostRouting, 100));
-    let table = masqueraded(range)
+    let table = masquerade_rules(range)
         .iter()
         .fold(table, |table, rule| table.add_rule("postrouting", rule))
         .add_chain("forward", hook("filter", Point::Forward, 0));
@@ -335,22 +335,22 @@ fn fixed_part(table: Transaction, range: Range) -> Transaction {
 
 /// The masquerade rules: for packets from a pod to itself, from the host's 127.0.0.1 to pods, and from pods to the
 /// outside.
-fn masqueraded(range: Range) -> Vec<Vec<Expression>> {
+fn masquerade_rules(range: Range) -> Vec<Vec<Expression>> {
     let family = range.family();
     let to_itself = [
         &both_addresses(family, R0)[..],
-        &[lookup(ITSELF, R0), masquerade()],
+        &[lookup(HAIRPIN_SET, R0), masquerade()],
     ]
     .concat();
     let from = |range, to_pods: fn(Register, &[u8]) -> Expression| {
-        let leaves = [
+        let output_match = [
             meta(Meta::OutputDevice, R0),
             to_pods(R0, DEVICE_PREFIX.as_bytes()),
             masquerade(),
         ];
         [
             compare_range(Part::Source(family), equal, range, R0),
-            leaves,
+            output_match,
         ]
         .concat()
     };
@@ -369,7 +369,7 @@ fn masqueraded(range: Range) -> Vec<Vec<Expression>> {
 /// IPv6: a host port cannot be forwarded from `::1`. The socket that reserves the port would accept and never answer.
 fn guard_loopback(family: IpFamily) -> Vec<Expression> {
     let to_loopback = compare_range(Part::Destination(family), equal, family.loopback(), R0);
-    let (which, end) = match family {
+    let (selector, action) = match family {
         IpFamily::V4 => (
             vec![
                 meta(Meta::InputDevice, R0),
@@ -382,18 +382,18 @@ fn guard_loopback(family: IpFamily) -> Vec<Expression> {
             reject(family),
         ),
     };
-    [&which[..], &to_loopback, &is_new(R0), &[end]].concat()
+    [&selector[..], &to_loopback, &is_new(R0), &[action]].concat()
 }
 
 /// `route_localnet` also lets in packets that claim to come from 127.0.0.1, which programs on the host may trust.
 fn drop_from_loopback() -> Vec<Expression> {
     let family = IpFamily::V4;
-    let ours = [
+    let from_our_device = [
         meta(Meta::InputDevice, R0),
         equal(R0, DEVICE_PREFIX.as_bytes()),
     ];
-    let claims = compare_range(Part::Source(family), equal, family.loopback(), R0);
-    [&ours[..], &claims, &[verdict(&Verdict::Drop)]].concat()
+    let from_loopback = compare_range(Part::Source(family), equal, family.loopback(), R0);
+    [&from_our_device[..], &from_loopback, &[verdict(&Verdict::Drop)]].concat()
 }
 
 /// A pod may send only from the address whose route leads to its device. A link-local address has no such route.
@@ -423,7 +423,7 @@ const METADATA_SERVICES: [IpAddr; 4] = [
 /// blocked, because Azure's also listens on port 32526. Replies pass, because Azure's load balancer probes come from there.
 fn drop_to_metadata(service: IpAddr) -> Vec<Expression> {
     let family = IpFamily::of(service);
-    let asked = [
+    let to_service = [
         meta(Meta::InputDevice, R0),
         equal(R0, DEVICE_PREFIX.as_bytes()),
         payload(Part::Destination(family), R0),
@@ -431,16 +431,16 @@ fn drop_to_metadata(service: IpAddr) -> Vec<Expression> {
         payload(Part::DestinationPort, R0),
         differs(R0, &DNS_PORT.to_be_bytes()),
         payload(Part::Source(family), R0),
-        lookup_absent(CLOUD, R0),
+        lookup_absent(METADATA_SET, R0),
     ];
-    [&asked[..], &is_new(R0), &[verdict(&Verdict::Drop)]].concat()
+    [&to_service[..], &is_new(R0), &[verdict(&Verdict::Drop)]].concat()
 }
 
 /// Drops new connections to the pods' gateway from other devices. Linux accepts packets for that address on every device,
 /// so other machines on the same network could otherwise use the pods' DNS server.
 fn drop_from_outside(gateway: IpAddr) -> Vec<Expression> {
     const LOOPBACK_DEVICE: &[u8; 16] = b"lo\0\0\0\0\0\0\0\0\0\0\0\0\0\0"; // a device's name has 16 bytes
-    let others = [
+    let from_other_device = [
         payload(Part::Destination(IpFamily::of(gateway)), R0),
         equal(R0, &octets(gateway)),
         meta(Meta::InputDevice, R0),
@@ -448,7 +448,7 @@ fn drop_from_outside(gateway: IpAddr) -> Vec<Expression> {
         meta(Meta::InputDevice, R0),
         differs(R0, LOOPBACK_DEVICE),
     ];
-    [&others[..], &is_new(R0), &[verdict(&Verdict::Drop)]].concat()
+    [&from_other_device[..], &is_new(R0), &[verdict(&Verdict::Drop)]].concat()
 }
 
 /// Drops DNS queries that arrive through a tunnel. Pods always use the DNS server of their own machine, so such a query
@@ -471,19 +471,19 @@ pub fn elements<'a>(
     addresses: impl IntoIterator<Item = &'a IpAddr>,
     element: fn(IpAddr) -> Element,
 ) -> Vec<Element> {
-    let own = addresses
+    let of_family = addresses
         .into_iter()
         .filter(|address| family.has(**address));
-    own.copied().map(element).collect()
+    of_family.copied().map(element).collect()
 }
 
 /// An address as an element of a set.
-pub fn alone(address: IpAddr) -> Element {
+pub fn address_element(address: IpAddr) -> Element {
     (octets(address), Value::None)
 }
 
 /// An element with a pod's address as both source and destination.
-pub fn itself(pod: IpAddr) -> Element {
+pub fn hairpin_element(pod: IpAddr) -> Element {
     (octets(pod).repeat(2), Value::None)
 }
 
@@ -528,30 +528,30 @@ fn read_forwarding((key, value): &Element) -> Option<Forwarding> {
 }
 
 /// Splits host ports into the elements for a family's two maps.
-fn split(family: IpFamily, forwardings: &[Forwarding]) -> [(&'static str, Vec<Element>); 2] {
-    let of = |named: bool| {
-        let chosen = forwardings
+fn elements_by_map(family: IpFamily, forwardings: &[Forwarding]) -> [(&'static str, Vec<Element>); 2] {
+    let elements_with = |has_address: bool| {
+        let matching = forwardings
             .iter()
-            .filter(|one| family.has(one.address) && one.binding.address.is_some() == named);
-        chosen
-            .map(|one| (binding_key(one.binding), destination(one.address, one.port)))
+            .filter(|forwarding| family.has(forwarding.address) && forwarding.binding.address.is_some() == has_address);
+        matching
+            .map(|forwarding| (binding_key(forwarding.binding), destination(forwarding.address, forwarding.port)))
             .collect()
     };
-    [(PORTS, of(false)), (ADDRESS_PORTS, of(true))]
+    [(PORTS, elements_with(false)), (ADDRESS_PORTS, elements_with(true))]
 }
 
 fn add_forwardings(changes: Transaction, forwardings: &[Forwarding]) -> Transaction {
-    split(changes.family(), forwardings)
+    elements_by_map(changes.family(), forwardings)
         .iter()
-        .fold(changes, |all, (map, elements)| {
-            all.add_elements(map, elements)
+        .fold(changes, |transaction, (map, elements)| {
+            transaction.add_elements(map, elements)
         })
 }
 
 fn delete_forwardings(changes: Transaction, forwardings: &[Forwarding]) -> Transaction {
-    split(changes.family(), forwardings)
+    elements_by_map(changes.family(), forwardings)
         .iter()
-        .fold(changes, |all, (map, elements)| {
-            all.delete_elements(map, elements)
+        .fold(changes, |transaction, (map, elements)| {
+            transaction.delete_elements(map, elements)
         })
 }

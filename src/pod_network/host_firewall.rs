@@ -17,7 +17,7 @@ use std::net::IpAddr;
 use crate::address::{IpFamily, Ranges};
 use crate::device_names::{DEVICE_PREFIX, POD_DEVICE_PREFIX};
 use crate::error::{KernelError, Step};
-use crate::firewall::{alone, elements};
+use crate::firewall::{address_element, elements};
 use crate::kernel;
 use crate::netlink::expression::{
     Expression, Meta, Part, Register, counter, differs, equal, lookup, meta, payload,
@@ -29,8 +29,8 @@ use crate::services::chains::is_from_outside;
 /// All nodes on a machine share this table.
 pub const TABLE: &str = "kagero_counters";
 const NODES: &str = "nodes";
-/// The two places at which packets are counted, with their priorities. Firewalls filter at 0 (iptables) or 10 (firewalld).
-const PLACES: [(&str, i32); 2] = [("before", -5), ("after", 1_000)];
+/// The two positions where packets are counted, with priorities. Firewalls filter at 0 (iptables) or 10 (firewalld).
+const POSITIONS: [(&str, i32); 2] = [("before", -5), ("after", 1_000)];
 /// The minimum number of missing packets that counts as dropping. One packet may just be between the two counters.
 const MISSING_MIN: u64 = 2;
 const DNS_PORT: u16 = 53;
@@ -40,7 +40,7 @@ const R0: Register = Register(0);
 #[derive(Clone, Copy, Debug)]
 enum Traffic {
     /// From pods to the node's DNS server.
-    Names,
+    Dns,
     /// From other nodes to this UDP port.
     Tunnel(u16),
     /// From a node port to a pod of another machine, on a plain route.
@@ -48,18 +48,18 @@ enum Traffic {
 }
 
 impl Traffic {
-    fn chain(self, place: &str) -> String {
+    fn chain(self, position: &str) -> String {
         match self {
-            Self::Names => format!("{place}_names"),
-            Self::Tunnel(port) => format!("{place}_port_{port}"),
-            Self::Forwarded => format!("{place}_forwarded"),
+            Self::Dns => format!("{position}_names"),
+            Self::Tunnel(port) => format!("{position}_port_{port}"),
+            Self::Forwarded => format!("{position}_forwarded"),
         }
     }
 
     /// Where these packets pass, and how they are recognised.
     fn filter(self, family: IpFamily) -> (Point, Vec<Expression>) {
         match self {
-            Self::Names => {
+            Self::Dns => {
                 let device = POD_DEVICE_PREFIX.as_bytes();
                 let from_pod = [meta(Meta::InputDevice, R0), equal(R0, device)];
                 (Point::Input, [&to_udp(DNS_PORT)[..], &from_pod].concat())
@@ -70,8 +70,8 @@ impl Traffic {
             }
             Self::Forwarded => {
                 let device = DEVICE_PREFIX.as_bytes();
-                let plain = [meta(Meta::OutputDevice, R0), differs(R0, device)];
-                (Point::Forward, [&is_from_outside()[..], &plain].concat())
+                let on_plain_route = [meta(Meta::OutputDevice, R0), differs(R0, device)];
+                (Point::Forward, [&is_from_outside()[..], &on_plain_route].concat())
             }
         }
     }
@@ -84,7 +84,7 @@ impl Traffic {
             )
         };
         match self {
-            Self::Names => {
+            Self::Dns => {
                 let pods = pods.first();
                 let trusted = format!("--zone=trusted --add-source={pods}");
                 let remedy = remedy(format!("from {pods}"), trusted);
@@ -105,11 +105,11 @@ impl Traffic {
 
 /// The counters for one kind of traffic in one family.
 #[derive(Debug)]
-struct Watched {
+struct TrafficCounters {
     family: IpFamily,
     traffic: Traffic,
     /// The values of both counters when a packet last passed.
-    passed: [u64; 2],
+    last_passed: [u64; 2],
     is_dropped: bool,
 }
 
@@ -119,7 +119,7 @@ pub struct HostFirewall {
     nftables: Nftables,
     pods: Ranges,
     nodes: BTreeSet<IpAddr>,
-    watched: Vec<Watched>,
+    counters: Vec<TrafficCounters>,
 }
 
 impl HostFirewall {
@@ -128,10 +128,10 @@ impl HostFirewall {
     pub fn open(pods: Ranges, tunnels: [u16; 2]) -> Result<Self, KernelError> {
         let [overlay, wireguard] = tunnels.map(Traffic::Tunnel);
         let of_family = |family| {
-            [Traffic::Names, overlay, wireguard, Traffic::Forwarded].map(|traffic| Watched {
+            [Traffic::Dns, overlay, wireguard, Traffic::Forwarded].map(|traffic| TrafficCounters {
                 family,
                 traffic,
-                passed: [0; 2],
+                last_passed: [0; 2],
                 is_dropped: false,
             })
         };
@@ -139,7 +139,7 @@ impl HostFirewall {
             nftables: Nftables::open().step("open nftables")?,
             pods,
             nodes: BTreeSet::new(),
-            watched: kernel::families().into_iter().flat_map(of_family).collect(),
+            counters: kernel::families().into_iter().flat_map(of_family).collect(),
         };
         firewall.load()?;
         Ok(firewall)
@@ -148,33 +148,33 @@ impl HostFirewall {
     /// Returns a message that names the dropped traffic and the fix. A problem is reported from when packets go missing
     /// until one passes again. `nodes` are the other machines. Call it every two seconds.
     pub fn problem(&mut self, nodes: &BTreeSet<IpAddr>) -> Result<Option<String>, KernelError> {
-        let is_loaded = self.count()?;
+        let is_loaded = self.read_counters()?;
         if !is_loaded || self.nodes != *nodes {
             self.nodes.clone_from(nodes);
             self.load()?;
         }
-        let dropped = self.watched.iter().filter(|one| one.is_dropped);
-        let problems: BTreeSet<_> = dropped.map(|one| one.traffic.problem(self.pods)).collect();
+        let dropped = self.counters.iter().filter(|entry| entry.is_dropped);
+        let problems: BTreeSet<_> = dropped.map(|entry| entry.traffic.problem(self.pods)).collect();
         Ok((!problems.is_empty()).then(|| Vec::from_iter(problems).join("; ")))
     }
 
     /// Reads the counters. False if another program has removed them.
-    fn count(&mut self) -> Result<bool, KernelError> {
-        for one in &mut self.watched {
+    fn read_counters(&mut self) -> Result<bool, KernelError> {
+        for entry in &mut self.counters {
             // Each packet that has passed must be in the second reading of `before`, or it would later seem to be missing.
-            let [before, after] = PLACES.map(|(place, _)| one.traffic.chain(place));
+            let [before, after] = POSITIONS.map(|(position, _)| entry.traffic.chain(position));
             let mut counts = Vec::new();
             for chain in [&before, &after, &before] {
-                let counted = self.nftables.counted_packets(one.family, TABLE, chain);
+                let counted = self.nftables.counted_packets(entry.family, TABLE, chain);
                 counts.extend(counted.step("read nftables")?);
             }
             let [before, after, before_again] = counts[..] else {
                 return Ok(false);
             };
-            if after != one.passed[1] {
-                (one.passed, one.is_dropped) = ([before_again, after], false);
-            } else if before >= one.passed[0] + MISSING_MIN {
-                one.is_dropped = true;
+            if after != entry.last_passed[1] {
+                (entry.last_passed, entry.is_dropped) = ([before_again, after], false);
+            } else if before >= entry.last_passed[0] + MISSING_MIN {
+                entry.is_dropped = true;
             }
         }
         Ok(true)
@@ -186,17 +186,17 @@ impl HostFirewall {
             let mut table = Transaction::new(family, TABLE)
                 .recreate_table()
                 .add_set(NODES, &[Field::Address], Values::None)
-                .add_elements(NODES, &elements(family, &self.nodes, alone));
-            for one in self.watched.iter().filter(|one| one.family == family) {
-                let (point, mut rule) = one.traffic.filter(family);
+                .add_elements(NODES, &elements(family, &self.nodes, address_element));
+            for entry in self.counters.iter().filter(|entry| entry.family == family) {
+                let (point, mut rule) = entry.traffic.filter(family);
                 rule.push(counter());
-                for (place, priority) in PLACES {
+                for (position, priority) in POSITIONS {
                     let hook = Hook {
                         kind: "filter",
                         point,
                         priority,
                     };
-                    let chain = one.traffic.chain(place);
+                    let chain = entry.traffic.chain(position);
                     table = table.add_chain(&chain, Some(hook)).add_rule(&chain, &rule);
                 }
             }
@@ -204,8 +204,8 @@ impl HostFirewall {
         };
         let tables: Vec<_> = kernel::families().into_iter().map(table).collect();
         self.nftables.commit_all(tables).step("write nftables")?;
-        for one in &mut self.watched {
-            one.passed = [0; 2];
+        for entry in &mut self.counters {
+            entry.last_passed = [0; 2];
         }
         Ok(())
     }

@@ -78,19 +78,19 @@ pub struct HostPort {
 
 /// A port that no program of the host can take, as long as this exists.
 #[derive(Debug)]
-pub struct HeldPort(OwnedFd);
+pub struct ReservedPort(OwnedFd);
 
-impl Drop for HeldPort {
+impl Drop for ReservedPort {
     /// Shuts the socket down, because closing it is not enough: a child process that is just starting holds a copy until
-    /// `exec`. This works only for TCP. For UDP, [`hold`] retries instead.
+    /// `exec`. This works only for TCP. For UDP, [`reserve_port`] retries instead.
     fn drop(&mut self) {
         let _ = rustix::net::shutdown(&self.0, Shutdown::Read);
     }
 }
 
-/// The number of attempts to bind a UDP port that seems to be in use, see [`HeldPort`].
+/// The number of attempts to bind a UDP port that seems to be in use, see [`ReservedPort`].
 const UDP_TRIES: usize = 10;
-const BETWEEN_TRIES: Duration = Duration::from_millis(5);
+const UDP_RETRY_DELAY: Duration = Duration::from_millis(5);
 
 /// Reserves a port in the calling thread's namespace, in one family. Otherwise a host program could listen on it and never
 /// receive anything, because nftables forwards the packets to the pod. Returns `None` if the kernel does not support the
@@ -99,25 +99,25 @@ const BETWEEN_TRIES: Duration = Duration::from_millis(5);
     clippy::disallowed_methods,
     reason = "for at most 50 ms, and the kernel has no event for it"
 )]
-pub fn hold(binding: Binding, family: IpFamily) -> Result<Option<HeldPort>, Errno> {
+pub fn reserve_port(binding: Binding, family: IpFamily) -> Result<Option<ReservedPort>, Errno> {
     for _ in 1..UDP_TRIES {
-        match hold_now(binding, family) {
+        match try_reserve_port(binding, family) {
             Err(Errno::ADDRINUSE) if binding.protocol == Protocol::Udp => {
-                std::thread::sleep(BETWEEN_TRIES);
+                std::thread::sleep(UDP_RETRY_DELAY);
             }
             other => return other,
         }
     }
-    hold_now(binding, family)
+    try_reserve_port(binding, family)
 }
 
 /// Whether a program of the calling thread's namespace listens at this port in this family.
 pub fn is_port_taken(binding: Binding, family: IpFamily) -> bool {
     let is_of_family = binding.address.is_none_or(|address| family.has(address));
-    is_of_family && matches!(hold_now(binding, family), Err(Errno::ADDRINUSE))
+    is_of_family && matches!(try_reserve_port(binding, family), Err(Errno::ADDRINUSE))
 }
 
-fn hold_now(binding: Binding, family: IpFamily) -> Result<Option<HeldPort>, Errno> {
+fn try_reserve_port(binding: Binding, family: IpFamily) -> Result<Option<ReservedPort>, Errno> {
     let (kind, protocol) = match binding.protocol {
         Protocol::Tcp => (SocketType::STREAM, ipproto::TCP),
         Protocol::Udp => (SocketType::DGRAM, ipproto::UDP),
@@ -143,5 +143,5 @@ fn hold_now(binding: Binding, family: IpFamily) -> Result<Option<HeldPort>, Errn
     if kind == SocketType::STREAM {
         rustix::net::listen(&socket, 0)?;
     }
-    Ok(Some(HeldPort(socket)))
+    Ok(Some(ReservedPort(socket)))
 }

@@ -10,8 +10,8 @@ use crate::device_names::DEVICE_PREFIX;
 use crate::error::{KernelError, OpenError, Step};
 
 /// Has a folder for each device of the calling thread's namespace, and `all` and `default`.
-const IPV6_DEVICES: &str = "/proc/sys/net/ipv6/conf";
-const CONNECTIONS_MAX: &str = "/proc/sys/net/netfilter/nf_conntrack_max";
+const IPV6_CONF_DIR: &str = "/proc/sys/net/ipv6/conf";
+const CONNTRACK_MAX_FILE: &str = "/proc/sys/net/netfilter/nf_conntrack_max";
 /// The conntrack limit to set. A 512 MB machine defaults to 4,096, which one busy pod can fill. An entry takes about
 /// 300 bytes.
 const CONNECTIONS: u64 = 131_072;
@@ -21,17 +21,17 @@ pub fn prepare(ranges: Ranges) -> Result<(), OpenError> {
     for family in ranges.families() {
         match family {
             IpFamily::V4 => {
-                switch_on("net.ipv4.ip_forward").step("switch on net.ipv4.ip_forward")?;
+                enable_sysctl("net.ipv4.ip_forward").step("switch on net.ipv4.ip_forward")?;
             }
-            IpFamily::V6 => forward_ipv6()?,
+            IpFamily::V6 => enable_ipv6_forwarding()?,
         }
     }
     // The file is missing until the kernel tracks a connection, and read-only in a container. The limit then stays lower.
-    let limit = fs::read_to_string(CONNECTIONS_MAX)
+    let limit = fs::read_to_string(CONNTRACK_MAX_FILE)
         .ok()
         .and_then(|text| text.trim().parse::<u64>().ok());
     if limit.is_some_and(|limit| limit < CONNECTIONS) {
-        match fs::write(CONNECTIONS_MAX, CONNECTIONS.to_string()) {
+        match fs::write(CONNTRACK_MAX_FILE, CONNECTIONS.to_string()) {
             Ok(()) => tracing::info!(CONNECTIONS, "net.netfilter.nf_conntrack_max was raised"),
             Err(error) => {
                 tracing::warn!(%error, "net.netfilter.nf_conntrack_max is low and cannot be raised");
@@ -43,8 +43,8 @@ pub fn prepare(ranges: Ranges) -> Result<(), OpenError> {
 
 /// The families that this kernel has, whether the machine uses them or not.
 pub fn families() -> Vec<IpFamily> {
-    let six = Path::new(IPV6_DEVICES).exists().then_some(IpFamily::V6);
-    std::iter::once(IpFamily::V4).chain(six).collect()
+    let ipv6 = Path::new(IPV6_CONF_DIR).exists().then_some(IpFamily::V6);
+    std::iter::once(IpFamily::V4).chain(ipv6).collect()
 }
 
 /// Restricts a pod's use of IPv6. Call it for the host's end of the pod's veth, before that is brought up.
@@ -53,10 +53,10 @@ pub fn families() -> Vec<IpFamily> {
 /// has no IPv6 address, IPv6 is disabled on the device, because no firewall rule would cover its packets.
 pub fn guard_pod_device(device: &str, has_ipv6: bool) -> Result<(), KernelError> {
     const NO_LINK_LOCAL_ADDRESS: &str = "1";
-    let set = |name, value| fs::write(Path::new(IPV6_DEVICES).join(device).join(name), value);
+    let set = |name, value| fs::write(Path::new(IPV6_CONF_DIR).join(device).join(name), value);
     if has_ipv6 {
-        let done = set("accept_ra", "0").and_then(|()| set("addr_gen_mode", NO_LINK_LOCAL_ADDRESS));
-        return done.map_err(errno).step("set up IPv6 on the pod's device");
+        let result = set("accept_ra", "0").and_then(|()| set("addr_gen_mode", NO_LINK_LOCAL_ADDRESS));
+        return result.map_err(errno).step("set up IPv6 on the pod's device");
     }
     // The file is absent in a kernel without IPv6, and read-only in a container. IPv4 works in both.
     if let Err(error) = set("disable_ipv6", "1")
@@ -72,10 +72,10 @@ pub fn errno(error: io::Error) -> Errno {
     Errno::from_io_error(&error).unwrap_or(Errno::IO)
 }
 
-fn forward_ipv6() -> Result<(), OpenError> {
+fn enable_ipv6_forwarding() -> Result<(), OpenError> {
     let is_on = |device| {
-        has(
-            &Path::new(IPV6_DEVICES).join(device).join("disable_ipv6"),
+        has_value(
+            &Path::new(IPV6_CONF_DIR).join(device).join("disable_ipv6"),
             "0",
         )
     };
@@ -85,25 +85,25 @@ fn forward_ipv6() -> Result<(), OpenError> {
             other => other.step("read net.ipv6.conf")?,
         };
     }
-    let devices = fs::read_dir(IPV6_DEVICES).and_then(Iterator::collect::<io::Result<Vec<_>>>);
+    let devices = fs::read_dir(IPV6_CONF_DIR).and_then(Iterator::collect::<io::Result<Vec<_>>>);
     for device in devices.map_err(errno).step("read net.ipv6.conf")? {
         match keep_router_advertisements(&device) {
             Err(Errno::NOENT) => {} // the device was removed just now
             other => other.step("set net.ipv6.conf.DEVICE.accept_ra")?,
         }
     }
-    let switched = switch_on("net.ipv6.conf.all.forwarding");
-    Ok(switched.step("switch on net.ipv6.conf.all.forwarding")?)
+    let result = enable_sysctl("net.ipv6.conf.all.forwarding");
+    Ok(result.step("switch on net.ipv6.conf.all.forwarding")?)
 }
 
 /// When forwarding is switched on, the kernel removes the default routes that routers have advertised, and takes no new
 /// ones, except on devices with `accept_ra=2`. So each device that listens to routers now gets that value first.
 fn keep_router_advertisements(device: &fs::DirEntry) -> Result<(), Errno> {
     let name = device.file_name().to_string_lossy().into_owned();
-    let accepts = device.path().join("accept_ra");
-    let listens = has(&accepts, "1")? && has(&device.path().join("forwarding"), "0")?;
-    if listens && name != "all" && name != "lo" && !name.starts_with(DEVICE_PREFIX) {
-        fs::write(accepts, "2").map_err(errno)?;
+    let accept_ra = device.path().join("accept_ra");
+    let accepts_advertisements = has_value(&accept_ra, "1")? && has_value(&device.path().join("forwarding"), "0")?;
+    if accepts_advertisements && name != "all" && name != "lo" && !name.starts_with(DEVICE_PREFIX) {
+        fs::write(accept_ra, "2").map_err(errno)?;
         tracing::info!(
             "net.ipv6.conf.{name}.accept_ra is 2 now: routers are still heard with forwarding on"
         );
@@ -111,15 +111,15 @@ fn keep_router_advertisements(device: &fs::DirEntry) -> Result<(), Errno> {
     Ok(())
 }
 
-fn switch_on(setting: &str) -> Result<(), Errno> {
+fn enable_sysctl(setting: &str) -> Result<(), Errno> {
     let file = Path::new("/proc/sys").join(setting.replace('.', "/"));
-    if !has(&file, "1")? {
+    if !has_value(&file, "1")? {
         fs::write(file, "1").map_err(errno)?;
         tracing::info!("{setting} is on now: pods need it");
     }
     Ok(())
 }
 
-fn has(setting: &Path, value: &str) -> Result<bool, Errno> {
+fn has_value(setting: &Path, value: &str) -> Result<bool, Errno> {
     Ok(fs::read_to_string(setting).map_err(errno)?.trim() == value)
 }

@@ -11,17 +11,17 @@ use crate::address::IpFamily;
 /// How long to wait for the lock of iptables, which other programs hold only for a moment.
 const LOCK_WAIT_SECONDS: &str = "5";
 /// Packets from our devices, and to them.
-const RULES: [&str; 2] = ["-i", "-o"];
+const DIRECTIONS: [&str; 2] = ["-i", "-o"];
 
 /// Adds rules that accept packets from and to our devices. If that fails, logs what to do.
-pub fn accept_forwarded(family: IpFamily) {
+pub fn add_accept_rules(family: IpFamily) {
     if !is_used(family) {
         return;
     }
-    for way in RULES {
-        let done = run(family, "-C", way).or_else(|_| run(family, "-I", way));
-        if let Err(reason) = done {
-            let command = format!("{} -I FORWARD {way} kg+ -j ACCEPT", program(family));
+    for direction in DIRECTIONS {
+        let result = run(family, "-C", direction).or_else(|_| run(family, "-I", direction));
+        if let Err(reason) = result {
+            let command = format!("{} -I FORWARD {direction} kg+ -j ACCEPT", program(family));
             tracing::warn!(
                 reason,
                 "pods may not reach anybody outside this node: run `{command}`"
@@ -31,12 +31,12 @@ pub fn accept_forwarded(family: IpFamily) {
 }
 
 /// Removes the rules.
-pub fn forget_forwarded(family: IpFamily) {
+pub fn remove_accept_rules(family: IpFamily) {
     if !is_used(family) {
         return;
     }
-    for way in RULES {
-        while run(family, "-D", way).is_ok() {}
+    for direction in DIRECTIONS {
+        while run(family, "-D", direction).is_ok() {}
     }
 }
 
@@ -61,12 +61,12 @@ fn program(family: IpFamily) -> String {
     format!("{}tables-legacy", name(family))
 }
 
-fn run(family: IpFamily, action: &str, way: &str) -> Result<(), String> {
+fn run(family: IpFamily, action: &str, direction: &str) -> Result<(), String> {
     let program = program(family);
     let comment = ["-m", "comment", "--comment", "kagero pods"];
     let mut command = Command::new(&program);
     command
-        .args(["-w", LOCK_WAIT_SECONDS, action, "FORWARD", way, "kg+"])
+        .args(["-w", LOCK_WAIT_SECONDS, action, "FORWARD", direction, "kg+"])
         .args(comment)
         .args(["-j", "ACCEPT"]);
     let output = command

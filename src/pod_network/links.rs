@@ -9,7 +9,7 @@ use std::os::fd::{AsRawFd, BorrowedFd};
 use rustix::io::Errno;
 
 use crate::address::{IpFamily, Range, octets, read_address};
-use crate::netlink::{Attributes, Family, Message, Refusal, Socket, body_and_attributes, flags};
+use crate::netlink::{Attributes, Family, Message, NetlinkError, Socket, body_and_attributes, flags};
 
 /// Kinds of messages.
 mod kind {
@@ -162,28 +162,28 @@ impl Links {
 
     /// All devices.
     pub fn list(&mut self) -> Result<Vec<Link>, Errno> {
-        let answers = self.0.ask(&Message::new(
+        let responses = self.0.query(&Message::new(
             kind::GET_LINK,
             flags::DUMP,
             &link_body(0, 0, 0),
             &Attributes::new(),
         ))?;
-        Ok(answers
+        Ok(responses
             .iter()
-            .filter_map(|answer| read_link(answer))
+            .filter_map(|response| read_link(response))
             .collect())
     }
 
     /// One device.
     pub fn find(&mut self, name: &str) -> Result<Option<Link>, Errno> {
-        let named = Attributes::new().text(link::NAME, name);
-        match self.0.ask(&Message::new(
+        let name_attribute = Attributes::new().text(link::NAME, name);
+        match self.0.query(&Message::new(
             kind::GET_LINK,
             flags::ACK,
             &link_body(0, 0, 0),
-            &named,
+            &name_attribute,
         )) {
-            Ok(answers) => Ok(answers.first().and_then(|answer| read_link(answer))),
+            Ok(responses) => Ok(responses.first().and_then(|response| read_link(response))),
             Err(Errno::NODEV) => Ok(None),
             Err(other) => Err(other),
         }
@@ -191,7 +191,7 @@ impl Links {
 
     /// All routes of a family in the main table that lead to a device.
     pub fn routes(&mut self, family: IpFamily) -> Result<Vec<Route>, Errno> {
-        let all = Message::new(
+        let request = Message::new(
             kind::GET_ROUTE,
             flags::DUMP,
             &route_body(Range::all(family), 0),
@@ -199,9 +199,9 @@ impl Links {
         );
         Ok(self
             .0
-            .ask(&all)?
+            .query(&request)?
             .iter()
-            .filter_map(|answer| read_route(family, answer))
+            .filter_map(|response| read_route(family, response))
             .collect())
     }
 
@@ -215,12 +215,12 @@ impl Links {
     }
 
     /// Creates both ends of a veth, down. Refused with `EEXIST` if one of the names is taken.
-    pub fn create_veth(&mut self, veth: &Veth) -> Result<(), Refusal> {
+    pub fn create_veth(&mut self, veth: &Veth) -> Result<(), NetlinkError> {
         let end = |name, address: &LinkAddress| {
-            let named = Attributes::new()
+            let name_attribute = Attributes::new()
                 .text(link::NAME, name)
                 .bytes(link::ADDRESS, address);
-            named.number(link::MTU, veth.mtu)
+            name_attribute.number(link::MTU, veth.mtu)
         };
         let peer = end(veth.peer_name, &veth.peer_address);
         let peer = peer.number(link::NAMESPACE, veth.peer_namespace.as_raw_fd() as u32);
@@ -229,13 +229,13 @@ impl Links {
         let info = Attributes::new()
             .text(link::INFO_KIND, "veth")
             .nested(link::INFO_DATA, &data);
-        let wanted = end(veth.name, &veth.address).nested(link::INFO, &info);
+        let attributes = end(veth.name, &veth.address).nested(link::INFO, &info);
         let request_flags = flags::CREATE | flags::EXCLUSIVE | flags::ACK;
         self.0.perform(&[Message::new(
             kind::NEW_LINK,
             request_flags,
             &link_body(0, 0, 0),
-            &wanted,
+            &attributes,
         )])
     }
 
@@ -245,10 +245,10 @@ impl Links {
         device: u32,
         alias: Option<&str>,
         settings: &[(u16, u32)],
-    ) -> Result<(), Refusal> {
-        let mut wanted = Attributes::new();
+    ) -> Result<(), NetlinkError> {
+        let mut attributes = Attributes::new();
         if let Some(alias) = alias {
-            wanted = wanted.text(link::ALIAS, alias);
+            attributes = attributes.text(link::ALIAS, alias);
         }
         if !settings.is_empty() {
             let values = settings
@@ -257,7 +257,7 @@ impl Links {
                     all.number(*setting, *value)
                 });
             let ipv4 = Attributes::new().nested(link::SETTINGS, &values);
-            wanted = wanted.nested(
+            attributes = attributes.nested(
                 link::PROTOCOLS,
                 &Attributes::new().nested(IpFamily::V4.number().into(), &ipv4),
             );
@@ -266,50 +266,50 @@ impl Links {
             kind::SET_LINK,
             flags::ACK,
             &link_body(device, link::UP, link::UP),
-            &wanted,
+            &attributes,
         )])
     }
 
     /// Removes a device, with its other end and its routes. Succeeds if it does not exist.
-    pub fn remove(&mut self, name: &str) -> Result<(), Refusal> {
-        let named = Attributes::new().text(link::NAME, name);
+    pub fn remove(&mut self, name: &str) -> Result<(), NetlinkError> {
+        let name_attribute = Attributes::new().text(link::NAME, name);
         let removed = self.0.perform(&[Message::new(
             kind::DELETE_LINK,
             flags::ACK,
             &link_body(0, 0, 0),
-            &named,
+            &name_attribute,
         )]);
-        ignore(removed, Errno::NODEV)
+        ignore_errno(removed, Errno::NODEV)
     }
 
     /// Like [`remove`](Self::remove) for several devices. This is faster, because the kernel waits only once for packets
     /// in flight.
-    pub fn remove_all(&mut self, names: &[String]) -> Result<(), Refusal> {
+    pub fn remove_all(&mut self, names: &[String]) -> Result<(), NetlinkError> {
         if let [name] = names {
             return self.remove(name);
         }
-        let leaving = Attributes::new().number(link::GROUP, DELETION_GROUP);
+        let deletion_group = Attributes::new().number(link::GROUP, DELETION_GROUP);
         for name in names {
-            let wanted = leaving.clone().text(link::NAME, name);
+            let attributes = deletion_group.clone().text(link::NAME, name);
             let moved = self.0.perform(&[Message::new(
                 kind::SET_LINK,
                 flags::ACK,
                 &link_body(0, 0, 0),
-                &wanted,
+                &attributes,
             )]);
-            ignore(moved, Errno::NODEV)?;
+            ignore_errno(moved, Errno::NODEV)?;
         }
         let removed = self.0.perform(&[Message::new(
             kind::DELETE_LINK,
             flags::ACK,
             &link_body(0, 0, 0),
-            &leaving,
+            &deletion_group,
         )]);
-        ignore(removed, Errno::NODEV)
+        ignore_errno(removed, Errno::NODEV)
     }
 
     /// Adds a single address (/32 or /128) to a device. Returns false if the device already has it.
-    pub fn add_address(&mut self, device: u32, address: IpAddr) -> Result<bool, Refusal> {
+    pub fn add_address(&mut self, device: u32, address: IpAddr) -> Result<bool, NetlinkError> {
         let request_flags = flags::CREATE | flags::EXCLUSIVE | flags::ACK;
         let added = self.0.perform(&[address_message(
             kind::NEW_ADDRESS,
@@ -318,20 +318,20 @@ impl Links {
             address,
         )]);
         match added {
-            Err(refusal) if refusal.errno == Errno::EXIST => Ok(false),
+            Err(error) if error.errno == Errno::EXIST => Ok(false),
             added => added.map(|()| true),
         }
     }
 
     /// Removes an address from a device. Succeeds if the device does not have it.
-    pub fn remove_address(&mut self, device: u32, address: IpAddr) -> Result<(), Refusal> {
+    pub fn remove_address(&mut self, device: u32, address: IpAddr) -> Result<(), NetlinkError> {
         let removed = self.0.perform(&[address_message(
             kind::DELETE_ADDRESS,
             flags::ACK,
             device,
             address,
         )]);
-        ignore(removed, Errno::ADDRNOTAVAIL)
+        ignore_errno(removed, Errno::ADDRNOTAVAIL)
     }
 
     /// Adds a permanent neighbour entry, so that no ARP or neighbour discovery is needed.
@@ -340,13 +340,13 @@ impl Links {
         device: u32,
         address: IpAddr,
         link: LinkAddress,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), NetlinkError> {
         const PERMANENT: u16 = 0x80;
         let mut body = [0; 12];
         body[0] = IpFamily::of(address).number();
         body[4..8].copy_from_slice(&device.to_ne_bytes());
         body[8..10].copy_from_slice(&PERMANENT.to_ne_bytes());
-        let wanted = Attributes::new()
+        let attributes = Attributes::new()
             .bytes(attribute::NEIGHBOUR, &octets(address))
             .bytes(attribute::NEIGHBOUR_LINK_ADDRESS, &link);
         let request_flags = flags::CREATE | flags::REPLACE | flags::ACK;
@@ -354,12 +354,12 @@ impl Links {
             kind::NEW_NEIGHBOUR,
             request_flags,
             &body,
-            &wanted,
+            &attributes,
         )])
     }
 
     /// Adds a route, in place of one for the same destination.
-    pub fn add_route(&mut self, route: &Route) -> Result<(), Refusal> {
+    pub fn add_route(&mut self, route: &Route) -> Result<(), NetlinkError> {
         self.0.perform(&[route_message(
             kind::NEW_ROUTE,
             flags::CREATE | flags::REPLACE | flags::ACK,
@@ -368,8 +368,8 @@ impl Links {
     }
 
     /// Removes a route. Succeeds if it does not exist.
-    pub fn remove_route(&mut self, route: &Route) -> Result<(), Refusal> {
-        ignore(
+    pub fn remove_route(&mut self, route: &Route) -> Result<(), NetlinkError> {
+        ignore_errno(
             self.0
                 .perform(&[route_message(kind::DELETE_ROUTE, flags::ACK, route)]),
             Errno::SRCH,
@@ -377,45 +377,46 @@ impl Links {
     }
 
     /// Adds a route that answers "unreachable" for addresses of this range without a route of their own.
-    pub fn refuse(&mut self, range: Range) -> Result<(), Refusal> {
+    pub fn add_unreachable_route(&mut self, range: Range) -> Result<(), NetlinkError> {
         let request_flags = flags::CREATE | flags::REPLACE | flags::ACK;
         self.0
-            .perform(&[refusal_message(kind::NEW_ROUTE, request_flags, range)])
+            .perform(&[unreachable_message(kind::NEW_ROUTE, request_flags, range)])
     }
 
     /// Removes that route. Succeeds if it does not exist.
-    pub fn stop_refusing(&mut self, range: Range) -> Result<(), Refusal> {
+    pub fn remove_unreachable_route(&mut self, range: Range) -> Result<(), NetlinkError> {
         let removed = self
             .0
-            .perform(&[refusal_message(kind::DELETE_ROUTE, flags::ACK, range)]);
-        ignore(removed, Errno::SRCH)
+            .perform(&[unreachable_message(kind::DELETE_ROUTE, flags::ACK, range)]);
+        ignore_errno(removed, Errno::SRCH)
     }
 
     /// Sets a device's MTU in bytes.
-    pub fn set_mtu(&mut self, device: u32, mtu: u32) -> Result<(), Refusal> {
-        let (body, wanted) = (
+    pub fn set_mtu(&mut self, device: u32, mtu: u32) -> Result<(), NetlinkError> {
+        let (body, attributes) = (
             link_body(device, 0, 0),
             Attributes::new().number(link::MTU, mtu),
         );
         self.0
-            .perform(&[Message::new(kind::SET_LINK, flags::ACK, &body, &wanted)])
+            .perform(&[Message::new(kind::SET_LINK, flags::ACK, &body, &attributes)])
     }
 
     /// Creates a WireGuard device, down, unless it exists. Refused with `EOPNOTSUPP` if the kernel has no WireGuard.
-    pub fn create_wireguard(&mut self, name: &str) -> Result<(), Refusal> {
+    pub fn create_wireguard(&mut self, name: &str) -> Result<(), NetlinkError> {
         let info = Attributes::new().text(link::INFO_KIND, "wireguard");
-        let wanted = Attributes::new()
+        let attributes = Attributes::new()
             .text(link::NAME, name)
             .nested(link::INFO, &info);
         let request_flags = flags::CREATE | flags::EXCLUSIVE | flags::ACK;
-        let message = Message::new(kind::NEW_LINK, request_flags, &link_body(0, 0, 0), &wanted);
-        ignore(self.0.perform(&[message]), Errno::EXIST)
+        let body = link_body(0, 0, 0);
+        let message = Message::new(kind::NEW_LINK, request_flags, &body, &attributes);
+        ignore_errno(self.0.perform(&[message]), Errno::EXIST)
     }
 
     /// Creates a VXLAN device that takes the remote machine's address from each packet's route.
     ///
     /// It carries bare IP packets (VXLAN-GPE), so it needs no Ethernet addresses, learning or ARP.
-    pub fn create_vxlan(&mut self, name: &str, port: u16, mtu: u32) -> Result<(), Refusal> {
+    pub fn create_vxlan(&mut self, name: &str, port: u16, mtu: u32) -> Result<(), NetlinkError> {
         let data = Attributes::new()
             .bytes(link::VXLAN_METADATA, &[1])
             .bytes(link::VXLAN_GPE, &[]);
@@ -425,7 +426,7 @@ impl Links {
         let info = Attributes::new()
             .text(link::INFO_KIND, "vxlan")
             .nested(link::INFO_DATA, &data);
-        let wanted = Attributes::new()
+        let attributes = Attributes::new()
             .text(link::NAME, name)
             .number(link::MTU, mtu)
             .nested(link::INFO, &info);
@@ -434,7 +435,7 @@ impl Links {
             kind::NEW_LINK,
             request_flags,
             &link_body(0, 0, 0),
-            &wanted,
+            &attributes,
         )])
     }
 }
@@ -446,19 +447,20 @@ fn route_message(kind: u16, flags: u16, route: &Route) -> Message {
     } else {
         SCOPE_LINK
     };
-    let mut wanted = Attributes::new()
+    let mut attributes = Attributes::new()
         .bytes(attribute::DESTINATION, &octets(route.destination.first()))
         .number(attribute::DEVICE, route.device);
     if let Some(gateway) = route.gateway {
-        wanted = wanted.bytes(attribute::GATEWAY, &octets(gateway));
+        attributes = attributes.bytes(attribute::GATEWAY, &octets(gateway));
     }
     if let Some(source) = route.source {
-        wanted = wanted.bytes(attribute::SOURCE, &octets(source));
+        attributes = attributes.bytes(attribute::SOURCE, &octets(source));
     }
     if let Some(end) = route.tunnel_end {
-        wanted = with_tunnel(wanted, route.tunnel_start, end);
+        attributes = with_tunnel(attributes, route.tunnel_start, end);
     }
-    Message::new(kind, flags, &route_body(route.destination, scope), &wanted)
+    let body = route_body(route.destination, scope);
+    Message::new(kind, flags, &body, &attributes)
 }
 
 fn with_tunnel(route: Attributes, start: Option<IpAddr>, end: IpAddr) -> Attributes {
@@ -466,7 +468,7 @@ fn with_tunnel(route: Attributes, start: Option<IpAddr>, end: IpAddr) -> Attribu
     const IN_IPV6: u16 = 4;
     const CHECKSUM: u16 = 1;
     let mut tunnel = Attributes::new()
-        .bytes(attribute::TUNNEL_ID, &TUNNEL_NUMBER.to_be_bytes())
+        .bytes(attribute::TUNNEL_ID, &VXLAN_ID.to_be_bytes())
         .bytes(attribute::TUNNEL_END, &octets(end));
     if let Some(start) = start {
         tunnel = tunnel.bytes(attribute::TUNNEL_START, &octets(start));
@@ -481,37 +483,37 @@ fn with_tunnel(route: Attributes, start: Option<IpAddr>, end: IpAddr) -> Attribu
         .nested(attribute::TUNNEL, &tunnel)
 }
 
-fn refusal_message(kind: u16, flags: u16, range: Range) -> Message {
+fn unreachable_message(kind: u16, flags: u16, range: Range) -> Message {
     const UNREACHABLE: u8 = 7;
     let mut body = route_body(range, 0);
     body[7] = UNREACHABLE;
-    let wanted = Attributes::new().bytes(attribute::DESTINATION, &octets(range.first()));
-    Message::new(kind, flags, &body, &wanted)
+    let attributes = Attributes::new().bytes(attribute::DESTINATION, &octets(range.first()));
+    Message::new(kind, flags, &body, &attributes)
 }
 
 /// The VXLAN network identifier. All clusters use the same one, because access is controlled by address.
-const TUNNEL_NUMBER: u64 = 7;
+const VXLAN_ID: u64 = 7;
 
-fn ignore(result: Result<(), Refusal>, harmless: Errno) -> Result<(), Refusal> {
+fn ignore_errno(result: Result<(), NetlinkError>, harmless: Errno) -> Result<(), NetlinkError> {
     match result {
-        Err(refusal) if refusal.errno == harmless => Ok(()),
+        Err(error) if error.errno == harmless => Ok(()),
         other => other,
     }
 }
 
-const LINK_BODY: usize = 16;
+const LINK_BODY_BYTES: usize = 16;
 
 /// `struct ifinfomsg`: the device's index, its new flags, and the mask of flags to change.
-fn link_body(device: u32, flags: u32, changed: u32) -> [u8; LINK_BODY] {
-    let mut body = [0; LINK_BODY];
+fn link_body(device: u32, flags: u32, changed: u32) -> [u8; LINK_BODY_BYTES] {
+    let mut body = [0; LINK_BODY_BYTES];
     body[4..8].copy_from_slice(&device.to_ne_bytes());
     body[8..12].copy_from_slice(&flags.to_ne_bytes());
     body[12..].copy_from_slice(&changed.to_ne_bytes());
     body
 }
 
-fn read_link(answer: &[u8]) -> Option<Link> {
-    let (body, attributes) = body_and_attributes(answer, LINK_BODY);
+fn read_link(response: &[u8]) -> Option<Link> {
+    let (body, attributes) = body_and_attributes(response, LINK_BODY_BYTES);
     Some(Link {
         index: u32::from_ne_bytes(body.get(4..8)?.try_into().ok()?),
         name: attributes.text(link::NAME)?.to_owned(),
@@ -521,24 +523,24 @@ fn read_link(answer: &[u8]) -> Option<Link> {
     })
 }
 
-const ROUTE_BODY: usize = 12;
+const ROUTE_BODY_BYTES: usize = 12;
 const TABLE_MAIN: u8 = 254;
 const UNICAST: u8 = 1;
 
-fn read_route(family: IpFamily, answer: &[u8]) -> Option<Route> {
+fn read_route(family: IpFamily, response: &[u8]) -> Option<Route> {
     /// The flag of cached routes, in which the kernel keeps data such as the path MTU to one address.
-    const LEARNED: u32 = 0x200;
-    let (body, attributes) = body_and_attributes(answer, ROUTE_BODY);
+    const CACHED: u32 = 0x200;
+    let (body, attributes) = body_and_attributes(response, ROUTE_BODY_BYTES);
     let flags = u32::from_ne_bytes(body.get(8..)?.try_into().ok()?);
     // A kernel that does not have the family lists the routes of all others.
-    let is_meant = body[0] == family.number()
+    let is_main_unicast = body[0] == family.number()
         && body[4] == TABLE_MAIN
         && body[7] == UNICAST
-        && flags & LEARNED == 0;
+        && flags & CACHED == 0;
     let address = |bytes: Option<&[u8]>| read_address(bytes?);
     let first = address(attributes.get(attribute::DESTINATION)).unwrap_or(family.address(0));
     let tunnel = attributes.inner(attribute::TUNNEL);
-    is_meant.then_some(Route {
+    is_main_unicast.then_some(Route {
         destination: Range::new(first, body[1])?,
         device: attributes.number(attribute::DEVICE)?,
         gateway: address(attributes.get(attribute::GATEWAY)),
@@ -550,15 +552,15 @@ fn read_route(family: IpFamily, answer: &[u8]) -> Option<Route> {
 }
 
 /// `struct rtmsg`: a route of the main table.
-fn route_body(destination: Range, scope: u8) -> [u8; ROUTE_BODY] {
-    const BY_AN_ADMINISTRATOR: u8 = 4;
+fn route_body(destination: Range, scope: u8) -> [u8; ROUTE_BODY_BYTES] {
+    const PROTOCOL_STATIC: u8 = 4;
     [
         destination.family().number(),
         destination.prefix(),
         0,
         0,
         TABLE_MAIN,
-        BY_AN_ADMINISTRATOR,
+        PROTOCOL_STATIC,
         scope,
         UNICAST,
         0,
@@ -572,15 +574,15 @@ fn route_body(destination: Range, scope: u8) -> [u8; ROUTE_BODY] {
 fn address_message(kind: u16, flags: u16, device: u32, address: IpAddr) -> Message {
     const NO_DUPLICATE_DETECTION: u32 = 0x2;
     const NO_ROUTE: u32 = 0x200;
-    let own = Range::one(address);
-    let mut body = [own.family().number(), own.prefix(), 0, 0, 0, 0, 0, 0];
+    let host = Range::one(address);
+    let mut body = [host.family().number(), host.prefix(), 0, 0, 0, 0, 0, 0];
     body[4..].copy_from_slice(&device.to_ne_bytes());
-    let mut wanted = Attributes::new()
+    let mut attributes = Attributes::new()
         .bytes(attribute::LOCAL, &octets(address))
         .bytes(attribute::ADDRESS, &octets(address));
     if address.is_ipv6() {
         // Skip duplicate address detection, which would make the address unusable for a second.
-        wanted = wanted.number(attribute::ADDRESS_FLAGS, NO_DUPLICATE_DETECTION | NO_ROUTE);
+        attributes = attributes.number(attribute::ADDRESS_FLAGS, NO_DUPLICATE_DETECTION | NO_ROUTE);
     }
-    Message::new(kind, flags, &body, &wanted)
+    Message::new(kind, flags, &body, &attributes)
 }

@@ -29,13 +29,13 @@ impl Namespace {
     }
 
     /// Whether both are the same namespace.
-    pub fn is(&self, other: &Self) -> io::Result<bool> {
+    pub fn is_same_as(&self, other: &Self) -> io::Result<bool> {
         let (own, other) = (self.0.metadata()?, other.0.metadata()?);
         Ok((own.dev(), own.ino()) == (other.dev(), other.ino()))
     }
 
     /// Runs `work` inside the namespace on a temporary thread, so that a failure cannot leave a thread in the wrong one.
-    pub fn inside<T: Send>(&self, work: impl FnOnce() -> T + Send) -> io::Result<T> {
+    pub fn run_inside<T: Send>(&self, work: impl FnOnce() -> T + Send) -> io::Result<T> {
         let enter = || move_into_link_name_space(self.0.as_fd(), Some(LinkNameSpaceType::Network));
         std::thread::scope(|scope| {
             let thread = scope.spawn(|| enter().map(|()| work()));

@@ -18,11 +18,11 @@ use crate::error::{
     AttachError, KernelError, NODE_NAME_BYTES_MAX, OpenError, POD_ID_BYTES_MAX, PublishError, Step,
 };
 use crate::firewall::{Firewall, Forwarding};
-use crate::host_port::{Binding, HeldPort, HostPort, Protocol, hold};
+use crate::host_port::{Binding, ReservedPort, HostPort, Protocol, reserve_port};
 use crate::kernel::errno;
 use crate::links::{LOOPBACK_INDEX, Link, Links};
 use crate::namespace::Namespace;
-use crate::wiring::{Wiring, address_of_device, device_name, find_pods, pod_mtu, refuse_overlap};
+use crate::wiring::{Wiring, address_of_device, device_name, find_pods, pod_mtu, check_no_overlap};
 use crate::{host_firewall, kernel, legacy_iptables, node_routes, overlay, policies, services};
 
 /// The pods' network of one node.
@@ -38,7 +38,7 @@ pub struct PodNetwork {
     wiring: Wiring,
     state: Mutex<State>,
     /// Pods waiting to be detached by the next thread that locks `state`.
-    leaving: Mutex<BTreeSet<String>>,
+    detach_queue: Mutex<BTreeSet<String>>,
 }
 
 #[derive(Debug)]
@@ -53,7 +53,7 @@ struct State {
     /// The addresses of the pods that may access the cloud's metadata service.
     cloud: BTreeSet<IpAddr>,
     /// Host ports with the sockets that hold them.
-    forwardings: BTreeMap<Forwarding, Option<HeldPort>>,
+    forwardings: BTreeMap<Forwarding, Option<ReservedPort>>,
     /// The nftables generation at which the table was last seen complete.
     generation: u32,
 }
@@ -64,7 +64,7 @@ impl PodNetwork {
     /// `ranges` are the node's `podCIDRs`; the second address of each becomes the pods' gateway. `node` distinguishes
     /// nodes on one machine. `underlay` is the IP family between machines, which determines the tunnel's overhead.
     pub fn open(ranges: Ranges, node: &str, underlay: IpFamily) -> Result<Self, OpenError> {
-        if !is_word(node, NODE_NAME_BYTES_MAX) {
+        if !is_valid_name(node, NODE_NAME_BYTES_MAX) {
             return Err(OpenError::Name(node.to_owned()));
         }
         for range in ranges.all() {
@@ -79,7 +79,7 @@ impl PodNetwork {
             .step("find the network namespace")?;
         let mut links = Links::open().step("open netlink")?;
         for range in ranges.all() {
-            refuse_overlap(&mut links, range)?;
+            check_no_overlap(&mut links, range)?;
         }
         let wiring = Wiring {
             node: node.to_owned(),
@@ -89,9 +89,9 @@ impl PodNetwork {
         };
         wiring.add_gateways(&mut links)?;
         for range in ranges.all() {
-            // Without this route, packets for a deleted pod would be sent to the internet, and their sender would get no
-            // error.
-            links.refuse(range).step("refuse addresses without a pod")?;
+            // Otherwise packets for a deleted pod would go to the internet, and their sender would get no error.
+            let added = links.add_unreachable_route(range);
+            added.step("refuse addresses without a pod")?;
         }
         let pods = find_pods(&mut links, ranges, node)?;
         let addresses: Vec<_> = pods.values().copied().collect();
@@ -103,17 +103,17 @@ impl PodNetwork {
             .flat_map(|pod| ranges.addresses(*pod))
             .collect();
         forwardings.retain(|forwarding| all.contains(&forwarding.address));
-        let mut cloud = firewall.cloud().step("read nftables")?;
+        let mut cloud = firewall.metadata_clients().step("read nftables")?;
         cloud.retain(|pod| addresses.contains(pod));
         firewall
             .load((&addresses, &cloud), &forwardings)
             .step("write nftables")?;
         firewall
-            .accept_forwarded()
+            .add_accept_rules()
             .step("accept pods in iptables' chain FORWARD")?;
         ranges
             .families()
-            .for_each(legacy_iptables::accept_forwarded);
+            .for_each(legacy_iptables::add_accept_rules);
         let generation = firewall.generation().step("read nftables")?;
         let state = State {
             ranges,
@@ -123,13 +123,13 @@ impl PodNetwork {
             free: FreeAddresses::new(ranges.for_pods(), &addresses),
             pods,
             cloud: cloud.into_iter().collect(),
-            forwardings: forwardings.into_iter().map(hold_again).collect(),
+            forwardings: forwardings.into_iter().map(reserve_again).collect(),
             generation,
         };
         Ok(Self {
             wiring,
             state: Mutex::new(state),
-            leaving: Mutex::default(),
+            detach_queue: Mutex::default(),
         })
     }
 
@@ -170,52 +170,52 @@ impl PodNetwork {
         pod: &str,
         fixed: Option<IpAddr>,
     ) -> Result<IpAddr, AttachError> {
-        if !is_word(pod, POD_ID_BYTES_MAX) {
+        if !is_valid_name(pod, POD_ID_BYTES_MAX) {
             return Err(AttachError::Id(pod.to_owned()));
         }
-        let wrong = |source| AttachError::Namespace {
+        let to_error = |source| AttachError::Namespace {
             path: namespace.to_owned(),
             source,
         };
-        let inside = Namespace::open(namespace).map_err(wrong)?;
-        if inside.is(&self.wiring.host).map_err(wrong)? {
+        let netns = Namespace::open(namespace).map_err(to_error)?;
+        if netns.is_same_as(&self.wiring.host).map_err(to_error)? {
             return Err(AttachError::HostNamespace(namespace.to_owned()));
         }
-        let mut pod_links = inside
-            .inside(Links::open)
-            .map_err(wrong)?
+        let mut pod_links = netns
+            .run_inside(Links::open)
+            .map_err(to_error)?
             .step("open netlink in the pod")?;
 
         let mut state = self.state();
         state.load_if_missing()?;
-        let known = state.pods.get(pod).copied();
-        if let Some(address) = known.filter(|known| fixed.is_none_or(|fixed| fixed == *known)) {
+        let current = state.pods.get(pod).copied();
+        if let Some(address) = current.filter(|old| fixed.is_none_or(|fixed| fixed == *old)) {
             self.wiring
-                .connect(&mut state.links, &inside, &mut pod_links, pod, address)?;
+                .connect(&mut state.links, &netns, &mut pod_links, pod, address)?;
             return Ok(address);
         }
-        if known.is_some() {
-            state.forget(&BTreeSet::from([pod.to_owned()]))?;
+        if current.is_some() {
+            state.remove_pods(&BTreeSet::from([pod.to_owned()]))?;
         }
-        let address = self.connect_anywhere(&mut state, &inside, &mut pod_links, pod, fixed)?;
+        let address = self.connect_new_pod(&mut state, &netns, &mut pod_links, pod, fixed)?;
         state.pods.insert(pod.to_owned(), address);
         Ok(address)
     }
 
     /// Finds a free address that no other node's pod has either, and connects the pod.
-    fn connect_anywhere(
+    fn connect_new_pod(
         &self,
         state: &mut State,
-        inside: &Namespace,
+        netns: &Namespace,
         pod_links: &mut Links,
         pod: &str,
         fixed: Option<IpAddr>,
     ) -> Result<IpAddr, AttachError> {
         let range = self.ranges().for_pods();
-        let mut foreign = Vec::new();
+        let mut occupied = Vec::new();
         let address = loop {
             let address = match fixed {
-                Some(address) if state.free.take_this(address) => address,
+                Some(address) if state.free.take_specific(address) => address,
                 Some(address) => {
                     break Err(AttachError::NotFree { address, range });
                 }
@@ -225,20 +225,20 @@ impl PodNetwork {
                 },
             };
             // An earlier node may have had this range, and its pods may still run.
-            let taken = state
+            let device = state
                 .links
                 .find(&device_name(self.ranges(), address))
                 .step("look for the pod's device")?;
-            if taken.is_none() {
+            if device.is_none() {
                 break Ok(address);
             }
-            foreign.push(address);
+            occupied.push(address);
             if fixed.is_some() {
                 break Err(AttachError::NotFree { address, range });
             }
         };
-        for address in foreign {
-            state.free.give_back(address);
+        for address in occupied {
+            state.free.release(address);
         }
         let address = address?;
         // Another cluster's node with the same range may have removed the gateway address.
@@ -250,7 +250,7 @@ impl PodNetwork {
             .map_err(AttachError::from);
         let connected = connected.and_then(|()| {
             self.wiring
-                .connect(&mut state.links, inside, pod_links, pod, address)
+                .connect(&mut state.links, netns, pod_links, pod, address)
         });
         if let Err(error) = connected {
             state.clean_up(address);
@@ -260,16 +260,16 @@ impl PodNetwork {
     }
 
     /// Allows or denies a pod access to the cloud's metadata service, which treats it as the machine. Denied by default.
-    pub fn let_ask_cloud(&self, pod: &str, may: bool) -> Result<(), KernelError> {
+    pub fn set_metadata_access(&self, pod: &str, is_allowed: bool) -> Result<(), KernelError> {
         let mut state = self.state();
         let address = state.pods.get(pod).copied();
-        let Some(address) = address.filter(|address| state.cloud.contains(address) != may) else {
+        let Some(address) = address.filter(|ip| state.cloud.contains(ip) != is_allowed) else {
             return Ok(());
         };
         state.load_if_missing()?;
-        let changed = state.firewall.set_cloud(address, may);
+        let changed = state.firewall.set_metadata_access(address, is_allowed);
         changed.step("write nftables")?;
-        if may {
+        if is_allowed {
             state.cloud.insert(address);
         } else {
             state.cloud.remove(&address);
@@ -286,54 +286,55 @@ impl PodNetwork {
             .ok_or_else(|| PublishError::NotAttached(pod.to_owned()))?;
         state.load_if_missing()?;
         let wanted = forwardings(ports, &self.addresses(address))?;
-        let had: Vec<_> = state.forwardings_of(address);
-        let removed: Vec<_> = had
+        let previous: Vec<_> = state.forwardings_of(address);
+        let removed: Vec<_> = previous
             .iter()
             .filter(|old| !wanted.contains(old))
             .copied()
             .collect();
         let added: Vec<_> = wanted
             .iter()
-            .filter(|new| !had.contains(new))
+            .filter(|new| !previous.contains(new))
             .copied()
             .collect();
 
         // If only the pod's side of a port changes, the host port is already reserved.
-        let is_held = |new: &Forwarding| removed.iter().any(|old| old.place() == new.place());
+        let is_held = |new: &Forwarding| removed.iter().any(|old| old.host_key() == new.host_key());
         let mut held = BTreeMap::new();
         for forwarding in &added {
             let socket = if is_held(forwarding) {
                 None
             } else {
-                self.hold(forwarding.place())?
+                self.reserve_port(forwarding.host_key())?
             };
             held.insert(*forwarding, socket);
         }
         state
             .firewall
-            .forward(&removed, &added)
+            .update_forwardings(&removed, &added)
             .step("write nftables")?;
         for old in &removed {
             let socket = state.forwardings.remove(old).flatten();
-            let heir = held.iter_mut().find(|(new, _)| new.place() == old.place());
-            if let Some((_, place)) = heir {
-                *place = socket;
+            let key = old.host_key();
+            let successor = held.iter_mut().find(|(new, _)| new.host_key() == key);
+            if let Some((_, slot)) = successor {
+                *slot = socket;
             }
         }
         state.forwardings.append(&mut held);
-        state.forget_flows(&removed)?;
+        state.delete_flows(&removed)?;
         Ok(())
     }
 
     /// Holds a port on the host, from whichever namespace the caller's thread is in.
-    fn hold(
+    fn reserve_port(
         &self,
         (binding, family): (Binding, IpFamily),
-    ) -> Result<Option<HeldPort>, PublishError> {
+    ) -> Result<Option<ReservedPort>, PublishError> {
         let held = self
             .wiring
             .host
-            .inside(|| hold(binding, family))
+            .run_inside(|| reserve_port(binding, family))
             .map_err(errno)
             .and_then(|held| held);
         held.map_err(|reason| match reason {
@@ -353,15 +354,15 @@ impl PodNetwork {
     /// The kernel takes about 10 ms to remove one device, and hardly longer for a hundred at once. So concurrent calls
     /// are batched: the next thread that gets the lock detaches the pods of all waiting threads.
     pub fn detach(&self, pod: &str) -> Result<(), KernelError> {
-        self.leaving().insert(pod.to_owned());
+        self.detach_queue().insert(pod.to_owned());
         let mut state = self.state();
-        let together = std::mem::take(&mut *self.leaving());
-        let detached = state.forget(&together);
-        if together.len() == 1 && together.contains(pod) {
+        let batch = std::mem::take(&mut *self.detach_queue());
+        let detached = state.remove_pods(&batch);
+        if batch.len() == 1 && batch.contains(pod) {
             return detached;
         }
         // If the batch failed, each thread retries its own pod here and so gets its own result.
-        state.forget(&BTreeSet::from([pod.to_owned()]))
+        state.remove_pods(&BTreeSet::from([pod.to_owned()]))
     }
 
     /// Restores our rules and the gateway's address if another program has removed them. Returns true if something was
@@ -377,12 +378,12 @@ impl PodNetwork {
             return Ok(had_no_gateway);
         }
         let was_missing = state.load_if_missing()?;
-        let was_refused = state
+        let lacked_accept = state
             .firewall
-            .accept_forwarded()
+            .add_accept_rules()
             .step("accept pods in iptables' chain FORWARD")?;
         state.generation = state.firewall.generation().step("read nftables")?;
-        Ok(had_no_gateway || was_missing || was_refused)
+        Ok(had_no_gateway || was_missing || lacked_accept)
     }
 
     /// Removes this node's whole network from the machine. Use it when the node will not run again.
@@ -407,13 +408,13 @@ impl PodNetwork {
                 removed.step("give the gateway's address back")?;
                 state
                     .links
-                    .stop_refusing(range)
+                    .remove_unreachable_route(range)
                     .step("remove the range's route")?;
             }
         }
         state.firewall.remove().step("write nftables")?;
-        let others = state.firewall.other_nodes().step("read nftables")?;
-        if others {
+        let is_shared = state.firewall.has_other_nodes().step("read nftables")?;
+        if is_shared {
             return Ok(());
         }
         // The kernel removes the route to Services with the address (IPv4) or the device (IPv6).
@@ -436,14 +437,14 @@ impl PodNetwork {
                     .remove_table(family, table)
                     .step("write nftables")?;
             }
-            let forgotten = self
+            let removed = self
                 .wiring
                 .host
-                .inside(|| legacy_iptables::forget_forwarded(family));
-            forgotten
+                .run_inside(|| legacy_iptables::remove_accept_rules(family));
+            removed
                 .map_err(errno)
                 .step("enter the host's network namespace")?;
-            let restored = state.firewall.forget_forwarded(family);
+            let restored = state.firewall.remove_accept_rules(family);
             restored.step("restore iptables' chain FORWARD")?;
         }
         Ok(())
@@ -453,8 +454,8 @@ impl PodNetwork {
         self.state.lock().expect("no operation panics")
     }
 
-    fn leaving(&self) -> MutexGuard<'_, BTreeSet<String>> {
-        self.leaving.lock().expect("a set of names does not panic")
+    fn detach_queue(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.detach_queue.lock().expect("no operation panics")
     }
 }
 
@@ -474,7 +475,7 @@ impl State {
     }
 
     /// Removes the devices, rules and addresses of these pods. Unknown pods are ignored.
-    fn forget(&mut self, pods: &BTreeSet<String>) -> Result<(), KernelError> {
+    fn remove_pods(&mut self, pods: &BTreeSet<String>) -> Result<(), KernelError> {
         let addresses: Vec<_> = pods
             .iter()
             .filter_map(|pod| self.pods.get(pod).copied())
@@ -499,7 +500,7 @@ impl State {
             .step("write nftables")?;
         for address in &addresses {
             if self.cloud.contains(address) {
-                let changed = self.firewall.set_cloud(*address, false);
+                let changed = self.firewall.set_metadata_access(*address, false);
                 changed.step("write nftables")?;
                 self.cloud.remove(address);
             }
@@ -508,22 +509,22 @@ impl State {
             .retain(|forwarding, _| !forwardings.contains(forwarding));
         self.pods.retain(|pod, _| !pods.contains(pod));
         for address in addresses {
-            self.free.give_back(address);
+            self.free.release(address);
         }
         // Otherwise the next pod with this address would receive packets from old clients of a UDP host port.
-        self.forget_flows(&forwardings)
+        self.delete_flows(&forwardings)
     }
 
     /// Deletes the tracked flows of removed host ports. Only for UDP, because scanning all connections takes the kernel
     /// about 10 ms, and a TCP client notices by itself that its server is gone.
-    fn forget_flows(&mut self, removed: &[Forwarding]) -> Result<(), KernelError> {
+    fn delete_flows(&mut self, removed: &[Forwarding]) -> Result<(), KernelError> {
         let by_udp = removed
             .iter()
-            .filter(|one| one.binding.protocol == Protocol::Udp);
-        let addresses: BTreeSet<_> = by_udp.map(|one| one.address).collect();
+            .filter(|entry| entry.binding.protocol == Protocol::Udp);
+        let addresses: BTreeSet<_> = by_udp.map(|entry| entry.address).collect();
         for address in addresses {
             self.conntrack
-                .forget_udp_to(address)
+                .delete_udp_flows_to(address)
                 .step("end the flows of removed ports")?;
         }
         Ok(())
@@ -542,13 +543,13 @@ impl State {
         for error in [device, element].into_iter().filter_map(Result::err) {
             tracing::warn!(%address, %error, "a pod's connection failed, and so did removing what there was of it");
         }
-        self.free.give_back(address);
+        self.free.release(address);
     }
 
     fn forwardings_of(&self, address: IpAddr) -> Vec<Forwarding> {
         self.forwardings
             .keys()
-            .filter(|one| self.ranges.addresses(address).any(|own| own == one.address))
+            .filter(|entry| self.ranges.addresses(address).any(|ip| ip == entry.address))
             .copied()
             .collect()
     }
@@ -559,11 +560,11 @@ impl State {
 fn forwardings(ports: &[HostPort], pod: &[IpAddr]) -> Result<BTreeSet<Forwarding>, PublishError> {
     let mut all = BTreeSet::new();
     for &HostPort { host, pod_port } in ports {
-        let fits = |own: &&IpAddr| {
+        let in_family = |own: &&IpAddr| {
             host.address
                 .is_none_or(|host| IpFamily::of(host).has(**own))
         };
-        if !pod.iter().any(|own| fits(&own)) {
+        if !pod.iter().any(|own| in_family(&own)) {
             return Err(PublishError::OtherFamily(host));
         }
         if host.address == Some(Ipv6Addr::LOCALHOST.into()) {
@@ -573,7 +574,7 @@ fn forwardings(ports: &[HostPort], pod: &[IpAddr]) -> Result<BTreeSet<Forwarding
             address: host.address.filter(|address| !address.is_unspecified()),
             ..host
         };
-        all.extend(pod.iter().filter(fits).map(|&address| Forwarding {
+        all.extend(pod.iter().filter(in_family).map(|&address| Forwarding {
             binding,
             address,
             port: pod_port,
@@ -583,16 +584,16 @@ fn forwardings(ports: &[HostPort], pod: &[IpAddr]) -> Result<BTreeSet<Forwarding
 }
 
 /// Reserves a host port again after a restart. If another program took it meanwhile, the pod still keeps the port.
-fn hold_again(forwarding: Forwarding) -> (Forwarding, Option<HeldPort>) {
-    let (binding, family) = forwarding.place();
-    let held = hold(binding, family);
+fn reserve_again(forwarding: Forwarding) -> (Forwarding, Option<ReservedPort>) {
+    let (binding, family) = forwarding.host_key();
+    let held = reserve_port(binding, family);
     if let Err(error) = &held {
         tracing::warn!(port = %binding, %error, "a pod's host port is also used by a program of the host, which gets no packets");
     }
     (forwarding, held.ok().flatten())
 }
 
-fn is_word(text: &str, bytes_max: usize) -> bool {
+fn is_valid_name(text: &str, bytes_max: usize) -> bool {
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b".-_".contains(&byte);
     (1..=bytes_max).contains(&text.len()) && text.bytes().all(allowed)
 }

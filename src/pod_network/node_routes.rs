@@ -21,7 +21,7 @@ use rustix::io::Errno;
 use crate::address::{IpFamily, Range, Ranges, bits};
 use crate::device_names::{DEVICE_PREFIX, VXLAN_DEVICE, WIREGUARD_DEVICE};
 use crate::error::{KernelError, Step};
-use crate::firewall::{alone, elements};
+use crate::firewall::{address_element, elements};
 use crate::host_port::Protocol;
 use crate::links::{Links, Route};
 use crate::netlink::expression::{
@@ -82,7 +82,7 @@ pub struct NodeRoutes {
     wireguard: Option<WireGuard>,
     peers: PeerRanges,
     /// Peers that need a plain route, but share no network with this machine.
-    distant: BTreeSet<IpAddr>,
+    unreachable_peers: BTreeSet<IpAddr>,
 }
 
 impl NodeRoutes {
@@ -97,7 +97,7 @@ impl NodeRoutes {
             overlay: None,
             wireguard: None,
             peers: PeerRanges::new(),
-            distant: BTreeSet::new(),
+            unreachable_peers: BTreeSet::new(),
         })
     }
 
@@ -109,18 +109,18 @@ impl NodeRoutes {
         self.peers
             .retain(|range, _| range.family().find(gateways).is_some());
         self.load()?;
-        self.use_wireguard()?;
+        self.sync_wireguard()?;
         self.write_routes()?;
-        self.use_overlay()
+        self.sync_overlay()
     }
 
     /// Why the pods of some peers cannot be reached, and what to do about it.
     pub fn problem(&self) -> Option<String> {
-        let is_locked = |way: Way| match way {
+        let lacks_key = |way: Way| match way {
             Way::WireGuard(key) => key.is_none() || self.options.key.is_none(),
             Way::Overlay | Way::Direct => false,
         };
-        if let Some((address, _)) = self.peers.values().find(|(_, way)| is_locked(*way)) {
+        if let Some((address, _)) = self.peers.values().find(|(_, way)| lacks_key(*way)) {
             let which = if self.options.key.is_none() {
                 "this"
             } else {
@@ -130,7 +130,7 @@ impl NodeRoutes {
                 "pods' packets to and from {address} are dropped, because they must be encrypted and {which} machine has no WireGuard key: give all nodes the same --pod-network, and kernels with WireGuard (Linux 5.6 or newer); --pod-network overlay needs none, and does not encrypt"
             ));
         }
-        self.distant.first().map(|address| {
+        self.unreachable_peers.first().map(|address| {
             format!("--pod-network direct: {address} is on no network of this machine, so its pods cannot be reached; use --pod-network auto")
         })
     }
@@ -144,11 +144,11 @@ impl NodeRoutes {
                 self.load()?;
             }
         }
-        if let Some(device) = self.wireguard.as_ref().map(|open| open.device) {
+        if let Some(device) = self.wireguard.as_ref().map(|wireguard| wireguard.device) {
             let found = self.links.find(WIREGUARD_DEVICE).step("find a device")?;
             if found.is_none_or(|link| link.index != device) {
                 self.wireguard = None;
-                self.use_wireguard()?;
+                self.sync_wireguard()?;
             }
         }
         if self.needs_table() {
@@ -162,7 +162,7 @@ impl NodeRoutes {
         has_other_ways || self.options.always_encrypted.is_some()
     }
 
-    fn use_overlay(&mut self) -> Result<(), KernelError> {
+    fn sync_overlay(&mut self) -> Result<(), KernelError> {
         let peers = self
             .peers
             .iter()
@@ -170,12 +170,12 @@ impl NodeRoutes {
         let peers: BTreeMap<_, _> = peers
             .map(|(range, (address, _))| (*range, *address))
             .collect();
-        let is_there = self
+        let has_device = self
             .links
             .find(VXLAN_DEVICE)
             .step("find a device")?
             .is_some();
-        if peers.is_empty() && !is_there {
+        if peers.is_empty() && !has_device {
             self.overlay = None;
             return Ok(());
         }
@@ -196,7 +196,7 @@ impl NodeRoutes {
         Ok(())
     }
 
-    fn use_wireguard(&mut self) -> Result<(), KernelError> {
+    fn sync_wireguard(&mut self) -> Result<(), KernelError> {
         let mut peers = KeyedPeers::new();
         for (range, (address, way)) in &self.peers {
             if let Way::WireGuard(Some(key)) = way {
@@ -222,7 +222,7 @@ impl NodeRoutes {
         }
         self.wireguard
             .as_mut()
-            .map_or(Ok(()), |open| open.set_peers(peers))
+            .map_or(Ok(()), |wireguard| wireguard.set_peers(peers))
     }
 
     /// Writes the routes through WireGuard and the plain ones, where they differ from the kernel's.
@@ -232,29 +232,29 @@ impl NodeRoutes {
             .routes_in_families_of(&self.gateways)
             .step("list routes")?;
         let wanted = self.wanted_routes(&existing);
-        let tunnel = self.wireguard.as_ref().map(|open| open.device);
+        let tunnel = self.wireguard.as_ref().map(|wireguard| wireguard.device);
         let is_ours =
             |route: &&Route| is_plain(route, &self.gateways) || Some(route.device) == tunnel;
-        let ours: BTreeMap<_, _> = existing
+        let our_routes: BTreeMap<_, _> = existing
             .iter()
             .filter(is_ours)
             .map(|route| (route.destination, route))
             .collect();
         for (range, route) in &wanted {
-            if ours.get(range) != Some(&route) {
+            if our_routes.get(range) != Some(&route) {
                 let added = self.links.add_route(route);
                 let is_invalid = added
                     .as_ref()
-                    .is_err_and(|refusal| refusal.errno == Errno::INVAL);
+                    .is_err_and(|error| error.errno == Errno::INVAL);
                 if let Some(address) = route.gateway.filter(|_| is_invalid) {
                     // For example a broadcast address. One node's invalid address must not break the routes to the others.
-                    self.distant.insert(address);
+                    self.unreachable_peers.insert(address);
                 } else {
                     added.step("add the route to a node")?;
                 }
             }
         }
-        for (range, route) in ours {
+        for (range, route) in our_routes {
             if !wanted.contains_key(&range) {
                 self.links
                     .remove_route(route)
@@ -272,18 +272,18 @@ impl NodeRoutes {
         let networks: Vec<_> = networks
             .filter(|route| !self.peers.contains_key(&route.destination))
             .collect();
-        self.distant.clear();
+        self.unreachable_peers.clear();
         let mut wanted = BTreeMap::new();
         for (range, (address, way)) in &self.peers {
             let route = match (way, &self.wireguard) {
-                (Way::WireGuard(Some(_)), Some(open)) => Route::direct(*range, open.device),
+                (Way::WireGuard(Some(_)), Some(wireguard)) => Route::direct(*range, wireguard.device),
                 (Way::Direct, _) => {
-                    let around = networks
+                    let containing = networks
                         .iter()
                         .filter(|route| route.destination.contains(*address));
-                    let Some(network) = around.max_by_key(|route| route.destination.prefix())
+                    let Some(network) = containing.max_by_key(|route| route.destination.prefix())
                     else {
-                        self.distant.insert(*address);
+                        self.unreachable_peers.insert(*address);
                         continue;
                     };
                     Route {
@@ -346,14 +346,14 @@ impl NodeRoutes {
                 "{}_{prefix}",
                 if is_direct { "direct" } else { "encrypted" }
             );
-            let firsts: Vec<_> = ranges.iter().map(|range| range.first()).collect();
+            let first_addresses: Vec<_> = ranges.iter().map(|range| range.first()).collect();
             table = table.add_set(&name, &[Field::Address], Values::None);
-            table = table.add_elements(&name, &elements(family, &firsts, alone));
+            table = table.add_elements(&name, &elements(family, &first_addresses, address_element));
             let is_in = |part| is_in_set(part, ranges[0].mask(), &name);
             table = if is_direct {
-                let own = family.address(bits(gateway) & bits(ranges[0].mask()));
-                let own = Range::new(own, prefix).expect("the mask has cleared the other bits");
-                let from_pod = compare_range(source, equal, own, R0);
+                let first = family.address(bits(gateway) & bits(ranges[0].mask()));
+                let own_range = Range::new(first, prefix).expect("the mask has cleared the other bits");
+                let from_pod = compare_range(source, equal, own_range, R0);
                 table.add_rule(
                     LAST_CHAIN,
                     &[&from_pod[..], &is_in(destination), &keep_source(family, R0)].concat(),
@@ -402,13 +402,13 @@ fn with_chains(table: Transaction, mtu: u32) -> Transaction {
 /// Drops packets for these pods that would leave by a device of the host, such as that of the default route.
 fn drop_to_unknown(pods: Range) -> Vec<Expression> {
     let to_pods = compare_range(Part::Destination(pods.family()), equal, pods, R0);
-    let by_others = [
+    let by_other_devices = [
         meta(Meta::OutputDevice, R0),
         differs(R0, DEVICE_PREFIX.as_bytes()),
         differs(R0, b"lo\0"),
         verdict(&Verdict::Drop),
     ];
-    [&to_pods[..], &by_others].concat()
+    [&to_pods[..], &by_other_devices].concat()
 }
 
 /// Removes the plain routes of the node with this gateway.

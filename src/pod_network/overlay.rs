@@ -12,7 +12,7 @@ use std::net::{IpAddr, Ipv6Addr};
 use crate::address::{IpFamily, Range};
 use crate::device_names::{DEVICE_PREFIX, VXLAN_DEVICE};
 use crate::error::{KernelError, Step};
-use crate::firewall::{alone, elements};
+use crate::firewall::{address_element, elements};
 use crate::host_port::Protocol;
 use crate::kernel;
 use crate::links::{Link, Links, ROUTE_LOCALNET, Route};
@@ -34,7 +34,7 @@ pub struct Overlay {
     nftables: Nftables,
     device: u32,
     gateways: Vec<IpAddr>,
-    own: Option<Ipv6Addr>,
+    own_ipv6: Option<Ipv6Addr>,
     port: u16,
     /// The address of the node that owns each range.
     peers: BTreeMap<Range, IpAddr>,
@@ -46,20 +46,20 @@ impl Overlay {
     /// `gateways` and `mtu` are those of the machine's [`PodNetwork`](crate::PodNetwork). Until the first
     /// [`set_peers`](Self::set_peers), no new peer is admitted.
     ///
-    /// `own` is the IPv6 address by which the other nodes know this machine. A machine often has several, and the others would
-    /// drop packets from one that they do not know.
+    /// `own_ipv6` is the IPv6 address by which the other nodes know this machine. A machine often has several, and
+    /// the others would drop packets from one that they do not know.
     pub fn open(
         gateways: &[IpAddr],
         mtu: u32,
         port: u16,
-        own: Option<Ipv6Addr>,
+        own_ipv6: Option<Ipv6Addr>,
     ) -> Result<Self, KernelError> {
         let mut links = Links::open().step("open netlink")?;
-        let of_own = own.map(|own| format!(" of {own}")).unwrap_or_default();
-        let alias = format!("kagero overlay at UDP port {port}{of_own}");
-        let fits = |link: &Link| link.alias.as_ref() == Some(&alias) && link.mtu == mtu;
-        let earlier = links.find(VXLAN_DEVICE).step("find the overlay's device")?;
-        if !earlier.as_ref().is_some_and(fits) {
+        let address_suffix = own_ipv6.map(|own_ipv6| format!(" of {own_ipv6}")).unwrap_or_default();
+        let alias = format!("kagero overlay at UDP port {port}{address_suffix}");
+        let is_reusable = |link: &Link| link.alias.as_ref() == Some(&alias) && link.mtu == mtu;
+        let previous = links.find(VXLAN_DEVICE).step("find the overlay's device")?;
+        if !previous.as_ref().is_some_and(is_reusable) {
             links
                 .remove(VXLAN_DEVICE)
                 .step("remove the old overlay's device")?;
@@ -78,7 +78,7 @@ impl Overlay {
             nftables,
             device,
             gateways: gateways.to_vec(),
-            own,
+            own_ipv6,
             port,
             peers: BTreeMap::new(),
         };
@@ -95,19 +95,19 @@ impl Overlay {
     pub fn set_peers(&mut self, wanted: &BTreeMap<Range, IpAddr>) -> Result<(), KernelError> {
         let mut wanted = wanted.clone();
         wanted.retain(|range, _| range.family().find(&self.gateways).is_some());
-        let earlier = std::mem::replace(&mut self.peers, wanted.clone());
-        if earlier == wanted {
+        let previous = std::mem::replace(&mut self.peers, wanted.clone());
+        if previous == wanted {
             return Ok(());
         }
         self.load()?; // first block former nodes and admit new ones
-        for range in earlier.keys().filter(|range| !wanted.contains_key(range)) {
+        for range in previous.keys().filter(|range| !wanted.contains_key(range)) {
             self.links
                 .remove_route(&Route::direct(*range, self.device))
                 .step("remove the route to a node")?;
         }
         for (range, node) in wanted
             .iter()
-            .filter(|(range, node)| earlier.get(range) != Some(node))
+            .filter(|(range, node)| previous.get(range) != Some(node))
         {
             self.add_route(*range, *node)?;
         }
@@ -128,7 +128,7 @@ impl Overlay {
         let route = Route {
             source: range.family().find(&self.gateways),
             tunnel_end: Some(node),
-            tunnel_start: self.own.filter(|_| node.is_ipv6()).map(IpAddr::V6),
+            tunnel_start: self.own_ipv6.filter(|_| node.is_ipv6()).map(IpAddr::V6),
             ..Route::direct(range, self.device)
         };
         self.links.add_route(&route).step("add the route to a node")
@@ -143,13 +143,13 @@ impl Overlay {
                 self.load()?;
             }
         }
-        let there = self
+        let routed_ranges = self
             .routes()?
             .into_iter()
             .filter(|route| route.source.is_some());
-        let there: BTreeSet<Range> = there.map(|route| route.destination).collect();
+        let routed_ranges: BTreeSet<Range> = routed_ranges.map(|route| route.destination).collect();
         for (range, node) in self.peers.clone() {
-            if !there.contains(&range) {
+            if !routed_ranges.contains(&range) {
                 self.add_route(range, node)?;
             }
         }
@@ -186,14 +186,14 @@ impl Overlay {
             equal(R0, DEVICE_PREFIX.as_bytes()),
         ];
         let drop = [verdict(&Verdict::Drop)];
-        let stranger = [payload(Part::Source(family), R0), lookup_absent(NODES, R0)];
+        let from_non_node = [payload(Part::Source(family), R0), lookup_absent(NODES, R0)];
         let to_node = [payload(Part::Destination(family), R0), lookup(NODES, R0)];
         // A node may have more addresses than the one that the others know.
-        let leaves = [
+        let to_other_device = [
             meta(Meta::OutputDevice, R0),
             differs(R0, DEVICE_PREFIX.as_bytes()),
         ];
-        let to_outside = [&to_overlay[..], &from_pod, &leaves, &is_new(R0), &drop].concat();
+        let to_outside = [&to_overlay[..], &from_pod, &to_other_device, &is_new(R0), &drop].concat();
         let hook = |point| {
             Some(Hook {
                 kind: "filter",
@@ -205,9 +205,9 @@ impl Overlay {
         let table = Transaction::new(family, TABLE)
             .recreate_table()
             .add_set(NODES, &[Field::Address], Values::None)
-            .add_elements(NODES, &elements(family, nodes, alone))
+            .add_elements(NODES, &elements(family, nodes, address_element))
             .add_chain("input", hook(Point::Input))
-            .add_rule("input", &[&to_overlay[..], &stranger, &drop].concat())
+            .add_rule("input", &[&to_overlay[..], &from_non_node, &drop].concat())
             .add_rule("input", &[&to_overlay[..], &from_pod, &drop].concat())
             .add_chain("forward", hook(Point::Forward))
             .add_rule(
@@ -215,15 +215,15 @@ impl Overlay {
                 &[&to_overlay[..], &from_pod, &to_node, &drop].concat(),
             )
             .add_rule("forward", &to_outside);
-        let Some(own) = self.own.filter(|_| family == IpFamily::V6) else {
+        let Some(own_ipv6) = self.own_ipv6.filter(|_| family == IpFamily::V6) else {
             return table;
         };
         // Other nodes block their pods' packets only to this machine's known address, so drop those to any other.
-        let elsewhere = [
+        let to_other_address = [
             payload(Part::Destination(family), R0),
-            differs(R0, &own.octets()),
+            differs(R0, &own_ipv6.octets()),
         ];
-        table.add_rule("input", &[&to_overlay[..], &elsewhere, &drop].concat())
+        table.add_rule("input", &[&to_overlay[..], &to_other_address, &drop].concat())
     }
 }
 

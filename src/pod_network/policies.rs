@@ -29,7 +29,7 @@ use std::sync::Arc;
 use crate::address::{IpFamily, Range, bits, octets};
 use crate::device_names::POD_DEVICE_PREFIX;
 use crate::error::{KernelError, Step};
-use crate::firewall::{alone, elements, itself};
+use crate::firewall::{address_element, elements, hairpin_element};
 use crate::host_port::Protocol;
 use crate::netlink::expression::{
     Expression, Meta, Part, Register, Verdict, at_least, at_most, both_addresses, equal, is_new,
@@ -41,7 +41,7 @@ pub const TABLE: &str = "kagero_policies";
 const FROM: &str = "from";
 const TO: &str = "to";
 const KNOWN: &str = "known";
-const ITSELF: &str = "itself";
+const HAIRPIN_SET: &str = "itself";
 /// The chain that is written last.
 const LAST_CHAIN: &str = "forward";
 
@@ -137,9 +137,9 @@ impl Policies {
         let Some(pods) = self.pods.take() else {
             return Ok(false);
         };
-        let looked = self.load_if_missing(&pods);
+        let result = self.load_if_missing(&pods);
         self.pods = Some(pods);
-        looked
+        result
     }
 
     fn load_if_missing(&mut self, pods: &BTreeMap<IpAddr, PodPolicy>) -> Result<bool, KernelError> {
@@ -148,8 +148,8 @@ impl Policies {
             return Ok(false);
         }
         self.generation = generation;
-        let there = self.nftables.has_chain(self.family, TABLE, LAST_CHAIN);
-        if there.step("read nftables")? {
+        let is_loaded = self.nftables.has_chain(self.family, TABLE, LAST_CHAIN);
+        if is_loaded.step("read nftables")? {
             return Ok(false);
         }
         self.load(pods)?;
@@ -165,12 +165,12 @@ impl Policies {
 }
 
 /// Gives equal values the same name, so that pods with the same rules share a chain, and equal peers share a set.
-struct Named<'a, T> {
+struct NameRegistry<'a, T> {
     kind: &'static str,
     names: BTreeMap<&'a T, String>,
 }
 
-impl<'a, T: Ord> Named<'a, T> {
+impl<'a, T: Ord> NameRegistry<'a, T> {
     fn new(kind: &'static str) -> Self {
         Self {
             kind,
@@ -178,16 +178,16 @@ impl<'a, T: Ord> Named<'a, T> {
         }
     }
 
-    fn name(&mut self, of: &'a T) -> String {
+    fn name(&mut self, value: &'a T) -> String {
         let next = format!("{}-{}", self.kind, self.names.len() + 1);
-        self.names.entry(of).or_insert(next).clone()
+        self.names.entry(value).or_insert(next).clone()
     }
 }
 
 /// The whole table.
 fn table(family: IpFamily, pods: &BTreeMap<IpAddr, PodPolicy>) -> Transaction {
     let (mut sets, mut from_chains, mut to_chains) =
-        (Named::new("peers"), Named::new("from"), Named::new("to"));
+        (NameRegistry::new("peers"), NameRegistry::new("from"), NameRegistry::new("to"));
     let (mut from, mut to) = (Vec::new(), Vec::new());
     let jump = |address: IpAddr, chain: String| -> Element {
         (octets(address), Value::Verdict(Verdict::Jump(chain)))
@@ -202,9 +202,9 @@ fn table(family: IpFamily, pods: &BTreeMap<IpAddr, PodPolicy>) -> Transaction {
     let mut table = Transaction::new(family, TABLE)
         .recreate_table()
         .add_set(KNOWN, &[Field::Address], Values::None)
-        .add_elements(KNOWN, &elements(family, pods.keys(), alone))
-        .add_set(ITSELF, &[Field::Address, Field::Address], Values::None)
-        .add_elements(ITSELF, &elements(family, pods.keys(), itself));
+        .add_elements(KNOWN, &elements(family, pods.keys(), address_element))
+        .add_set(HAIRPIN_SET, &[Field::Address, Field::Address], Values::None)
+        .add_elements(HAIRPIN_SET, &elements(family, pods.keys(), hairpin_element));
     for (chains, peer) in [
         (&from_chains, Part::Destination(family)),
         (&to_chains, Part::Source(family)),
@@ -217,7 +217,7 @@ fn table(family: IpFamily, pods: &BTreeMap<IpAddr, PodPolicy>) -> Transaction {
                     let set = sets.name(pods);
                     table = table
                         .add_set(&set, &[Field::Address], Values::None)
-                        .add_elements(&set, &elements(family, pods.iter(), alone));
+                        .add_elements(&set, &elements(family, pods.iter(), address_element));
                 }
             }
             table = table.add_chain(chain, None);
@@ -244,7 +244,7 @@ fn add_forward(table: Transaction) -> Transaction {
         point: Point::Forward,
         priority: -10,
     };
-    let unjudged = |device, part| {
+    let drop_unknown_pod = |device, part| {
         [
             meta(device, R0),
             equal(R0, POD_DEVICE_PREFIX.as_bytes()),
@@ -253,7 +253,7 @@ fn add_forward(table: Transaction) -> Transaction {
             verdict(&Verdict::Drop),
         ]
     };
-    let accept = [lookup(ITSELF, R0), verdict(&Verdict::Accept)];
+    let accept = [lookup(HAIRPIN_SET, R0), verdict(&Verdict::Accept)];
     let to_itself = [both_addresses(family, R0), accept].concat();
     let new = [
         &is_new(R0)[..],
@@ -263,10 +263,10 @@ fn add_forward(table: Transaction) -> Transaction {
     table
         .add_chain("new", None)
         .add_rule("new", &to_itself)
-        .add_rule("new", &unjudged(Meta::InputDevice, Part::Source(family)))
+        .add_rule("new", &drop_unknown_pod(Meta::InputDevice, Part::Source(family)))
         .add_rule(
             "new",
-            &unjudged(Meta::OutputDevice, Part::Destination(family)),
+            &drop_unknown_pod(Meta::OutputDevice, Part::Destination(family)),
         )
         .add_rule(
             "new",
@@ -286,7 +286,7 @@ fn rules_of(
     (family, peer): (IpFamily, Part),
     sets: &BTreeMap<&BTreeSet<IpAddr>, String>,
 ) -> Vec<Vec<Expression>> {
-    let between = |(first, last): (u128, u128)| {
+    let match_addresses = |(first, last): (u128, u128)| {
         vec![
             payload(peer, R0),
             at_least(R0, &octets(family.address(first))),
@@ -299,10 +299,10 @@ fn rules_of(
         Peers::Block { range, .. } if range.family() != family => Vec::new(),
         // One rule cannot name all exceptions: with more than 128 expressions, the kernel refuses the whole table.
         Peers::Block { range, except } => {
-            remains(*range, except).into_iter().map(between).collect()
+            subtract_ranges(*range, except).into_iter().map(match_addresses).collect()
         }
     };
-    let through = |ports: &Ports| {
+    let match_ports = |ports: &Ports| {
         vec![
             meta(Meta::Protocol, R0),
             equal(R0, &[ports.protocol.number()]),
@@ -311,29 +311,29 @@ fn rules_of(
             at_most(R0, &ports.last.to_be_bytes()),
         ]
     };
-    let mut ports: Vec<Vec<Expression>> = allowed.ports.iter().map(through).collect();
+    let mut ports: Vec<Vec<Expression>> = allowed.ports.iter().map(match_ports).collect();
     if allowed.ports.is_empty() {
         ports.push(Vec::new());
     }
-    let goes_on = [verdict(&Verdict::Return)];
+    let allow = [verdict(&Verdict::Return)];
     let mut rules = Vec::new();
-    for who in &peers {
+    for peer_match in &peers {
         for port in &ports {
-            rules.push([&who[..], &port[..], &goes_on[..]].concat());
+            rules.push([&peer_match[..], &port[..], &allow[..]].concat());
         }
     }
     rules
 }
 
 /// Subtracts the exceptions from a range. Returns the first and last address of each remaining part, as numbers.
-fn remains(range: Range, except: &BTreeSet<Range>) -> Vec<(u128, u128)> {
-    let ends = |range: &Range| {
-        let own_bits = bits(Range::one(range.first()).mask()) ^ bits(range.mask());
-        (bits(range.first()), bits(range.first()) | own_bits)
+fn subtract_ranges(range: Range, except: &BTreeSet<Range>) -> Vec<(u128, u128)> {
+    let bounds = |range: &Range| {
+        let host_mask = bits(Range::one(range.first()).mask()) ^ bits(range.mask());
+        (bits(range.first()), bits(range.first()) | host_mask)
     };
     let holes = except.iter().filter(|part| part.family() == range.family());
-    let holes: BTreeSet<(u128, u128)> = holes.map(ends).collect();
-    let (mut next, last) = ends(&range);
+    let holes: BTreeSet<(u128, u128)> = holes.map(bounds).collect();
+    let (mut next, last) = bounds(&range);
     let mut parts = Vec::new();
     for (begin, end) in holes {
         if begin > next {

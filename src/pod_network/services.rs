@@ -25,7 +25,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::os::fd::AsFd;
 
-use self::chains::{AddressKind, LAST_CHAIN, chain_name, fixed_part};
+use self::chains::{AddressKind, LAST_CHAIN, chain_name, base_table};
 use crate::address::{IpFamily, Range};
 use crate::conntrack::{Conntrack, Flow};
 use crate::error::{KernelError, OpenError, Step};
@@ -37,7 +37,7 @@ use crate::namespace::Namespace;
 use crate::netlink::expression::Verdict;
 use crate::netlink::nftables::{Element, Nftables, Transaction, Value};
 use crate::slots::{Endpoint, fill_evenly, fill_sticky};
-use crate::wiring::{index, refuse_overlap};
+use crate::wiring::{index, check_no_overlap};
 
 /// The nftables table of Services. All nodes of the machine share it.
 pub const TABLE: &str = "kagero_services";
@@ -90,7 +90,7 @@ impl Services {
     /// from `gateway`, the node's address in its pod range, because pods on all nodes can reply to that address.
     pub fn open(range: Range, gateway: IpAddr) -> Result<Self, OpenError> {
         let mut links = Links::open().step("open netlink")?;
-        refuse_overlap(&mut links, range)?;
+        check_no_overlap(&mut links, range)?;
         let device = match range.family() {
             IpFamily::V4 => LOOPBACK_INDEX,
             IpFamily::V6 => ipv6_device(&mut links)?,
@@ -133,7 +133,7 @@ impl Services {
             .filter_map(|(binding, backends)| Some((*binding, self.row(*binding, backends)?)))
             .collect();
         self.load()?;
-        self.forget_flows(|_| true)
+        self.delete_stale_flows(|_| true)
     }
 
     /// Changes some Services; those without endpoints are served no longer. Only differences are written.
@@ -142,16 +142,16 @@ impl Services {
     pub fn update(&mut self, changes: &BTreeMap<Binding, Backends>) -> Result<(), KernelError> {
         assert!(
             self.generation.is_some(),
-            "nobody knows yet what the kernel has"
+            "`replace` must be called before `update`"
         );
         let mut written = BTreeMap::new();
-        let mut transaction = Difference::default();
+        let mut difference = Difference::default();
         for (binding, backends) in changes {
-            let earlier = self.rows.get(binding);
+            let previous = self.rows.get(binding);
             let row = self.row(*binding, backends);
-            if earlier != row.as_ref() {
-                let place = self.place(*binding);
-                transaction.change((*binding, place), earlier, row.as_ref());
+            if previous != row.as_ref() {
+                let address_kind = self.address_kind(*binding);
+                difference.change((*binding, address_kind), previous, row.as_ref());
                 written.insert(*binding, row);
             }
         }
@@ -160,7 +160,7 @@ impl Services {
         }
         let committed = self
             .nftables
-            .commit(transaction.into_transaction(self.range.family()));
+            .commit(difference.into_transaction(self.range.family()));
         let is_udp = written
             .keys()
             .any(|binding| binding.protocol == Protocol::Udp);
@@ -171,13 +171,13 @@ impl Services {
                 None => self.rows.remove(&binding),
             };
         }
-        if let Err(refusal) = committed {
+        if let Err(error) = committed {
             // Most likely another program flushed or changed the rules, so all of them must be written again.
-            tracing::info!(%refusal, "the table of Services is written anew");
+            tracing::info!(%error, "the table of Services is written anew");
             self.load()?;
         }
         if is_udp {
-            self.forget_flows(|binding| bindings.contains(binding))
+            self.delete_stale_flows(|binding| bindings.contains(binding))
         } else {
             Ok(())
         }
@@ -228,12 +228,12 @@ impl Services {
         if binding.address.is_some_and(|address| !family.has(address)) {
             return None;
         }
-        let mut own = backends.clone();
-        own.endpoints.retain(|(address, _)| family.has(*address));
-        row(self.rows.get(&binding), &own)
+        let mut in_family = backends.clone();
+        in_family.endpoints.retain(|(address, _)| family.has(*address));
+        row(self.rows.get(&binding), &in_family)
     }
 
-    fn place(&self, binding: Binding) -> AddressKind {
+    fn address_kind(&self, binding: Binding) -> AddressKind {
         match binding.address {
             None => AddressKind::Node,
             Some(address) if self.range.contains(address) => AddressKind::Inside,
@@ -245,10 +245,10 @@ impl Services {
     fn load(&mut self) -> Result<(), KernelError> {
         let mut all = Difference::default();
         for (binding, row) in &self.rows {
-            all.change((*binding, self.place(*binding)), None, Some(row));
+            all.change((*binding, self.address_kind(*binding)), None, Some(row));
         }
         self.nftables
-            .commit(all.added_to(fixed_part(self.range)))
+            .commit(all.added_to(base_table(self.range)))
             .step("write Services to nftables")?;
         self.generation = Some(self.nftables.generation().step("read nftables")?);
         Ok(())
@@ -256,32 +256,32 @@ impl Services {
 
     /// Deletes UDP flows to removed endpoints. Otherwise a flow keeps its endpoint as long as packets arrive, regardless of
     /// the rules (kubernetes#139628).
-    fn forget_flows(&mut self, changed: impl Fn(&Binding) -> bool) -> Result<(), KernelError> {
+    fn delete_stale_flows(&mut self, is_changed: impl Fn(&Binding) -> bool) -> Result<(), KernelError> {
         let flows = self
             .conntrack
             .udp_flows(self.range.family())
             .step("list UDP flows")?;
         let is_stale = |flow: &&Flow| {
-            let (address, port) = flow.asked;
-            let own = Binding {
+            let (address, port) = flow.original_destination;
+            let exact = Binding {
                 address: Some(address),
                 protocol: Protocol::Udp,
                 port,
             };
-            let everywhere = Binding {
+            let node_port = Binding {
                 address: None,
-                ..own
+                ..exact
             };
-            let binding = if self.range.contains(address) || self.rows.contains_key(&own) {
-                own
+            let binding = if self.range.contains(address) || self.rows.contains_key(&exact) {
+                exact
             } else {
-                everywhere
+                node_port
             };
-            let serves = self
+            let is_served = self
                 .rows
                 .get(&binding)
-                .is_some_and(|row| row.slots.contains(&flow.answering));
-            flow.asked != flow.answering && changed(&binding) && !serves
+                .is_some_and(|row| row.slots.contains(&flow.translated_destination));
+            flow.original_destination != flow.translated_destination && is_changed(&binding) && !is_served
         };
         let stale: Vec<_> = flows.iter().filter(is_stale).collect();
         self.conntrack
@@ -290,21 +290,21 @@ impl Services {
     }
 }
 
-/// Creates [`DEVICE`] if it is missing. Returns its number.
+/// Creates [`DEVICE`] if it is missing. Returns its index.
 fn ipv6_device(links: &mut Links) -> Result<u32, KernelError> {
     if links
         .find(DEVICE)
         .step("look for the device of Services")?
         .is_none()
     {
-        let own = Namespace::current().map_err(errno);
-        let own = own.step("find the network namespace")?;
+        let namespace = Namespace::current().map_err(errno);
+        let namespace = namespace.step("find the network namespace")?;
         let veth = Veth {
             name: DEVICE,
             address: [0x0a, 0x58, 0, 0, 0, 2],
             peer_name: DEVICE_PEER,
             peer_address: [0x0a, 0x58, 0, 0, 0, 3],
-            peer_namespace: own.file().as_fd(),
+            peer_namespace: namespace.file().as_fd(),
             mtu: 1_500,
         };
         links
@@ -320,14 +320,14 @@ fn ipv6_device(links: &mut Links) -> Result<u32, KernelError> {
     index(links, DEVICE)
 }
 
-fn row(earlier: Option<&Row>, backends: &Backends) -> Option<Row> {
-    let earlier = earlier
+fn row(previous: Option<&Row>, backends: &Backends) -> Option<Row> {
+    let previous = previous
         .filter(|row| !row.sticky)
         .map_or(&[][..], |row| &row.slots);
     let slots = if backends.sticky {
         fill_sticky(&backends.endpoints)
     } else {
-        fill_evenly(earlier, &backends.endpoints)
+        fill_evenly(previous, &backends.endpoints)
     };
     (!slots.is_empty()).then_some(Row {
         slots,
@@ -346,18 +346,18 @@ impl Difference {
     fn change(
         &mut self,
         binding: (Binding, AddressKind),
-        earlier: Option<&Row>,
+        previous: Option<&Row>,
         row: Option<&Row>,
     ) {
-        let earlier: BTreeSet<_> = earlier
+        let previous: BTreeSet<_> = previous
             .iter()
             .flat_map(|row| elements(binding, row))
             .collect();
         let wanted: BTreeSet<_> = row.iter().flat_map(|row| elements(binding, row)).collect();
-        for (map, element) in earlier.difference(&wanted) {
+        for (map, element) in previous.difference(&wanted) {
             self.deleted.entry(map).or_default().push(element.clone());
         }
-        for (map, element) in wanted.difference(&earlier) {
+        for (map, element) in wanted.difference(&previous) {
             self.added.entry(map).or_default().push(element.clone());
         }
     }
@@ -379,14 +379,14 @@ impl Difference {
 }
 
 /// The elements of one Service port, with the maps that they belong to.
-fn elements((binding, place): (Binding, AddressKind), row: &Row) -> Vec<(&'static str, Element)> {
+fn elements((binding, address_kind): (Binding, AddressKind), row: &Row) -> Vec<(&'static str, Element)> {
     let key = binding_key(binding);
-    let (services, endpoints) = if place == AddressKind::Node {
+    let (services, endpoints) = if address_kind == AddressKind::Node {
         (NODE_PORTS, NODE_ENDPOINTS)
     } else {
         (SERVICES, ENDPOINTS)
     };
-    let chain = chain_name(row.slots.len(), row.sticky, place);
+    let chain = chain_name(row.slots.len(), row.sticky, address_kind);
     let mut all = vec![(
         services,
         (key.clone(), Value::Verdict(Verdict::Goto(chain))),
@@ -411,19 +411,19 @@ mod tests {
     };
 
     /// How many elements are deleted and added when the endpoints change.
-    fn count_changes(earlier: std::ops::Range<u8>, wanted: std::ops::Range<u8>) -> (usize, usize) {
+    fn count_changes(previous: std::ops::Range<u8>, wanted: std::ops::Range<u8>) -> (usize, usize) {
         let backends = |endpoints: std::ops::Range<u8>| Backends {
             endpoints: endpoints
                 .map(|last| (IpAddr::V4(Ipv4Addr::new(10, 42, 1, last)), 80))
                 .collect(),
             sticky: false,
         };
-        let earlier = row(None, &backends(earlier));
-        let wanted = row(earlier.as_ref(), &backends(wanted));
+        let previous = row(None, &backends(previous));
+        let wanted = row(previous.as_ref(), &backends(wanted));
         let mut difference = Difference::default();
         difference.change(
             (WEB, AddressKind::Inside),
-            earlier.as_ref(),
+            previous.as_ref(),
             wanted.as_ref(),
         );
         let count = |elements: BTreeMap<_, Vec<_>>| elements.values().map(Vec::len).sum();
@@ -436,13 +436,13 @@ mod tests {
         assert_eq!(
             count_changes(1..3, 1..4),
             (1, 2),
-            "which chain, and one endpoint more"
+            "the chain changes, and one endpoint is added"
         );
         assert_eq!(count_changes(1..3, 1..1), (3, 0));
         assert_eq!(
             count_changes(1..101, 2..101),
             (6, 6),
-            "the slots of the lost endpoint"
+            "only the slots of the removed endpoint change"
         );
     }
 }

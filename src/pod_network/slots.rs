@@ -21,53 +21,53 @@ const SLOTS_PER_ENDPOINT: usize = 4;
 
 /// The number of slots for this number of endpoints.
 pub fn slots_for(endpoints: usize, sticky: bool) -> usize {
-    let several = (endpoints * SLOTS_PER_ENDPOINT)
+    let rounded_slots = (endpoints * SLOTS_PER_ENDPOINT)
         .next_power_of_two()
         .min(SLOTS_MAX);
     match (endpoints, sticky) {
         (0, _) => 0,
-        (_, true) => several.max(STICKY_MIN),
+        (_, true) => rounded_slots.max(STICKY_MIN),
         (..=EXACT_MAX, false) => endpoints,
-        (_, false) => several,
+        (_, false) => rounded_slots,
     }
 }
 
 /// Fills slots evenly: two endpoints differ by one slot at most. As few as possible of the earlier slots change.
-pub fn fill_evenly(earlier: &[Endpoint], endpoints: &BTreeSet<Endpoint>) -> Vec<Endpoint> {
+pub fn fill_evenly(previous: &[Endpoint], endpoints: &BTreeSet<Endpoint>) -> Vec<Endpoint> {
     let endpoints: Vec<_> = endpoints.iter().take(SLOTS_MAX).copied().collect();
     let count = slots_for(endpoints.len(), false);
     if count == 0 {
         return Vec::new();
     }
-    let (least, mut with_one_more) = (count / endpoints.len(), count % endpoints.len());
+    let (min_slots, mut extra_slots) = (count / endpoints.len(), count % endpoints.len());
     let mut kept = vec![0; endpoints.len()];
     let keep = |slot: usize| {
-        let place = endpoints.binary_search(earlier.get(slot)?).ok()?;
-        let room = if kept[place] < least {
+        let index = endpoints.binary_search(previous.get(slot)?).ok()?;
+        let has_room = if kept[index] < min_slots {
             true
         } else {
-            let extra = kept[place] == least && with_one_more > 0;
-            with_one_more -= usize::from(extra);
-            extra
+            let is_extra = kept[index] == min_slots && extra_slots > 0;
+            extra_slots -= usize::from(is_extra);
+            is_extra
         };
-        kept[place] += usize::from(room);
-        room.then(|| endpoints[place])
+        kept[index] += usize::from(has_room);
+        has_room.then(|| endpoints[index])
     };
     let mut slots: Vec<_> = (0..count).map(keep).collect();
-    let missing = (0..endpoints.len()).flat_map(|place| {
-        let lacking = least.saturating_sub(kept[place]);
-        std::iter::repeat_n(endpoints[place], lacking)
+    let missing = (0..endpoints.len()).flat_map(|index| {
+        let lacking = min_slots.saturating_sub(kept[index]);
+        std::iter::repeat_n(endpoints[index], lacking)
     });
     let surplus = (0..endpoints.len())
-        .filter(|place| kept[*place] <= least)
-        .map(|place| endpoints[place]);
-    let mut next = missing.chain(surplus);
+        .filter(|index| kept[*index] <= min_slots)
+        .map(|index| endpoints[index]);
+    let mut fillers = missing.chain(surplus);
     for slot in slots.iter_mut().filter(|slot| slot.is_none()) {
-        *slot = next.next();
+        *slot = fillers.next();
     }
     slots
         .into_iter()
-        .map(|slot| slot.expect("endpoints share out all slots"))
+        .map(|slot| slot.expect("there are enough endpoints to fill every slot"))
         .collect()
 }
 
@@ -139,10 +139,10 @@ mod tests {
             assert_eq!(slots.len(), slots_for(wanted.len(), false));
             let counts = counts(&slots);
             assert_eq!(counts.keys().copied().collect::<BTreeSet<_>>(), wanted);
-            let (least, most) = (counts.values().min(), counts.values().max());
+            let (min_slots, max_slots) = (counts.values().min(), counts.values().max());
             assert!(
-                most.zip(least)
-                    .is_none_or(|(most, least)| most - least <= 1),
+                max_slots.zip(min_slots)
+                    .is_none_or(|(max_slots, min_slots)| max_slots - min_slots <= 1),
                 "{counts:?}"
             );
         }
@@ -157,8 +157,8 @@ mod tests {
             .zip(&after)
             .filter(|(before, after)| before != after)
             .count();
-        let of_the_lost = counts(&before)[&(IpAddr::from([10, 42, 1, 1]), 80)];
-        assert_eq!(changed, of_the_lost);
+        let removed_endpoint_slots = counts(&before)[&(IpAddr::from([10, 42, 1, 1]), 80)];
+        assert_eq!(changed, removed_endpoint_slots);
     }
 
     #[test]

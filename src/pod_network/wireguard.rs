@@ -22,7 +22,7 @@ const EXTRA_BYTES: u32 = 44;
 /// The kernel switches IPv6 off on a device with a smaller MTU.
 const MTU_MIN: u32 = 1280;
 /// The length of `struct genlmsghdr`.
-const BODY: usize = 4;
+const BODY_BYTES: usize = 4;
 
 /// Commands and attributes of a device (`WG_CMD_…`, `WGDEVICE_A_…`).
 mod device {
@@ -75,8 +75,8 @@ impl WireGuardKey {
         let namespace = File::open("/proc/thread-self/ns/net")?;
         namespace.lock()?;
         match Links::open()?.create_wireguard(WIREGUARD_DEVICE) {
-            Err(refusal) if refusal.errno == Errno::OPNOTSUPP => return Ok(None),
-            created => created.map_err(|refusal| refusal.errno)?,
+            Err(error) if error.errno == Errno::OPNOTSUPP => return Ok(None),
+            created => created.map_err(|error| error.errno)?,
         }
         let mut settings = Settings::open()?;
         if let Some(key) = settings.key()? {
@@ -97,7 +97,7 @@ impl WireGuardKey {
         {
             links
                 .remove(WIREGUARD_DEVICE)
-                .map_err(|refusal| refusal.errno)?;
+                .map_err(|error| error.errno)?;
         }
         Ok(())
     }
@@ -107,7 +107,7 @@ impl WireGuardKey {
 #[derive(Debug)]
 pub struct WireGuard {
     settings: Settings,
-    /// The device's number.
+    /// The device's index.
     pub device: u32,
     /// The peers that the kernel has; `None` for those of an earlier process.
     peers: BTreeMap<PublicKey, Option<(IpAddr, Vec<Range>)>>,
@@ -125,23 +125,23 @@ impl WireGuard {
         let created = links.create_wireguard(WIREGUARD_DEVICE);
         created.step("create the WireGuard device")?;
         let mut settings = Settings::open().step("open WireGuard's netlink")?;
-        let set = settings.set(|device| {
-            let keyed = device.bytes(device::PRIVATE_KEY, &key.private);
-            keyed.bytes(device::PORT, &port.to_ne_bytes())
+        let result = settings.set(|device| {
+            let with_key = device.bytes(device::PRIVATE_KEY, &key.private);
+            with_key.bytes(device::PORT, &port.to_ne_bytes())
         });
-        set.step("set WireGuard's key and UDP port")?;
+        result.step("set WireGuard's key and UDP port")?;
         let device = index(links, WIREGUARD_DEVICE)?;
         links
             .set_mtu(device, mtu(pods_mtu))
             .step("set WireGuard's MTU")?;
         // Lets `localhost:NODEPORT` lead to other machines.
-        let on = links.set_up(device, Some("kagero"), &[(ROUTE_LOCALNET, 1)]);
-        on.step("listen at WireGuard's UDP port")?;
-        let earlier = settings.peers().step("list WireGuard's peers")?;
+        let brought_up = links.set_up(device, Some("kagero"), &[(ROUTE_LOCALNET, 1)]);
+        brought_up.step("listen at WireGuard's UDP port")?;
+        let previous_peers = settings.peers().step("list WireGuard's peers")?;
         Ok(Self {
             settings,
             device,
-            peers: earlier.into_iter().map(|key| (key, None)).collect(),
+            peers: previous_peers.into_iter().map(|key| (key, None)).collect(),
             port,
         })
     }
@@ -149,28 +149,28 @@ impl WireGuard {
     /// Replaces all peers. Only differences are written.
     pub fn set_peers(&mut self, wanted: KeyedPeers) -> Result<(), KernelError> {
         let removed = self.peers.keys().filter(|key| !wanted.contains_key(*key));
-        let removed = removed.map(|key| named(key, peer::REMOVE));
+        let removed = removed.map(|key| peer_attributes(key, peer::REMOVE));
         let changed = wanted
             .iter()
-            .filter(|(key, now)| self.peers.get(*key).and_then(Option::as_ref) != Some(*now));
+            .filter(|(key, endpoint)| self.peers.get(*key).and_then(Option::as_ref) != Some(*endpoint));
         let changed = changed.map(|(key, (address, ranges))| {
             let ranges = ranges.iter().fold(Attributes::new(), |all, range| {
                 all.nested(0, &range_attributes(*range))
             });
-            named(key, peer::REPLACE_RANGES)
+            peer_attributes(key, peer::REPLACE_RANGES)
                 .bytes(peer::ENDPOINT, &socket_address(*address, self.port))
                 .nested(peer::RANGES, &ranges)
         });
         for peer in removed.chain(changed) {
             let peers = Attributes::new().nested(0, &peer);
-            let set = self
+            let result = self
                 .settings
                 .set(|device| device.nested(device::PEERS, &peers));
-            set.step("change a peer of WireGuard")?;
+            result.step("change a peer of WireGuard")?;
         }
         self.peers = wanted
             .into_iter()
-            .map(|(key, now)| (key, Some(now)))
+            .map(|(key, endpoint)| (key, Some(endpoint)))
             .collect();
         Ok(())
     }
@@ -181,9 +181,9 @@ pub fn mtu(pods_mtu: u32) -> u32 {
     pods_mtu.saturating_sub(EXTRA_BYTES).max(MTU_MIN)
 }
 
-fn named(key: &PublicKey, flags: u32) -> Attributes {
-    let keyed = Attributes::new().bytes(peer::PUBLIC_KEY, key);
-    keyed.number(peer::FLAGS, flags)
+fn peer_attributes(key: &PublicKey, flags: u32) -> Attributes {
+    let with_key = Attributes::new().bytes(peer::PUBLIC_KEY, key);
+    with_key.number(peer::FLAGS, flags)
 }
 
 fn range_attributes(range: Range) -> Attributes {
@@ -220,14 +220,14 @@ impl Settings {
         const FAMILY_NAME: u16 = 2;
         let mut socket = Socket::open(Family::Generic)?;
         let name = Attributes::new().text(FAMILY_NAME, "wireguard");
-        let answers = socket.ask(&Message::new(
+        let responses = socket.query(&Message::new(
             CONTROLLER,
             flags::ACK,
             &body(GET_FAMILY),
             &name,
         ))?;
-        let kind = answers.first().and_then(|answer| {
-            let id = body_and_attributes(answer, BODY).1.get(FAMILY_ID)?;
+        let kind = responses.first().and_then(|response| {
+            let id = body_and_attributes(response, BODY_BYTES).1.get(FAMILY_ID)?;
             Some(u16::from_ne_bytes(id.try_into().ok()?))
         });
         let kind = kind.ok_or(Errno::NOENT)?;
@@ -235,36 +235,36 @@ impl Settings {
     }
 
     fn set(&mut self, change: impl FnOnce(Attributes) -> Attributes) -> Result<(), Errno> {
-        let wanted = change(Attributes::new().text(device::NAME, WIREGUARD_DEVICE));
-        let message = Message::new(self.kind, flags::ACK, &body(device::SET), &wanted);
+        let attributes = change(Attributes::new().text(device::NAME, WIREGUARD_DEVICE));
+        let message = Message::new(self.kind, flags::ACK, &body(device::SET), &attributes);
         self.socket
             .perform(&[message])
-            .map_err(|refusal| refusal.errno)
+            .map_err(|error| error.errno)
     }
 
     /// All settings. The first answer has the keys; many peers take several answers.
     fn get(&mut self) -> Result<Vec<Vec<u8>>, Errno> {
         let name = Attributes::new().text(device::NAME, WIREGUARD_DEVICE);
-        let question = Message::new(self.kind, flags::DUMP, &body(device::GET), &name);
-        self.socket.ask(&question)
+        let request = Message::new(self.kind, flags::DUMP, &body(device::GET), &name);
+        self.socket.query(&request)
     }
 
     fn key(&mut self) -> Result<Option<WireGuardKey>, Errno> {
-        Ok(self.get()?.first().and_then(|answer| {
-            let found = body_and_attributes(answer, BODY).1;
+        Ok(self.get()?.first().and_then(|response| {
+            let attributes = body_and_attributes(response, BODY_BYTES).1;
             Some(WireGuardKey {
-                private: found.get(device::PRIVATE_KEY)?.try_into().ok()?,
-                public: found.get(device::PUBLIC_KEY)?.try_into().ok()?,
+                private: attributes.get(device::PRIVATE_KEY)?.try_into().ok()?,
+                public: attributes.get(device::PUBLIC_KEY)?.try_into().ok()?,
             })
         }))
     }
 
     fn peers(&mut self) -> Result<BTreeSet<PublicKey>, Errno> {
-        let answers = self.get()?;
-        let lists = answers
+        let responses = self.get()?;
+        let lists = responses
             .iter()
-            .map(|answer| body_and_attributes(answer, BODY).1);
-        let peers = lists.flat_map(|found| found.inner(device::PEERS).iter());
+            .map(|response| body_and_attributes(response, BODY_BYTES).1);
+        let peers = lists.flat_map(|attributes| attributes.inner(device::PEERS).iter());
         let keys =
             peers.filter_map(|(_, peer)| body_and_attributes(peer, 0).1.get(peer::PUBLIC_KEY));
         Ok(keys.filter_map(|key| key.try_into().ok()).collect())
@@ -272,6 +272,6 @@ impl Settings {
 }
 
 /// `struct genlmsghdr`, of version 1.
-const fn body(command: u8) -> [u8; BODY] {
+const fn body(command: u8) -> [u8; BODY_BYTES] {
     [command, 1, 0, 0]
 }

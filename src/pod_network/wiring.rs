@@ -21,7 +21,7 @@ use crate::links::{
 use crate::namespace::Namespace;
 
 /// The pod's own device.
-const INSIDE: &str = "eth0";
+const POD_INTERFACE: &str = "eth0";
 /// Longer packets on a node's own network do not get through every cloud's gateways.
 const UNDERLAY_MTU_MAX: u32 = 1500;
 /// The packet size that every IPv4 host must accept (RFC 791).
@@ -49,36 +49,36 @@ impl Wiring {
     pub fn connect(
         &self,
         host: &mut Links,
-        inside: &Namespace,
+        pod_namespace: &Namespace,
         pod_links: &mut Links,
         pod: &str,
         address: IpAddr,
     ) -> Result<(), AttachError> {
         let name = device_name(self.ranges, address);
-        let there = host.find(&name).step("look for the pod's device")?;
-        let eth0 = pod_links.find(INSIDE).step("look for eth0")?;
-        let joined = there
+        let host_end = host.find(&name).step("look for the pod's device")?;
+        let eth0 = pod_links.find(POD_INTERFACE).step("look for eth0")?;
+        let is_connected = host_end
             .zip(eth0)
             .is_some_and(|(host, pod)| pod.peer == Some(host.index));
-        if !joined {
+        if !is_connected {
             host.remove(&name).step("remove the dead pod's device")?;
             let veth = Veth {
                 name: &name,
                 address: GATEWAY_LINK_ADDRESS,
-                peer_name: INSIDE,
+                peer_name: POD_INTERFACE,
                 peer_address: pod_link_address(address),
-                peer_namespace: inside.file().as_fd(),
+                peer_namespace: pod_namespace.file().as_fd(),
                 mtu: self.mtu,
             };
             host.create_veth(&veth).step("create the pod's device")?;
         }
         let has_ipv6 = self.ranges.of(IpFamily::V6).is_some();
-        let guarded = self.host.inside(|| guard_pod_device(&name, has_ipv6));
+        let guarded = self.host.run_inside(|| guard_pod_device(&name, has_ipv6));
         guarded
             .map_err(errno)
             .step("enter the host's network namespace")??;
         self.set_up_host_end(host, &name, pod, address)?;
-        self.set_up_inside(pod_links, address)?;
+        self.set_up_pod_end(pod_links, address)?;
         Ok(())
     }
 
@@ -100,7 +100,7 @@ impl Wiring {
     }
 
     /// Each range's gateway, with the pod's address in that range.
-    fn ends(&self, pod: IpAddr) -> impl Iterator<Item = (IpAddr, IpAddr)> {
+    fn gateways_and_addresses(&self, pod: IpAddr) -> impl Iterator<Item = (IpAddr, IpAddr)> {
         self.ranges
             .all()
             .map(gateway)
@@ -108,7 +108,7 @@ impl Wiring {
     }
 
     fn add_routes(&self, host: &mut Links, device: u32, pod: IpAddr) -> Result<(), KernelError> {
-        for (gateway, address) in self.ends(pod) {
+        for (gateway, address) in self.gateways_and_addresses(pod) {
             if address.is_ipv6() {
                 // The host cannot use neighbour discovery, because the device has no link-local address.
                 host.add_neighbour(device, address, pod_link_address(pod))
@@ -153,12 +153,12 @@ impl Wiring {
         Ok(true)
     }
 
-    fn set_up_inside(&self, pod: &mut Links, first: IpAddr) -> Result<(), KernelError> {
+    fn set_up_pod_end(&self, pod: &mut Links, first: IpAddr) -> Result<(), KernelError> {
         pod.set_up(LOOPBACK_INDEX, None, &[])
             .step("switch the pod's loopback on")?;
-        let device = index(pod, INSIDE)?;
+        let device = index(pod, POD_INTERFACE)?;
         pod.set_up(device, None, &[]).step("switch eth0 on")?;
-        for (gateway, address) in self.ends(first) {
+        for (gateway, address) in self.gateways_and_addresses(first) {
             pod.add_address(device, address)
                 .step("give the pod its address")?;
             // The host would not answer for an address of its loopback: never in IPv6, and in IPv4 where `arp_ignore` is set.
@@ -179,18 +179,18 @@ impl Wiring {
 /// Fails if a range for a cluster's pods or Services overlaps a route of this machine. Changes nothing, and needs no
 /// privileges.
 pub fn check_range(range: Range) -> Result<(), OpenError> {
-    refuse_overlap(&mut Links::open().step("open netlink")?, range)
+    check_no_overlap(&mut Links::open().step("open netlink")?, range)
 }
 
 /// Fails if the range overlaps a route that Kagero did not create.
-pub fn refuse_overlap(links: &mut Links, range: Range) -> Result<(), OpenError> {
+pub fn check_no_overlap(links: &mut Links, range: Range) -> Result<(), OpenError> {
     for (route, device) in routes_with_devices(links, range.family())? {
         // Routes of earlier processes: to Services, to a gateway of IPv6, and plain ones to other machines' pods.
         let is_from_gateway = route.source.is_some_and(|source| range.contains(source));
         let is_plain = route.gateway.is_some() && is_from_gateway;
         let route = route.destination;
-        let is_whole_or_one = route == range || route.prefix() == range.family().bytes() * 8;
-        let is_on_loopback = device.index == LOOPBACK_INDEX && is_whole_or_one;
+        let is_range_or_host = route == range || route.prefix() == range.family().bytes() * 8;
+        let is_on_loopback = device.index == LOOPBACK_INDEX && is_range_or_host;
         let is_ours = device.name.starts_with(DEVICE_PREFIX) || is_on_loopback || is_plain;
         if route.overlaps(range) && !is_default(route) && !is_ours {
             let device = device.name;
@@ -280,8 +280,8 @@ pub fn find_pods(
 ///
 /// An IPv6 address is too long for a name. For an IPv6-only pod, the name has its hash (FNV-1a) and its last 16 bits.
 pub fn device_name(ranges: Ranges, pod: IpAddr) -> String {
-    if let Some(four) = ranges.addresses(pod).find(IpAddr::is_ipv4) {
-        return format!("{POD_DEVICE_PREFIX}{:08x}", bits(four));
+    if let Some(ipv4) = ranges.addresses(pod).find(IpAddr::is_ipv4) {
+        return format!("{POD_DEVICE_PREFIX}{:08x}", bits(ipv4));
     }
     let mix = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
     let hash = octets(pod).into_iter().fold(0x811c_9dc5, mix);

@@ -25,7 +25,7 @@ impl Raft {
     /// True while this peer leads, or has received a message from its leader within an election timeout and has no
     /// report that the leader's process is gone. Such a peer refuses votes and pre-votes, so that no candidate can
     /// depose a working leader.
-    pub(super) fn is_loyal(&self) -> bool {
+    pub(super) fn has_live_leader(&self) -> bool {
         self.leader.is_some()
             && (matches!(self.role, RoleState::Leader(_))
                 || self
@@ -43,7 +43,7 @@ impl Raft {
     /// Drops the leader because its process is gone, and starts a pre-vote within a heartbeat. Older messages of that
     /// leader may still arrive, so for one heartbeat its messages do not restore it. If it is alive after all, a later
     /// message does, and the mistake has had no effect on other peers.
-    pub(super) fn forsake_leader(&mut self) {
+    pub(super) fn drop_leader(&mut self) {
         self.leader = None;
         self.forsaken_until = self.now + self.config.heartbeat;
         let delay = self.random_below(self.config.heartbeat);
@@ -52,50 +52,50 @@ impl Raft {
 
     /// Starts a pre-vote, and repeats it after one to two heartbeats. A pre-vote disturbs nobody, and other peers may
     /// notice at any moment that the leader is gone.
-    pub(super) fn ask_pre_votes(&mut self) {
+    pub(super) fn start_pre_vote(&mut self) {
         self.counters.pre_votes += 1;
         self.leader = None;
         self.role = RoleState::PreCandidate(BTreeMap::from([(self.id(), true)]));
-        self.deadline = self.now + self.between_heartbeats();
+        self.deadline = self.now + self.random_heartbeat_delay();
         let (last, last_term) = (self.log.last(), self.log.last_term());
-        self.ask_voters(&Message::PreVote { last, last_term });
+        self.send_to_voters(&Message::PreVote { last, last_term });
         self.count_pre_votes();
     }
 
     pub(super) fn on_pre_vote(&mut self, from: PeerId, term: Term, last: Index, last_term: Term) {
         let granted =
-            term >= self.term() && !self.is_loyal() && self.log.is_up_to_date(last, last_term);
+            term >= self.term() && !self.has_live_leader() && self.log.is_up_to_date(last, last_term);
         if granted {
-            self.let_go_first(from);
+            self.yield_to(from);
         }
         self.out.send(from, Message::PreVoteReply { term, granted });
     }
 
     /// Waits a little after another peer asked for a pre-vote, so that two peers that start together do not split the
     /// vote. If both have already asked, the one with the lower id gives up.
-    fn let_go_first(&mut self, asker: PeerId) {
+    fn yield_to(&mut self, candidate: PeerId) {
         match self.role {
-            RoleState::PreCandidate(_) if self.id() < asker => self.role = RoleState::Follower,
+            RoleState::PreCandidate(_) if self.id() < candidate => self.role = RoleState::Follower,
             RoleState::Follower => {}
             _ => return,
         }
-        let pause = self.between_heartbeats();
-        self.deadline = self.deadline.max(self.now + pause);
+        let delay = self.random_heartbeat_delay();
+        self.deadline = self.deadline.max(self.now + delay);
     }
 
     pub(super) fn on_pre_vote_reply(&mut self, from: PeerId, term: Term, granted: bool) {
         if term != self.term() {
             return;
         }
-        if let RoleState::PreCandidate(answers) = &mut self.role {
-            answers.insert(from, granted);
+        if let RoleState::PreCandidate(votes) = &mut self.role {
+            votes.insert(from, granted);
             self.count_pre_votes();
         }
     }
 
     fn count_pre_votes(&mut self) {
-        if let RoleState::PreCandidate(answers) = &self.role
-            && self.log.configuration().tally(answers) == Tally::Won
+        if let RoleState::PreCandidate(votes) = &self.role
+            && self.log.configuration().tally(votes) == Tally::Won
         {
             self.campaign(false);
         }
@@ -109,7 +109,7 @@ impl Raft {
         self.role = RoleState::Candidate(BTreeMap::from([(self.id(), true)]));
         self.reset_election_timer();
         let (last, last_term) = (self.log.last(), self.log.last_term());
-        self.ask_voters(&Message::Vote {
+        self.send_to_voters(&Message::Vote {
             last,
             last_term,
             transfer,
@@ -118,8 +118,8 @@ impl Raft {
     }
 
     pub(super) fn on_vote(&mut self, from: PeerId, last: Index, last_term: Term) {
-        let free = self.vote == Some(from) || (self.vote.is_none() && self.leader.is_none());
-        let granted = free && self.log.is_up_to_date(last, last_term);
+        let can_vote = self.vote == Some(from) || (self.vote.is_none() && self.leader.is_none());
+        let granted = can_vote && self.log.is_up_to_date(last, last_term);
         if granted {
             self.vote = Some(from);
             self.role = RoleState::Follower;
@@ -129,18 +129,18 @@ impl Raft {
     }
 
     pub(super) fn on_vote_reply(&mut self, from: PeerId, granted: bool) {
-        if let RoleState::Candidate(answers) = &mut self.role {
-            answers.insert(from, granted);
+        if let RoleState::Candidate(votes) = &mut self.role {
+            votes.insert(from, granted);
             self.count_votes();
         }
     }
 
     fn count_votes(&mut self) {
-        let RoleState::Candidate(answers) = &self.role else {
+        let RoleState::Candidate(votes) = &self.role else {
             return;
         };
-        match self.log.configuration().tally(answers) {
-            Tally::Won => self.lead(),
+        match self.log.configuration().tally(votes) {
+            Tally::Won => self.become_leader(),
             Tally::Open => {}
             Tally::Lost => {
                 // A split vote: this term has no leader, so there is no reason to wait for one.
@@ -151,7 +151,7 @@ impl Raft {
         }
     }
 
-    fn lead(&mut self) {
+    fn become_leader(&mut self) {
         self.counters.elections_won += 1;
         let last = self.log.last();
         let configuration = self.log.configuration();
@@ -180,7 +180,7 @@ impl Raft {
         self.beat_if_due();
     }
 
-    fn ask_voters(&mut self, message: &Message) {
+    fn send_to_voters(&mut self, message: &Message) {
         let configuration = self.log.configuration();
         for voter in configuration.voters.union(&configuration.outgoing) {
             if *voter != self.out.id {
@@ -190,7 +190,7 @@ impl Raft {
     }
 
     /// A random time between one and two heartbeats.
-    fn between_heartbeats(&mut self) -> Duration {
+    fn random_heartbeat_delay(&mut self) -> Duration {
         let heartbeat = self.config.heartbeat;
         heartbeat + self.random_below(heartbeat)
     }

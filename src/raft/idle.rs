@@ -24,8 +24,8 @@ impl Raft {
         };
         if let (false, RoleState::Leader(leadership)) = (is_routine, &mut self.role) {
             leadership.active_at = self.now;
-            let soon = self.now + self.config.heartbeat;
-            leadership.heartbeat_at = leadership.heartbeat_at.min(soon);
+            let next_heartbeat = self.now + self.config.heartbeat;
+            leadership.heartbeat_at = leadership.heartbeat_at.min(next_heartbeat);
         }
     }
 

@@ -56,13 +56,13 @@ pub struct Leadership {
     /// Reads that wait for the next round.
     pub readers: Readers,
     /// The read round in progress.
-    pub asked: Option<Round>,
+    pub current_round: Option<Round>,
     /// The leadership transfer in progress.
     pub transfer: Option<LeadershipTransfer>,
     /// The newest snapshot, while a member needs it.
     pub snapshot: Option<Arc<Snapshot>>,
     /// Commit index and time of the last request for a snapshot that the caller has not answered yet.
-    pub snapshot_asked: Option<(Index, Duration)>,
+    pub snapshot_request: Option<(Index, Duration)>,
 }
 
 /// A leadership transfer in progress.
@@ -73,7 +73,7 @@ pub struct LeadershipTransfer {
     /// When to give up.
     pub until: Duration,
     /// Whether `TimeoutNow` was sent to the target since the last heartbeat.
-    pub told: bool,
+    pub is_timeout_now_sent: bool,
 }
 
 impl Leadership {
@@ -91,42 +91,42 @@ impl Leadership {
             active_at: now,
             round: 0,
             readers: Readers::default(),
-            asked: None,
+            current_round: None,
             transfer: None,
             snapshot: None,
-            snapshot_asked: None,
+            snapshot_request: None,
         }
     }
 
     /// Number of reads and batches in the current round and for the next one.
     pub fn reads_waiting(&self) -> usize {
-        self.readers.len() + self.asked.as_ref().map_or(0, |round| round.readers.len())
+        self.readers.len() + self.current_round.as_ref().map_or(0, |round| round.readers.len())
     }
 
-    /// True if this peer and the peers for which `said_yes` is true form a quorum.
+    /// True if this peer and the peers for which `has_agreed` is true form a quorum.
     pub fn is_quorum(
         &self,
         configuration: &Configuration,
         id: PeerId,
-        said_yes: impl Fn(&Progress) -> bool,
+        has_agreed: impl Fn(&Progress) -> bool,
     ) -> bool {
         configuration
-            .is_quorum(|peer| peer == id || self.progress.get(&peer).is_some_and(&said_yes))
+            .is_quorum(|peer| peer == id || self.progress.get(&peer).is_some_and(&has_agreed))
     }
 
     /// The lowest index that a responsive member has reached. The log must keep all entries after it.
-    pub fn needed_after(&self, silent_max: Duration, now: Duration) -> Index {
-        let asked = self.snapshot_asked.map(|(index, _)| index);
+    pub fn lowest_needed_index(&self, silence_timeout: Duration, now: Duration) -> Index {
+        let requested_index = self.snapshot_request.map(|(index, _)| index);
         self.progress
             .values()
-            .filter(|progress| progress.silent(now) < silent_max)
+            .filter(|progress| progress.silent(now) < silence_timeout)
             .filter_map(|progress| match &progress.state {
                 State::Snapshot(transfer) => {
                     transfer.snapshot.as_ref().map(|snapshot| snapshot.index)
                 }
                 _ => Some(progress.matched).filter(|matched| *matched > 0),
             })
-            .chain(asked)
+            .chain(requested_index)
             .min()
             .unwrap_or(Index::MAX)
     }

@@ -302,11 +302,11 @@ impl Raft {
         if matches!(self.role, RoleState::Leader(_)) {
             return self.on_leader_tick();
         }
-        if self.leader.is_some() && !self.is_loyal() {
+        if self.leader.is_some() && !self.has_live_leader() {
             self.leader = None;
         }
         if self.now >= self.deadline && self.may_campaign() {
-            self.ask_pre_votes();
+            self.start_pre_vote();
         }
         self.retry_forwarded();
     }
@@ -319,7 +319,7 @@ impl Raft {
             }
         } else if self.leader.or(self.vote) == Some(peer) && peer != self.id() {
             // The unreachable peer is the leader, or the candidate that this peer voted for.
-            self.forsake_leader();
+            self.drop_leader();
         }
     }
 
@@ -344,7 +344,7 @@ impl Raft {
                     Message::PreVote { .. } => false,
                     // A peer that was removed or cut off must not depose a leader that others still reach (dissertation
                     // 4.2.3).
-                    Message::Vote { transfer, .. } if !transfer && self.is_loyal() => return,
+                    Message::Vote { transfer, .. } if !transfer && self.has_live_leader() => return,
                     _ => true,
                 };
                 if changes_term {
@@ -445,7 +445,7 @@ impl Raft {
         let RoleState::Leader(leadership) = &self.role else {
             return self.log.compact(entries, bytes, applied);
         };
-        let floor = leadership.needed_after(self.config.election_timeout, self.now);
+        let floor = leadership.lowest_needed_index(self.config.election_timeout, self.now);
         self.log.compact(entries, bytes, floor);
         let snapshot = leadership.snapshot.as_ref().map_or(0, |i| i.data.len());
         let bytes = bytes.saturating_mul(KEPT_FOR_LAGGARDS) + snapshot;

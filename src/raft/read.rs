@@ -91,7 +91,7 @@ impl Raft {
         let Some(leadership) = self.leadership() else {
             return;
         };
-        let asked = leadership.asked.take().map(|round| round.readers.own);
+        let asked = leadership.current_round.take().map(|round| round.readers.own);
         let readers = std::mem::take(&mut leadership.readers).own;
         for tag in asked.into_iter().flatten().chain(readers) {
             let refusal = Rejected::NotLeader { leader: None };
@@ -114,12 +114,12 @@ impl Raft {
             return false;
         };
         // A new leader knows what is committed only after it has committed an entry of its own term.
-        if leadership.asked.is_some() || leadership.readers.len() == 0 || commit < leadership.first
+        if leadership.current_round.is_some() || leadership.readers.len() == 0 || commit < leadership.first
         {
             return false;
         }
         leadership.round += 1;
-        leadership.asked = Some(Round {
+        leadership.current_round = Some(Round {
             number: leadership.round,
             index: commit,
             readers: std::mem::take(&mut leadership.readers),
@@ -132,14 +132,14 @@ impl Raft {
         let RoleState::Leader(leadership) = &mut self.role else {
             return;
         };
-        let Some(asked) = &leadership.asked else {
+        let Some(asked) = &leadership.current_round else {
             return;
         };
         let (configuration, id) = (self.log.configuration(), self.out.id);
         if !leadership.is_quorum(configuration, id, |peer| peer.round >= asked.number) {
             return;
         }
-        let Some(Round { index, readers, .. }) = leadership.asked.take() else {
+        let Some(Round { index, readers, .. }) = leadership.current_round.take() else {
             return;
         };
         for tag in readers.own {

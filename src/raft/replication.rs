@@ -57,7 +57,7 @@ impl Raft {
             RoleState::Leader(leadership) if leadership.heartbeat_at <= self.now => {
                 leadership.heartbeat_at = next;
                 if let Some(transfer) = &mut leadership.transfer {
-                    transfer.told = false;
+                    transfer.is_timeout_now_sent = false;
                 }
             }
             _ => return,

@@ -34,7 +34,7 @@ impl Raft {
         let RoleState::Leader(leadership) = &mut self.role else {
             return;
         };
-        leadership.snapshot_asked = None;
+        leadership.snapshot_request = None;
         let useful = index >= self.log.base();
         if let Some(term) = self.log.term(index).filter(|_| useful) {
             leadership.snapshot = Some(Arc::new(Snapshot {
@@ -80,13 +80,13 @@ impl Raft {
         if wanted && leadership.may_request_snapshot(now) {
             // The snapshot that arrives may answer the first of several requests, so keep the log from that request's
             // index on.
-            let asked = leadership.snapshot_asked.map(|(index, _)| index);
+            let asked = leadership.snapshot_request.map(|(index, _)| index);
             let index = asked.unwrap_or_else(|| self.log.commit());
-            leadership.snapshot_asked = Some((index, now));
+            leadership.snapshot_request = Some((index, now));
             self.out.ready.snapshot_wanted = true;
         }
         if !wanted {
-            leadership.snapshot_asked = None;
+            leadership.snapshot_request = None;
         }
     }
 
@@ -180,7 +180,7 @@ impl Raft {
 
 impl Leadership {
     fn may_request_snapshot(&self, now: Duration) -> bool {
-        self.snapshot_asked
+        self.snapshot_request
             .is_none_or(|(_, asked)| now.saturating_sub(asked) >= SNAPSHOT_REQUEST_TIMEOUT)
     }
 }

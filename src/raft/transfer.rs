@@ -21,7 +21,7 @@ impl Raft {
             leadership.transfer = Some(LeadershipTransfer {
                 target,
                 until,
-                told: false,
+                is_timeout_now_sent: false,
             });
         }
     }
@@ -36,8 +36,8 @@ impl Raft {
             return;
         };
         let target = leadership.progress.get(&transfer.target);
-        if !transfer.told && target.is_some_and(|progress| progress.matched == last) {
-            transfer.told = true;
+        if !transfer.is_timeout_now_sent && target.is_some_and(|progress| progress.matched == last) {
+            transfer.is_timeout_now_sent = true;
             self.out.send(transfer.target, Message::TimeoutNow);
         }
     }

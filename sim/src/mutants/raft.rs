@@ -38,8 +38,8 @@ pub const MUTANTS: &[Mutant] = &[
         200,
         &[(
             ELECTION,
-            "let free = self.vote == Some(from) || (self.vote.is_none() && self.leader.is_none());",
-            "let free = true;",
+            "let can_vote = self.vote == Some(from) || (self.vote.is_none() && self.leader.is_none());",
+            "let can_vote = true;",
         )],
     ),
     one(
@@ -48,8 +48,8 @@ pub const MUTANTS: &[Mutant] = &[
         500,
         &[(
             ELECTION,
-            "let granted = free && self.log.is_up_to_date(last, last_term);",
-            "let granted = free;",
+            "let granted = can_vote && self.log.is_up_to_date(last, last_term);",
+            "let granted = can_vote;",
         )],
     ),
     one(
@@ -68,7 +68,7 @@ pub const MUTANTS: &[Mutant] = &[
         50,
         &[(
             NODE,
-            "            self.ask_pre_votes();",
+            "            self.start_pre_vote();",
             "            self.campaign(false);",
         )],
     ),
@@ -365,7 +365,7 @@ pub const MUTANTS: &[Mutant] = &[
         &[(
             READ,
             "                return leadership.readers.own.push(tag);",
-            "                return match &mut leadership.asked {\n                    Some(round) => round.readers.own.push(tag),\n                    None => leadership.readers.own.push(tag),\n                };",
+            "                return match &mut leadership.current_round {\n                    Some(round) => round.readers.own.push(tag),\n                    None => leadership.readers.own.push(tag),\n                };",
         )],
     ),
     one(

@@ -130,12 +130,12 @@ async fn host(world: World, name: String, entropy: Entropy) -> turmoil::Result {
         worker.stay(node.replicas.clone());
     }
     let process = Process {
-        known: node.known.clone(),
-        figures: node.figures,
+        known: node.cluster_view.clone(),
+        figures: node.raft_metrics,
         id: node.id,
     };
     world.set_process(&name, Some(process));
-    applied::tap(world.clone(), name.clone(), node.watch, node.known).await;
+    applied::tap(world.clone(), name.clone(), node.watch, node.cluster_view).await;
     let mut ended = node.ended;
     let reason = match ended.wait_for(Option::is_some).await {
         Ok(reason) => reason.clone(),

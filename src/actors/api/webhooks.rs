@@ -151,7 +151,7 @@ impl Webhooks {
                 let key = PrivatePkcs8KeyDer::from(own.key.clone());
                 (chain.collect(), key.into())
             });
-            return Ok(Box::new(kagero_ingress::trust_anybody(stream, own).await?));
+            return Ok(Box::new(kagero_ingress::connect_tls_unverified(stream, own).await?));
         };
         let own = own.map(|own| {
             let chain: String = own.chain.iter().map(|der| certificate_pem(der)).collect();

@@ -9,7 +9,7 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{Service, ServicePort};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::networking::v1::{HTTPIngressPath, Ingress, IngressBackend};
-use kagero_ingress::{ExternalAuth, PathMatch, Protocol, Route, Rule, Users, is_outside};
+use kagero_ingress::{ExternalAuth, PathMatch, Protocol, Route, Rule, Users, is_remote_address};
 
 use super::annotations::{self, AnnotationSettings, Passwords, Tls};
 use super::passwords::Found;
@@ -211,7 +211,7 @@ impl<'a> Rules<'a> {
             name: host.to_owned(),
             endpoints: self.by_name(name, port).ok()?,
             protocol,
-            silence_max: AUTH_SERVER_MAX,
+            read_timeout: AUTH_SERVER_MAX,
             ..Route::default()
         })
     }
@@ -221,7 +221,7 @@ impl<'a> Rules<'a> {
         let Some(key) = of_cluster(name) else {
             let is_near = name
                 .parse::<IpAddr>()
-                .is_ok_and(|address| !is_outside(address));
+                .is_ok_and(|address| !is_remote_address(address));
             let is_of_name = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
             if is_near || name.is_empty() || !name.bytes().all(is_of_name) {
                 return Err(format!(
@@ -271,7 +271,7 @@ impl<'a> Rules<'a> {
             name: format!("Ingress {ingress}"),
             host: settings.host.clone(),
             protocol: settings.protocol.unwrap_or_default(),
-            silence_max: settings.silence_max,
+            read_timeout: settings.silence_max,
             body_bytes_max: settings.body_bytes_max,
             allowed_from: settings.allowed_from.clone(),
             denied_from: settings.denied_from.clone(),

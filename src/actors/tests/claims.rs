@@ -12,7 +12,7 @@ use crate::actors::testing::host::{Host, env, eventually, obtain, options, peer_
 use crate::actors::testing::network::Wires;
 use crate::actors::testing::objects::MemoryObjectStore;
 use crate::cli::client::Client;
-use crate::node::{LastState, Options};
+use crate::node::{FinalSave, Options};
 
 /// A snapshot interval so long that only a new leader's first snapshot is taken.
 const SELDOM: Duration = Duration::from_secs(3_600);
@@ -290,7 +290,7 @@ async fn a_survivor_that_registered_late_is_asked_too() {
     let four = start(&wires, &bucket, seldom(4), 4).await;
     let written = write(&hosts[0].client(&wires), "late").await;
     let holds = || {
-        let known = four.node.known.borrow();
+        let known = four.node.cluster_view.borrow();
         let known = known.as_ref();
         known.is_some_and(|known| known.view.revision() >= written)
     };
@@ -353,12 +353,12 @@ async fn a_lone_voter_saves_its_state_before_it_exits() {
     assert!(host.node.is_last_voter());
     assert!(snapshots(&bucket).pop().unwrap().1.revision < written);
     let limit = Duration::from_secs(5);
-    assert_eq!(host.node.keep_state(limit).await, LastState::Kept);
+    assert_eq!(host.node.save_state(limit).await, FinalSave::Saved);
     assert!(snapshots(&bucket).pop().unwrap().1.revision >= written);
     write(&client, "lost").await;
     bucket.delay.set(Duration::from_secs(3));
-    let late = LastState::Lost("it took more than 5 s".to_owned());
-    assert_eq!(host.node.keep_state(limit).await, late);
+    let late = FinalSave::Failed("it took more than 5 s".to_owned());
+    assert_eq!(host.node.save_state(limit).await, late);
 
     let mut hosts = three(&Wires::default(), &MemoryObjectStore::default(), 100).await;
     let leader = hosts.iter().position(Host::leads).unwrap();
@@ -369,7 +369,7 @@ async fn a_lone_voter_saves_its_state_before_it_exits() {
             .transfer_leadership(Duration::from_secs(1))
             .await
     );
-    assert_eq!(leader.node.keep_state(limit).await, LastState::NotLeader);
+    assert_eq!(leader.node.save_state(limit).await, FinalSave::NotLeader);
     let other = Host::start(&Wires::default(), of_one_seed(2), 2).await;
-    assert_eq!(other.node.keep_state(limit).await, LastState::NoArchive);
+    assert_eq!(other.node.save_state(limit).await, FinalSave::NoArchive);
 }

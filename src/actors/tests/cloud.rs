@@ -113,7 +113,7 @@ async fn three_with(
         hosts.push(node(wires, cloud, bucket, options).await);
     }
     let votes = |host: &Host| {
-        let known = host.node.known.borrow();
+        let known = host.node.cluster_view.borrow();
         let voters = known
             .as_ref()
             .map(|known| known.soft_state.configuration.voters.len());
@@ -124,7 +124,7 @@ async fn three_with(
 }
 
 fn epoch(host: &Host) -> u64 {
-    let known = host.node.known.borrow();
+    let known = host.node.cluster_view.borrow();
     known
         .as_ref()
         .map_or(0, |known| known.soft_state.cluster.epoch)
@@ -173,7 +173,7 @@ async fn no_recovery_while_a_node_that_may_hear_a_leader_is_silent() {
     worker.may_vote = false;
     let worker = node(&wires, &cloud, &bucket, worker).await;
     let registered = || {
-        let known = hosts[0].node.known.borrow();
+        let known = hosts[0].node.cluster_view.borrow();
         let view = known.as_ref().map(|known| known.view.clone());
         view.is_some_and(|view| view.get("nodes//n4").is_some())
     };
@@ -214,7 +214,7 @@ async fn a_voter_that_the_cloud_reports_gone_is_replaced_before_the_timeout() {
     let mut fourth = options(4);
     fourth.seeds = options(1).seeds;
     let fourth = node(&wires, &cloud, &bucket, fourth).await;
-    let replica = |host: &Host| host.node.known.borrow().is_some();
+    let replica = |host: &Host| host.node.cluster_view.borrow().is_some();
     eventually("a standby", || replica(&fourth)).await;
     sleep(TIMEOUT).await;
     let lost = usize::from(hosts[0].leads());
@@ -223,7 +223,7 @@ async fn a_voter_that_the_cloud_reports_gone_is_replaced_before_the_timeout() {
     drop(hosts.remove(lost));
     let since = tokio::time::Instant::now();
     let replaced = |host: &Host| {
-        let known = host.node.known.borrow();
+        let known = host.node.cluster_view.borrow();
         let configuration = known
             .as_ref()
             .map(|known| known.soft_state.configuration.clone());
@@ -234,7 +234,7 @@ async fn a_voter_that_the_cloud_reports_gone_is_replaced_before_the_timeout() {
     let took = since.elapsed();
     // It stays removed, although its Node is still ready for some seconds.
     let member = |host: &Host| {
-        let known = host.node.known.borrow();
+        let known = host.node.cluster_view.borrow();
         known
             .as_ref()
             .is_some_and(|known| known.soft_state.configuration.is_member(id))
@@ -262,7 +262,7 @@ async fn remaining_node_starts_the_machines_that_the_cloud_took() {
     let mut hosts = three_with(&wires, &cloud, &bucket, wish).await;
     let all_run = || *cloud.0.borrow() == Ok(machine_ids(&[]));
     let lose = |hosts: &mut Vec<Host>, index: usize| {
-        let known = hosts[index].node.known.borrow().clone();
+        let known = hosts[index].node.cluster_view.borrow().clone();
         let id = hosts[index].node.id;
         let name = known.and_then(|known| known.contact(id)).unwrap().name;
         let number: u16 = name.trim_start_matches('n').parse().unwrap();
@@ -293,7 +293,7 @@ async fn remaining_node_starts_the_machines_that_the_cloud_took() {
     }
     let message = format!("Started machine machine-{leader}\"");
     let has_event = || {
-        let known = hosts[0].node.known.borrow();
+        let known = hosts[0].node.cluster_view.borrow();
         let view = &known.as_ref().unwrap().view;
         let mut events = view.range("events/kube-system/");
         events.any(|(_, event)| String::from_utf8_lossy(&event.value).contains(&message))

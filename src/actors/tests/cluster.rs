@@ -102,7 +102,7 @@ async fn a_cluster_survives_its_leader_and_admits_its_next_incarnation() {
     let back = Host::start(&wires, options(number), 100).await;
     let id = back.node.id;
     eventually("the newcomer votes", || {
-        let known = back.node.known.borrow();
+        let known = back.node.cluster_view.borrow();
         known
             .as_ref()
             .is_some_and(|known| known.soft_state.configuration.contacts.contains_key(&id))
@@ -124,7 +124,7 @@ async fn a_leader_hands_over_before_its_process_ends() {
     let leader = hosts.iter().position(Host::leads).unwrap();
     let mut last = hosts.remove(leader);
     let stood = |hosts: &[Host]| -> u64 {
-        let events = hosts.iter().flat_map(|host| host.node.figures.events());
+        let events = hosts.iter().flat_map(|host| host.node.raft_metrics.events());
         let pre_votes = events.filter(|(event, _)| *event == "pre_vote");
         pre_votes.map(|(_, times)| times).sum()
     };
@@ -150,7 +150,7 @@ async fn a_node_without_a_replica_serves_the_api_too() {
     let fourth = Host::start(&wires, fourth, 4).await;
     let client = fourth.client(&wires);
     assert_eq!(wait_for_nodes(&client, 4).await, ["n1", "n2", "n3", "n4"]);
-    assert!(fourth.node.known.borrow().is_none(), "it holds no replica");
+    assert!(fourth.node.cluster_view.borrow().is_none(), "it holds no replica");
     write(&client, "through-the-gate").await;
 }
 
@@ -184,7 +184,7 @@ async fn holder(client: &Client, name: &str) -> String {
 }
 
 fn members(host: &Host) -> Vec<PeerId> {
-    let known = host.node.known.borrow();
+    let known = host.node.cluster_view.borrow();
     let known = known.as_ref().expect("it is a member");
     known
         .soft_state

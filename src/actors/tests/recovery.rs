@@ -37,7 +37,7 @@ async fn three(wires: &Wires) -> Vec<Host> {
     eventually("a leader", || hosts.iter().any(Host::leads)).await;
     write(&hosts[0].client(wires), "before").await;
     let has = |host: &Host| {
-        let known = host.node.known.borrow();
+        let known = host.node.cluster_view.borrow();
         let view = known.as_ref().map(|known| known.view.clone());
         view.is_some_and(|view| view.get("configmaps/default/before").is_some())
     };
@@ -56,7 +56,7 @@ async fn survivor(wires: &Wires) -> Host {
 
 async fn leaderless(host: &Host) {
     eventually("no leader", || {
-        let known = host.node.known.borrow();
+        let known = host.node.cluster_view.borrow();
         known
             .as_ref()
             .is_some_and(|known| known.soft_state.leader.is_none())
@@ -213,7 +213,7 @@ async fn a_silent_member_blocks_recovery_and_a_restarted_one_does_not() {
     assert!(refused.contains("look at the new plan"), "{refused}");
     assert_eq!(
         one.node
-            .known
+            .cluster_view
             .borrow()
             .as_ref()
             .unwrap()
@@ -240,7 +240,7 @@ async fn ask(wires: &Wires, number: u16, call: Call) -> Option<Answer> {
 
 /// Opens a session with n1, pretending to be a leader of its cluster.
 async fn open_session(wires: &Wires, one: &Host) -> (Connection, ClusterId) {
-    let cluster = one.node.known.borrow().as_ref().unwrap().soft_state.cluster;
+    let cluster = one.node.cluster_view.borrow().as_ref().unwrap().soft_state.cluster;
     let open = ToNode::Open {
         cluster,
         term: 99,
@@ -456,7 +456,7 @@ async fn survivors_follow_the_winner_even_if_another_node_coordinates() {
         hosts.push(Host::start(&wires, options(number), number.into()).await);
     }
     let count = |host: &Host| {
-        let known = host.node.known.borrow();
+        let known = host.node.cluster_view.borrow();
         known
             .as_ref()
             .map_or(0, |known| known.soft_state.configuration.contacts.len())
@@ -485,7 +485,7 @@ async fn survivors_follow_the_winner_even_if_another_node_coordinates() {
     members(&client, &["n1 leader", "n4 voter", "n5 voter"]).await;
     for host in &hosts {
         eventually("everybody is in the new epoch", || {
-            let known = host.node.known.borrow();
+            let known = host.node.cluster_view.borrow();
             known.as_ref().is_some_and(|known| {
                 known.soft_state.cluster.epoch == 1 && known.view.revision() > FIRST
             })
@@ -528,7 +528,7 @@ async fn an_epoch_whose_winner_dies_at_once_is_skipped() {
         obtain("both", || client.get(&path)).await;
     }
     assert_eq!(
-        three.node.known.borrow().as_ref().unwrap().soft_state.role,
+        three.node.cluster_view.borrow().as_ref().unwrap().soft_state.role,
         Role::Leader
     );
 }

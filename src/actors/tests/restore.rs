@@ -108,7 +108,7 @@ pub(super) async fn exists(client: &Client, name: &str) -> bool {
 }
 
 pub(super) fn epoch(host: &Host) -> Option<u64> {
-    let known = host.node.known.borrow();
+    let known = host.node.cluster_view.borrow();
     known.as_ref().map(|known| known.soft_state.cluster.epoch)
 }
 
@@ -391,7 +391,7 @@ async fn empty_seeds_wait_for_the_operator_if_there_is_a_survivor() {
     let four = start(&wires, &bucket, options(4), 4).await;
     let written = write(&hosts[0].client(&wires), "kept").await;
     let holds = || {
-        let known = four.node.known.borrow();
+        let known = four.node.cluster_view.borrow();
         let known = known.as_ref();
         known.is_some_and(|known| known.view.revision() >= written)
     };

@@ -11,7 +11,7 @@ use std::process::Command;
 use tempfile::TempDir;
 
 use super::*;
-use crate::testing::{Mounted, Tar, everything_below, run};
+use crate::testing::{Mounted, Tar, describe_tree, run};
 
 impl Tar {
     fn unpack(&self, to: &Path) -> Result<Unpacked, LayerError> {
@@ -45,7 +45,7 @@ fn fill(root: &Path) {
 fn every_format_of_gnu_tar_is_unpacked_as_it_was() {
     let tree = TempDir::new().unwrap();
     fill(tree.path());
-    let before = everything_below(tree.path());
+    let before = describe_tree(tree.path());
     assert!(before.len() > 15, "{before:?}");
     for format in [
         &["--format=pax", "--xattrs", "--xattrs-include=*"][..],
@@ -76,7 +76,7 @@ fn every_format_of_gnu_tar_is_unpacked_as_it_was() {
             super::unpack(file, &content).unwrap_or_else(|error| panic!("{format:?}: {error}"));
         assert_eq!(digest, Digest::of(&fs::read(&archive).unwrap()));
         assert!(unpacked.undescribed.is_empty(), "{unpacked:?}");
-        let after = everything_below(&content);
+        let after = describe_tree(&content);
         for (path, facts) in &before {
             let (mut facts, mut found) = (facts.clone(), after[path].clone());
             if !format.contains(&"--xattrs") {
@@ -180,7 +180,7 @@ fn no_mixture_of_entries_leaves_the_layer() {
     let outside = place.path().join("outside");
     fs::create_dir(&outside).unwrap();
     fs::write(outside.join("a"), "secret").unwrap();
-    let before = everything_below(&outside);
+    let before = describe_tree(&outside);
     let absolute = outside.to_str().unwrap();
     let parts = [
         "a",
@@ -233,7 +233,7 @@ fn no_mixture_of_entries_leaves_the_layer() {
         );
         assert_eq!(fs::read_dir(&outside).unwrap().count(), 1, "archive {at}");
     }
-    assert_eq!(everything_below(&outside), before);
+    assert_eq!(describe_tree(&outside), before);
     assert!(
         whole > 20,
         "only {whole} archives could be unpacked: they test too little"
@@ -307,7 +307,7 @@ fn whiteouts_hide_what_lies_below_and_nothing_else() {
         .unpack(&above)
         .unwrap();
     let merged = Mounted::overlay(&[&below, &above]);
-    let found = everything_below(merged.0.path());
+    let found = describe_tree(merged.0.path());
     let found: Vec<_> = found.keys().map(|path| path.to_str().unwrap()).collect();
     assert_eq!(
         found,

@@ -21,13 +21,13 @@ impl DockerRegistry {
     /// `settings` are appended to the registry's configuration, e.g. `, auth: {…}`.
     pub fn start_with(settings: &str) -> Self {
         let storage = TempDir::new().expect("a temporary directory can be made");
-        let place = storage.path().display();
+        let root_directory = storage.path().display();
         let config = storage.path().join("config.yml");
-        let text = format!(
+        let config_text = format!(
             "{{version: 0.1, log: {{level: info, formatter: json}}, http: {{addr: '127.0.0.1:0'}}, \
-             storage: {{filesystem: {{rootdirectory: '{place}'}}}}{settings}}}"
+             storage: {{filesystem: {{rootdirectory: '{root_directory}'}}}}{settings}}}"
         );
-        std::fs::write(&config, text).expect("a temporary directory can be written");
+        std::fs::write(&config, config_text).expect("a temporary directory can be written");
         let mut process = Command::new("docker-registry")
             .arg("serve")
             .arg(&config)
@@ -35,11 +35,11 @@ impl DockerRegistry {
             .stderr(Stdio::piped())
             .spawn()
             .expect("docker-registry does not start: apt-get install docker-registry");
-        let mut log = BufReader::new(process.stderr.take().expect("it is piped"));
+        let mut log = BufReader::new(process.stderr.take().expect("stderr is piped"));
         let address = loop {
             let mut line = String::new();
-            let read = log.read_line(&mut line).expect("a log is text");
-            assert!(read > 0, "docker-registry ended");
+            let bytes_read = log.read_line(&mut line).expect("the log is UTF-8");
+            assert!(bytes_read > 0, "docker-registry ended");
             if let Some((_, rest)) = line.split_once("listening on ") {
                 break rest
                     .split(['"', ' ', '\n'])
@@ -63,7 +63,7 @@ impl DockerRegistry {
 
 impl Drop for DockerRegistry {
     fn drop(&mut self) {
-        let ended = self.process.kill().and_then(|()| self.process.wait());
-        ended.expect("our own child can be ended");
+        let exit_status = self.process.kill().and_then(|()| self.process.wait());
+        exit_status.expect("the child process can be killed");
     }
 }

@@ -20,10 +20,10 @@ pub(crate) struct Tar(pub Vec<u8>);
 impl Tar {
     pub fn entry(mut self, path: &str, kind: u8, link: &str, content: &[u8]) -> Self {
         let mut header = tar::Header::new_gnu();
-        let old = header.as_old_mut();
-        old.name[..path.len()].copy_from_slice(path.as_bytes());
-        old.linkname[..link.len()].copy_from_slice(link.as_bytes());
-        old.linkflag = [kind];
+        let raw_header = header.as_old_mut();
+        raw_header.name[..path.len()].copy_from_slice(path.as_bytes());
+        raw_header.linkname[..link.len()].copy_from_slice(link.as_bytes());
+        raw_header.linkflag = [kind];
         header.set_mode(if kind == b'5' { 0o1777 } else { 0o4755 });
         header.set_uid(7);
         header.set_gid(8);
@@ -44,12 +44,12 @@ impl Tar {
         self.entry(path, b'5', "", b"")
     }
 
-    pub fn symlink(self, path: &str, to: &str) -> Self {
-        self.entry(path, b'2', to, b"")
+    pub fn symlink(self, path: &str, target: &str) -> Self {
+        self.entry(path, b'2', target, b"")
     }
 
-    pub fn hard_link(self, path: &str, to: &str) -> Self {
-        self.entry(path, b'1', to, b"")
+    pub fn hard_link(self, path: &str, target: &str) -> Self {
+        self.entry(path, b'1', target, b"")
     }
 }
 
@@ -68,11 +68,11 @@ pub(crate) struct Mounted(pub TempDir);
 
 impl Mounted {
     pub fn new(kind: &str, options: &str) -> Self {
-        let place = TempDir::new().unwrap();
+        let mount_point = TempDir::new().unwrap();
         run(Command::new("mount")
             .args(["-t", kind, "-o", options, "none"])
-            .arg(place.path()));
-        Self(place)
+            .arg(mount_point.path()));
+        Self(mount_point)
     }
 
     pub fn overlay(layers: &[&Path]) -> Self {
@@ -92,16 +92,16 @@ impl Drop for Mounted {
 }
 
 /// The content and metadata that `tar` preserves, for each path below `root`.
-pub(crate) fn everything_below(root: &Path) -> BTreeMap<PathBuf, String> {
-    let mut found = BTreeMap::new();
-    let mut left = vec![root.to_owned()];
-    while let Some(path) = left.pop() {
-        let facts = fs::symlink_metadata(&path).unwrap();
-        let content = match facts.file_type() {
+pub(crate) fn describe_tree(root: &Path) -> BTreeMap<PathBuf, String> {
+    let mut entries = BTreeMap::new();
+    let mut pending_paths = vec![root.to_owned()];
+    while let Some(path) = pending_paths.pop() {
+        let metadata = fs::symlink_metadata(&path).unwrap();
+        let content = match metadata.file_type() {
             kind if kind.is_file() => Digest::of(&fs::read(&path).unwrap()).to_string(),
             kind if kind.is_symlink() => fs::read_link(&path).unwrap().display().to_string(),
             kind if kind.is_dir() => {
-                left.extend(
+                pending_paths.extend(
                     fs::read_dir(&path)
                         .unwrap()
                         .map(|entry| entry.unwrap().path()),
@@ -114,18 +114,18 @@ pub(crate) fn everything_below(root: &Path) -> BTreeMap<PathBuf, String> {
             .args(["-h", "-d", "-m", "-", "--absolute-names", "-e", "hex"])
             .arg(&path));
         let attributes: Vec<_> = attributes.lines().skip(1).collect(); // the first one is the path
-        let links = if facts.is_dir() { 0 } else { facts.nlink() };
-        let text = format!(
+        let links = if metadata.is_dir() { 0 } else { metadata.nlink() };
+        let description = format!(
             "{:o} {}:{} {:x} {} {}.{} {links} {content} {attributes:?}",
-            facts.mode(),
-            facts.uid(),
-            facts.gid(),
-            facts.rdev(),
-            facts.size() * u64::from(!facts.is_dir()),
-            facts.mtime(),
-            facts.mtime_nsec(),
+            metadata.mode(),
+            metadata.uid(),
+            metadata.gid(),
+            metadata.rdev(),
+            metadata.size() * u64::from(!metadata.is_dir()),
+            metadata.mtime(),
+            metadata.mtime_nsec(),
         );
-        found.insert(path.strip_prefix(root).unwrap().to_owned(), text);
+        entries.insert(path.strip_prefix(root).unwrap().to_owned(), description);
     }
-    found
+    entries
 }

@@ -15,7 +15,7 @@ use super::{Tar, run};
 use crate::digest::Digest;
 
 /// An image as a registry has it.
-pub(crate) struct Packed {
+pub(crate) struct PackedImage {
     pub manifest: Vec<u8>,
     /// Configuration and layers.
     pub blobs: BTreeMap<Digest, Vec<u8>>,
@@ -23,7 +23,7 @@ pub(crate) struct Packed {
     pub id: Digest,
 }
 
-impl Packed {
+impl PackedImage {
     /// An image of these layers, compressed with gzip.
     pub fn new(layers: &[Tar]) -> Self {
         Self::for_platform(layers, std::env::consts::ARCH)
@@ -42,22 +42,22 @@ impl Packed {
         let config = config.to_string().into_bytes();
         let id = Digest::of(&config);
         let mut blobs = BTreeMap::new();
-        let mut described = Vec::new();
+        let mut layer_descriptors = Vec::new();
         for layer in layers {
-            let mut packed = Vec::new();
+            let mut compressed = Vec::new();
             flate2::read::GzEncoder::new(&layer.0[..], flate2::Compression::fast())
-                .read_to_end(&mut packed)
+                .read_to_end(&mut compressed)
                 .unwrap();
-            let digest = Digest::of(&packed);
-            described.push(
+            let digest = Digest::of(&compressed);
+            layer_descriptors.push(
                 json!({"mediaType": "application/vnd.oci.image.layer.v1.tar+gzip", "digest": digest,
-                "size": packed.len()}),
+                "size": compressed.len()}),
             );
-            blobs.insert(digest, packed);
+            blobs.insert(digest, compressed);
         }
         let manifest = json!({"schemaVersion": 2, "mediaType": "application/vnd.oci.image.manifest.v1+json",
             "config": {"mediaType": "application/vnd.oci.image.config.v1+json", "digest": id, "size": config.len()},
-            "layers": described});
+            "layers": layer_descriptors});
         blobs.insert(id.clone(), config);
         Self {
             manifest: manifest.to_string().into_bytes(),
@@ -68,9 +68,9 @@ impl Packed {
 
     /// A registry's response for a path below `/v2/REPOSITORY/`. Every tag resolves to the manifest.
     pub fn answer(&self, path: &str) -> Answer {
-        let (kind, what) = path.rsplit_once('/').unwrap();
-        let what = what.split('?').next().unwrap();
-        let blob = || self.blobs.get(&what.parse::<Digest>().ok()?).cloned();
+        let (kind, reference) = path.rsplit_once('/').unwrap();
+        let reference = reference.split('?').next().unwrap();
+        let blob = || self.blobs.get(&reference.parse::<Digest>().ok()?).cloned();
         let body = if kind.ends_with("manifests") {
             Some(self.manifest.clone())
         } else {
@@ -92,7 +92,7 @@ pub(crate) struct Request {
 
 impl Request {
     /// The first byte of the requested range.
-    pub fn from(&self) -> usize {
+    pub fn range_start(&self) -> usize {
         let range = self.headers.get("range").map_or("0", |range| {
             range.trim_start_matches("bytes=").trim_end_matches('-')
         });
@@ -105,7 +105,7 @@ pub(crate) struct Answer {
     headers: Vec<(String, String)>,
     body: Vec<u8>,
     /// The number of body bytes after which the connection breaks, and how long it stalls before that.
-    stop: Option<(usize, Duration)>,
+    interruption: Option<(usize, Duration)>,
 }
 
 impl Answer {
@@ -114,7 +114,7 @@ impl Answer {
             status,
             headers: Vec::new(),
             body: body.to_owned(),
-            stop: None,
+            interruption: None,
         }
     }
 
@@ -124,30 +124,30 @@ impl Answer {
     }
 
     pub fn breaks_after(mut self, bytes: usize) -> Self {
-        self.stop = Some((bytes, Duration::ZERO));
+        self.interruption = Some((bytes, Duration::ZERO));
         self
     }
 
     pub fn stalls_after(mut self, bytes: usize) -> Self {
-        self.stop = Some((bytes, Duration::from_secs(60)));
+        self.interruption = Some((bytes, Duration::from_secs(60)));
         self
     }
 
     /// Limits the body to the requested range.
-    pub fn ranged(mut self, from: usize) -> Self {
-        if from > 0 {
-            let whole = self.body.len();
-            self.body.drain(..from);
+    pub fn ranged(mut self, start: usize) -> Self {
+        if start > 0 {
+            let total_length = self.body.len();
+            self.body.drain(..start);
             self.status = 206;
             return self.header(
                 "content-range",
-                &format!("bytes {from}-{}/{whole}", whole - 1),
+                &format!("bytes {start}-{}/{total_length}", total_length - 1),
             );
         }
         self
     }
 
-    fn write(&self, to: &mut impl Write) -> std::io::Result<()> {
+    fn write(&self, writer: &mut impl Write) -> std::io::Result<()> {
         let mut head = format!(
             "HTTP/1.1 {} x\r\ncontent-length: {}\r\nconnection: close\r\n",
             self.status,
@@ -156,16 +156,16 @@ impl Answer {
         for (name, value) in &self.headers {
             write!(head, "{name}: {value}\r\n").unwrap();
         }
-        to.write_all(head.as_bytes())?;
-        to.write_all(b"\r\n")?;
-        let (bytes, pause) = self.stop.unwrap_or((self.body.len(), Duration::ZERO));
-        to.write_all(&self.body[..bytes.min(self.body.len())])?;
-        to.flush()?;
+        writer.write_all(head.as_bytes())?;
+        writer.write_all(b"\r\n")?;
+        let (bytes, stall_duration) = self.interruption.unwrap_or((self.body.len(), Duration::ZERO));
+        writer.write_all(&self.body[..bytes.min(self.body.len())])?;
+        writer.flush()?;
         #[expect(
             clippy::disallowed_methods,
             reason = "a server that says nothing is what is tested"
         )]
-        std::thread::sleep(pause);
+        std::thread::sleep(stall_duration);
         Ok(())
     }
 }
@@ -174,7 +174,7 @@ impl Answer {
 pub(crate) struct Server {
     /// `127.0.0.1:PORT`.
     pub address: String,
-    asked: Arc<Mutex<Vec<Request>>>,
+    requests: Arc<Mutex<Vec<Request>>>,
 }
 
 impl Server {
@@ -183,24 +183,24 @@ impl Server {
         clippy::disallowed_types,
         reason = "the other side of a real network"
     )]
-    pub fn start(answer: impl Fn(&Request) -> Answer + Send + Sync + 'static) -> Self {
+    pub fn start(handler: impl Fn(&Request) -> Answer + Send + Sync + 'static) -> Self {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let server = Self {
             address: listener.local_addr().unwrap().to_string(),
-            asked: Arc::default(),
+            requests: Arc::default(),
         };
-        let (asked, answer) = (Arc::clone(&server.asked), Arc::new(answer));
+        let (requests, handler) = (Arc::clone(&server.requests), Arc::new(handler));
         std::thread::spawn(move || {
             for connection in listener.incoming() {
-                let (asked, answer) = (Arc::clone(&asked), Arc::clone(&answer));
+                let (requests, handler) = (Arc::clone(&requests), Arc::clone(&handler));
                 std::thread::spawn(move || {
                     let mut connection = connection.unwrap();
                     let Some(request) = read_request(&mut BufReader::new(&connection)) else {
                         return;
                     };
-                    asked.lock().unwrap().push(request.clone());
+                    requests.lock().unwrap().push(request.clone());
                     // The client may disconnect at any time.
-                    let _ = answer(&request).write(&mut connection);
+                    let _ = handler(&request).write(&mut connection);
                 });
             }
         });
@@ -208,20 +208,20 @@ impl Server {
     }
 
     /// All requests so far.
-    pub fn asked(&self) -> Vec<Request> {
-        self.asked.lock().unwrap().clone()
+    pub fn requests(&self) -> Vec<Request> {
+        self.requests.lock().unwrap().clone()
     }
 }
 
-fn read_request(from: &mut impl BufRead) -> Option<Request> {
+fn read_request(reader: &mut impl BufRead) -> Option<Request> {
     let mut line = String::new();
-    from.read_line(&mut line).ok()?;
+    reader.read_line(&mut line).ok()?;
     let mut words = line.split(' ').map(str::to_owned);
     let (method, path) = (words.next()?, words.next()?);
     let mut headers = BTreeMap::new();
     loop {
         let mut line = String::new();
-        from.read_line(&mut line).ok()?;
+        reader.read_line(&mut line).ok()?;
         let Some((name, value)) = line.trim_end().split_once(": ") else {
             break;
         };
@@ -233,7 +233,7 @@ fn read_request(from: &mut impl BufRead) -> Option<Request> {
             .get("content-length")
             .map_or(0, |length| length.parse().unwrap())
     ];
-    from.read_exact(&mut body).ok()?;
+    reader.read_exact(&mut body).ok()?;
     Some(Request {
         method,
         path,
@@ -244,10 +244,10 @@ fn read_request(from: &mut impl BufRead) -> Option<Request> {
 
 impl DockerRegistry {
     /// Stores an image, as `docker push` does.
-    pub fn push(&self, repository: &str, tag: &str, image: &Packed) {
+    pub fn push(&self, repository: &str, tag: &str, image: &PackedImage) {
         let base = format!("http://{}/v2/{repository}", self.address);
         let upload = TempDir::new().unwrap();
-        let send = |content: &[u8], kind: &str, arguments: &[&str]| {
+        let send = |content: &[u8], media_type: &str, arguments: &[&str]| {
             let file = upload.path().join("content");
             std::fs::write(&file, content).unwrap();
             let data = format!("@{}", file.display());
@@ -257,7 +257,7 @@ impl DockerRegistry {
                     "--noproxy",
                     "*",
                     "-H",
-                    &format!("content-type: {kind}"),
+                    &format!("content-type: {media_type}"),
                 ])
                 .args(["--data-binary", &data])
                 .args(arguments))
@@ -279,12 +279,12 @@ impl DockerRegistry {
                 &["-X", "PUT", &format!("{location}&digest={digest}")],
             );
         }
-        let kind =
+        let media_type =
             serde_json::from_slice::<serde_json::Value>(&image.manifest).unwrap()["mediaType"]
                 .clone();
         send(
             &image.manifest,
-            kind.as_str().unwrap(),
+            media_type.as_str().unwrap(),
             &["-X", "PUT", &format!("{base}/manifests/{tag}")],
         );
     }

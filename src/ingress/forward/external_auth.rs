@@ -10,18 +10,18 @@ use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Method, Request, Response, StatusCode};
 
-use super::{Client, Forwarder, headers_for_backend, name_of, remove_alike, reply};
+use super::{Client, Forwarder, rewrite_headers_for_backend, normalize_host, remove_header_spellings, reply};
 use crate::State;
-use crate::bodies::{AnswerBody, Source};
-use crate::path::normal;
-use crate::table::{ExternalAuth, Found, Route};
+use crate::bodies::{ResponseBody, Source};
+use crate::path::normalize;
+use crate::table::{ExternalAuth, RouteMatch, Route};
 
 /// Headers that describe the client's request to that server, named as in ingress-nginx.
 const ORIGINAL_URL: HeaderName = HeaderName::from_static("x-original-url");
 const ORIGINAL_METHOD: HeaderName = HeaderName::from_static("x-original-method");
 const REDIRECT: HeaderName = HeaderName::from_static("x-auth-request-redirect");
 /// The query parameter with the address to which the sign-in page returns.
-const RETURN: &str = "rd";
+const RETURN_PARAMETER: &str = "rd";
 /// The variables, written after a `$`, that the authentication and sign-in URLs may contain. If one name is a prefix of
 /// another, the longer one must come first.
 const VARIABLES: [&str; 7] = [
@@ -35,7 +35,7 @@ const VARIABLES: [&str; 7] = [
 ];
 
 /// The client's request, whose parts replace the variables in [`ExternalAuth`]'s addresses.
-struct Original<'a> {
+struct OriginalRequest<'a> {
     host: &'a str,
     path: &'a str,
     scheme: &'static str,
@@ -50,9 +50,9 @@ pub(crate) struct AuthHeaders {
 
 impl AuthHeaders {
     /// Sets these headers, and removes those of the same names that the client sent.
-    pub(crate) fn change_request(&self, headers: &mut HeaderMap) {
+    pub(crate) fn apply_to_request(&self, headers: &mut HeaderMap) {
         for (name, value) in &self.for_backend {
-            remove_alike(headers, &[name.as_str()]);
+            remove_header_spellings(headers, &[name.as_str()]);
             if let Some(value) = value {
                 headers.insert(name, value.clone());
             }
@@ -60,7 +60,7 @@ impl AuthHeaders {
     }
 
     /// Adds the server's cookies, because it may have renewed the client's session.
-    pub(crate) fn change_answer(self, headers: &mut HeaderMap) {
+    pub(crate) fn apply_to_response(self, headers: &mut HeaderMap) {
         for cookie in self.cookies {
             headers.append(header::SET_COOKIE, cookie);
         }
@@ -69,21 +69,21 @@ impl AuthHeaders {
 
 impl ExternalAuth {
     /// Parses the settings. `url` begins with `http://` or `https://`, and `server` builds the route for its scheme and
-    /// host. `answer_headers` is a comma-separated list. Returns `None` if an argument is malformed.
+    /// host. `response_headers` is a comma-separated list. Returns `None` if an argument is malformed.
     pub fn new(
         url: &str,
         sign_in: Option<&str>,
-        answer_headers: &str,
+        response_headers: &str,
         server: impl FnOnce(&str, &str) -> Option<Route>,
     ) -> Option<Self> {
         let (scheme, rest) = url.split_once("://")?;
         let (host, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
-        let are_known = |text: &str| {
+        let has_known_variables = |text: &str| {
             text.match_indices('$')
-                .all(|(at, _)| variable(&text[at..]).is_some())
+                .all(|(position, _)| leading_variable(&text[position..]).is_some())
         };
-        let is_good = !host.is_empty() && are_known(url) && sign_in.is_none_or(are_known);
-        if !is_good || !["http", "https"].contains(&scheme) {
+        let is_valid = !host.is_empty() && has_known_variables(url) && sign_in.is_none_or(has_known_variables);
+        if !is_valid || !["http", "https"].contains(&scheme) {
             return None;
         }
         let server = if host.contains('$') {
@@ -91,7 +91,7 @@ impl ExternalAuth {
         } else {
             Some(Arc::new(server(scheme, host)?))
         };
-        let answer_headers = answer_headers
+        let response_headers = response_headers
             .split(',')
             .map(str::trim)
             .filter(|name| !name.is_empty());
@@ -105,24 +105,24 @@ impl ExternalAuth {
             },
             server,
             sign_in: sign_in.map(str::to_owned),
-            answer_headers: answer_headers
+            response_headers: response_headers
                 .map(|name| name.parse().ok())
                 .collect::<Option<_>>()?,
         })
     }
 
     /// The address of the sign-in page, with the address to return to.
-    fn sign_in_url(&self, original: &Original) -> Option<HeaderValue> {
-        let mut location = original.fill(self.sign_in.as_ref()?);
+    fn sign_in_url(&self, original: &OriginalRequest) -> Option<HeaderValue> {
+        let mut location = original.expand(self.sign_in.as_ref()?);
         let has_return = location
             .split(['?', '&'])
             .skip(1)
-            .any(|one| one.starts_with("rd="));
+            .any(|parameter| parameter.starts_with("rd="));
         if !has_return {
-            let back = escape(&original.url());
-            let mark = if location.contains('?') { '&' } else { '?' };
+            let return_url = escape(&original.url());
+            let separator = if location.contains('?') { '&' } else { '?' };
             // Writing to a `String` cannot fail.
-            let _ = write!(location, "{mark}{RETURN}={back}");
+            let _ = write!(location, "{separator}{RETURN_PARAMETER}={return_url}");
         }
         HeaderValue::try_from(location).ok()
     }
@@ -130,11 +130,11 @@ impl ExternalAuth {
 
 /// Whether a host with or without a port is a Service's name, like `auth.default.svc` or `auth.default.svc.cluster.local`.
 fn is_service(host: &str) -> bool {
-    name_of(host).split('.').nth(2) == Some("svc")
+    normalize_host(host).split('.').nth(2) == Some("svc")
 }
 
 /// The variable with which a text begins.
-fn variable(text: &str) -> Option<&'static str> {
+fn leading_variable(text: &str) -> Option<&'static str> {
     let mut known = VARIABLES.iter().copied();
     known.find(|name| text[1..].starts_with(name))
 }
@@ -152,25 +152,25 @@ fn escape(text: &str) -> String {
     escaped
 }
 
-impl Original<'_> {
+impl OriginalRequest<'_> {
     fn url(&self) -> String {
         format!("{}://{}{}", self.scheme, self.host, self.path)
     }
 
-    fn fill(&self, template: &str) -> String {
+    fn expand(&self, template: &str) -> String {
         let mut text = String::with_capacity(template.len() + 64);
         let mut rest = template;
-        while let Some(at) = rest.find('$') {
-            text.push_str(&rest[..at]);
-            let name = variable(&rest[at..]).expect("new() has checked the variables");
+        while let Some(position) = rest.find('$') {
+            text.push_str(&rest[..position]);
+            let name = leading_variable(&rest[position..]).expect("new() has checked the variables");
             match name {
-                "host" => text.push_str(&name_of(self.host)),
+                "host" => text.push_str(&normalize_host(self.host)),
                 "http_host" | "best_http_host" => text.push_str(self.host),
                 "request_uri" => text.push_str(self.path),
                 "escaped_request_uri" => text.push_str(&escape(self.path)),
                 _ => text.push_str(self.scheme),
             }
-            rest = &rest[at + 1 + name.len()..];
+            rest = &rest[position + 1 + name.len()..];
         }
         text + rest
     }
@@ -185,24 +185,24 @@ impl Forwarder {
         request: &Request<B>,
         host: &str,
         client: Client,
-    ) -> Result<AuthHeaders, Box<Response<AnswerBody>>> {
+    ) -> Result<AuthHeaders, Box<Response<ResponseBody>>> {
         let path = request.uri().path_and_query();
-        let original = Original {
+        let original = OriginalRequest {
             host,
             path: path.map_or("/", |path| path.as_str()),
             scheme: if client.is_tls { "https" } else { "http" },
         };
-        let (auth_host, mut path) = (original.fill(&auth.host), original.fill(&auth.path));
-        let unavailable = |why: String| {
-            let why = format!("the authentication server does not answer: {why}");
-            Box::new(reply(StatusCode::SERVICE_UNAVAILABLE, why))
+        let (auth_host, mut path) = (original.expand(&auth.host), original.expand(&auth.path));
+        let unavailable = |reason: String| {
+            let reason = format!("the authentication server does not answer: {reason}");
+            Box::new(reply(StatusCode::SERVICE_UNAVAILABLE, reason))
         };
-        let own = state.find_auth_server(&auth_host, &path, auth.server.is_none());
-        let own = own.filter(|_| !auth.is_service);
-        if let Some(new) = own.as_ref().and_then(|found| found.path.as_ref()) {
-            path.clone_from(new);
+        let ingress_match = state.find_auth_server(&auth_host, &path, auth.server.is_none());
+        let ingress_match = ingress_match.filter(|_| !auth.is_service);
+        if let Some(rewritten_path) = ingress_match.as_ref().and_then(|found| found.path.as_ref()) {
+            path.clone_from(rewritten_path);
         }
-        let route = own.map(|found| found.route).or(auth.server.as_ref());
+        let route = ingress_match.map(|found| found.route).or(auth.server.as_ref());
         let route =
             route.ok_or_else(|| unavailable(format!("no Ingress leads to {auth_host}{path}")))?;
         // A server that itself needs authentication could cause an endless loop of requests.
@@ -217,16 +217,16 @@ impl Forwarder {
         }
         let parts = auth_request(request, &original, &auth_host, client);
         let body = Source::empty();
-        let answer = self.try_endpoints(route, &parts, &path, &body).await?;
-        if !answer.status().is_success() {
+        let response = self.try_endpoints(route, &parts, &path, &body).await?;
+        if !response.status().is_success() {
             let name = &route.name;
-            return Err(Box::new(refusal(auth, &original, name, &answer)));
+            return Err(Box::new(refusal(auth, &original, name, &response)));
         }
-        let headers = answer.headers();
-        let answer_headers = auth.answer_headers.iter();
+        let headers = response.headers();
+        let response_headers = auth.response_headers.iter();
         let cookies = headers.get_all(header::SET_COOKIE).iter();
         Ok(AuthHeaders {
-            for_backend: answer_headers
+            for_backend: response_headers
                 .map(|name| (name.clone(), headers.get(name).cloned()))
                 .collect(),
             cookies: cookies.cloned().collect(),
@@ -236,11 +236,11 @@ impl Forwarder {
 
 impl State {
     /// The route to the authentication server, if an Ingress has one. Rules without a host match only if the host comes
-    /// from the client's request (`is_chosen`).
-    fn find_auth_server(&self, host: &str, path: &str, is_chosen: bool) -> Option<Found<'_>> {
-        let path = normal(path.split('?').next()?)?;
-        let host = name_of(host);
-        if is_chosen {
+    /// from the client's request (`is_client_chosen`).
+    fn find_auth_server(&self, host: &str, path: &str, is_client_chosen: bool) -> Option<RouteMatch<'_>> {
+        let path = normalize(path.split('?').next()?)?;
+        let host = normalize_host(host);
+        if is_client_chosen {
             self.table.find(&host, &path)
         } else {
             self.table.find_by_name(&host, &path)
@@ -249,21 +249,21 @@ impl State {
 }
 
 /// Builds the head of the request to the authentication server.
-fn auth_request<B>(request: &Request<B>, original: &Original, auth: &str, client: Client) -> Parts {
+fn auth_request<B>(request: &Request<B>, original: &OriginalRequest, auth_host: &str, client: Client) -> Parts {
     let (mut parts, ()) = Request::new(()).into_parts();
     parts.method = Method::GET;
     parts.headers = request.headers().clone();
-    headers_for_backend(&mut parts.headers, original.host, None, client);
+    rewrite_headers_for_backend(&mut parts.headers, original.host, None, client);
     for name in [header::CONTENT_LENGTH, header::CONTENT_TYPE, header::RANGE] {
         parts.headers.remove(name);
     }
     for (name, value) in [
-        (header::HOST, auth),
+        (header::HOST, auth_host),
         (ORIGINAL_URL, &original.url()),
         (ORIGINAL_METHOD, request.method().as_str()),
         (REDIRECT, original.path),
     ] {
-        remove_alike(&mut parts.headers, &[name.as_str()]);
+        remove_header_spellings(&mut parts.headers, &[name.as_str()]);
         if let Ok(value) = HeaderValue::try_from(value) {
             parts.headers.insert(name, value);
         }
@@ -274,11 +274,11 @@ fn auth_request<B>(request: &Request<B>, original: &Original, auth: &str, client
 /// The answer to a client that may not pass.
 fn refusal<B>(
     auth: &ExternalAuth,
-    original: &Original,
+    original: &OriginalRequest,
     name: &str,
-    answer: &Response<B>,
-) -> Response<AnswerBody> {
-    let code = answer.status();
+    response: &Response<B>,
+) -> Response<ResponseBody> {
+    let code = response.status();
     let location = auth.sign_in_url(original);
     let location = location.filter(|_| code == StatusCode::UNAUTHORIZED);
     let mut refusal = match code {
@@ -287,13 +287,13 @@ fn refusal<B>(
             reply(code, format!("{name} does not let you pass"))
         }
         _ => {
-            let why = format!("the authentication server {name} answers {code}");
-            reply(StatusCode::INTERNAL_SERVER_ERROR, why)
+            let reason = format!("the authentication server {name} answers {code}");
+            reply(StatusCode::INTERNAL_SERVER_ERROR, reason)
         }
     };
     let headers = refusal.headers_mut();
     for name in [header::WWW_AUTHENTICATE, header::SET_COOKIE] {
-        for value in answer.headers().get_all(&name) {
+        for value in response.headers().get_all(&name) {
             headers.append(name.clone(), value.clone());
         }
     }
@@ -318,12 +318,12 @@ mod tests {
 
     #[test]
     fn addresses_have_the_variables_of_nginx() {
-        let original = Original {
+        let original = OriginalRequest {
             host: "App.example.com:8443",
             path: "/a?b=c d",
             scheme: "https",
         };
-        for (template, filled) in [
+        for (template, expanded) in [
             (
                 "https://$host/start?rd=$escaped_request_uri",
                 "https://app.example.com/start?rd=%2Fa%3Fb%3Dc%20d",
@@ -334,7 +334,7 @@ mod tests {
             ),
             ("plain", "plain"),
         ] {
-            assert_eq!(original.fill(template), filled);
+            assert_eq!(original.expand(template), expanded);
         }
         let location = |sign_in| {
             auth("http://auth/", Some(sign_in))
@@ -342,14 +342,14 @@ mod tests {
                 .sign_in_url(&original)
         };
         assert_eq!(location("https://in/?rd=x").unwrap(), "https://in/?rd=x");
-        let back = "rd=https%3A%2F%2FApp.example.com%3A8443%2Fa%3Fb%3Dc%20d";
+        let return_url = "rd=https%3A%2F%2FApp.example.com%3A8443%2Fa%3Fb%3Dc%20d";
         assert_eq!(
             location("https://in/").unwrap(),
-            format!("https://in/?{back}")
+            format!("https://in/?{return_url}")
         );
         assert_eq!(
             location("https://in/?a=b").unwrap(),
-            format!("https://in/?a=b&{back}")
+            format!("https://in/?a=b&{return_url}")
         );
     }
 
@@ -359,14 +359,14 @@ mod tests {
         assert_eq!(fixed.server.unwrap().name, "https auth.example.com:9091");
         assert_eq!(fixed.path, "/api?x=1");
         assert!(auth("https://$host/auth", None).unwrap().server.is_none());
-        for wrong in [
+        for invalid in [
             "auth",
             "ftp://a/",
             "http://",
             "http://a/$secret",
             "http://a/$",
         ] {
-            assert!(auth(wrong, None).is_none(), "{wrong}");
+            assert!(auth(invalid, None).is_none(), "{invalid}");
         }
         assert!(auth("http://a", Some("$what")).is_none());
     }

@@ -115,11 +115,11 @@ pub enum Answer {
 }
 
 /// The records of a name.
-enum Found {
+enum Lookup {
     /// The name is outside the cluster's zone.
     Outside,
     /// There is no such name.
-    Nothing,
+    NoSuchName,
     /// Its records, of any type.
     Records(Vec<RData>),
 }
@@ -166,24 +166,24 @@ impl DnsRecords {
 
     /// Answers a query, or returns the name that must be resolved upstream.
     pub(super) fn answer(&self, query: &Message) -> Answer {
-        let refused = |code| {
+        let error_answer = |code| {
             let mut reply = reply_to(query);
             reply.metadata.response_code = code;
             Answer::Complete(Box::new(reply))
         };
         if query.metadata.op_code != OpCode::Query {
-            return refused(ResponseCode::NotImp);
+            return error_answer(ResponseCode::NotImp);
         }
         let [question] = &query.queries[..] else {
-            return refused(ResponseCode::FormErr);
+            return error_answer(ResponseCode::FormErr);
         };
         let mut aliases = Vec::new();
         let mut name = question.name().clone();
         for _ in 0..ALIASES_MAX {
             let records = match self.find(&name) {
-                Found::Outside => return Answer::Outside { aliases, name },
-                Found::Nothing => None,
-                Found::Records(records) => Some(records),
+                Lookup::Outside => return Answer::Outside { aliases, name },
+                Lookup::NoSuchName => None,
+                Lookup::Records(records) => Some(records),
             };
             let target = match records.as_deref() {
                 Some([RData::CNAME(CNAME(target))])
@@ -193,7 +193,7 @@ impl DnsRecords {
                 }
                 _ => {
                     return Answer::Complete(Box::new(
-                        self.complete(query, question, aliases, &name, records),
+                        self.build_reply(query, question, aliases, &name, records),
                     ));
                 }
             };
@@ -204,10 +204,10 @@ impl DnsRecords {
             ));
             name = target;
         }
-        refused(ResponseCode::ServFail)
+        error_answer(ResponseCode::ServFail)
     }
 
-    fn complete(
+    fn build_reply(
         &self,
         query: &Message,
         question: &Query,
@@ -220,10 +220,10 @@ impl DnsRecords {
         if records.is_none() {
             reply.metadata.response_code = ResponseCode::NXDomain;
         }
-        let is_wanted =
+        let matches_type =
             |data: &RData| [data.record_type(), RecordType::ANY].contains(&question.query_type());
-        let mut wanted: Vec<_> = records.into_iter().flatten().filter(is_wanted).collect();
-        if wanted.is_empty() {
+        let mut matching: Vec<_> = records.into_iter().flatten().filter(matches_type).collect();
+        if matching.is_empty() {
             reply.add_authority(Record::from_rdata(
                 self.zone.clone(),
                 TTL,
@@ -231,32 +231,32 @@ impl DnsRecords {
             ));
         } else {
             // Many clients use the first record, so rotate the records by the query's random id to spread the load.
-            let first = usize::from(query.metadata.id) % wanted.len();
-            wanted.rotate_left(first);
+            let first = usize::from(query.metadata.id) % matching.len();
+            matching.rotate_left(first);
         }
-        let wanted = wanted
+        let matching = matching
             .into_iter()
             .map(|data| Record::from_rdata(name.clone(), TTL, data));
-        reply.add_answers(aliases.into_iter().chain(wanted));
+        reply.add_answers(aliases.into_iter().chain(matching));
         reply
     }
 
-    fn find(&self, name: &Name) -> Found {
+    fn find(&self, name: &Name) -> Lookup {
         let labels: Vec<_> = name
             .iter()
             .map(|label| String::from_utf8_lossy(label).to_lowercase())
             .collect();
         let labels: Vec<_> = labels.iter().map(String::as_str).collect();
         if self.zone.zone_of(name) {
-            let inside = &labels[..labels.len() - usize::from(self.zone.num_labels())];
+            let relative_labels = &labels[..labels.len() - usize::from(self.zone.num_labels())];
             return self
-                .find_inside(inside)
-                .map_or(Found::Nothing, Found::Records);
+                .find_inside(relative_labels)
+                .map_or(Lookup::NoSuchName, Lookup::Records);
         }
         let hosts = address_of_reverse_name(&labels).map(|address| self.hosts(address));
         match hosts {
-            Some(hosts) if !hosts.is_empty() => Found::Records(hosts),
-            _ => Found::Outside,
+            Some(hosts) if !hosts.is_empty() => Lookup::Records(hosts),
+            _ => Lookup::Outside,
         }
     }
 
@@ -269,8 +269,8 @@ impl DnsRecords {
             )]),
             ["svc" | "pod"] => Some(Vec::new()),
             [address, _, "pod"] => {
-                let read = |separator| address.replace('-', separator).parse().ok();
-                Some(vec![address_record(read(".").or_else(|| read(":"))?)])
+                let parse_with = |separator| address.replace('-', separator).parse().ok();
+                Some(vec![address_record(parse_with(".").or_else(|| parse_with(":"))?)])
             }
             [namespace, "svc"] => {
                 let first = ServiceName::new(namespace, "");
@@ -328,23 +328,23 @@ impl DnsRecords {
     ) -> Vec<RData> {
         const PRIORITY: u16 = 0;
         const WEIGHT: u16 = 100;
-        let own = host_of(name);
+        let service_host = host_of(name);
         let number = |ports: &[DnsPort]| {
-            let is_meant = |one: &&DnsPort| one.name == port && label_of(one.protocol) == protocol;
-            ports.iter().find(is_meant).map(|port| port.port)
+            let is_requested = |candidate: &&DnsPort| candidate.name == port && label_of(candidate.protocol) == protocol;
+            ports.iter().find(is_requested).map(|port| port.port)
         };
         let hosts: Vec<_> = match service {
-            DnsService::ClusterIp { ports, .. } => vec![(own, number(ports))],
+            DnsService::ClusterIp { ports, .. } => vec![(service_host, number(ports))],
             DnsService::ExternalName(_) => Vec::new(),
             DnsService::Headless(endpoints) => {
-                let of = |endpoint: &DnsEndpoint| {
+                let host_and_port = |endpoint: &DnsEndpoint| {
                     let number = endpoint.ports.iter().find_map(|list| number(list));
-                    (format!("{}.{own}", endpoint.host()), number)
+                    (format!("{}.{service_host}", endpoint.host()), number)
                 };
                 let mut seen = BTreeSet::new();
                 endpoints
                     .iter()
-                    .map(of)
+                    .map(host_and_port)
                     .filter(|host| seen.insert(host.clone()))
                     .collect()
             }
@@ -417,16 +417,16 @@ fn label_of(protocol: Protocol) -> &'static str {
 
 /// The reverse records of a Service: each address with its name.
 fn addresses(name: &ServiceName, service: &DnsService) -> Vec<(IpAddr, String)> {
-    let own = host_of(name);
+    let service_host = host_of(name);
     match service {
         DnsService::ClusterIp { addresses, .. } => addresses
             .iter()
-            .map(|address| (*address, own.clone()))
+            .map(|address| (*address, service_host.clone()))
             .collect(),
         DnsService::ExternalName(_) => Vec::new(),
         DnsService::Headless(endpoints) => {
             let host =
-                |endpoint: &DnsEndpoint| (endpoint.address, format!("{}.{own}", endpoint.host()));
+                |endpoint: &DnsEndpoint| (endpoint.address, format!("{}.{service_host}", endpoint.host()));
             endpoints.iter().map(host).collect()
         }
     }

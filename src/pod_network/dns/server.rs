@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::records::{Answer, DnsRecords, reply_to};
-use super::upstream::{HEADER, Transport, Upstream, read_message, write_message};
+use super::upstream::{HEADER_BYTES, Transport, Upstream, read_message, write_message};
 
 /// The maximum size of a query. A name has at most 255 bytes, so real queries are shorter.
 const QUERY_BYTES_MAX: usize = 4096;
@@ -33,9 +33,9 @@ const TASKS_PER_CLIENT_MIN: usize = 4;
 /// The hard limit including those extra tasks. It is enough for all pods of a node.
 const TASKS_HARD_MAX: usize = TASKS_MAX + 256 * TASKS_PER_CLIENT_MIN;
 /// The idle timeout of a TCP connection.
-const SILENCE_MAX: Duration = Duration::from_secs(10);
+const TCP_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause after a socket error. If memory or file descriptors are short, retrying at once would only waste CPU.
-const PAUSE: Duration = Duration::from_millis(100);
+const ERROR_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Why a DNS server cannot listen.
 #[derive(Debug, thiserror::Error)]
@@ -86,9 +86,9 @@ impl DnsServer {
         records: Arc<RwLock<DnsRecords>>,
         upstream: Upstream,
     ) -> Result<Self, BindError> {
-        let refused = |source| BindError { address, source };
-        let udp = UdpSocket::bind(address).await.map_err(refused)?;
-        let tcp = TcpListener::bind(address).await.map_err(refused)?;
+        let bind_error = |source| BindError { address, source };
+        let udp = UdpSocket::bind(address).await.map_err(bind_error)?;
+        let tcp = TcpListener::bind(address).await.map_err(bind_error)?;
         Ok(Self {
             resolver: Arc::new(Resolver {
                 address,
@@ -100,12 +100,12 @@ impl DnsServer {
         })
     }
 
-    /// Answers questions until this future is dropped.
+    /// Answers queries until this future is dropped.
     pub async fn run(self) {
         let mut tasks = Tasks::default();
         let mut buffer = vec![0; QUERY_BYTES_MAX];
         loop {
-            let served = tokio::select! {
+            let result = tokio::select! {
                 received = self.resolver.udp.recv_from(&mut buffer) => match received {
                     Ok((size, client)) => {
                         self.resolver.clone().answer_by_udp(&buffer[..size], client, &mut tasks).await;
@@ -117,18 +117,18 @@ impl DnsServer {
                     // If there are too many, the connection is closed.
                     tasks.start(client.ip(), self.resolver.clone().answer_by_tcp(stream));
                 }),
-                () = tasks.one_ends() => Ok(()),
+                () = tasks.join_next() => Ok(()),
             };
-            if let Err(error) = served {
+            if let Err(error) = result {
                 tracing::warn!(%error, "the DNS server cannot take a question");
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(ERROR_RETRY_DELAY).await;
             }
         }
     }
 }
 
 /// A query that must be forwarded upstream.
-struct Outside {
+struct UpstreamQuery {
     query: Message,
     aliases: Vec<Record>,
     name: Name,
@@ -139,17 +139,17 @@ impl Resolver {
         let answer = match self.answer(bytes, Transport::Udp) {
             None => return,
             Some(Ok(answer)) => answer,
-            Some(Err(outside)) => {
-                let busy = failure(&outside.query, Transport::Udp);
-                let (own, bytes) = (self.clone(), bytes.to_vec());
+            Some(Err(pending_query)) => {
+                let busy_reply = server_failure(&pending_query.query, Transport::Udp);
+                let (resolver, bytes) = (self.clone(), bytes.to_vec());
                 let forward = async move {
-                    let answer = own.ask_outside(outside, &bytes, Transport::Udp).await;
-                    own.send(&answer, client).await;
+                    let answer = resolver.forward_upstream(pending_query, &bytes, Transport::Udp).await;
+                    resolver.send(&answer, client).await;
                 };
                 if tasks.start(client.ip(), forward) {
                     return;
                 }
-                busy
+                busy_reply
             }
         };
         self.send(&answer, client).await;
@@ -162,13 +162,13 @@ impl Resolver {
     }
 
     async fn answer_by_tcp(self: Arc<Self>, mut stream: TcpStream) {
-        while let Ok(Ok(query)) = timeout(SILENCE_MAX, read_message(&mut stream)).await {
+        while let Ok(Ok(query)) = timeout(TCP_IDLE_TIMEOUT, read_message(&mut stream)).await {
             let answer = match self.answer(&query, Transport::Tcp) {
                 None => return,
                 Some(Ok(answer)) => answer,
-                Some(Err(outside)) => self.ask_outside(outside, &query, Transport::Tcp).await,
+                Some(Err(pending_query)) => self.forward_upstream(pending_query, &query, Transport::Tcp).await,
             };
-            let written = timeout(SILENCE_MAX, write_message(&mut stream, &answer)).await;
+            let written = timeout(TCP_IDLE_TIMEOUT, write_message(&mut stream, &answer)).await;
             if !matches!(written, Ok(Ok(()))) {
                 return;
             }
@@ -177,23 +177,23 @@ impl Resolver {
 
     /// Answers a query from the cluster's records. Returns `None` for a message that is not a query, because two servers
     /// could otherwise send each other errors forever.
-    fn answer(&self, bytes: &[u8], over: Transport) -> Option<Result<Vec<u8>, Outside>> {
+    fn answer(&self, bytes: &[u8], transport: Transport) -> Option<Result<Vec<u8>, UpstreamQuery>> {
         const RESPONSE: u8 = 0x80;
         let header = bytes
-            .get(..HEADER)
+            .get(..HEADER_BYTES)
             .filter(|header| header[2] & RESPONSE == 0)?;
         let Ok(query) = Message::from_vec(bytes) else {
-            let number = u16::from_be_bytes([header[0], header[1]]);
-            let malformed = Message::error_msg(number, OpCode::Query, ResponseCode::FormErr);
-            return Some(Ok(write(malformed, &Message::query(), over)));
+            let id = u16::from_be_bytes([header[0], header[1]]);
+            let malformed = Message::error_msg(id, OpCode::Query, ResponseCode::FormErr);
+            return Some(Ok(encode_reply(malformed, &Message::query(), transport)));
         };
         let records = self
             .records
             .read()
-            .expect("nobody panics while changing records");
+            .expect("no thread panics while it changes the records");
         Some(match records.answer(&query) {
-            Answer::Complete(answer) => Ok(write(*answer, &query, over)),
-            Answer::Outside { aliases, name } => Err(Outside {
+            Answer::Complete(answer) => Ok(encode_reply(*answer, &query, transport)),
+            Answer::Outside { aliases, name } => Err(UpstreamQuery {
                 query,
                 aliases,
                 name,
@@ -201,66 +201,66 @@ impl Resolver {
         })
     }
 
-    /// Asks the host's name servers. `bytes` is the client's question.
-    async fn ask_outside(&self, outside: Outside, bytes: &[u8], over: Transport) -> Vec<u8> {
-        let Outside {
+    /// Asks the host's name servers. `bytes` is the client's query.
+    async fn forward_upstream(&self, pending_query: UpstreamQuery, bytes: &[u8], transport: Transport) -> Vec<u8> {
+        let UpstreamQuery {
             query,
             aliases,
             name,
         } = outside;
-        let own = self.address.ip();
+        let own_address = self.address.ip();
         if aliases.is_empty() {
-            let answer = self.upstream.ask(own, bytes, over).await;
-            return answer.unwrap_or_else(|| failure(&query, over));
+            let answer = self.upstream.ask(own_address, bytes, transport).await;
+            return answer.unwrap_or_else(|| server_failure(&query, transport));
         }
-        let mut question = Message::new(query.metadata.id, MessageType::Query, OpCode::Query);
-        question.metadata.recursion_desired = true;
-        question.add_queries(
+        let mut upstream_query = Message::new(query.metadata.id, MessageType::Query, OpCode::Query);
+        upstream_query.metadata.recursion_desired = true;
+        upstream_query.add_queries(
             query
                 .queries
                 .iter()
                 .map(|asked| Query::query(name.clone(), asked.query_type())),
         );
-        let answer = self.upstream.ask(own, &encode(&question), over).await;
+        let answer = self.upstream.ask(own_address, &encode(&upstream_query), transport).await;
         let Some(answer) = answer.and_then(|answer| Message::from_vec(&answer).ok()) else {
-            return failure(&query, over);
+            return server_failure(&query, transport);
         };
         let mut reply = reply_to(&query);
         reply.metadata.response_code = answer.metadata.response_code;
         reply.metadata.truncation = answer.metadata.truncation;
         reply.add_answers(aliases.into_iter().chain(answer.answers));
         reply.add_authorities(answer.authorities);
-        write(reply, &query, over)
+        encode_reply(reply, &query, transport)
     }
 }
 
 /// The answer SERVFAIL, because no name server could be reached.
-fn failure(query: &Message, over: Transport) -> Vec<u8> {
+fn server_failure(query: &Message, transport: Transport) -> Vec<u8> {
     let mut reply = reply_to(query);
     reply.metadata.response_code = ResponseCode::ServFail;
-    write(reply, query, over)
+    encode_reply(reply, query, transport)
 }
 
 /// Encodes a message, or SERVFAIL if that fails. It can fail because its parts come from pods and outside servers.
 fn encode(message: &Message) -> Vec<u8> {
     message.to_vec().unwrap_or_else(|_| {
-        let bare = Message::error_msg(message.metadata.id, OpCode::Query, ResponseCode::ServFail);
-        bare.to_vec().expect("a header alone always fits")
+        let error_reply = Message::error_msg(message.metadata.id, OpCode::Query, ResponseCode::ServFail);
+        error_reply.to_vec().expect("a header alone always fits")
     })
 }
 
 /// Writes a reply. One too long for UDP keeps as many answers as fit, for clients that do not ask again over TCP (musl
 /// before 1.2.4).
-fn write(mut reply: Message, query: &Message, over: Transport) -> Vec<u8> {
-    let most = match over {
+fn encode_reply(mut reply: Message, query: &Message, transport: Transport) -> Vec<u8> {
+    let limit = match transport {
         Transport::Udp => usize::from(query.max_payload()).min(UDP_ANSWER_BYTES_MAX),
         Transport::Tcp => usize::from(u16::MAX),
     };
     let mut bytes = encode(&reply);
-    while bytes.len() > most && !reply.answers.is_empty() {
+    while bytes.len() > limit && !reply.answers.is_empty() {
         reply.metadata.truncation = true;
-        let fitting = reply.answers.len() * most / bytes.len();
-        reply.answers.truncate(fitting.min(reply.answers.len() - 1));
+        let fitting_count = reply.answers.len() * limit / bytes.len();
+        reply.answers.truncate(fitting_count.min(reply.answers.len() - 1));
         bytes = encode(&reply);
     }
     bytes
@@ -276,16 +276,16 @@ struct Tasks {
 impl Tasks {
     /// Starts a task for a client. Returns false if a limit is reached.
     fn start(&mut self, client: IpAddr, work: impl Future<Output = ()> + Send + 'static) -> bool {
-        let its_own = self.clients.get(&client).copied().unwrap_or_default();
-        let most = if its_own < TASKS_PER_CLIENT_MIN {
+        let client_tasks = self.clients.get(&client).copied().unwrap_or_default();
+        let limit = if client_tasks < TASKS_PER_CLIENT_MIN {
             TASKS_HARD_MAX
         } else {
             TASKS_MAX
         };
-        if self.tasks.len() >= most || its_own >= TASKS_PER_CLIENT_MAX {
+        if self.tasks.len() >= limit || client_tasks >= TASKS_PER_CLIENT_MAX {
             return false;
         }
-        self.clients.insert(client, its_own + 1);
+        self.clients.insert(client, client_tasks + 1);
         self.tasks.spawn(async move {
             work.await;
             client
@@ -294,14 +294,14 @@ impl Tasks {
     }
 
     /// Waits until a task has ended. Never returns if there are no tasks.
-    async fn one_ends(&mut self) {
+    async fn join_next(&mut self) {
         let Some(ended) = self.tasks.join_next().await else {
             return std::future::pending().await;
         };
         let client = ended.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
-        let its_own = self.clients.entry(client).or_default();
-        *its_own -= 1;
-        if *its_own == 0 {
+        let client_tasks = self.clients.entry(client).or_default();
+        *client_tasks -= 1;
+        if *client_tasks == 0 {
             self.clients.remove(&client);
         }
     }
@@ -327,12 +327,12 @@ mod tests {
     #[test]
     fn a_query_with_too_many_questions_gets_a_short_reply() {
         let mut query = Message::new(7, MessageType::Query, OpCode::Query);
-        for number in 0..2_000 {
-            let label = format!("{number:060}");
+        for id in 0..2_000 {
+            let label = format!("{id:060}");
             let name = Name::from_ascii(format!("{label}.{label}.")).unwrap();
             query.add_query(Query::query(name, RecordType::A));
         }
-        for bytes in [encode(&query), failure(&query, Transport::Udp)] {
+        for bytes in [encode(&query), server_failure(&query, Transport::Udp)] {
             assert!(bytes.len() < 512, "{}", bytes.len());
             let reply = Message::from_vec(&bytes).unwrap();
             assert_eq!(reply.metadata.response_code, ResponseCode::ServFail);

@@ -1,4 +1,4 @@
-//! Forwards questions for names outside the cluster to the host's own name servers, in the same way as the C library.
+//! Forwards queries for names outside the cluster to the host's own name servers, in the same way as the C library.
 
 #![expect(
     clippy::disallowed_types,
@@ -16,7 +16,7 @@ use tokio::net::{TcpStream, UdpSocket};
 /// DNS' own port.
 pub const PORT: u16 = 53;
 /// The length of a DNS message's header: id, flags and record counts.
-pub const HEADER: usize = 12;
+pub const HEADER_BYTES: usize = 12;
 /// The maximum number of name servers read from `resolv.conf`, as in the C library.
 const SERVERS_MAX: usize = 3;
 /// The time limit of one server. A pod's C library gives up after 5 s, and a second server must be able to answer
@@ -26,14 +26,14 @@ const SERVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The name servers for all names but the cluster's.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Upstream {
-    /// Those of a file like `/etc/resolv.conf`. It is read for each question, which takes some 10 µs: so changes of the
+    /// The servers in a file like `/etc/resolv.conf`. It is read for each query, in some 10 µs, so changes of the
     /// host's network are followed at once.
     ResolvConf(PathBuf),
-    /// Always these, in order.
+    /// A fixed list, tried in order.
     Servers(Vec<SocketAddr>),
 }
 
-/// The protocol of a question, which is also used to forward it: clients repeat a question over TCP if the answer is
+/// The protocol of a query, which is also used to forward it: clients repeat a query over TCP if the answer is
 /// too long for UDP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Transport {
@@ -44,8 +44,8 @@ pub enum Transport {
 }
 
 impl Upstream {
-    /// The servers to ask, in order. This server's own address `own` is left out, to avoid a forwarding loop.
-    fn servers(&self, own: IpAddr) -> Vec<SocketAddr> {
+    /// The servers to ask, in order. This server's own address `own_address` is left out, to avoid a forwarding loop.
+    fn servers(&self, own_address: IpAddr) -> Vec<SocketAddr> {
         let mut servers = match self {
             Self::Servers(servers) => servers.clone(),
             Self::ResolvConf(path) => {
@@ -56,22 +56,22 @@ impl Upstream {
                 name_servers(&text)
             }
         };
-        servers.retain(|server| server.ip() != own);
+        servers.retain(|server| server.ip() != own_address);
         servers.truncate(SERVERS_MAX);
         servers
     }
 
     /// Tries the servers in order. If none succeeds, returns a server's error response, or `None` if none responded.
-    pub async fn ask(&self, own: IpAddr, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
+    pub async fn ask(&self, own_address: IpAddr, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
         let mut failure = None;
-        for server in self.servers(own) {
-            let asked = async {
+        for server in self.servers(own_address) {
+            let exchange = async {
                 match transport {
-                    Transport::Udp => ask_by_udp(server, query).await,
-                    Transport::Tcp => ask_by_tcp(server, query).await,
+                    Transport::Udp => query_by_udp(server, query).await,
+                    Transport::Tcp => query_by_tcp(server, query).await,
                 }
             };
-            match tokio::time::timeout(SERVER_TIMEOUT, asked).await {
+            match tokio::time::timeout(SERVER_TIMEOUT, exchange).await {
                 Ok(Ok(answer)) if is_failure(&answer) => failure = Some(answer),
                 Ok(Ok(answer)) => return Some(answer),
                 Ok(Err(error)) => tracing::debug!(%server, %error, "a name server cannot be asked"),
@@ -108,36 +108,36 @@ fn is_failure(answer: &[u8]) -> bool {
 }
 
 /// Whether a message is a response with the same id as the query.
-fn answers(answer: &[u8], query: &[u8]) -> bool {
+fn is_response_to(answer: &[u8], query: &[u8]) -> bool {
     const RESPONSE: u8 = 0x80;
-    answer.len() >= HEADER && answer[..2] == query[..2] && answer[2] & RESPONSE != 0
+    answer.len() >= HEADER_BYTES && answer[..2] == query[..2] && answer[2] & RESPONSE != 0
 }
 
-async fn ask_by_udp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
-    let any: IpAddr = if server.is_ipv4() {
+async fn query_by_udp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
+    let unspecified: IpAddr = if server.is_ipv4() {
         Ipv4Addr::UNSPECIFIED.into()
     } else {
         Ipv6Addr::UNSPECIFIED.into()
     };
     // Use a new random port for each query, so that an attacker who forges responses has to guess it.
-    let socket = UdpSocket::bind((any, 0)).await?;
+    let socket = UdpSocket::bind((unspecified, 0)).await?;
     socket.connect(server).await?;
     socket.send(query).await?;
     let mut answer = vec![0; usize::from(u16::MAX)];
     loop {
         let size = socket.recv(&mut answer).await?;
-        if answers(&answer[..size], query) {
+        if is_response_to(&answer[..size], query) {
             answer.truncate(size);
             return Ok(answer);
         }
     }
 }
 
-async fn ask_by_tcp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
+async fn query_by_tcp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
     let mut stream = TcpStream::connect(server).await?;
     write_message(&mut stream, query).await?;
     let answer = read_message(&mut stream).await?;
-    if answers(&answer, query) {
+    if is_response_to(&answer, query) {
         Ok(answer)
     } else {
         Err(io::ErrorKind::InvalidData.into())

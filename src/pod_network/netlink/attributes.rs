@@ -1,10 +1,10 @@
 //! Netlink attributes (linux/netlink.h). Each has a length, a kind and a value, is padded to four bytes, and may be nested.
 
-const HEADER: usize = 4;
+const HEADER_BYTES: usize = 4;
 /// The flag for a value that consists of nested attributes.
 const NESTED: u16 = 0x8000;
 /// The kind without the flags in its two highest bits.
-const KIND: u16 = 0x3fff;
+const KIND_MASK: u16 = 0x3fff;
 
 /// A list of attributes to send to the kernel.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -19,7 +19,7 @@ impl Attributes {
     /// Adds a value as it is. Invariant: it is shorter than 64 KiB, netlink's own bound.
     pub fn bytes(mut self, kind: u16, value: &[u8]) -> Self {
         let length =
-            u16::try_from(HEADER + value.len()).expect("values are split before they reach 64 KiB");
+            u16::try_from(HEADER_BYTES + value.len()).expect("values are split before they reach 64 KiB");
         self.0.extend(length.to_ne_bytes());
         self.0.extend(kind.to_ne_bytes());
         self.0.extend(value);
@@ -60,9 +60,9 @@ impl Attributes {
 
 /// Attributes that the kernel sent.
 #[derive(Clone, Copy, Debug)]
-pub struct Found<'a>(&'a [u8]);
+pub struct ReceivedAttributes<'a>(&'a [u8]);
 
-impl<'a> Found<'a> {
+impl<'a> ReceivedAttributes<'a> {
     /// The first value of a kind.
     pub fn get(self, kind: u16) -> Option<&'a [u8]> {
         self.iter()
@@ -71,8 +71,8 @@ impl<'a> Found<'a> {
     }
 
     /// The attributes within the first value of a kind; none if there is no such value.
-    pub fn inner(self, kind: u16) -> Found<'a> {
-        Found(self.get(kind).unwrap_or_default())
+    pub fn inner(self, kind: u16) -> ReceivedAttributes<'a> {
+        ReceivedAttributes(self.get(kind).unwrap_or_default())
     }
 
     /// The first value of a kind as text.
@@ -96,8 +96,8 @@ impl<'a> Found<'a> {
         let mut rest = self.0;
         std::iter::from_fn(move || {
             let length = usize::from(u16::from_ne_bytes(rest.get(..2)?.try_into().ok()?));
-            let kind = u16::from_ne_bytes(rest.get(2..HEADER)?.try_into().ok()?) & KIND;
-            let value = rest.get(HEADER..length)?;
+            let kind = u16::from_ne_bytes(rest.get(2..HEADER_BYTES)?.try_into().ok()?) & KIND_MASK;
+            let value = rest.get(HEADER_BYTES..length)?;
             rest = rest.get(length.next_multiple_of(4)..).unwrap_or_default();
             Some((kind, value))
         })
@@ -105,9 +105,9 @@ impl<'a> Found<'a> {
 }
 
 /// Splits a response into its fixed-size header and the attributes after it.
-pub fn body_and_attributes(answer: &[u8], body: usize) -> (&[u8], Found<'_>) {
-    let (fixed, rest) = answer.split_at(body.min(answer.len()));
-    (fixed, Found(rest))
+pub fn body_and_attributes(response: &[u8], body_bytes: usize) -> (&[u8], ReceivedAttributes<'_>) {
+    let (fixed, rest) = response.split_at(body_bytes.min(response.len()));
+    (fixed, ReceivedAttributes(rest))
 }
 
 #[cfg(test)]

@@ -183,7 +183,7 @@ fn compare(register: Register, operator: u32, bytes: &[u8]) -> Expression {
 }
 
 /// `register = (register & mask) ^ flipped`, on as many bytes as both have.
-pub fn bitwise(register: Register, mask: &[u8], flipped: &[u8]) -> Expression {
+pub fn bitwise(register: Register, mask: &[u8], xor: &[u8]) -> Expression {
     let value = |bytes| Attributes::new().bytes(1, bytes);
     let data = Attributes::new()
         .big_endian(1, register.number())
@@ -191,27 +191,27 @@ pub fn bitwise(register: Register, mask: &[u8], flipped: &[u8]) -> Expression {
         .big_endian(3, mask.len() as u32);
     Expression::new(
         "bitwise",
-        &data.nested(4, &value(mask)).nested(5, &value(flipped)),
+        &data.nested(4, &value(mask)).nested(5, &value(xor)),
     )
 }
 
-/// Loads a random number less than `below`, in the machine's byte order.
-pub fn random(below: u32, to: Register) -> Expression {
+/// Loads a random number less than `modulus`, in the machine's byte order.
+pub fn random(modulus: u32, to: Register) -> Expression {
     const RANDOM: u32 = 1;
     let data = Attributes::new()
         .big_endian(1, to.number())
-        .big_endian(2, below);
+        .big_endian(2, modulus);
     Expression::new("numgen", &data.big_endian(3, RANDOM))
 }
 
 /// A number below a bound, computed from an address. It is the same on every node.
-pub fn hash(family: IpFamily, from: Register, below: u32, to: Register) -> Expression {
+pub fn hash(family: IpFamily, from: Register, modulus: u32, to: Register) -> Expression {
     const SEED: u32 = 0x6b61; // arbitrary, but fixed: the kernel would choose a new seed at each load
     let data = Attributes::new()
         .big_endian(1, from.number())
         .big_endian(2, to.number())
         .big_endian(3, family.bytes().into());
-    Expression::new("hash", &data.big_endian(4, below).big_endian(5, SEED))
+    Expression::new("hash", &data.big_endian(4, modulus).big_endian(5, SEED))
 }
 
 /// Refuses the packet by ICMP, so that the sender gets an error at once.

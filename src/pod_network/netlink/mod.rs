@@ -9,5 +9,5 @@ pub mod expression;
 pub mod nftables;
 mod socket;
 
-pub use attributes::{Attributes, Found, body_and_attributes};
-pub use socket::{Family, Message, Refusal, Socket, flags};
+pub use attributes::{Attributes, ReceivedAttributes, body_and_attributes};
+pub use socket::{Family, Message, NetlinkError, Socket, flags};

@@ -7,7 +7,7 @@
 use rustix::io::Errno;
 
 use super::expression::{Expression, Verdict, verdict_data};
-use super::{Attributes, Family, Found, Message, Refusal, Socket, body_and_attributes, flags};
+use super::{Attributes, Family, ReceivedAttributes, Message, NetlinkError, Socket, body_and_attributes, flags};
 use crate::address::IpFamily;
 
 const NFTABLES: u16 = 10;
@@ -67,7 +67,7 @@ mod element {
 const VERDICT_TYPE: u32 = 0xffff_ff00;
 
 /// The attribute for an item of a list.
-const MEMBER: u16 = 1;
+const LIST_ITEM: u16 = 1;
 /// The number of elements per message. An element takes at most 88 bytes and one attribute holds 64 KiB.
 const ELEMENTS_PER_MESSAGE: usize = 512;
 
@@ -154,15 +154,15 @@ fn message(family: IpFamily, kind: u16, flags: u16, attributes: &Attributes) -> 
 
 /// The combined type of some fields, and their length in bytes. Types are concatenated, six bits each.
 fn type_of(family: IpFamily, fields: &[Field]) -> (u32, u32) {
-    fields.iter().fold((0, 0), |(all, length), field| {
-        let (own, bytes) = match (field, family) {
+    fields.iter().fold((0, 0), |(combined, length), field| {
+        let (field_type, bytes) = match (field, family) {
             (Field::Address, IpFamily::V4) => (7, 4),
             (Field::Address, IpFamily::V6) => (8, 16),
             (Field::Protocol, _) => (12, 4),
             (Field::Port, _) => (13, 4),
             (Field::Mark, _) => (19, 4),
         };
-        (all << 6 | own, length + bytes)
+        (combined << 6 | field_type, length + bytes)
     })
 }
 
@@ -181,7 +181,7 @@ impl Transaction {
         self.family
     }
 
-    fn named(&self) -> Attributes {
+    fn table_attribute(&self) -> Attributes {
         Attributes::new().text(TABLE, &self.table)
     }
 
@@ -193,7 +193,7 @@ impl Transaction {
             self.family,
             kind::NEW_TABLE,
             flags::CREATE,
-            &self.named(),
+            &self.table_attribute(),
         ));
         self
     }
@@ -206,30 +206,30 @@ impl Transaction {
             self.family,
             kind::NEW_TABLE,
             flags::CREATE,
-            &self.named(),
+            &self.table_attribute(),
         ));
         self.messages
-            .push(message(self.family, kind::DELETE_TABLE, 0, &self.named()));
+            .push(message(self.family, kind::DELETE_TABLE, 0, &self.table_attribute()));
         self
     }
 
     /// Adds a chain. Without a hook it is entered only by jumps.
     #[must_use]
     pub fn add_chain(mut self, name: &str, hook: Option<Hook>) -> Self {
-        let mut wanted = self.named().text(chain::NAME, name);
+        let mut attributes = self.table_attribute().text(chain::NAME, name);
         if let Some(hook) = hook {
-            let place = Attributes::new()
+            let hook_attributes = Attributes::new()
                 .big_endian(1, hook.point as u32)
                 .big_endian(2, hook.priority as u32);
-            wanted = wanted
-                .nested(chain::HOOK, &place)
+            attributes = attributes
+                .nested(chain::HOOK, &hook_attributes)
                 .text(chain::TYPE, hook.kind);
         }
         self.messages.push(message(
             self.family,
             kind::NEW_CHAIN,
             flags::CREATE,
-            &wanted,
+            &attributes,
         ));
         self
     }
@@ -250,24 +250,24 @@ impl Transaction {
         mut self,
         chain: &str,
         expressions: &[Expression],
-        place: u16,
+        position_flag: u16,
         comment: Option<&str>,
     ) -> Self {
-        let list = expressions.iter().fold(Attributes::new(), |list, one| {
-            list.nested(MEMBER, one.attributes())
+        let list = expressions.iter().fold(Attributes::new(), |list, expression| {
+            list.nested(LIST_ITEM, expression.attributes())
         });
-        let mut wanted = self
-            .named()
+        let mut attributes = self
+            .table_attribute()
             .text(NAME, chain)
             .nested(rule::EXPRESSIONS, &list);
         if let Some(comment) = comment {
-            wanted = wanted.bytes(rule::USERDATA, &comment_userdata(comment));
+            attributes = attributes.bytes(rule::USERDATA, &comment_userdata(comment));
         }
         self.messages.push(message(
             self.family,
             kind::NEW_RULE,
-            flags::CREATE | place,
-            &wanted,
+            flags::CREATE | position_flag,
+            &attributes,
         ));
         self
     }
@@ -275,12 +275,12 @@ impl Transaction {
     /// Deletes a rule by its handle.
     #[must_use]
     pub fn delete_rule(mut self, chain: &str, handle: u64) -> Self {
-        let which = self
-            .named()
+        let selector = self
+            .table_attribute()
             .text(NAME, chain)
             .bytes(rule::HANDLE, &handle.to_be_bytes());
         self.messages
-            .push(message(self.family, kind::DELETE_RULE, 0, &which));
+            .push(message(self.family, kind::DELETE_RULE, 0, &selector));
         self
     }
 
@@ -288,22 +288,22 @@ impl Transaction {
     #[must_use]
     pub fn add_set(mut self, name: &str, key: &[Field], values: Values) -> Self {
         let id = self.messages.len() as u32 + 1; // any number that is new in this transaction
-        let is_map = if values == Values::None { 0 } else { set::MAP };
-        let mut wanted = self.named().text(NAME, name).big_endian(set::FLAGS, is_map);
+        let set_flags = if values == Values::None { 0 } else { set::MAP };
+        let mut attributes = self.table_attribute().text(NAME, name).big_endian(set::FLAGS, set_flags);
         let (kind, length) = type_of(self.family, key);
-        wanted = wanted
+        attributes = attributes
             .big_endian(set::KEY_TYPE, kind)
             .big_endian(set::KEY_LENGTH, length);
         match values {
             Values::None => {}
             Values::Fields(fields) => {
                 let (kind, length) = type_of(self.family, fields);
-                wanted = wanted
+                attributes = attributes
                     .big_endian(set::DATA_TYPE, kind)
                     .big_endian(set::DATA_LENGTH, length);
             }
             Values::Verdicts => {
-                wanted = wanted
+                attributes = attributes
                     .big_endian(set::DATA_TYPE, VERDICT_TYPE)
                     .big_endian(set::DATA_LENGTH, 0);
             }
@@ -312,7 +312,7 @@ impl Transaction {
             self.family,
             kind::NEW_SET,
             flags::CREATE,
-            &wanted.big_endian(set::ID, id),
+            &attributes.big_endian(set::ID, id),
         ));
         self
     }
@@ -332,30 +332,30 @@ impl Transaction {
     }
 
     fn write_elements(&mut self, kind: u16, flags: u16, set: &str, elements: &[Element]) {
-        for piece in elements.chunks(ELEMENTS_PER_MESSAGE) {
-            let list = piece.iter().fold(Attributes::new(), |list, (key, value)| {
+        for chunk in elements.chunks(ELEMENTS_PER_MESSAGE) {
+            let list = chunk.iter().fold(Attributes::new(), |list, (key, value)| {
                 let key = Attributes::new().bytes(element::VALUE, key);
-                let mut one = Attributes::new().nested(element::KEY, &key);
+                let mut encoded = Attributes::new().nested(element::KEY, &key);
                 match value {
                     Value::Fields(value) if kind == kind::NEW_ELEMENT => {
-                        one = one.nested(
+                        encoded = encoded.nested(
                             element::DATA,
                             &Attributes::new().bytes(element::VALUE, value),
                         );
                     }
                     Value::Verdict(verdict) if kind == kind::NEW_ELEMENT => {
-                        one = one.nested(element::DATA, &verdict_data(verdict));
+                        encoded = encoded.nested(element::DATA, &verdict_data(verdict));
                     }
                     _ => {}
                 }
-                list.nested(MEMBER, &one)
+                list.nested(LIST_ITEM, &encoded)
             });
-            let wanted = self
-                .named()
+            let attributes = self
+                .table_attribute()
                 .text(NAME, set)
                 .nested(element::ELEMENTS, &list);
             self.messages
-                .push(message(self.family, kind, flags, &wanted));
+                .push(message(self.family, kind, flags, &attributes));
         }
     }
 }
@@ -377,7 +377,7 @@ impl Nftables {
     }
 
     /// Makes all of a transaction's changes, or none.
-    pub fn commit(&mut self, transaction: Transaction) -> Result<(), Refusal> {
+    pub fn commit(&mut self, transaction: Transaction) -> Result<(), NetlinkError> {
         self.commit_all([transaction])
     }
 
@@ -385,63 +385,63 @@ impl Nftables {
     pub fn commit_all(
         &mut self,
         transactions: impl IntoIterator<Item = Transaction>,
-    ) -> Result<(), Refusal> {
-        let edge = |kind| {
+    ) -> Result<(), NetlinkError> {
+        let batch_marker = |kind| {
             let [high, low] = NFTABLES.to_be_bytes();
             Message::new(kind, 0, &[0, 0, high, low], &Attributes::new())
         };
         let mut messages: Vec<_> = transactions
             .into_iter()
-            .flat_map(|one| one.messages)
+            .flat_map(|transaction| transaction.messages)
             .collect();
         let Some(last) = messages.pop() else {
             return Ok(());
         };
-        messages.insert(0, edge(BATCH_BEGIN));
+        messages.insert(0, batch_marker(BATCH_BEGIN));
         messages.push(last.acknowledged());
-        messages.push(edge(BATCH_END));
+        messages.push(batch_marker(BATCH_END));
         self.0.perform(&messages)
     }
 
     /// The nftables generation, which changes whenever any process changes any rule.
     pub fn generation(&mut self) -> Result<u32, Errno> {
-        let answers = self.0.ask(&message(
+        let responses = self.0.query(&message(
             IpFamily::V4, // any: all families have the same number
             kind::GET_GENERATION,
             flags::ACK,
             &Attributes::new(),
         ))?;
-        let generation = answers
+        let generation = responses
             .first()
-            .and_then(|answer| body_and_attributes(answer, 4).1.big_endian(1));
+            .and_then(|response| body_and_attributes(response, 4).1.big_endian(1));
         generation.ok_or(Errno::NODATA)
     }
 
     /// The names of all tables of a family.
     pub fn tables(&mut self, family: IpFamily) -> Result<Vec<String>, Errno> {
-        let answers = self.0.ask(&message(
+        let responses = self.0.query(&message(
             family,
             kind::GET_TABLE,
             flags::DUMP,
             &Attributes::new(),
         ))?;
-        let name = |answer: &Vec<u8>| {
-            body_and_attributes(answer, 4)
+        let name = |response: &Vec<u8>| {
+            body_and_attributes(response, 4)
                 .1
                 .text(TABLE)
                 .map(str::to_owned)
         };
-        Ok(answers.iter().filter_map(name).collect())
+        Ok(responses.iter().filter_map(name).collect())
     }
 
     /// Whether a table has a chain. False if the table does not exist.
     pub fn has_chain(&mut self, family: IpFamily, table: &str, name: &str) -> Result<bool, Errno> {
-        let which = Attributes::new().text(TABLE, table).text(chain::NAME, name);
+        let selector = Attributes::new().text(TABLE, table).text(chain::NAME, name);
         match self
             .0
-            .ask(&message(family, kind::GET_CHAIN, flags::ACK, &which))
+            .query(&message(family, kind::GET_CHAIN, flags::ACK, &selector))
         {
-            Ok(answers) => Ok(!answers.is_empty()),
+            Ok(responses) => Ok(!responses.is_empty()),
             Err(Errno::NOENT) => Ok(false),
             Err(other) => Err(other),
         }
@@ -455,14 +455,14 @@ impl Nftables {
         chain: &str,
         comment: &str,
     ) -> Result<Vec<u64>, Errno> {
-        let answers = self.rules(family, table, chain)?;
-        let handle = |answer: &Vec<u8>| {
-            let (_, found) = body_and_attributes(answer, 4);
-            let ours = found.get(rule::USERDATA) == Some(&comment_userdata(comment)[..]);
-            let handle = found.get(rule::HANDLE)?.try_into().ok()?;
-            ours.then_some(u64::from_be_bytes(handle))
+        let responses = self.rules(family, table, chain)?;
+        let handle = |response: &Vec<u8>| {
+            let (_, attributes) = body_and_attributes(response, 4);
+            let has_comment = attributes.get(rule::USERDATA) == Some(&comment_userdata(comment)[..]);
+            let handle = attributes.get(rule::HANDLE)?.try_into().ok()?;
+            has_comment.then_some(u64::from_be_bytes(handle))
         };
-        Ok(answers.iter().filter_map(handle).collect())
+        Ok(responses.iter().filter_map(handle).collect())
     }
 
     /// How many packets each counter in a chain's rules has counted, in order; none if the chain is not there.
@@ -475,23 +475,23 @@ impl Nftables {
         const KIND: u16 = 1;
         const DATA: u16 = 2;
         const PACKETS: u16 = 2;
-        let answers = self.rules(family, table, chain)?;
-        let lists = answers
+        let responses = self.rules(family, table, chain)?;
+        let lists = responses
             .iter()
-            .map(|answer| body_and_attributes(answer, 4).1.inner(rule::EXPRESSIONS));
+            .map(|response| body_and_attributes(response, 4).1.inner(rule::EXPRESSIONS));
         let packets = |(_, member): (u16, &[u8])| {
             let (_, expression) = body_and_attributes(member, 0);
             expression.text(KIND).filter(|kind| *kind == "counter")?;
             let packets = expression.inner(DATA).get(PACKETS)?;
             packets.try_into().ok().map(u64::from_be_bytes)
         };
-        Ok(lists.flat_map(Found::iter).filter_map(packets).collect())
+        Ok(lists.flat_map(ReceivedAttributes::iter).filter_map(packets).collect())
     }
 
     fn rules(&mut self, family: IpFamily, table: &str, chain: &str) -> Result<Vec<Vec<u8>>, Errno> {
-        let which = Attributes::new().text(TABLE, table).text(NAME, chain);
+        let selector = Attributes::new().text(TABLE, table).text(NAME, chain);
         self.0
-            .ask(&message(family, kind::GET_RULE, flags::DUMP, &which))
+            .query(&message(family, kind::GET_RULE, flags::DUMP, &selector))
     }
 
     /// A map's elements; none if the map or its table is not there.
@@ -501,22 +501,22 @@ impl Nftables {
         table: &str,
         set: &str,
     ) -> Result<Vec<Element>, Errno> {
-        let which = Attributes::new().text(TABLE, table).text(NAME, set);
-        let answers = match self
+        let selector = Attributes::new().text(TABLE, table).text(NAME, set);
+        let responses = match self
             .0
-            .ask(&message(family, kind::GET_ELEMENT, flags::DUMP, &which))
+            .query(&message(family, kind::GET_ELEMENT, flags::DUMP, &selector))
         {
-            Ok(answers) => answers,
+            Ok(responses) => responses,
             Err(Errno::NOENT) => return Ok(Vec::new()),
             Err(other) => return Err(other),
         };
-        let lists = answers
+        let lists = responses
             .iter()
-            .map(|answer| body_and_attributes(answer, 4).1.inner(element::ELEMENTS));
+            .map(|response| body_and_attributes(response, 4).1.inner(element::ELEMENTS));
         let members = lists
-            .flat_map(Found::iter)
+            .flat_map(ReceivedAttributes::iter)
             .map(|(_, member)| body_and_attributes(member, 0).1);
-        let read = |member: Found| {
+        let read = |member: ReceivedAttributes| {
             let value = |kind| member.inner(kind).get(element::VALUE).map(<[u8]>::to_vec);
             Some((
                 value(element::KEY)?,

@@ -26,19 +26,19 @@ pub mod flags {
 }
 
 /// The header's length.
-const HEADER: usize = 16;
-/// The kinds of answers that every protocol has.
+const HEADER_BYTES: usize = 16;
+/// The kinds of responses that every protocol has.
 const ERROR: u16 = 2;
 const DONE: u16 = 3;
 /// The flag for a dump that was interrupted by a change and may be incomplete.
 const INTERRUPTED: u16 = 0x10;
 /// The maximum number of attempts at a dump that keeps being interrupted. Each takes well under a millisecond.
-const LISTINGS_MAX: usize = 20;
-/// The kernel fills at most 32 KiB of a listing at once.
-const ANSWER_BYTES: usize = 64 * 1024;
+const DUMP_ATTEMPTS_MAX: usize = 20;
+/// The kernel fills at most 32 KiB of a dump at once.
+const RECEIVE_BUFFER_BYTES: usize = 64 * 1024;
 /// The initial size of the send buffer, which grows if needed. An nftables transaction must fit in it. The memory is used
 /// only while sending.
-pub const SENT_BYTES_MAX: usize = 8 * 1024 * 1024;
+pub const SEND_BUFFER_BYTES: usize = 8 * 1024 * 1024;
 
 /// Which part of the kernel a socket talks to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,7 +79,7 @@ impl Message {
 
     /// Bytes on the wire.
     pub fn length(&self) -> usize {
-        HEADER + self.content.len()
+        HEADER_BYTES + self.content.len()
     }
 
     fn write(&self, sequence: u32, out: &mut Vec<u8>) {
@@ -95,14 +95,14 @@ impl Message {
 /// An error that the kernel returned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{errno}")]
-pub struct Refusal {
+pub struct NetlinkError {
     /// The index of the failed message among those sent together.
     pub message: usize,
     /// The error number.
     pub errno: Errno,
 }
 
-impl From<Errno> for Refusal {
+impl From<Errno> for NetlinkError {
     fn from(errno: Errno) -> Self {
         Self { message: 0, errno }
     }
@@ -131,7 +131,7 @@ impl Socket {
             protocol,
         )?;
         // Without the privilege, keep the default size. The request itself then fails with a clearer error.
-        match sockopt::set_socket_send_buffer_size_force(&socket, SENT_BYTES_MAX) {
+        match sockopt::set_socket_send_buffer_size_force(&socket, SEND_BUFFER_BYTES) {
             Ok(()) | Err(Errno::PERM) => {}
             Err(other) => return Err(other),
         }
@@ -145,55 +145,55 @@ impl Socket {
     /// Sends messages as one batch and waits until they are processed. Returns the first error.
     ///
     /// At least one message must request an acknowledgement, which marks the end of the responses.
-    pub fn perform(&mut self, messages: &[Message]) -> Result<(), Refusal> {
-        let awaited = messages
+    pub fn perform(&mut self, messages: &[Message]) -> Result<(), NetlinkError> {
+        let last_ack_index = messages
             .iter()
             .rposition(|message| message.flags & flags::ACK != 0);
-        let first = self.send(messages)?;
-        let mut refused = None;
-        let mut acknowledged = false;
-        while let Some(answers) = self.receive(RecvFlags::DONTWAIT)? {
-            for answer in Answers(&answers) {
-                let message = answer.sequence.wrapping_sub(first) as usize;
-                if answer.kind != ERROR || message >= messages.len() {
+        let first_sequence = self.send(messages)?;
+        let mut first_error = None;
+        let mut is_acknowledged = false;
+        while let Some(responses) = self.receive(RecvFlags::DONTWAIT)? {
+            for response in Responses(&responses) {
+                let message = response.sequence.wrapping_sub(first_sequence) as usize;
+                if response.kind != ERROR || message >= messages.len() {
                     continue; // a leftover response that an earlier failed call did not read
                 }
-                acknowledged |= Some(message) == awaited;
-                if let Some(errno) = answer.errno() {
-                    refused.get_or_insert(Refusal { message, errno });
+                is_acknowledged |= Some(message) == last_ack_index;
+                if let Some(errno) = response.errno() {
+                    first_error.get_or_insert(NetlinkError { message, errno });
                 }
             }
         }
-        match refused {
-            Some(refusal) => Err(refusal),
-            None if acknowledged => Ok(()),
+        match first_error {
+            Some(error) => Err(error),
+            None if is_acknowledged => Ok(()),
             None => Err(Errno::NOBUFS.into()), // the kernel had no memory for its answer
         }
     }
 
     /// Sends one request and returns the payloads of the responses.
-    pub fn ask(&mut self, request: &Message) -> Result<Vec<Vec<u8>>, Errno> {
-        for _ in 0..LISTINGS_MAX {
-            if let Some(answers) = self.ask_once(request)? {
-                return Ok(answers);
+    pub fn query(&mut self, request: &Message) -> Result<Vec<Vec<u8>>, Errno> {
+        for _ in 0..DUMP_ATTEMPTS_MAX {
+            if let Some(responses) = self.query_once(request)? {
+                return Ok(responses);
             }
         }
         Err(Errno::AGAIN)
     }
 
     /// Returns the responses; `None` if a change interrupted the dump.
-    fn ask_once(&mut self, request: &Message) -> Result<Option<Vec<Vec<u8>>>, Errno> {
-        let number = self.send(std::slice::from_ref(request))?;
+    fn query_once(&mut self, request: &Message) -> Result<Option<Vec<Vec<u8>>>, Errno> {
+        let sequence = self.send(std::slice::from_ref(request))?;
         let mut contents = Vec::new();
-        let mut whole = true;
+        let mut is_complete = true;
         loop {
-            let answers = self.receive(RecvFlags::empty())?.ok_or(Errno::AGAIN)?;
-            for answer in Answers(&answers).filter(|answer| answer.sequence == number) {
-                whole &= answer.flags & INTERRUPTED == 0;
-                match (answer.kind, answer.errno()) {
+            let responses = self.receive(RecvFlags::empty())?.ok_or(Errno::AGAIN)?;
+            for response in Responses(&responses).filter(|response| response.sequence == sequence) {
+                is_complete &= response.flags & INTERRUPTED == 0;
+                match (response.kind, response.errno()) {
                     (ERROR, Some(errno)) => return Err(errno),
-                    (ERROR | DONE, _) => return Ok(whole.then_some(contents)),
-                    _ => contents.push(answer.content.to_vec()),
+                    (ERROR | DONE, _) => return Ok(is_complete.then_some(contents)),
+                    _ => contents.push(response.content.to_vec()),
                 }
             }
         }
@@ -201,23 +201,23 @@ impl Socket {
 
     /// Sends messages, and returns the sequence number of the first one.
     fn send(&mut self, messages: &[Message]) -> Result<u32, Errno> {
-        let first = self.sequence.wrapping_add(1);
+        let first_sequence = self.sequence.wrapping_add(1);
         let mut bytes = Vec::with_capacity(messages.iter().map(Message::length).sum());
         for message in messages {
             self.sequence = self.sequence.wrapping_add(1);
             message.write(self.sequence, &mut bytes);
         }
-        if bytes.len() > SENT_BYTES_MAX {
+        if bytes.len() > SEND_BUFFER_BYTES {
             // Grow the buffer. One namespace's Services can need this much, and otherwise no Service would be written.
             sockopt::set_socket_send_buffer_size_force(&self.socket, bytes.len())?;
         }
         rustix::io::retry_on_intr(|| rustix::net::send(&self.socket, &bytes, SendFlags::empty()))?;
-        Ok(first)
+        Ok(first_sequence)
     }
 
-    /// The next answers; `None` if there are none and the flags say not to wait.
+    /// The next responses; `None` if there are none and the flags say not to wait.
     fn receive(&self, flags: RecvFlags) -> Result<Option<Vec<u8>>, Errno> {
-        let mut buffer = vec![0; ANSWER_BYTES];
+        let mut buffer = vec![0; RECEIVE_BUFFER_BYTES];
         match rustix::io::retry_on_intr(|| rustix::net::recv(&self.socket, &mut buffer[..], flags))
         {
             Ok((size, _)) => {
@@ -231,16 +231,16 @@ impl Socket {
 }
 
 /// An iterator over the responses in one datagram.
-struct Answers<'a>(&'a [u8]);
+struct Responses<'a>(&'a [u8]);
 
-struct Answer<'a> {
+struct Response<'a> {
     kind: u16,
     flags: u16,
     sequence: u32,
     content: &'a [u8],
 }
 
-impl Answer<'_> {
+impl Response<'_> {
     /// The error in a response of kind [`ERROR`]; `None` if it is only an acknowledgement.
     fn errno(&self) -> Option<Errno> {
         let code = i32::from_ne_bytes(self.content.get(..4)?.try_into().ok()?);
@@ -248,21 +248,21 @@ impl Answer<'_> {
     }
 }
 
-impl<'a> Iterator for Answers<'a> {
-    type Item = Answer<'a>;
+impl<'a> Iterator for Responses<'a> {
+    type Item = Response<'a>;
 
-    fn next(&mut self) -> Option<Answer<'a>> {
-        let header = self.0.get(..HEADER)?;
+    fn next(&mut self) -> Option<Response<'a>> {
+        let header = self.0.get(..HEADER_BYTES)?;
         let word = |at: usize| [header[at], header[at + 1], header[at + 2], header[at + 3]];
         // An error response repeats the request, which may be longer than the buffer. Its beginning is enough.
-        let length = (u32::from_ne_bytes(word(0)) as usize).clamp(HEADER, self.0.len());
-        let answer = Answer {
+        let length = (u32::from_ne_bytes(word(0)) as usize).clamp(HEADER_BYTES, self.0.len());
+        let response = Response {
             kind: u16::from_ne_bytes([header[4], header[5]]),
             flags: u16::from_ne_bytes([header[6], header[7]]),
             sequence: u32::from_ne_bytes(word(8)),
-            content: &self.0[HEADER..length],
+            content: &self.0[HEADER_BYTES..length],
         };
         self.0 = self.0.get(length.next_multiple_of(4)..).unwrap_or_default();
-        Some(answer)
+        Some(response)
     }
 }

@@ -30,20 +30,20 @@ pub enum AddressKind {
 }
 
 /// The name of the chain that chooses among this number of slots.
-pub fn chain_name(slots: usize, sticky: bool, place: AddressKind) -> String {
-    let place = match place {
+pub fn chain_name(slots: usize, sticky: bool, kind: AddressKind) -> String {
+    let prefix = match kind {
         AddressKind::Inside => "",
         AddressKind::Outside => "outside-",
         AddressKind::Node => "node-",
     };
     let method = if sticky { "stick" } else { "pick" };
-    format!("{place}{method}-{slots}")
+    format!("{prefix}{method}-{slots}")
 }
 
 const R0: Register = Register(0);
 
 /// The whole table, without any Service.
-pub fn fixed_part(range: Range) -> Transaction {
+pub fn base_table(range: Range) -> Transaction {
     use Field::{Address, Mark, Port, Protocol};
     let endpoint = Values::Fields(&[Address, Port]);
     let mut table = Transaction::new(range.family(), TABLE)
@@ -52,34 +52,34 @@ pub fn fixed_part(range: Range) -> Transaction {
         .add_set(ENDPOINTS, &[Address, Protocol, Port, Mark], endpoint)
         .add_set(NODE_PORTS, &[Protocol, Port], Values::Verdicts)
         .add_set(NODE_ENDPOINTS, &[Protocol, Port, Mark], endpoint);
-    let several = || {
+    let multi_slot_counts = || {
         std::iter::successors(Some(2 * EXACT_MAX), |slots| {
             Some(slots * 2).filter(|slots| *slots <= SLOTS_MAX)
         })
     };
-    for place in [AddressKind::Inside, AddressKind::Outside, AddressKind::Node] {
-        for slots in (1..=EXACT_MAX).chain(several()) {
-            table = add_chain(table, slots, false, place);
+    for kind in [AddressKind::Inside, AddressKind::Outside, AddressKind::Node] {
+        for slots in (1..=EXACT_MAX).chain(multi_slot_counts()) {
+            table = add_chain(table, slots, false, kind);
         }
-        for slots in several().filter(|slots| *slots >= STICKY_MIN) {
-            table = add_chain(table, slots, true, place);
+        for slots in multi_slot_counts().filter(|slots| *slots >= STICKY_MIN) {
+            table = add_chain(table, slots, true, kind);
         }
     }
     add_hooks(table, range)
 }
 
 /// The chain for a number of slots.
-fn add_chain(table: Transaction, slots: usize, sticky: bool, place: AddressKind) -> Transaction {
-    let name = chain_name(slots, sticky, place);
+fn add_chain(table: Transaction, slots: usize, sticky: bool, kind: AddressKind) -> Transaction {
+    let name = chain_name(slots, sticky, kind);
     let mut table = table.add_chain(&name, None);
-    if place != AddressKind::Inside {
-        table = table.add_rule(&name, &mark(MASQUERADE_MARK));
+    if kind != AddressKind::Inside {
+        table = table.add_rule(&name, &set_masquerade_bit(MASQUERADE_MARK));
     }
-    if place == AddressKind::Outside {
+    if kind == AddressKind::Outside {
         let inside = chain_name(slots, sticky, AddressKind::Inside);
         return table.add_rule(&name, &[verdict(&Verdict::Goto(inside))]);
     }
-    let is_node_port = place == AddressKind::Node;
+    let is_node_port = kind == AddressKind::Node;
     let family = table.family();
     let (mut key, slot) = port_key((!is_node_port).then_some(family), R0);
     if sticky {
@@ -102,7 +102,7 @@ fn add_chain(table: Transaction, slots: usize, sticky: bool, place: AddressKind)
 }
 
 /// Sets or clears the bit [`MASQUERADE_MARK`] in a packet's mark, according to `bit`.
-fn mark(bit: u32) -> [Expression; 3] {
+fn set_masquerade_bit(bit: u32) -> [Expression; 3] {
     let changed = bitwise(R0, &(!MASQUERADE_MARK).to_ne_bytes(), &bit.to_ne_bytes());
     [meta(Meta::Mark, R0), changed, set_mark(R0)]
 }
@@ -125,9 +125,9 @@ fn add_hooks(table: Transaction, range: Range) -> Transaction {
             priority,
         })
     };
-    let serve = |set, address| [port_key(address, R0).0, vec![verdict_map(set, R0)]].concat();
-    let service = serve(SERVICES, Some(family));
-    let node_port = [destination_is_local(family, R0), serve(NODE_PORTS, None)].concat();
+    let lookup_service = |set, address| [port_key(address, R0).0, vec![verdict_map(set, R0)]].concat();
+    let service = lookup_service(SERVICES, Some(family));
+    let node_port = [destination_is_local(family, R0), lookup_service(NODE_PORTS, None)].concat();
     let leaves_machine = [
         meta(Meta::OutputDevice, R0),
         differs(R0, POD_DEVICE_PREFIX.as_bytes()),
@@ -136,12 +136,12 @@ fn add_hooks(table: Transaction, range: Range) -> Transaction {
     let masqueraded = [
         &is_from_outside()[..],
         &leaves_machine,
-        &mark(0),
+        &set_masquerade_bit(0),
         &[masquerade()],
     ]
     .concat();
     let to_range = compare_range(Part::Destination(family), equal, range, R0);
-    let to_nobody = [
+    let to_unserved = [
         &to_range[..],
         &[verdict(&Verdict::Goto("nobody".to_owned()))],
     ]
@@ -162,7 +162,7 @@ fn add_hooks(table: Transaction, range: Range) -> Transaction {
         .add_rule("nobody", &[meta(Meta::Protocol, R0), is_tcp, reset()])
         .add_rule("nobody", &[reject(family)])
         .add_chain("forward_nobody", hook("filter", Point::Forward, 0))
-        .add_rule("forward_nobody", &to_nobody)
+        .add_rule("forward_nobody", &to_unserved)
         .add_chain(LAST_CHAIN, hook("filter", Point::Output, 0))
-        .add_rule(LAST_CHAIN, &to_nobody)
+        .add_rule(LAST_CHAIN, &to_unserved)
 }

@@ -59,15 +59,15 @@ impl Node {
         }
     }
 
-    fn set(&self, service: &str, what: DnsService) {
+    fn set(&self, service: &str, dns_service: DnsService) {
         self.records
             .write()
             .unwrap()
-            .set(&ServiceName::new("default", service), Some(what));
+            .set(&ServiceName::new("default", service), Some(dns_service));
     }
 
     /// Resolves a name inside the pod with the C library.
-    fn find(&self, name: &str) -> String {
+    fn resolve(&self, name: &str) -> String {
         let text = resolv_conf(self.network.gateway(), "default", ZONE);
         let command = format!(
             "unshare -m sh -ec 'mount -t tmpfs none /mnt; printf \"{}\" > /mnt/resolv.conf
@@ -94,23 +94,23 @@ fn serve(
     records: Arc<RwLock<DnsRecords>>,
     upstream: Upstream,
 ) {
-    let (listens, listening) = std::sync::mpsc::channel();
+    let (ready_sender, ready_receiver) = std::sync::mpsc::channel();
     let namespace = Namespace::open(&node.path()).unwrap();
     std::thread::spawn(move || {
-        let served = namespace.inside(|| {
+        let served = namespace.run_inside(|| {
             let runtime = tokio::runtime::Builder::new_current_thread()
                 .enable_all()
                 .build()
                 .unwrap();
             runtime.block_on(async {
                 let server = DnsServer::bind(address, records, upstream).await.unwrap();
-                listens.send(()).unwrap();
+                ready_sender.send(()).unwrap();
                 server.run().await;
             });
         });
         served.unwrap();
     });
-    listening.recv().unwrap();
+    ready_receiver.recv().unwrap();
 }
 
 /// Starts an upstream name server for names like `example.org`, which all resolve to `answer`.
@@ -136,13 +136,13 @@ fn serve_outside(machine: &Machine, address: &str, answer: Ipv4Addr) {
     });
 }
 
-fn question(name: &str, kind: RecordType) -> Message {
+fn new_query(name: &str, kind: RecordType) -> Message {
     let mut query = Message::new(7, MessageType::Query, OpCode::Query);
     query.add_query(Query::query(Name::from_ascii(name).unwrap(), kind));
     query
 }
 
-fn by_udp(client: &Machine, server: &str, query: &Message) -> Message {
+fn query_by_udp(client: &Machine, server: &str, query: &Message) -> Message {
     let socket = client.udp(server);
     socket.send(&query.to_vec().unwrap()).unwrap();
     let mut buffer = [0; 4096];
@@ -150,7 +150,7 @@ fn by_udp(client: &Machine, server: &str, query: &Message) -> Message {
     Message::from_vec(&buffer[..size]).unwrap()
 }
 
-fn by_tcp(client: &Machine, server: &str, query: &Message) -> Message {
+fn query_by_tcp(client: &Machine, server: &str, query: &Message) -> Message {
     let server: SocketAddr = server.parse().unwrap();
     let mut stream = client.run(|| TcpStream::connect(server)).unwrap();
     let query = query.to_vec().unwrap();
@@ -186,21 +186,21 @@ fn a_pod_finds_services_and_the_world_by_the_c_library() {
     };
     node.set("db", DnsService::Headless(vec![database]));
 
-    assert_eq!(node.find("web"), "10.43.0.20");
-    assert_eq!(node.find("web.default"), "10.43.0.20");
-    assert_eq!(node.find("db-0.db.default.svc.cluster.local"), "10.42.1.9");
-    assert_eq!(node.find("example.org"), "192.0.2.80");
+    assert_eq!(node.resolve("web"), "10.43.0.20");
+    assert_eq!(node.resolve("web.default"), "10.43.0.20");
+    assert_eq!(node.resolve("db-0.db.default.svc.cluster.local"), "10.42.1.9");
+    assert_eq!(node.resolve("example.org"), "192.0.2.80");
     assert_eq!(
-        node.find("world"),
+        node.resolve("world"),
         "192.0.2.80",
-        "an alias is followed for whoever cannot"
+        "the server resolves the alias for the client"
     );
-    assert_eq!(node.find("nothing"), "unknown");
+    assert_eq!(node.resolve("nothing"), "unknown");
     node.records
         .write()
         .unwrap()
         .set(&ServiceName::new("default", "web"), None);
-    assert_eq!(node.find("web"), "unknown");
+    assert_eq!(node.resolve("web"), "unknown");
 }
 
 #[test]
@@ -215,26 +215,26 @@ fn long_answers_are_asked_for_again_over_tcp() {
         "many",
         DnsService::Headless((0..200).map(endpoint).collect()),
     );
-    let query = question("many.default.svc.cluster.local.", RecordType::A);
-    let cut = by_udp(&node.pod, "10.42.1.1:53", &query);
-    assert!(cut.metadata.truncation);
+    let query = new_query("many.default.svc.cluster.local.", RecordType::A);
+    let truncated = query_by_udp(&node.pod, "10.42.1.1:53", &query);
+    assert!(truncated.metadata.truncation);
     assert!(
-        (10..40).contains(&cut.answers.len()),
+        (10..40).contains(&truncated.answers.len()),
         "{} answers in 512 bytes",
-        cut.answers.len()
+        truncated.answers.len()
     );
-    let whole = by_tcp(&node.pod, "10.42.1.1:53", &query);
-    assert!(!whole.metadata.truncation);
-    assert_eq!(whole.answers.len(), 200);
+    let complete = query_by_tcp(&node.pod, "10.42.1.1:53", &query);
+    assert!(!complete.metadata.truncation);
+    assert_eq!(complete.answers.len(), 200);
 }
 
 #[test]
 fn without_an_upstream_server_queries_fail_at_once() {
     let node = Node::new(&["198.51.100.2:53"]);
-    let query = question("example.org.", RecordType::A);
-    let answer = by_udp(&node.pod, "10.42.1.1:53", &query);
+    let query = new_query("example.org.", RecordType::A);
+    let answer = query_by_udp(&node.pod, "10.42.1.1:53", &query);
     assert_eq!(answer.metadata.response_code, ResponseCode::ServFail);
-    let answer = by_tcp(&node.pod, "10.42.1.1:53", &query);
+    let answer = query_by_tcp(&node.pod, "10.42.1.1:53", &query);
     assert_eq!(answer.metadata.response_code, ResponseCode::ServFail);
 }
 
@@ -257,13 +257,13 @@ fn the_service_kube_dns_leads_to_the_nodes_own_server() {
         protocol,
         port: 53,
     };
-    let both =
+    let bindings =
         [Protocol::Udp, Protocol::Tcp].map(|protocol| (kube_dns(protocol), backends.clone()));
-    services.replace(&both.into()).unwrap();
-    let query = question("web.default.svc.cluster.local.", RecordType::A);
+    services.replace(&bindings.into()).unwrap();
+    let query = new_query("web.default.svc.cluster.local.", RecordType::A);
     for client in [&node.pod, &node.machine] {
-        assert_eq!(by_udp(client, "10.43.0.10:53", &query).answers.len(), 1);
-        assert_eq!(by_tcp(client, "10.43.0.10:53", &query).answers.len(), 1);
+        assert_eq!(query_by_udp(client, "10.43.0.10:53", &query).answers.len(), 1);
+        assert_eq!(query_by_tcp(client, "10.43.0.10:53", &query).answers.len(), 1);
     }
 }
 
@@ -281,9 +281,9 @@ fn changes_of_the_hosts_resolver_are_followed() {
         records,
         Upstream::ResolvConf(path.clone()),
     );
-    let query = question("example.org.", RecordType::A);
+    let query = new_query("example.org.", RecordType::A);
     let ask = || {
-        by_udp(&node, "127.0.0.1:5353", &query)
+        query_by_udp(&node, "127.0.0.1:5353", &query)
             .metadata
             .response_code
     };
@@ -301,16 +301,16 @@ fn changes_of_the_hosts_resolver_are_followed() {
 fn malformed_messages_do_not_stop_the_server() {
     let node = Node::new(&[]);
     node.set("web", cluster_ip([10, 43, 0, 20]));
-    let query = question("web.default.svc.cluster.local.", RecordType::A);
+    let query = new_query("web.default.svc.cluster.local.", RecordType::A);
     let bytes = query.to_vec().unwrap();
     let socket = node.pod.udp("10.42.1.1:53");
     for length in 0..bytes.len() {
         socket.send(&bytes[..length]).unwrap();
     }
-    for place in 0..bytes.len() {
-        let mut wrong = bytes.clone();
-        wrong[place] ^= 0xff;
-        socket.send(&wrong).unwrap();
+    for position in 0..bytes.len() {
+        let mut corrupted = bytes.clone();
+        corrupted[position] ^= 0xff;
+        socket.send(&corrupted).unwrap();
     }
-    assert_eq!(by_udp(&node.pod, "10.42.1.1:53", &query).answers.len(), 1);
+    assert_eq!(query_by_udp(&node.pod, "10.42.1.1:53", &query).answers.len(), 1);
 }

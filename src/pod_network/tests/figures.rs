@@ -21,18 +21,18 @@ const SERVICES: u32 = 10_000;
 const CHANGES: usize = 1_000;
 const CONNECTIONS: usize = 2_000;
 
-fn timed(what: &str, count: usize, work: impl FnOnce()) {
-    let before = Instant::now();
+fn timed(label: &str, count: usize, work: impl FnOnce()) {
+    let started_at = Instant::now();
     work();
-    println!("{what}: {:?}", before.elapsed() / count as u32);
+    println!("{label}: {:?}", started_at.elapsed() / count as u32);
 }
 
 /// The median time to connect and read an answer.
-fn median(client: &Machine, server: &str) -> Duration {
+fn median_latency(client: &Machine, server: &str) -> Duration {
     let connect = || {
-        let before = Instant::now();
+        let started_at = Instant::now();
         client.ask(server).unwrap();
-        before.elapsed()
+        started_at.elapsed()
     };
     let mut times: Vec<_> = (0..CONNECTIONS).map(|_| connect()).collect();
     times.sort();
@@ -40,25 +40,25 @@ fn median(client: &Machine, server: &str) -> Duration {
 }
 
 /// Gigabytes a second from a server to a client.
-fn throughput(client: &Machine, server: &Machine, listens: &str, asked: &str) -> f64 {
+fn throughput(client: &Machine, server: &Machine, listen_address: &str, server_address: &str) -> f64 {
     const BYTES: usize = 2_000_000_000;
-    let listener = server.run(|| TcpListener::bind(listens)).unwrap();
+    let listener = server.run(|| TcpListener::bind(listen_address)).unwrap();
     let sender = std::thread::spawn(move || {
         let (mut stream, _) = listener.accept().unwrap();
-        let piece = vec![0; 256 * 1024];
-        (0..BYTES / piece.len()).for_each(|_| stream.write_all(&piece).unwrap());
+        let buffer = vec![0; 256 * 1024];
+        (0..BYTES / buffer.len()).for_each(|_| stream.write_all(&buffer).unwrap());
     });
-    let mut stream = client.run(|| TcpStream::connect(asked)).unwrap();
-    let before = Instant::now();
-    let mut piece = vec![0; 256 * 1024];
-    while stream.read(&mut piece).unwrap() > 0 {}
-    let seconds = before.elapsed().as_secs_f64();
+    let mut stream = client.run(|| TcpStream::connect(server_address)).unwrap();
+    let started_at = Instant::now();
+    let mut buffer = vec![0; 256 * 1024];
+    while stream.read(&mut buffer).unwrap() > 0 {}
+    let seconds = started_at.elapsed().as_secs_f64();
     sender.join().unwrap();
     BYTES as f64 / 1e9 / seconds
 }
 
 /// The best of several measurements, because other load on the machine can only lower the result.
-fn best(mut measure: impl FnMut() -> f64) -> f64 {
+fn best_of_five(mut measure: impl FnMut() -> f64) -> f64 {
     (0..5).map(|_| measure()).fold(0.0, f64::max)
 }
 
@@ -81,7 +81,7 @@ fn figures_of_throughput() {
     )]);
     services.unwrap().replace(&service).unwrap();
     let between =
-        |client, server, listens, asked| best(|| throughput(client, server, listens, asked));
+        |client, server, listen_address, server_address| best_of_five(|| throughput(client, server, listen_address, server_address));
     println!(
         "pod to pod on a node: {:.1} GB/s",
         between(&near, &two.pod, "0.0.0.0:80", "10.42.2.2:80")
@@ -127,9 +127,9 @@ fn measure_services(services: &mut Services, client: &Machine) {
     });
     timed("change an endpoint of one of them", CHANGES, || {
         for change in 0..CHANGES {
-            let now = backends(&[2, 3 + (change % 2) as u8]);
+            let new_backends = backends(&[2, 3 + (change % 2) as u8]);
             services
-                .update(&BTreeMap::from([(binding(7), now)]))
+                .update(&BTreeMap::from([(binding(7), new_backends)]))
                 .unwrap();
         }
     });
@@ -138,11 +138,11 @@ fn measure_services(services: &mut Services, client: &Machine) {
         .unwrap();
     println!(
         "connect and ask, directly: {:?}",
-        median(client, "10.42.1.2:80")
+        median_latency(client, "10.42.1.2:80")
     );
     println!(
         "the same through a Service: {:?}",
-        median(client, "10.43.0.7:80")
+        median_latency(client, "10.43.0.7:80")
     );
 }
 

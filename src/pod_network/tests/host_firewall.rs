@@ -32,7 +32,7 @@ fn send_twice(from: &Machine, to: &str) {
 
 #[test]
 fn dropped_dns_queries_are_reported_until_they_pass_again() {
-    for [on, off] in FIREWALLS {
+    for [enable_command, disable_command] in FIREWALLS {
         let (node, _outside) = Machine::node_and_outside();
         let (network, pod) = (node.open("10.42.1.0/24", "a"), Machine::new());
         network.attach(&pod.path(), "pod", None).unwrap();
@@ -43,25 +43,25 @@ fn dropped_dns_queries_are_reported_until_they_pass_again() {
             firewall.problem(&BTreeSet::new()).unwrap()
         };
         assert_eq!(problem(), None);
-        node.sh(on);
+        node.sh(enable_command);
         let message = problem().unwrap();
         assert!(
             message.contains("`ufw allow from 10.42.0.0/16`"),
             "{message}"
         );
-        node.sh(off);
+        node.sh(disable_command);
         assert_eq!(problem(), None);
     }
 }
 
 #[test]
-fn a_closed_tunnel_is_a_problem_only_if_a_node_sends_there() {
+fn a_blocked_tunnel_port_is_reported_only_if_a_node_sends_to_it() {
     let (node, outside) = Machine::node_and_outside();
     let mut firewall = open(&node);
     node.sh(FIREWALLS[0][0]);
     let nodes = BTreeSet::from([IpAddr::from(OUTSIDE)]);
     send_twice(&outside, "198.51.100.1:7444");
-    assert_eq!(firewall.problem(&nodes).unwrap(), None, "a stranger");
+    assert_eq!(firewall.problem(&nodes).unwrap(), None, "the sender is no node yet");
     send_twice(&outside, "198.51.100.1:7444");
     let message = firewall.problem(&nodes).unwrap().unwrap();
     assert!(message.contains("`ufw allow 7444/udp`"), "{message}");
@@ -80,11 +80,11 @@ fn dropped_connections_to_plain_routes_are_reported_with_a_fix() {
         protocol: Protocol::Udp,
         port: 30_000,
     };
-    let far = Backends {
+    let remote_backends = Backends {
         endpoints: [([10, 42, 2, 2].into(), 80)].into(),
         sticky: false,
     };
-    services.replace(&BTreeMap::from([(port, far)])).unwrap();
+    services.replace(&BTreeMap::from([(port, remote_backends)])).unwrap();
     let mut firewall = open(&node);
     let mut problem = || {
         send_twice(&outside, "198.51.100.1:30000");

@@ -97,7 +97,7 @@ fn a_port_may_belong_to_one_address_of_the_host() {
     network.attach(&two.path(), "two", None).unwrap();
     one.serve("0.0.0.0:80", "one");
     two.serve("0.0.0.0:80", "two");
-    let at = |last| {
+    let host_port_at = |last| {
         let address = Some(IpAddr::from([198, 51, 100, last]));
         HostPort {
             host: Binding {
@@ -108,8 +108,8 @@ fn a_port_may_belong_to_one_address_of_the_host() {
             pod_port: 80,
         }
     };
-    network.publish("one", &[at(1)]).unwrap();
-    network.publish("two", &[at(7)]).unwrap();
+    network.publish("one", &[host_port_at(1)]).unwrap();
+    network.publish("two", &[host_port_at(7)]).unwrap();
     assert_eq!(
         outside.ask("198.51.100.1:80").unwrap(),
         "one saw 198.51.100.2"
@@ -118,9 +118,9 @@ fn a_port_may_belong_to_one_address_of_the_host() {
         outside.ask("198.51.100.7:80").unwrap(),
         "two saw 198.51.100.2"
     );
-    let refused = network.publish("one", &[at(8)]).unwrap_err();
+    let error = network.publish("one", &[host_port_at(8)]).unwrap_err();
     assert_eq!(
-        refused.to_string(),
+        error.to_string(),
         "TCP port 80 of 198.51.100.8: the host has no such address"
     );
     drop(network);
@@ -129,7 +129,7 @@ fn a_port_may_belong_to_one_address_of_the_host() {
     assert_eq!(
         outside.ask("198.51.100.7:80").unwrap(),
         "two saw 198.51.100.2",
-        "also after a restart"
+        "the host port survives a restart"
     );
     network.detach("two").unwrap();
     assert_eq!(
@@ -142,7 +142,7 @@ fn a_port_may_belong_to_one_address_of_the_host() {
 fn hostport_no_conflict() {
     let (node, outside) = Machine::node_and_outside();
     let network = node.open("10.42.1.0/24", "a");
-    let at = |address: [u8; 4], protocol| HostPort {
+    let host_port_at = |address: [u8; 4], protocol| HostPort {
         host: Binding {
             address: Some(address.into()),
             protocol,
@@ -150,11 +150,11 @@ fn hostport_no_conflict() {
         },
         pod_port: 80,
     };
-    let own = [198, 51, 100, 1];
+    let host_address = [198, 51, 100, 1];
     let pods = [
-        ("loopback", at([127, 0, 0, 1], Protocol::Tcp)),
-        ("tcp", at(own, Protocol::Tcp)),
-        ("udp", at(own, Protocol::Udp)),
+        ("loopback", host_port_at([127, 0, 0, 1], Protocol::Tcp)),
+        ("tcp", host_port_at(host_address, Protocol::Tcp)),
+        ("udp", host_port_at(host_address, Protocol::Udp)),
     ];
     let pods = pods.map(|(name, port)| {
         let pod = Machine::new();
@@ -190,14 +190,14 @@ fn a_port_has_one_owner() {
     one.serve("0.0.0.0:80", "one");
     node.serve("0.0.0.0:81", "the host's own server");
 
-    let taken = network
+    let error = network
         .publish("one", &[tcp(80, 80), tcp(81, 80)])
         .unwrap_err();
-    assert_eq!(taken.to_string(), "TCP port 81 is in use on the host");
+    assert_eq!(error.to_string(), "TCP port 81 is in use on the host");
     assert_eq!(
         outside.ask("198.51.100.1:80").unwrap_err().kind(),
         ErrorKind::ConnectionRefused,
-        "nothing has changed"
+        "a failed publish changes nothing"
     );
     assert_eq!(
         outside.ask("198.51.100.1:81").unwrap(),
@@ -209,20 +209,20 @@ fn a_port_has_one_owner() {
         network.publish("two", &[tcp(80, 80)]),
         Err(PublishError::PortInUse(_))
     ));
-    let stolen = node.run(|| TcpListener::bind("0.0.0.0:80")).map(drop);
+    let bind_result = node.run(|| TcpListener::bind("0.0.0.0:80")).map(drop);
     assert_eq!(
-        stolen.unwrap_err().kind(),
+        bind_result.unwrap_err().kind(),
         ErrorKind::AddrInUse,
-        "a server of the host is told at once"
+        "a server on the host cannot bind the reserved port"
     );
     drop(network);
 
     let network = node.open("10.42.1.0/24", "a");
-    let stolen = node.run(|| TcpListener::bind("0.0.0.0:80")).map(drop);
+    let bind_result = node.run(|| TcpListener::bind("0.0.0.0:80")).map(drop);
     assert_eq!(
-        stolen.unwrap_err().kind(),
+        bind_result.unwrap_err().kind(),
         ErrorKind::AddrInUse,
-        "also after a restart"
+        "the host port survives a restart"
     );
     network.detach("one").unwrap();
     network.publish("two", &[tcp(80, 80)]).unwrap();
@@ -250,7 +250,7 @@ fn a_pod_does_not_reach_the_hosts_loopback() {
     assert_eq!(
         pod.ask("127.0.0.1:6443").unwrap(),
         "secret saw 10.42.1.2",
-        "it is that rule which protects"
+        "only the flushed rule blocked this"
     );
 }
 
@@ -273,7 +273,7 @@ fn a_pod_does_not_get_the_machines_identity_from_the_cloud() {
     assert_eq!(names, "names saw 198.51.100.1");
     node.sh("nft flush chain ip kagero-a forward");
     let unprotected = pod.ask("169.254.169.254:80").unwrap();
-    assert_eq!(unprotected, identity, "it is that rule which protects");
+    assert_eq!(unprotected, identity, "only the flushed rule blocked this");
 }
 
 #[test]

@@ -13,8 +13,8 @@ use crate::{
     Policies, Protocol, Services,
 };
 
-const SIX: &str = "fd42:0:0:1::/64";
-const BOTH: &str = "10.42.1.0/24,fd42:0:0:1::/64";
+const IPV6_ONLY: &str = "fd42:0:0:1::/64";
+const DUAL_STACK: &str = "10.42.1.0/24,fd42:0:0:1::/64";
 
 fn ip(text: &str) -> IpAddr {
     text.parse().unwrap()
@@ -40,7 +40,7 @@ fn pod(network: &PodNetwork, name: &'static str) -> Machine {
     pod
 }
 
-fn at(address: Option<&str>, protocol: Protocol, port: u16) -> Binding {
+fn binding_at(address: Option<&str>, protocol: Protocol, port: u16) -> Binding {
     Binding {
         address: address.map(ip),
         protocol,
@@ -56,7 +56,7 @@ fn is_refused(client: &Machine, server: &str) -> bool {
 
 #[test]
 fn a_pod_reaches_host_pods_and_the_outside_and_is_found_again() {
-    for ranges in [SIX, BOTH, "fd42:0:0:1::/64,10.42.1.0/24"] {
+    for ranges in [IPV6_ONLY, DUAL_STACK, "fd42:0:0:1::/64,10.42.1.0/24"] {
         let (node, outside) = machines();
         node.sh("ip6tables -P FORWARD DROP");
         let network = node.open(ranges, "a");
@@ -74,33 +74,33 @@ fn a_pod_reaches_host_pods_and_the_outside_and_is_found_again() {
         ] {
             assert_eq!(one.ask(server).unwrap(), answer, "{ranges}");
         }
-        assert_eq!(one.ask("10.42.1.3:80").is_ok(), ranges != SIX);
+        assert_eq!(one.ask("10.42.1.3:80").is_ok(), ranges != IPV6_ONLY);
         let services = || Services::open("fd43::/112".parse().unwrap(), ip("fd42:0:0:1::1"));
         node.run(services)
             .unwrap()
             .replace(&BTreeMap::new())
             .unwrap();
         network.remove().unwrap();
-        let left = node.sh("ip -o link; ip -o addr; ip -6 route; nft list ruleset");
-        assert!(!left.contains("kg") && !left.contains("fd4"), "{left}");
+        let leftovers = node.sh("ip -o link; ip -o addr; ip -6 route; nft list ruleset");
+        assert!(!leftovers.contains("kg") && !leftovers.contains("fd4"), "{leftovers}");
     }
 }
 
 #[test]
 fn a_pod_cannot_forge_its_address_or_ask_the_cloud() {
     let (node, outside) = machines();
-    let network = node.open(BOTH, "a");
-    let (liar, other) = (pod(&network, "liar"), pod(&network, "other"));
-    liar.sh("ip addr add fd42:0:0:1::77 dev eth0 nodad; ip addr add fe80::77 dev eth0 nodad");
-    let device = liar.sh("ip -o link show eth0");
+    let network = node.open(DUAL_STACK, "a");
+    let (spoofer, other) = (pod(&network, "liar"), pod(&network, "other"));
+    spoofer.sh("ip addr add fd42:0:0:1::77 dev eth0 nodad; ip addr add fe80::77 dev eth0 nodad");
+    let device = spoofer.sh("ip -o link show eth0");
     let link_local = format!("[fe80::77%{}]:0", device.split(':').next().unwrap());
     for (machine, server) in [
         (&other, "[fd42:0:0:1::3]:53"),
         (&node, "[fd42:0:0:1::1]:53"),
     ] {
         let listener = machine.listen_udp("[::]:53");
-        for own in ["[fd42:0:0:1::77]:0", &link_local, "[fd42:0:0:1::2]:0"] {
-            liar.udp_from(own, server).send(b"?").unwrap();
+        for source in ["[fd42:0:0:1::77]:0", &link_local, "[fd42:0:0:1::2]:0"] {
+            spoofer.udp_from(source, server).send(b"?").unwrap();
         }
         let (_, first) = listener.recv_from(&mut [0]).unwrap();
         assert_eq!(
@@ -113,7 +113,7 @@ fn a_pod_cannot_forge_its_address_or_ask_the_cloud() {
     outside.sh("ip addr add fd00:ec2::254 dev lo");
     outside.serve("[::]:80", "cloud");
     assert!(other.times_out("[fd00:ec2::254]:80"));
-    network.let_ask_cloud("other", true).unwrap();
+    network.set_metadata_access("other", true).unwrap();
     assert_eq!(
         other.ask("[fd00:ec2::254]:80").unwrap(),
         "cloud saw 2001:db8::1"
@@ -165,39 +165,39 @@ fn a_route_from_a_routers_advertisement_stays() {
     let has_route = || node.sh("ip -6 route show default").contains("proto ra");
     advertise();
     assert!(has_route());
-    let _network = node.open(SIX, "a");
-    assert!(has_route(), "the kernel has not removed it");
+    let _network = node.open(IPV6_ONLY, "a");
+    assert!(has_route(), "the advertised route stays");
     node.sh("ip -6 route del default");
     advertise();
-    assert!(has_route(), "and takes a new one");
+    assert!(has_route(), "a new advertisement is accepted");
 }
 
 #[test]
 fn ipv6_is_refused_if_the_machine_cannot_carry_it() {
     let (node, _outside) = machines();
-    let refusal = || {
-        let opened = node.run(|| PodNetwork::open(BOTH.parse().unwrap(), "a", IpFamily::V6));
+    let open_error = || {
+        let opened = node.run(|| PodNetwork::open(DUAL_STACK.parse().unwrap(), "a", IpFamily::V6));
         opened.unwrap_err().to_string()
     };
     node.sh("ip link set eth0 mtu 1300");
-    assert!(refusal().contains("MTU of 1336"), "{}", refusal());
+    assert!(open_error().contains("MTU of 1336"), "{}", open_error());
     node.sh("ip route add fd42::/48 via 2001:db8::2");
     assert!(
-        refusal().contains("fd42:0:0:1::/64 overlaps fd42::/48"),
+        open_error().contains("fd42:0:0:1::/64 overlaps fd42::/48"),
         "{}",
-        refusal()
+        open_error()
     );
     node.sh("echo 1 >/proc/sys/net/ipv6/conf/all/disable_ipv6");
-    assert!(refusal().contains("IPv6 is switched off"), "{}", refusal());
+    assert!(open_error().contains("IPv6 is switched off"), "{}", open_error());
 }
 
 #[test]
 fn host_ports_lead_to_a_pod_in_each_family() {
     let (node, outside) = machines();
-    let network = node.open(BOTH, "a");
+    let network = node.open(DUAL_STACK, "a");
     let web = pod(&network, "web");
     let port = |address, port| HostPort {
-        host: at(address, Protocol::Tcp, port),
+        host: binding_at(address, Protocol::Tcp, port),
         pod_port: 80,
     };
     let ports = [
@@ -207,7 +207,7 @@ fn host_ports_lead_to_a_pod_in_each_family() {
     ];
     network.publish("web", &ports).unwrap();
     drop(network);
-    let network = node.open(BOTH, "a");
+    let network = node.open(DUAL_STACK, "a");
     for server in ["[2001:db8::1]:8080", "[2001:db8::1]:8081"] {
         assert_eq!(outside.ask(server).unwrap(), "web saw 2001:db8::2");
         assert_eq!(web.ask(server).unwrap(), "web saw fd42:0:0:1::1");
@@ -218,7 +218,7 @@ fn host_ports_lead_to_a_pod_in_each_family() {
     assert!(is_refused(&outside, "[2001:db8::1]:8082"));
     assert!(
         is_refused(&node, "[::1]:8080"),
-        "so localhost means 127.0.0.1"
+        "::1 is refused, so clients of localhost try 127.0.0.1"
     );
     let refused = network.publish("web", &[port(Some("::1"), 8080)]);
     assert!(refused.unwrap_err().to_string().contains("use 127.0.0.1"));
@@ -231,11 +231,11 @@ fn services_follow_their_endpoints() {
     let (node, outside) = machines();
     // UDP is refused by ICMP. The kernel's rate limit for it was seen to drop even the first message.
     node.sh("echo >/proc/sys/net/ipv6/icmp/ratemask");
-    let network = node.open(BOTH, "a");
+    let network = node.open(DUAL_STACK, "a");
     let pods = ["2", "3", "4"].map(|name| pod(&network, name));
     let open = || Services::open("fd43::/112".parse().unwrap(), ip("fd42:0:0:1::1"));
     let mut services = node.run(open).unwrap();
-    let mut lead_to = |last: &[u8], sticky| {
+    let mut set_endpoints = |last: &[u8], sticky| {
         let addresses = last
             .iter()
             .flat_map(|last| network.addresses([10, 42, 1, *last].into()));
@@ -244,25 +244,25 @@ fn services_follow_their_endpoints() {
             sticky,
         };
         let bindings = [
-            at(Some("fd43::20"), Protocol::Tcp, 80),
-            at(Some("fd43::20"), Protocol::Udp, 80),
-            at(Some("10.43.0.20"), Protocol::Tcp, 80),
-            at(None, Protocol::Tcp, 30080),
+            binding_at(Some("fd43::20"), Protocol::Tcp, 80),
+            binding_at(Some("fd43::20"), Protocol::Udp, 80),
+            binding_at(Some("10.43.0.20"), Protocol::Tcp, 80),
+            binding_at(None, Protocol::Tcp, 30080),
         ];
         services
             .replace(&bindings.map(|binding| (binding, backends.clone())).into())
             .unwrap();
     };
     let (client, web) = (&pods[0], "[fd43::20]:80");
-    let answers = || {
+    let distinct_answers = || {
         let received = (0..40).map(|_| client.ask(web).unwrap());
         received.collect::<BTreeSet<_>>().len()
     };
-    lead_to(&[2, 3, 4], false);
-    assert_eq!(answers(), 3);
-    lead_to(&[2, 3, 4], true);
-    assert_eq!(answers(), 1);
-    lead_to(&[3], false);
+    set_endpoints(&[2, 3, 4], false);
+    assert_eq!(distinct_answers(), 3);
+    set_endpoints(&[2, 3, 4], true);
+    assert_eq!(distinct_answers(), 1);
+    set_endpoints(&[3], false);
     assert_eq!(node.ask(web).unwrap(), "3 saw fd42:0:0:1::1");
     assert_eq!(
         outside.ask("[2001:db8::1]:30080").unwrap(),
@@ -271,9 +271,9 @@ fn services_follow_their_endpoints() {
     assert!(is_refused(&node, "[::1]:30080"));
     let flow = client.udp_from("[::]:0", web);
     assert_eq!(ask_udp(&flow).unwrap(), "3 saw fd42:0:0:1::2");
-    lead_to(&[4], false);
+    set_endpoints(&[4], false);
     assert_eq!(ask_udp(&flow).unwrap(), "4 saw fd42:0:0:1::2");
-    lead_to(&[], false);
+    set_endpoints(&[], false);
     assert!(is_refused(client, web) && is_refused(&node, web));
     assert_eq!(
         ask_udp(&flow).unwrap_err().kind(),
@@ -284,11 +284,11 @@ fn services_follow_their_endpoints() {
 #[test]
 fn a_policy_holds_in_both_families() {
     let (node, _outside) = machines();
-    let network = node.open(BOTH, "a");
+    let network = node.open(DUAL_STACK, "a");
     let [_server, friend, stranger] = ["2", "3", "4"].map(|name| pod(&network, name));
     let addresses = |last| network.addresses([10, 42, 1, last].into());
     let allow = |peers| {
-        let free = (3..=4)
+        let unrestricted = (3..=4)
             .flat_map(addresses)
             .map(|pod| (pod, PodPolicy::default()));
         let allowed = Allowed {
@@ -300,7 +300,7 @@ fn a_policy_holds_in_both_families() {
             egress: None,
         };
         let limited = addresses(2).into_iter().map(|pod| (pod, limited.clone()));
-        let all: BTreeMap<_, _> = free.chain(limited).collect();
+        let all: BTreeMap<_, _> = unrestricted.chain(limited).collect();
         for family in network.ranges().families() {
             node.run(|| Policies::open(family))
                 .unwrap()
@@ -308,21 +308,21 @@ fn a_policy_holds_in_both_families() {
                 .unwrap();
         }
     };
-    let [four, six] = ["10.42.1.2:80", "[fd42:0:0:1::2]:80"];
+    let [ipv4, ipv6] = ["10.42.1.2:80", "[fd42:0:0:1::2]:80"];
     allow(Peers::Pods(Arc::new(addresses(3).into_iter().collect())));
-    for server in [four, six] {
+    for server in [ipv4, ipv6] {
         assert!(friend.ask(server).is_ok() && stranger.times_out(server));
     }
     allow(Peers::Block {
         range: "::/0".parse().unwrap(),
         except: ["fd42:0:0:1::4/128".parse().unwrap()].into(),
     });
-    assert!(friend.ask(six).is_ok());
-    assert!(friend.times_out(four) && stranger.times_out(six));
+    assert!(friend.ask(ipv6).is_ok());
+    assert!(friend.times_out(ipv4) && stranger.times_out(ipv6));
 }
 
 /// One of two machines, by its number, with a pod of both families.
-fn join(machine: &Machine, own: u8, underlay: IpFamily) -> (PodNetwork, Overlay, Machine) {
+fn join_overlay(machine: &Machine, node_number: u8, underlay: IpFamily) -> (PodNetwork, Overlay, Machine) {
     let ranges = |number| {
         format!("10.42.{number}.0/24,fd42:0:0:{number}::/64")
             .parse()
@@ -333,16 +333,16 @@ fn join(machine: &Machine, own: u8, underlay: IpFamily) -> (PodNetwork, Overlay,
         IpFamily::V6 => format!("2001:db8::{number}"),
     };
     // The kernel would choose this one as the source, and the other machine does not know it.
-    machine.sh(&format!("ip addr add 2001:db8::{own}0/64 dev eth0 nodad"));
+    machine.sh(&format!("ip addr add 2001:db8::{node_number}0/64 dev eth0 nodad"));
     let network = machine
-        .run(|| PodNetwork::open(ranges(own), "a", underlay))
+        .run(|| PodNetwork::open(ranges(node_number), "a", underlay))
         .unwrap();
     let gateways = network.addresses(network.gateway());
-    let open = || Overlay::open(&gateways, network.mtu(), 7443, address(own).parse().ok());
+    let open = || Overlay::open(&gateways, network.mtu(), 7443, address(node_number).parse().ok());
     let mut overlay = machine.run(open).unwrap();
-    let peers = ranges(3 - own)
+    let peers = ranges(3 - node_number)
         .all()
-        .map(|range| (range, ip(&address(3 - own))));
+        .map(|range| (range, ip(&address(3 - node_number))));
     overlay.set_peers(&peers.collect()).unwrap();
     let pod = pod(&network, "pod");
     (network, overlay, pod)
@@ -352,8 +352,8 @@ fn join(machine: &Machine, own: u8, underlay: IpFamily) -> (PodNetwork, Overlay,
 fn the_overlay_carries_both_families_over_either() {
     for (underlay, mtu) in [(IpFamily::V4, 1464), (IpFamily::V6, 1444)] {
         let (one, two) = machines();
-        let (network, mut overlay, client) = join(&one, 1, underlay);
-        let (other, _, server) = join(&two, 2, underlay);
+        let (network, mut overlay, client) = join_overlay(&one, 1, underlay);
+        let (other, _, server) = join_overlay(&two, 2, underlay);
         assert_eq!(network.mtu(), mtu);
         let text = "x".repeat(1_000_000).leak();
         server.serve("[::]:81", text);
@@ -372,7 +372,7 @@ fn the_overlay_carries_both_families_over_either() {
             endpoints: [(ip("fd42:0:0:2::2"), 80)].into(),
             sticky: false,
         };
-        let node_port = BTreeMap::from([(at(None, Protocol::Tcp, 30080), backends)]);
+        let node_port = BTreeMap::from([(binding_at(None, Protocol::Tcp, 30080), backends)]);
         one.run(open).unwrap().replace(&node_port).unwrap();
         assert_eq!(
             two.ask("[2001:db8::1]:30080").unwrap(),
@@ -399,13 +399,13 @@ fn the_overlay_takes_packets_only_between_the_nodes_known_addresses() {
         (IpFamily::V6, "[2001:db8::1]:0", "[2001:db8::20]:7443"),
     ] {
         let (one, two) = machines();
-        let (_, _, client) = join(&one, 1, underlay);
-        let (_, _, server) = join(&two, 2, underlay);
+        let (_, _, client) = join_overlay(&one, 1, underlay);
+        let (_, _, server) = join_overlay(&two, 2, underlay);
         let listener = server.listen_udp("0.0.0.0:99");
         two.serve("[::]:7443", "node");
-        one.ask(port).unwrap(); // now it knows its neighbour, and no packet has to wait
+        one.ask(port).unwrap(); // now the machine knows its neighbour, and no packet has to wait
         one.udp_from(sender, port)
-            .send(&super::overlay::forged())
+            .send(&super::overlay::forged_packet())
             .unwrap();
         client.udp("10.42.2.2:99").send(b"true").unwrap();
         let (_, first) = listener.recv_from(&mut [0; 4]).unwrap();

@@ -29,11 +29,11 @@ fn victim() {
     let network =
         PodNetwork::open("10.42.1.0/24".parse().unwrap(), "a", crate::IpFamily::V4).unwrap();
     loop {
-        work(&network, &pods);
+        attach_and_detach_all(&network, &pods);
     }
 }
 
-fn work(network: &PodNetwork, pods: &[PathBuf]) {
+fn attach_and_detach_all(network: &PodNetwork, pods: &[PathBuf]) {
     let name = |pod: usize| pod.to_string();
     for (pod, namespace) in pods.iter().enumerate() {
         network.attach(namespace, &name(pod), None).unwrap();
@@ -57,7 +57,7 @@ fn nothing_is_lost_with_a_killed_process() {
     let pods: Vec<_> = (0..3).map(|_| Machine::new()).collect();
     let paths: Vec<_> = pods.iter().map(Machine::path).collect();
     pods[0].serve("0.0.0.0:80", "pod");
-    let mut found = 0;
+    let mut pods_found = 0;
     for round in 0..ROUNDS {
         let start = || {
             let mut command = Command::new(std::env::current_exe().unwrap());
@@ -72,10 +72,10 @@ fn nothing_is_lost_with_a_killed_process() {
         victim.wait().unwrap();
 
         let network = node.open("10.42.1.0/24", "a");
-        let left = network.pods();
-        found += left.len();
+        let leftovers = network.pods();
+        pods_found += leftovers.len();
         let devices = node.sh("ip -o link").matches("kgp").count();
-        assert_eq!(devices, left.len(), "round {round}: {left:?}");
+        assert_eq!(devices, leftovers.len(), "round {round}: {leftovers:?}");
         // Any interrupted operation has been completed or undone.
         let address = network.attach(&paths[0], "0", None).unwrap();
         assert_eq!(
@@ -99,13 +99,13 @@ fn nothing_is_lost_with_a_killed_process() {
         for pod in network.pods().keys() {
             network.detach(pod).unwrap();
         }
-        let left = node.sh(
+        let leftovers = node.sh(
             "ip -o link; ip route show type unicast; nft list map ip kagero-a ports; nft list set ip kagero-a itself",
         );
         assert!(
-            !left.contains("kgp") && !left.contains("10.42.1."),
-            "round {round}: {left}"
+            !leftovers.contains("kgp") && !leftovers.contains("10.42.1."),
+            "round {round}: {leftovers}"
         );
     }
-    assert!(found > 0, "no process was killed while it had a pod");
+    assert!(pods_found > 0, "no process was killed while it had a pod");
 }

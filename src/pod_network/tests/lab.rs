@@ -17,9 +17,9 @@ use crate::namespace::Namespace;
 use crate::{IpFamily, PodNetwork};
 
 /// A server that has not answered by then counts as silent. On an idle machine an answer takes some 0.1 ms.
-const ANSWER: Duration = Duration::from_secs(5);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait before concluding that no answer will come.
-const SILENCE: Duration = Duration::from_millis(700);
+const SILENCE_TIMEOUT: Duration = Duration::from_millis(700);
 
 /// A network namespace.
 #[derive(Debug)]
@@ -28,12 +28,12 @@ pub struct Machine(Namespace);
 impl Machine {
     /// A new machine with nothing but loopback, which is down, as in a pod that has no network yet.
     pub fn new() -> Self {
-        let made = std::thread::spawn(|| {
+        let thread = std::thread::spawn(|| {
             nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET)
                 .expect("these tests need root");
             Namespace::current().unwrap()
         });
-        Self(made.join().unwrap())
+        Self(thread.join().unwrap())
     }
 
     /// A machine in a user namespace of its own, like a pod that uses nothing of the host.
@@ -91,7 +91,7 @@ impl Machine {
 
     /// Runs a closure inside the namespace.
     pub fn run<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
-        self.0.inside(work).unwrap()
+        self.0.run_inside(work).unwrap()
     }
 
     /// Runs a command inside, which must succeed. Returns its output.
@@ -135,12 +135,12 @@ impl Machine {
 
     /// The answer of a server by TCP.
     pub fn ask(&self, server: &str) -> io::Result<String> {
-        self.ask_within(server, ANSWER)
+        self.ask_within(server, ANSWER_TIMEOUT)
     }
 
     /// Whether a connection attempt times out, without even being refused.
     pub fn times_out(&self, server: &str) -> bool {
-        self.ask_within(server, SILENCE)
+        self.ask_within(server, SILENCE_TIMEOUT)
             .is_err_and(|error| error.kind() == io::ErrorKind::TimedOut)
     }
 
@@ -157,7 +157,7 @@ impl Machine {
     /// A UDP socket that receives from any sender.
     pub fn listen_udp(&self, address: &str) -> UdpSocket {
         let socket = self.run(|| UdpSocket::bind(address)).unwrap();
-        socket.set_read_timeout(Some(ANSWER)).unwrap();
+        socket.set_read_timeout(Some(ANSWER_TIMEOUT)).unwrap();
         socket
     }
 
@@ -167,8 +167,8 @@ impl Machine {
     }
 
     /// Like [`Self::udp`], with this address as the sender.
-    pub fn udp_from(&self, own: &str, server: &str) -> UdpSocket {
-        let socket = self.listen_udp(own);
+    pub fn udp_from(&self, source: &str, server: &str) -> UdpSocket {
+        let socket = self.listen_udp(source);
         self.run(|| socket.connect(server)).unwrap();
         socket
     }

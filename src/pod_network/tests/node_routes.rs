@@ -54,14 +54,14 @@ impl Node {
 
     /// Makes the machine with this number the only peer. The ranges of both families go to `address`; if it is empty, each to
     /// the machine's address of its family.
-    fn reach(&mut self, number: u8, address: &str, way: Way) {
+    fn set_only_peer(&mut self, number: u8, address: &str, way: Way) {
         let ranges: Ranges = ranges(number).parse().unwrap();
-        let own = [
+        let peer_address = [
             format!("198.51.100.{number}"),
             format!("2001:db8::{number}"),
         ];
-        let peers = ranges.all().zip(own).map(|(range, own)| {
-            let address: IpAddr = address.parse().or_else(|_| own.parse()).unwrap();
+        let peers = ranges.all().zip(peer_address).map(|(range, peer_address)| {
+            let address: IpAddr = address.parse().or_else(|_| peer_address.parse()).unwrap();
             (range, (address, way))
         });
         let (routes, peers) = (&mut self.routes, peers.collect());
@@ -96,8 +96,8 @@ fn plain_routes_keep_the_pods_addresses_and_can_replace_the_overlay() {
     let [mut one, mut two] = Node::pair(false);
     for way in [Way::Overlay, Way::Direct, Way::Overlay, Way::Direct] {
         one.restart();
-        one.reach(2, "", way);
-        two.reach(1, "", way);
+        one.set_only_peer(2, "", way);
+        two.set_only_peer(1, "", way);
         one.assert_connected();
         let has_overlay = one.machine.sh("ip -o link").contains("kg0");
         assert_eq!(has_overlay, way == Way::Overlay);
@@ -108,7 +108,7 @@ fn plain_routes_keep_the_pods_addresses_and_can_replace_the_overlay() {
     one.assert_connected();
     assert_eq!(one.routes.problem(), None);
 
-    two.reach(3, "203.0.113.3", Way::Direct);
+    two.set_only_peer(3, "203.0.113.3", Way::Direct);
     assert!(
         two.routes
             .problem()
@@ -129,25 +129,25 @@ fn plain_routes_keep_the_pods_addresses_and_can_replace_the_overlay() {
 fn packets_that_cannot_be_encrypted_are_dropped_in_both_directions() {
     let [mut one, mut two] = Node::pair(false);
     // The first machine's default route leads to the second one, which answers in plain text.
-    two.reach(1, "", Way::Direct);
-    one.reach(2, "", Way::Direct);
+    two.set_only_peer(1, "", Way::Direct);
+    one.set_only_peer(2, "", Way::Direct);
     let socket = two.pod.listen_udp("0.0.0.0:99");
-    one.reach(2, "", Way::WireGuard(Some([7; 32])));
+    one.set_only_peer(2, "", Way::WireGuard(Some([7; 32])));
     assert!(
         one.routes
             .problem()
             .unwrap()
             .contains("this machine has no WireGuard key")
     );
-    let inside = one.pod.listen_udp("0.0.0.0:99");
-    inside.send_to(b"secret", "10.42.2.2:99").unwrap();
+    let first_socket = one.pod.listen_udp("0.0.0.0:99");
+    first_socket.send_to(b"secret", "10.42.2.2:99").unwrap();
     socket.send_to(b"forged", "10.42.1.2:99").unwrap();
     // Packets keep their order, so the first packet to arrive shows that the two earlier ones were dropped.
     assert!(one.pod.times_out("10.42.2.2:80"));
-    one.reach(2, "", Way::Direct);
-    inside.send_to(b"second", "10.42.2.2:99").unwrap();
+    one.set_only_peer(2, "", Way::Direct);
+    first_socket.send_to(b"second", "10.42.2.2:99").unwrap();
     socket.send_to(b"second", "10.42.1.2:99").unwrap();
-    for socket in [socket, inside] {
+    for socket in [socket, first_socket] {
         let mut buffer = [0; 6];
         socket.recv(&mut buffer).unwrap();
         assert_eq!(&buffer, b"second");
@@ -157,14 +157,14 @@ fn packets_that_cannot_be_encrypted_are_dropped_in_both_directions() {
 mod debian_kernel {
     use super::*;
 
-    fn join(one: &mut Node, two: &mut Node, addresses: [&str; 2]) {
+    fn connect_by_wireguard(one: &mut Node, two: &mut Node, addresses: [&str; 2]) {
         let way = |node: &Node| Way::WireGuard(node.key.as_ref().map(|key| key.public));
-        two.reach(1, addresses[0], way(one));
-        one.reach(2, addresses[1], way(two));
+        two.set_only_peer(1, addresses[0], way(one));
+        one.set_only_peer(2, addresses[1], way(two));
     }
 
     /// Makes the machine accept only unfragmented WireGuard packets and neighbour discovery from its network.
-    fn only_wireguard(node: &Node) {
+    fn allow_only_wireguard(node: &Node) {
         node.machine.sh("nft add table inet wire; nft add chain inet wire c '{ type filter hook prerouting priority -450; }'");
         node.machine
             .sh("nft add rule inet wire c iifname eth0 ip frag-off and 0x3fff != 0 drop");
@@ -179,8 +179,8 @@ mod debian_kernel {
     #[ignore = "needs tests/debian-kernel"]
     fn wireguard_carries_both_families_over_either() {
         let [mut one, mut two] = Node::pair(true);
-        only_wireguard(&one);
-        only_wireguard(&two);
+        allow_only_wireguard(&one);
+        allow_only_wireguard(&two);
         // Without it, only the limit on TCP's segments makes the longest packets fit.
         two.machine
             .sh("nft add chain inet wire o '{ type filter hook output priority 0; }'");
@@ -191,7 +191,7 @@ mod debian_kernel {
             ["198.51.100.1", "198.51.100.2"],
             ["2001:db8::1", "2001:db8::2"],
         ] {
-            join(&mut one, &mut two, addresses);
+            connect_by_wireguard(&mut one, &mut two, addresses);
             one.assert_connected();
             assert!(
                 one.machine
@@ -219,13 +219,13 @@ mod debian_kernel {
             "",
             "no port is open without a peer"
         );
-        join(&mut one, &mut two, addresses);
+        connect_by_wireguard(&mut one, &mut two, addresses);
         one.assert_connected();
 
-        let again = one.machine.run(WireGuardKey::of_machine).unwrap();
-        assert_eq!(again.unwrap().public, one.key.as_ref().unwrap().public);
+        let reread_key = one.machine.run(WireGuardKey::of_machine).unwrap();
+        assert_eq!(reread_key.unwrap().public, one.key.as_ref().unwrap().public);
         one.restart();
-        join(&mut one, &mut two, addresses);
+        connect_by_wireguard(&mut one, &mut two, addresses);
         one.assert_connected();
 
         one.machine.sh("ip link delete kg1");
@@ -237,12 +237,12 @@ mod debian_kernel {
         one.key = one.machine.run(WireGuardKey::of_machine).unwrap();
         one.restart();
         two.restart();
-        join(&mut one, &mut two, addresses);
+        connect_by_wireguard(&mut one, &mut two, addresses);
         one.assert_connected();
         assert_eq!(two.machine.sh("wg show kg1 peers").lines().count(), 1);
 
         two.restart();
-        two.reach(3, "198.51.100.3", Way::Overlay);
+        two.set_only_peer(3, "198.51.100.3", Way::Overlay);
         assert_eq!(
             two.machine.sh("wg show kg1 peers; ip route show dev kg1"),
             ""
@@ -257,8 +257,8 @@ mod debian_kernel {
         );
 
         one.network.remove().unwrap();
-        let left = one.machine.sh("ip -o link; nft list tables");
-        assert!(!left.contains(" kg") && !left.contains("kagero"), "{left}");
+        let leftovers = one.machine.sh("ip -o link; nft list tables");
+        assert!(!leftovers.contains(" kg") && !leftovers.contains("kagero"), "{leftovers}");
         one.machine.run(WireGuardKey::of_machine).unwrap();
         one.machine.run(WireGuardKey::remove_unused).unwrap();
         assert_eq!(one.machine.sh("wg show interfaces"), "");

@@ -61,7 +61,7 @@ fn pods_of_two_machines_reach_each_other() {
     let by_host = one.machine.ask("10.42.2.2:80").unwrap();
     assert_eq!(
         by_host, "server saw 10.42.1.1",
-        "the host has an address that can be answered"
+        "the host connects from its gateway address"
     );
 
     drop(one.overlay);
@@ -69,12 +69,12 @@ fn pods_of_two_machines_reach_each_other() {
     assert_eq!(
         one.pod.ask("10.42.2.2:80").unwrap(),
         "server saw 10.42.1.2",
-        "over a restart"
+        "the overlay survives a restart"
     );
     two.overlay.set_peers(&BTreeMap::new()).unwrap();
     assert!(
         one.pod.times_out("10.42.2.2:80"),
-        "who is no node is not let in"
+        "packets from a former peer are dropped"
     );
     one.overlay.set_peers(&BTreeMap::new()).unwrap();
     assert_eq!(one.machine.sh("ip route show dev kg0"), "");
@@ -97,7 +97,7 @@ fn no_other_machine_asks_the_pods_dns_server() {
 }
 
 /// An overlay packet that wraps a packet from pod 10.42.1.9 to 10.42.2.2 (VXLAN-GPE, IPv4, UDP to port 99).
-pub fn forged() -> Vec<u8> {
+pub fn forged_packet() -> Vec<u8> {
     let mut packet = vec![0x0c, 0, 0, 1, 0, 0, 0, 0];
     let mut head = vec![0x45, 0, 0, 32, 0, 1, 0, 0, 64, 17, 0, 0];
     head.extend([10, 42, 1, 9, 10, 42, 2, 2]);
@@ -122,13 +122,13 @@ fn a_pod_cannot_use_the_overlay_itself() {
     let mut buffer = [0; 4];
     one.machine
         .udp("198.51.100.2:7443")
-        .send(&forged())
+        .send(&forged_packet())
         .unwrap();
     let (_, from) = socket.recv_from(&mut buffer).unwrap();
-    assert_eq!(from.ip().to_string(), "10.42.1.9", "a node may");
+    assert_eq!(from.ip().to_string(), "10.42.1.9", "a node may send to the overlay's port");
     two.machine.sh("ip addr add 198.51.100.22/24 dev eth0");
     for node in ["198.51.100.2:7443", "198.51.100.22:7443"] {
-        one.pod.udp(node).send(&forged()).unwrap();
+        one.pod.udp(node).send(&forged_packet()).unwrap();
     }
     let received = socket.recv_from(&mut buffer);
     assert!(received.is_err(), "{received:?}");

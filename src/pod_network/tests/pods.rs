@@ -41,12 +41,12 @@ fn a_pod_reaches_host_pods_and_the_outside() {
     assert_eq!(
         one.ask("198.51.100.2:80").unwrap(),
         "outside saw 198.51.100.1",
-        "masqueraded"
+        "packets to the outside are masqueraded"
     );
     assert_eq!(node.ask("10.42.1.3:80").unwrap(), "two saw 10.42.1.1");
     for client in [&one, &node] {
-        let gone = client.ask("10.42.1.99:80").unwrap_err();
-        assert_eq!(gone.kind(), std::io::ErrorKind::HostUnreachable, "at once");
+        let error = client.ask("10.42.1.99:80").unwrap_err();
+        assert_eq!(error.kind(), std::io::ErrorKind::HostUnreachable, "an unused address fails at once");
     }
 }
 
@@ -62,18 +62,18 @@ fn only_allowed_pods_reach_the_clouds_metadata_service() {
     outside.sh("ip address add 169.254.169.254/32 dev lo");
     node.sh("ip route add 169.254.169.254/32 via 198.51.100.2");
     outside.serve("0.0.0.0:80", "cloud");
-    network.let_ask_cloud("two", true).unwrap();
+    network.set_metadata_access("two", true).unwrap();
     assert!(one.times_out(CLOUD));
     assert_eq!(two.ask(CLOUD).unwrap(), "cloud saw 198.51.100.1");
     assert_eq!(node.ask(CLOUD).unwrap(), "cloud saw 198.51.100.1");
     drop(network);
     let network = node.open("10.42.1.0/24", "a");
-    assert!(two.ask(CLOUD).is_ok(), "also after a restart");
+    assert!(two.ask(CLOUD).is_ok(), "access survives a restart");
     network.detach("two").unwrap();
     let three = Machine::new();
     let again = network.attach(&three.path(), "three", Some([10, 42, 1, 3].into()));
     assert_eq!(again.unwrap(), IpAddr::from([10, 42, 1, 3]));
-    assert!(three.times_out(CLOUD), "it is another pod");
+    assert!(three.times_out(CLOUD), "a new pod does not inherit access");
 }
 
 #[test]
@@ -91,7 +91,7 @@ fn packets_leave_room_for_the_overlay() {
 }
 
 #[test]
-fn addresses_are_given_as_asked_for() {
+fn fixed_and_free_addresses_are_allocated() {
     let (node, _outside) = Machine::node_and_outside();
     let network = node.open("10.42.1.0/29", "a");
     let pods: Vec<_> = (0..5).map(|_| Machine::new()).collect();
@@ -107,20 +107,20 @@ fn addresses_are_given_as_asked_for() {
         again.to_string(),
         "address 10.42.1.4 is not free in 10.42.1.0/29"
     );
-    for nobodys in [0, 1, 7, 8] {
+    for reserved in [0, 1, 7, 8] {
         let refused = network
             .attach(
                 &pods[1].path(),
                 "1",
-                Some(IpAddr::from([10, 42, 1, nobodys])),
+                Some(IpAddr::from([10, 42, 1, reserved])),
             )
             .unwrap_err();
         assert!(
             matches!(refused, AttachError::NotFree { .. }),
-            "{nobodys}: {refused}"
+            "{reserved}: {refused}"
         );
     }
-    let given: Vec<_> = (1..5)
+    let allocated: Vec<_> = (1..5)
         .map(|pod| {
             network
                 .attach(&pods[pod].path(), &pod.to_string(), None)
@@ -128,7 +128,7 @@ fn addresses_are_given_as_asked_for() {
         })
         .collect();
     assert_eq!(
-        given,
+        allocated,
         [2, 3, 5, 6].map(|last| IpAddr::from([10, 42, 1, last]))
     );
     let full = network
@@ -157,11 +157,11 @@ fn a_pod_keeps_its_address_and_connections_over_a_restart() {
     drop(network); // as if it had been killed: nothing runs at its end
 
     let network = node.open("10.42.1.0/24", "a");
-    let found = BTreeMap::from([
+    let expected = BTreeMap::from([
         ("pod".to_owned(), address),
         ("dead".to_owned(), IpAddr::from([10, 42, 1, 2])),
     ]);
-    assert_eq!(network.pods(), found);
+    assert_eq!(network.pods(), expected);
     assert_eq!(super::lab::ask_udp(&flow).unwrap(), "pod saw 10.42.1.1");
     network.detach("dead").unwrap();
     assert_eq!(
@@ -172,7 +172,7 @@ fn a_pod_keeps_its_address_and_connections_over_a_restart() {
     assert_eq!(
         network.attach(&pod.path(), "pod", None).unwrap(),
         address,
-        "to attach again changes nothing"
+        "attaching again changes nothing"
     );
     assert_eq!(
         network
@@ -192,14 +192,14 @@ fn a_recreated_pod_keeps_its_address() {
     assert_eq!(
         network.attach(&new.path(), "pod", None).unwrap(),
         address,
-        "while the old one still lives"
+        "the address is kept while the old namespace exists"
     );
     drop(new);
     let newest = Machine::new();
     assert_eq!(
         network.attach(&newest.path(), "pod", None).unwrap(),
         address,
-        "after the old one has gone"
+        "the address is kept after the old namespace is gone"
     );
     newest.serve("0.0.0.0:80", "newest");
     assert_eq!(
@@ -211,13 +211,13 @@ fn a_recreated_pod_keeps_its_address() {
 #[test]
 fn half_made_interface_of_a_killed_process_is_removed() {
     let (node, _outside) = Machine::node_and_outside();
-    node.sh("ip link add kgp0a2a0102 type veth peer name other"); // killed before it had written whose it is
-    node.sh("ip link add kgp0a2a0202 type veth peer name another"); // outside our range: not ours to judge
+    node.sh("ip link add kgp0a2a0102 type veth peer name other"); // killed before it had set the alias
+    node.sh("ip link add kgp0a2a0202 type veth peer name another"); // outside our range, so it must stay
     let network = node.open("10.42.1.0/24", "a");
     assert_eq!(network.pods(), BTreeMap::new());
-    let left = node.sh("ip -o link");
-    assert!(!left.contains("kgp0a2a0102"), "{left}");
-    assert!(left.contains("kgp0a2a0202"), "{left}");
+    let leftovers = node.sh("ip -o link");
+    assert!(!leftovers.contains("kgp0a2a0102"), "{leftovers}");
+    assert!(leftovers.contains("kgp0a2a0202"), "{leftovers}");
 }
 
 #[test]
@@ -306,15 +306,15 @@ fn a_thread_inside_the_pod_may_attach_it() {
 fn a_pod_cannot_forge_its_source_address() {
     let (node, _outside) = Machine::node_and_outside();
     let network = node.open("10.42.1.0/24", "a");
-    let (liar, other) = (Machine::new(), Machine::new());
-    network.attach(&liar.path(), "liar", None).unwrap();
+    let (spoofer, other) = (Machine::new(), Machine::new());
+    network.attach(&spoofer.path(), "liar", None).unwrap();
     network.attach(&other.path(), "other", None).unwrap();
-    liar.sh("ip addr add 10.42.1.77/32 dev eth0");
+    spoofer.sh("ip addr add 10.42.1.77/32 dev eth0");
     let listener = other.listen_udp("0.0.0.0:53");
-    liar.udp_from("10.42.1.77:0", "10.42.1.3:53")
+    spoofer.udp_from("10.42.1.77:0", "10.42.1.3:53")
         .send(b"lie")
         .unwrap();
-    liar.udp_from("10.42.1.2:0", "10.42.1.3:53")
+    spoofer.udp_from("10.42.1.2:0", "10.42.1.3:53")
         .send(b"truth")
         .unwrap();
     let mut buffer = [0; 9];

@@ -46,7 +46,7 @@ impl Node {
     }
 
     /// Limits the incoming connections of pod 2. The other pods have no limits.
-    fn limit(&mut self, ingress: Option<Allowed>) {
+    fn limit_ingress(&mut self, ingress: Option<Allowed>) {
         let limited = PodPolicy {
             ingress: Some(ingress.into_iter().collect()),
             egress: None,
@@ -55,14 +55,14 @@ impl Node {
     }
 
     fn replace<const N: usize>(&mut self, limited: [(u8, PodPolicy); N]) {
-        let free = (2..=4).map(|last| (pod(last), PodPolicy::default()));
-        let mut all: BTreeMap<_, _> = free.collect();
+        let unrestricted = (2..=4).map(|last| (pod(last), PodPolicy::default()));
+        let mut all: BTreeMap<_, _> = unrestricted.collect();
         all.extend(limited.map(|(last, policy)| (pod(last), policy)));
         self.policies.replace(all).unwrap();
     }
 
     /// Which of pod 3, pod 4, the outside machine and the node can connect to a port of pod 2.
-    fn reaching(&self, port: u16) -> Vec<&'static str> {
+    fn clients_reaching(&self, port: u16) -> Vec<&'static str> {
         let clients = [
             ("3", &self.pods[1]),
             ("4", &self.pods[2]),
@@ -71,10 +71,10 @@ impl Node {
         ];
         let server = &format!("10.42.1.2:{port}");
         std::thread::scope(|scope| {
-            let asked =
+            let attempt =
                 clients.map(|(name, client)| (name, scope.spawn(|| can_reach(client, server))));
-            let answered = asked.map(|(name, asked)| asked.join().unwrap().then_some(name));
-            answered.into_iter().flatten().collect()
+            let reachable = attempt.map(|(name, attempt)| attempt.join().unwrap().then_some(name));
+            reachable.into_iter().flatten().collect()
         })
     }
 }
@@ -99,32 +99,32 @@ fn tcp(first: u16, last: u16) -> BTreeSet<Ports> {
 #[test]
 fn ingress_is_limited_to_the_allowed_peers_and_ports() {
     let mut node = Node::new();
-    assert_eq!(node.reaching(80), ["3", "4", "outside", "node"]);
-    node.limit(None);
-    assert_eq!(node.reaching(80), ["node"], "its probes always pass");
+    assert_eq!(node.clients_reaching(80), ["3", "4", "outside", "node"]);
+    node.limit_ingress(None);
+    assert_eq!(node.clients_reaching(80), ["node"], "the node always reaches its pods");
     let peers = Peers::Pods(Arc::new([pod(3)].into()));
     let ports = BTreeSet::new();
-    node.limit(Some(Allowed {
+    node.limit_ingress(Some(Allowed {
         peers: peers.clone(),
         ports,
     }));
-    assert_eq!(node.reaching(80), ["3", "node"]);
+    assert_eq!(node.clients_reaching(80), ["3", "node"]);
     let ports = tcp(81, 90);
-    node.limit(Some(Allowed { peers, ports }));
-    assert_eq!(node.reaching(80), ["node"]);
-    assert_eq!(node.reaching(81), ["3", "node"]);
+    node.limit_ingress(Some(Allowed { peers, ports }));
+    assert_eq!(node.clients_reaching(80), ["node"]);
+    assert_eq!(node.clients_reaching(81), ["3", "node"]);
     let (peers, ports) = (Peers::All, tcp(0, u16::MAX));
-    node.limit(Some(Allowed { peers, ports }));
-    assert_eq!(node.reaching(80), ["3", "4", "outside", "node"]);
+    node.limit_ingress(Some(Allowed { peers, ports }));
+    assert_eq!(node.clients_reaching(80), ["3", "4", "outside", "node"]);
     let block = Peers::Block {
         range: "0.0.0.0/0".parse().unwrap(),
         except: ["10.42.1.4/32".parse().unwrap()].into(),
     };
-    node.limit(Some(Allowed {
+    node.limit_ingress(Some(Allowed {
         peers: block,
         ports: tcp(80, 80),
     }));
-    assert_eq!(node.reaching(80), ["3", "outside", "node"]);
+    assert_eq!(node.clients_reaching(80), ["3", "outside", "node"]);
     // The most exceptions that the API accepts. One rule with all of them was refused, or too long for netlink.
     let others =
         (0..1_022).map(|number| format!("10.{}.{}.0/25", 100 + number / 250, number % 250));
@@ -133,11 +133,11 @@ fn ingress_is_limited_to_the_allowed_peers_and_ports() {
         range: "0.0.0.0/0".parse().unwrap(),
         except: all.map(|part| part.parse().unwrap()).collect(),
     };
-    node.limit(Some(Allowed {
+    node.limit_ingress(Some(Allowed {
         peers: block,
         ports: tcp(80, 80),
     }));
-    assert_eq!(node.reaching(80), ["4", "outside", "node"]);
+    assert_eq!(node.clients_reaching(80), ["4", "outside", "node"]);
 }
 
 #[test]
@@ -157,7 +157,7 @@ fn egress_is_limited_to_the_allowed_peers_and_the_pod_itself() {
     assert!(client.times_out("10.42.1.3:81"));
     assert!(client.times_out("10.42.1.4:80"));
     assert_eq!(
-        node.reaching(80),
+        node.clients_reaching(80),
         ["3", "4", "outside", "node"],
         "a limit on egress does not limit who may connect to the pod"
     );
@@ -168,7 +168,7 @@ fn a_pod_without_rules_has_no_connections_and_without_policies_there_is_no_table
     let mut node = Node::new();
     let known = BTreeMap::from([(pod(3), PodPolicy::default())]);
     node.policies.replace(known).unwrap();
-    assert_eq!(node.reaching(80), ["node"]);
+    assert_eq!(node.clients_reaching(80), ["node"]);
     assert!(node.pods[0].times_out("10.42.1.3:80"));
 
     node.machine.sh("nft flush ruleset");
@@ -177,7 +177,7 @@ fn a_pod_without_rules_has_no_connections_and_without_policies_there_is_no_table
     assert!(node.pods[0].times_out("10.42.1.3:80"));
 
     node.policies.replace(BTreeMap::new()).unwrap();
-    assert_eq!(node.reaching(80), ["node"], "the machine's first pod");
+    assert_eq!(node.clients_reaching(80), ["node"], "an empty list still blocks unlisted pods");
 
     node.policies.clear().unwrap();
     let rules = node.machine.sh("nft list tables");

@@ -61,7 +61,7 @@ fn backends(endpoints: &[u8], sticky: bool) -> Backends {
     Backends { endpoints, sticky }
 }
 
-fn at(address: &str, protocol: Protocol) -> Binding {
+fn binding_at(address: &str, protocol: Protocol) -> Binding {
     let (address, port) = address.split_once(':').unwrap();
     Binding {
         address: address.parse().ok(),
@@ -71,7 +71,7 @@ fn at(address: &str, protocol: Protocol) -> Binding {
 }
 
 /// Connects many times, and returns the servers that answered.
-fn answering(client: &Machine, server: &str) -> BTreeSet<String> {
+fn answering_servers(client: &Machine, server: &str) -> BTreeSet<String> {
     let name = |answer: String| answer.split(' ').next().unwrap().to_owned();
     (0..40).map(|_| name(client.ask(server).unwrap())).collect()
 }
@@ -81,18 +81,18 @@ fn names<const N: usize>(names: [&str; N]) -> BTreeSet<String> {
 }
 
 #[test]
-fn connections_are_shared_out_among_the_endpoints() {
+fn connections_are_balanced_among_the_endpoints() {
     let mut node = Node::new();
-    node.set(at(WEB, Protocol::Tcp), &[2, 3, 4], false);
+    node.set(binding_at(WEB, Protocol::Tcp), &[2, 3, 4], false);
     assert_eq!(
-        answering(&node.pods[0], WEB),
+        answering_servers(&node.pods[0], WEB),
         names(["2", "3", "4"]),
-        "a pod, itself among the endpoints"
+        "a pod reaches all endpoints, including itself"
     );
     assert_eq!(
-        answering(&node.machine, WEB),
+        answering_servers(&node.machine, WEB),
         names(["2", "3", "4"]),
-        "the host"
+        "the host reaches all endpoints"
     );
     assert_eq!(
         node.machine
@@ -102,11 +102,11 @@ fn connections_are_shared_out_among_the_endpoints() {
             .unwrap()
             .1,
         "10.42.1.1",
-        "an address that pods can answer"
+        "the host connects from its gateway address"
     );
 
-    node.set(at(WEB, Protocol::Tcp), &[3], false);
-    assert_eq!(answering(&node.pods[0], WEB), names(["3"]));
+    node.set(binding_at(WEB, Protocol::Tcp), &[3], false);
+    assert_eq!(answering_servers(&node.pods[0], WEB), names(["3"]));
     assert_eq!(
         node.pods[0].ask(WEB).unwrap(),
         "3 saw 10.42.1.2",
@@ -117,8 +117,8 @@ fn connections_are_shared_out_among_the_endpoints() {
 #[test]
 fn a_service_without_endpoints_refuses_at_once() {
     let mut node = Node::new();
-    node.set(at(WEB, Protocol::Tcp), &[2], false);
-    node.set(at(WEB, Protocol::Tcp), &[], false);
+    node.set(binding_at(WEB, Protocol::Tcp), &[2], false);
+    node.set(binding_at(WEB, Protocol::Tcp), &[], false);
     for client in [&node.pods[0], &node.machine] {
         // More attempts than the kernel's ICMP rate limit would answer.
         for unserved in [WEB, "10.43.0.20:81", "10.43.9.9:80"].repeat(10) {
@@ -144,15 +144,15 @@ fn a_node_port_is_reached_from_outside_and_by_localhost() {
         false,
     );
     assert_eq!(
-        answering(&node.outside, "198.51.100.1:30080"),
+        answering_servers(&node.outside, "198.51.100.1:30080"),
         names(["2", "3"])
     );
     assert_eq!(
-        answering(&node.machine, "127.0.0.1:30080"),
+        answering_servers(&node.machine, "127.0.0.1:30080"),
         names(["2", "3"])
     );
     assert_eq!(
-        answering(&node.pods[2], "198.51.100.1:30080"),
+        answering_servers(&node.pods[2], "198.51.100.1:30080"),
         names(["2", "3"])
     );
     let answer = node.outside.ask("198.51.100.1:30080").unwrap();
@@ -171,19 +171,19 @@ fn service_affinity_clusterip_and_service_affinity_nodeport() {
         port: 30080,
     };
     node.set(node_port, &[2, 3, 4], true);
-    assert_eq!(answering(&node.pods[0], "198.51.100.1:30080").len(), 1);
-    assert_eq!(answering(&node.outside, "198.51.100.1:30080").len(), 1);
-    node.set(at(WEB, Protocol::Tcp), &[2, 3, 4], true);
-    let before = answering(&node.pods[0], WEB);
+    assert_eq!(answering_servers(&node.pods[0], "198.51.100.1:30080").len(), 1);
+    assert_eq!(answering_servers(&node.outside, "198.51.100.1:30080").len(), 1);
+    node.set(binding_at(WEB, Protocol::Tcp), &[2, 3, 4], true);
+    let before = answering_servers(&node.pods[0], WEB);
     assert_eq!(before.len(), 1);
-    let lost = [2, 3, 4]
+    let removed = [2, 3, 4]
         .into_iter()
         .find(|last| !before.contains(&last.to_string()))
         .unwrap();
-    let rest: Vec<_> = [2, 3, 4].into_iter().filter(|last| *last != lost).collect();
-    node.set(at(WEB, Protocol::Tcp), &rest, true);
+    let remaining: Vec<_> = [2, 3, 4].into_iter().filter(|last| *last != removed).collect();
+    node.set(binding_at(WEB, Protocol::Tcp), &remaining, true);
     assert_eq!(
-        answering(&node.pods[0], WEB),
+        answering_servers(&node.pods[0], WEB),
         before,
         "removing another endpoint does not move a sticky client"
     );
@@ -192,7 +192,7 @@ fn service_affinity_clusterip_and_service_affinity_nodeport() {
 #[test]
 fn udp_clients_leave_a_lost_endpoint() {
     let mut node = Node::new();
-    let dns = at("10.43.0.10:53", Protocol::Udp);
+    let dns = binding_at("10.43.0.10:53", Protocol::Udp);
     node.set(dns, &[2], false);
     let client = node.pods[2].udp("10.43.0.10:53");
     assert_eq!(ask_udp(&client).unwrap(), "2 saw 10.42.1.4");
@@ -200,7 +200,7 @@ fn udp_clients_leave_a_lost_endpoint() {
     assert_eq!(
         ask_udp(&client).unwrap(),
         "3 saw 10.42.1.4",
-        "with the same socket"
+        "the same socket reaches the new endpoint"
     );
     node.set(dns, &[], false);
     assert_eq!(
@@ -214,46 +214,46 @@ fn udp_clients_leave_a_lost_endpoint() {
 #[test]
 fn services_survive_a_restart_and_a_flush() {
     let mut node = Node::new();
-    node.set(at(WEB, Protocol::Tcp), &[2], false);
+    node.set(binding_at(WEB, Protocol::Tcp), &[2], false);
     node.services = open(&node.machine, &node.network);
     assert_eq!(
-        answering(&node.pods[1], WEB),
+        answering_servers(&node.pods[1], WEB),
         names(["2"]),
-        "before the new process knows any Service"
+        "the old rules stay until the first replace"
     );
-    let wanted = BTreeMap::from([(at("10.43.0.21:80", Protocol::Tcp), backends(&[3], false))]);
+    let wanted = BTreeMap::from([(binding_at("10.43.0.21:80", Protocol::Tcp), backends(&[3], false))]);
     node.services.replace(&wanted).unwrap();
     assert_eq!(
         node.pods[1].ask(WEB).unwrap_err().kind(),
         ErrorKind::ConnectionRefused
     );
-    assert_eq!(answering(&node.pods[1], "10.43.0.21:80"), names(["3"]));
+    assert_eq!(answering_servers(&node.pods[1], "10.43.0.21:80"), names(["3"]));
 
     node.machine.sh("nft flush ruleset");
     assert!(node.services.repair().unwrap());
     assert!(!node.services.repair().unwrap());
     node.network.repair().unwrap();
-    assert_eq!(answering(&node.pods[1], "10.43.0.21:80"), names(["3"]));
+    assert_eq!(answering_servers(&node.pods[1], "10.43.0.21:80"), names(["3"]));
     node.machine.sh("nft delete table ip kagero_services");
-    node.set(at(WEB, Protocol::Tcp), &[2], false);
+    node.set(binding_at(WEB, Protocol::Tcp), &[2], false);
     assert_eq!(
-        answering(&node.pods[1], "10.43.0.21:80"),
+        answering_servers(&node.pods[1], "10.43.0.21:80"),
         names(["3"]),
-        "also if a change comes before the repair"
+        "an update also restores a deleted table"
     );
-    assert_eq!(answering(&node.pods[1], WEB), names(["2"]));
+    assert_eq!(answering_servers(&node.pods[1], WEB), names(["2"]));
 }
 
 #[test]
 fn clients_of_an_outside_address_are_answered() {
     let mut node = Node::new();
-    node.set(at("198.51.100.1:80", Protocol::Tcp), &[2, 3], false);
+    node.set(binding_at("198.51.100.1:80", Protocol::Tcp), &[2, 3], false);
     assert_eq!(
-        answering(&node.outside, "198.51.100.1:80"),
+        answering_servers(&node.outside, "198.51.100.1:80"),
         names(["2", "3"])
     );
     assert_eq!(
-        answering(&node.pods[2], "198.51.100.1:80"),
+        answering_servers(&node.pods[2], "198.51.100.1:80"),
         names(["2", "3"])
     );
 }
@@ -261,13 +261,13 @@ fn clients_of_an_outside_address_are_answered() {
 #[test]
 fn removing_the_last_node_removes_the_rules_and_routes_of_services() {
     let mut node = Node::new();
-    node.set(at(WEB, Protocol::Tcp), &[2], false);
+    node.set(binding_at(WEB, Protocol::Tcp), &[2], false);
     drop(node.services);
     node.network.remove().unwrap();
-    let left = node.machine.sh("nft list tables; ip route");
+    let leftovers = node.machine.sh("nft list tables; ip route");
     assert!(
-        !left.contains("kagero") && !left.contains("10.43"),
-        "{left}"
+        !leftovers.contains("kagero") && !leftovers.contains("10.43"),
+        "{leftovers}"
     );
 }
 
@@ -283,7 +283,7 @@ mod debian_kernel {
     #[ignore = "needs tests/debian-kernel"]
     fn a_service_passes_sctp_on() {
         let mut node = Node::new();
-        node.set(at(WEB, Protocol::Sctp), &[2], false);
+        node.set(binding_at(WEB, Protocol::Sctp), &[2], false);
         let socket = |pod: &Machine| {
             let sctp = Some(ipproto::SCTP);
             pod.run(|| net::socket(AddressFamily::INET, SocketType::STREAM, sctp))

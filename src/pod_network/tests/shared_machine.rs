@@ -88,18 +88,18 @@ fn pods_pass_where_iptables_drops_what_is_forwarded() {
     );
     assert_eq!(one.ask("10.42.1.3:80").unwrap(), "two saw 10.42.1.2");
     let rules = node.sh("iptables -S FORWARD");
-    let ours =
-        |way| format!("-A FORWARD {way} kg+ -m comment --comment \"kagero pods\" -j ACCEPT\n");
+    let our_rule =
+        |direction| format!("-A FORWARD {direction} kg+ -m comment --comment \"kagero pods\" -j ACCEPT\n");
     let expected = format!(
         "-P FORWARD DROP\n{}{}-A FORWARD -i docker0 -j ACCEPT\n",
-        ours("-o"),
-        ours("-i")
+        our_rule("-o"),
+        our_rule("-i")
     );
     assert_eq!(rules, expected, "iptables still reads the chain");
 
     drop(network);
     let network = node.open("10.42.1.0/24", "a");
-    assert_eq!(node.sh("iptables -S FORWARD"), rules, "not twice");
+    assert_eq!(node.sh("iptables -S FORWARD"), rules, "reopening adds no duplicate rules");
     network.remove().unwrap();
     assert_eq!(
         node.sh("iptables -S FORWARD"),
@@ -123,7 +123,7 @@ fn pods_pass_where_an_older_iptables_drops_what_is_forwarded() {
     assert_eq!(
         node.sh("iptables-legacy -S FORWARD").lines().count(),
         3,
-        "not twice"
+        "reopening adds no duplicate rules"
     );
     network.remove().unwrap();
     assert_eq!(node.sh("iptables-legacy -S FORWARD"), "-P FORWARD DROP\n");
@@ -137,7 +137,7 @@ fn flushed_rules_are_loaded_again() {
     let pod = Machine::new();
     network.attach(&pod.path(), "pod", None).unwrap();
     outside.serve("0.0.0.0:80", "outside");
-    assert!(!network.repair().unwrap(), "our own changes are none");
+    assert!(!network.repair().unwrap(), "our own changes need no repair");
 
     node.sh("nft flush ruleset; iptables -P FORWARD DROP"); // as `systemctl restart nftables docker` does
     assert!(pod.times_out("198.51.100.2:80"));
@@ -165,17 +165,17 @@ fn nodes_share_a_machine() {
     two.serve("0.0.0.0:80", "two");
     outside.serve("0.0.0.0:80", "outside");
     assert_eq!(one.ask("10.42.2.2:80").unwrap(), "two saw 10.42.1.2");
-    assert_eq!(a.pods().len(), 1, "each sees its own");
+    assert_eq!(a.pods().len(), 1, "each node sees only its own pods");
 
     a.remove().unwrap();
     assert_eq!(
         two.ask("198.51.100.2:80").unwrap(),
         "outside saw 198.51.100.1",
-        "the other one is not disturbed"
+        "the other node is not affected"
     );
     b.remove().unwrap();
-    let left = machine.sh("ip -o link; ip -o addr; ip route; nft list tables");
-    assert!(!left.contains("kg") && !left.contains("10.42"), "{left}");
+    let leftovers = machine.sh("ip -o link; ip -o addr; ip route; nft list tables");
+    assert!(!leftovers.contains("kg") && !leftovers.contains("10.42"), "{leftovers}");
 }
 
 #[test]
@@ -221,11 +221,11 @@ fn addresses_of_another_nodes_pods_are_not_given() {
     let network = machine.open("10.42.1.0/24", "a");
     let address = network.attach(&Machine::new().path(), "pod", None).unwrap();
     assert_eq!(address.to_string(), "10.42.1.3");
-    let taken = network
+    let error = network
         .attach(&Machine::new().path(), "other", Some([10, 42, 1, 2].into()))
         .unwrap_err();
     assert_eq!(
-        taken.to_string(),
+        error.to_string(),
         "address 10.42.1.2 is not free in 10.42.1.0/24"
     );
 }
@@ -240,6 +240,6 @@ fn a_clusters_range_may_have_routes_of_earlier_processes_but_no_others() {
     check().unwrap();
     machine.sh("ip route add 10.42.200.0/24 via 198.51.100.2");
     let message = check().unwrap_err().to_string();
-    let both = "10.42.0.0/16 overlaps 10.42.200.0/24";
-    assert!(message.contains(both), "{message}");
+    let expected = "10.42.0.0/16 overlaps 10.42.200.0/24";
+    assert!(message.contains(expected), "{message}");
 }

@@ -7,7 +7,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use bytes::Bytes;
-use kagero_ingress::is_outside;
+use kagero_ingress::is_remote_address;
 use kagero_pod_network::Range;
 use serde::Deserialize;
 use serde_json::{Map, Value};
@@ -63,8 +63,8 @@ impl Addresses {
     /// Accepts a worker on a loopback address only if the leader is on loopback too. Otherwise the address proves
     /// nothing, because a NodePort forwards from loopback to other machines.
     pub(super) fn seen_from(mut self, leader: &str) -> Self {
-        let is_near = host(leader).is_some_and(|leader| !is_outside(leader));
-        self.reached = self.reached.filter(|at| is_near || is_outside(*at));
+        let is_near = host(leader).is_some_and(|leader| !is_remote_address(leader));
+        self.reached = self.reached.filter(|at| is_near || is_remote_address(*at));
         self
     }
 
@@ -75,14 +75,14 @@ impl Addresses {
         let is_in = |ranges: &[Range]| ranges.iter().any(|range| range.contains(address));
         self.reached.is_some_and(is_reached)
             || is_in(&self.own)
-            || (is_outside(address) && !is_in(&self.all))
+            || (is_remote_address(address) && !is_in(&self.all))
     }
 
     /// Removes the node addresses that are not allowed. Puts the address at which the node was reached first, as an
     /// honest node does: nodes with the same first address count as one machine, and share local connections.
     pub(super) fn correct_node(&self, addresses: &mut Vec<IpAddr>) {
         addresses.retain(|address| self.allow(*address));
-        if let Some(reached) = self.reached.filter(|reached| is_outside(*reached))
+        if let Some(reached) = self.reached.filter(|reached| is_remote_address(*reached))
             && addresses.first() != Some(&reached)
         {
             addresses.retain(|address| *address != reached);

@@ -12,10 +12,10 @@ fn port(name: &str, port: u16) -> DnsPort {
     }
 }
 
-fn endpoint(last: u8, hostname: Option<&str>) -> DnsEndpoint {
+fn endpoint(last_octet: u8, hostname: Option<&str>) -> DnsEndpoint {
     let hostname = hostname.map(str::to_owned);
     DnsEndpoint {
-        address: [10, 42, 1, last].into(),
+        address: [10, 42, 1, last_octet].into(),
         hostname,
         ports: vec![[port("mysql", 3306)].into()],
     }
@@ -45,7 +45,7 @@ fn records() -> DnsRecords {
 }
 
 /// The answer as `dig +short` would write it, or why there is none.
-fn ask(records: &DnsRecords, name: &str, kind: RecordType) -> String {
+fn resolve(records: &DnsRecords, name: &str, kind: RecordType) -> String {
     let mut query = Message::new(0, MessageType::Query, OpCode::Query);
     query.add_query(Query::query(Name::from_ascii(name).unwrap(), kind));
     match records.answer(&query) {
@@ -132,7 +132,7 @@ fn dns_services_dns_pod_hostname_and_dns_pod_subdomain() {
         ("notcluster.local.", A, "0 aliases, then notcluster.local."),
     ];
     for (name, kind, expected) in cases {
-        assert_eq!(ask(&records, name, kind), expected, "{name} {kind}");
+        assert_eq!(resolve(&records, name, kind), expected, "{name} {kind}");
     }
 }
 
@@ -140,25 +140,25 @@ fn dns_services_dns_pod_hostname_and_dns_pod_subdomain() {
 fn names_have_addresses_of_both_families() {
     use RecordType::{A, AAAA, PTR, SRV};
     let mut records = records();
-    let six = |text: &str| text.parse::<IpAddr>().unwrap();
+    let ipv6 = |text: &str| text.parse::<IpAddr>().unwrap();
     let web = DnsService::ClusterIp {
-        addresses: vec![[10, 43, 0, 20].into(), six("fd00:43::14")],
+        addresses: vec![[10, 43, 0, 20].into(), ipv6("fd00:43::14")],
         ports: Vec::new(),
     };
     let named = endpoint(2, Some("db-0"));
-    let again = DnsEndpoint {
-        address: six("fd00:42::2"),
+    let named_ipv6 = DnsEndpoint {
+        address: ipv6("fd00:42::2"),
         ..named.clone()
     };
     let unnamed = DnsEndpoint {
-        address: six("fd00:42::3"),
+        address: ipv6("fd00:42::3"),
         hostname: None,
         ports: Vec::new(),
     };
-    let db = DnsService::Headless(vec![named, again, unnamed]);
+    let db = DnsService::Headless(vec![named, named_ipv6, unnamed]);
     records.set(&ServiceName::new("default", "web"), Some(web));
     records.set(&ServiceName::new("default", "db"), Some(db));
-    let reverse = |text| Name::from(six(text)).to_string();
+    let reverse = |text| Name::from(ipv6(text)).to_string();
     for (name, kind, expected) in [
         ("web.default.svc.cluster.local.", A, "10.43.0.20"),
         ("web.default.svc.cluster.local.", AAAA, "fd00:43::14"),
@@ -192,7 +192,7 @@ fn names_have_addresses_of_both_families() {
         ),
         ("d.f.ip6.arpa.", PTR, "0 aliases, then d.f.ip6.arpa."),
     ] {
-        assert_eq!(ask(&records, name, kind), expected, "{name} {kind}");
+        assert_eq!(resolve(&records, name, kind), expected, "{name} {kind}");
     }
 }
 
@@ -204,24 +204,24 @@ fn removed_endpoint_has_no_records() {
         Some(DnsService::Headless(vec![endpoint(4, None)])),
     );
     assert_eq!(
-        ask(&records, "2.1.42.10.in-addr.arpa.", RecordType::PTR),
+        resolve(&records, "2.1.42.10.in-addr.arpa.", RecordType::PTR),
         "0 aliases, then 2.1.42.10.in-addr.arpa."
     );
     assert_eq!(
-        ask(&records, "4.1.42.10.in-addr.arpa.", RecordType::PTR),
+        resolve(&records, "4.1.42.10.in-addr.arpa.", RecordType::PTR),
         "10-42-1-4.db.default.svc.cluster.local."
     );
     records.replace(BTreeMap::new());
     assert_eq!(
-        ask(&records, "db.default.svc.cluster.local.", RecordType::A),
+        resolve(&records, "db.default.svc.cluster.local.", RecordType::A),
         "NXDomain"
     );
     assert!(records.reverse.is_empty());
 }
 
 #[test]
-fn a_cluster_has_a_domain() {
-    for wrong in ["", ".", "a..b"] {
-        assert!(DnsRecords::new(wrong).is_err(), "{wrong:?}");
+fn an_invalid_cluster_domain_is_refused() {
+    for invalid in ["", ".", "a..b"] {
+        assert!(DnsRecords::new(invalid).is_err(), "{invalid:?}");
     }
 }
