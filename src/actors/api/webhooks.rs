@@ -151,7 +151,7 @@ impl Webhooks {
                 let key = PrivatePkcs8KeyDer::from(client_identity.key.clone());
                 (chain.collect(), key.into())
             });
-            return Ok(Box::new(kagero_ingress::trust_anybody(stream, client_identity).await?));
+            return Ok(Box::new(kagero_ingress::connect_tls_unverified(stream, client_identity).await?));
         };
         let client_identity = client_identity.map(|client_identity| {
             let chain: String = client_identity.chain.iter().map(|der| certificate_pem(der)).collect();
