@@ -24,7 +24,7 @@ use super::replica::{News, Replica};
 use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
 use crate::env::signer::Signer;
-use crate::resource::account_token::{ACCOUNT_NAME, Claims, SECONDS_MAX, TOKEN_SECRET, Wanted};
+use crate::resource::account_token::{ACCOUNT_NAME, Claims, SECONDS_MAX, TOKEN_SECRET, TokenParams};
 use crate::resource::cache::split_key;
 use crate::resource::{ObjectKey, PatchType, Request, ResourceName, Verb, Writer};
 use crate::store::{Record, View};
@@ -121,7 +121,7 @@ fn claims(
 ) -> Option<Claims> {
     let account = secret.metadata.annotations.as_ref()?.get(ACCOUNT_NAME)?;
     let uid = secret.metadata.uid.clone()?;
-    let wanted = Wanted {
+    let wanted = TokenParams {
         audiences: Vec::new(),
         seconds: SECONDS_MAX,
         bound: Some(("Secret".to_owned(), secret_key.name.clone(), uid)),

@@ -17,7 +17,7 @@ use super::bounds::{IMAGE_BYTES_MAX, MESSAGE_BYTES_MAX, MESSAGE_BYTES_MIN, MESSA
 use super::pod::{RESIZE_IN_PROGRESS, Instance, RESIZE_PENDING, PodMachine, Slot, restarts};
 use super::render::{self, NodeInfo, truncated};
 use super::types::{Assignment, ContainerState, Exit};
-use crate::resource::cache::pods::gates_hold;
+use crate::resource::cache::pods::are_readiness_gates_met;
 use crate::resource::request::time::whole_second;
 
 /// Builds the status to report to the leader.
@@ -152,7 +152,7 @@ impl<'a> View<'a> {
         let completed = (phase == "Succeeded").then_some("PodCompleted");
         let unready = self.unready();
         let ready = unready.is_empty() && !ended;
-        let gates = gates_hold(&self.assignment.pod);
+        let gates = are_readiness_gates_met(&self.assignment.pod);
         let containers = Verdict {
             holds: ready,
             reason: completed.or(Some("ContainersNotReady")),

@@ -70,7 +70,7 @@ impl Controller for Bootstrap {
             | FlowSchema::PREFIX => {
                 vec![ObjectKey::new("", DEFAULT_KEY)]
             }
-            CustomObject::PREFIX if change.ends && is_level(&change.key) => {
+            CustomObject::PREFIX if change.is_deleted_or_deleting && is_level(&change.key) => {
                 vec![ObjectKey::new("", DEFAULT_KEY)]
             }
             _ => Vec::new(),

@@ -33,10 +33,10 @@ impl Controller for CustomResources {
             CustomDefinition::PREFIX => {
                 let is_pending = |definition: &CustomDefinition| !definition.is_established();
                 let others = cache.list::<CustomDefinition>().filter(|(_, d)| is_pending(d));
-                let others = others.map(|(key, _)| key.clone()).filter(|_| change.ends);
+                let others = others.map(|(key, _)| key.clone()).filter(|_| change.is_deleted_or_deleting);
                 std::iter::once(change.key.clone()).chain(others).collect()
             }
-            CustomObject::PREFIX if change.ends => {
+            CustomObject::PREFIX if change.is_deleted_or_deleting => {
                 let key = ObjectKey::new("", CustomObject::names(&change.key).0);
                 let is_terminating = |definition: &CustomDefinition| {
                     definition.metadata.deletion_timestamp.is_some()

@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, 
 use crate::resource::cache::controller_of;
 use crate::resource::cache::nodes::{TerminationNotice, eviction};
 use crate::resource::cache::pods::node_name;
-use crate::resource::cache::storage::{claims_of, class_of, follows, volume_name};
+use crate::resource::cache::storage::{claims_of, class_of, follows_pods, volume_name};
 use crate::resource::{Cache, ObjectKey};
 
 /// Time reserved before the deadline, because the pods' last reports must reach the leader, and the cloud's clock may
@@ -38,7 +38,7 @@ pub(crate) fn brings_volume(cache: &Cache, pod: &Pod) -> bool {
             let name = volume_name(claim).unwrap_or_default();
             let volume = cache.get::<PersistentVolume>(&ObjectKey::new("", name));
             let class = class_of(cache, claim).map(|class| &**class);
-            volume.is_some_and(|volume| follows(claim, class, volume))
+            volume.is_some_and(|volume| follows_pods(claim, class, volume))
         })
     })
 }

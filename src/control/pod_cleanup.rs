@@ -119,7 +119,7 @@ mod tests {
             key: ObjectKey::new("", "n1"),
             uid: String::new(),
             owners: Vec::new(),
-            ends: true,
+            is_deleted_or_deleting: true,
             deletion_progressed: true,
             labels_before: None,
         };

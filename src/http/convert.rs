@@ -1,7 +1,7 @@
 //! Calls the conversion webhook for custom objects that are stored in another version than the client requests.
 //!
 //! This only applies if their definition names a webhook. Other objects are converted when they are read
-//! (`custom::Resource::serve`).
+//! (`custom::Resource::convert_for_client`).
 
 use bytes::Bytes;
 use rand::RngCore;
@@ -57,7 +57,7 @@ async fn ask(
     let foreign = move || {
         let objects = values.iter();
         let objects = objects.filter_map(|value| serde_json::from_slice::<Value>(value).ok());
-        let objects = objects.filter(|object| own.is_foreign(object));
+        let objects = objects.filter(|object| own.needs_conversion(object));
         objects.collect::<Vec<_>>()
     };
     let objects = workers.run(bytes, foreign).await?;
@@ -66,13 +66,13 @@ async fn ask(
     }
     let id = context.state.entropy.clone().next_u64();
     let uid = uuid::Uuid::from_u64_pair(id, id).to_string();
-    let Some(question) = resource.question(&objects, None, (id, &uid)) else {
+    let Some(question) = resource.conversion_request(&objects, None, (id, &uid)) else {
         return Ok(());
     };
     let view = context.view(Consistency::AtLeast(0)).await?;
     let answer = context.state.admission.webhooks().ask(&view, &question);
     let (answer, own) = (flow.without_seat(Box::pin(answer)).await?, resource.clone());
-    let remember = move || own.remember(&objects, &uid, &answer);
+    let remember = move || own.cache_conversions(&objects, &uid, &answer);
     let remembered = workers.run(bytes, remember).await?;
     remembered.map_err(Status::internal)
 }

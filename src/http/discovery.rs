@@ -156,7 +156,7 @@ impl Context {
         others: Vec<Value>,
         make: impl FnOnce(&[Resource], Vec<Value>) -> Vec<u8> + Send + 'static,
     ) -> Result<Bytes, Status> {
-        let stamp = custom::stamp(&view);
+        let stamp = custom::definitions_version(&view);
         let mut cache = self.custom_discovery.0.lock().await;
         let known = cache.take().filter(|(known, _)| *known == stamp);
         let (_, forms) = cache.insert(known.unwrap_or_else(|| (stamp, BTreeMap::new())));

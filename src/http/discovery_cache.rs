@@ -16,7 +16,7 @@ pub(super) struct CustomDiscovery(pub(super) Mutex<Option<(Stamp, Forms)>>);
 /// For each response format: the groups of extension API servers that the response includes, and its body.
 type Forms = BTreeMap<&'static str, (Vec<Value>, Bytes)>;
 
-/// Changes whenever a definition changes: see [`crate::resource::custom::stamp`].
+/// Changes whenever a definition changes: see [`crate::resource::custom::definitions_version`].
 type Stamp = (usize, Revision);
 
 /// The last response of each extension API server, by the name of its APIService. One request at a time refreshes them.

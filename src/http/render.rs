@@ -170,7 +170,7 @@ impl Renderer {
 pub(super) fn decode(kind: &AnyKind, value: &[u8], revision: Revision) -> Value {
     let mut object = decode_stored(value, revision);
     if let AnyKind::Custom(resource) = kind {
-        resource.serve(&mut object);
+        resource.convert_for_client(&mut object);
     }
     object
 }

@@ -19,7 +19,7 @@ use super::context::Context;
 use super::{accept, answer, body};
 use crate::actors::protocol::messages::Consistency;
 use crate::resource::Status;
-use crate::resource::account_token::{Claims, ISSUER, SECONDS_DEFAULT, Wanted, common_audiences};
+use crate::resource::account_token::{Claims, ISSUER, SECONDS_DEFAULT, TokenParams, common_audiences};
 use crate::resource::rbac::User;
 use crate::resource::request::time;
 
@@ -77,7 +77,7 @@ pub(super) async fn make(call: &Call, body: &CompleteBody) -> Result<HttpRespons
         .map_err(|error| Status::bad_request(format!("spec: {error}")))?;
     let spec = spec.unwrap_or_default();
     let seconds = spec.expiration_seconds.unwrap_or(SECONDS_DEFAULT);
-    let wanted = Wanted {
+    let wanted = TokenParams {
         audiences: spec.audiences,
         seconds,
         bound: spec.bound_object_ref.map(|to| {

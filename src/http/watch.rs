@@ -484,7 +484,7 @@ impl Watcher {
         };
         (self.lines, *out) = self.context.state.workers.run(work, print).await?;
         if let AnyKind::Custom(resource) = kind {
-            resource.forget();
+            resource.clear_conversions();
         }
         Ok(())
     }

@@ -30,7 +30,7 @@ impl Raft {
             && (matches!(self.role, RoleState::Leader(_))
                 || self
                     .now
-                    .saturating_sub(self.leader_heard + self.leader_pause)
+                    .saturating_sub(self.leader_heard_at + self.leader_pause)
                     < self.config.election_timeout)
     }
 
@@ -45,7 +45,7 @@ impl Raft {
     /// message does, and the mistake has had no effect on other peers.
     pub(super) fn forsake_leader(&mut self) {
         self.leader = None;
-        self.forsaken_until = self.now + self.config.heartbeat;
+        self.ignore_leader_until = self.now + self.config.heartbeat;
         let delay = self.random_below(self.config.heartbeat);
         self.deadline = self.deadline.min(self.now + delay);
     }
@@ -177,7 +177,7 @@ impl Raft {
             return self.become_follower(self.term());
         }
         self.expire_transfer();
-        self.beat_if_due();
+        self.send_heartbeats_if_due();
     }
 
     fn ask_voters(&mut self, message: &Message) {

@@ -15,7 +15,7 @@ const ENTRY_OVERHEAD_BYTES: usize = 64;
 ///
 /// Invariants:
 /// - entries are consecutive from `base + 1`, and their terms never decrease;
-/// - `base ≤ handed ≤ commit ≤ last`;
+/// - `base ≤ applied ≤ commit ≤ last`;
 /// - entries at or below `commit` are never replaced;
 /// - `configurations` holds exactly the log's configuration entries, in order.
 #[derive(Clone, Debug)]
@@ -26,7 +26,7 @@ pub struct Log {
     entries: VecDeque<Entry>,
     configurations: VecDeque<(Index, Configuration)>,
     commit: Index,
-    handed: Index,
+    applied: Index,
     bytes: usize,
     committed_bytes: usize,
 }
@@ -41,7 +41,7 @@ impl Log {
             entries: VecDeque::new(),
             configurations: VecDeque::new(),
             commit: base,
-            handed: base,
+            applied: base,
             bytes: 0,
             committed_bytes: 0,
         }
@@ -144,19 +144,19 @@ impl Log {
 
     /// The highest index up to `index` at which this log's term is at most `term`. Entries after it cannot match a log
     /// that has `term` at `index`. Leader and follower both use it to skip whole terms while they look for a match.
-    pub(super) fn find_agreement(&self, index: Index, term: Term) -> Index {
-        let behind = self.entries.partition_point(|entry| entry.term <= term) as Index;
-        if behind == 0 && self.base_term > term {
+    pub(super) fn find_match_hint(&self, index: Index, term: Term) -> Index {
+        let candidate_count = self.entries.partition_point(|entry| entry.term <= term) as Index;
+        if candidate_count == 0 && self.base_term > term {
             return 0;
         }
-        index.min(self.base + behind)
+        index.min(self.base + candidate_count)
     }
 
     /// Appends an entry of the leader and returns its index.
     pub(super) fn push(&mut self, term: Term, payload: Payload) -> Index {
         assert!(term >= self.last_term(), "terms never decrease");
         let index = self.last() + 1;
-        self.admit(Entry {
+        self.push_entry(Entry {
             index,
             term,
             payload,
@@ -168,8 +168,8 @@ impl Log {
     /// those that do not, and returns the last index that now matches.
     pub(super) fn splice(&mut self, prev: Index, entries: Vec<Entry>) -> Index {
         let matched = prev + entries.len() as Index;
-        let mut fresh = entries.into_iter().peekable();
-        while let Some(entry) = fresh.peek() {
+        let mut new_entries = entries.into_iter().peekable();
+        while let Some(entry) = new_entries.peek() {
             match self.term(entry.index) {
                 Some(term) if term == entry.term => {}
                 None if entry.index < self.base => {}
@@ -179,12 +179,12 @@ impl Log {
                 }
                 None => break,
             }
-            fresh.next();
+            new_entries.next();
         }
-        for entry in fresh {
+        for entry in new_entries {
             assert_eq!(entry.index, self.last() + 1, "entries are consecutive");
             assert!(entry.term >= self.last_term(), "terms never decrease");
-            self.admit(entry);
+            self.push_entry(entry);
         }
         matched
     }
@@ -195,16 +195,16 @@ impl Log {
         while self.commit < index {
             self.commit += 1;
             let entry = self.get(self.commit).expect("commit is never below base");
-            self.committed_bytes += cost(entry);
+            self.committed_bytes += entry_bytes(entry);
         }
     }
 
-    /// Returns the committed entries that were not returned before.
-    pub(super) fn hand_out(&mut self, into: &mut Vec<Entry>) {
-        let from = (self.handed - self.base) as usize;
+    /// Adds the committed entries that were not returned before to `into`. From then on they count as applied.
+    pub(super) fn drain_committed(&mut self, into: &mut Vec<Entry>) {
+        let from = (self.applied - self.base) as usize;
         let to = (self.commit - self.base) as usize;
         into.extend(self.entries.range(from..to).cloned());
-        self.handed = self.commit;
+        self.applied = self.commit;
     }
 
     /// Entries from `from` on, up to `bytes_max` but at least one if there is one, and their cost in bytes. The entries
@@ -216,11 +216,11 @@ impl Log {
         let mut bytes = 0;
         let mut count = 0;
         for entry in self.entries.range(start.min(self.entries.len())..) {
-            let cost = cost(entry);
-            if count > 0 && bytes + cost > bytes_max {
+            let size = entry_bytes(entry);
+            if count > 0 && bytes + size > bytes_max {
                 break;
             }
-            bytes += cost;
+            bytes += size;
             count += 1;
         }
         let entries = self.entries.range(start..start + count).cloned().collect();
@@ -230,13 +230,13 @@ impl Log {
     /// Removes the oldest applied entries, until at most `entries_kept` entries and `bytes_kept` bytes of them are
     /// left. Never removes entries after `floor`.
     pub(super) fn compact(&mut self, entries_kept: usize, bytes_kept: usize, floor: Index) {
-        while self.base < self.handed.min(floor)
-            && ((self.handed - self.base) as usize > entries_kept
+        while self.base < self.applied.min(floor)
+            && ((self.applied - self.base) as usize > entries_kept
                 || self.committed_bytes > bytes_kept)
         {
-            let entry = self.entries.pop_front().expect("handed is not beyond last");
-            self.bytes -= cost(&entry);
-            self.committed_bytes -= cost(&entry);
+            let entry = self.entries.pop_front().expect("applied is not beyond last");
+            self.bytes -= entry_bytes(&entry);
+            self.committed_bytes -= entry_bytes(&entry);
             (self.base, self.base_term) = (entry.index, entry.term);
             if let Payload::Configuration(configuration) = entry.payload {
                 self.base_configuration = configuration;
@@ -259,8 +259,8 @@ impl Log {
         index.checked_sub(self.base + 1).map(|at| at as usize)
     }
 
-    fn admit(&mut self, entry: Entry) {
-        self.bytes += cost(&entry);
+    fn push_entry(&mut self, entry: Entry) {
+        self.bytes += entry_bytes(&entry);
         if let Payload::Configuration(configuration) = &entry.payload {
             self.configurations
                 .push_back((entry.index, configuration.clone()));
@@ -272,13 +272,13 @@ impl Log {
         assert!(index > self.commit, "committed entries are never replaced");
         let keep = (index - self.base - 1) as usize;
         for entry in self.entries.drain(keep..) {
-            self.bytes -= cost(&entry);
+            self.bytes -= entry_bytes(&entry);
         }
         self.configurations.retain(|(at, _)| *at < index);
     }
 }
 
-fn cost(entry: &Entry) -> usize {
+fn entry_bytes(entry: &Entry) -> usize {
     ENTRY_OVERHEAD_BYTES
         + match &entry.payload {
             Payload::Empty => 0,
@@ -325,13 +325,13 @@ mod tests {
     }
 
     #[test]
-    fn splice_keeps_what_agrees_and_replaces_what_does_not() {
+    fn splice_keeps_matching_entries_and_replaces_conflicting_ones() {
         let mut log = log(&[1, 2, 2]);
         assert_eq!(log.splice(1, vec![command(2, 1)]), 2);
         assert_eq!(log.last(), 4, "an old message shortens nothing");
         assert_eq!(log.splice(2, vec![command(3, 3)]), 3);
         assert_eq!((log.last(), log.last_term()), (3, 3));
-        assert_eq!(log.uncommitted_bytes(), 200, "what went is not charged");
+        assert_eq!(log.uncommitted_bytes(), 200, "replaced entries are not counted");
     }
 
     #[test]
@@ -355,15 +355,15 @@ mod tests {
     }
 
     #[test]
-    fn committed_entries_are_handed_out_once() {
+    fn committed_entries_are_returned_once() {
         let mut log = log(&[1, 1, 1]);
-        let mut handed = Vec::new();
+        let mut applied = Vec::new();
         log.commit_to(3);
-        log.hand_out(&mut handed);
-        log.hand_out(&mut handed);
+        log.drain_committed(&mut applied);
+        log.drain_committed(&mut applied);
         log.commit_to(4);
-        log.hand_out(&mut handed);
-        let indexes: Vec<Index> = handed.iter().map(|entry| entry.index).collect();
+        log.drain_committed(&mut applied);
+        let indexes: Vec<Index> = applied.iter().map(|entry| entry.index).collect();
         assert_eq!(indexes, [2, 3, 4]);
     }
 
@@ -371,15 +371,15 @@ mod tests {
     fn compaction_is_bounded_by_entries_bytes_and_what_is_needed() {
         let mut log = log(&[1; 10]);
         log.commit_to(9);
-        log.hand_out(&mut Vec::new());
+        log.drain_committed(&mut Vec::new());
         log.compact(usize::MAX, 400, 4);
-        assert_eq!(log.base(), 4, "not what is still needed");
+        assert_eq!(log.base(), 4, "entries after the floor stay");
         log.compact(usize::MAX, 400, 9);
         assert_eq!(log.base(), 5, "four entries cost 400 bytes");
         log.compact(1, 400, 9);
         assert_eq!(log.base(), 8);
         log.compact(0, 0, Index::MAX);
-        assert_eq!((log.base(), log.last()), (9, 11), "only what was applied");
+        assert_eq!((log.base(), log.last()), (9, 11), "only applied entries are removed");
     }
 
     #[test]
@@ -388,19 +388,19 @@ mod tests {
         log.push(1, Payload::Configuration(voters(&[7])));
         log.push(1, Payload::Empty);
         log.commit_to(3);
-        log.hand_out(&mut Vec::new());
+        log.drain_committed(&mut Vec::new());
         log.compact(0, 0, Index::MAX);
         assert_eq!(log.base(), 3);
         assert_eq!(*log.configuration(), voters(&[7]));
     }
 
     #[test]
-    fn agreement_skips_terms_that_the_other_log_cannot_have() {
+    fn find_match_hint_skips_terms_that_the_other_log_cannot_have() {
         let log = log(&[1, 3, 3, 3, 5]);
-        assert_eq!(log.find_agreement(6, 4), 5);
-        assert_eq!(log.find_agreement(4, 4), 4);
-        assert_eq!(log.find_agreement(6, 2), 2);
-        assert_eq!(log.find_agreement(6, 0), 0, "not even the base");
+        assert_eq!(log.find_match_hint(6, 4), 5);
+        assert_eq!(log.find_match_hint(4, 4), 4);
+        assert_eq!(log.find_match_hint(6, 2), 2);
+        assert_eq!(log.find_match_hint(6, 0), 0, "the base does not match either");
     }
 
     #[test]

@@ -22,14 +22,14 @@ impl Raft {
             return Err(Rejected::Transferring);
         }
         let configuration = self.log.configuration();
-        let settled = self.log.configuration_index() <= self.log.commit();
+        let is_settled = self.log.configuration_index() <= self.log.commit();
         // A leader must first commit an entry of its own term. That fixes a known bug of single-server changes
         // (raft-dev, 2015), and is required here for all changes.
-        if configuration.is_joint() || !settled || self.log.commit() < leadership.first {
+        if configuration.is_joint() || !is_settled || self.log.commit() < leadership.first {
             return Err(Rejected::ChangeInFlight);
         }
         let next = configuration
-            .changed(change)
+            .with_change(change)
             .map_err(Rejected::InvalidChange)?;
         Ok((self.push_configuration(next), self.term()))
     }
@@ -45,7 +45,7 @@ impl Raft {
         }
         let configuration = self.log.configuration();
         if configuration.is_joint() {
-            let next = configuration.left_joint();
+            let next = configuration.leave_joint();
             self.push_configuration(next);
             // If there is only one voter, the entry is committed at once.
             self.advance_commit();
@@ -55,7 +55,7 @@ impl Raft {
     /// Once a configuration without this leader is committed, asks the most advanced voter to start an election, and
     /// steps down. Also drops the progress of members that the configuration removes. They have already been notified
     /// of the commit (`replication.rs`), so they do not start elections.
-    pub(super) fn retire_if_removed(&mut self) {
+    pub(super) fn step_down_if_removed(&mut self) {
         let id = self.id();
         let RoleState::Leader(leadership) = &mut self.role else {
             return;
@@ -72,12 +72,12 @@ impl Raft {
         if configuration.is_voter(id) {
             return;
         }
-        let best = configuration
+        let successor = configuration
             .voters
             .iter()
             .max_by_key(|peer| leadership.progress.get(peer).map_or(0, |p| p.matched));
-        if let Some(best) = best {
-            self.out.send(*best, Message::TimeoutNow);
+        if let Some(successor) = successor {
+            self.out.send(*successor, Message::TimeoutNow);
         }
         self.become_follower(self.term());
     }
@@ -86,8 +86,8 @@ impl Raft {
         let (id, now, last) = (self.id(), self.now, self.log.last());
         if let Some(leadership) = self.leadership() {
             for member in configuration.members().filter(|member| *member != id) {
-                let unknown = || Progress::new(last, now);
-                leadership.progress.entry(member).or_insert_with(unknown);
+                let new_progress = || Progress::new(last, now);
+                leadership.progress.entry(member).or_insert_with(new_progress);
             }
         }
         self.log
@@ -97,7 +97,7 @@ impl Raft {
 
 impl Configuration {
     /// The configuration that starts the change, or why the change is not possible.
-    fn changed(&self, change: Change) -> Result<Self, String> {
+    fn with_change(&self, change: Change) -> Result<Self, String> {
         match change {
             Change::AddLearner(peer, contact) => self.with_learner(peer, contact),
             Change::RemoveLearners(peers) => self.without_learners(&peers),
@@ -146,7 +146,7 @@ impl Configuration {
 
     /// The configuration with only the new voters. Peers that voted only in the old configuration are no longer
     /// members.
-    fn left_joint(&self) -> Self {
+    fn leave_joint(&self) -> Self {
         let mut next = self.clone();
         next.outgoing.clear();
         next.contacts

@@ -98,10 +98,10 @@ pub fn plan_membership(
         wanted: wanted_voters.max(1),
         limits,
     };
-    plan.voters()
-        .or_else(|| plan.dead_learners())
-        .or_else(|| plan.new_learner())
-        .or_else(|| plan.spare_standby())
+    plan.change_voters()
+        .or_else(|| plan.remove_dead_learners())
+        .or_else(|| plan.add_learner())
+        .or_else(|| plan.remove_spare_standby())
 }
 
 struct Plan<'a> {
@@ -112,33 +112,33 @@ struct Plan<'a> {
 }
 
 impl Plan<'_> {
-    fn voters(&self) -> Option<Change> {
-        let choice = |notices| {
-            let voters = self.first_step(self.best_voters(notices), notices);
-            self.is_safe(&voters, notices).then_some(voters)
+    fn change_voters(&self) -> Option<Change> {
+        let safe_voters = |count_notices| {
+            let voters = self.limit_to_safe_step(self.best_voters(count_notices), count_notices);
+            self.is_safe(&voters, count_notices).then_some(voters)
         };
-        let voters = choice(true).or_else(|| choice(false))?;
+        let voters = safe_voters(true).or_else(|| safe_voters(false))?;
         let differs = voters != self.status.configuration.voters;
         (differs && !voters.is_empty()).then_some(Change::SetVoters(voters))
     }
 
     /// Reduces the change so that the voters that stay are a quorum of the new set, because the new voters may all have
     /// died a moment ago. To do so, it keeps some current living voters in place of new ones for now.
-    fn first_step(&self, mut voters: BTreeSet<PeerId>, notices: bool) -> BTreeSet<PeerId> {
-        let today = &self.status.configuration.voters;
-        let ranked = self.ranked(true);
-        let leaves = |peer: &&PeerId| {
-            today.contains(peer) && !voters.contains(peer) && self.counts_alive(**peer, notices)
+    fn limit_to_safe_step(&self, mut voters: BTreeSet<PeerId>, count_notices: bool) -> BTreeSet<PeerId> {
+        let current_voters = &self.status.configuration.voters;
+        let ranked = self.ranked_members(true);
+        let is_removed = |peer: &&PeerId| {
+            current_voters.contains(peer) && !voters.contains(peer) && self.counts_as_alive(**peer, count_notices)
         };
-        let comes = |peer: &&PeerId| voters.contains(peer) && !today.contains(peer);
-        let leaving = ranked.iter().filter(leaves);
-        let last_coming = ranked.iter().rev().filter(comes);
-        let staying = voters.intersection(today).count();
-        let missing = majority(voters.len()).saturating_sub(staying);
-        let exchanged: Vec<_> = leaving.zip(last_coming).take(missing).collect();
-        for (stays, waits) in exchanged {
-            voters.remove(waits);
-            voters.insert(*stays);
+        let is_added = |peer: &&PeerId| voters.contains(peer) && !current_voters.contains(peer);
+        let removed = ranked.iter().filter(is_removed);
+        let added_worst_first = ranked.iter().rev().filter(is_added);
+        let kept_count = voters.intersection(current_voters).count();
+        let missing_count = majority(voters.len()).saturating_sub(kept_count);
+        let swaps: Vec<_> = removed.zip(added_worst_first).take(missing_count).collect();
+        for (kept, postponed) in swaps {
+            voters.remove(postponed);
+            voters.insert(*kept);
         }
         voters
     }
@@ -146,20 +146,20 @@ impl Plan<'_> {
     /// Whether the change to these voters is safe. It is safe if it removes only dead voters. Otherwise every voter
     /// that counts as alive must have answered very recently, and the current voters among them must be a quorum of
     /// both the current and the new set. Then the change is committed even if the new voters have died since.
-    fn is_safe(&self, voters: &BTreeSet<PeerId>, notices: bool) -> bool {
-        let today = &self.status.configuration.voters;
-        let removes_only_dead = today.difference(voters).all(|peer| !self.is_alive(*peer));
-        let heard = |peer: &PeerId| self.is_heard(*peer);
-        let clear = |peer: &PeerId| heard(peer) || !self.counts_alive(*peer, notices);
-        let has_heard_quorum = |all: &BTreeSet<PeerId>| {
-            let sure = all.intersection(today).filter(|peer| heard(peer));
-            sure.count() >= majority(all.len())
+    fn is_safe(&self, voters: &BTreeSet<PeerId>, count_notices: bool) -> bool {
+        let current_voters = &self.status.configuration.voters;
+        let removes_only_dead = current_voters.difference(voters).all(|peer| !self.is_alive(*peer));
+        let is_heard = |peer: &PeerId| self.is_recently_heard(*peer);
+        let is_state_known = |peer: &PeerId| is_heard(peer) || !self.counts_as_alive(*peer, count_notices);
+        let has_heard_quorum = |voter_set: &BTreeSet<PeerId>| {
+            let heard_voters = voter_set.intersection(current_voters).filter(|peer| is_heard(peer));
+            heard_voters.count() >= majority(voter_set.len())
         };
         removes_only_dead
-            || (voters.iter().all(clear) && has_heard_quorum(today) && has_heard_quorum(voters))
+            || (voters.iter().all(is_state_known) && has_heard_quorum(current_voters) && has_heard_quorum(voters))
     }
 
-    fn dead_learners(&self) -> Option<Change> {
+    fn remove_dead_learners(&self) -> Option<Change> {
         let learners = &self.status.configuration.learners;
         let dead: BTreeSet<PeerId> = learners
             .iter()
@@ -170,8 +170,8 @@ impl Plan<'_> {
     }
 
     /// Adds a learner while there are fewer healthy members than the wanted voters and standbys.
-    fn new_learner(&self) -> Option<Change> {
-        let (peer, candidate) = self.next_learner().filter(|_| !self.has_standbys())?;
+    fn add_learner(&self) -> Option<Change> {
+        let (peer, candidate) = self.next_learner().filter(|_| !self.has_enough_standbys())?;
         Some(Change::AddLearner(peer, candidate.contact.clone()))
     }
 
@@ -180,43 +180,43 @@ impl Plan<'_> {
     /// - There is one standby too many. It was added while another member was only silent, or there were many seeds.
     /// - It frees a slot for a node in a zone that has at least two fewer healthy members, so that the cluster does not
     ///   stay in its first zones for ever.
-    fn spare_standby(&self) -> Option<Change> {
+    fn remove_spare_standby(&self) -> Option<Change> {
         // Only while all members have answered recently and all standbys are ready, so that only one is removed at a
         // time.
         let mut members = self.status.configuration.members();
-        if !members.all(|peer| self.is_heard(peer)) || !self.all_ready() {
+        if !members.all(|peer| self.is_recently_heard(peer)) || !self.are_standbys_ready() {
             return None;
         }
         let learners = self.status.configuration.learners.iter().copied();
         let learners = learners.filter(|peer| self.may_vote(*peer));
-        let members_in_zone = |peer: &PeerId| self.healthy_in(self.zone(*peer));
+        let members_in_zone = |peer: &PeerId| self.healthy_count_in(self.zone(*peer));
         let spare = learners.max_by_key(members_in_zone)?;
-        let surplus = self.healthy().count() > self.healthy_wanted();
+        let has_surplus = self.healthy_members().count() > self.desired_member_count();
         let makes_room = || {
-            let next = self.next_learner().filter(|_| self.has_standbys());
-            next.is_some_and(|(_, next)| members_in_zone(&spare) > self.healthy_in(&next.zone) + 1)
+            let next = self.next_learner().filter(|_| self.has_enough_standbys());
+            next.is_some_and(|(_, next)| members_in_zone(&spare) > self.healthy_count_in(&next.zone) + 1)
         };
-        (surplus || makes_room()).then(|| Change::RemoveLearners([spare].into()))
+        (has_surplus || makes_room()).then(|| Change::RemoveLearners([spare].into()))
     }
 
     /// The next process to become a learner: from the zone with the fewest healthy members, then by name.
     fn next_learner(&self) -> Option<(PeerId, &Candidate)> {
-        let fit = self.candidates.iter().filter(|(peer, candidate)| {
+        let eligible = self.candidates.iter().filter(|(peer, candidate)| {
             !self.status.configuration.is_member(**peer)
                 && candidate.may_vote
                 && !candidate.proven_dead
                 && !candidate.evicting
                 && candidate.silent <= self.limits.candidate_silent_max
         });
-        let (peer, candidate) = fit.min_by_key(|(peer, candidate)| {
-            let members_in_zone = self.healthy_in(&candidate.zone);
+        let (peer, candidate) = eligible.min_by_key(|(peer, candidate)| {
+            let members_in_zone = self.healthy_count_in(&candidate.zone);
             (members_in_zone, candidate.name.as_str(), **peer)
         })?;
         Some((*peer, candidate))
     }
 
     /// Healthy members that vote or may vote. An initial member that may not vote is a learner too, but not a standby.
-    fn healthy(&self) -> impl Iterator<Item = PeerId> {
+    fn healthy_members(&self) -> impl Iterator<Item = PeerId> {
         let voters = &self.status.configuration.voters;
         let members = self.status.configuration.members();
         let members = members.filter(|peer| voters.contains(peer) || self.may_vote(*peer));
@@ -227,38 +227,38 @@ impl Plan<'_> {
         self.candidates.get(&peer).is_some_and(|c| c.may_vote)
     }
 
-    fn healthy_in(&self, zone: &str) -> usize {
-        self.healthy()
+    fn healthy_count_in(&self, zone: &str) -> usize {
+        self.healthy_members()
             .filter(|peer| self.zone(*peer) == zone)
             .count()
     }
 
-    fn has_standbys(&self) -> bool {
-        self.healthy().count() >= self.healthy_wanted()
+    fn has_enough_standbys(&self) -> bool {
+        self.healthy_members().count() >= self.desired_member_count()
     }
 
-    fn healthy_wanted(&self) -> usize {
+    fn desired_member_count(&self) -> usize {
         self.wanted + self.limits.standbys_max
     }
 
-    /// The voters that the rule at the top of this file prefers. `notices` is true if termination notices count.
-    fn best_voters(&self, notices: bool) -> BTreeSet<PeerId> {
-        let ranked = self.ranked(notices);
-        let living = ranked
+    /// The voters that the rule at the top of this file prefers. `count_notices` is true if termination notices count.
+    fn best_voters(&self, count_notices: bool) -> BTreeSet<PeerId> {
+        let ranked = self.ranked_members(count_notices);
+        let living_count = ranked
             .iter()
-            .filter(|peer| self.counts_alive(**peer, notices))
+            .filter(|peer| self.counts_as_alive(**peer, count_notices))
             .count();
-        let today = self.status.configuration.voters.len();
-        let best = (1..=self.wanted.min(ranked.len())).max_by_key(|size| {
-            let beyond_quorum = living.min(*size) as isize - majority(*size) as isize;
+        let current_size = self.status.configuration.voters.len();
+        let best_size = (1..=self.wanted.min(ranked.len())).max_by_key(|size| {
+            let beyond_quorum = living_count.min(*size) as isize - majority(*size) as isize;
             (
                 beyond_quorum,
-                *size >= today.min(self.wanted),
+                *size >= current_size.min(self.wanted),
                 size % 2,
                 *size,
             )
         });
-        ranked.into_iter().take(best.unwrap_or(0)).collect()
+        ranked.into_iter().take(best_size.unwrap_or(0)).collect()
     }
 
     /// All members that vote or could vote, best first. The criteria are, in order:
@@ -268,7 +268,7 @@ impl Plan<'_> {
     /// 3. The zone with the fewest chosen members, so that the loss of a zone costs as few voters as possible.
     /// 4. Current voters, with the leader first.
     /// 5. The name.
-    fn ranked(&self, notices: bool) -> Vec<PeerId> {
+    fn ranked_members(&self, count_notices: bool) -> Vec<PeerId> {
         let configuration = &self.status.configuration;
         let ready = configuration
             .learners
@@ -276,13 +276,13 @@ impl Plan<'_> {
             .filter(|peer| self.is_ready(**peer));
         let mut pool: BTreeSet<PeerId> =
             configuration.voters.iter().chain(ready).copied().collect();
-        let mut taken: BTreeMap<&str, usize> = BTreeMap::new();
+        let mut chosen_by_zone: BTreeMap<&str, usize> = BTreeMap::new();
         let mut ranked = Vec::new();
         while let Some(next) = pool.iter().copied().min_by_key(|peer| {
             (
-                !self.counts_alive(*peer, notices),
-                notices && self.is_evicting(*peer),
-                taken.get(self.zone(*peer)).copied(),
+                !self.counts_as_alive(*peer, count_notices),
+                count_notices && self.is_evicting(*peer),
+                chosen_by_zone.get(self.zone(*peer)).copied(),
                 *peer != self.status.id,
                 !configuration.voters.contains(peer),
                 self.candidates.get(peer).map(|c| c.name.as_str()),
@@ -290,7 +290,7 @@ impl Plan<'_> {
             )
         }) {
             pool.remove(&next);
-            *taken.entry(self.zone(next)).or_default() += 1;
+            *chosen_by_zone.entry(self.zone(next)).or_default() += 1;
             ranked.push(next);
         }
         ranked
@@ -304,14 +304,14 @@ impl Plan<'_> {
     }
 
     /// Whether all learners that may vote are ready.
-    fn all_ready(&self) -> bool {
+    fn are_standbys_ready(&self) -> bool {
         let learners = self.status.configuration.learners.iter();
-        let mut willing = learners.filter(|peer| self.may_vote(**peer));
-        willing.all(|peer| self.is_ready(*peer))
+        let mut standbys = learners.filter(|peer| self.may_vote(**peer));
+        standbys.all(|peer| self.is_ready(*peer))
     }
 
     /// Whether the peer answered very recently and its process was not reported gone.
-    fn is_heard(&self, peer: PeerId) -> bool {
+    fn is_recently_heard(&self, peer: PeerId) -> bool {
         self.silent(peer) <= self.limits.swap_silent_max && !self.is_gone(peer)
     }
 
@@ -333,10 +333,10 @@ impl Plan<'_> {
         peer == self.status.id || (!proven_dead && silent < self.limits.member_silent_max)
     }
 
-    /// Like `is_alive`, but for the choice of voters: with `notices`, a termination notice shortens the wait.
-    fn counts_alive(&self, peer: PeerId, notices: bool) -> bool {
-        let haste = notices && self.is_voter_leaving();
-        let waited_out = haste && self.silent(peer) >= self.limits.notice_silent_max;
+    /// Like `is_alive`, but for the choice of voters: with `count_notices`, a termination notice shortens the wait.
+    fn counts_as_alive(&self, peer: PeerId, count_notices: bool) -> bool {
+        let is_urgent = count_notices && self.is_voter_leaving();
+        let has_timed_out = is_urgent && self.silent(peer) >= self.limits.notice_silent_max;
         self.is_alive(peer) && !waited_out
     }
 

@@ -22,7 +22,7 @@ use super::types::{
 
 /// For members that answer but lag, the leader keeps this many times the usual bytes of log, plus the size of the
 /// snapshot being sent. If a member lags further, sending a new snapshot is cheaper.
-const KEPT_FOR_LAGGARDS: usize = 4;
+const LAGGING_LOG_BYTES_FACTOR: usize = 4;
 
 /// No cluster reaches this term: that would take an election per nanosecond for 292 years. A message with a higher term
 /// is forged or damaged, and following it could make the term overflow to 0.
@@ -51,12 +51,12 @@ pub struct Raft {
     pub(super) vote: Option<PeerId>,
     pub(super) role: RoleState,
     pub(super) leader: Option<PeerId>,
-    pub(super) leader_heard: Duration,
+    pub(super) leader_heard_at: Duration,
     /// The pause that the leader announced in its last message (`idle.rs`); zero if it announced none.
     pub(super) leader_pause: Duration,
     /// Until this time, messages from this term's leader do not restore it as leader, because its process was reported
     /// gone.
-    pub(super) forsaken_until: Duration,
+    pub(super) ignore_leader_until: Duration,
     pub(super) deadline: Duration,
     pub(super) log: Log,
     pub(super) forwarding: Forwarding,
@@ -64,7 +64,7 @@ pub struct Raft {
     pub(super) counters: Counters,
     pub(super) now: Duration,
     /// Time of the last tick. Ticks must come even while messages keep arriving, because some work is done only then.
-    ticked: Duration,
+    last_tick_at: Duration,
     entropy: StdRng,
 }
 
@@ -104,16 +104,16 @@ impl Raft {
             vote: None,
             role: RoleState::Follower,
             leader: None,
-            leader_heard: now,
+            leader_heard_at: now,
             leader_pause: Duration::ZERO,
-            forsaken_until: Duration::ZERO,
+            ignore_leader_until: Duration::ZERO,
             deadline: now,
             log,
             forwarding: Forwarding::default(),
             incoming: None,
             counters: Counters::default(),
             now,
-            ticked: now,
+            last_tick_at: now,
             entropy,
         };
         if raft.log.configuration().voters.len() > 1 {
@@ -141,11 +141,11 @@ impl Raft {
             }
             Input::Transfer(target) => self.on_transfer(target),
             Input::Unreachable(peer) => self.on_unreachable(peer),
-            Input::Snapshot { index, data } => self.on_image(index, data),
+            Input::Snapshot { index, data } => self.on_snapshot_ready(index, data),
         }
-        self.settle();
+        self.finish_step();
         if self.leader != before.1 {
-            self.refuse_forwarded();
+            self.fail_forwarded_reads();
         }
         self.out.ready.role_changed = before != (self.role(), self.leader, self.out.term);
         std::mem::take(&mut self.out.ready)
@@ -160,7 +160,7 @@ impl Raft {
             _ if self.may_campaign() => self.deadline,
             _ => Duration::MAX,
         };
-        next.min(self.ticked + self.tick_interval())
+        next.min(self.last_tick_at + self.tick_interval())
     }
 
     /// The peer's state, for metrics and the membership plan.
@@ -263,10 +263,10 @@ impl Raft {
         if term > self.out.term {
             self.out.term = term;
             self.vote = None;
-            self.forsaken_until = Duration::ZERO;
+            self.ignore_leader_until = Duration::ZERO;
         }
         if !matches!(self.role, RoleState::Follower) {
-            self.refuse_readers();
+            self.fail_leader_reads();
             self.role = RoleState::Follower;
             self.reset_election_timer();
         }
@@ -284,12 +284,12 @@ impl Raft {
             self.leader.is_none_or(|known| known == leader),
             "a term has one leader"
         );
-        if self.now < self.forsaken_until {
+        if self.now < self.ignore_leader_until {
             return;
         }
         self.role = RoleState::Follower;
         self.leader = Some(leader);
-        self.leader_heard = self.now;
+        self.leader_heard_at = self.now;
         self.leader_pause = Duration::ZERO;
         self.reset_election_timer();
         if self.incoming.as_ref().is_some_and(|i| i.from != leader) {
@@ -298,7 +298,7 @@ impl Raft {
     }
 
     fn on_tick(&mut self) {
-        self.ticked = self.now;
+        self.last_tick_at = self.now;
         if matches!(self.role, RoleState::Leader(_)) {
             return self.on_leader_tick();
         }
@@ -308,7 +308,7 @@ impl Raft {
         if self.now >= self.deadline && self.may_campaign() {
             self.ask_pre_votes();
         }
-        self.retry_forwarded();
+        self.retry_forwarded_reads();
     }
 
     fn on_unreachable(&mut self, peer: PeerId) {
@@ -419,17 +419,17 @@ impl Raft {
     }
 
     /// Finishes a step: commits, sends, answers reads, returns committed entries, and compacts the log.
-    fn settle(&mut self) {
+    fn finish_step(&mut self) {
         if matches!(self.role, RoleState::Leader(_)) {
             self.advance_commit();
             self.advance_membership();
             self.replicate_all();
-            self.pump_snapshots();
+            self.send_snapshots();
             self.advance_transfer();
             self.advance_reads();
-            self.retire_if_removed();
+            self.step_down_if_removed();
         }
-        self.log.hand_out(&mut self.out.ready.committed);
+        self.log.drain_committed(&mut self.out.ready.committed);
         self.compact();
     }
 
@@ -448,7 +448,7 @@ impl Raft {
         let floor = leadership.needed_after(self.config.election_timeout, self.now);
         self.log.compact(entries, bytes, floor);
         let snapshot = leadership.snapshot.as_ref().map_or(0, |i| i.data.len());
-        let bytes = bytes.saturating_mul(KEPT_FOR_LAGGARDS) + snapshot;
+        let bytes = bytes.saturating_mul(LAGGING_LOG_BYTES_FACTOR) + snapshot;
         self.log.compact(usize::MAX, bytes, applied);
     }
 }

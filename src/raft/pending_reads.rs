@@ -34,18 +34,18 @@ pub struct Forwarding {
     /// Reads for the next batch.
     pub waiting: Vec<Tag>,
     /// The batch that the leader has not answered yet.
-    pub asked: Option<Asked>,
+    pub asked: Option<SentBatch>,
 }
 
 /// The batch of reads that a follower has sent to the leader.
 #[derive(Clone, Debug)]
-pub struct Asked {
+pub struct SentBatch {
     /// The reads in the batch.
     pub tags: Vec<Tag>,
     /// When the batch was first sent.
-    pub since: Duration,
+    pub first_sent_at: Duration,
     /// When the batch was last sent.
-    pub sent: Duration,
+    pub last_sent_at: Duration,
 }
 
 impl Forwarding {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::types::{Config, Index, PeerProgress, Snapshot};
 
 /// Catch-up rounds must have been quick for this long before a member counts as caught up.
-const CAUGHT_UP_FOR: Duration = Duration::from_secs(1);
+const CAUGHT_UP_DELAY: Duration = Duration::from_secs(1);
 
 /// How entries are sent to a member.
 #[derive(Clone, Debug)]
@@ -41,7 +41,7 @@ pub struct Transfer {
     /// The member's last report, even if it is less than `acked`: the transfer resumes there after a silence.
     pub reported: u64,
     /// When `acked` last grew, or when the pieces after it were last assumed lost.
-    pub moved: Duration,
+    pub progressed_at: Duration,
 }
 
 /// Replication progress of one member.
@@ -158,30 +158,30 @@ impl Progress {
     /// if `matched` grew.
     pub fn on_matched(&mut self, index: Index, base: Index, last: Index, now: Duration) -> bool {
         let answers_probe = index + 1 >= self.next;
-        let news = index > self.matched;
+        let has_advanced = index > self.matched;
         self.matched = self.matched.max(index);
         self.next = self.next.max(self.matched + 1);
         match self.state {
-            State::Probe { .. } if news || answers_probe => self.replicate(),
-            State::Snapshot(_) if self.matched >= base => self.replicate(),
-            State::Replicate => self.free_up_to(index),
+            State::Probe { .. } if has_advanced || answers_probe => self.become_replicate(),
+            State::Snapshot(_) if self.matched >= base => self.become_replicate(),
+            State::Replicate => self.free_inflight_up_to(index),
             State::Probe { .. } | State::Snapshot(_) => {}
         }
-        self.count_rounds(last, now);
-        news
+        self.advance_catch_up(last, now);
+        has_advanced
     }
 
-    /// Records that the member refused an append after `prev`. The logs may match up to `agreement`. Returns false if
+    /// Records that the member refused an append after `prev`. The logs may match up to `match_hint`. Returns false if
     /// the answer is outdated.
-    pub fn on_refused(&mut self, prev: Index, agreement: Index) -> bool {
+    pub fn on_refused(&mut self, prev: Index, match_hint: Index) -> bool {
         match self.state {
             State::Probe { .. } if prev + 1 == self.next => {
-                self.next = prev.min(agreement + 1).max(self.matched + 1);
+                self.next = prev.min(match_hint + 1).max(self.matched + 1);
                 self.state = State::Probe { sent: false };
                 true
             }
             State::Replicate if prev > self.matched => {
-                self.probe();
+                self.become_probe();
                 true
             }
             _ => false,
@@ -193,7 +193,7 @@ impl Progress {
         self.gone = Some(now);
         match &mut self.state {
             State::Snapshot(transfer) => transfer.sent = transfer.acked,
-            State::Probe { .. } | State::Replicate => self.probe(),
+            State::Probe { .. } | State::Replicate => self.become_probe(),
         }
     }
 
@@ -204,28 +204,28 @@ impl Progress {
     }
 
     /// Discards what is in flight and starts again after the last index known to match.
-    pub fn probe(&mut self) {
+    pub fn become_probe(&mut self) {
         self.next = self.matched + 1;
-        self.leave_replicate(State::Probe { sent: false });
+        self.reset_state(State::Probe { sent: false });
     }
 
     /// Starts to wait for a snapshot.
     pub fn await_snapshot(&mut self, now: Duration) {
-        self.leave_replicate(State::Snapshot(Transfer::new(now)));
+        self.reset_state(State::Snapshot(Transfer::new(now)));
     }
 
-    /// True while the member keeps up: its last and its current round took less than `round_max`, for at least 1 s.
-    pub fn caught_up(&self, round_max: Duration, now: Duration) -> bool {
-        self.round_time(now) < round_max
+    /// True while the member keeps up: its last and its current round took less than `round_timeout`, for at least 1 s.
+    pub fn caught_up(&self, round_timeout: Duration, now: Duration) -> bool {
+        self.round_time(now) < round_timeout
             && self
                 .catch_up
                 .quick_since
-                .is_some_and(|since| now.saturating_sub(since) >= CAUGHT_UP_FOR)
+                .is_some_and(|since| now.saturating_sub(since) >= CAUGHT_UP_DELAY)
     }
 
     /// Ends the series of quick rounds if the current round takes too long.
-    pub fn on_tick(&mut self, round_max: Duration, now: Duration) {
-        if self.round_time(now) >= round_max {
+    pub fn on_tick(&mut self, round_timeout: Duration, now: Duration) {
+        if self.round_time(now) >= round_timeout {
             self.catch_up.quick_since = None;
         }
     }
@@ -252,18 +252,18 @@ impl Progress {
         }
     }
 
-    fn replicate(&mut self) {
+    fn become_replicate(&mut self) {
         self.next = self.matched + 1;
-        self.leave_replicate(State::Replicate);
+        self.reset_state(State::Replicate);
     }
 
-    fn leave_replicate(&mut self, state: State) {
+    fn reset_state(&mut self, state: State) {
         self.state = state;
         self.inflight.clear();
         self.inflight_bytes = 0;
     }
 
-    fn free_up_to(&mut self, index: Index) {
+    fn free_inflight_up_to(&mut self, index: Index) {
         while let Some((last, bytes)) = self.inflight.front()
             && *last <= index
         {
@@ -272,7 +272,7 @@ impl Progress {
         }
     }
 
-    fn count_rounds(&mut self, last: Index, now: Duration) {
+    fn advance_catch_up(&mut self, last: Index, now: Duration) {
         let round = &mut self.catch_up;
         if self.matched < round.target {
             return;
@@ -312,11 +312,11 @@ mod tests {
         progress.on_sent(11, 70);
         assert_eq!(progress.window(&config), Some(30), "bytes left");
         progress.on_sent(12, 10);
-        assert_eq!(progress.window(&config), None, "messages");
+        assert_eq!(progress.window(&config), None, "the message limit is reached");
         progress.on_matched(11, 0, 12, at(1));
         assert_eq!(progress.window(&config), Some(80));
         progress.on_sent(13, 90);
-        assert_eq!(progress.window(&config), None, "bytes");
+        assert_eq!(progress.window(&config), None, "the byte limit is reached");
     }
 
     #[test]
@@ -324,7 +324,7 @@ mod tests {
         let mut progress = replicating();
         progress.on_sent(11, 1);
         progress.on_sent(12, 1);
-        assert!(!progress.on_refused(10, 5), "older than what is known");
+        assert!(!progress.on_refused(10, 5), "the refusal is outdated");
         assert!(progress.on_refused(11, 3));
         assert_eq!(progress.next, 11);
         assert!(matches!(progress.state, State::Probe { sent: false }));
@@ -352,7 +352,7 @@ mod tests {
         progress.on_unreachable(at(100));
         assert!(progress.is_gone(HEARTBEAT));
         progress.heard = at(149);
-        assert!(progress.is_gone(HEARTBEAT), "said before");
+        assert!(progress.is_gone(HEARTBEAT), "the message may be a delayed one");
         progress.heard = at(150);
         assert!(!progress.is_gone(HEARTBEAT));
     }
@@ -371,6 +371,6 @@ mod tests {
         assert!(!progress.caught_up(ROUND, at(1_500)), "silent too long");
         progress.on_tick(ROUND, at(1_500));
         progress.on_matched(11, 0, 11, at(1_510));
-        assert!(!progress.caught_up(ROUND, at(1_510)), "starts anew");
+        assert!(!progress.caught_up(ROUND, at(1_510)), "the second starts again");
     }
 }

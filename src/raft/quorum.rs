@@ -51,12 +51,12 @@ impl Configuration {
     }
 
     /// The highest index that a quorum has reached. `matched` gives the index of each voter.
-    pub fn reached(&self, matched: impl Fn(PeerId) -> Index) -> Index {
-        let reached = reached(&self.voters, &matched);
+    pub fn quorum_index(&self, matched: impl Fn(PeerId) -> Index) -> Index {
+        let quorum_index = quorum_index(&self.voters, &matched);
         if self.outgoing.is_empty() {
-            reached
+            quorum_index
         } else {
-            reached.min(self::reached(&self.outgoing, &matched))
+            quorum_index.min(self::quorum_index(&self.outgoing, &matched))
         }
     }
 
@@ -78,7 +78,7 @@ fn has_majority(voters: &BTreeSet<PeerId>, said_yes: impl Fn(PeerId) -> bool) ->
 
 /// The highest index that a majority of these voters has reached. Quadratic, but without allocation; there are only 3
 /// or 5 voters.
-fn reached(voters: &BTreeSet<PeerId>, matched: impl Fn(PeerId) -> Index) -> Index {
+fn quorum_index(voters: &BTreeSet<PeerId>, matched: impl Fn(PeerId) -> Index) -> Index {
     voters
         .iter()
         .map(|peer| matched(*peer))
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn reached_is_the_lower_median_in_every_order() {
+    fn quorum_index_is_the_lower_median_in_every_order() {
         for (matched, expected) in [
             (vec![5], 5),
             (vec![5, 9], 5),
@@ -116,7 +116,7 @@ mod tests {
             let voters: Vec<u64> = (0..matched.len() as u64).collect();
             let simple = configuration(&voters, &[]);
             assert_eq!(
-                simple.reached(|peer| matched[peer.0 as usize]),
+                simple.quorum_index(|peer| matched[peer.0 as usize]),
                 expected,
                 "{matched:?}"
             );
@@ -128,13 +128,13 @@ mod tests {
         let joint = configuration(&[1, 2, 3], &[3, 4, 5]);
         assert!(!joint.is_quorum(|peer| peer.0 <= 3));
         assert!(joint.is_quorum(|peer| [2, 3, 4].contains(&peer.0)));
-        assert_eq!(joint.reached(|peer| if peer.0 <= 3 { 10 } else { 4 }), 4);
+        assert_eq!(joint.quorum_index(|peer| if peer.0 <= 3 { 10 } else { 4 }), 4);
     }
 
     #[test]
     fn empty_configuration_has_no_quorum() {
         assert!(!Configuration::default().is_quorum(|_| true));
-        assert_eq!(Configuration::default().reached(|_| 7), 0);
+        assert_eq!(Configuration::default().quorum_index(|_| 7), 0);
     }
 
     #[test]

@@ -7,7 +7,7 @@
 
 use super::message::Message;
 use super::node::{Raft, RoleState};
-use super::pending_reads::{Asked, Round};
+use super::pending_reads::{SentBatch, Round};
 use super::types::{Index, PeerId, Rejected, Tag};
 
 /// Maximum reads that wait for a round or for the leader's answer; more are refused. About 1 MiB of memory.
@@ -59,24 +59,24 @@ impl Raft {
     }
 
     /// Asks the leader again if it has not answered within a heartbeat. After an election timeout the reads fail.
-    pub(super) fn retry_forwarded(&mut self) {
+    pub(super) fn retry_forwarded_reads(&mut self) {
         let (now, leader) = (self.now, self.leader);
         let Some(asked) = &mut self.forwarding.asked else {
             return;
         };
-        if now.saturating_sub(asked.since) >= self.config.election_timeout {
-            self.refuse_forwarded();
+        if now.saturating_sub(asked.first_sent_at) >= self.config.election_timeout {
+            self.fail_forwarded_reads();
         } else if let Some(leader) = leader
-            && now.saturating_sub(asked.sent) >= self.config.heartbeat
+            && now.saturating_sub(asked.last_sent_at) >= self.config.heartbeat
         {
-            asked.sent = now;
+            asked.last_sent_at = now;
             let batch = self.forwarding.batch;
             self.out.send(leader, Message::Read { batch });
         }
     }
 
     /// Fails all forwarded reads, because the leader has changed or does not answer.
-    pub(super) fn refuse_forwarded(&mut self) {
+    pub(super) fn fail_forwarded_reads(&mut self) {
         let refusal = self.not_leader();
         let asked = self.forwarding.asked.take();
         let waiting = std::mem::take(&mut self.forwarding.waiting);
@@ -87,7 +87,7 @@ impl Raft {
     }
 
     /// Fails the reads of this peer's callers, because it no longer leads. Followers notice the change by themselves.
-    pub(super) fn refuse_readers(&mut self) {
+    pub(super) fn fail_leader_reads(&mut self) {
         let Some(leadership) = self.leadership() else {
             return;
         };
@@ -159,10 +159,10 @@ impl Raft {
             return;
         }
         self.forwarding.batch += 1;
-        self.forwarding.asked = Some(Asked {
+        self.forwarding.asked = Some(SentBatch {
             tags: std::mem::take(&mut self.forwarding.waiting),
-            since: self.now,
-            sent: self.now,
+            first_sent_at: self.now,
+            last_sent_at: self.now,
         });
         let batch = self.forwarding.batch;
         self.out.send(leader, Message::Read { batch });

@@ -147,7 +147,7 @@ pub struct MemberReport {
     /// True for a voter, false for a learner.
     pub votes: bool,
     /// Whether it survived.
-    pub fate: MemberState,
+    pub state: MemberState,
 }
 
 /// The plan of a recovery.
@@ -173,7 +173,7 @@ impl RecoveryPlan {
     pub fn survivors(&self) -> impl Iterator<Item = (PeerId, &MemberReport, &RaftSummary)> {
         self.members
             .iter()
-            .filter_map(|(id, member)| match &member.fate {
+            .filter_map(|(id, member)| match &member.state {
                 MemberState::Survives(summary) => Some((*id, member, summary)),
                 MemberState::Dead(_) => None,
             })
@@ -184,11 +184,11 @@ impl RecoveryPlan {
         let Position { term, index, .. } = self.position;
         let mut token = format!("{}-{}-{term}-{index}", self.epoch, self.winner);
         for (id, member) in &self.members {
-            let fate = match member.fate {
+            let state = match member.state {
                 MemberState::Survives(_) => '+',
                 MemberState::Dead(_) => '-',
             };
-            token.push(fate);
+            token.push(state);
             token.push_str(&id.to_string());
         }
         token
@@ -277,9 +277,9 @@ pub fn plan_recovery(
     gone: &BTreeSet<PeerId>,
     dead: &BTreeSet<String>,
 ) -> Result<RecoveryPlan, RecoveryRefused> {
-    let mut asker = reports.values().filter(|report| report.id == own);
-    let asker = asker.find_map(|report| report.summary.as_ref());
-    let cluster = asker.ok_or(RecoveryRefused::NoReplica)?.cluster.id;
+    let mut own_summary = reports.values().filter(|report| report.id == own);
+    let own_summary = own_summary.find_map(|report| report.summary.as_ref());
+    let cluster = own_summary.ok_or(RecoveryRefused::NoReplica)?.cluster.id;
     let evaluation = Evaluation {
         own,
         reports,
@@ -332,10 +332,10 @@ impl Evaluation<'_> {
         if newest.position.index == 0 {
             return Err(RecoveryRefused::NoState);
         }
-        self.majority_is_lost(configuration)?;
+        self.ensure_majority_is_lost(configuration)?;
         self.check_declared_dead(configuration)?;
         let mut members = self.members(configuration)?;
-        let survivors = members.values().filter_map(|member| match &member.fate {
+        let survivors = members.values().filter_map(|member| match &member.state {
             MemberState::Survives(summary) => Some(summary.position),
             MemberState::Dead(_) => None,
         });
@@ -353,7 +353,7 @@ impl Evaluation<'_> {
         }
         let survivors = members
             .iter()
-            .filter_map(|(id, member)| match &member.fate {
+            .filter_map(|(id, member)| match &member.state {
                 MemberState::Survives(summary) => Some((summary.position, member.votes, *id)),
                 MemberState::Dead(_) => None,
             });
@@ -387,14 +387,14 @@ impl Evaluation<'_> {
     }
 
     /// Checks that the voters that answer and may still vote are not a quorum.
-    fn majority_is_lost(&self, configuration: &Configuration) -> Result<(), RecoveryRefused> {
-        let answers = |id| self.summary(id).is_some_and(|summary| !summary.frozen);
-        if !configuration.is_quorum(answers) {
+    fn ensure_majority_is_lost(&self, configuration: &Configuration) -> Result<(), RecoveryRefused> {
+        let can_vote = |id| self.summary(id).is_some_and(|summary| !summary.frozen);
+        if !configuration.is_quorum(can_vote) {
             return Ok(());
         }
         let voters = || configuration.voters.union(&configuration.outgoing);
         Err(RecoveryRefused::MajorityLives {
-            answering: voters().filter(|id| answers(**id)).count(),
+            answering: voters().filter(|id| can_vote(**id)).count(),
             voters: voters().count(),
         })
     }
@@ -402,8 +402,8 @@ impl Evaluation<'_> {
     /// Checks that all names the operator declared dead belong to members, and that none of these answers.
     fn check_declared_dead(&self, configuration: &Configuration) -> Result<(), RecoveryRefused> {
         for name in self.dead {
-            let of_that_name = |id: &PeerId| self.name(*id) == *name;
-            let members: Vec<PeerId> = configuration.members().filter(of_that_name).collect();
+            let has_name = |id: &PeerId| self.name(*id) == *name;
+            let members: Vec<PeerId> = configuration.members().filter(has_name).collect();
             let name = name.clone();
             if members.is_empty() {
                 return Err(RecoveryRefused::UnknownName { name });
@@ -420,7 +420,7 @@ impl Evaluation<'_> {
         &self,
         configuration: &Configuration,
     ) -> Result<BTreeMap<PeerId, MemberReport>, RecoveryRefused> {
-        let (mut members, mut silent) = (BTreeMap::new(), Vec::new());
+        let (mut members, mut silent_members) = (BTreeMap::new(), Vec::new());
         for id in configuration.members() {
             let votes = configuration.is_voter(id);
             if let Some((report, summary)) =
@@ -429,8 +429,8 @@ impl Evaluation<'_> {
                 members.insert(id, survivor(report, summary, votes));
                 continue;
             }
-            match self.death(id).map(MemberState::Dead) {
-                Some(fate) => {
+            match self.evidence_of_death(id).map(MemberState::Dead) {
+                Some(state) => {
                     let process = self.processes.get(&id).cloned();
                     let process = process.unwrap_or_else(|| ProcessInfo {
                         name: self.name(id),
@@ -440,24 +440,24 @@ impl Evaluation<'_> {
                         process,
                         contact: Bytes::new(),
                         votes,
-                        fate,
+                        state,
                     };
                     members.insert(id, member);
                 }
-                None => silent.push((self.name(id), if votes { "voter" } else { "standby" })),
+                None => silent_members.push((self.name(id), if votes { "voter" } else { "standby" })),
             }
         }
-        silent.sort();
-        silent.dedup();
-        if silent.is_empty() {
+        silent_members.sort();
+        silent_members.dedup();
+        if silent_members.is_empty() {
             Ok(members)
         } else {
-            Err(RecoveryRefused::Silent { members: silent })
+            Err(RecoveryRefused::Silent { members: silent_members })
         }
     }
 
     /// The evidence that a member which does not answer is dead.
-    fn death(&self, id: PeerId) -> Option<Evidence> {
+    fn evidence_of_death(&self, id: PeerId) -> Option<Evidence> {
         // Cloned machines share an id, and a name may be used twice by mistake. So a process proves that it has
         // replaced the member only if it has the same name, machine and address.
         let successor = self.processes.get(&id).and_then(|process| {
@@ -471,8 +471,8 @@ impl Evaluation<'_> {
             return Some(Evidence::Cloud);
         }
         // The operator names a member without a known name by its incarnation.
-        let vouched = self.dead.contains(&self.name(id));
-        vouched.then_some(Evidence::Operator)
+        let is_declared_dead = self.dead.contains(&self.name(id));
+        is_declared_dead.then_some(Evidence::Operator)
     }
 }
 
@@ -481,7 +481,7 @@ fn survivor(report: &RecoveryReport, summary: &RaftSummary, votes: bool) -> Memb
         process: report.process.clone(),
         contact: report.contact.clone(),
         votes,
-        fate: MemberState::Survives(summary.clone()),
+        state: MemberState::Survives(summary.clone()),
     }
 }
 

@@ -41,17 +41,17 @@ impl Raft {
     /// Sends to every member the entries that its window allows. If that does not include the newest read round or
     /// commit index, sends these too.
     pub(super) fn replicate_all(&mut self) {
-        self.for_each_member(|line| {
-            line.send_entries();
-            if line.progress.round_sent < line.round {
-                line.send_empty();
+        self.for_each_member(|sender| {
+            sender.send_entries();
+            if sender.progress.round_sent < sender.round {
+                sender.send_empty();
             }
-            line.send_committed();
+            sender.send_committed();
         });
     }
 
     /// Sends heartbeats if they are due. A probe without an answer is repeated.
-    pub(super) fn beat_if_due(&mut self) {
+    pub(super) fn send_heartbeats_if_due(&mut self) {
         let next = self.now + self.config.heartbeat;
         match &mut self.role {
             RoleState::Leader(leadership) if leadership.heartbeat_at <= self.now => {
@@ -62,10 +62,10 @@ impl Raft {
             }
             _ => return,
         }
-        self.for_each_member(|line| {
-            line.doubt_probe();
-            if !line.send_entries() {
-                line.send_empty();
+        self.for_each_member(|sender| {
+            sender.retry_unanswered_probe();
+            if !sender.send_entries() {
+                sender.send_empty();
             }
         });
         self.pause_if_idle();
@@ -101,7 +101,7 @@ impl Raft {
         if self.log.term(prev) != Some(prev_term) && prev >= self.log.commit() {
             let hint = self
                 .log
-                .find_agreement(prev.min(self.log.last()), prev_term);
+                .find_match_hint(prev.min(self.log.last()), prev_term);
             let hint = hint.max(self.log.commit());
             let hint_term = self.log.term(hint).expect("commit ≤ hint ≤ last are kept");
             let refusal = Message::AppendRefused {
@@ -115,19 +115,19 @@ impl Raft {
         let matched = self.log.splice(prev, entries).max(self.log.commit());
         self.log
             .commit_to(commit.min(matched).max(self.log.commit()));
-        self.forget_overtaken_incoming();
+        self.drop_outdated_incoming();
         self.out.send(from, Message::Appended { matched, round });
     }
 
     pub(super) fn on_appended(&mut self, from: PeerId, matched: Index, round: u64) {
         let (base, last, now) = (self.log.base(), self.log.last(), self.now);
-        let Some(progress) = self.heard(from, round) else {
+        let Some(progress) = self.record_reply(from, round) else {
             return;
         };
         assert!(matched <= last, "followers agree only with what was sent");
-        let snapshot = matches!(progress.state, State::Snapshot(_));
+        let was_sending_snapshot = matches!(progress.state, State::Snapshot(_));
         progress.on_matched(matched, base, last, now);
-        if snapshot && matches!(progress.state, State::Replicate) {
+        if was_sending_snapshot && matches!(progress.state, State::Replicate) {
             self.counters.snapshots_sent += 1;
         }
     }
@@ -150,17 +150,17 @@ impl Raft {
         (hint, hint_term): (Index, Term),
         round: u64,
     ) {
-        let agreement = self.log.find_agreement(hint, hint_term);
-        let Some(progress) = self.heard(from, round) else {
+        let match_hint = self.log.find_match_hint(hint, hint_term);
+        let Some(progress) = self.record_reply(from, round) else {
             return;
         };
-        if progress.on_refused(prev, agreement) {
+        if progress.on_refused(prev, match_hint) {
             self.counters.appends_refused += 1;
         }
     }
 
     /// Records a message from a member in this term.
-    pub(super) fn heard(&mut self, from: PeerId, round: u64) -> Option<&mut Progress> {
+    pub(super) fn record_reply(&mut self, from: PeerId, round: u64) -> Option<&mut Progress> {
         let now = self.now;
         let progress = self.leadership()?.progress.get_mut(&from)?;
         progress.heard = now;
@@ -174,18 +174,18 @@ impl Raft {
         let RoleState::Leader(leadership) = &self.role else {
             return false;
         };
-        let reached = leadership.reached(&self.log, self.out.id);
-        let news = reached > self.log.commit() && reached >= leadership.first;
-        if news {
+        let reached = leadership.quorum_index(&self.log, self.out.id);
+        let advances = reached > self.log.commit() && reached >= leadership.first;
+        if advances {
             self.log.commit_to(reached);
         }
-        news
+        advances
     }
 }
 
 impl Leadership {
-    fn reached(&self, log: &Log, id: PeerId) -> Index {
-        log.configuration().reached(|peer| {
+    fn quorum_index(&self, log: &Log, id: PeerId) -> Index {
+        log.configuration().quorum_index(|peer| {
             if peer == id {
                 log.last()
             } else {
@@ -211,8 +211,8 @@ impl MemberSender<'_> {
     /// even if appends are in flight: later entries could not be checked against the member's log. True if anything was
     /// sent.
     fn send_entries(&mut self) -> bool {
-        let waits = matches!(self.progress.state, State::Snapshot(_));
-        if self.progress.next <= self.log.base() && !waits {
+        let awaits_snapshot = matches!(self.progress.state, State::Snapshot(_));
+        if self.progress.next <= self.log.base() && !awaits_snapshot {
             self.progress.await_snapshot(self.now);
         }
         let mut sent_any = false;
@@ -246,10 +246,10 @@ impl MemberSender<'_> {
 
     /// Assumes that an unanswered probe was lost, unless the member has been silent for a long time. Such a member may
     /// never read the entries.
-    fn doubt_probe(&mut self) {
-        let listens = self.progress.silent(self.now) < self.config.election_timeout;
+    fn retry_unanswered_probe(&mut self) {
+        let is_responsive = self.progress.silent(self.now) < self.config.election_timeout;
         if let State::Probe { sent } = &mut self.progress.state {
-            *sent = !listens;
+            *sent = !is_responsive;
         }
     }
 

@@ -23,8 +23,8 @@ fn message(message: &Message) -> String {
             last_term,
             transfer,
         } => {
-            let how = if *transfer { " transfer" } else { "" };
-            format!("Vote {last}@{last_term}{how}")
+            let suffix = if *transfer { " transfer" } else { "" };
+            format!("Vote {last}@{last_term}{suffix}")
         }
         Message::VoteReply { granted } => format!("VoteReply {granted}"),
         Message::Append {
@@ -35,11 +35,11 @@ fn message(message: &Message) -> String {
             entries: sent,
         } => format!(
             "Append after={prev}@{prev_term} commit={commit}{} {}",
-            shown_round(*round),
+            round_suffix(*round),
             entries(sent)
         ),
         Message::Appended { matched, round } => {
-            format!("Appended {matched}{}", shown_round(*round))
+            format!("Appended {matched}{}", round_suffix(*round))
         }
         Message::Committed { index } => format!("Committed {index}"),
         Message::AppendRefused {
@@ -49,7 +49,7 @@ fn message(message: &Message) -> String {
             round,
         } => format!(
             "AppendRefused after={prev} hint={hint}@{hint_term}{}",
-            shown_round(*round)
+            round_suffix(*round)
         ),
         Message::Chunk(chunk) => format!(
             "Chunk {}@{} {}+{}/{}",
@@ -70,7 +70,7 @@ fn message(message: &Message) -> String {
     }
 }
 
-fn shown_round(round: u64) -> String {
+fn round_suffix(round: u64) -> String {
     match round {
         0 => String::new(),
         _ => format!(" round={round}"),
@@ -79,8 +79,8 @@ fn shown_round(round: u64) -> String {
 
 /// Log entries, in brackets.
 pub fn entries<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> String {
-    let shown: Vec<String> = entries.into_iter().map(entry).collect();
-    format!("[{}]", shown.join(", "))
+    let texts: Vec<String> = entries.into_iter().map(entry).collect();
+    format!("[{}]", texts.join(", "))
 }
 
 fn entry(entry: &Entry) -> String {
@@ -102,16 +102,16 @@ pub fn configuration(configuration: &Configuration) -> String {
         ("outgoing", &configuration.outgoing),
         ("learners", &configuration.learners),
     ];
-    let shown = parts
+    let parts = parts
         .iter()
         .filter(|(name, set)| *name == "voters" || !set.is_empty());
-    let shown: Vec<String> = shown
+    let parts: Vec<String> = parts
         .map(|(name, set)| format!("{name}={}", peers(set)))
         .collect();
-    shown.join(" ")
+    parts.join(" ")
 }
 
 fn peers(peers: &BTreeSet<PeerId>) -> String {
-    let shown: Vec<String> = peers.iter().map(|peer| format!("n{}", peer.0)).collect();
-    shown.join("+")
+    let names: Vec<String> = peers.iter().map(|peer| format!("n{}", peer.0)).collect();
+    names.join("+")
 }

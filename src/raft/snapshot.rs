@@ -26,7 +26,7 @@ const INCOMING_RESERVE_BYTES_MAX: u64 = 64 << 20;
 
 impl Raft {
     /// Takes the snapshot that the state machine made. Ignores it if the log no longer has the entries after it.
-    pub(super) fn on_image(&mut self, index: Index, data: Bytes) {
+    pub(super) fn on_snapshot_ready(&mut self, index: Index, data: Bytes) {
         assert!(
             index <= self.log.commit(),
             "nobody has applied what is not committed"
@@ -35,8 +35,8 @@ impl Raft {
             return;
         };
         leadership.snapshot_asked = None;
-        let useful = index >= self.log.base();
-        if let Some(term) = self.log.term(index).filter(|_| useful) {
+        let is_usable = index >= self.log.base();
+        if let Some(term) = self.log.term(index).filter(|_| is_usable) {
             leadership.snapshot = Some(Arc::new(Snapshot {
                 index,
                 term,
@@ -48,7 +48,7 @@ impl Raft {
 
     /// Sends pieces to all members that need them. Requests a snapshot from the state machine if there is none, and
     /// frees one that no member needs.
-    pub(super) fn pump_snapshots(&mut self) {
+    pub(super) fn send_snapshots(&mut self) {
         let (base, now) = (self.log.base(), self.now);
         let RoleState::Leader(leadership) = &mut self.role else {
             return;
@@ -57,27 +57,27 @@ impl Raft {
             .snapshot
             .take()
             .filter(|snapshot| snapshot.index >= base);
-        let mut wanted = false;
-        let mut held = false;
+        let mut needs_snapshot = false;
+        let mut is_in_use = false;
         for (peer, progress) in &mut leadership.progress {
             let silent = progress.silent(now);
             let State::Snapshot(transfer) = &mut progress.state else {
                 continue;
             };
-            if silent >= TRANSFER_SILENT_MAX || transfer.is_overtaken(base) {
+            if silent >= TRANSFER_SILENT_MAX || transfer.is_outdated(base) {
                 *transfer = Transfer::new(now);
             }
             if transfer.snapshot.is_none() && silent < self.config.election_timeout {
                 transfer.snapshot.clone_from(&snapshot);
-                wanted |= snapshot.is_none();
+                needs_snapshot |= snapshot.is_none();
             }
-            held |= transfer.snapshot.is_some();
+            is_in_use |= transfer.snapshot.is_some();
             for chunk in transfer.next_chunks(&self.config, now) {
                 self.out.send(*peer, Message::Chunk(chunk));
             }
         }
-        leadership.snapshot = snapshot.filter(|_| held);
-        if wanted && leadership.may_request_snapshot(now) {
+        leadership.snapshot = snapshot.filter(|_| is_in_use);
+        if needs_snapshot && leadership.may_request_snapshot(now) {
             // The snapshot that arrives may answer the first of several requests, so keep the log from that request's
             // index on.
             let asked = leadership.snapshot_asked.map(|(index, _)| index);
@@ -85,7 +85,7 @@ impl Raft {
             leadership.snapshot_asked = Some((index, now));
             self.out.ready.snapshot_wanted = true;
         }
-        if !wanted {
+        if !needs_snapshot {
             leadership.snapshot_asked = None;
         }
     }
@@ -93,7 +93,7 @@ impl Raft {
     pub(super) fn on_chunk_received(&mut self, from: PeerId, index: Index, offset: u64) {
         let chunk_bytes = self.config.snapshot_chunk_bytes as u64;
         let now = self.now;
-        if let Some(progress) = self.heard(from, 0)
+        if let Some(progress) = self.record_reply(from, 0)
             && let State::Snapshot(transfer) = &mut progress.state
             && transfer.snapshot.as_ref().is_some_and(|i| i.index == index)
         {
@@ -107,14 +107,14 @@ impl Raft {
             // The entries have arrived through the log, so nothing needs to be replaced.
             let commit = chunk.index.max(self.log.commit());
             self.log.commit_to(commit);
-            self.forget_overtaken_incoming();
+            self.drop_outdated_incoming();
         }
         if chunk.index <= self.log.commit() {
             let matched = self.log.commit();
             return self.out.send(from, Message::Appended { matched, round: 0 });
         }
         let index = chunk.index;
-        let offset = self.collect(from, chunk);
+        let offset = self.receive_chunk(from, chunk);
         match self.take_complete() {
             Some(snapshot) => self.install(from, snapshot),
             None => self
@@ -124,18 +124,18 @@ impl Raft {
     }
 
     /// Drops an incomplete snapshot if the log has already passed it.
-    pub(super) fn forget_overtaken_incoming(&mut self) {
+    pub(super) fn drop_outdated_incoming(&mut self) {
         let commit = self.log.commit();
         self.incoming.take_if(|incoming| incoming.index <= commit);
     }
 
     /// Adds the piece if it is the next one; returns how many bytes of the snapshot have been received.
-    fn collect(&mut self, from: PeerId, chunk: Chunk) -> u64 {
-        let newer = self
+    fn receive_chunk(&mut self, from: PeerId, chunk: Chunk) -> u64 {
+        let is_newer = self
             .incoming
             .as_ref()
             .is_none_or(|known| known.index < chunk.index);
-        if newer && let Some(configuration) = chunk.configuration {
+        if is_newer && let Some(configuration) = chunk.configuration {
             let reserve = chunk.total.min(INCOMING_RESERVE_BYTES_MAX) as usize;
             self.incoming = Some(Incoming {
                 from,
@@ -158,8 +158,8 @@ impl Raft {
     }
 
     fn take_complete(&mut self) -> Option<Snapshot> {
-        let complete = |incoming: &mut Incoming| incoming.data.len() as u64 >= incoming.total;
-        let incoming = self.incoming.take_if(complete)?;
+        let is_complete = |incoming: &mut Incoming| incoming.data.len() as u64 >= incoming.total;
+        let incoming = self.incoming.take_if(is_complete)?;
         Some(Snapshot {
             index: incoming.index,
             term: incoming.term,
@@ -193,12 +193,12 @@ impl Transfer {
             acked: 0,
             sent: 0,
             reported: 0,
-            moved: now,
+            progressed_at: now,
         }
     }
 
     /// True if the log no longer has the entries after the snapshot.
-    fn is_overtaken(&self, base: Index) -> bool {
+    fn is_outdated(&self, base: Index) -> bool {
         self.snapshot
             .as_ref()
             .is_some_and(|snapshot| snapshot.index < base)
@@ -209,7 +209,7 @@ impl Transfer {
         if pieces > self.acked {
             self.acked = pieces;
             self.sent = self.sent.max(pieces);
-            self.moved = now;
+            self.progressed_at = now;
         }
     }
 
@@ -221,15 +221,15 @@ impl Transfer {
         let bytes = config.snapshot_chunk_bytes;
         let pieces = snapshot.data.len().div_ceil(bytes).max(1) as u64;
         if self.sent == self.acked {
-            self.moved = now;
-        } else if now.saturating_sub(self.moved) >= config.election_timeout {
-            (self.acked, self.sent, self.moved) = (self.reported, self.reported, now);
+            self.progressed_at = now;
+        } else if now.saturating_sub(self.progressed_at) >= config.election_timeout {
+            (self.acked, self.sent, self.progressed_at) = (self.reported, self.reported, now);
         }
         let window = (config.inflight_bytes_max / bytes)
             .clamp(1, config.inflight_messages_max)
             .max(1) as u64;
         let until = pieces.min(self.acked + window);
-        let chunks = (self.sent..until).map(|piece| cut(snapshot, piece as usize * bytes, bytes));
+        let chunks = (self.sent..until).map(|piece| chunk_at(snapshot, piece as usize * bytes, bytes));
         let chunks = chunks.collect();
         self.sent = self.sent.max(until);
         chunks
@@ -237,7 +237,7 @@ impl Transfer {
 }
 
 /// One piece, which shares the snapshot's bytes.
-fn cut(snapshot: &Snapshot, offset: usize, bytes: usize) -> Chunk {
+fn chunk_at(snapshot: &Snapshot, offset: usize, bytes: usize) -> Chunk {
     let end = snapshot.data.len().min(offset + bytes);
     Chunk {
         index: snapshot.index,
@@ -290,7 +290,7 @@ mod tests {
     }
 
     /// The learner reports an empty log; then the leader appends an entry.
-    fn ask(raft: &mut Raft, now: Duration) -> bool {
+    fn refuse_and_propose(raft: &mut Raft, now: Duration) -> bool {
         let refusal = Envelope {
             cluster: CLUSTER,
             from: LEARNER,
@@ -314,17 +314,17 @@ mod tests {
     #[test]
     fn snapshot_asked_for_twice_is_made_once() {
         let mut raft = leader();
-        let asked = raft.log().commit();
-        assert!(ask(&mut raft, at(0)));
-        let again = (1..=300).filter(|round| {
+        let asked_index = raft.log().commit();
+        assert!(refuse_and_propose(&mut raft, at(0)));
+        let repeated_requests = (1..=300).filter(|round| {
             let ticked = raft.step(Input::Tick, at(round * 50));
-            ask(&mut raft, at(round * 50)) | ticked.snapshot_wanted
+            refuse_and_propose(&mut raft, at(round * 50)) | ticked.snapshot_wanted
         });
-        assert_eq!(again.count(), 1, "after 10 s");
+        assert_eq!(repeated_requests.count(), 1, "the request is repeated once, after 10 s");
         let data = Bytes::from_static(b"state");
-        let given = raft.step(Input::Snapshot { index: asked, data }, at(15_000));
-        let sent = |envelope: &Envelope| matches!(&envelope.message, Message::Chunk(chunk) if chunk.index == asked);
-        assert!(given.messages.iter().any(sent), "{given:?}");
-        assert!(!given.snapshot_wanted);
+        let ready = raft.step(Input::Snapshot { index: asked_index, data }, at(15_000));
+        let is_chunk = |envelope: &Envelope| matches!(&envelope.message, Message::Chunk(chunk) if chunk.index == asked_index);
+        assert!(ready.messages.iter().any(is_chunk), "{ready:?}");
+        assert!(!ready.snapshot_wanted);
     }
 }

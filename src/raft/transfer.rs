@@ -14,9 +14,9 @@ impl Raft {
     /// The caller sees the result in [`super::Status`].
     pub(super) fn on_transfer(&mut self, target: PeerId) {
         let until = self.now + self.config.election_timeout;
-        let eligible = self.log.configuration().voters.contains(&target) && target != self.id();
+        let is_eligible = self.log.configuration().voters.contains(&target) && target != self.id();
         if let Some(leadership) = self.leadership()
-            && eligible
+            && is_eligible
         {
             leadership.transfer = Some(LeadershipTransfer {
                 target,

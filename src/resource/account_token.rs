@@ -72,7 +72,7 @@ struct Named {
 
 /// A request for a token.
 #[derive(Clone, Debug, Default)]
-pub struct Wanted {
+pub struct TokenParams {
     /// The audiences of the token; by default [`ISSUER`].
     pub audiences: Vec<String>,
     /// The lifetime of the token, in seconds.
@@ -106,20 +106,20 @@ impl Claims {
     pub fn new(
         view: &View,
         (namespace, account): (&str, &str),
-        wanted: Wanted,
+        params: TokenParams,
         now: Timestamp,
         entropy: &mut dyn RngCore,
     ) -> Result<Self, Status> {
-        let missing = |plural: &str, name: &str| {
-            let kind = registry::find("", "v1", plural).expect("it is in the registry");
+        let not_found = |plural: &str, name: &str| {
+            let kind = registry::find("", "v1", plural).expect("the kind is in the registry");
             Status::not_found(kind, name)
         };
-        let holder = find(view, "serviceaccounts", namespace, account);
-        let holder = holder.ok_or_else(|| missing("serviceaccounts", account))?;
-        if !(SECONDS_MIN..=SECONDS_MAX).contains(&wanted.seconds) {
+        let service_account = find(view, "serviceaccounts", namespace, account);
+        let service_account = service_account.ok_or_else(|| not_found("serviceaccounts", account))?;
+        if !(SECONDS_MIN..=SECONDS_MAX).contains(&params.seconds) {
             return Err(Status::bad_request(format!(
                 "spec.expirationSeconds: Invalid value: {}: must be from {SECONDS_MIN} (10 minutes) to {SECONDS_MAX}",
-                wanted.seconds
+                params.seconds
             )));
         }
         let mut bound = Bound {
@@ -127,43 +127,43 @@ impl Claims {
             node: None,
             pod: None,
             secret: None,
-            serviceaccount: named(&holder),
+            serviceaccount: named(&service_account),
         };
-        if let Some((kind, name, uid)) = wanted.bound {
+        if let Some((kind, name, uid)) = params.bound {
             let plural = match kind.as_str() {
                 "Pod" => "pods",
                 "Secret" => "secrets",
                 _ => {
-                    let why = "spec.boundObjectRef.kind: a token can be bound to a Pod or a Secret";
-                    return Err(Status::bad_request(why));
+                    let message = "spec.boundObjectRef.kind: a token can be bound to a Pod or a Secret";
+                    return Err(Status::bad_request(message));
                 }
             };
             let object = find(view, plural, namespace, &name);
-            let object = object.ok_or_else(|| missing(plural, &name))?;
-            let found = named(&object);
-            if !uid.is_empty() && uid != found.uid {
-                let why = format!(
+            let object = object.ok_or_else(|| not_found(plural, &name))?;
+            let reference = named(&object);
+            if !uid.is_empty() && uid != reference.uid {
+                let message = format!(
                     "spec.boundObjectRef.uid: {kind} {name:?} has the UID {}",
-                    found.uid
+                    reference.uid
                 );
-                return Err(Status::bad_request(why));
+                return Err(Status::bad_request(message));
             }
             if plural == "secrets" {
-                bound.secret = Some(found);
+                bound.secret = Some(reference);
             } else {
-                let own = text(&object, "/spec/serviceAccountName");
-                if own != account {
-                    let why =
-                        format!("spec.boundObjectRef: pod {name:?} has the ServiceAccount {own:?}");
-                    return Err(Status::bad_request(why));
+                let pod_account = text(&object, "/spec/serviceAccountName");
+                if pod_account != account {
+                    let message =
+                        format!("spec.boundObjectRef: pod {name:?} has the ServiceAccount {pod_account:?}");
+                    return Err(Status::bad_request(message));
                 }
-                bound.pod = Some(found);
+                bound.pod = Some(reference);
             }
         }
         Ok(Self::of(
             bound,
-            wanted.audiences,
-            wanted.seconds,
+            params.audiences,
+            params.seconds,
             now,
             entropy,
         ))
@@ -198,9 +198,9 @@ impl Claims {
         &self.aud
     }
 
-    /// Returns those of the `wanted` audiences that the token is for. An empty `wanted` means the API itself.
-    pub fn audiences(&self, wanted: &[String]) -> Vec<String> {
-        common_audiences(&self.aud, wanted)
+    /// Returns those of the `requested` audiences that the token is for. An empty `requested` means the API itself.
+    pub fn audiences(&self, requested: &[String]) -> Vec<String> {
+        common_audiences(&self.aud, requested)
     }
 
     /// The user of a token that is still valid.
@@ -251,28 +251,28 @@ impl Claims {
     /// # Errors
     /// A sentence without a full stop that names the object that is gone.
     pub fn check_bound(&self, view: &View, now: Timestamp) -> Result<(), String> {
-        let own = &self.bound;
+        let binding = &self.bound;
         let bound = [
             (
                 "serviceaccounts",
                 "ServiceAccount",
-                Some(&own.serviceaccount),
+                Some(&binding.serviceaccount),
             ),
-            ("pods", "pod", own.pod.as_ref()),
-            ("secrets", "Secret", own.secret.as_ref()),
+            ("pods", "pod", binding.pod.as_ref()),
+            ("secrets", "Secret", binding.secret.as_ref()),
         ];
-        let is_over = |object: &Value| {
+        let is_deleted = |object: &Value| {
             let end = text(object, "/metadata/deletionTimestamp").parse::<Timestamp>();
             end.is_ok_and(|end| now.as_second() > end.as_second() + LEEWAY_SECONDS)
         };
-        for (plural, what, to) in bound {
-            let Some(to) = to else { continue };
-            let object = find(view, plural, &own.namespace, &to.name);
-            let object = object.filter(|object| text(object, "/metadata/uid") == to.uid);
-            if object.as_ref().is_none_or(is_over) {
+        for (plural, kind, reference) in bound {
+            let Some(reference) = reference else { continue };
+            let object = find(view, plural, &binding.namespace, &reference.name);
+            let object = object.filter(|object| text(object, "/metadata/uid") == reference.uid);
+            if object.as_ref().is_none_or(is_deleted) {
                 return Err(format!(
-                    "this token ended with its {what} {:?}, which is gone",
-                    to.name
+                    "this token ended with its {kind} {:?}, which is gone",
+                    reference.name
                 ));
             }
         }
@@ -286,7 +286,7 @@ pub struct PodTokens {
     /// The UID of the account is missing here, because the pod does not contain it.
     bound: Bound,
     /// The audience of each token (`None`: the API), and its lifetime in seconds.
-    wanted: BTreeSet<(Option<String>, i64)>,
+    tokens: BTreeSet<(Option<String>, i64)>,
 }
 
 /// The key that identifies a token among the tokens of its pod.
@@ -301,9 +301,9 @@ impl PodTokens {
         let spec = pod.spec.as_ref()?;
         let projected = spec.volumes.iter().flatten();
         let projected = projected.filter_map(|volume| volume.projected.as_ref()?.sources.as_ref());
-        let tokens = projected.flatten();
-        let tokens = tokens.filter_map(|source| source.service_account_token.as_ref());
-        let wanted: BTreeSet<_> = tokens
+        let sources = projected.flatten();
+        let sources = sources.filter_map(|source| source.service_account_token.as_ref());
+        let tokens: BTreeSet<_> = sources
             .map(|token| {
                 let audience = token
                     .audience
@@ -315,7 +315,7 @@ impl PodTokens {
                 )
             })
             .collect();
-        if wanted.is_empty() {
+        if tokens.is_empty() {
             return None;
         }
         let named = |name: &Option<String>, uid: Option<&String>| {
@@ -331,13 +331,13 @@ impl PodTokens {
             secret: None,
             serviceaccount: named(&spec.service_account_name, None)?,
         };
-        Some(Self { bound, wanted })
+        Some(Self { bound, tokens })
     }
 
     /// The number of seconds after which the tokens are renewed: four fifths of the shortest lifetime, at most a day.
     pub fn renewal_seconds(&self) -> i64 {
         let lifetimes = self
-            .wanted
+            .tokens
             .iter()
             .map(|(audience, seconds)| lifetime(audience.as_ref(), *seconds));
         lifetimes
@@ -355,7 +355,7 @@ impl PodTokens {
         let mut bound = self.bound.clone();
         let account = &bound.serviceaccount.name;
         bound.serviceaccount = named(&find(view, "serviceaccounts", &bound.namespace, account)?);
-        let wanted = self.wanted.iter().map(|(audience, seconds)| {
+        let tokens = self.tokens.iter().map(|(audience, seconds)| {
             let key = token_key(audience.as_deref(), Some(*seconds));
             let audiences = audience.iter().cloned().collect();
             let lifetime = lifetime(audience.as_ref(), *seconds);
@@ -364,7 +364,7 @@ impl PodTokens {
                 Claims::of(bound.clone(), audiences, lifetime, now, entropy),
             )
         });
-        Some(wanted.collect())
+        Some(tokens.collect())
     }
 }
 
@@ -377,11 +377,11 @@ fn lifetime(audience: Option<&String>, seconds: i64) -> i64 {
     seconds.max(SECONDS_MIN)
 }
 
-/// Returns those of the `wanted` audiences that are also in `own`. An empty `wanted` means the API itself.
-pub fn common_audiences(own: &[String], wanted: &[String]) -> Vec<String> {
+/// Returns the `requested` audiences that are also in `token_audiences`. An empty `requested` means the API itself.
+pub fn common_audiences(token_audiences: &[String], requested: &[String]) -> Vec<String> {
     let api = [ISSUER.to_owned()];
-    let wanted = if wanted.is_empty() { &api } else { wanted };
-    let common = wanted.iter().filter(|one| own.contains(one));
+    let requested = if requested.is_empty() { &api } else { requested };
+    let common = requested.iter().filter(|audience| token_audiences.contains(audience));
     common.cloned().collect()
 }
 
@@ -412,20 +412,20 @@ mod tests {
     }
 
     #[test]
-    fn a_token_ends_with_its_time_its_account_or_its_pod() {
+    fn a_token_is_invalid_after_expiry_or_deletion_of_its_account_or_pod() {
         let mut world = world();
         let (now, mut entropy) = (world.now, StdRng::seed_from_u64(1));
-        let wanted = Wanted {
+        let params = TokenParams {
             seconds: SECONDS_MIN,
             bound: Some(("Pod".into(), "p".into(), String::new())),
-            ..Wanted::default()
+            ..TokenParams::default()
         };
-        let claims = Claims::new(&world.view(), ("default", "ci"), wanted, now, &mut entropy);
+        let claims = Claims::new(&world.view(), ("default", "ci"), params, now, &mut entropy);
         let claims = claims.unwrap();
         let user = claims.user(&world.view(), now).unwrap();
         assert_eq!(user.name, "system:serviceaccount:default:ci");
         assert_eq!(user.extra["authentication.kubernetes.io/pod-name"], ["p"]);
-        let why = |world: &World, seconds: i64| {
+        let error_after = |world: &World, seconds: i64| {
             let then = Timestamp::from_second(now.as_second() + seconds).unwrap();
             claims.user(&world.view(), then).map(drop).unwrap_err()
         };
@@ -434,51 +434,51 @@ mod tests {
                 .user(&world.view(), now + jiff::SignedDuration::from_secs(650))
                 .is_ok()
         );
-        assert!(why(&world, 661).contains("ended at"));
-        assert!(why(&world, -61).contains("clocks"));
+        assert!(error_after(&world, 661).contains("ended at"));
+        assert!(error_after(&world, -61).contains("clocks"));
         let deleted =
             json!({"deletionTimestamp": now.to_string(), "finalizers": ["a.example/stay"]});
         world.merge("pods/default/p", json!({ "metadata": deleted }));
         assert!(claims.user(&world.view(), now).is_ok());
-        assert!(why(&world, 61).contains("pod \"p\", which is gone"));
+        assert!(error_after(&world, 61).contains("pod \"p\", which is gone"));
         world.remove("pods/default/p");
-        assert!(why(&world, 0).contains("pod \"p\", which is gone"));
+        assert!(error_after(&world, 0).contains("pod \"p\", which is gone"));
         world.remove("serviceaccounts/default/ci");
-        assert!(why(&world, 0).contains("ServiceAccount"));
+        assert!(error_after(&world, 0).contains("ServiceAccount"));
         let meta = json!({"name": "ci", "namespace": "default"});
         world.create("serviceaccounts", json!({ "metadata": meta }));
         assert!(
-            why(&world, 0).contains("ServiceAccount"),
-            "a new one is another"
+            error_after(&world, 0).contains("ServiceAccount"),
+            "a recreated account has another UID"
         );
     }
 
     #[test]
     fn invalid_token_requests_are_refused() {
         let world = world();
-        let ask = |account: &str, seconds: i64, bound: Option<[&str; 3]>| {
+        let status_code = |account: &str, seconds: i64, bound: Option<[&str; 3]>| {
             let bound = bound.map(|[kind, name, uid]| (kind.into(), name.into(), uid.into()));
-            let wanted = Wanted {
+            let params = TokenParams {
                 seconds,
                 bound,
-                ..Wanted::default()
+                ..TokenParams::default()
             };
             let mut entropy = StdRng::seed_from_u64(1);
             let claims = Claims::new(
                 &world.view(),
                 ("default", account),
-                wanted,
+                params,
                 world.now,
                 &mut entropy,
             );
             claims.map_or_else(|status| status.code, |_| 201)
         };
-        assert_eq!(ask("ci", 600, None), 201);
-        assert_eq!(ask("nobody", 600, None), 404);
-        assert_eq!(ask("ci", 599, None), 400);
-        assert_eq!(ask("ci", 600, Some(["Pod", "q", ""])), 404);
-        assert_eq!(ask("ci", 600, Some(["Pod", "p", "other"])), 400);
-        assert_eq!(ask("ci", 600, Some(["Node", "n1", ""])), 400);
+        assert_eq!(status_code("ci", 600, None), 201);
+        assert_eq!(status_code("nobody", 600, None), 404);
+        assert_eq!(status_code("ci", 599, None), 400);
+        assert_eq!(status_code("ci", 600, Some(["Pod", "q", ""])), 404);
+        assert_eq!(status_code("ci", 600, Some(["Pod", "p", "other"])), 400);
+        assert_eq!(status_code("ci", 600, Some(["Node", "n1", ""])), 400);
     }
 
     #[test]
@@ -501,7 +501,7 @@ mod tests {
         );
         let (_, vault) = &claims[1];
         assert_eq!(vault.audiences(&["vault".to_owned()]), ["vault"]);
-        assert!(vault.audiences(&[]).is_empty(), "it is not for the API");
+        assert!(vault.audiences(&[]).is_empty(), "the vault token is not for the API");
         for (_, claims) in &claims {
             assert!(claims.user(&world.view(), world.now).is_ok());
         }

@@ -6,7 +6,7 @@
 //! of a field that another manager owns is a conflict.
 //!
 //! Kubernetes records managers for every object. Kagero keeps all objects in memory, so an object has no managers
-//! until the first configuration is applied to it. All fields that it has at that time belong to [`BEFORE`].
+//! until the first configuration is applied to it. All fields that it has then belong to [`BEFORE_FIRST_APPLY`].
 
 mod compare;
 mod form;
@@ -18,9 +18,9 @@ mod tests;
 
 pub use form::Form;
 pub use managers::{Conflict, Managers, Writer, last_applied};
-pub use merge::{merge, repeated};
+pub use merge::{merge, find_duplicate_key};
 pub use set::Set;
 
 /// The manager of all fields that an object has when the first configuration is applied to it. Kubernetes uses the
 /// same name.
-pub const BEFORE: &str = "before-first-apply";
+pub const BEFORE_FIRST_APPLY: &str = "before-first-apply";

@@ -56,10 +56,10 @@ pub const SERVICE_NAME: &str = "kubernetes.io/service-name";
 pub use custom::{CustomDefinition, CustomObject, untyped_kinds};
 use entry::Entry;
 pub use entry::PodSummary;
-pub use filling::{Filling, Taken};
+pub use filling::{Filling, AppliedChanges};
 use index::Index;
 pub use partial::{Decode, Partial};
-pub use release::{PodRelease, Swept};
+pub use release::{PodRelease, SweepResult};
 pub use table::Table;
 use usage::ClusterUsage;
 
@@ -89,7 +89,7 @@ pub struct Change {
     /// Its owners before and after the change, without duplicates.
     pub owners: Vec<Owner>,
     /// Whether it was deleted or is being deleted.
-    pub ends: bool,
+    pub is_deleted_or_deleting: bool,
     /// Whether the deletion has made progress that dependents may have to react to: the object is gone, its deletion
     /// began, or its finalizers changed during the deletion.
     pub deletion_progressed: bool,
@@ -413,8 +413,8 @@ impl Cache {
     ) -> Result<Change, serde_json::Error> {
         let new = record.map(decode::<T>).transpose()?.map(Arc::new);
         let entry = new.clone().zip(record).map(|(object, record)| {
-            let near = |pod| PodSummary::of(pod, self.pods.summaries_near(&key));
-            match object.as_pod().map(near) {
+            let summarize = |pod| PodSummary::of(pod, self.pods.summaries_near(&key));
+            match object.as_pod().map(summarize) {
                 Some(summary) => Entry::lazy(object, record.clone(), summary),
                 None => Entry::Decoded(object),
             }
@@ -424,13 +424,13 @@ impl Cache {
             let spec = object.as_ref()?.as_pod()?.spec.as_ref()?;
             spec.node_name.clone()
         };
-        let (left, joined) = (node(&old), node(&new));
-        if left != joined {
-            left.inspect(|node| self.pods_by_node.unlink(node, &key));
-            joined.inspect(|node| self.pods_by_node.link(node, &key));
+        let (old_node, new_node) = (node(&old), node(&new));
+        if old_node != new_node {
+            old_node.inspect(|node| self.pods_by_node.unlink(node, &key));
+            new_node.inspect(|node| self.pods_by_node.link(node, &key));
         }
-        let either = new.as_deref().or(old.as_deref());
-        let uid = either.and_then(|object| object.meta().uid.clone());
+        let latest = new.as_deref().or(old.as_deref());
+        let uid = latest.and_then(|object| object.meta().uid.clone());
         self.update_fingerprint(old.as_deref(), new.as_deref());
         let (before, after) = (owners(old.as_deref()), owners(new.as_deref()));
         let owners: BTreeSet<Owner> = before.into_iter().chain(after).collect();
@@ -440,7 +440,7 @@ impl Cache {
             let finalizers = meta.finalizers.clone().unwrap_or_default();
             meta.deletion_timestamp.as_ref().map(|_| finalizers)
         };
-        let ends = !new.as_ref().is_some_and(is_live);
+        let is_deleted_or_deleting = !new.as_ref().is_some_and(is_live);
         let labels = |object: &Option<Arc<T>>| object.as_ref()?.meta().labels.clone();
         let labels_before = labels(&old).filter(|before| labels(&new).as_ref() != Some(before));
         Ok(Change {
@@ -448,8 +448,8 @@ impl Cache {
             key: ObjectKey::clone(&key),
             uid: uid.unwrap_or_default(),
             owners: owners.into_iter().collect(),
-            ends,
-            deletion_progressed: ends
+            is_deleted_or_deleting,
+            deletion_progressed: is_deleted_or_deleting
                 && (new.is_none() || pending_finalizers(&old) != pending_finalizers(&new)),
             labels_before,
         })
@@ -461,13 +461,13 @@ impl Cache {
         fn uid<T: Cached + Indexed>(object: &T) -> Option<&str> {
             object.template().and(object.meta().uid.as_deref())
         }
-        let (left, here) = (old.and_then(uid), new.and_then(uid));
+        let (old_uid, new_uid) = (old.and_then(uid), new.and_then(uid));
         // Another object with the same name may have replaced the old one.
-        if let Some(left) = left.filter(|_| left != here) {
-            self.fingerprints.remove(left);
+        if let Some(old_uid) = old_uid.filter(|_| old_uid != new_uid) {
+            self.fingerprints.remove(old_uid);
         }
         let template = new.and_then(Indexed::template);
-        if let Some((uid, template)) = here.zip(template) {
+        if let Some((uid, template)) = new_uid.zip(template) {
             let fingerprint = templates::fingerprint(template);
             if self.fingerprint(uid) != Some(fingerprint) {
                 self.fingerprints.insert(uid.into(), fingerprint);

@@ -56,14 +56,14 @@ impl Program {
     /// Parses an expression. All expressions of one definition share one memory limit, which `memory` tracks.
     pub fn parse(text: &str, memory: &mut Patterns) -> Result<Self, CompileError> {
         if text.len() > TEXT_BYTES_MAX {
-            let why = format!("an expression may have at most {TEXT_BYTES_MAX} bytes");
-            return Err(CompileError::Syntax(why));
+            let message = format!("an expression may have at most {TEXT_BYTES_MAX} bytes");
+            return Err(CompileError::Syntax(message));
         }
         parse::parse(text, memory).map(Self)
     }
 
     /// Parses an expression with a memory limit of its own.
-    pub fn parse_alone(text: &str) -> Result<Self, CompileError> {
+    pub fn parse_standalone(text: &str) -> Result<Self, CompileError> {
         Self::parse(text, &mut Patterns::default())
     }
 
@@ -75,13 +75,13 @@ impl Program {
     /// The variables that it reads, without those that it binds itself.
     fn variables(&self) -> BTreeSet<&str> {
         let mut found = BTreeSet::new();
-        self.0.read(&mut Vec::new(), &mut found);
+        self.0.collect_variables(&mut Vec::new(), &mut found);
         found
     }
 
     /// Parses an expression that may read only these variables.
     pub fn parse_with(text: &str, declared: &[&str]) -> Result<Self, CompileError> {
-        let program = Self::parse_alone(text)?;
+        let program = Self::parse_standalone(text)?;
         let is_known = |name: &&str| declared.contains(name) || eval::TYPES.contains(name);
         let unknown = program.variables().into_iter().find(|name| !is_known(name));
         match unknown.map(str::to_owned) {

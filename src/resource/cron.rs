@@ -8,7 +8,7 @@ use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp, Zoned};
 
 /// How far the search for a due time goes. 29 February comes at least every eight years.
-const SEARCH: SignedDuration = SignedDuration::from_hours(24 * 366 * 8);
+const SEARCH_HORIZON: SignedDuration = SignedDuration::from_hours(24 * 366 * 8);
 const MINUTE: SignedDuration = SignedDuration::from_mins(1);
 
 /// A schedule: five cron fields, or a fixed interval.
@@ -76,7 +76,7 @@ impl Schedule {
             "@daily" | "@midnight" => "0 0 * * *",
             "@hourly" => "0 * * * *",
             _ => match text.strip_prefix("@every ") {
-                Some(pause) => return every(pause),
+                Some(interval) => return parse_every(interval),
                 None if text.starts_with('@') => {
                     return Err(ScheduleError(format!("unrecognized descriptor: {text}")));
                 }
@@ -89,13 +89,13 @@ impl Schedule {
             let message = format!("expected exactly 5 fields, found {found}: [{text}]");
             return Err(ScheduleError(message));
         };
-        let (days, any_day) = field(days, &RANGES[2])?;
-        let (weekdays, any_weekday) = field(weekdays, &RANGES[4])?;
+        let (days, any_day) = parse_field(days, &RANGES[2])?;
+        let (weekdays, any_weekday) = parse_field(weekdays, &RANGES[4])?;
         Ok(Self::At(Fields {
-            minutes: field(minutes, &RANGES[0])?.0,
-            hours: field(hours, &RANGES[1])?.0,
+            minutes: parse_field(minutes, &RANGES[0])?.0,
+            hours: parse_field(hours, &RANGES[1])?.0,
             days,
-            months: field(months, &RANGES[3])?.0,
+            months: parse_field(months, &RANGES[3])?.0,
             weekdays,
             any_day: any_day || any_weekday,
         }))
@@ -104,17 +104,17 @@ impl Schedule {
     /// The first due time after `after`. `None` if there is none within years, as for 30 February.
     pub fn next(&self, after: Timestamp, zone: &TimeZone) -> Option<Timestamp> {
         let fields = match self {
-            Self::Every(pause) => return Some(after + *pause),
+            Self::Every(interval) => return Some(after + *interval),
             Self::At(fields) => fields,
         };
-        let mut time = whole_minute(after) + MINUTE;
-        while time.duration_since(after) < SEARCH {
+        let mut time = floor_to_minute(after) + MINUTE;
+        while time.duration_since(after) < SEARCH_HORIZON {
             let local = time.to_zoned(zone.clone());
-            time = match fields.miss(&local) {
+            time = match fields.mismatch(&local) {
                 None => return Some(time),
-                Some(Miss::Day) => local.tomorrow().ok()?.start_of_day().ok()?.timestamp(),
-                Some(Miss::Hour) => time + MINUTE * (60 - i32::from(local.minute())),
-                Some(Miss::Minute) => time + MINUTE,
+                Some(Mismatch::Day) => local.tomorrow().ok()?.start_of_day().ok()?.timestamp(),
+                Some(Mismatch::Hour) => time + MINUTE * (60 - i32::from(local.minute())),
+                Some(Mismatch::Minute) => time + MINUTE,
             };
         }
         None
@@ -123,62 +123,62 @@ impl Schedule {
     /// The last due time after `after` and not later than `until`.
     pub fn last(&self, after: Timestamp, until: Timestamp, zone: &TimeZone) -> Option<Timestamp> {
         let fields = match self {
-            Self::Every(pause) => {
-                let rounds = until.duration_since(after).as_secs() / pause.as_secs().max(1);
-                let rounds = i32::try_from(rounds).unwrap_or(i32::MAX);
-                return (rounds > 0).then(|| after + *pause * rounds);
+            Self::Every(interval) => {
+                let periods = until.duration_since(after).as_secs() / interval.as_secs().max(1);
+                let periods = i32::try_from(periods).unwrap_or(i32::MAX);
+                return (periods > 0).then(|| after + *interval * periods);
             }
             Self::At(fields) => fields,
         };
-        let mut time = whole_minute(until);
-        while time > after && until.duration_since(time) < SEARCH {
+        let mut time = floor_to_minute(until);
+        while time > after && until.duration_since(time) < SEARCH_HORIZON {
             let local = time.to_zoned(zone.clone());
-            time = match fields.miss(&local) {
+            time = match fields.mismatch(&local) {
                 None => return Some(time),
-                Some(Miss::Day) => local.start_of_day().ok()?.timestamp() - MINUTE,
-                Some(Miss::Hour) => time - MINUTE * (i32::from(local.minute()) + 1),
-                Some(Miss::Minute) => time - MINUTE,
+                Some(Mismatch::Day) => local.start_of_day().ok()?.timestamp() - MINUTE,
+                Some(Mismatch::Hour) => time - MINUTE * (i32::from(local.minute()) + 1),
+                Some(Mismatch::Minute) => time - MINUTE,
             };
         }
         None
     }
 }
 
-fn whole_minute(time: Timestamp) -> Timestamp {
+fn floor_to_minute(time: Timestamp) -> Timestamp {
     let second = time.as_second() - time.as_second().rem_euclid(60);
     Timestamp::from_second(second).unwrap_or(time)
 }
 
 /// The largest unit of a time that does not match the schedule.
-enum Miss {
+enum Mismatch {
     Day,
     Hour,
     Minute,
 }
 
 impl Fields {
-    fn miss(&self, local: &Zoned) -> Option<Miss> {
+    fn mismatch(&self, local: &Zoned) -> Option<Mismatch> {
         let has = |bits: u64, number: i8| bits >> number & 1 == 1;
         let day = has(self.days, local.day());
         let weekday = has(self.weekdays, local.weekday().to_sunday_zero_offset());
-        let either = if self.any_day {
+        let matches_day = if self.any_day {
             day && weekday
         } else {
             day || weekday
         };
-        if !has(self.months, local.month()) || !either {
-            return Some(Miss::Day);
+        if !has(self.months, local.month()) || !matches_day {
+            return Some(Mismatch::Day);
         }
         if !has(self.hours, local.hour()) {
-            return Some(Miss::Hour);
+            return Some(Mismatch::Hour);
         }
-        (!has(self.minutes, local.minute())).then_some(Miss::Minute)
+        (!has(self.minutes, local.minute())).then_some(Mismatch::Minute)
     }
 }
 
 /// The numbers that a field allows, and whether it is `*`.
-fn field(text: &str, range: &Range) -> Result<(u64, bool), ScheduleError> {
-    let (mut bits, mut all) = (0, false);
+fn parse_field(text: &str, range: &Range) -> Result<(u64, bool), ScheduleError> {
+    let (mut bits, mut is_wildcard) = (0, false);
     for part in text.split(',') {
         let (numbers, step) = match part.split_once('/') {
             None => (part, None),
@@ -194,7 +194,7 @@ fn field(text: &str, range: &Range) -> Result<(u64, bool), ScheduleError> {
                 (only, if step.is_some() { range.max } else { only })
             }
         };
-        let fault = if first < range.min {
+        let error = if first < range.min {
             Some(format!(
                 "beginning of range ({first}) below minimum ({})",
                 range.min
@@ -213,16 +213,16 @@ fn field(text: &str, range: &Range) -> Result<(u64, bool), ScheduleError> {
         } else {
             None
         };
-        if let Some(fault) = fault {
-            return Err(ScheduleError(format!("{fault}: {part}")));
+        if let Some(error) = error {
+            return Err(ScheduleError(format!("{error}: {part}")));
         }
         let step = step.unwrap_or(1);
-        all |= star && step == 1;
+        is_wildcard |= star && step == 1;
         bits |= (first..=last)
             .step_by(step as usize)
             .fold(0, |bits, number| bits | 1 << number);
     }
-    Ok((bits, all))
+    Ok((bits, is_wildcard))
 }
 
 fn number(text: &str, names: &[&str]) -> Result<u32, ScheduleError> {
@@ -240,13 +240,13 @@ fn number(text: &str, names: &[&str]) -> Result<u32, ScheduleError> {
 }
 
 /// `@every` with a duration of Go's form: `1h30m`, `90s`. Fractions of a second do not count.
-fn every(text: &str) -> Result<Schedule, ScheduleError> {
-    let fault = || ScheduleError(format!("failed to parse duration @every {text}"));
+fn parse_every(text: &str) -> Result<Schedule, ScheduleError> {
+    let error = || ScheduleError(format!("failed to parse duration @every {text}"));
     let mut rest = text;
     let mut seconds = 0_i64;
     while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit()).ok_or_else(fault)?;
-        let amount: i64 = rest[..digits].parse().map_err(|_| fault())?;
+        let digits = rest.find(|c: char| !c.is_ascii_digit()).ok_or_else(error)?;
+        let amount: i64 = rest[..digits].parse().map_err(|_| error())?;
         let unit = rest[digits..].find(|c: char| c.is_ascii_digit());
         let (unit, left) = rest[digits..].split_at(unit.unwrap_or(rest.len() - digits));
         let factor = match unit {
@@ -254,17 +254,17 @@ fn every(text: &str) -> Result<Schedule, ScheduleError> {
             "m" => 60,
             "s" => 1,
             "ms" => 0,
-            _ => return Err(fault()),
+            _ => return Err(error()),
         };
         seconds = amount
             .checked_mul(factor)
             .and_then(|more| seconds.checked_add(more))
-            .filter(|seconds| *seconds <= SEARCH.as_secs())
-            .ok_or_else(fault)?;
+            .filter(|seconds| *seconds <= SEARCH_HORIZON.as_secs())
+            .ok_or_else(error)?;
         rest = left;
     }
     if text.is_empty() {
-        return Err(fault());
+        return Err(error());
     }
     Ok(Schedule::Every(SignedDuration::from_secs(seconds.max(1))))
 }
@@ -358,7 +358,7 @@ mod tests {
 
     #[test]
     fn invalid_schedules_are_explained() {
-        for (text, fault) in [
+        for (text, error) in [
             ("* * * *", "expected exactly 5 fields, found 4: [* * * *]"),
             ("60 * * * *", "end of range (60) above maximum (59): 60"),
             ("* * 0 * *", "beginning of range (0) below minimum (1): 0"),
@@ -376,7 +376,7 @@ mod tests {
         ] {
             assert_eq!(
                 Schedule::parse(text).unwrap_err().to_string(),
-                fault,
+                error,
                 "{text}"
             );
         }

@@ -68,11 +68,11 @@ pub fn read(name: &str, source: &Bytes) -> Option<Arc<Definition>> {
     let mut cache = CACHE.lock().unwrap_or_else(PoisonError::into_inner);
     cache.clock += 1;
     let now = cache.clock;
-    if let Some((used, known)) = cache.definitions.get_mut(name)
-        && known.is_from(source)
+    if let Some((used, existing)) = cache.definitions.get_mut(name)
+        && existing.is_from(source)
     {
         *used = now;
-        let definition = known.clone();
+        let definition = existing.clone();
         // Schemas are parsed lazily, after their definition was cached, so the cache may have grown since.
         if expressions_bytes() > CACHE_BYTES_MAX {
             evict_oldest(&mut cache.definitions);
@@ -105,15 +105,15 @@ pub fn find(view: &View, group: &str, version: &str, plural: &str) -> Option<Res
     let name = format!("{plural}.{group}");
     let record = view.get(&format!("{DEFINITIONS}/{name}"))?;
     let definition = read(&name, &record.value)?;
-    let at = definition.versions.iter().position(|known| {
+    let version_index = definition.versions.iter().position(|candidate| {
         if version.is_empty() {
-            known.storage
+            candidate.storage
         } else {
-            known.name == version && known.served
+            candidate.name == version && candidate.served
         }
     });
     let resource = Resource {
-        at: at?,
+        version_index: version_index?,
         definition,
         converted: Converted::default(),
     };
@@ -121,27 +121,27 @@ pub fn find(view: &View, group: &str, version: &str, plural: &str) -> Option<Res
 }
 
 /// The name and the JSON of each definition in a group, or in all groups.
-fn texts<'a>(view: &'a View, group: Option<&'a str>) -> impl Iterator<Item = (&'a str, &'a Bytes)> {
+fn stored_definitions<'a>(view: &'a View, group: Option<&'a str>) -> impl Iterator<Item = (&'a str, &'a Bytes)> {
     view.range(DEFINITIONS).filter_map(move |(key, record)| {
         let name = key.rsplit('/').next()?;
-        let (_, of) = name.split_once('.')?;
-        let is_meant = group.is_none_or(|group| group == of);
-        is_meant.then_some((name, &record.value))
+        let (_, own_group) = name.split_once('.')?;
+        let is_in_group = group.is_none_or(|group| group == own_group);
+        is_in_group.then_some((name, &record.value))
     })
 }
 
 /// The number of bytes that [`all`] parses for this `group`. Above some tens of kilobytes, call [`all`] on another
 /// thread.
 pub fn work_bytes(view: &View, group: Option<&str>) -> usize {
-    texts(view, group).map(|(_, text)| text.len()).sum()
+    stored_definitions(view, group).map(|(_, text)| text.len()).sum()
 }
 
 /// A value that changes whenever a definition changes: the number of definitions, and their newest revision.
-pub fn stamp(view: &View) -> (usize, Revision) {
+pub fn definitions_version(view: &View) -> (usize, Revision) {
     let revisions = view
         .range(DEFINITIONS)
         .map(|(_, record)| record.mod_revision);
-    revisions.fold((0, 0), |(count, last), at| (count + 1, last.max(at)))
+    revisions.fold((0, 0), |(count, last), revision| (count + 1, last.max(revision)))
 }
 
 /// The definitions of a group, by their names.
@@ -149,12 +149,12 @@ pub fn of_group<'a>(
     view: &'a View,
     group: &'a str,
 ) -> impl Iterator<Item = (&'a str, Arc<Definition>)> {
-    texts(view, Some(group)).filter_map(|(name, text)| Some((name, read(name, text)?)))
+    stored_definitions(view, Some(group)).filter_map(|(name, text)| Some((name, read(name, text)?)))
 }
 
 /// All served versions of the custom resources in a group, or in all groups. The result is ordered by group.
 pub fn all(view: &View, group: Option<&str>) -> Vec<Resource> {
-    let definitions = texts(view, group).filter_map(|(name, text)| {
+    let definitions = stored_definitions(view, group).filter_map(|(name, text)| {
         let definition = read(name, text)?;
         definition.established.then_some(definition)
     });
@@ -162,9 +162,9 @@ pub fn all(view: &View, group: Option<&str>) -> Vec<Resource> {
     definitions.sort_by(|a, b| (&a.group, &a.plural).cmp(&(&b.group, &b.plural)));
     let versions = definitions.into_iter().flat_map(|definition| {
         let served: Vec<usize> = definition.served().collect();
-        served.into_iter().map(move |at| Resource {
+        served.into_iter().map(move |version_index| Resource {
             definition: definition.clone(),
-            at,
+            version_index,
             converted: Converted::default(),
         })
     });
@@ -176,7 +176,7 @@ pub fn all(view: &View, group: Option<&str>) -> Vec<Resource> {
 pub struct Resource {
     definition: Arc<Definition>,
     /// The index of the version in the definition.
-    at: usize,
+    version_index: usize,
     converted: Converted,
 }
 
@@ -188,12 +188,12 @@ impl Resource {
 
     /// The settings of this version in the definition.
     pub fn version(&self) -> &Version {
-        &self.definition.versions[self.at]
+        &self.definition.versions[self.version_index]
     }
 
     /// The schema of its objects.
     pub fn schema(&self) -> &Schema {
-        &self.definition.schemas()[self.at]
+        &self.definition.schemas()[self.version_index]
     }
 
     /// Whether the schema is already parsed. Parsing takes long, so it must not happen on the thread that Raft uses.
@@ -205,7 +205,7 @@ impl Resource {
     pub fn schema_text(&self) -> Value {
         let definition: Value =
             serde_json::from_slice(self.definition.source()).unwrap_or_default();
-        let schema = &definition["spec"]["versions"][self.at]["schema"]["openAPIV3Schema"];
+        let schema = &definition["spec"]["versions"][self.version_index]["schema"]["openAPIV3Schema"];
         if schema.is_object() {
             schema.clone()
         } else {
@@ -220,16 +220,16 @@ impl Resource {
 
     /// Converts a stored object to what clients of this version see. Adds defaults that the schema has gained since
     /// the object was stored, and removes fields that this version does not have.
-    pub fn serve(&self, object: &mut Value) {
+    pub fn convert_for_client(&self, object: &mut Value) {
         if self.has_converter() {
-            return self.serve_converted(object);
+            return self.apply_cached_conversion(object);
         }
         let stored = self.definition.storage();
         coerce::set_defaults(object, &self.definition.schemas()[stored]);
-        if stored != self.at {
+        if stored != self.version_index {
             coerce::prune_root(object, self.schema());
         }
-        object["apiVersion"] = self.api_version(self.at).into();
+        object["apiVersion"] = self.api_version(self.version_index).into();
     }
 
     /// Removes unknown fields. Returns messages about them.
@@ -253,27 +253,27 @@ impl Resource {
     /// Validates an object. Values that are the same in `before` are not checked again, so that an object which an
     /// older schema allowed can still be changed in other fields.
     pub fn validate(&self, object: &Value, before: Option<&Value>, causes: &mut Causes) {
-        let mut found = Causes::default();
-        values::check(object, before, self.schema(), &mut found);
-        if found.is_empty() {
-            expressions::check(object, before, self.schema(), &mut found);
+        let mut new_causes = Causes::default();
+        values::check(object, before, self.schema(), &mut new_causes);
+        if new_causes.is_empty() {
+            expressions::check(object, before, self.schema(), &mut new_causes);
         }
-        causes.append(found);
+        causes.append(new_causes);
     }
 
     /// Whether a change of the object increases its generation. Changes of the metadata do not count, and neither do
     /// changes of the status if that is a subresource.
     pub fn is_new_generation(&self, object: &Value, before: &Value) -> bool {
-        let rest = |object: &Value| {
-            let mut rest = object.clone();
-            remove(&mut rest, "metadata");
-            remove(&mut rest, "apiVersion");
+        let without_ignored = |object: &Value| {
+            let mut copy = object.clone();
+            remove(&mut copy, "metadata");
+            remove(&mut copy, "apiVersion");
             if self.version().has_status {
-                remove(&mut rest, "status");
+                remove(&mut copy, "status");
             }
-            rest
+            copy
         };
-        rest(object) != rest(before)
+        without_ignored(object) != without_ignored(before)
     }
 
     /// The values for the subresource `scale`: the desired number of replicas, the current number, and the pods'
@@ -288,31 +288,31 @@ impl Resource {
             .as_deref()
             .and_then(|pointer| object.pointer(pointer)?.as_str());
         (
-            number(&scale.wanted),
-            number(&scale.found),
+            number(&scale.spec_replicas),
+            number(&scale.status_replicas),
             selector.unwrap_or_default().to_owned(),
         )
     }
 
     /// Sets the wanted number of replicas.
-    pub fn set_replicas(&self, object: &mut Value, wanted: Value) {
+    pub fn set_replicas(&self, object: &mut Value, replicas: Value) {
         let Some(scale) = &self.version().scale else {
             return;
         };
         let mut target = object;
-        for step in scale.wanted.split('/').skip(1) {
+        for step in scale.spec_replicas.split('/').skip(1) {
             if !target.is_object() && !target.is_null() {
                 return;
             }
             target = &mut target[step.replace("~1", "/").replace("~0", "~")];
         }
-        *target = wanted;
+        *target = replicas;
     }
 
-    fn api_version(&self, at: usize) -> String {
+    fn api_version(&self, version_index: usize) -> String {
         format!(
             "{}/{}",
-            self.definition.group, self.definition.versions[at].name
+            self.definition.group, self.definition.versions[version_index].name
         )
     }
 }

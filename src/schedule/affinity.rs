@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::{
     Node, NodeAffinity, NodeSelectorTerm, Pod, PodSpec, PreferredSchedulingTerm,
 };
 
-use crate::resource::cache::storage::meets;
+use crate::resource::cache::storage::matches_term;
 
 /// A pod's node affinity.
 pub(crate) fn of(spec: &PodSpec) -> Option<&NodeAffinity> {
@@ -57,13 +57,13 @@ pub(crate) fn matches_node(pod: &Pod, node: &Node) -> bool {
     if !selector.all(|(key, value)| labels.and_then(|l| l.get(key)) == Some(value)) {
         return false;
     }
-    required_terms(spec).is_none_or(|terms| terms.iter().any(|term| meets(term, node)))
+    required_terms(spec).is_none_or(|terms| terms.iter().any(|term| matches_term(term, node)))
 }
 
 /// The total weight of the preferred terms that the node does not meet; 0 for the best node.
 pub(crate) fn missed_preference_weight(pod: &Pod, node: &Node) -> i64 {
     let terms = pod.spec.as_ref().map(preferred_terms).unwrap_or_default();
-    let missed = terms.iter().filter(|term| !meets(&term.preference, node));
+    let missed = terms.iter().filter(|term| !matches_term(&term.preference, node));
     missed.map(|term| i64::from(term.weight)).sum()
 }
 
@@ -122,14 +122,14 @@ mod tests {
         for (requirement, expected) in table {
             let term = json!({"matchExpressions": [requirement]});
             assert_eq!(
-                meets(&serde_json::from_value(term).unwrap(), &node),
+                matches_term(&serde_json::from_value(term).unwrap(), &node),
                 expected,
                 "{requirement}"
             );
         }
-        assert!(!meets(&NodeSelectorTerm::default(), &node));
+        assert!(!matches_term(&NodeSelectorTerm::default(), &node));
         let by_name =
             json!({"matchFields": [{"key": "metadata.name", "operator": "In", "values": ["n"]}]});
-        assert!(meets(&serde_json::from_value(by_name).unwrap(), &node));
+        assert!(matches_term(&serde_json::from_value(by_name).unwrap(), &node));
     }
 }

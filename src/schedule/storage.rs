@@ -12,8 +12,8 @@ use serde_json::json;
 use super::reason::Reason;
 use crate::resource::cache::nodes::join_token;
 use crate::resource::cache::storage::{
-    LOCAL_PATH, SELECTED_NODE, annotation, bound_volume, claims_of, class_of, free_volume, phase,
-    reaches, volume_name, waits_for_pod,
+    LOCAL_PATH, SELECTED_NODE, annotation, bound_volume, claims_of, class_of, best_available_volume, phase,
+    is_usable_on, volume_name, waits_for_pod,
 };
 use crate::resource::{Cache, ObjectKey, Request, Writer};
 
@@ -78,7 +78,7 @@ impl<'a> VolumeNeeds<'a> {
             if let Some(volume) = bound_volume(cache, &claim_key) {
                 // If the volume's node is gone, the claim's controller explains that better than "no node matches"
                 // does.
-                let is_reachable = cache.list::<Node>().any(|(_, node)| reaches(volume, node));
+                let is_reachable = cache.list::<Node>().any(|(_, node)| is_usable_on(volume, node));
                 if let Some(why) = unbound_message(claim).filter(|_| !is_reachable) {
                     return Err(format!("persistentvolumeclaim {name:?}: {why}"));
                 }
@@ -101,7 +101,7 @@ impl<'a> VolumeNeeds<'a> {
 
     /// Why the pod's claims cannot be used on this node.
     pub(super) fn rejection(&self, node: &Node) -> Option<Reason> {
-        if self.volumes.iter().any(|volume| !reaches(volume, node)) {
+        if self.volumes.iter().any(|volume| !is_usable_on(volume, node)) {
             return Some(Reason::VolumeElsewhere);
         }
         let cache = self.cache?;
@@ -113,7 +113,7 @@ impl<'a> VolumeNeeds<'a> {
             let class = class_of(cache, claim)?;
             let has_provisioner = class.provisioner != "kubernetes.io/no-provisioner";
             let has_free_volume = |claim| {
-                volume_name(claim).is_none() && free_volume(cache, claim, Some(node)).is_some()
+                volume_name(claim).is_none() && best_available_volume(cache, claim, Some(node)).is_some()
             };
             let cannot_provision = class.provisioner == LOCAL_PATH && join_token(node).is_some();
             ((!has_provisioner || cannot_provision) && !has_free_volume(claim)).then_some(Reason::NoVolume)

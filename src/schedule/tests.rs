@@ -376,7 +376,7 @@ fn the_cluster_view_follows_changes_and_assumed_pods() {
         key: ObjectKey::new("default", "b"),
         uid: String::new(),
         owners: Vec::new(),
-        ends: true,
+        is_deleted_or_deleting: true,
         deletion_progressed: true,
         labels_before: None,
     };

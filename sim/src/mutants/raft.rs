@@ -58,8 +58,8 @@ pub const MUTANTS: &[Mutant] = &[
         5_000,
         &[(
             NODE,
-            "            self.refuse_readers();\n            self.role = RoleState::Follower;",
-            "            self.refuse_readers();\n            self.vote = None;\n            self.role = RoleState::Follower;",
+            "            self.fail_leader_reads();\n            self.role = RoleState::Follower;",
+            "            self.fail_leader_reads();\n            self.vote = None;\n            self.role = RoleState::Follower;",
         )],
     ),
     one(
@@ -104,8 +104,8 @@ pub const MUTANTS: &[Mutant] = &[
         2_000,
         &[(
             QUORUM,
-            "            reached.min(self::reached(&self.outgoing, &matched))",
-            "            reached",
+            "            quorum_index.min(self::quorum_index(&self.outgoing, &matched))",
+            "            quorum_index",
         )],
     ),
     one(
@@ -114,8 +114,8 @@ pub const MUTANTS: &[Mutant] = &[
         1_000,
         &[(
             QUORUM,
-            "        let reached = reached(&self.voters, &matched);",
-            "        let all: BTreeSet<PeerId> = self.voters.union(&self.learners).copied().collect();\n        let reached = reached(&all, &matched);",
+            "        let quorum_index = quorum_index(&self.voters, &matched);",
+            "        let all: BTreeSet<PeerId> = self.voters.union(&self.learners).copied().collect();\n        let quorum_index = quorum_index(&all, &matched);",
         )],
     ),
     one(
@@ -124,8 +124,8 @@ pub const MUTANTS: &[Mutant] = &[
         2_000,
         &[(
             REPLICATION,
-            "let news = reached > self.log.commit() && reached >= leadership.first;",
-            "let news = reached > self.log.commit();",
+            "let advances = reached > self.log.commit() && reached >= leadership.first;",
+            "let advances = reached > self.log.commit();",
         )],
     ),
     one(
@@ -174,8 +174,8 @@ pub const MUTANTS: &[Mutant] = &[
         500,
         &[(
             LOG,
-            "            self.admit(entry);\n        }\n        matched\n",
-            "            self.admit(entry);\n        }\n        if matched >= self.commit.max(self.base) && matched < self.last() {\n            self.truncate_from(matched + 1);\n        }\n        matched\n",
+            "            self.push_entry(entry);\n        }\n        matched\n",
+            "            self.push_entry(entry);\n        }\n        if matched >= self.commit.max(self.base) && matched < self.last() {\n            self.truncate_from(matched + 1);\n        }\n        matched\n",
         )],
     ),
     one(
@@ -247,14 +247,14 @@ pub const MUTANTS: &[Mutant] = &[
             ),
             (
                 LOG,
-                "        self.handed = self.commit;\n",
-                "        self.handed = self.last();\n",
+                "        self.applied = self.commit;\n",
+                "        self.applied = self.last();\n",
             ),
             // A checker must find the bug by its effect, not by an overflow in this sum.
             (
                 LOG,
-                "            self.committed_bytes -= cost(&entry);",
-                "            self.committed_bytes = self.committed_bytes.saturating_sub(cost(&entry));",
+                "            self.committed_bytes -= entry_bytes(&entry);",
+                "            self.committed_bytes = self.committed_bytes.saturating_sub(entry_bytes(&entry));",
             ),
         ],
     ),
@@ -265,8 +265,8 @@ pub const MUTANTS: &[Mutant] = &[
         &[
             (
                 NODE,
-                "        self.log.hand_out(&mut self.out.ready.committed);\n",
-                "        self.log.hand_out(&mut self.out.ready.committed);\n        let kept = self.log.commit() + 8;\n        if matches!(self.role, RoleState::Leader(_)) && self.log.last() > kept {\n            self.log.truncate_from(kept);\n        }\n",
+                "        self.log.drain_committed(&mut self.out.ready.committed);\n",
+                "        self.log.drain_committed(&mut self.out.ready.committed);\n        let kept = self.log.commit() + 8;\n        if matches!(self.role, RoleState::Leader(_)) && self.log.last() > kept {\n            self.log.truncate_from(kept);\n        }\n",
             ),
             (
                 LOG,
@@ -308,8 +308,8 @@ pub const MUTANTS: &[Mutant] = &[
         200,
         &[(
             LOG,
-            "        while self.base < self.handed.min(floor)",
-            "        while self.base < self.handed.min(floor).min(1)",
+            "        while self.base < self.applied.min(floor)",
+            "        while self.base < self.applied.min(floor).min(1)",
         )],
     ),
     one(
@@ -338,7 +338,7 @@ pub const MUTANTS: &[Mutant] = &[
         1_000,
         &[(
             NODE,
-            "next.min(self.ticked + self.tick_interval())",
+            "next.min(self.last_tick_at + self.tick_interval())",
             "next.min(self.now + self.tick_interval())",
         )],
     ),
@@ -382,7 +382,7 @@ pub const MUTANTS: &[Mutant] = &[
         "lost_read_not_asked_again",
         "a forwarded read whose answer was lost waits for ever",
         1_000,
-        &[(NODE, "        self.retry_forwarded();\n", "")],
+        &[(NODE, "        self.retry_forwarded_reads();\n", "")],
     ),
     one(
         "snapshot_replaces_newer_log",
@@ -417,8 +417,8 @@ pub const MUTANTS: &[Mutant] = &[
         1_000,
         &[(
             SNAPSHOT,
-            "} else if now.saturating_sub(self.moved) >= config.election_timeout {",
-            "} else if now.saturating_sub(self.moved) >= config.election_timeout * 1_000 {",
+            "} else if now.saturating_sub(self.progressed_at) >= config.election_timeout {",
+            "} else if now.saturating_sub(self.progressed_at) >= config.election_timeout * 1_000 {",
         )],
     ),
     one(
@@ -437,7 +437,7 @@ pub const MUTANTS: &[Mutant] = &[
         500,
         &[(
             MEMBERSHIP,
-            "if configuration.is_joint() || !settled || self.log.commit() < leadership.first {",
+            "if configuration.is_joint() || !is_settled || self.log.commit() < leadership.first {",
             "if configuration.is_joint() || self.log.commit() < leadership.first {",
         )],
     ),
@@ -447,8 +447,8 @@ pub const MUTANTS: &[Mutant] = &[
         5_000,
         &[(
             MEMBERSHIP,
-            "if configuration.is_joint() || !settled || self.log.commit() < leadership.first {",
-            "if configuration.is_joint() || !settled {",
+            "if configuration.is_joint() || !is_settled || self.log.commit() < leadership.first {",
+            "if configuration.is_joint() || !is_settled {",
         )],
     ),
     one(
@@ -497,7 +497,7 @@ pub const MUTANTS: &[Mutant] = &[
         2_000,
         &[(
             PROGRESS,
-            "now.saturating_sub(since) >= CAUGHT_UP_FOR",
+            "now.saturating_sub(since) >= CAUGHT_UP_DELAY",
             "now.saturating_sub(since) >= Duration::ZERO",
         )],
     ),

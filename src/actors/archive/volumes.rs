@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 
 use super::{Archive, ArchiveError};
 use crate::control::volumes::local_path::saved_volumes;
-use crate::resource::cache::storage::{LEAVING, RESTORE, mark};
+use crate::resource::cache::storage::{LEAVING, RESTORE, parse_move_id};
 use crate::store::View;
 
 /// Objects younger than this are always kept, because a deposed leader may not know yet that they are needed.
@@ -37,7 +37,7 @@ impl VolumeMoves {
         for (_, record) in view.range("persistentvolumeclaims/") {
             let claim: PersistentVolumeClaim = serde_json::from_slice(&record.value).ok()?;
             let uid = claim.metadata.uid.clone().unwrap_or_default();
-            let restored = mark(&claim.metadata, RESTORE);
+            let restored = parse_move_id(&claim.metadata, RESTORE);
             moves
                 .in_progress
                 .extend(restored.map(|mark| (uid.clone(), mark)));
@@ -49,10 +49,10 @@ impl VolumeMoves {
             let Some(uid) = owner.and_then(|owner| owner.uid) else {
                 continue;
             };
-            let leaving = mark(&volume.metadata, LEAVING);
+            let leaving = parse_move_id(&volume.metadata, LEAVING);
             moves.in_progress.extend(leaving.map(|mark| (uid.clone(), mark)));
             if let Some(arrived) = moves.claims.get_mut(&uid) {
-                *arrived = mark(&volume.metadata, RESTORE);
+                *arrived = parse_move_id(&volume.metadata, RESTORE);
             }
         }
         Some(moves)

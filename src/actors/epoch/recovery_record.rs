@@ -33,7 +33,7 @@ pub(crate) fn describe(plan: &RecoveryPlan, coordinator: &str) -> RecoveryRecord
 }
 
 fn describe_member((id, report): (&PeerId, &MemberReport)) -> RecoveryMember {
-    let (dead, last_term, last_index) = match &report.fate {
+    let (dead, last_term, last_index) = match &report.state {
         MemberState::Dead(evidence) => (evidence.to_string(), 0, 0),
         MemberState::Survives(summary) => {
             (String::new(), summary.position.term, summary.position.index)
@@ -56,7 +56,7 @@ fn may_be_lost(plan: &RecoveryPlan, winner: &str) -> String {
     let voters = plan.members.values().filter(|member| member.votes);
     let dead = voters
         .clone()
-        .filter(|m| matches!(m.fate, MemberState::Dead(_)));
+        .filter(|m| matches!(m.state, MemberState::Dead(_)));
     format!(
         "every write that was acknowledged after entry {} of term {}, where the log of {winner} ends: {} of {} voters \
          are dead, and may have acknowledged writes that no survivor has",

@@ -15,7 +15,7 @@ use crate::actors::protocol::messages::{Applied, BecameLeader, LostLeadership};
 use crate::env::workers::Workers;
 use crate::raft::Term;
 use crate::resource::Cache;
-use crate::resource::cache::{Change, Filling, PodRelease, Taken};
+use crate::resource::cache::{Change, Filling, PodRelease, AppliedChanges};
 use crate::store::{Event, View};
 
 /// The pause between two pieces of a sweep, in which other work has its turn.
@@ -154,9 +154,9 @@ impl Informer {
         else {
             return;
         };
-        let taken = filling.read(&view);
+        let taken = filling.read_piece(&view);
         self.announce_growth(&view, filling.cache(), taken);
-        if let Some(cache) = filling.whole() {
+        if let Some(cache) = filling.complete_cache() {
             for reader in &self.readers {
                 let cache = cache.clone();
                 reader.began.do_send(CacheBegan { term, cache });
@@ -174,7 +174,7 @@ impl Informer {
         };
     }
 
-    fn announce_growth(&self, view: &View, cache: &Cache, taken: Taken) {
+    fn announce_growth(&self, view: &View, cache: &Cache, taken: AppliedChanges) {
         log_unreadable(taken.unreadable);
         let (changes, events) = (Arc::new(taken.changes), Arc::new(taken.events));
         for reader in &self.readers {
@@ -271,7 +271,7 @@ impl Handler<Applied> for Informer {
                 filling,
                 ..
             } => {
-                let taken = filling.change(&view, &events);
+                let taken = filling.apply_events(&view, &events);
                 *newest = view;
                 self.announce_growth(newest, filling.cache(), taken);
             }

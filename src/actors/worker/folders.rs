@@ -19,7 +19,7 @@ use super::volume_support::folder_of;
 use crate::actors::protocol::messages::{Consistency, Read, Watch};
 use crate::control::Level;
 use crate::control::volumes::local_path::{self, FolderAction, folder_action, is_ordered_here};
-use crate::resource::cache::storage::{RESTORE, class_name, mark};
+use crate::resource::cache::storage::{RESTORE, class_name, parse_move_id};
 use crate::store::Record;
 
 /// The common key prefix of volumes and claims.
@@ -190,7 +190,7 @@ impl Provisioner {
             return Ok(());
         }
         let volume = local_path::volume_name(&claim.metadata);
-        if let Some(mark) = mark(&claim.metadata, RESTORE) {
+        if let Some(mark) = parse_move_id(&claim.metadata, RESTORE) {
             self.moves.fetch(&claim.metadata, mark);
             return Ok(());
         }

@@ -26,7 +26,7 @@ use crate::env::volumes::VolumeStore;
 use crate::resource::ObjectKey;
 use crate::resource::cache::pods::{is_terminated, node_name};
 use crate::resource::cache::storage::{
-    FORMER_NODE, RESTORE, SAVED, annotation, claims_of, class_name, folder_node, follows, mark,
+    FORMER_NODE, RESTORE, SAVED, annotation, claims_of, class_name, folder_node, follows_pods, parse_move_id,
 };
 use crate::store::View;
 
@@ -80,7 +80,7 @@ fn follows_pods(view: &View, volume: &PersistentVolume) -> Option<bool> {
     let class = class_name(&claim).unwrap_or_default();
     let class: Option<StorageClass> =
         read(view, &format!("storageclasses.storage.k8s.io//{class}"));
-    Some(follows(&claim, class.as_ref(), volume))
+    Some(follows_pods(&claim, class.as_ref(), volume))
 }
 
 impl Moves {
@@ -276,7 +276,7 @@ impl Moves {
             return;
         };
         // A folder's mark grows with each move. The volume's original folder has no mark.
-        let current_mark = mark(&volume.metadata, RESTORE);
+        let current_mark = parse_move_id(&volume.metadata, RESTORE);
         let mark_of = |folder: &str| {
             let end = folder.rsplit('_').next()?;
             end.split('~').next()?.parse::<u64>().ok()
@@ -339,7 +339,7 @@ impl Moves {
         let mut claim: PersistentVolumeClaim = read(&view, &path)?;
         claim.metadata.resource_version = Some(view.get(&path)?.mod_revision.to_string());
         let is_wanted = is_ordered_here(&claim, &self.deps.node)
-            && mark(&claim.metadata, RESTORE) == Some(expected_mark);
+            && parse_move_id(&claim.metadata, RESTORE) == Some(expected_mark);
         is_wanted.then_some((view, claim))
     }
 

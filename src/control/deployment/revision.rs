@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::{API_VERSION, KIND, Rollout, Step, WRITER, spec_replicas};
 use crate::control::patches::{at_this_version, controller_reference};
-use crate::resource::cache::templates::{HASH_LABEL, are_alike};
+use crate::resource::cache::templates::{HASH_LABEL, are_equivalent};
 use crate::resource::request::names::{self, ALPHABET};
 use crate::resource::{Cache, ObjectKey, ResourceName};
 
@@ -44,7 +44,7 @@ pub(super) fn has_template(cache: &Cache, set: &ReplicaSet, deployment: &Deploym
     let desired = deployment.spec.as_ref().map(|spec| &spec.template);
     let pair = actual.zip(desired);
     fingerprint(&set.metadata) == fingerprint(&deployment.metadata)
-        && pair.is_some_and(|(actual, desired)| are_alike(actual, desired))
+        && pair.is_some_and(|(actual, desired)| are_equivalent(actual, desired))
 }
 
 /// The template as canonical JSON without its hash label, so that absent and empty maps are equal.

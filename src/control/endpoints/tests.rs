@@ -275,7 +275,7 @@ fn a_pod_is_found_by_the_labels_that_it_had() {
         key: key(name),
         uid: String::new(),
         owners: Vec::new(),
-        ends: false,
+        is_deleted_or_deleting: false,
         deletion_progressed: false,
         labels_before,
     };

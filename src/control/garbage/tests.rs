@@ -323,7 +323,7 @@ fn a_change_queues_the_object_and_its_owners_and_a_deletion_its_dependents() {
             uid: "u".into(),
             controller: false,
         }],
-        ends: false,
+        is_deleted_or_deleting: false,
         deletion_progressed: false,
         labels_before: None,
     };
@@ -331,7 +331,7 @@ fn a_change_queues_the_object_and_its_owners_and_a_deletion_its_dependents() {
     let expected = ["owner", "grandparent"].map(|name| ObjectKey::new("default", name));
     assert_eq!(collector.keys_for(&change, &world.cache), expected);
     assert_eq!(collector.owner(&change, &world.cache), None);
-    change.ends = true;
+    change.is_deleted_or_deleting = true;
     assert_eq!(collector.owner(&change, &world.cache), None);
     change.deletion_progressed = true;
     assert_eq!(collector.keys_for(&change, &world.cache), expected);

@@ -20,7 +20,7 @@ pub(super) use notice::CORDONED;
 use super::patches::at_this_version;
 use super::{Controller, EventSource, Level, Outcome, ReconcileError, event};
 use crate::resource::cache::nodes;
-use crate::resource::cache::pods::{condition, gates_hold, is_ready, is_terminated, node_name};
+use crate::resource::cache::pods::{condition, are_readiness_gates_met, is_ready, is_terminated, node_name};
 use crate::resource::cache::taints::{
     EVICTING, MANAGED, NOT_READY, PRESSURES, UNREACHABLE, UNSCHEDULABLE, taints,
 };
@@ -289,7 +289,7 @@ fn is_marked(pod: &Pod) -> bool {
 /// Whether the pod is ready by its node's last report: its containers are ready, and its readiness gates hold.
 fn is_ready_without_mark(pod: &Pod) -> bool {
     let containers = condition(pod, "ContainersReady");
-    containers.is_some_and(|condition| condition.status == "True") && gates_hold(pod)
+    containers.is_some_and(|condition| condition.status == "True") && are_readiness_gates_met(pod)
 }
 
 fn pod_source<'a>(component: &'static str, pod: &'a Pod) -> EventSource<'a> {

@@ -233,7 +233,7 @@ fn a_late_mark_is_removed_too_unless_a_readiness_gate_fails() {
             key: key(name),
             uid: String::new(),
             owners: Vec::new(),
-            ends: false,
+            is_deleted_or_deleting: false,
             deletion_progressed: false,
             labels_before: None,
         };
@@ -350,7 +350,7 @@ fn a_changed_pod_queues_its_node_only_if_the_controller_may_have_to_act() {
         key: key("a"),
         uid: String::new(),
         owners: Vec::new(),
-        ends: false,
+        is_deleted_or_deleting: false,
         deletion_progressed: false,
         labels_before: None,
     };

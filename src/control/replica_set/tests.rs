@@ -285,7 +285,7 @@ fn a_changed_pod_queues_its_owner_and_an_orphan_queues_its_adopters() {
         key: key(name),
         uid: String::new(),
         owners,
-        ends: false,
+        is_deleted_or_deleting: false,
         deletion_progressed: false,
         labels_before: None,
     };

@@ -13,9 +13,9 @@ use super::super::{Controller, Level, Outcome, ReconcileError};
 use super::{EventMaker, WRITER, local_path, lost};
 use crate::resource::cache::nodes::{eviction, is_ready};
 use crate::resource::cache::storage::{
-    ANEW, CLAIM_PROTECTION, FORMER_NODE, LEAVING, LOCAL_PATH, RESTORE, SAVED, SELECTED_NODE,
+    RECREATED_AT, CLAIM_PROTECTION, FORMER_NODE, LEAVING, LOCAL_PATH, RESTORE, SAVED, SELECTED_NODE,
     STORAGE_PROVISIONER, annotation, bytes, class_name, class_of, default_class, folder_node,
-    free_volume, is_for, mismatch, phase, users, volume_name, waits_for_pod, wanted_bytes,
+    best_available_volume, refers_to_claim, mismatch, phase, users, volume_name, waits_for_pod, requested_bytes,
 };
 use crate::resource::cache::{Cached, Change};
 use crate::resource::request::time;
@@ -141,7 +141,7 @@ impl Step<'_> {
             .as_ref()
             .and_then(|spec| spec.claim_ref.as_ref());
         match owner {
-            Some(owner) if !is_for(owner, &self.claim.metadata) => {
+            Some(owner) if !refers_to_claim(owner, &self.claim.metadata) => {
                 let message = format!("volume {name:?} already bound to a different claim.");
                 self.wait(Level::Warning, "FailedBinding", &message);
             }
@@ -213,7 +213,7 @@ impl Step<'_> {
             let event = self.events.of_claim(self.claim, level, reason, &message);
             return self.outcome.write_with_event(bound, event);
         }
-        let wanted = wanted_bytes(self.claim);
+        let wanted = requested_bytes(self.claim);
         let has_no_size =
             folder_node(volume).is_some() && local_path::enforced_size(volume).is_none();
         if has_no_size && wanted > bytes(spec.capacity.as_ref()) {
@@ -250,7 +250,7 @@ impl Step<'_> {
             .events
             .of_claim(self.claim, Level::Warning, "VolumeRecreated", message);
         let now = self.events.now.as_second().to_string();
-        let anew = json!({"metadata": {"annotations": {SELECTED_NODE: null, ANEW: now}}});
+        let anew = json!({"metadata": {"annotations": {SELECTED_NODE: null, RECREATED_AT: now}}});
         let anew = WRITER.patch::<PersistentVolumeClaim>(self.key, anew);
         self.outcome.write(anew);
         self.outcome.write_with_event(self.pending(), event);
@@ -284,7 +284,7 @@ impl Step<'_> {
                 .spec
                 .as_ref()
                 .and_then(|spec| spec.claim_ref.as_ref());
-            owner.is_some_and(|owner| is_for(owner, meta))
+            owner.is_some_and(|owner| refers_to_claim(owner, meta))
                 && volume.metadata.deletion_timestamp.is_none()
         });
         if let Some((name, _)) = named {
@@ -323,7 +323,7 @@ impl Step<'_> {
         let node = selected.and_then(|name| self.cache.get::<Node>(&ObjectKey::new("", name)));
         // A claim that names a volume cannot get another one any more.
         if volume_name(self.claim).is_none()
-            && let Some(volume) = free_volume(self.cache, self.claim, node.map(|node| &**node))
+            && let Some(volume) = best_available_volume(self.cache, self.claim, node.map(|node| &**node))
         {
             return self.take(volume);
         }

@@ -35,7 +35,7 @@ impl Controller for EphemeralVolumes {
                 vec![change.key.clone()]
             }
             // A claim that was deleted by hand comes back.
-            PersistentVolumeClaim::PREFIX if change.ends => owners::<Pod>(change),
+            PersistentVolumeClaim::PREFIX if change.is_deleted_or_deleting => owners::<Pod>(change),
             _ => Vec::new(),
         }
     }

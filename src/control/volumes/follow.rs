@@ -30,7 +30,7 @@ use crate::resource::cache::nodes::eviction;
 use crate::resource::cache::pods::is_terminated;
 use crate::resource::cache::storage::{
     FORMER_NODE, LEAVING, RECLAIM, RESTORE, SAVED, SELECTED_NODE, annotation, class_of,
-    folder_node, follows, mark, phase, users,
+    folder_node, follows_pods, parse_move_id, phase, users,
 };
 
 /// Delay between two checks whether a pod that was not deleted has ended.
@@ -43,8 +43,8 @@ impl Step<'_> {
         if volume_key.name != local_path::volume_name(claim) {
             return false;
         }
-        let restored = mark(claim, RESTORE);
-        if let Some(saved) = mark(marks, SAVED) {
+        let restored = parse_move_id(claim, RESTORE);
+        if let Some(saved) = parse_move_id(marks, SAVED) {
             if restored == Some(saved) {
                 // A claim that is bound to a missing volume would count as lost.
                 if phase(self.claim) == "Pending" {
@@ -70,7 +70,7 @@ impl Step<'_> {
         let node = folder_node(volume).map(|name| ObjectKey::new("", name));
         let node = node.and_then(|key| self.cache.get::<Node>(&key));
         let stays = node.is_some_and(|node| eviction(node).is_none());
-        if restored.is_none() || !is_bound && stays && mark(marks, RESTORE) == restored {
+        if restored.is_none() || !is_bound && stays && parse_move_id(marks, RESTORE) == restored {
             return false;
         }
         if is_bound {
@@ -110,7 +110,7 @@ impl Step<'_> {
             return true;
         }
         let class = class_of(cache, self.claim).map(|class| &**class);
-        if !is_leaving && (notice.is_none() || !follows(self.claim, class, volume)) {
+        if !is_leaving && (notice.is_none() || !follows_pods(self.claim, class, volume)) {
             return false;
         }
         if !is_leaving && users(cache, self.key).any(|pod| !is_terminated(pod)) {
@@ -119,7 +119,7 @@ impl Step<'_> {
         }
         let now = u64::try_from(self.events.now.as_second()).unwrap_or_default();
         // A clock may go back, but each move has a greater mark than the one before.
-        let next = mark(&volume.metadata, RESTORE).map_or(0, |last| last.saturating_add(1));
+        let next = parse_move_id(&volume.metadata, RESTORE).map_or(0, |last| last.saturating_add(1));
         let mark = (!is_leaving).then(|| now.max(next).to_string());
         let mut metadata = at_this_version(&volume.metadata);
         metadata.insert("annotations".into(), json!({ LEAVING: mark }));

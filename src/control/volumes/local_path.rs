@@ -11,10 +11,10 @@ use serde_json::{Value, json};
 use crate::control::patches::{at_this_version, without_finalizers};
 use crate::resource::cache::nodes::{eviction, is_ready};
 use crate::resource::cache::storage::{
-    ANEW, ENFORCED, FOLDER, FORMER_NODE, IS_DEFAULT_CLASS, LEAVING, LOCAL_PATH, NODE_LOST,
+    RECREATED_AT, ENFORCED, FOLDER, FORMER_NODE, IS_DEFAULT_CLASS, LEAVING, LOCAL_PATH, NODE_LOST,
     PROVISIONED_BY, RECLAIM, RECREATE_EMPTY, RESTORE, SAVED, SELECTED_NODE, SIZE,
-    STORAGE_PROVISIONER, VOLUME_PROTECTION, annotation, bytes, folder_node, mark, phase,
-    wanted_bytes,
+    STORAGE_PROVISIONER, VOLUME_PROTECTION, annotation, bytes, folder_node, parse_move_id, phase,
+    requested_bytes,
 };
 use crate::resource::{Cache, ObjectKey, Request, ResourceName, Writer};
 use crate::store::View;
@@ -47,7 +47,7 @@ pub fn volume_name(claim: &ObjectMeta) -> String {
 /// moved or recreated gets a new folder name each time, so that an outdated copy is never mistaken for it.
 pub fn folder_name(volume: &str, claim: &ObjectMeta) -> String {
     let text = |text: &Option<String>| text.clone().unwrap_or_default();
-    let mark = mark(claim, RESTORE).max(mark(claim, ANEW));
+    let mark = parse_move_id(claim, RESTORE).max(parse_move_id(claim, RECREATED_AT));
     let mark = mark.map(|mark| format!("_{mark}")).unwrap_or_default();
     let (namespace, name) = (text(&claim.namespace), text(&claim.name));
     format!("{volume}_{namespace}_{name}{mark}")
@@ -80,7 +80,7 @@ pub fn give_back(claim: &PersistentVolumeClaim) -> Request {
 pub fn is_leaving(volume: &PersistentVolume, node: &str) -> Option<u64> {
     let meta = &volume.metadata;
     let open = annotation(meta, SAVED).is_none() && meta.deletion_timestamp.is_none();
-    mark(meta, LEAVING).filter(|_| open && folder_node(volume) == Some(node))
+    parse_move_id(meta, LEAVING).filter(|_| open && folder_node(volume) == Some(node))
 }
 
 /// Notes that this node has saved the volume, unless the volume has changed meanwhile.
@@ -114,7 +114,7 @@ pub fn is_ordered_here(claim: &PersistentVolumeClaim, node: &str) -> bool {
 /// The size in bytes that the claim's folder may not exceed; `None` if its class does not enforce it.
 pub fn claimed_size(claim: &PersistentVolumeClaim, class: &StorageClass) -> Option<u64> {
     let choice = class.parameters.as_ref()?.get(SIZE)?;
-    (choice == ENFORCED).then(|| wanted_bytes(claim))
+    (choice == ENFORCED).then(|| requested_bytes(claim))
 }
 
 /// The size in bytes that a volume's folder may not exceed; `None` if it has no limit.

@@ -10,7 +10,7 @@ use super::super::patches::without_finalizers;
 use super::super::{Controller, Level, Outcome, ReconcileError};
 use super::{EventMaker, WRITER, local_path};
 use crate::resource::cache::storage::{
-    FOLDER, PROVISIONED_BY, VOLUME_PROTECTION, annotation, folder_node, is_for, volume_name,
+    FOLDER, PROVISIONED_BY, VOLUME_PROTECTION, annotation, folder_node, refers_to_claim, volume_name,
     volume_phase,
 };
 use crate::resource::cache::{Cached, Change};
@@ -102,7 +102,7 @@ fn phase(cache: &Cache, key: &ObjectKey, volume: &PersistentVolume) -> &'static 
     let text = |text: &Option<String>| text.clone().unwrap_or_default();
     let claim = ObjectKey::new(text(&owner.namespace), text(&owner.name));
     let claim = cache.get::<PersistentVolumeClaim>(&claim);
-    match claim.filter(|claim| is_for(owner, &claim.metadata)) {
+    match claim.filter(|claim| refers_to_claim(owner, &claim.metadata)) {
         Some(claim) if volume_name(claim) == Some(&key.name) && owner.uid.is_some() => "Bound",
         Some(claim) if volume_name(claim).is_none_or(|name| name == key.name) => "Available",
         None if owner.uid.is_none() => "Available",

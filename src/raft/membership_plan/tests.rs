@@ -5,7 +5,7 @@ use crate::raft::{Configuration, PeerProgress};
 
 /// A situation. Peer 1 leads; every peer is in zone `z<number>` unless the test changes that.
 #[derive(Debug)]
-struct Scene {
+struct Scenario {
     status: Status,
     candidates: BTreeMap<PeerId, Candidate>,
     wanted: usize,
@@ -15,9 +15,9 @@ fn set(peers: &[u64]) -> BTreeSet<PeerId> {
     peers.iter().map(|peer| PeerId(*peer)).collect()
 }
 
-impl Scene {
+impl Scenario {
     fn new(wanted: usize, voters: &[u64], learners: &[u64]) -> Self {
-        let mut scene = Self {
+        let mut scenario = Self {
             status: Status {
                 id: PeerId(1),
                 role: Role::Leader,
@@ -37,16 +37,16 @@ impl Scene {
             wanted,
         };
         for peer in voters.iter().chain(learners) {
-            scene.member(*peer);
+            scenario.add_member(*peer);
         }
-        scene
+        scenario
     }
 
-    fn member(&mut self, peer: u64) {
+    fn add_member(&mut self, peer: u64) {
         let contact = Bytes::from(format!("c{peer}"));
         let contacts = &mut self.status.configuration.contacts;
         contacts.insert(PeerId(peer), contact);
-        self.known(peer);
+        self.candidate(peer);
         if peer != 1 {
             let progress = PeerProgress {
                 matched: 9,
@@ -59,7 +59,7 @@ impl Scene {
         }
     }
 
-    fn known(&mut self, peer: u64) -> &mut Candidate {
+    fn candidate(&mut self, peer: u64) -> &mut Candidate {
         self.candidates
             .entry(PeerId(peer))
             .or_insert_with(|| Candidate {
@@ -78,9 +78,9 @@ impl Scene {
             .expect("a member other than the leader")
     }
 
-    fn dead(mut self, peers: &[u64]) -> Self {
+    fn with_dead(mut self, peers: &[u64]) -> Self {
         for peer in peers {
-            self.known(*peer).proven_dead = true;
+            self.candidate(*peer).proven_dead = true;
         }
         self
     }
@@ -102,138 +102,138 @@ fn learner(peer: u64) -> Change {
 
 #[test]
 fn a_healthy_cluster_is_not_changed() {
-    assert_eq!(Scene::new(3, &[1, 2, 3], &[4]).plan(), None);
+    assert_eq!(Scenario::new(3, &[1, 2, 3], &[4]).plan(), None);
 }
 
 #[test]
 fn only_a_leader_outside_a_joint_change_plans() {
-    let mut scene = Scene::new(3, &[1, 2, 3], &[4]).dead(&[3]);
-    assert_eq!(scene.plan(), Some(voters(&[1, 2, 4])));
-    scene.status.configuration.outgoing = set(&[1, 2]);
-    assert_eq!(scene.plan(), None);
-    scene.status.configuration.outgoing.clear();
-    scene.status.role = Role::Follower;
-    assert_eq!(scene.plan(), None);
+    let mut scenario = Scenario::new(3, &[1, 2, 3], &[4]).with_dead(&[3]);
+    assert_eq!(scenario.plan(), Some(voters(&[1, 2, 4])));
+    scenario.status.configuration.outgoing = set(&[1, 2]);
+    assert_eq!(scenario.plan(), None);
+    scenario.status.configuration.outgoing.clear();
+    scenario.status.role = Role::Follower;
+    assert_eq!(scenario.plan(), None);
 }
 
 #[test]
 fn a_proven_dead_voter_is_swapped_at_once_and_a_silent_one_after_ten_seconds() {
-    let mut scene = Scene::new(3, &[1, 2, 3], &[4]);
-    scene.progress(3).silent = Duration::from_millis(9_999);
-    assert_eq!(scene.plan(), None);
-    scene.progress(3).silent = Duration::from_secs(10);
-    assert_eq!(scene.plan(), Some(voters(&[1, 2, 4])));
+    let mut scenario = Scenario::new(3, &[1, 2, 3], &[4]);
+    scenario.progress(3).silent = Duration::from_millis(9_999);
+    assert_eq!(scenario.plan(), None);
+    scenario.progress(3).silent = Duration::from_secs(10);
+    assert_eq!(scenario.plan(), Some(voters(&[1, 2, 4])));
     assert_eq!(
-        Scene::new(3, &[1, 2, 3], &[4]).dead(&[2]).plan(),
+        Scenario::new(3, &[1, 2, 3], &[4]).with_dead(&[2]).plan(),
         Some(voters(&[1, 3, 4]))
     );
 }
 
 #[test]
 fn two_dead_of_five_are_swapped_in_one_change() {
-    let scene = Scene::new(5, &[1, 2, 3, 4, 5], &[6, 7]).dead(&[4, 5]);
-    assert_eq!(scene.plan(), Some(voters(&[1, 2, 3, 6, 7])));
+    let scenario = Scenario::new(5, &[1, 2, 3, 4, 5], &[6, 7]).with_dead(&[4, 5]);
+    assert_eq!(scenario.plan(), Some(voters(&[1, 2, 3, 6, 7])));
 }
 
 #[test]
-fn three_of_three_never_shrink() {
-    assert_eq!(Scene::new(3, &[1, 2, 3], &[]).dead(&[3]).plan(), None);
+fn three_voters_with_one_dead_do_not_shrink() {
+    assert_eq!(Scenario::new(3, &[1, 2, 3], &[]).with_dead(&[3]).plan(), None);
 }
 
 #[test]
 fn an_even_number_of_living_voters_does_not_shrink() {
-    assert_eq!(Scene::new(3, &[1, 2], &[]).plan(), None);
-    assert_eq!(Scene::new(5, &[1, 2, 3, 4], &[]).plan(), None);
+    assert_eq!(Scenario::new(3, &[1, 2], &[]).plan(), None);
+    assert_eq!(Scenario::new(5, &[1, 2, 3, 4], &[]).plan(), None);
     assert_eq!(
-        Scene::new(3, &[1, 2], &[3]).plan(),
+        Scenario::new(3, &[1, 2], &[3]).plan(),
         Some(voters(&[1, 2, 3]))
     );
 }
 
 #[test]
 fn five_with_two_dead_shrink_to_three_and_with_one_dead_do_not() {
-    let scene = Scene::new(5, &[1, 2, 3, 4, 5], &[]);
-    assert_eq!(scene.dead(&[4, 5]).plan(), Some(voters(&[1, 2, 3])));
-    assert_eq!(Scene::new(5, &[1, 2, 3, 4, 5], &[]).dead(&[5]).plan(), None);
+    let scenario = Scenario::new(5, &[1, 2, 3, 4, 5], &[]);
+    assert_eq!(scenario.with_dead(&[4, 5]).plan(), Some(voters(&[1, 2, 3])));
+    assert_eq!(Scenario::new(5, &[1, 2, 3, 4, 5], &[]).with_dead(&[5]).plan(), None);
 }
 
 #[test]
 fn voters_grow_by_odd_steps() {
-    assert_eq!(Scene::new(3, &[1], &[2]).plan(), None);
+    assert_eq!(Scenario::new(3, &[1], &[2]).plan(), None);
     assert_eq!(
-        Scene::new(3, &[1], &[2, 3]).plan(),
+        Scenario::new(3, &[1], &[2, 3]).plan(),
         Some(voters(&[1, 2, 3]))
     );
-    assert_eq!(Scene::new(5, &[1, 2, 3], &[4]).plan(), None);
-    let grown = Scene::new(5, &[1, 2, 3], &[4, 5]).plan();
+    assert_eq!(Scenario::new(5, &[1, 2, 3], &[4]).plan(), None);
+    let grown = Scenario::new(5, &[1, 2, 3], &[4, 5]).plan();
     assert_eq!(grown, Some(voters(&[1, 2, 3, 4, 5])));
 }
 
 #[test]
 fn fewer_wanted_voters_keep_the_leader() {
-    assert_eq!(Scene::new(1, &[1, 2, 3], &[]).plan(), Some(voters(&[1])));
+    assert_eq!(Scenario::new(1, &[1, 2, 3], &[]).plan(), Some(voters(&[1])));
 }
 
 #[test]
-fn a_learner_must_be_caught_up_allowed_and_staying() {
-    let scene = || Scene::new(3, &[1, 2, 3], &[4]).dead(&[3]);
-    let mut behind = scene();
+fn a_promoted_learner_must_be_caught_up_eligible_and_not_evicting() {
+    let scenario = || Scenario::new(3, &[1, 2, 3], &[4]).with_dead(&[3]);
+    let mut behind = scenario();
     behind.progress(4).caught_up = false;
     assert_eq!(behind.plan(), None);
-    let mut never = scene();
-    never.known(4).may_vote = false;
-    assert_eq!(never.plan(), None);
-    let mut evicting = scene();
-    evicting.known(4).evicting = true;
+    let mut non_voting = scenario();
+    non_voting.candidate(4).may_vote = false;
+    assert_eq!(non_voting.plan(), None);
+    let mut evicting = scenario();
+    evicting.candidate(4).evicting = true;
     assert_eq!(evicting.plan(), None);
 }
 
 #[test]
 fn an_evicting_voter_is_replaced_by_a_standby() {
-    let mut scene = Scene::new(3, &[1, 2, 3], &[4]);
-    scene.known(2).evicting = true;
-    assert_eq!(scene.plan(), Some(voters(&[1, 3, 4])));
-    let mut alone = Scene::new(3, &[1, 2, 3], &[]);
-    alone.known(2).evicting = true;
-    assert_eq!(alone.plan(), None, "nobody to replace it");
+    let mut scenario = Scenario::new(3, &[1, 2, 3], &[4]);
+    scenario.candidate(2).evicting = true;
+    assert_eq!(scenario.plan(), Some(voters(&[1, 3, 4])));
+    let mut no_standby = Scenario::new(3, &[1, 2, 3], &[]);
+    no_standby.candidate(2).evicting = true;
+    assert_eq!(no_standby.plan(), None, "nobody to replace it");
 }
 
 /// Regression test. One of three voters is dead and one has a termination notice. The plan replaced both at once, with
 /// two standbys that had just died together.
 #[test]
 fn remaining_voters_are_a_quorum() {
-    let mut scene = Scene::new(3, &[1, 2, 3], &[4, 5]).dead(&[3]);
-    scene.known(2).evicting = true;
+    let mut scenario = Scenario::new(3, &[1, 2, 3], &[4, 5]).with_dead(&[3]);
+    scenario.candidate(2).evicting = true;
     assert_eq!(
-        scene.plan(),
+        scenario.plan(),
         Some(voters(&[1, 2, 4])),
-        "one after the other"
+        "voters are replaced one after the other"
     );
-    let mut later = Scene::new(3, &[1, 2, 4], &[5]);
-    later.known(2).evicting = true;
+    let mut later = Scenario::new(3, &[1, 2, 4], &[5]);
+    later.candidate(2).evicting = true;
     assert_eq!(later.plan(), Some(voters(&[1, 4, 5])));
-    let mut two = Scene::new(3, &[1, 2, 3], &[4, 5]);
-    for leaves in [2, 3] {
-        two.known(leaves).evicting = true;
+    let mut two = Scenario::new(3, &[1, 2, 3], &[4, 5]);
+    for peer in [2, 3] {
+        two.candidate(peer).evicting = true;
     }
     assert_eq!(two.plan(), Some(voters(&[1, 2, 4])));
-    let mut five = Scene::new(5, &[1, 2, 3, 4, 5], &[6, 7]);
-    for leaves in [4, 5] {
-        five.known(leaves).evicting = true;
+    let mut five = Scenario::new(5, &[1, 2, 3, 4, 5], &[6, 7]);
+    for peer in [4, 5] {
+        five.candidate(peer).evicting = true;
     }
-    assert_eq!(five.plan(), Some(voters(&[1, 2, 3, 6, 7])), "two of five");
+    assert_eq!(five.plan(), Some(voters(&[1, 2, 3, 6, 7])), "two of five go at once");
 }
 
 /// Regression test. Two machines died. The standby on one of them had replaced a living voter, so no quorum was left.
 #[test]
 fn an_evicting_voter_stays_while_its_successors_may_have_died() {
     for silent in [3, 4] {
-        let mut scene = Scene::new(3, &[1, 2, 3], &[4]);
-        scene.known(2).evicting = true;
-        scene.progress(silent).silent = Duration::from_millis(205);
-        assert_eq!(scene.plan(), None, "{silent} is silent");
-        scene.progress(2).silent = Duration::from_secs(11);
-        assert_eq!(scene.plan(), Some(voters(&[1, 3, 4])), "2 is dead");
+        let mut scenario = Scenario::new(3, &[1, 2, 3], &[4]);
+        scenario.candidate(2).evicting = true;
+        scenario.progress(silent).silent = Duration::from_millis(205);
+        assert_eq!(scenario.plan(), None, "{silent} is silent");
+        scenario.progress(2).silent = Duration::from_secs(11);
+        assert_eq!(scenario.plan(), Some(voters(&[1, 3, 4])), "2 is dead");
     }
 }
 
@@ -241,28 +241,28 @@ fn an_evicting_voter_stays_while_its_successors_may_have_died() {
 /// until the first counted as dead, and the second terminated while two standbys were idle.
 #[test]
 fn a_notice_does_not_wait_for_a_silent_voter_to_count_as_dead() {
-    let mut scene = Scene::new(3, &[1, 2, 3], &[4, 5]);
-    scene.known(2).evicting = true;
-    scene.progress(3).silent = Duration::from_millis(999);
-    assert_eq!(scene.plan(), None, "it may come back");
-    scene.progress(3).silent = Duration::from_secs(1);
-    assert_eq!(scene.plan(), Some(voters(&[1, 2, 4])), "the silent first");
-    let mut then = Scene::new(3, &[1, 2, 4], &[5]);
-    then.known(2).evicting = true;
+    let mut scenario = Scenario::new(3, &[1, 2, 3], &[4, 5]);
+    scenario.candidate(2).evicting = true;
+    scenario.progress(3).silent = Duration::from_millis(999);
+    assert_eq!(scenario.plan(), None, "peer 3 may come back");
+    scenario.progress(3).silent = Duration::from_secs(1);
+    assert_eq!(scenario.plan(), Some(voters(&[1, 2, 4])), "the silent voter goes first");
+    let mut then = Scenario::new(3, &[1, 2, 4], &[5]);
+    then.candidate(2).evicting = true;
     assert_eq!(then.plan(), Some(voters(&[1, 4, 5])));
-    scene.progress(2).silent = Duration::from_secs(1);
-    assert_eq!(scene.plan(), None, "no quorum is heard");
+    scenario.progress(2).silent = Duration::from_secs(1);
+    assert_eq!(scenario.plan(), None, "no quorum is heard");
 }
 
 #[test]
 fn without_a_voters_notice_a_silent_voter_has_its_ten_seconds() {
-    let mut scene = Scene::new(3, &[1, 2, 3], &[4, 5]);
-    scene.progress(3).silent = Duration::from_secs(9);
-    assert_eq!(scene.plan(), None);
-    scene.known(5).evicting = true;
-    assert_eq!(scene.plan(), None, "a standby's notice");
-    scene.known(2).zone = "z1".into();
-    assert_eq!(scene.plan(), None, "a better zone");
+    let mut scenario = Scenario::new(3, &[1, 2, 3], &[4, 5]);
+    scenario.progress(3).silent = Duration::from_secs(9);
+    assert_eq!(scenario.plan(), None);
+    scenario.candidate(5).evicting = true;
+    assert_eq!(scenario.plan(), None, "a standby's notice changes nothing");
+    scenario.candidate(2).zone = "z1".into();
+    assert_eq!(scenario.plan(), None, "a better zone is no reason to hurry");
 }
 
 /// The new standby must have answered recently. So must the voter with the notice, because it has to vote for the
@@ -270,28 +270,28 @@ fn without_a_voters_notice_a_silent_voter_has_its_ten_seconds() {
 #[test]
 fn a_silent_voter_is_not_swapped_for_one_that_may_have_died_with_another() {
     for silent in [2, 4] {
-        let mut scene = Scene::new(3, &[1, 2, 3], &[4]);
-        scene.known(2).evicting = true;
-        scene.progress(3).silent = Duration::from_secs(2);
-        scene.progress(silent).silent = Duration::from_millis(205);
-        assert_eq!(scene.plan(), None, "{silent} is silent");
+        let mut scenario = Scenario::new(3, &[1, 2, 3], &[4]);
+        scenario.candidate(2).evicting = true;
+        scenario.progress(3).silent = Duration::from_secs(2);
+        scenario.progress(silent).silent = Duration::from_millis(205);
+        assert_eq!(scenario.plan(), None, "{silent} is silent");
     }
 }
 
 #[test]
-fn two_silent_of_five_and_a_notice() {
-    let scene = |learners: &[u64]| {
-        let mut scene = Scene::new(5, &[1, 2, 3, 4, 5], learners);
-        scene.known(2).evicting = true;
+fn a_notice_replaces_or_removes_two_silent_voters_of_five() {
+    let scenario = |learners: &[u64]| {
+        let mut scenario = Scenario::new(5, &[1, 2, 3, 4, 5], learners);
+        scenario.candidate(2).evicting = true;
         for silent in [4, 5] {
-            scene.progress(silent).silent = Duration::from_secs(1);
+            scenario.progress(silent).silent = Duration::from_secs(1);
         }
-        scene
+        scenario
     };
-    assert_eq!(scene(&[]).plan(), Some(voters(&[1, 2, 3])));
-    assert_eq!(scene(&[6]).plan(), Some(voters(&[1, 2, 3, 4, 6])));
-    assert_eq!(scene(&[6, 7]).plan(), Some(voters(&[1, 2, 3, 6, 7])));
-    let mut lost = scene(&[6, 7]);
+    assert_eq!(scenario(&[]).plan(), Some(voters(&[1, 2, 3])));
+    assert_eq!(scenario(&[6]).plan(), Some(voters(&[1, 2, 3, 4, 6])));
+    assert_eq!(scenario(&[6, 7]).plan(), Some(voters(&[1, 2, 3, 6, 7])));
+    let mut lost = scenario(&[6, 7]);
     lost.progress(3).silent = Duration::from_secs(1);
     assert_eq!(lost.plan(), None, "no quorum is heard");
 }
@@ -311,34 +311,34 @@ const MEMBER_STATES: [(u64, bool); 6] = [
 /// current voters still have a quorum then, the new set must have one too.
 #[test]
 fn no_step_loses_the_quorum_even_after_unnoticed_deaths() {
-    let scenes: [(&[u64], &[u64]); 2] = [(&[1, 2, 3], &[4, 5]), (&[1, 2, 3, 4, 5], &[6])];
+    let scenarios: [(&[u64], &[u64]); 2] = [(&[1, 2, 3], &[4, 5]), (&[1, 2, 3, 4, 5], &[6])];
     let mut steps = 0;
-    for (today, learners) in scenes {
-        let others = || today.iter().chain(learners).filter(|peer| **peer != 1);
-        let looks = u32::try_from(MEMBER_STATES.len().pow(others().count() as u32)).unwrap();
-        for number in 0..looks {
-            let mut scene = Scene::new(today.len(), today, learners);
+    for (current, learners) in scenarios {
+        let others = || current.iter().chain(learners).filter(|peer| **peer != 1);
+        let combinations = u32::try_from(MEMBER_STATES.len().pow(others().count() as u32)).unwrap();
+        for number in 0..combinations {
+            let mut scenario = Scenario::new(current.len(), current, learners);
             let mut rest = number as usize;
             for peer in others() {
                 let (millis, evicting) = MEMBER_STATES[rest % MEMBER_STATES.len()];
                 rest /= MEMBER_STATES.len();
-                scene.known(*peer).evicting = evicting;
-                let progress = scene.progress(*peer);
+                scenario.candidate(*peer).evicting = evicting;
+                let progress = scenario.progress(*peer);
                 progress.silent = Duration::from_millis(millis);
                 progress.caught_up = millis < 500;
             }
-            let Some(Change::SetVoters(next)) = scene.plan() else {
+            let Some(Change::SetVoters(next)) = scenario.plan() else {
                 continue;
             };
             let heard = |peer: &&PeerId| {
-                today.contains(&peer.0)
-                    && (peer.0 == 1 || scene.status.progress[peer].silent.is_zero())
+                current.contains(&peer.0)
+                    && (peer.0 == 1 || scenario.status.progress[peer].silent.is_zero())
             };
-            let decided =
+            let has_quorum =
                 |all: &BTreeSet<PeerId>| all.iter().filter(heard).count() >= majority(all.len());
-            if decided(&scene.status.configuration.voters) {
+            if has_quorum(&scenario.status.configuration.voters) {
                 steps += 1;
-                assert!(decided(&next), "{scene:?} makes {next:?}");
+                assert!(has_quorum(&next), "{scenario:?} makes {next:?}");
             }
         }
     }
@@ -347,123 +347,123 @@ fn no_step_loses_the_quorum_even_after_unnoticed_deaths() {
 
 #[test]
 fn zones_are_spread_and_then_left_alone() {
-    let mut scene = Scene::new(3, &[1, 2, 3], &[4]);
-    scene.known(2).zone = "z1".into();
-    assert_eq!(scene.plan(), Some(voters(&[1, 3, 4])));
-    let mut spread = Scene::new(3, &[1, 3, 4], &[2]);
-    spread.known(2).zone = "z1".into();
+    let mut scenario = Scenario::new(3, &[1, 2, 3], &[4]);
+    scenario.candidate(2).zone = "z1".into();
+    assert_eq!(scenario.plan(), Some(voters(&[1, 3, 4])));
+    let mut spread = Scenario::new(3, &[1, 3, 4], &[2]);
+    spread.candidate(2).zone = "z1".into();
     assert_eq!(spread.plan(), None);
 }
 
 #[test]
 fn no_zone_has_three_of_five_voters() {
     let zones = ["", "a", "a", "a", "b", "b", "c", "c"];
-    let mut scene = Scene::new(5, &[1, 2, 3, 4, 6], &[5, 7]);
+    let mut scenario = Scenario::new(5, &[1, 2, 3, 4, 6], &[5, 7]);
     for peer in 1..=7 {
-        scene.known(peer).zone = zones[peer as usize].into();
+        scenario.candidate(peer).zone = zones[peer as usize].into();
     }
-    assert_eq!(scene.plan(), Some(voters(&[1, 2, 4, 5, 6])));
-    let mut spread = Scene::new(5, &[1, 2, 4, 5, 6], &[3, 7]);
+    assert_eq!(scenario.plan(), Some(voters(&[1, 2, 4, 5, 6])));
+    let mut spread = Scenario::new(5, &[1, 2, 4, 5, 6], &[3, 7]);
     for peer in 1..=7 {
-        spread.known(peer).zone = zones[peer as usize].into();
+        spread.candidate(peer).zone = zones[peer as usize].into();
     }
     assert_eq!(spread.plan(), None);
 }
 
 #[test]
 fn a_standby_is_chosen_from_the_emptiest_zone() {
-    let mut scene = Scene::new(3, &[1, 2, 3], &[]);
+    let mut scenario = Scenario::new(3, &[1, 2, 3], &[]);
     for (peer, zone) in [(1, "a"), (2, "a"), (3, "b"), (7, "a"), (8, "b")] {
-        scene.known(peer).zone = zone.into();
+        scenario.candidate(peer).zone = zone.into();
     }
-    assert_eq!(scene.plan(), Some(learner(8)));
+    assert_eq!(scenario.plan(), Some(learner(8)));
 }
 
 #[test]
 fn a_standby_of_a_crowded_zone_is_removed() {
-    let mut scene = Scene::new(3, &[1, 2, 3], &[4, 5]);
+    let mut scenario = Scenario::new(3, &[1, 2, 3], &[4, 5]);
     for peer in 1..=5 {
-        scene.known(peer).zone = if peer % 2 == 0 { "a" } else { "b" }.into();
+        scenario.candidate(peer).zone = if peer % 2 == 0 { "a" } else { "b" }.into();
     }
-    assert_eq!(scene.plan(), None);
-    scene.known(7).zone = "c".into();
-    let room = Change::RemoveLearners(set(&[5]));
-    assert_eq!(scene.plan(), Some(room), "b has three");
-    scene.progress(4).caught_up = false;
-    assert_eq!(scene.plan(), None, "the other one does not stand by yet");
-    scene.progress(4).caught_up = true;
-    scene.progress(2).silent = Duration::from_millis(300);
-    assert_eq!(scene.plan(), None, "somebody may have died");
-    scene.progress(2).silent = Duration::ZERO;
-    scene.known(7).zone = "a".into();
-    assert_eq!(scene.plan(), None, "two of five would be no worse");
+    assert_eq!(scenario.plan(), None);
+    scenario.candidate(7).zone = "c".into();
+    let removal = Change::RemoveLearners(set(&[5]));
+    assert_eq!(scenario.plan(), Some(removal), "zone b has three members");
+    scenario.progress(4).caught_up = false;
+    assert_eq!(scenario.plan(), None, "the other standby is not ready");
+    scenario.progress(4).caught_up = true;
+    scenario.progress(2).silent = Duration::from_millis(300);
+    assert_eq!(scenario.plan(), None, "somebody may have died");
+    scenario.progress(2).silent = Duration::ZERO;
+    scenario.candidate(7).zone = "a".into();
+    assert_eq!(scenario.plan(), None, "two of five would be no worse");
 }
 
 #[test]
 fn a_surplus_standby_is_removed() {
-    let mut scene = Scene::new(3, &[1, 2, 3], &[4, 5, 6]);
-    scene.known(5).zone = "z1".into();
-    let one = Change::RemoveLearners(set(&[5]));
-    assert_eq!(scene.plan(), Some(one.clone()), "z1 has two");
-    scene.progress(3).silent = Duration::from_millis(76);
-    assert_eq!(scene.plan(), None, "somebody may have died");
-    scene.progress(3).silent = Duration::from_millis(75);
-    assert_eq!(scene.plan(), Some(one));
-    scene.known(6).evicting = true;
-    assert_eq!(scene.plan(), None, "one of them leaves anyway");
-    scene.known(6).evicting = false;
-    scene.progress(6).caught_up = false;
-    assert_eq!(scene.plan(), None, "one of them does not stand by yet");
-    scene.known(6).may_vote = false;
-    assert_eq!(scene.plan(), None, "one of them is nobody's standby");
-    scene.known(7);
-    scene.known(4).may_vote = false;
-    assert_eq!(scene.plan(), Some(learner(7)), "two of them");
+    let mut scenario = Scenario::new(3, &[1, 2, 3], &[4, 5, 6]);
+    scenario.candidate(5).zone = "z1".into();
+    let removal = Change::RemoveLearners(set(&[5]));
+    assert_eq!(scenario.plan(), Some(removal.clone()), "zone z1 has two members");
+    scenario.progress(3).silent = Duration::from_millis(76);
+    assert_eq!(scenario.plan(), None, "somebody may have died");
+    scenario.progress(3).silent = Duration::from_millis(75);
+    assert_eq!(scenario.plan(), Some(removal));
+    scenario.candidate(6).evicting = true;
+    assert_eq!(scenario.plan(), None, "one standby leaves anyway");
+    scenario.candidate(6).evicting = false;
+    scenario.progress(6).caught_up = false;
+    assert_eq!(scenario.plan(), None, "one standby is not ready");
+    scenario.candidate(6).may_vote = false;
+    assert_eq!(scenario.plan(), None, "a non-voting learner is no standby");
+    scenario.candidate(7);
+    scenario.candidate(4).may_vote = false;
+    assert_eq!(scenario.plan(), Some(learner(7)), "two learners may not vote");
 }
 
 /// A voter, and the standby that would replace a voter with a notice, ended together a moment ago. Their connections
 /// were seen to break, but their last messages still count as recent.
 #[test]
 fn no_living_voter_is_replaced_while_a_process_was_seen_gone() {
-    let mut scene = Scene::new(3, &[1, 2, 3], &[4]);
-    scene.known(2).evicting = true;
-    assert_eq!(scene.plan(), Some(voters(&[1, 3, 4])));
-    scene.progress(3).gone = true;
-    assert_eq!(scene.plan(), None, "one that stays");
-    scene.progress(3).gone = false;
-    scene.progress(4).gone = true;
-    assert_eq!(scene.plan(), None, "one that comes");
-    scene.member(5);
-    scene.status.configuration.learners.insert(PeerId(5));
-    assert_eq!(scene.plan(), Some(voters(&[1, 3, 5])), "another comes");
+    let mut scenario = Scenario::new(3, &[1, 2, 3], &[4]);
+    scenario.candidate(2).evicting = true;
+    assert_eq!(scenario.plan(), Some(voters(&[1, 3, 4])));
+    scenario.progress(3).gone = true;
+    assert_eq!(scenario.plan(), None, "a remaining voter is gone");
+    scenario.progress(3).gone = false;
+    scenario.progress(4).gone = true;
+    assert_eq!(scenario.plan(), None, "the successor is gone");
+    scenario.add_member(5);
+    scenario.status.configuration.learners.insert(PeerId(5));
+    assert_eq!(scenario.plan(), Some(voters(&[1, 3, 5])), "another standby takes over");
 }
 
 #[test]
 fn dead_learners_are_removed() {
-    let scene = Scene::new(3, &[1, 2, 3], &[4, 5]).dead(&[5]);
+    let scenario = Scenario::new(3, &[1, 2, 3], &[4, 5]).with_dead(&[5]);
     let gone = Change::RemoveLearners(set(&[5]));
-    assert_eq!(scene.plan(), Some(gone));
+    assert_eq!(scenario.plan(), Some(gone));
 }
 
 #[test]
 fn candidates_become_learners_up_to_the_standbys() {
-    let mut scene = Scene::new(3, &[1, 2, 3], &[4]);
-    scene.known(7);
-    scene.known(6).zone = "z1".into();
-    assert_eq!(scene.plan(), Some(learner(7)), "a new zone comes first");
-    let mut full = Scene::new(3, &[1, 2, 3], &[4, 5]);
-    full.known(7);
+    let mut scenario = Scenario::new(3, &[1, 2, 3], &[4]);
+    scenario.candidate(7);
+    scenario.candidate(6).zone = "z1".into();
+    assert_eq!(scenario.plan(), Some(learner(7)), "a new zone comes first");
+    let mut full = Scenario::new(3, &[1, 2, 3], &[4, 5]);
+    full.candidate(7);
     assert_eq!(full.plan(), None);
 }
 
 #[test]
 fn a_dead_member_does_not_count_as_a_standby() {
-    let mut scene = Scene::new(3, &[1, 2, 3], &[4, 5]).dead(&[3]);
+    let mut scenario = Scenario::new(3, &[1, 2, 3], &[4, 5]).with_dead(&[3]);
     for peer in [4, 5] {
-        scene.progress(peer).caught_up = false;
+        scenario.progress(peer).caught_up = false;
     }
-    scene.known(7);
-    assert_eq!(scene.plan(), Some(learner(7)));
+    scenario.candidate(7);
+    assert_eq!(scenario.plan(), Some(learner(7)));
 }
 
 #[test]
@@ -474,9 +474,9 @@ fn silent_leaving_dead_or_unwilling_node_is_not_added() {
         |c| c.proven_dead = true,
         |c| c.may_vote = false,
     ];
-    for spoil in unfit {
-        let mut scene = Scene::new(3, &[1], &[]);
-        spoil(scene.known(7));
-        assert_eq!(scene.plan(), None);
+    for disqualify in unfit {
+        let mut scenario = Scenario::new(3, &[1], &[]);
+        disqualify(scenario.candidate(7));
+        assert_eq!(scenario.plan(), None);
     }
 }

@@ -41,7 +41,7 @@ struct Case {
 
 impl Case {
     /// Only these peers answer, each with a log that ends at this (term, index).
-    fn of(learners: &[u64], answers: &[(u64, Term, Index)]) -> Self {
+    fn new(learners: &[u64], answers: &[(u64, Term, Index)]) -> Self {
         let configuration = configuration(learners);
         let mut case = Self {
             reports: BTreeMap::new(),
@@ -67,23 +67,23 @@ impl Case {
                 commit: 5,
                 configuration: configuration.clone(),
             };
-            case.answers(*number, process(*number), Some(summary));
+            case.add_report(*number, process(*number), Some(summary));
         }
         case
     }
 
-    fn answers(&mut self, number: u64, process: ProcessInfo, summary: Option<RaftSummary>) {
-        let said = RecoveryReport {
+    fn add_report(&mut self, number: u64, process: ProcessInfo, summary: Option<RaftSummary>) {
+        let report = RecoveryReport {
             id: id(number),
             contact: process.name.clone().into(),
             process: process.clone(),
             recovers: false,
             summary,
         };
-        self.reports.insert(process.address, said);
+        self.reports.insert(process.address, report);
     }
 
-    fn dead(mut self, names: &[&str]) -> Self {
+    fn with_dead(mut self, names: &[&str]) -> Self {
         self.dead = names.iter().map(|&name| name.to_owned()).collect();
         self
     }
@@ -91,11 +91,11 @@ impl Case {
     fn report(&mut self, number: u64) -> &mut RecoveryReport {
         self.reports
             .get_mut(&process(number).address)
-            .expect("it answers")
+            .expect("the peer has a report")
     }
 
     fn summary(&mut self, number: u64) -> &mut RaftSummary {
-        self.report(number).summary.as_mut().expect("it has a part")
+        self.report(number).summary.as_mut().expect("the peer has Raft state")
     }
 
     fn plan(&self) -> Result<RecoveryPlan, RecoveryRefused> {
@@ -103,17 +103,17 @@ impl Case {
     }
 
     fn plan_of(&self, own: PeerId) -> Result<RecoveryPlan, RecoveryRefused> {
-        let (said, processes) = (&self.reports, &self.processes);
-        plan_recovery(own, said, processes, &self.gone, &self.dead)
+        let (reports, processes) = (&self.reports, &self.processes);
+        plan_recovery(own, reports, processes, &self.gone, &self.dead)
     }
 
-    fn refused(&self) -> String {
+    fn error_text(&self) -> String {
         self.plan().unwrap_err().to_string()
     }
 }
 
 fn evidence(plan: &RecoveryPlan, number: u64) -> Option<Evidence> {
-    match plan.members[&id(number)].fate {
+    match plan.members[&id(number)].state {
         MemberState::Dead(evidence) => Some(evidence),
         MemberState::Survives(_) => None,
     }
@@ -121,7 +121,7 @@ fn evidence(plan: &RecoveryPlan, number: u64) -> Option<Evidence> {
 
 #[test]
 fn a_lone_survivor_wins_when_the_operator_vouches_for_the_rest() {
-    let plan = Case::of(&[], &[(1, 4, 8)]).dead(&["n2", "n3"]).plan();
+    let plan = Case::new(&[], &[(1, 4, 8)]).with_dead(&["n2", "n3"]).plan();
     let plan = plan.unwrap();
     assert_eq!((plan.winner, plan.epoch, plan.term), (id(1), 1, 9));
     assert_eq!((plan.position.term, plan.position.index), (4, 8));
@@ -131,13 +131,13 @@ fn a_lone_survivor_wins_when_the_operator_vouches_for_the_rest() {
 }
 
 #[test]
-fn a_newer_process_at_the_same_place_proves_the_older_dead() {
-    let mut case = Case::of(&[], &[(1, 4, 8)]).dead(&["n3"]);
-    case.answers(22, process(2), None);
+fn a_newer_process_with_the_same_name_machine_and_address_proves_the_older_dead() {
+    let mut case = Case::new(&[], &[(1, 4, 8)]).with_dead(&["n3"]);
+    case.add_report(22, process(2), None);
     let plan = case.plan().unwrap();
     let superseded = Evidence::Superseded { by: id(22) };
     assert_eq!(evidence(&plan, 2), Some(superseded));
-    assert!(!plan.members.contains_key(&id(22)), "it is no member");
+    assert!(!plan.members.contains_key(&id(22)), "the new process is no member");
 }
 
 #[test]
@@ -151,9 +151,9 @@ fn neither_the_name_nor_the_machine_nor_the_address_alone_proves_anything() {
         ..process(2)
     };
     for elsewhere in [name, machine, address, moved] {
-        let mut case = Case::of(&[], &[(1, 4, 8)]).dead(&["n3"]);
-        case.answers(22, elsewhere.clone(), None);
-        let refused = case.refused();
+        let mut case = Case::new(&[], &[(1, 4, 8)]).with_dead(&["n3"]);
+        case.add_report(22, elsewhere.clone(), None);
+        let refused = case.error_text();
         assert!(refused.contains("n2 (voter)"), "{elsewhere:?}: {refused}");
     }
 }
@@ -162,19 +162,19 @@ fn neither_the_name_nor_the_machine_nor_the_address_alone_proves_anything() {
 fn the_greatest_last_term_wins_then_the_greatest_index_and_learners_count() {
     let winner = |two: (Term, Index), learner: (Term, Index)| {
         let answers = [(1, 4, 8), (4, two.0, two.1), (5, learner.0, learner.1)];
-        let case = Case::of(&[4, 5], &answers).dead(&["n2", "n3"]);
+        let case = Case::new(&[4, 5], &answers).with_dead(&["n2", "n3"]);
         case.plan().unwrap().winner
     };
     assert_eq!(winner((3, 99), (4, 7)), id(1), "terms before lengths");
     assert_eq!(winner((4, 9), (4, 8)), id(4));
     assert_eq!(winner((4, 9), (5, 2)), id(5));
-    assert_eq!(winner((4, 8), (4, 8)), id(1), "among equals one that voted");
+    assert_eq!(winner((4, 8), (4, 8)), id(1), "a voter wins a tie");
 }
 
 #[test]
 fn a_later_epochs_log_wins_however_short() {
     let answers = [(1, 9, 99), (4, 2, 3)];
-    let mut case = Case::of(&[4], &answers).dead(&["n2", "n3"]);
+    let mut case = Case::new(&[4], &answers).with_dead(&["n2", "n3"]);
     case.summary(4).position.epoch = 1;
     case.summary(4).cluster.epoch = 1;
     let plan = case.plan().unwrap();
@@ -184,7 +184,7 @@ fn a_later_epochs_log_wins_however_short() {
 
 #[test]
 fn promised_epoch_is_skipped() {
-    let mut case = Case::of(&[4], &[(1, 4, 8), (4, 4, 8)]).dead(&["n2", "n3"]);
+    let mut case = Case::new(&[4], &[(1, 4, 8), (4, 4, 8)]).with_dead(&["n2", "n3"]);
     (case.summary(4).promised, case.summary(4).frozen) = (3, true);
     let plan = case.plan().unwrap();
     assert_eq!((plan.from.epoch, plan.epoch), (0, 4));
@@ -192,29 +192,29 @@ fn promised_epoch_is_skipped() {
 
 #[test]
 fn the_cloud_proves_a_death_unless_the_member_answers() {
-    let mut case = Case::of(&[], &[(1, 4, 8)]);
+    let mut case = Case::new(&[], &[(1, 4, 8)]);
     case.gone = BTreeSet::from([id(2)]);
-    let refused = case.refused();
+    let refused = case.error_text();
     assert!(refused.starts_with("n3 (voter) does not"), "{refused}");
     case.gone.insert(id(3));
     let plan = case.plan().unwrap();
     assert_eq!(evidence(&plan, 2), Some(Evidence::Cloud));
     assert_eq!(evidence(&plan, 3), Some(Evidence::Cloud));
-    let mut lives = Case::of(&[4], &[(1, 4, 8), (4, 4, 9)]);
-    lives.gone = [2, 3, 4].map(id).into();
-    let plan = lives.plan().unwrap();
+    let mut answering = Case::new(&[4], &[(1, 4, 8), (4, 4, 9)]);
+    answering.gone = [2, 3, 4].map(id).into();
+    let plan = answering.plan().unwrap();
     assert_eq!((plan.winner, evidence(&plan, 4)), (id(4), None));
 }
 
 #[test]
 fn silence_does_not_prove_a_death() {
-    let refused = Case::of(&[], &[(1, 4, 8)]).refused();
+    let refused = Case::new(&[], &[(1, 4, 8)]).error_text();
     assert!(
         refused.starts_with("n2 (voter), n3 (voter) do not answer and are not proven dead"),
         "{refused}"
     );
     assert!(refused.contains("--dead n2,n3"), "{refused}");
-    let refused = Case::of(&[], &[(1, 4, 8)]).dead(&["n2"]).refused();
+    let refused = Case::new(&[], &[(1, 4, 8)]).with_dead(&["n2"]).error_text();
     assert!(
         refused.starts_with("n3 (voter) does not answer and is not proven dead"),
         "{refused}"
@@ -225,23 +225,23 @@ fn silence_does_not_prove_a_death() {
 /// epoch.
 #[test]
 fn a_silent_standby_must_be_proven_dead_too() {
-    let case = Case::of(&[4], &[(1, 4, 8)]).dead(&["n2", "n3"]);
+    let case = Case::new(&[4], &[(1, 4, 8)]).with_dead(&["n2", "n3"]);
     let members = vec![("n4".to_owned(), "standby")];
     assert_eq!(case.plan(), Err(RecoveryRefused::Silent { members }));
-    assert!(case.dead(&["n2", "n3", "n4"]).plan().is_ok());
+    assert!(case.with_dead(&["n2", "n3", "n4"]).plan().is_ok());
 }
 
 #[test]
 fn answering_node_cannot_be_declared_dead() {
     let answers = [(1, 4, 8), (4, 4, 8)];
-    let case = Case::of(&[4], &answers).dead(&["n2", "n3", "n4"]);
+    let case = Case::new(&[4], &answers).with_dead(&["n2", "n3", "n4"]);
     let name = "n4".to_owned();
     assert_eq!(case.plan(), Err(RecoveryRefused::SaidDeadAnswers { name }));
 }
 
 #[test]
 fn an_unknown_name_is_an_error() {
-    let case = Case::of(&[], &[(1, 4, 8)]).dead(&["n2", "n3", "n33"]);
+    let case = Case::new(&[], &[(1, 4, 8)]).with_dead(&["n2", "n3", "n33"]);
     let name = "n33".to_owned();
     assert_eq!(case.plan(), Err(RecoveryRefused::UnknownName { name }));
 }
@@ -252,11 +252,11 @@ fn an_unknown_name_is_an_error() {
 fn a_member_without_a_known_name_is_named_by_its_incarnation() {
     let incarnation = id(3).to_string();
     let case = |dead: &[&str]| {
-        let mut case = Case::of(&[], &[(1, 4, 8)]).dead(dead);
+        let mut case = Case::new(&[], &[(1, 4, 8)]).with_dead(dead);
         case.processes.remove(&id(3));
         case
     };
-    let refused = case(&["n2"]).refused();
+    let refused = case(&["n2"]).error_text();
     assert!(
         refused.contains(&format!("--dead {incarnation}")),
         "{refused}"
@@ -268,17 +268,17 @@ fn a_member_without_a_known_name_is_named_by_its_incarnation() {
 
 #[test]
 fn a_living_majority_needs_no_recovery() {
-    let case = Case::of(&[], &[(1, 4, 8), (2, 4, 8)]).dead(&["n3"]);
-    let lives = RecoveryRefused::MajorityLives {
+    let case = Case::new(&[], &[(1, 4, 8), (2, 4, 8)]).with_dead(&["n3"]);
+    let expected = RecoveryRefused::MajorityLives {
         answering: 2,
         voters: 3,
     };
-    assert_eq!(case.plan(), Err(lives));
+    assert_eq!(case.plan(), Err(expected));
 }
 
 #[test]
 fn a_majority_that_promised_cannot_elect_and_may_be_recovered() {
-    let mut case = Case::of(&[], &[(1, 4, 8), (2, 4, 9)]).dead(&["n3"]);
+    let mut case = Case::new(&[], &[(1, 4, 8), (2, 4, 9)]).with_dead(&["n3"]);
     for number in [1, 2] {
         let summary = case.summary(number);
         (summary.promised, summary.frozen) = (1, true);
@@ -289,7 +289,7 @@ fn a_majority_that_promised_cannot_elect_and_may_be_recovered() {
 
 #[test]
 fn in_a_joint_configuration_losing_either_majority_allows_recovery() {
-    let mut case = Case::of(&[], &[(1, 4, 8), (2, 4, 8)]).dead(&["n3", "n4", "n5"]);
+    let mut case = Case::new(&[], &[(1, 4, 8), (2, 4, 8)]).with_dead(&["n3", "n4", "n5"]);
     let joint = Configuration {
         voters: [1, 4, 5].map(id).into(),
         outgoing: [1, 2, 3].map(id).into(),
@@ -308,29 +308,29 @@ fn in_a_joint_configuration_losing_either_majority_allows_recovery() {
 /// The cluster continued with other members. A node that was removed meanwhile must not start a second cluster.
 #[test]
 fn a_leader_reported_by_any_node_ends_the_attempt() {
-    let mut case = Case::of(&[], &[(1, 4, 8)]).dead(&["n3"]);
+    let mut case = Case::new(&[], &[(1, 4, 8)]).with_dead(&["n3"]);
     let mut summary = case.summary(1).clone();
     summary.hears_leader = true;
-    case.answers(22, process(2), Some(summary));
-    let lives = RecoveryRefused::LeaderLives {
+    case.add_report(22, process(2), Some(summary));
+    let expected = RecoveryRefused::LeaderLives {
         name: "n2".into(),
         epoch: 0,
     };
-    assert_eq!(case.plan(), Err(lives));
+    assert_eq!(case.plan(), Err(expected));
 }
 
 #[test]
 fn another_clusters_leader_does_not_matter() {
-    let mut case = Case::of(&[], &[(1, 4, 8)]).dead(&["n3"]);
+    let mut case = Case::new(&[], &[(1, 4, 8)]).with_dead(&["n3"]);
     let mut summary = case.summary(1).clone();
     (summary.hears_leader, summary.cluster.id) = (true, CLUSTER + 1);
-    case.answers(22, process(2), Some(summary));
+    case.add_report(22, process(2), Some(summary));
     assert!(case.plan().is_ok());
 }
 
 #[test]
 fn a_second_concurrent_recovery_is_refused() {
-    let mut case = Case::of(&[4], &[(1, 4, 8), (4, 4, 8)]).dead(&["n2", "n3"]);
+    let mut case = Case::new(&[4], &[(1, 4, 8), (4, 4, 8)]).with_dead(&["n2", "n3"]);
     case.report(4).recovers = true;
     let name = "n4".to_owned();
     assert_eq!(case.plan(), Err(RecoveryRefused::UnderWay { name }));
@@ -338,7 +338,7 @@ fn a_second_concurrent_recovery_is_refused() {
 
 #[test]
 fn node_without_state_cannot_recover() {
-    let mut empty = Case::of(&[], &[(1, 0, 0)]).dead(&["n2", "n3"]);
+    let mut empty = Case::new(&[], &[(1, 0, 0)]).with_dead(&["n2", "n3"]);
     assert_eq!(empty.plan(), Err(RecoveryRefused::NoState));
     empty.report(1).summary = None;
     assert_eq!(empty.plan(), Err(RecoveryRefused::NoReplica));
@@ -348,7 +348,7 @@ fn node_without_state_cannot_recover() {
 
 #[test]
 fn a_removed_member_cannot_recover() {
-    let mut case = Case::of(&[4], &[(1, 4, 8), (4, 4, 9)]).dead(&["n2", "n3"]);
+    let mut case = Case::new(&[4], &[(1, 4, 8), (4, 4, 9)]).with_dead(&["n2", "n3"]);
     let mut without = case.summary(4).configuration.clone();
     without.voters.remove(&id(1));
     without.contacts.remove(&id(1));
@@ -363,7 +363,7 @@ fn a_removed_member_cannot_recover() {
 fn a_removed_leader_wins_if_no_member_has_its_last_entries() {
     let case = |left_out: (Term, Index), member: (Term, Index)| {
         let answers = [(1, member.0, member.1), (9, left_out.0, left_out.1)];
-        let mut case = Case::of(&[], &answers).dead(&["n2", "n3"]);
+        let mut case = Case::new(&[], &answers).with_dead(&["n2", "n3"]);
         case.processes.insert(id(9), process(9));
         case.plan().unwrap()
     };
@@ -373,7 +373,7 @@ fn a_removed_leader_wins_if_no_member_has_its_last_entries() {
     assert_eq!(survivors, [id(1), id(9)], "both promise");
     let winner = &plan.members[&id(9)];
     assert_eq!((winner.votes, &winner.contact[..]), (false, &b"n9"[..]));
-    let mut alone = Case::of(&[], &[(9, 4, 9)]).dead(&["n1", "n2", "n3"]);
+    let mut alone = Case::new(&[], &[(9, 4, 9)]).with_dead(&["n1", "n2", "n3"]);
     alone.processes.insert(id(9), process(9));
     assert_eq!(
         alone.plan_of(id(9)),
@@ -387,12 +387,12 @@ fn a_removed_leader_wins_if_no_member_has_its_last_entries() {
 }
 
 #[test]
-fn a_token_names_the_plan() {
-    let plan = |dead: &[&str], index| Case::of(&[], &[(1, 4, index)]).dead(dead).plan();
+fn different_plans_have_different_tokens() {
+    let plan = |dead: &[&str], index| Case::new(&[], &[(1, 4, index)]).with_dead(dead).plan();
     let token = plan(&["n2", "n3"], 8).unwrap().token();
     assert_eq!(plan(&["n2", "n3"], 8).unwrap().token(), token);
     assert_ne!(plan(&["n2", "n3"], 9).unwrap().token(), token);
-    let mut promised = Case::of(&[], &[(1, 4, 8)]).dead(&["n2", "n3"]);
+    let mut promised = Case::new(&[], &[(1, 4, 8)]).with_dead(&["n2", "n3"]);
     promised.summary(1).promised = 1;
     assert_ne!(promised.plan().unwrap().token(), token);
 }

@@ -72,7 +72,7 @@ pub struct Cluster {
     pub config: Config,
     pub nodes: BTreeMap<PeerId, Node>,
     /// Messages sent and not yet delivered, oldest first.
-    pub wires: VecDeque<Envelope>,
+    pub in_flight: VecDeque<Envelope>,
     /// Ordered pairs of peers that cannot reach each other.
     pub cut: BTreeSet<(PeerId, PeerId)>,
     /// Events since they were last taken.
@@ -86,7 +86,7 @@ impl Cluster {
             now: Duration::ZERO,
             config,
             nodes: BTreeMap::new(),
-            wires: VecDeque::new(),
+            in_flight: VecDeque::new(),
             cut: BTreeSet::new(),
             events: Vec::new(),
             seed,
@@ -116,8 +116,8 @@ impl Cluster {
             applied: raft.log.commit(),
             commands: Vec::new(),
         };
-        let known = self.nodes.insert(peer, Node { raft, machine });
-        assert!(known.is_none(), "an incarnation is never used again");
+        let previous = self.nodes.insert(peer, Node { raft, machine });
+        assert!(previous.is_none(), "an incarnation is never used again");
     }
 
     /// Stops a process for good.
@@ -131,7 +131,7 @@ impl Cluster {
             return;
         };
         let ready = node.raft.step(input, self.now);
-        let snapshot = self.perform(peer, ready);
+        let snapshot = self.handle_ready(peer, ready);
         if let Some((index, data)) = snapshot {
             self.step(peer, Input::Snapshot { index, data });
         }
@@ -164,7 +164,7 @@ impl Cluster {
             .map(|(peer, _)| *peer)
     }
 
-    fn perform(&mut self, peer: PeerId, ready: Ready) -> Option<(Index, Bytes)> {
+    fn handle_ready(&mut self, peer: PeerId, ready: Ready) -> Option<(Index, Bytes)> {
         let node = self.nodes.get_mut(&peer)?;
         let mut events = Vec::new();
         if ready.role_changed {
@@ -197,7 +197,7 @@ impl Cluster {
         }
         self.events
             .extend(events.into_iter().map(|event| (peer, event)));
-        self.wires.extend(ready.messages);
+        self.in_flight.extend(ready.messages);
         snapshot
     }
 }

@@ -49,10 +49,10 @@ impl World {
         self.cluster.crash(peer);
     }
 
-    /// Lets time pass until `holds` is true, and returns how long that took.
-    fn until(&mut self, what: &str, holds: impl Fn(&Self) -> bool) -> Duration {
+    /// Lets time pass until `is_done` is true, and returns how long that took.
+    fn run_until(&mut self, what: &str, is_done: impl Fn(&Self) -> bool) -> Duration {
         let since = self.cluster.now;
-        while !holds(self) {
+        while !is_done(self) {
             self.step();
             let waited = self.cluster.now.saturating_sub(since);
             assert!(waited < Duration::from_secs(60), "never: {what}");
@@ -63,7 +63,7 @@ impl World {
     fn step(&mut self) {
         self.steps += 1;
         self.cluster.now += STEP;
-        for envelope in std::mem::take(&mut self.cluster.wires) {
+        for envelope in std::mem::take(&mut self.cluster.in_flight) {
             self.cluster.deliver(envelope);
         }
         self.cluster.tick();
@@ -78,7 +78,7 @@ impl World {
         let status = self.cluster.nodes[&leader].raft.status(self.cluster.now);
         let living = self.cluster.nodes.keys().map(|peer| (*peer, false));
         let dead = self.proven_dead.iter().map(|peer| (*peer, true));
-        let known = living.chain(dead).map(|(peer, proven_dead)| {
+        let candidates = living.chain(dead).map(|(peer, proven_dead)| {
             let candidate = Candidate {
                 proven_dead,
                 may_vote: true,
@@ -88,15 +88,15 @@ impl World {
             };
             (peer, candidate)
         });
-        let known: BTreeMap<PeerId, Candidate> = known.collect();
-        let change = plan_membership(&status, &known, 3, &Limits::default());
+        let candidates: BTreeMap<PeerId, Candidate> = candidates.collect();
+        let change = plan_membership(&status, &candidates, 3, &Limits::default());
         if let Some(change) = change {
             self.cluster.step(leader, Input::Reconfigure(0, change));
         }
     }
 
     /// Whether there are three living voters, and all of them know it.
-    fn is_whole(&self) -> bool {
+    fn is_healthy(&self) -> bool {
         let Some(leader) = self.cluster.leader() else {
             return false;
         };
@@ -110,7 +110,7 @@ impl World {
             })
     }
 
-    fn leads(&self) -> bool {
+    fn has_leader(&self) -> bool {
         self.cluster.leader().is_some_and(|leader| {
             let node = &self.cluster.nodes[&leader];
             node.raft.role() == Role::Leader && node.raft.log.last_term() == node.raft.term()
@@ -125,27 +125,27 @@ impl World {
 }
 
 #[test]
-fn a_killed_leader_is_followed_within_tens_of_milliseconds() {
+fn a_killed_leader_is_replaced_within_tens_of_milliseconds() {
     let mut slowest = Duration::ZERO;
     for seed in 0..50 {
         let mut world = World::new(3, seed);
-        world.until("a first leader", World::leads);
-        world.until("whole", World::is_whole);
-        let leader = world.cluster.leader().expect("just seen");
+        world.run_until("a first leader", World::has_leader);
+        world.run_until("three voters", World::is_healthy);
+        let leader = world.cluster.leader().expect("there is a leader");
         world.kill(leader);
-        slowest = slowest.max(world.until("another leader", World::leads));
+        slowest = slowest.max(world.run_until("another leader", World::has_leader));
     }
     assert!(slowest < Duration::from_millis(80), "took {slowest:?}");
 }
 
 #[test]
-fn a_vanished_leader_is_followed_after_an_election_timeout() {
+fn a_vanished_leader_is_replaced_after_an_election_timeout() {
     for seed in 0..20 {
         let mut world = World::new(3, seed);
-        world.until("a first leader", World::leads);
-        let leader = world.cluster.leader().expect("just seen");
+        world.run_until("a first leader", World::has_leader);
+        let leader = world.cluster.leader().expect("there is a leader");
         world.vanish(leader);
-        let took = world.until("another leader", World::leads);
+        let took = world.run_until("another leader", World::has_leader);
         assert!(took < Duration::from_millis(1_200), "took {took:?}");
     }
 }
@@ -153,14 +153,14 @@ fn a_vanished_leader_is_followed_after_an_election_timeout() {
 #[test]
 fn one_founder_grows_to_three_voters_and_replaces_each_that_dies() {
     let mut world = World::new(1, 1);
-    world.until("a first leader", World::leads);
+    world.run_until("a first leader", World::has_leader);
     for peer in 2..=4 {
         world.join(peer);
     }
-    world.until("three voters", World::is_whole);
+    world.run_until("three voters", World::is_healthy);
     for next in 5..=10 {
         world.propose();
-        let leader = world.cluster.leader().expect("whole");
+        let leader = world.cluster.leader().expect("there is a leader");
         let configuration = world.cluster.nodes[&leader].raft.log.configuration();
         let victim = *configuration.voters.first().expect("three voters");
         world.kill(victim);
@@ -173,9 +173,9 @@ fn one_founder_grows_to_three_voters_and_replaces_each_that_dies() {
             // A silent voter counts as dead only after ten seconds.
             Duration::from_secs(11)
         };
-        let took = world.until("whole again", World::is_whole);
+        let took = world.run_until("three voters again", World::is_healthy);
         assert!(took < limit, "took {took:?}");
     }
-    let leader = world.cluster.leader().expect("whole");
+    let leader = world.cluster.leader().expect("there is a leader");
     assert_eq!(world.cluster.nodes[&leader].machine.commands.len(), 6);
 }

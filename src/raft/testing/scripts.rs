@@ -47,18 +47,18 @@ impl Runner for Script {
             "cluster" => self.start_cluster(&mut args)?,
             "deliver" => self.deliver(&mut args, &mut out)?,
             "lose" => {
-                let lost = self.take_wires(&mut args)?;
+                let lost = self.take_selected(&mut args)?;
                 writeln!(out, "lost {}", lost.len())?;
             }
-            "double" => self.cluster.wires.extend(self.cluster.wires.clone()),
-            "reverse" => self.cluster.wires.make_contiguous().reverse(),
+            "double" => self.cluster.in_flight.extend(self.cluster.in_flight.clone()),
+            "reverse" => self.cluster.in_flight.make_contiguous().reverse(),
             "cut" => {
                 let (a, b) = (peer(&mut args)?, peer(&mut args)?);
                 self.cluster.cut.extend([(a, b), (b, a)]);
             }
             "mend" => self.cluster.cut.clear(),
-            "tick" => self.pass(number(&mut args)?, false),
-            "run" => self.pass(number(&mut args)?, true),
+            "tick" => self.advance_time(number(&mut args)?, false),
+            "run" => self.advance_time(number(&mut args)?, true),
             "status" => self.status(&mut args, &mut out)?,
             "log" => {
                 let log = &self.node(peer(&mut args)?)?.raft.log;
@@ -80,7 +80,7 @@ impl Runner for Script {
                 let commands = String::from_utf8_lossy(&commands).into_owned();
                 writeln!(out, "{}: {commands}", machine.applied)?;
             }
-            _ => self.ask(command, &mut args)?,
+            _ => self.send_input(command, &mut args)?,
         }
         args.reject_next()?;
         self.write_events(&mut out)?;
@@ -107,7 +107,7 @@ impl Script {
             ("uncommitted", &mut config.uncommitted_bytes_max),
         ];
         for (name, bound) in bounds {
-            if let Some(value) = key(args, name)? {
+            if let Some(value) = keyed_argument(args, name)? {
                 *bound = value;
             }
         }
@@ -121,7 +121,7 @@ impl Script {
     }
 
     /// Commands that send one input to one peer.
-    fn ask(&mut self, command: &Command, args: &mut ArgumentConsumer<'_>) -> Outcome<()> {
+    fn send_input(&mut self, command: &Command, args: &mut ArgumentConsumer<'_>) -> Outcome<()> {
         let to = peer(args)?;
         let input = match command.name.as_str() {
             "join" => {
@@ -143,10 +143,10 @@ impl Script {
             "propose" => {
                 let payloads = std::iter::from_fn(|| args.next_pos());
                 let payloads = payloads.map(|payload| Bytes::from(payload.to_owned()));
-                Input::Propose(self.tag(), payloads.collect())
+                Input::Propose(self.new_tag(), payloads.collect())
             }
-            "read" => Input::Read(self.tag()),
-            "change" => Input::Reconfigure(self.tag(), change(args)?),
+            "read" => Input::Read(self.new_tag()),
+            "change" => Input::Reconfigure(self.new_tag(), change(args)?),
             "forge" => Input::Message(forged(to, args)?),
             name => return Err(format!("no command {name}").into()),
         };
@@ -155,10 +155,10 @@ impl Script {
     }
 
     fn deliver(&mut self, args: &mut ArgumentConsumer<'_>, out: &mut String) -> Outcome<()> {
-        let turns = key(args, "turns")?.unwrap_or(usize::MAX);
-        let only = Only::parse(args)?;
+        let turns = keyed_argument(args, "turns")?.unwrap_or(usize::MAX);
+        let filter = MessageFilter::parse(args)?;
         for _ in 0..turns {
-            let due = self.take(&only);
+            let due = self.take(&filter);
             if due.is_empty() {
                 break;
             }
@@ -171,20 +171,20 @@ impl Script {
         Ok(())
     }
 
-    fn pass(&mut self, millis: u64, deliver: bool) {
+    fn advance_time(&mut self, millis: u64, deliver: bool) {
         for _ in 0..millis / 5 {
             self.cluster.now += Duration::from_millis(5);
             self.cluster.tick();
-            while deliver && let Some(envelope) = self.cluster.wires.pop_front() {
+            while deliver && let Some(envelope) = self.cluster.in_flight.pop_front() {
                 self.cluster.deliver(envelope);
             }
         }
     }
 
     fn status(&mut self, args: &mut ArgumentConsumer<'_>, out: &mut String) -> Outcome<()> {
-        let only = args.next_pos().map(str::parse).transpose()?;
+        let selected = args.next_pos().map(str::parse).transpose()?;
         for (peer, node) in &self.cluster.nodes {
-            if only.is_none_or(|only: u64| only == peer.0) {
+            if selected.is_none_or(|selected: u64| selected == peer.0) {
                 writeln!(out, "{}", show::status(&node.raft, &self.cluster))?;
             }
         }
@@ -198,15 +198,15 @@ impl Script {
         Ok(())
     }
 
-    fn take_wires(&mut self, args: &mut ArgumentConsumer<'_>) -> Outcome<VecDeque<Envelope>> {
-        let only = Only::parse(args)?;
-        Ok(self.take(&only))
+    fn take_selected(&mut self, args: &mut ArgumentConsumer<'_>) -> Outcome<VecDeque<Envelope>> {
+        let filter = MessageFilter::parse(args)?;
+        Ok(self.take(&filter))
     }
 
-    fn take(&mut self, only: &Only) -> VecDeque<Envelope> {
-        let wires = std::mem::take(&mut self.cluster.wires);
-        let (taken, left) = wires.into_iter().partition(|wire| only.matches(wire));
-        self.cluster.wires = left;
+    fn take(&mut self, filter: &MessageFilter) -> VecDeque<Envelope> {
+        let in_flight = std::mem::take(&mut self.cluster.in_flight);
+        let (taken, left) = in_flight.into_iter().partition(|envelope| filter.matches(envelope));
+        self.cluster.in_flight = left;
         taken
     }
 
@@ -214,23 +214,23 @@ impl Script {
         Ok(self.cluster.nodes.get(&peer).ok_or("no such peer")?)
     }
 
-    fn tag(&mut self) -> Tag {
+    fn new_tag(&mut self) -> Tag {
         self.next_tag += 1;
         self.next_tag
     }
 }
 
 /// Selects messages by sender and receiver.
-struct Only {
+struct MessageFilter {
     from: Option<u64>,
     to: Option<u64>,
 }
 
-impl Only {
+impl MessageFilter {
     fn parse(args: &mut ArgumentConsumer<'_>) -> Outcome<Self> {
         Ok(Self {
-            from: key(args, "from")?,
-            to: key(args, "to")?,
+            from: keyed_argument(args, "from")?,
+            to: keyed_argument(args, "to")?,
         })
     }
 
@@ -244,7 +244,7 @@ fn number(args: &mut ArgumentConsumer<'_>) -> Outcome<u64> {
     Ok(args.next_pos().ok_or("a number is missing")?.parse()?)
 }
 
-fn key<T>(args: &mut ArgumentConsumer<'_>, name: &str) -> Outcome<Option<T>>
+fn keyed_argument<T>(args: &mut ArgumentConsumer<'_>, name: &str) -> Outcome<Option<T>>
 where
     T: FromStr<Err: Error + 'static>,
 {
@@ -256,13 +256,13 @@ fn peer(args: &mut ArgumentConsumer<'_>) -> Outcome<PeerId> {
 }
 
 fn change(args: &mut ArgumentConsumer<'_>) -> Outcome<Change> {
-    if let Some(added) = key(args, "add")? {
+    if let Some(added) = keyed_argument(args, "add")? {
         return Ok(Change::AddLearner(PeerId(added), contact(PeerId(added))));
     }
-    if let Some(removed) = key(args, "remove")? {
+    if let Some(removed) = keyed_argument(args, "remove")? {
         return Ok(Change::RemoveLearners([PeerId(removed)].into()));
     }
-    let voters: String = key(args, "voters")?.ok_or("change what?")?;
+    let voters: String = keyed_argument(args, "voters")?.ok_or("change what?")?;
     let voters = voters.split(' ').filter(|voter| !voter.is_empty());
     let voters: Result<_, _> = voters.map(|voter| voter.parse().map(PeerId)).collect();
     Ok(Change::SetVoters(voters?))
@@ -270,11 +270,11 @@ fn change(args: &mut ArgumentConsumer<'_>) -> Outcome<Change> {
 
 fn forged(to: PeerId, args: &mut ArgumentConsumer<'_>) -> Outcome<Envelope> {
     let cluster = ClusterId {
-        id: key(args, "cluster")?.unwrap_or(CLUSTER.id),
-        epoch: key(args, "epoch")?.unwrap_or(0),
+        id: keyed_argument(args, "cluster")?.unwrap_or(CLUSTER.id),
+        epoch: keyed_argument(args, "epoch")?.unwrap_or(0),
     };
-    let (from, term) = (PeerId(99), key(args, "term")?.unwrap_or(99));
-    let to = key(args, "to")?.map_or(to, PeerId);
+    let (from, term) = (PeerId(99), keyed_argument(args, "term")?.unwrap_or(99));
+    let to = keyed_argument(args, "to")?.map_or(to, PeerId);
     let message = Message::VoteReply { granted: true };
     Ok(Envelope {
         cluster,

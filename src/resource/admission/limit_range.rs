@@ -31,7 +31,7 @@ pub(crate) fn set_defaults(range: &LimitRange, pod: &mut Value) {
         limits.extend(item.default.iter().flatten());
     }
     let mut applied = Vec::new();
-    for (list, what) in [
+    for (list, container_kind) in [
         ("containers", "container"),
         ("initContainers", "init container"),
     ] {
@@ -42,15 +42,15 @@ pub(crate) fn set_defaults(range: &LimitRange, pod: &mut Value) {
                 ("requests", "request", &requests),
                 ("limits", "limit", &limits),
             ] {
-                let mut set = Vec::new();
+                let mut defaulted = Vec::new();
                 for (resource, amount) in defaults {
                     if resources[part][resource.as_str()].is_null() {
                         member(resources, part)[resource.as_str()] = json!(amount);
-                        set.push(resource.as_str());
+                        defaulted.push(resource.as_str());
                     }
                 }
-                if !set.is_empty() {
-                    applied.push(format!("{} {word} for {what} {name}", set.join(", ")));
+                if !defaulted.is_empty() {
+                    applied.push(format!("{} {word} for {container_kind} {name}", defaulted.join(", ")));
                 }
             }
         }
@@ -62,13 +62,13 @@ pub(crate) fn set_defaults(range: &LimitRange, pod: &mut Value) {
 }
 
 /// Returns a message for each way in which a pod violates the range.
-pub(crate) fn faults_of_pod(range: &LimitRange, pod: &PodSpec) -> Vec<String> {
-    let mut faults = Vec::new();
+pub(crate) fn pod_violations(range: &LimitRange, pod: &PodSpec) -> Vec<String> {
+    let mut violations = Vec::new();
     for item in items_of(range, CONTAINER) {
         let init = pod.init_containers.iter().flatten();
         for container in pod.containers.iter().chain(init) {
             let (requests, limits) = resources(container);
-            faults.extend(check(item, &requests, &limits));
+            violations.extend(check(item, &requests, &limits));
         }
     }
     for item in items_of(range, POD) {
@@ -78,13 +78,13 @@ pub(crate) fn faults_of_pod(range: &LimitRange, pod: &PodSpec) -> Vec<String> {
             sums.map(|(name, sum)| (name.clone(), (sum, quota::text(&name, sum))))
                 .collect()
         };
-        faults.extend(check(item, &sums(Part::Requests), &sums(Part::Limits)));
+        violations.extend(check(item, &sums(Part::Requests), &sums(Part::Limits)));
     }
-    faults
+    violations
 }
 
 /// Returns a message for each way in which a claim violates the range.
-pub(crate) fn faults_of_claim(range: &LimitRange, claim: &PersistentVolumeClaim) -> Vec<String> {
+pub(crate) fn claim_violations(range: &LimitRange, claim: &PersistentVolumeClaim) -> Vec<String> {
     let spec = claim.spec.as_ref();
     let resources = spec.and_then(|spec| spec.resources.as_ref());
     let requests = amounts(resources.and_then(|resources| resources.requests.as_ref()));
@@ -92,8 +92,8 @@ pub(crate) fn faults_of_claim(range: &LimitRange, claim: &PersistentVolumeClaim)
     let items = items_of(range, CLAIM);
     items
         .flat_map(|item| check(item, &requests, &requests))
-        .map(|fault| fault.replace("No limit", "No request"))
-        .map(|fault| fault.replace("but limit is", "but request is"))
+        .map(|violation| violation.replace("No limit", "No request"))
+        .map(|violation| violation.replace("but limit is", "but request is"))
         .collect()
 }
 
@@ -113,62 +113,62 @@ fn resources(container: &Container) -> (Amounts, Amounts) {
 /// Parses the amounts of a resource list. Validation has already rejected amounts that cannot be parsed.
 fn amounts(list: Option<&BTreeMap<String, Text>>) -> Amounts {
     let list = list.into_iter().flatten();
-    let read = |(name, text): (&String, &Text)| {
+    let parse = |(name, text): (&String, &Text)| {
         let amount = Quantity::parse(&text.0).ok()?;
         Some((name.clone(), (amount, text.0.clone())))
     };
-    list.filter_map(read).collect()
+    list.filter_map(parse).collect()
 }
 
 /// Kubernetes' `minConstraint`, `maxConstraint` and `limitRequestRatioConstraint`.
 fn check(item: &LimitRangeItem, requests: &Amounts, limits: &Amounts) -> Vec<String> {
-    let (mut faults, of) = (Vec::new(), &item.type_);
-    for (name, (least, text)) in amounts(item.min.as_ref()) {
-        let rule = format!("minimum {name} usage per {of} is {text}");
+    let (mut violations, limit_type) = (Vec::new(), &item.type_);
+    for (name, (min, text)) in amounts(item.min.as_ref()) {
+        let rule = format!("minimum {name} usage per {limit_type} is {text}");
         match (requests.get(&name), limits.get(&name)) {
-            (None, _) => faults.push(format!("{rule}.  No request is specified")),
-            (Some((request, text)), _) if *request < least => {
-                faults.push(format!("{rule}, but request is {text}"));
+            (None, _) => violations.push(format!("{rule}.  No request is specified")),
+            (Some((request, text)), _) if *request < min => {
+                violations.push(format!("{rule}, but request is {text}"));
             }
-            (_, Some((limit, text))) if *limit < least => {
-                faults.push(format!("{rule}, but limit is {text}"));
+            (_, Some((limit, text))) if *limit < min => {
+                violations.push(format!("{rule}, but limit is {text}"));
             }
             _ => {}
         }
     }
-    for (name, (most, text)) in amounts(item.max.as_ref()) {
-        let rule = format!("maximum {name} usage per {of} is {text}");
+    for (name, (max, text)) in amounts(item.max.as_ref()) {
+        let rule = format!("maximum {name} usage per {limit_type} is {text}");
         match (requests.get(&name), limits.get(&name)) {
-            (_, None) => faults.push(format!("{rule}.  No limit is specified")),
-            (_, Some((limit, text))) if *limit > most => {
-                faults.push(format!("{rule}, but limit is {text}"));
+            (_, None) => violations.push(format!("{rule}.  No limit is specified")),
+            (_, Some((limit, text))) if *limit > max => {
+                violations.push(format!("{rule}, but limit is {text}"));
             }
-            (Some((request, text)), _) if *request > most => {
-                faults.push(format!("{rule}, but request is {text}"));
+            (Some((request, text)), _) if *request > max => {
+                violations.push(format!("{rule}, but request is {text}"));
             }
             _ => {}
         }
     }
-    for (name, (most, text)) in amounts(item.max_limit_request_ratio.as_ref()) {
-        let rule = format!("{name} max limit to request ratio per {of} is {text}");
-        let given = |amounts: &Amounts| {
+    for (name, (max, text)) in amounts(item.max_limit_request_ratio.as_ref()) {
+        let rule = format!("{name} max limit to request ratio per {limit_type} is {text}");
+        let non_zero = |amounts: &Amounts| {
             let amount = amounts.get(&name).map(|(amount, _)| *amount);
             amount.filter(|amount| *amount != Quantity::default())
         };
-        match (given(requests), given(limits)) {
-            (None, _) => faults.push(format!(
+        match (non_zero(requests), non_zero(limits)) {
+            (None, _) => violations.push(format!(
                 "{rule}, but no request is specified or request is 0"
             )),
-            (_, None) => faults.push(format!("{rule}, but no limit is specified or limit is 0")),
+            (_, None) => violations.push(format!("{rule}, but no limit is specified or limit is 0")),
             (Some(request), Some(limit)) => {
                 let ratio = limit.ratio(request);
-                if ratio > most.ratio(Quantity::whole(1)) {
-                    faults.push(format!("{rule}, but provided ratio is {ratio:.6}"));
+                if ratio > max.ratio(Quantity::whole(1)) {
+                    violations.push(format!("{rule}, but provided ratio is {ratio:.6}"));
                 }
             }
         }
     }
-    faults
+    violations
 }
 
 #[cfg(test)]
@@ -187,28 +187,28 @@ mod tests {
     fn containers_get_defaults_for_unset_resources() {
         let range = range(json!({"type": "Container",
             "default": {"cpu": "500m", "memory": "1Gi"}, "defaultRequest": {"cpu": "100m", "memory": "1Gi"}}));
-        let mut both = pod(&json!([
+        let mut defaulted_pod = pod(&json!([
             {"name": "a"},
             {"name": "b", "resources": {"requests": {"cpu": "1"}, "limits": {"cpu": "1", "memory": "2Gi"}}},
         ]));
-        set_defaults(&range, &mut both);
-        let given = |at: usize| both["spec"]["containers"][at]["resources"].clone();
+        set_defaults(&range, &mut defaulted_pod);
+        let resources = |at: usize| defaulted_pod["spec"]["containers"][at]["resources"].clone();
         assert_eq!(
-            given(0),
+            resources(0),
             json!({"limits": {"cpu": "500m", "memory": "1Gi"}, "requests": {"cpu": "100m", "memory": "1Gi"}})
         );
         assert_eq!(
-            given(1),
+            resources(1),
             json!({"limits": {"cpu": "1", "memory": "2Gi"}, "requests": {"cpu": "1", "memory": "1Gi"}})
         );
         assert_eq!(
-            both["metadata"]["annotations"][DEFAULTS_ANNOTATION],
+            defaulted_pod["metadata"]["annotations"][DEFAULTS_ANNOTATION],
             "LimitRanger plugin set: cpu, memory request for container a; cpu, memory limit for container a; \
              memory request for container b"
         );
-        let whole = both.clone();
-        set_defaults(&range, &mut both);
-        assert_eq!(both, whole);
+        let before = defaulted_pod.clone();
+        set_defaults(&range, &mut defaulted_pod);
+        assert_eq!(defaulted_pod, before);
     }
 
     /// Test cases: a rule, its amount, the container's request, its limit, and the expected message.
@@ -295,17 +295,17 @@ mod tests {
             let resources = json!({"requests": amount(request), "limits": amount(limit)});
             let containers = json!([{"name": "c", "resources": resources}]);
             let pod: PodSpec = serde_json::from_value(pod(&containers)["spec"].clone()).unwrap();
-            assert_eq!(faults_of_pod(&range(item), &pod).join("; "), expected);
+            assert_eq!(pod_violations(&range(item), &pod).join("; "), expected);
         }
     }
 
     #[test]
     fn a_pod_counts_as_a_whole_and_a_claim_by_what_it_requests() {
-        let whole = range(json!({"type": "Pod", "max": {"memory": "1Gi"}}));
+        let pod_range = range(json!({"type": "Pod", "max": {"memory": "1Gi"}}));
         let half = json!({"name": "c", "resources": {"limits": {"memory": "600Mi"}}});
         let pod = pod(&json!([half, half]))["spec"].clone();
         assert_eq!(
-            faults_of_pod(&whole, &serde_json::from_value(pod).unwrap()),
+            pod_violations(&pod_range, &serde_json::from_value(pod).unwrap()),
             ["maximum memory usage per Pod is 1Gi, but limit is 1200Mi"]
         );
         let range = range(
@@ -325,7 +325,7 @@ mod tests {
             let claim =
                 json!({"metadata": {}, "spec": {"resources": {"requests": {"storage": storage}}}});
             let claim = serde_json::from_value(claim).unwrap();
-            assert_eq!(faults_of_claim(&range, &claim).join("; "), expected);
+            assert_eq!(claim_violations(&range, &claim).join("; "), expected);
         }
     }
 }

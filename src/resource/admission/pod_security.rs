@@ -60,8 +60,8 @@ impl FromStr for Version {
             return Ok(Self(None));
         }
         let minor = text.strip_prefix("v1.").filter(|minor| {
-            let digits = minor.bytes().all(|byte| byte.is_ascii_digit());
-            digits && (*minor == "0" || !minor.starts_with('0'))
+            let is_numeric = minor.bytes().all(|byte| byte.is_ascii_digit());
+            is_numeric && (*minor == "0" || !minor.starts_with('0'))
         });
         let minor = minor.and_then(|minor| minor.parse().ok());
         minor
@@ -116,36 +116,36 @@ impl Policy {
             level,
             version: Version::default(),
         };
-        let enforce = read(labels, ENFORCE, level(default), Level::Restricted, causes);
+        let enforce = read_rule(labels, ENFORCE, level(default), Level::Restricted, causes);
         // The level for audits has no effect yet, but a mistake in its label is an error.
-        read(labels, AUDIT, level(default), Level::Privileged, causes);
+        read_rule(labels, AUDIT, level(default), Level::Privileged, causes);
         // A client that writes a workload should be warned at once that its pods would be refused.
         let default_warn = if labels[WARN].is_null() {
             enforce
         } else {
             level(default)
         };
-        let warn = read(labels, WARN, default_warn, Level::Privileged, causes);
+        let warn = read_rule(labels, WARN, default_warn, Level::Privileged, causes);
         Self { enforce, warn }
     }
 }
 
 /// Reads one of the three labels and its version.
-fn read(labels: &Value, label: &str, default: Rule, invalid: Level, causes: &mut Causes) -> Rule {
+fn read_rule(labels: &Value, label: &str, default: Rule, invalid: Level, causes: &mut Causes) -> Rule {
     let mut rule = default;
-    let mut note = |label: &str, detail: &str| {
+    let mut report_invalid = |label: &str, detail: &str| {
         causes.invalid(format!("metadata.labels[{label}]"), &labels[label], detail);
     };
     if let Some(text) = labels[label].as_str() {
         rule.level = text.parse().unwrap_or_else(|detail: String| {
-            note(label, &detail);
+            report_invalid(label, &detail);
             invalid
         });
     }
     let version = format!("{label}-version");
     if let Some(text) = labels[&version].as_str() {
         rule.version = text.parse().unwrap_or_else(|detail: String| {
-            note(&version, &detail);
+            report_invalid(&version, &detail);
             Version::default()
         });
     }
@@ -192,7 +192,7 @@ impl fmt::Display for Violations {
 }
 
 /// `Baseline` if that level allows the pod, else `Privileged`.
-pub(crate) fn least_level(spec: &Value, annotations: &Value) -> Level {
+pub(crate) fn required_level(spec: &Value, annotations: &Value) -> Level {
     let rule = Rule {
         level: Level::Baseline,
         version: Version::default(),
@@ -205,26 +205,26 @@ pub(crate) fn least_level(spec: &Value, annotations: &Value) -> Level {
 }
 
 /// Warnings for a client that makes a namespace stricter than its pods are. `pods` are those of the namespace.
-pub(crate) fn broken_by<'a>(
+pub(crate) fn existing_pod_warnings<'a>(
     namespace: &str,
     enforce: Rule,
     pods: impl Iterator<Item = &'a Value>,
 ) -> Vec<String> {
-    let mut broken = BTreeMap::<String, Vec<&str>>::new();
+    let mut pods_by_reasons = BTreeMap::<String, Vec<&str>>::new();
     for pod in pods {
         let violations = Violations::of(enforce, &pod["spec"], &pod["metadata"]["annotations"]);
         if !violations.is_empty() {
             let name = pod["metadata"]["name"].as_str().unwrap_or_default();
-            broken.entry(violations.reasons()).or_default().push(name);
+            pods_by_reasons.entry(violations.reasons()).or_default().push(name);
         }
     }
-    if broken.is_empty() {
+    if pods_by_reasons.is_empty() {
         return Vec::new();
     }
     let mut warnings = vec![format!(
         "existing pods in namespace {namespace:?} violate the new PodSecurity enforce level \"{enforce}\""
     )];
-    warnings.extend(broken.iter().map(|(reasons, pods)| match pods.len() - 1 {
+    warnings.extend(pods_by_reasons.iter().map(|(reasons, pods)| match pods.len() - 1 {
         0 => format!("{}: {reasons}", pods[0]),
         1 => format!("{} (and 1 other pod): {reasons}", pods[0]),
         more => format!("{} (and {more} other pods): {reasons}", pods[0]),

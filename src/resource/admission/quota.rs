@@ -22,7 +22,7 @@ use crate::resource::schema::quantity::Quantity;
 pub(crate) type Amounts = BTreeMap<String, Quantity>;
 
 /// Kinds that a quota can also count by their plural name alone.
-pub(crate) const BY_PLURAL: [&str; 4] = [
+pub(crate) const COUNTED_BY_PLURAL: [&str; 4] = [
     "configmaps",
     "replicationcontrollers",
     "resourcequotas",
@@ -30,7 +30,7 @@ pub(crate) const BY_PLURAL: [&str; 4] = [
 ];
 /// The names under which a quota counts a pod until it has ended. If a quota has one of the first six, every container
 /// must set it.
-pub(crate) const OF_PODS: [&str; 10] = [
+pub(crate) const POD_RESOURCES: [&str; 10] = [
     "cpu",
     "limits.cpu",
     "limits.memory",
@@ -42,14 +42,14 @@ pub(crate) const OF_PODS: [&str; 10] = [
     "pods",
     "requests.ephemeral-storage",
 ];
-const MUST_BE_NAMED: usize = 6;
+const REQUIRED_RESOURCE_COUNT: usize = 6;
 /// The names under which a quota counts a Service.
-pub(crate) const OF_SERVICES: [&str; 3] =
+pub(crate) const SERVICE_RESOURCES: [&str; 3] =
     ["services", "services.loadbalancers", "services.nodeports"];
 /// The names under which a quota counts claims of all storage classes. For one class, the name has the class name and
-/// [`OF_CLASS`] as a prefix.
-pub(crate) const OF_CLAIMS: [&str; 2] = ["persistentvolumeclaims", "requests.storage"];
-const OF_CLASS: &str = ".storageclass.storage.k8s.io/";
+/// [`STORAGE_CLASS_SUFFIX`] as a prefix.
+pub(crate) const CLAIM_RESOURCES: [&str; 2] = ["persistentvolumeclaims", "requests.storage"];
+const STORAGE_CLASS_SUFFIX: &str = ".storageclass.storage.k8s.io/";
 
 /// The parts of an object that quotas need.
 #[derive(Clone, Copy, Debug)]
@@ -90,28 +90,28 @@ pub(crate) fn usage(
 ) -> (Amounts, Option<Duration>) {
     let one = Quantity::whole(1);
     let mut used = Amounts::from([(format!("count/{prefix}"), one)]);
-    let mut changes = None;
+    let mut changes_in = None;
     match object {
-        Object::Pod(pod) => match ends_in(pod, now) {
+        Object::Pod(pod) => match remaining_quota_time(pod, now) {
             Some(Duration::ZERO) => {}
-            ends => {
-                changes = ends;
-                used.extend(of_pod(pod));
+            remaining => {
+                changes_in = remaining;
+                used.extend(pod_usage(pod));
             }
         },
-        Object::Service(service) => used.extend(of_service(service)),
-        Object::Claim(claim) => used.extend(of_claim(claim)),
-        Object::Other if BY_PLURAL.contains(&prefix) => {
+        Object::Service(service) => used.extend(service_usage(service)),
+        Object::Claim(claim) => used.extend(claim_usage(claim)),
+        Object::Other if COUNTED_BY_PLURAL.contains(&prefix) => {
             used.insert(prefix.to_owned(), one);
         }
         Object::Other => {}
     }
-    (used, changes)
+    (used, changes_in)
 }
 
 /// How much longer a pod counts against quotas; `None` means as long as it exists. The limit ensures that a deleted
 /// pod on an unreachable node does not use up the quota for ever.
-fn ends_in(pod: &Pod, now: Timestamp) -> Option<Duration> {
+fn remaining_quota_time(pod: &Pod, now: Timestamp) -> Option<Duration> {
     if is_terminated(pod) {
         return Some(Duration::ZERO);
     }
@@ -121,7 +121,7 @@ fn ends_in(pod: &Pod, now: Timestamp) -> Option<Duration> {
     Some(Duration::try_from(left).unwrap_or_default())
 }
 
-fn of_pod(pod: &Pod) -> Amounts {
+fn pod_usage(pod: &Pod) -> Amounts {
     let mut used = Amounts::from([("pods".to_owned(), Quantity::whole(1))]);
     let Some(spec) = &pod.spec else { return used };
     // Validation has already rejected amounts that cannot be parsed.
@@ -138,40 +138,40 @@ fn of_pod(pod: &Pod) -> Amounts {
     used
 }
 
-fn of_service(service: &Service) -> Amounts {
+fn service_usage(service: &Service) -> Amounts {
     let spec = service.spec.clone().unwrap_or_default();
     let ports = spec.ports.unwrap_or_default();
-    let balanced = spec.type_.as_deref() == Some("LoadBalancer");
-    let asked_for = ports.iter().filter(|port| port.node_port.is_some());
+    let is_load_balancer = spec.type_.as_deref() == Some("LoadBalancer");
+    let explicit_node_ports = ports.iter().filter(|port| port.node_port.is_some());
     let node_ports = match spec.type_.as_deref() {
         Some("LoadBalancer") if spec.allocate_load_balancer_node_ports == Some(false) => {
-            asked_for.count()
+            explicit_node_ports.count()
         }
         Some("LoadBalancer" | "NodePort") => ports.len(),
         _ => 0,
     };
-    let [services, balancers, ports] = OF_SERVICES.map(str::to_owned);
+    let [services, balancers, ports] = SERVICE_RESOURCES.map(str::to_owned);
     Amounts::from([
         (services, Quantity::whole(1)),
-        (balancers, Quantity::whole(u64::from(balanced))),
+        (balancers, Quantity::whole(u64::from(is_load_balancer))),
         (ports, Quantity::whole(node_ports as u64)),
     ])
 }
 
-fn of_claim(claim: &PersistentVolumeClaim) -> Amounts {
+fn claim_usage(claim: &PersistentVolumeClaim) -> Amounts {
     let spec = claim.spec.as_ref();
     let requests = spec.and_then(|spec| spec.resources.as_ref()?.requests.as_ref());
     let storage = requests.and_then(|requests| Quantity::parse(&requests.get("storage")?.0).ok());
     let class = spec.and_then(|spec| spec.storage_class_name.as_deref());
     let class = class.filter(|class| !class.is_empty());
     let mut used = Amounts::new();
-    for (name, amount) in OF_CLAIMS
+    for (name, amount) in CLAIM_RESOURCES
         .into_iter()
         .zip([Some(Quantity::whole(1)), storage])
     {
         let Some(amount) = amount else { continue };
         used.insert(name.to_owned(), amount);
-        used.extend(class.map(|class| (format!("{class}{OF_CLASS}{name}"), amount)));
+        used.extend(class.map(|class| (format!("{class}{STORAGE_CLASS_SUFFIX}{name}"), amount)));
     }
     used
 }
@@ -184,25 +184,25 @@ pub(crate) fn counts_for(prefix: &str, name: &str) -> bool {
     if name.starts_with("count/") {
         return false;
     }
-    let of_claims = OF_CLAIMS.contains(&name) || name.contains(OF_CLASS);
+    let is_claim_resource = CLAIM_RESOURCES.contains(&name) || name.contains(STORAGE_CLASS_SUFFIX);
     match prefix {
-        "persistentvolumeclaims" => of_claims,
-        "services" => OF_SERVICES.contains(&name),
+        "persistentvolumeclaims" => is_claim_resource,
+        "services" => SERVICE_RESOURCES.contains(&name),
         "pods" => {
             let starts = ["requests.", "limits.", "hugepages-"];
-            OF_PODS.contains(&name)
-                || !of_claims && starts.iter().any(|start| name.starts_with(start))
+            POD_RESOURCES.contains(&name)
+                || !is_claim_resource && starts.iter().any(|start| name.starts_with(start))
         }
-        _ => name == prefix && BY_PLURAL.contains(&prefix),
+        _ => name == prefix && COUNTED_BY_PLURAL.contains(&prefix),
     }
 }
 
 /// The store prefixes of the kinds that the quota controller can count. It must subtract their objects when they are
 /// gone.
-static KNOWN: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
-    let known =
+static COUNTABLE_PREFIXES: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
+    let is_cached =
         |kind: &&Kind| kind.kind != "Event" && cache::untyped_kinds(kind.kind).next().is_none();
-    let counted = kinds().iter().filter(|kind| kind.namespaced).filter(known);
+    let counted = kinds().iter().filter(|kind| kind.namespaced).filter(is_cached);
     counted.map(Kind::prefix).collect()
 });
 
@@ -210,8 +210,8 @@ static KNOWN: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
 /// names in the namespace's quotas.
 pub(crate) fn is_counted(name: &str) -> bool {
     match name.strip_prefix("count/") {
-        Some(prefix) => KNOWN.contains(prefix),
-        None => KNOWN.iter().any(|prefix| counts_for(prefix, name)),
+        Some(prefix) => COUNTABLE_PREFIXES.contains(prefix),
+        None => COUNTABLE_PREFIXES.iter().any(|prefix| counts_for(prefix, name)),
     }
 }
 
@@ -221,15 +221,15 @@ pub(crate) fn is_in_scope(quota: &ResourceQuota, object: Object<'_>) -> bool {
         return true;
     };
     let scopes = spec.scopes.iter().flatten();
-    let plain = scopes.map(|scope| ScopedResourceSelectorRequirement {
+    let scope_requirements = scopes.map(|scope| ScopedResourceSelectorRequirement {
         scope_name: scope.clone(),
         operator: "Exists".to_owned(),
         values: None,
     });
     let selector = spec.scope_selector.as_ref();
-    let chosen = selector.and_then(|selector| selector.match_expressions.clone());
-    plain
-        .chain(chosen.into_iter().flatten())
+    let expressions = selector.and_then(|selector| selector.match_expressions.clone());
+    scope_requirements
+        .chain(expressions.into_iter().flatten())
         .all(|scope| has_scope(&scope, object))
 }
 
@@ -244,14 +244,14 @@ fn has_scope(scope: &ScopedResourceSelectorRequirement, object: Object<'_>) -> b
         _ => return false,
     };
     let spec = pod.spec.as_ref();
-    let ends = spec.is_some_and(|spec| spec.active_deadline_seconds.is_some());
+    let has_deadline = spec.is_some_and(|spec| spec.active_deadline_seconds.is_some());
     let class = pod
         .status
         .as_ref()
         .and_then(|status| status.qos_class.as_deref());
     match scope.scope_name.as_str() {
-        "Terminating" => ends,
-        "NotTerminating" => !ends,
+        "Terminating" => has_deadline,
+        "NotTerminating" => !has_deadline,
         "BestEffort" => class == Some("BestEffort"),
         "NotBestEffort" => class != Some("BestEffort"),
         "PriorityClass" => selects(
@@ -281,34 +281,34 @@ fn has_cross_namespace_affinity(pod: &Pod) -> bool {
     let Some(affinity) = affinity else {
         return false;
     };
-    let (near, far) = (&affinity.pod_affinity, &affinity.pod_anti_affinity);
+    let (pod_affinity, anti_affinity) = (&affinity.pod_affinity, &affinity.pod_anti_affinity);
     let mut terms: Vec<&PodAffinityTerm> = Vec::new();
-    if let Some(near) = near {
+    if let Some(pod_affinity) = pod_affinity {
         terms.extend(
-            near.required_during_scheduling_ignored_during_execution
+            pod_affinity.required_during_scheduling_ignored_during_execution
                 .iter()
                 .flatten(),
         );
-        let preferred = near
+        let preferred = pod_affinity
             .preferred_during_scheduling_ignored_during_execution
             .iter();
         terms.extend(preferred.flatten().map(|term| &term.pod_affinity_term));
     }
-    if let Some(far) = far {
+    if let Some(anti_affinity) = anti_affinity {
         terms.extend(
-            far.required_during_scheduling_ignored_during_execution
+            anti_affinity.required_during_scheduling_ignored_during_execution
                 .iter()
                 .flatten(),
         );
-        let preferred = far
+        let preferred = anti_affinity
             .preferred_during_scheduling_ignored_during_execution
             .iter();
         terms.extend(preferred.flatten().map(|term| &term.pod_affinity_term));
     }
-    let elsewhere = |term: &&PodAffinityTerm| {
+    let is_cross_namespace = |term: &&PodAffinityTerm| {
         term.namespace_selector.is_some() || term.namespaces.iter().flatten().next().is_some()
     };
-    terms.iter().any(elsewhere)
+    terms.iter().any(is_cross_namespace)
 }
 
 /// The limits of a quota, without the names that cannot be counted.
@@ -324,16 +324,16 @@ pub(crate) fn hard(quota: &ResourceQuota) -> Amounts {
 
 /// Returns the message "must specify …" if a container of a new pod does not set a resource that the quota counts. A
 /// pod with pod-level resources (`spec.resources`) is exempt.
-pub(crate) fn unnamed(hard: &Amounts, pod: &Pod) -> Option<String> {
+pub(crate) fn missing_resources_error(hard: &Amounts, pod: &Pod) -> Option<String> {
     let spec = pod.spec.as_ref().filter(|spec| shared(spec).is_none())?;
     let init = spec.init_containers.iter().flatten();
     let containers: Vec<_> = spec.containers.iter().chain(init).collect();
     let mut missing = Vec::new();
-    for name in &OF_PODS[..MUST_BE_NAMED] {
+    for name in &POD_RESOURCES[..REQUIRED_RESOURCE_COUNT] {
         if !hard.contains_key(*name) {
             continue;
         }
-        let unset = containers.iter().filter(|c| !names(c, name));
+        let unset = containers.iter().filter(|c| !sets_resource(c, name));
         let unset: BTreeSet<&str> = unset.map(|container| container.name.as_str()).collect();
         if !unset.is_empty() {
             let unset: Vec<_> = unset.into_iter().collect();
@@ -345,7 +345,7 @@ pub(crate) fn unnamed(hard: &Amounts, pod: &Pod) -> Option<String> {
 
 /// Whether a container sets the resource that counts for this quota name, such as `limits.cpu`, `requests.cpu` or
 /// `cpu`.
-fn names(container: &Container, name: &str) -> bool {
+fn sets_resource(container: &Container, name: &str) -> bool {
     let Some(resources) = &container.resources else {
         return false;
     };
@@ -358,16 +358,16 @@ fn names(container: &Container, name: &str) -> bool {
         .is_some_and(|list| list.contains_key(resource))
 }
 
-/// The error message if `used` plus `wanted` exceeds the quota; `None` if it fits.
-pub(crate) fn refusal(
+/// The error message if `used` plus `requested` exceeds the quota; `None` if it fits.
+pub(crate) fn exceeded_error(
     quota: &str,
-    wanted: &Amounts,
+    requested: &Amounts,
     used: &Amounts,
     hard: &Amounts,
 ) -> Option<String> {
     let used_of = |name: &str| used.get(name).copied().unwrap_or_default();
-    let exceeds = |name: &&String| used_of(name).plus(wanted[*name]) > hard[*name];
-    let exceeded: Vec<&String> = wanted.keys().filter(exceeds).collect();
+    let exceeds = |name: &&String| used_of(name).plus(requested[*name]) > hard[*name];
+    let exceeded: Vec<&String> = requested.keys().filter(exceeds).collect();
     if exceeded.is_empty() {
         return None;
     }
@@ -378,7 +378,7 @@ pub(crate) fn refusal(
     };
     Some(format!(
         "exceeded quota: {quota}, requested: {}, used: {}, limited: {}",
-        list(&|name| wanted[name]),
+        list(&|name| requested[name]),
         list(&used_of),
         list(&|name| hard[name]),
     ))

@@ -18,40 +18,40 @@ pub(super) struct Comparison {
 }
 
 /// Compares an object before and after a write.
-pub(super) fn compare(before: &Value, now: &Value, form: Form<'_>) -> Comparison {
-    let mut found = compare_values(Some(before), Some(now), form);
-    (found.removed.whole, found.written.whole) = (false, false);
-    found
+pub(super) fn compare(before: &Value, after: &Value, form: Form<'_>) -> Comparison {
+    let mut comparison = compare_values(Some(before), Some(after), form);
+    (comparison.removed.includes_self, comparison.written.includes_self) = (false, false);
+    comparison
 }
 
 /// Compares two values, of which one may be absent.
-fn compare_values(before: Option<&Value>, now: Option<&Value>, form: Form<'_>) -> Comparison {
-    let mut found = Comparison::default();
-    if before == now {
-        return found;
+fn compare_values(before: Option<&Value>, after: Option<&Value>, form: Form<'_>) -> Comparison {
+    let mut comparison = Comparison::default();
+    if before == after {
+        return comparison;
     }
-    if is_leaf(before, now, form) {
-        match now {
-            None => found.removed.whole = true,
-            Some(_) => found.written.whole = true,
+    if is_leaf(before, after, form) {
+        match after {
+            None => comparison.removed.includes_self = true,
+            Some(_) => comparison.written.includes_self = true,
         }
-        return found;
+        return comparison;
     }
     let (old, new) = (
         before.and_then(Value::as_object),
-        now.and_then(Value::as_object),
+        after.and_then(Value::as_object),
     );
     for name in names(old, new) {
         let (old, new) = (
             old.and_then(|old| old.get(name)),
             new.and_then(|new| new.get(name)),
         );
-        found.put(
+        comparison.put(
             &format!("f:{name}"),
             compare_values(old, new, form.member(name)),
         );
     }
-    let (old, new) = (items(before, form), items(now, form));
+    let (old, new) = (items(before, form), items(after, form));
     for step in old
         .keys()
         .chain(new.keys().filter(|step| !old.contains_key(*step)))
@@ -61,51 +61,51 @@ fn compare_values(before: Option<&Value>, now: Option<&Value>, form: Form<'_>) -
             old.get(step).unwrap_or(&none),
             new.get(step).unwrap_or(&none),
         );
-        found.put(step, compare_items(old, new, form.item()));
+        comparison.put(step, compare_items(old, new, form.item()));
     }
-    found.removed.whole |= now.is_none();
-    found.written.whole |= before.is_none();
-    found
+    comparison.removed.includes_self |= after.is_none();
+    comparison.written.includes_self |= before.is_none();
+    comparison
 }
 
 impl Comparison {
-    fn put(&mut self, step: &str, found: Self) {
-        self.removed.put(step.to_owned(), found.removed);
-        self.written.put(step.to_owned(), found.written);
+    fn put(&mut self, step: &str, comparison: Self) {
+        self.removed.put(step.to_owned(), comparison.removed);
+        self.written.put(step.to_owned(), comparison.written);
     }
 }
 
 /// Compares the list items that have one key. There is normally one such item, but an update may write duplicates.
 /// Duplicates are owned together, as a single field.
 fn compare_items(old: &[&Value], new: &[&Value], form: Form<'_>) -> Comparison {
-    let mut found = Comparison::default();
+    let mut comparison = Comparison::default();
     match (old.len() > 1, new.len() > 1) {
         (false, false) => return compare_values(old.first().copied(), new.first().copied(), form),
-        (true, true) => found.written.whole = old != new,
+        (true, true) => comparison.written.includes_self = old != new,
         (true, false) => {
             if let Some(new) = new.first() {
-                found = compare_values(None, Some(new), form);
+                comparison = compare_values(None, Some(new), form);
             }
-            found.removed.whole = true;
+            comparison.removed.includes_self = true;
         }
         (false, true) => {
             if let Some(old) = old.first() {
-                found = compare_values(Some(old), None, form);
+                comparison = compare_values(Some(old), None, form);
             }
-            found.written.whole = true;
+            comparison.written.includes_self = true;
         }
     }
-    found
+    comparison
 }
 
 /// Whether a value is owned as a whole, because both before and after it is a scalar, atomic or empty.
-fn is_leaf(before: Option<&Value>, now: Option<&Value>, form: Form<'_>) -> bool {
-    let parts = |value: &Value| match value {
+fn is_leaf(before: Option<&Value>, after: Option<&Value>, form: Form<'_>) -> bool {
+    let has_parts = |value: &Value| match value {
         Value::Object(members) => !form.is_atomic() && !members.is_empty(),
         Value::Array(items) => !matches!(form.list(), List::Atomic) && !items.is_empty(),
         _ => false,
     };
-    !before.is_some_and(parts) && !now.is_some_and(parts)
+    !before.is_some_and(has_parts) && !after.is_some_and(has_parts)
 }
 
 /// The names of the members of both objects, each once.

@@ -90,7 +90,7 @@ impl<'a> Form<'a> {
     }
 
     /// Whether the type declares a field with this name. The keys of a map are not declared.
-    pub(super) fn names(self, name: &str) -> bool {
+    pub(super) fn declares(self, name: &str) -> bool {
         match self {
             Self::Object(ty) => ty.field(name).is_some(),
             Self::Custom(schema) => schema.property(name).is_some() || name == "metadata",
@@ -106,7 +106,7 @@ impl<'a> Form<'a> {
                 if let Self::Object(ty) = self {
                     for field in ty.fields() {
                         let is_object = matches!(field.shape, Shape::One(Leaf::Object(_)));
-                        let always = match field.presence {
+                        let zero_value = match field.presence {
                             Presence::Pointer => continue,
                             _ if is_object => json!({}),
                             Presence::Required if !matches!(field.shape, Shape::One(_)) => {
@@ -114,7 +114,7 @@ impl<'a> Form<'a> {
                             }
                             _ => continue,
                         };
-                        members.entry(field.name).or_insert(always);
+                        members.entry(field.name).or_insert(zero_value);
                     }
                 }
                 for (name, value) in members {

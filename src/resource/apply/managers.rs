@@ -13,7 +13,7 @@ use crate::resource::request::time;
 /// one.
 const UPDATERS_MAX: usize = 10;
 /// The name of the manager into which the oldest updaters are merged.
-const ANCIENT: &str = "ancient-changes";
+const ANCIENT_CHANGES_MANAGER: &str = "ancient-changes";
 /// The maximum number of entries that are read from an object. Any client that may write the object can also write
 /// them.
 const ENTRIES_MAX: usize = 100;
@@ -62,8 +62,8 @@ impl Managers {
         let entries = fields.as_array().into_iter().flatten().take(ENTRIES_MAX);
         let entry = |entry: &Value| {
             let text = |field: &str| entry[field].as_str().unwrap_or_default().to_owned();
-            let known = !text("operation").is_empty() && entry["fieldsV1"].is_object();
-            known.then(|| Entry {
+            let is_valid = !text("operation").is_empty() && entry["fieldsV1"].is_object();
+            is_valid.then(|| Entry {
                 manager: text("manager"),
                 applied: entry["operation"] == "Apply",
                 api_version: text("apiVersion"),
@@ -85,7 +85,7 @@ impl Managers {
     ///
     /// If the status is a subresource, `created` is the object with its initial status. Status fields that still have
     /// their initial value get no owner.
-    pub fn before(
+    pub fn before_first_apply(
         object: &Value,
         created: Option<&Value>,
         except: &Set,
@@ -94,23 +94,23 @@ impl Managers {
     ) -> Self {
         let time = object["metadata"]["creationTimestamp"].as_str();
         let entry = |subresource: &str, fields: &Set| Entry {
-            manager: super::BEFORE.to_owned(),
+            manager: super::BEFORE_FIRST_APPLY.to_owned(),
             applied: false,
             api_version: api_version.to_owned(),
             subresource: subresource.to_owned(),
             time: time.unwrap_or_default().to_owned(),
             fields: fields.without(except),
         };
-        let mut fields = stripped(changed(&Value::Null, object, form).written);
+        let mut fields = without_server_fields(compare_completed(&Value::Null, object, form).written);
         let mut entries = Vec::new();
         if let Some(created) = created {
-            fields.below.remove("f:status");
-            let mut status = changed(created, object, form).written;
-            status.below.retain(|step, _| step == "f:status");
+            fields.children.remove("f:status");
+            let mut status = compare_completed(created, object, form).written;
+            status.children.retain(|step, _| step == "f:status");
             entries.push(entry("status", &status));
         }
         entries.push(entry("", &fields));
-        Self(entries).tidy()
+        Self(entries).normalized()
     }
 
     /// The entries as `managedFields`.
@@ -145,14 +145,14 @@ impl Managers {
         writer: Writer<'_>,
         force: bool,
     ) -> Result<Value, Vec<Conflict>> {
-        self.fit(form);
+        self.adapt_to_schema(form);
         let before = complete(object, form);
-        let wanted = fields_of(config, form);
-        let mut last = Set::default();
-        let mut owned = wanted.clone();
+        let config_fields = fields_of(config, form);
+        let mut previously_applied = Set::default();
+        let mut owned = config_fields.clone();
         for entry in &self.0 {
-            if entry.is_of(writer, true) {
-                last = entry.fields.clone();
+            if entry.belongs_to(writer, true) {
+                previously_applied = entry.fields.clone();
             } else {
                 owned.add(&entry.fields);
             }
@@ -160,16 +160,16 @@ impl Managers {
         // The fields that `complete` adds are used only for comparing. If they were stored, a Deployment's template
         // would seem to have changed.
         let mut merged = merge(object, config, form);
-        if !last.is_empty() {
-            merged = prune(&merged, &last, &owned, form);
+        if !previously_applied.is_empty() {
+            merged = prune(&merged, &previously_applied, &owned, form);
         }
         let after = complete(&merged, form);
         let changes = compare(&before, &after, form);
-        let others = || self.0.iter().filter(|entry| !entry.is_of(writer, true));
+        let others = || self.0.iter().filter(|entry| !entry.belongs_to(writer, true));
         let conflicts = others().flat_map(|other| {
-            let taken = other.fields.common(&changes.written).paths();
-            taken.into_iter().map(|field| Conflict {
-                owner: other.named(),
+            let overwritten = other.fields.intersection(&changes.written).paths();
+            overwritten.into_iter().map(|field| Conflict {
+                owner: other.description(),
                 field,
             })
         });
@@ -178,51 +178,51 @@ impl Managers {
             return Err(conflicts);
         }
         for other in &mut self.0 {
-            if !other.is_of(writer, true) {
+            if !other.belongs_to(writer, true) {
                 other.fields = other.fields.without(&changes.written);
                 other.fields = other.fields.without(&changes.removed);
             }
         }
-        self.note(writer, true, stripped(wanted), after != before);
+        self.set_owned_fields(writer, true, without_server_fields(config_fields), after != before);
         Ok(merged)
     }
 
     /// Records the manager of the fields that were changed by a write other than apply.
     pub fn update(&mut self, before: &Value, object: &Value, form: Form<'_>, writer: Writer<'_>) {
-        self.fit(form);
-        let changes = changed(before, object, form);
-        let written = stripped(changes.written);
+        self.adapt_to_schema(form);
+        let changes = compare_completed(before, object, form);
+        let written = without_server_fields(changes.written);
         for entry in &mut self.0 {
             entry.fields = entry.fields.without(&changes.removed);
-            if !entry.is_of(writer, false) {
+            if !entry.belongs_to(writer, false) {
                 entry.fields = entry.fields.without(&written);
             }
         }
         if written.is_empty() {
-            *self = std::mem::take(self).tidy();
+            *self = std::mem::take(self).normalized();
             return;
         }
-        let own = self.0.iter().find(|entry| entry.is_of(writer, false));
+        let own = self.0.iter().find(|entry| entry.belongs_to(writer, false));
         let mut fields = own.map(|entry| entry.fields.clone()).unwrap_or_default();
         fields.add(&written);
-        self.note(writer, false, fields, true);
+        self.set_owned_fields(writer, false, fields, true);
     }
 
     /// Adapts the field sets to the schema of a custom resource, which may have changed since the last write.
-    fn fit(&mut self, form: Form<'_>) {
+    fn adapt_to_schema(&mut self, form: Form<'_>) {
         if matches!(form, Form::Custom(_)) && !form.is_atomic() {
             for entry in &mut self.0 {
-                entry.fields.fit(form);
+                entry.fields.adapt_to_schema(form);
             }
         }
     }
 
     /// Sets the fields that a writer owns. The entry's time is updated only if the write changed the object.
-    fn note(&mut self, writer: Writer<'_>, applied: bool, fields: Set, has_changed: bool) {
-        let known = self.0.iter().position(|entry| entry.is_of(writer, applied));
-        let known = known.map(|at| self.0.remove(at));
-        let time = match known {
-            Some(known) if !has_changed => known.time,
+    fn set_owned_fields(&mut self, writer: Writer<'_>, applied: bool, fields: Set, has_changed: bool) {
+        let existing = self.0.iter().position(|entry| entry.belongs_to(writer, applied));
+        let existing = existing.map(|at| self.0.remove(at));
+        let time = match existing {
+            Some(existing) if !has_changed => existing.time,
             _ => time::text(writer.now),
         };
         self.0.push(Entry {
@@ -233,12 +233,12 @@ impl Managers {
             time,
             fields,
         });
-        *self = std::mem::take(self).tidy();
+        *self = std::mem::take(self).normalized();
     }
 
     /// Removes managers without fields, sorts the others as Kubernetes does, and merges the oldest if there are too
     /// many.
-    fn tidy(mut self) -> Self {
+    fn normalized(mut self) -> Self {
         self.0.retain(|entry| !entry.fields.is_empty());
         let order = |entry: &Entry| {
             (
@@ -256,21 +256,21 @@ impl Managers {
             let oldest = self.0.remove(first);
             let next = &mut self.0[first];
             next.fields.add(&oldest.fields);
-            ANCIENT.clone_into(&mut next.manager);
+            ANCIENT_CHANGES_MANAGER.clone_into(&mut next.manager);
         }
         self
     }
 }
 
 impl Entry {
-    fn is_of(&self, writer: Writer<'_>, applied: bool) -> bool {
+    fn belongs_to(&self, writer: Writer<'_>, applied: bool) -> bool {
         self.manager == writer.manager
             && self.applied == applied
             && self.subresource == writer.subresource
             && (applied || self.api_version == writer.api_version)
     }
 
-    fn named(&self) -> String {
+    fn description(&self) -> String {
         let (manager, version) = (&self.manager, &self.api_version);
         let subresource = if self.subresource.is_empty() {
             String::new()
@@ -285,7 +285,7 @@ impl Entry {
 }
 
 /// The fields that an update has changed.
-fn changed(before: &Value, now: &Value, form: Form<'_>) -> Comparison {
+fn compare_completed(before: &Value, now: &Value, form: Form<'_>) -> Comparison {
     compare(&complete(before, form), &complete(now, form), form)
 }
 
@@ -301,7 +301,7 @@ fn complete(object: &Value, form: Form<'_>) -> Value {
 }
 
 /// Removes the fields that no manager owns: the type, the name, and the fields that only the server writes.
-fn stripped(mut fields: Set) -> Set {
+fn without_server_fields(mut fields: Set) -> Set {
     const SERVER_FIELDS: [&str; 10] = [
         "f:creationTimestamp",
         "f:deletionGracePeriodSeconds",
@@ -314,16 +314,16 @@ fn stripped(mut fields: Set) -> Set {
         "f:selfLink",
         "f:uid",
     ];
-    fields.whole = false;
-    fields.below.remove("f:apiVersion");
-    fields.below.remove("f:kind");
-    if let Some(metadata) = fields.below.get_mut("f:metadata") {
+    fields.includes_self = false;
+    fields.children.remove("f:apiVersion");
+    fields.children.remove("f:kind");
+    if let Some(metadata) = fields.children.get_mut("f:metadata") {
         metadata
-            .below
+            .children
             .retain(|step, _| !SERVER_FIELDS.contains(&step.as_str()));
-        metadata.whole = false;
+        metadata.includes_self = false;
         if metadata.is_empty() {
-            fields.below.remove("f:metadata");
+            fields.children.remove("f:metadata");
         }
     }
     fields
@@ -331,10 +331,10 @@ fn stripped(mut fields: Set) -> Set {
 
 /// The fields of the configuration that a client-side `kubectl apply` stored in an annotation.
 pub fn last_applied(object: &Value, form: Form<'_>) -> Set {
-    const LAST: &str = "kubectl.kubernetes.io/last-applied-configuration";
-    let text = object["metadata"]["annotations"][LAST].as_str();
+    const LAST_APPLIED_ANNOTATION: &str = "kubectl.kubernetes.io/last-applied-configuration";
+    let text = object["metadata"]["annotations"][LAST_APPLIED_ANNOTATION].as_str();
     let config: Option<Map<String, Value>> = text.and_then(|text| serde_json::from_str(text).ok());
     config.map_or_else(Set::default, |config| {
-        stripped(fields_of(&config.into(), form))
+        without_server_fields(fields_of(&config.into(), form))
     })
 }

@@ -45,53 +45,53 @@ pub fn merge(object: &Value, config: &Value, form: Form<'_>) -> Value {
 fn merge_lists(before: &[Value], items: &[Value], form: Form<'_>) -> Vec<Value> {
     let steps = |list: &[Value]| -> Vec<_> { list.iter().map(|item| form.step(item)).collect() };
     let (old, new) = (steps(before), steps(items));
-    let mut known = BTreeMap::new();
+    let mut old_items = BTreeMap::new();
     for (step, item) in old.iter().zip(before) {
         // An item that is there twice is replaced, not merged.
-        let twice = known.contains_key(step);
-        known.insert(step, (!twice).then_some(item));
+        let is_duplicate = old_items.contains_key(step);
+        old_items.insert(step, (!is_duplicate).then_some(item));
     }
-    let wanted: BTreeSet<_> = new.iter().collect();
-    let mut common = new.iter().filter(|step| known.contains_key(step));
+    let new_steps: BTreeSet<_> = new.iter().collect();
+    let mut common = new.iter().filter(|step| old_items.contains_key(step));
     let mut next_common = common.next();
-    let mut put = BTreeSet::new();
+    let mut emitted = BTreeSet::new();
     let mut merged = Vec::with_capacity(before.len() + items.len());
-    let merged_item = |at: usize| match known.get(&new[at]) {
+    let merged_item = |at: usize| match old_items.get(&new[at]) {
         Some(Some(before)) => merge(before, &items[at], form.item()),
         _ => items[at].clone(),
     };
-    let (mut left, mut right) = (0, 0);
-    while left < old.len() || right < new.len() {
-        if left < old.len() {
-            let step = &old[left];
-            if right < new.len() && *step == new[right] {
-                put.insert(step);
-                merged.push(merged_item(right));
-                (left, right) = (left + 1, right + 1);
+    let (mut old_at, mut new_at) = (0, 0);
+    while old_at < old.len() || new_at < new.len() {
+        if old_at < old.len() {
+            let step = &old[old_at];
+            if new_at < new.len() && *step == new[new_at] {
+                emitted.insert(step);
+                merged.push(merged_item(new_at));
+                (old_at, new_at) = (old_at + 1, new_at + 1);
                 next_common = common.next();
                 continue;
             }
-            if !wanted.contains(step) {
-                merged.push(before[left].clone());
-                left += 1;
+            if !new_steps.contains(step) {
+                merged.push(before[old_at].clone());
+                old_at += 1;
                 continue;
             }
             let is_next = next_common.is_none_or(|next| next == step);
-            if right < new.len() && !is_next {
-                left += 1;
+            if new_at < new.len() && !is_next {
+                old_at += 1;
                 continue;
             }
-            if put.contains(step) {
-                left += 1;
+            if emitted.contains(step) {
+                old_at += 1;
             }
         }
-        if right < new.len() {
-            put.insert(&new[right]);
-            merged.push(merged_item(right));
-            if next_common == Some(&new[right]) {
+        if new_at < new.len() {
+            emitted.insert(&new[new_at]);
+            merged.push(merged_item(new_at));
+            if next_common == Some(&new[new_at]) {
                 next_common = common.next();
             }
-            right += 1;
+            new_at += 1;
         }
     }
     merged
@@ -105,7 +105,7 @@ pub(super) fn fields_of(value: &Value, form: Form<'_>) -> Set {
             for (name, value) in members {
                 let mut fields = fields_of(value, form.member(name));
                 let is_empty = value.as_object().is_some_and(Map::is_empty);
-                fields.whole |= value.is_null() || is_empty || !form.names(name);
+                fields.includes_self |= value.is_null() || is_empty || !form.declares(name);
                 set.put(format!("f:{name}"), fields);
             }
         }
@@ -113,37 +113,37 @@ pub(super) fn fields_of(value: &Value, form: Form<'_>) -> Set {
             for item in items {
                 let step = form.step(item).unwrap_or_default();
                 let mut fields = Set::default();
-                if !set.below.contains_key(&step) {
+                if !set.children.contains_key(&step) {
                     fields = fields_of(item, form.item());
                 }
-                fields.whole = true;
+                fields.includes_self = true;
                 set.put(step, fields);
             }
         }
-        _ => set.whole = true,
+        _ => set.includes_self = true,
     }
     set
 }
 
 /// Finds the first list in a configuration that has two items with the same key. Returns its path and the key.
-pub fn repeated(config: &Value, form: Form<'_>) -> Option<(String, String)> {
-    let below = |step: &str, value, form| {
-        let (path, key) = repeated(value, form)?;
-        Some((set::shown(step) + &path, key))
+pub fn find_duplicate_key(config: &Value, form: Form<'_>) -> Option<(String, String)> {
+    let search_child = |step: &str, value, form| {
+        let (path, key) = find_duplicate_key(value, form)?;
+        Some((set::format_step(step) + &path, key))
     };
     match config {
         Value::Object(members) if !form.is_atomic() => members
             .iter()
-            .find_map(|(name, value)| below(&format!("f:{name}"), value, form.member(name))),
+            .find_map(|(name, value)| search_child(&format!("f:{name}"), value, form.member(name))),
         Value::Array(items) if !matches!(form.list(), List::Atomic) => {
-            let mut known = BTreeSet::new();
+            let mut seen = BTreeSet::new();
             items.iter().find_map(|item| {
                 let step = form.step(item).unwrap_or_default();
-                let found = below(&step, item, form.item());
-                if found.is_none() && known.contains(&step) {
-                    return Some((String::new(), set::shown(&step)));
+                let found = search_child(&step, item, form.item());
+                if found.is_none() && seen.contains(&step) {
+                    return Some((String::new(), set::format_step(&step)));
                 }
-                known.insert(step);
+                seen.insert(step);
                 found
             })
         }
@@ -151,23 +151,23 @@ pub fn repeated(config: &Value, form: Form<'_>) -> Option<(String, String)> {
     }
 }
 
-/// Removes the fields that a manager listed the `last` time, unless they are still `owned`. Everything below a removed
+/// Removes the fields that a manager listed in `last_applied`, unless they are still `owned`. Everything below such a
 /// field is removed with it.
-pub(super) fn prune(merged: &Value, last: &Set, owned: &Set, form: Form<'_>) -> Value {
-    let (last, owned) = (last.with_named(form), owned.with_named(form));
-    let fields = |value: &Value| fields_of(value, form).with_named(form);
+pub(super) fn prune(merged: &Value, last_applied: &Set, owned: &Set, form: Form<'_>) -> Value {
+    let (last_applied, owned) = (last_applied.with_declared_parents(form), owned.with_declared_parents(form));
+    let fields = |value: &Value| fields_of(value, form).with_declared_parents(form);
     let all = fields(merged);
-    let mut kept = fields(&without(merged, &last, form));
+    let mut kept = fields(&without(merged, &last_applied, form));
     kept.add(&owned);
     let pruned = without(merged, &all.without(&kept), form);
-    let gone = all.without(&fields(&pruned));
-    without(merged, &gone.common(&last), form)
+    let removed = all.without(&fields(&pruned));
+    without(merged, &removed.intersection(&last_applied), form)
 }
 
 /// Returns the value without the fields in the set. A map or list that becomes empty is replaced by null.
 fn without(value: &Value, set: &Set, form: Form<'_>) -> Value {
-    let left = |value: &Value, step: &str, form| match set.below.get(step) {
-        Some(fields) if fields.whole => None,
+    let prune_child = |value: &Value, step: &str, form| match set.children.get(step) {
+        Some(fields) if fields.includes_self => None,
         Some(fields) => Some(without(value, fields, form)),
         None => Some(value.clone()),
     };
@@ -175,7 +175,7 @@ fn without(value: &Value, set: &Set, form: Form<'_>) -> Value {
         Value::Object(members) if !form.is_atomic() => {
             let mut rest = Map::new();
             for (name, value) in members {
-                if let Some(value) = left(value, &format!("f:{name}"), form.member(name)) {
+                if let Some(value) = prune_child(value, &format!("f:{name}"), form.member(name)) {
                     rest.insert(name.clone(), value);
                 }
             }
@@ -186,8 +186,8 @@ fn without(value: &Value, set: &Set, form: Form<'_>) -> Value {
             }
         }
         Value::Array(items) if !matches!(form.list(), List::Atomic) => {
-            let left = |item| left(item, &form.step(item).unwrap_or_default(), form.item());
-            let rest: Vec<Value> = items.iter().filter_map(left).collect();
+            let prune_child = |item| prune_child(item, &form.step(item).unwrap_or_default(), form.item());
+            let rest: Vec<Value> = items.iter().filter_map(prune_child).collect();
             if rest.is_empty() {
                 Value::Null
             } else {

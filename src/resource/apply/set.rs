@@ -15,42 +15,42 @@ use crate::resource::limits::KEY_BYTES_MAX;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Set {
     /// Whether the position itself is in the set.
-    pub(super) whole: bool,
-    pub(super) below: BTreeMap<String, Set>,
+    pub(super) includes_self: bool,
+    pub(super) children: BTreeMap<String, Set>,
 }
 
 impl Set {
     /// Whether it has no field.
     pub fn is_empty(&self) -> bool {
-        !self.whole && self.below.is_empty()
+        !self.includes_self && self.children.is_empty()
     }
 
     /// Parses `fieldsV1`. Invalid parts are ignored.
     pub fn read(fields: &Value) -> Self {
         let members = fields.as_object();
-        let below = members
+        let children = members
             .into_iter()
             .flatten()
             .filter(|(step, _)| *step != ".");
-        let below: BTreeMap<String, Self> = below
+        let children: BTreeMap<String, Self> = children
             .map(|(step, fields)| (step.clone(), Self::read(fields)))
             .collect();
         Self {
-            whole: below.is_empty() || !fields["."].is_null(),
-            below,
+            includes_self: children.is_empty() || !fields["."].is_null(),
+            children,
         }
     }
 
     /// The set as `fieldsV1`. It leaves out items whose key is longer than a member's name may be, because otherwise a client
     /// could not write the object back.
     pub fn to_json(&self) -> Value {
-        let below = self
-            .below
+        let children = self
+            .children
             .iter()
             .filter(|(step, _)| step.len() <= KEY_BYTES_MAX)
             .map(|(step, set)| (step.clone(), set.to_json()));
-        let mut fields: Map<String, Value> = below.collect();
-        if self.whole && !fields.is_empty() {
+        let mut fields: Map<String, Value> = children.collect();
+        if self.includes_self && !fields.is_empty() {
             fields.insert(".".to_owned(), json!({}));
         }
         fields.into()
@@ -59,15 +59,15 @@ impl Set {
     /// Adds a set at a step, if it is not empty.
     pub(super) fn put(&mut self, step: String, set: Self) {
         if !set.is_empty() {
-            self.below.insert(step, set);
+            self.children.insert(step, set);
         }
     }
 
     /// Adds all fields of another set.
     pub fn add(&mut self, other: &Self) {
-        self.whole |= other.whole;
-        for (step, other) in &other.below {
-            self.below.entry(step.clone()).or_default().add(other);
+        self.includes_self |= other.includes_self;
+        for (step, other) in &other.children {
+            self.children.entry(step.clone()).or_default().add(other);
         }
     }
 
@@ -75,11 +75,11 @@ impl Set {
     #[must_use]
     pub fn without(&self, other: &Self) -> Self {
         let mut rest = Self {
-            whole: self.whole && !other.whole,
-            below: BTreeMap::new(),
+            includes_self: self.includes_self && !other.includes_self,
+            children: BTreeMap::new(),
         };
-        for (step, set) in &self.below {
-            match other.below.get(step) {
+        for (step, set) in &self.children {
+            match other.children.get(step) {
                 Some(other) => rest.put(step.clone(), set.without(other)),
                 None => rest.put(step.clone(), set.clone()),
             }
@@ -89,44 +89,44 @@ impl Set {
 
     /// The fields that are in both sets.
     #[must_use]
-    pub fn common(&self, other: &Self) -> Self {
+    pub fn intersection(&self, other: &Self) -> Self {
         let mut both = Self {
-            whole: self.whole && other.whole,
-            below: BTreeMap::new(),
+            includes_self: self.includes_self && other.includes_self,
+            children: BTreeMap::new(),
         };
-        for (step, set) in &self.below {
-            if let Some(other) = other.below.get(step) {
-                both.put(step.clone(), set.common(other));
+        for (step, set) in &self.children {
+            if let Some(other) = other.children.get(step) {
+                both.put(step.clone(), set.intersection(other));
             }
         }
         both
     }
 
     /// Adds the declared fields above each field of the set. For example, a set with `spec.replicas` also gets `spec`.
-    pub(super) fn with_named(&self, form: Form<'_>) -> Self {
+    pub(super) fn with_declared_parents(&self, form: Form<'_>) -> Self {
         let mut set = Self {
-            whole: self.whole,
-            below: BTreeMap::new(),
+            includes_self: self.includes_self,
+            children: BTreeMap::new(),
         };
-        for (step, below) in &self.below {
+        for (step, child) in &self.children {
             let name = step.strip_prefix("f:");
-            let mut below = below.with_named(form.below(step));
-            below.whole |= name.is_some_and(|name| form.names(name));
-            set.below.insert(step.clone(), below);
+            let mut child = child.with_declared_parents(form.below(step));
+            child.includes_self |= name.is_some_and(|name| form.declares(name));
+            set.children.insert(step.clone(), child);
         }
         set
     }
 
     /// If a map or list has become atomic, the owner of a part of it now owns all of it. This happens when a
     /// CustomResourceDefinition changes.
-    pub(super) fn fit(&mut self, form: Form<'_>) {
-        let has_items = || self.below.keys().any(|step| !step.starts_with("f:"));
+    pub(super) fn adapt_to_schema(&mut self, form: Form<'_>) {
+        let has_items = || self.children.keys().any(|step| !step.starts_with("f:"));
         if form.is_atomic() || matches!(form.list(), List::Atomic) && has_items() {
-            self.whole = true;
-            self.below.clear();
+            self.includes_self = true;
+            self.children.clear();
         }
-        for (step, below) in &mut self.below {
-            below.fit(form.below(step));
+        for (step, child) in &mut self.children {
+            child.adapt_to_schema(form.below(step));
         }
     }
 
@@ -138,17 +138,17 @@ impl Set {
     }
 
     fn add_paths(&self, path: &str, paths: &mut Vec<String>) {
-        if self.whole {
+        if self.includes_self {
             paths.push(path.to_owned());
         }
-        for (step, set) in &self.below {
-            set.add_paths(&format!("{path}{}", shown(step)), paths);
+        for (step, set) in &self.children {
+            set.add_paths(&format!("{path}{}", format_step(step)), paths);
         }
     }
 }
 
 /// Formats a step as in Kubernetes' messages.
-pub(super) fn shown(step: &str) -> String {
+pub(super) fn format_step(step: &str) -> String {
     match step.split_at_checked(2) {
         Some(("f:", name)) => format!(".{name}"),
         Some(("v:", value)) => format!("[={value}]"),

@@ -94,7 +94,7 @@ fn fields_of_other_managers_conflict_until_forced() {
     assert_eq!(
         managers.to_json().as_array().unwrap().len(),
         1,
-        "one owns nothing now"
+        "the first manager owns nothing now"
     );
 }
 
@@ -139,7 +139,7 @@ fn lists_keep_the_order_of_the_configuration_and_the_items_of_others() {
 }
 
 #[test]
-fn too_many_updaters_become_one() {
+fn the_oldest_updaters_are_merged_above_the_limit() {
     let (mut object, mut managers) = applied(&[("one", deployment(json!({"replicas": 0})))]);
     for at in 0..30 {
         let mut next = object.clone();
@@ -198,7 +198,7 @@ fn a_status_written_before_the_first_apply_has_an_owner() {
     let config = json!({"apiVersion": "apps/v1", "kind": "Deployment", "status": {"replicas": 2}});
     let apply = |created: &Value| {
         let none = Set::default();
-        let mut managers = Managers::before(&object, Some(created), &none, form(), "apps/v1");
+        let mut managers = Managers::before_first_apply(&object, Some(created), &none, form(), "apps/v1");
         let writer = Writer {
             subresource: "status",
             ..writer("m")
@@ -267,16 +267,16 @@ fn spec() -> impl Strategy<Value = Value> {
 }
 
 /// A copy without null and `{}`, which are the same as nothing in these types.
-fn filled(value: &Value) -> Value {
+fn without_empty(value: &Value) -> Value {
     match value {
         Value::Object(members) => {
             let members = members
                 .iter()
-                .map(|(name, value)| (name.clone(), filled(value)));
-            let filled = |(_, value): &(String, Value)| !value.is_null() && *value != json!({});
-            Value::Object(members.filter(filled).collect())
+                .map(|(name, value)| (name.clone(), without_empty(value)));
+            let is_non_empty = |(_, value): &(String, Value)| !value.is_null() && *value != json!({});
+            Value::Object(members.filter(is_non_empty).collect())
         }
-        Value::Array(items) => items.iter().map(filled).collect(),
+        Value::Array(items) => items.iter().map(without_empty).collect(),
         other => other.clone(),
     }
 }
@@ -285,23 +285,23 @@ proptest! {
     /// After any sequence of applies, the object contains the whole last configuration, its manager owns exactly those
     /// fields, and no manager owns a field that does not exist.
     #[test]
-    fn an_applied_configuration_holds(configs in prop::collection::vec((0..3_usize, spec()), 1..8)) {
+    fn the_object_contains_the_last_applied_configuration(configs in prop::collection::vec((0..3_usize, spec()), 1..8)) {
         let (mut object, mut managers) = (Value::Null, Managers::default());
         for (manager, config) in configs {
             let manager = ["one", "two", "three"][manager];
             let mut applied = managers.apply(&object, &config, form(), writer(manager), true).unwrap();
-            object = filled(&applied);
+            object = without_empty(&applied);
             form().complete(&mut applied);
-            let all = fields_of(&applied, form()).with_named(form());
+            let all = fields_of(&applied, form()).with_declared_parents(form());
             let merged = merge(&object, &config, form());
-            prop_assert_eq!(&filled(&merged), &object);
+            prop_assert_eq!(&without_empty(&merged), &object);
             let none = Set::default();
             for entry in managers.to_json().as_array().unwrap() {
                 prop_assert_eq!(Set::read(&entry["fieldsV1"]).without(&all), none.clone());
             }
             let again = managers.clone();
             let same = managers.apply(&object, &config, form(), writer(manager), false).unwrap();
-            prop_assert_eq!(&filled(&same), &object);
+            prop_assert_eq!(&without_empty(&same), &object);
             prop_assert_eq!(&managers, &again);
         }
     }

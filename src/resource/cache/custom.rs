@@ -149,8 +149,8 @@ const NOT_CACHED: [&str; 2] = ["events", "ipaddresses.networking.k8s.io"];
 /// The key of an object in [`CustomObject`]'s table; `None` if its kind does not belong in that table.
 pub(super) fn key(prefix: &str, key: &ObjectKey) -> Option<ObjectKey> {
     let is_kind = || prefix.contains('.') || find("", "v1", prefix).is_some();
-    let is_here = !NOT_CACHED.contains(&prefix) && !has_table(prefix) && is_kind();
-    is_here.then(|| ObjectKey::new(&key.namespace, format!("{prefix}/{}", key.name)))
+    let belongs_in_table = !NOT_CACHED.contains(&prefix) && !has_table(prefix) && is_kind();
+    belongs_in_table.then(|| ObjectKey::new(&key.namespace, format!("{prefix}/{}", key.name)))
 }
 
 /// The built-in kinds with this name whose objects are in [`CustomObject`]'s table.
@@ -166,7 +166,7 @@ impl Cache {
     /// The definition of a custom kind; `None` if there is no such custom kind.
     pub fn definition(&self, api_version: &str, kind: &str) -> Option<&Arc<CustomDefinition>> {
         let (group, _) = api_version.split_once('/')?;
-        let is = |definition: &&Arc<CustomDefinition>| {
+        let is_match = |definition: &&Arc<CustomDefinition>| {
             definition.spec.names.kind == kind && definition.spec.group == group
         };
         // The groups of custom resources have a dot, those of most other objects have none.
@@ -174,7 +174,7 @@ impl Cache {
             .list::<CustomDefinition>()
             .map(|(_, definition)| definition);
         if group.contains('.') {
-            all.find(is)
+            all.find(is_match)
         } else {
             None
         }

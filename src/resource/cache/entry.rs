@@ -40,19 +40,19 @@ impl PodSummary {
     /// Summarises a pod. It shares the labels of one of the `others` if they are equal.
     pub(super) fn of<'a>(pod: &Pod, others: impl Iterator<Item = &'a Self>) -> Self {
         let labels = pod.metadata.labels.as_ref().map(|labels| {
-            let mut known = others.filter_map(|other| other.labels.as_ref());
-            let same = known.find(|known| ***known == *labels);
+            let mut other_labels = others.filter_map(|other| other.labels.as_ref());
+            let same = other_labels.find(|other| ***other == *labels);
             same.cloned().unwrap_or_else(|| Arc::new(labels.clone()))
         });
         let node = node_name(pod).map(Box::from);
-        let is_refused = condition(pod, "PodScheduled").is_some_and(|one| one.status == "False");
+        let is_refused = condition(pod, "PodScheduled").is_some_and(|scheduled| scheduled.status == "False");
         Self {
             labels,
             is_unschedulable: node.is_none() && is_refused,
             node,
             phase: phase(pod).into(),
             controller: controller_of(&pod.metadata)
-                .map(|one| ((*one.kind).into(), (*one.name).into())),
+                .map(|owner| ((*owner.kind).into(), (*owner.name).into())),
             is_active: is_active(pod),
             is_unique: is_unique(pod),
             has_claims: claims_of(pod).next().is_some(),
@@ -141,8 +141,8 @@ impl<T: Cached> Entry<T> {
             Self::Decoded(object) => object,
             Self::Lazy(lazy) => {
                 lazy.is_read.store(true, Ordering::Relaxed);
-                let again = || decode(&lazy.record).expect("this record was decoded before");
-                lazy.object.get_or_init(|| Arc::new(again()))
+                let decode_record = || decode(&lazy.record).expect("this record was decoded before");
+                lazy.object.get_or_init(|| Arc::new(decode_record()))
             }
         }
     }
@@ -176,8 +176,8 @@ impl<T: Cached> Entry<T> {
     /// them.
     pub(super) fn released(&self, unchanged_since: Revision) -> Option<Self> {
         let lazy = self.as_lazy().filter(|_| self.is_decoded())?;
-        let stays = lazy.summary.is_unschedulable || lazy.record.mod_revision > unchanged_since;
-        (!stays).then(|| {
+        let should_keep = lazy.summary.is_unschedulable || lazy.record.mod_revision > unchanged_since;
+        (!should_keep).then(|| {
             Self::Lazy(Arc::new(Lazy {
                 record: lazy.record.clone(),
                 summary: lazy.summary.clone(),

@@ -27,7 +27,7 @@ pub struct Filling {
 
 /// The changes that one step has applied to the cache.
 #[derive(Debug, Default)]
-pub struct Taken {
+pub struct AppliedChanges {
     /// The changed objects of cached kinds.
     pub changes: Vec<Change>,
     /// The store's events, including those of kinds that are not cached. An object that was read in a piece appears as
@@ -53,14 +53,14 @@ impl Filling {
     }
 
     /// The cache, once it is complete.
-    pub fn whole(&self) -> Option<Cache> {
+    pub fn complete_cache(&self) -> Option<Cache> {
         self.unread.is_none().then(|| self.cache.clone())
     }
 
     /// Reads the next piece from the newest state.
-    pub fn read(&mut self, view: &View) -> Taken {
+    pub fn read_piece(&mut self, view: &View) -> AppliedChanges {
         let Some(start) = self.unread.take() else {
-            return Taken::default();
+            return AppliedChanges::default();
         };
         let (mut events, mut bytes) = (Vec::new(), 0);
         for (key, record) in view.range_from("", &start) {
@@ -69,27 +69,27 @@ impl Filling {
                 break;
             }
             bytes += record.value.len();
-            events.push(appeared(key, record));
+            events.push(creation_event(key, record));
         }
         self.cache.revision = view.revision();
-        self.take(events)
+        self.apply_to_cache(events)
     }
 
     /// Applies changes committed since the last call. `view` is the state after them.
-    pub fn change(&mut self, view: &View, events: &[Event]) -> Taken {
-        let read = |event: &&Event| {
+    pub fn apply_events(&mut self, view: &View, events: &[Event]) -> AppliedChanges {
+        let is_read = |event: &&Event| {
             self.unread
                 .as_deref()
                 .is_none_or(|start| *event.key < *start)
         };
-        let events = events.iter().filter(read).cloned().collect();
+        let events = events.iter().filter(is_read).cloned().collect();
         self.cache.revision = view.revision();
-        self.take(events)
+        self.apply_to_cache(events)
     }
 
-    fn take(&mut self, events: Vec<Event>) -> Taken {
+    fn apply_to_cache(&mut self, events: Vec<Event>) -> AppliedChanges {
         let (changes, unreadable) = self.cache.set_all(&events);
-        Taken {
+        AppliedChanges {
             changes,
             events,
             unreadable,
@@ -98,7 +98,7 @@ impl Filling {
 }
 
 /// An event as if the record had just been created.
-fn appeared(key: &str, record: &Record) -> Event {
+fn creation_event(key: &str, record: &Record) -> Event {
     Event {
         revision: record.mod_revision,
         key: Arc::from(key),

@@ -15,40 +15,40 @@ use super::ObjectKey;
 pub(super) struct Index(OrdSet<(Arc<str>, Arc<ObjectKey>)>);
 
 impl Index {
-    /// Records that an object has the value `at`.
-    pub(super) fn link(&mut self, at: &str, key: &Arc<ObjectKey>) {
-        let known = self.range(at, None).next();
+    /// Records that an object has this value.
+    pub(super) fn link(&mut self, value: &str, key: &Arc<ObjectKey>) {
+        let existing = self.range(value, None).next();
         // All entries with the same value share its text.
-        let at = known.map_or_else(|| Arc::from(at), |(at, _)| at.clone());
-        self.0.insert((at, key.clone()));
+        let value = existing.map_or_else(|| Arc::from(value), |(value, _)| value.clone());
+        self.0.insert((value, key.clone()));
     }
 
-    /// Records that an object no longer has the value `at`.
-    pub(super) fn unlink(&mut self, at: &str, key: &Arc<ObjectKey>) {
-        self.0.remove(&(Arc::from(at), key.clone()));
+    /// Records that an object no longer has this value.
+    pub(super) fn unlink(&mut self, value: &str, key: &Arc<ObjectKey>) {
+        self.0.remove(&(Arc::from(value), key.clone()));
     }
 
-    /// The keys of the objects that have the value `at`, in order, starting after `last`.
+    /// The keys of the objects with this value, in order, starting after `last`.
     pub(super) fn keys_after<'a>(
         &'a self,
-        at: &str,
+        value: &str,
         last: Option<&ObjectKey>,
     ) -> impl Iterator<Item = &'a ObjectKey> + use<'a> {
-        self.range(at, last).map(|(_, key)| &**key)
+        self.range(value, last).map(|(_, key)| &**key)
     }
 
     fn range<'a>(
         &'a self,
-        at: &str,
+        value: &str,
         last: Option<&ObjectKey>,
     ) -> impl Iterator<Item = &'a (Arc<str>, Arc<ObjectKey>)> + use<'a> {
-        let at: Arc<str> = at.into();
+        let value: Arc<str> = value.into();
         // No object has an empty name.
         let last = last.cloned().unwrap_or_else(|| ObjectKey::new("", ""));
-        let start = Bound::Excluded((at.clone(), Arc::new(last)));
+        let start = Bound::Excluded((value.clone(), Arc::new(last)));
         self.0
             .range((start, Bound::Unbounded))
-            .take_while(move |(other, _)| *other == at)
+            .take_while(move |(other, _)| *other == value)
     }
 }
 
@@ -59,13 +59,13 @@ mod tests {
     #[test]
     fn values_do_not_mix_and_clones_keep_what_they_had() {
         let key = |name: &str| Arc::new(ObjectKey::new("default", name));
-        let names = |index: &Index, at| {
-            let keys = index.keys_after(at, None);
+        let names = |index: &Index, value| {
+            let keys = index.keys_after(value, None);
             keys.map(|key| key.name.clone()).collect::<Vec<_>>()
         };
         let mut index = Index::default();
-        for (at, name) in [("n1", "b"), ("n1", "a"), ("n10", "c"), ("n1", "a")] {
-            index.link(at, &key(name));
+        for (value, name) in [("n1", "b"), ("n1", "a"), ("n10", "c"), ("n1", "a")] {
+            index.link(value, &key(name));
         }
         let before = index.clone();
         index.unlink("n1", &key("b"));

@@ -19,8 +19,8 @@ pub const SERVES: &str = "kagero.dev/serves-ingress";
 pub fn class_of(ingress: &Ingress) -> Option<&str> {
     let class = ingress.spec.as_ref()?.ingress_class_name.as_deref();
     let annotations = ingress.metadata.annotations.as_ref();
-    let old = || Some(annotations?.get(CLASS_ANNOTATION)?.as_str());
-    class.or_else(old)
+    let from_annotation = || Some(annotations?.get(CLASS_ANNOTATION)?.as_str());
+    class.or_else(from_annotation)
 }
 
 /// Whether Kagero's nodes serve an Ingress. They ignore it only if its class exists and names another controller. So

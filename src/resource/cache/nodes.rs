@@ -52,11 +52,11 @@ pub fn eviction(node: &Node) -> Option<TerminationNotice> {
     let text = Some(text).filter(|text| text.len() <= EVICTION_BYTES_MAX)?;
     let eviction: TerminationNotice = serde_json::from_str(text).ok()?;
     let is_plausible = |time: Timestamp| PLAUSIBLE_SECONDS.contains(&time.as_second());
-    let (own, times) = (
+    let (is_current, has_plausible_times) = (
         annotations.get(INCARNATION) == Some(&eviction.incarnation),
         is_plausible(eviction.since) && is_plausible(eviction.deadline),
     );
-    (own && times).then_some(eviction)
+    (is_current && has_plausible_times).then_some(eviction)
 }
 
 /// The condition of this type.
@@ -161,7 +161,7 @@ mod tests {
 
     #[test]
     fn a_termination_notice_applies_to_one_incarnation() {
-        let announced = TerminationNotice {
+        let notice = TerminationNotice {
             incarnation: "0a".into(),
             since: "2026-01-01T00:00:00.5Z".parse().unwrap(),
             deadline: "2026-01-01T00:00:30.5Z".parse().unwrap(),
@@ -171,11 +171,11 @@ mod tests {
             let node = json!({"metadata": {"annotations": annotations}});
             eviction(&serde_json::from_value(node).unwrap())
         };
-        assert_eq!(read("0a", &announced.encode()), Some(announced.clone()));
-        assert_eq!(read("0b", &announced.encode()), None, "a later one's");
+        assert_eq!(read("0a", &notice.encode()), Some(notice.clone()));
+        assert_eq!(read("0b", &notice.encode()), None, "another incarnation");
         assert_eq!(read("0a", "soon"), None);
         for time in [Timestamp::MIN, Timestamp::MAX] {
-            let (mut since, mut deadline) = (announced.clone(), announced.clone());
+            let (mut since, mut deadline) = (notice.clone(), notice.clone());
             (since.since, deadline.deadline) = (time, time);
             assert_eq!(read("0a", &since.encode()), None, "{time}");
             assert_eq!(read("0a", &deadline.encode()), None, "{time}");

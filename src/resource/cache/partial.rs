@@ -41,9 +41,9 @@ impl<T> Clone for Partial<T> {
 
 impl<T> fmt::Debug for Partial<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut shown = f.debug_struct("Partial");
-        shown.field("metadata", &self.metadata);
-        shown.finish_non_exhaustive()
+        let mut debug = f.debug_struct("Partial");
+        debug.field("metadata", &self.metadata);
+        debug.finish_non_exhaustive()
     }
 }
 
@@ -64,13 +64,13 @@ pub trait Decode: Sized {
 
 impl<T: DeserializeOwned + Clone> Decode for T {
     fn decode(json: &Bytes) -> Result<Self, serde_json::Error> {
-        let read: Self = match carrier::pack(json) {
+        let decoded: Self = match carrier::pack(json) {
             Some(packed) => serde_json::from_value(packed)?,
             None => serde_json::from_slice(json)?,
         };
         // A decoded `Vec` has capacity for at least four items, and one container takes more than 1 KB. The lists of a
         // clone have no spare capacity, which saves about 3 KB for each pod.
-        Ok(read.clone())
+        Ok(decoded.clone())
     }
 }
 

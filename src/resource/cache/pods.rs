@@ -84,17 +84,17 @@ pub fn condition<'a>(
 }
 
 /// Whether the conditions in the pod's status satisfy all its readiness gates. Both lists may be long.
-pub fn gates_hold(pod: &Pod) -> bool {
+pub fn are_readiness_gates_met(pod: &Pod) -> bool {
     let spec = pod.spec.as_ref();
     let Some(gates) = spec.and_then(|spec| spec.readiness_gates.as_ref()) else {
         return true;
     };
     let conditions = status(pod).and_then(|status| status.conditions.as_ref());
     let conditions = conditions.into_iter().flatten();
-    let holding = conditions.filter(|condition| condition.status == "True");
-    let holding: BTreeSet<&str> = holding.map(|condition| condition.type_.as_str()).collect();
+    let true_conditions = conditions.filter(|condition| condition.status == "True");
+    let true_conditions: BTreeSet<&str> = true_conditions.map(|condition| condition.type_.as_str()).collect();
     let mut gates = gates.iter();
-    gates.all(|gate| holding.contains(gate.condition_type.as_str()))
+    gates.all(|gate| true_conditions.contains(gate.condition_type.as_str()))
 }
 
 /// Whether the pod has finished and left nothing on its node, not even a log, because none of its containers was ever
@@ -105,14 +105,14 @@ pub fn has_left_nothing(pod: &Pod) -> bool {
         let init = status.init_container_statuses.iter().flatten();
         init.chain(status.container_statuses.iter().flatten())
     });
-    let was_made = |container: &ContainerStatus| {
+    let was_created = |container: &ContainerStatus| {
         let last = container.last_state.as_ref();
         container.container_id.is_some() || last.is_some_and(|state| state.terminated.is_some())
     };
     is_terminated(pod)
         && !is_terminating(pod)
         && !is_unique(pod)
-        && !containers.into_iter().any(was_made)
+        && !containers.into_iter().any(was_created)
 }
 
 fn status(pod: &Pod) -> Option<&PodStatus> {
@@ -123,25 +123,25 @@ fn status(pod: &Pod) -> Option<&PodStatus> {
 pub fn ephemeral_containers(pod: &Pod) -> Vec<Container> {
     let spec = pod.spec.as_ref();
     let containers = spec.and_then(|spec| spec.ephemeral_containers.clone());
-    let ordinary = |one: EphemeralContainer| Container {
-        name: one.name,
-        image: one.image,
-        image_pull_policy: one.image_pull_policy,
-        command: one.command,
-        args: one.args,
-        working_dir: one.working_dir,
-        env: one.env,
-        env_from: one.env_from,
-        security_context: one.security_context,
-        stdin: one.stdin,
-        stdin_once: one.stdin_once,
-        tty: one.tty,
-        termination_message_path: one.termination_message_path,
-        termination_message_policy: one.termination_message_policy,
-        volume_mounts: one.volume_mounts,
+    let to_container = |ephemeral: EphemeralContainer| Container {
+        name: ephemeral.name,
+        image: ephemeral.image,
+        image_pull_policy: ephemeral.image_pull_policy,
+        command: ephemeral.command,
+        args: ephemeral.args,
+        working_dir: ephemeral.working_dir,
+        env: ephemeral.env,
+        env_from: ephemeral.env_from,
+        security_context: ephemeral.security_context,
+        stdin: ephemeral.stdin,
+        stdin_once: ephemeral.stdin_once,
+        tty: ephemeral.tty,
+        termination_message_path: ephemeral.termination_message_path,
+        termination_message_policy: ephemeral.termination_message_policy,
+        volume_mounts: ephemeral.volume_mounts,
         ..Container::default()
     };
-    containers.into_iter().flatten().map(ordinary).collect()
+    containers.into_iter().flatten().map(to_container).collect()
 }
 
 /// The resources that the pod requests, by Kubernetes' rule. Containers and sidecars run together. An init container
@@ -206,11 +206,11 @@ pub fn totals(spec: &PodSpec, part: Part) -> Result<BTreeMap<&str, u64>, Quantit
 
 /// Whether it is a huge page resource, or a name with a domain that is not Kubernetes' own.
 pub fn is_extended(name: &str) -> bool {
-    let foreign = |domain: &str| domain != "kubernetes.io" && !domain.ends_with(".kubernetes.io");
+    let is_third_party = |domain: &str| domain != "kubernetes.io" && !domain.ends_with(".kubernetes.io");
     name.starts_with("hugepages-")
         || name
             .split_once('/')
-            .is_some_and(|(domain, _)| foreign(domain))
+            .is_some_and(|(domain, _)| is_third_party(domain))
 }
 
 /// The sum of one resource's requests, computed container by container.
@@ -230,32 +230,32 @@ fn sums<'a>(
     part: Part,
     is_wanted: impl Fn(&str) -> bool,
 ) -> Result<BTreeMap<&'a str, u64>, QuantityError> {
-    let own = |container: &'a Container| amounts_of(container.resources.as_ref(), part);
+    let container_amounts = |container: &'a Container| amounts_of(container.resources.as_ref(), part);
     let mut sums = BTreeMap::<&str, Sum>::new();
     for container in spec.init_containers.iter().flatten() {
         let is_sidecar = container.restart_policy.as_deref() == Some("Always");
-        for (name, text) in own(container).filter(|(name, _)| is_wanted(name)) {
+        for (name, text) in container_amounts(container).filter(|(name, _)| is_wanted(name)) {
             let (amount, sum) = (amount(name, text)?, sums.entry(name).or_default());
-            let now = sum.sidecars.saturating_add(amount);
-            sum.peak = sum.peak.max(now);
+            let running = sum.sidecars.saturating_add(amount);
+            sum.peak = sum.peak.max(running);
             if is_sidecar {
-                sum.sidecars = now;
+                sum.sidecars = running;
             }
         }
     }
     for container in &spec.containers {
-        for (name, text) in own(container).filter(|(name, _)| is_wanted(name)) {
+        for (name, text) in container_amounts(container).filter(|(name, _)| is_wanted(name)) {
             let (amount, sum) = (amount(name, text)?, sums.entry(name).or_default());
             sum.mains = sum.mains.saturating_add(amount);
         }
     }
-    let whole = |(name, sum): (_, Sum)| {
+    let effective = |(name, sum): (_, Sum)| {
         let together = sum.sidecars.saturating_add(sum.mains);
         (name, together.max(sum.peak))
     };
-    let mut sums: BTreeMap<&str, u64> = sums.into_iter().map(whole).collect();
-    let of_pod = amounts_of(spec.resources.as_ref(), part);
-    for (name, text) in of_pod.filter(|(name, _)| is_shared(name) && is_wanted(name)) {
+    let mut sums: BTreeMap<&str, u64> = sums.into_iter().map(effective).collect();
+    let pod_level = amounts_of(spec.resources.as_ref(), part);
+    for (name, text) in pod_level.filter(|(name, _)| is_shared(name) && is_wanted(name)) {
         sums.insert(name, amount(name, text)?);
     }
     let overhead = spec.overhead.iter().flatten();
@@ -313,11 +313,11 @@ mod tests {
     fn sums_containers() {
         let spec =
             json!({"containers": [container("100m", "1Mi"), container("1", "1k"), {"name": "d"}]});
-        let wanted = Requests {
+        let expected = Requests {
             cpu_millis: 1_100,
             memory_bytes: (1 << 20) + 1_000,
         };
-        assert_eq!(requests(&pod(spec, json!({}))), Ok(wanted));
+        assert_eq!(requests(&pod(spec, json!({}))), Ok(expected));
     }
 
     #[test]
@@ -326,11 +326,11 @@ mod tests {
             "containers": [container("100m", "10")],
             "initContainers": [container("300m", "5"), container("200m", "7")],
         });
-        let wanted = Requests {
+        let expected = Requests {
             cpu_millis: 300,
             memory_bytes: 10,
         };
-        assert_eq!(requests(&pod(spec, json!({}))), Ok(wanted));
+        assert_eq!(requests(&pod(spec, json!({}))), Ok(expected));
     }
 
     #[test]
@@ -342,11 +342,11 @@ mod tests {
             "initContainers": [sidecar, container("200m", "1")],
             "overhead": {"cpu": "1m"},
         });
-        let wanted = Requests {
+        let expected = Requests {
             cpu_millis: 251,
             memory_bytes: 2,
         };
-        assert_eq!(requests(&pod(spec, json!({}))), Ok(wanted));
+        assert_eq!(requests(&pod(spec, json!({}))), Ok(expected));
     }
 
     #[test]
@@ -357,11 +357,11 @@ mod tests {
             "overhead": {"cpu": "1m"},
         });
         let pod = pod(spec, json!({}));
-        let wanted = Requests {
+        let expected = Requests {
             cpu_millis: 1_001,
             memory_bytes: 20,
         };
-        assert_eq!(requests(&pod), Ok(wanted));
+        assert_eq!(requests(&pod), Ok(expected));
         let limits = totals(pod.spec.as_ref().unwrap(), Part::Limits).unwrap();
         assert_eq!(limits, [("cpu", 2_001), ("memory", 50)].into());
     }
@@ -369,11 +369,11 @@ mod tests {
     #[test]
     fn sums_saturate_on_overflow() {
         let spec = json!({"containers": [container("9E", "7Ei"), container("9E", "7Ei"), container("1", "7Ei")]});
-        let wanted = Requests {
+        let expected = Requests {
             cpu_millis: u64::MAX,
             memory_bytes: u64::MAX,
         };
-        assert_eq!(requests(&pod(spec, json!({}))), Ok(wanted));
+        assert_eq!(requests(&pod(spec, json!({}))), Ok(expected));
     }
 
     #[test]
@@ -387,7 +387,7 @@ mod tests {
         let gates = json!({"containers": [], "readinessGates": [{"conditionType": "a/b"}, {"conditionType": "c"}]});
         let condition = |kind: &str, status: &str| json!({"type": kind, "status": status});
         let holds = |conditions: Vec<Value>| {
-            gates_hold(&pod(gates.clone(), json!({"conditions": conditions})))
+            are_readiness_gates_met(&pod(gates.clone(), json!({"conditions": conditions})))
         };
         assert!(holds(vec![
             condition("c", "True"),
@@ -398,7 +398,7 @@ mod tests {
             condition("a/b", "False")
         ]));
         assert!(!holds(vec![condition("c", "True")]));
-        assert!(gates_hold(&pod(json!({"containers": []}), json!({}))));
+        assert!(are_readiness_gates_met(&pod(json!({"containers": []}), json!({}))));
     }
 
     #[test]
@@ -420,11 +420,11 @@ mod tests {
         assert!(has_left_nothing(&refused));
         let ran = ended(status(json!({"containerID": "docker://1"})));
         assert!(!has_left_nothing(&ran), "its log can be read");
-        let mut going = refused.clone();
-        going.metadata.deletion_timestamp =
+        let mut terminating = refused.clone();
+        terminating.metadata.deletion_timestamp =
             Some(serde_json::from_value(json!("2026-01-01T00:00:00Z")).unwrap());
         assert!(
-            !has_left_nothing(&going),
+            !has_left_nothing(&terminating),
             "its node must say that it is gone"
         );
         let pending = pod(json!({"containers": []}), json!({"phase": "Pending"}));
@@ -438,11 +438,11 @@ mod tests {
             json!({"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}),
         );
         assert!(is_active(&ready) && is_ready(&ready) && is_bound(&ready));
-        let over = pod(json!({"containers": []}), json!({"phase": "Failed"}));
-        assert!(!is_active(&over) && is_terminated(&over) && !is_ready(&over) && !is_bound(&over));
-        let mut going = ready;
-        going.metadata.deletion_timestamp =
+        let failed = pod(json!({"containers": []}), json!({"phase": "Failed"}));
+        assert!(!is_active(&failed) && is_terminated(&failed) && !is_ready(&failed) && !is_bound(&failed));
+        let mut terminating = ready;
+        terminating.metadata.deletion_timestamp =
             Some(serde_json::from_value(json!("2026-01-01T00:00:00Z")).unwrap());
-        assert!(!is_active(&going) && is_terminating(&going));
+        assert!(!is_active(&terminating) && is_terminating(&terminating));
     }
 }

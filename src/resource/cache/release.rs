@@ -23,12 +23,12 @@ pub struct PodRelease {
     /// The pods that changed last, the oldest first, each with the cache's revision after that change.
     recent: VecDeque<(ObjectKey, Revision)>,
     /// The last pod that the current sweep has visited.
-    swept: Option<ObjectKey>,
+    last_visited: Option<ObjectKey>,
 }
 
 /// The result of one call of [`PodRelease::sweep`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Swept {
+pub struct SweepResult {
     /// How many pods were released. Their memory is free when all earlier clones of the cache are gone.
     pub released: usize,
     /// Whether the sweep has reached the last pod.
@@ -41,8 +41,8 @@ impl PodRelease {
 
     /// Records the changes that the cache has just applied, and releases the pods of older changes.
     pub fn on_changes(&mut self, cache: &mut Cache, changes: &[Change]) {
-        let old = self.recent.len().saturating_sub(RECENT_CHANGES_MAX);
-        for (key, revision) in self.recent.drain(..old) {
+        let excess = self.recent.len().saturating_sub(RECENT_CHANGES_MAX);
+        for (key, revision) in self.recent.drain(..excess) {
             release(cache, &key, revision);
         }
         let pods = changes.iter().filter(|change| change.prefix == Pod::PREFIX);
@@ -51,21 +51,21 @@ impl PodRelease {
     }
 
     /// Visits the next batch of pods, and releases those that were not read since the previous sweep.
-    pub fn sweep(&mut self, cache: &mut Cache) -> Swept {
+    pub fn sweep(&mut self, cache: &mut Cache) -> SweepResult {
         let pods = cache.pods.clone();
-        let last = self.swept.take();
+        let last = self.last_visited.take();
         let next = pods.after(last.as_ref());
         let next = next.filter(|_| pods.objects.len() > RECENT_CHANGES_MAX);
         let mut released = 0;
         for (at, (key, entry)) in next.take(PODS_PER_SWEEP_MAX).enumerate() {
             released += usize::from(!entry.take_read() && release(cache, key, Revision::MAX));
             if at + 1 == PODS_PER_SWEEP_MAX {
-                self.swept = Some(key.clone());
+                self.last_visited = Some(key.clone());
             }
         }
-        Swept {
+        SweepResult {
             released,
-            is_finished: self.swept.is_none(),
+            is_finished: self.last_visited.is_none(),
         }
     }
 }

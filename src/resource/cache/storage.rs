@@ -50,7 +50,7 @@ pub const RECREATE_EMPTY: &str = "recreate-empty";
 /// from a machine that will be terminated to another one.
 pub const FOLLOW: &str = "kagero.dev/follow";
 /// Annotation of a volume: its node shall save it to the object store, and no pod may use it any more. The value is the
-/// [`mark`] of this move.
+/// id of this move (see [`parse_move_id`]).
 pub const LEAVING: &str = "kagero.dev/leaving";
 /// Annotation of a volume: its node has saved it. The value is that of [`LEAVING`].
 pub const SAVED: &str = "kagero.dev/saved";
@@ -58,7 +58,7 @@ pub const SAVED: &str = "kagero.dev/saved";
 /// new volume has the annotation, too.
 pub const RESTORE: &str = "kagero.dev/restore";
 /// Annotation of a claim: when its volume was abandoned and replaced by an empty one, in seconds since 1970.
-pub const ANEW: &str = "kagero.dev/anew";
+pub const RECREATED_AT: &str = "kagero.dev/anew";
 /// Annotation beside [`RESTORE`]: the reclaim policy of the old volume, which a user may have changed.
 pub const RECLAIM: &str = "kagero.dev/reclaim-policy";
 /// Annotation beside [`RESTORE`]: the node that saved the volume. It removes its own copy.
@@ -156,13 +156,13 @@ pub fn bound_volume<'a>(cache: &'a Cache, key: &ObjectKey) -> Option<&'a Arc<Per
     let name = volume_name(claim).filter(|_| phase(claim) == "Bound")?;
     let volume = cache.get::<PersistentVolume>(&ObjectKey::new("", name))?;
     let owner = volume.spec.as_ref()?.claim_ref.as_ref()?;
-    let stays = annotation(&volume.metadata, LEAVING).is_none();
-    (stays && is_for(owner, &claim.metadata)).then_some(volume)
+    let is_not_moving = annotation(&volume.metadata, LEAVING).is_none();
+    (is_not_moving && refers_to_claim(owner, &claim.metadata)).then_some(volume)
 }
 
 /// Whether a volume's `claimRef` refers to this claim. A reference without a UID was written by a user, and matches
 /// any claim with that name.
-pub fn is_for(reference: &ObjectReference, claim: &ObjectMeta) -> bool {
+pub fn refers_to_claim(reference: &ObjectReference, claim: &ObjectMeta) -> bool {
     let uid = reference.uid.as_deref().filter(|uid| !uid.is_empty());
     reference.name == claim.name
         && reference.namespace == claim.namespace
@@ -176,14 +176,14 @@ pub fn annotation<'a>(meta: &'a ObjectMeta, name: &str) -> Option<&'a str> {
 
 /// The id of a move in one of the annotations [`LEAVING`], [`SAVED`] and [`RESTORE`]. It is the time at which the move
 /// was requested, in seconds since 1970.
-pub fn mark(meta: &ObjectMeta, name: &str) -> Option<u64> {
+pub fn parse_move_id(meta: &ObjectMeta, name: &str) -> Option<u64> {
     annotation(meta, name)?.parse().ok()
 }
 
 /// Whether the claim's volume follows its pods to other nodes. The claim's annotation overrides the parameter of its
 /// class. The volume must be a folder that was created for this claim, and that the class can create again on another
 /// node.
-pub fn follows(
+pub fn follows_pods(
     claim: &PersistentVolumeClaim,
     class: Option<&StorageClass>,
     volume: &PersistentVolume,
@@ -201,20 +201,20 @@ pub fn follows(
 
 /// The node that has the volume on its own disk, if the volume was made by Kagero.
 pub fn folder_node(volume: &PersistentVolume) -> Option<&str> {
-    let made_here = annotation(&volume.metadata, PROVISIONED_BY) == Some(LOCAL_PATH);
-    let terms = &required(volume.spec.as_ref()?)?.node_selector_terms;
+    let is_local_path = annotation(&volume.metadata, PROVISIONED_BY) == Some(LOCAL_PATH);
+    let terms = &required_affinity(volume.spec.as_ref()?)?.node_selector_terms;
     let requirement = terms.first()?.match_expressions.as_ref()?.first()?;
     let name = requirement.values.as_ref()?.first()?;
-    made_here.then_some(name)
+    is_local_path.then_some(name)
 }
 
 /// Whether a volume can be used on a node.
-pub fn reaches(volume: &PersistentVolume, node: &Node) -> bool {
-    let terms = volume.spec.as_ref().and_then(required);
+pub fn is_usable_on(volume: &PersistentVolume, node: &Node) -> bool {
+    let terms = volume.spec.as_ref().and_then(required_affinity);
     terms.is_none_or(|selector| selects(selector, node))
 }
 
-fn required(spec: &PersistentVolumeSpec) -> Option<&NodeSelector> {
+fn required_affinity(spec: &PersistentVolumeSpec) -> Option<&NodeSelector> {
     spec.node_affinity.as_ref()?.required.as_ref()
 }
 
@@ -223,11 +223,11 @@ pub fn selects(selector: &NodeSelector, node: &Node) -> bool {
     selector
         .node_selector_terms
         .iter()
-        .any(|term| meets(term, node))
+        .any(|term| matches_term(term, node))
 }
 
 /// Whether the node meets all requirements of a term. A term without any matches no node (core/v1 `NodeSelectorTerm`).
-pub fn meets(term: &NodeSelectorTerm, node: &Node) -> bool {
+pub fn matches_term(term: &NodeSelectorTerm, node: &Node) -> bool {
     let expressions = term.match_expressions.as_deref().unwrap_or_default();
     let fields = term.match_fields.as_deref().unwrap_or_default();
     let labels = node.metadata.labels.as_ref();
@@ -237,18 +237,18 @@ pub fn meets(term: &NodeSelectorTerm, node: &Node) -> bool {
         name.filter(|_| key == "metadata.name")
     };
     !(expressions.is_empty() && fields.is_empty())
-        && expressions.iter().all(|r| holds(r, label(&r.key)))
-        && fields.iter().all(|r| holds(r, field(&r.key)))
+        && expressions.iter().all(|r| matches_requirement(r, label(&r.key)))
+        && fields.iter().all(|r| matches_requirement(r, field(&r.key)))
 }
 
-fn holds(requirement: &NodeSelectorRequirement, actual: Option<&str>) -> bool {
+fn matches_requirement(requirement: &NodeSelectorRequirement, actual: Option<&str>) -> bool {
     let values = requirement.values.as_deref().unwrap_or_default();
-    let listed = || actual.is_some_and(|a| values.iter().any(|v| v == a));
+    let is_listed = || actual.is_some_and(|a| values.iter().any(|v| v == a));
     let number = |text: &str| text.parse::<i64>().ok();
     let numbers = || Some((number(actual?)?, number(values.first()?)?));
     match requirement.operator.as_str() {
-        "In" => listed(),
-        "NotIn" => !listed(),
+        "In" => is_listed(),
+        "NotIn" => !is_listed(),
         "Exists" => actual.is_some(),
         "DoesNotExist" => actual.is_none(),
         "Gt" => numbers().is_some_and(|(actual, bound)| actual > bound),
@@ -259,43 +259,43 @@ fn holds(requirement: &NodeSelectorRequirement, actual: Option<&str>) -> bool {
 
 /// The best unclaimed volume for an unbound claim: the smallest that is large enough. If `node` is given, only volumes
 /// that can be used on that node are considered.
-pub fn free_volume<'a>(
+pub fn best_available_volume<'a>(
     cache: &'a Cache,
     claim: &PersistentVolumeClaim,
     node: Option<&Node>,
 ) -> Option<&'a Arc<PersistentVolume>> {
     let volumes = cache.list::<PersistentVolume>().map(|(_, volume)| volume);
-    let free = volumes.filter(|volume| {
+    let available = volumes.filter(|volume| {
         let spec = volume.spec.as_ref();
         let claimed = spec.is_none_or(|spec| spec.claim_ref.is_some());
-        let usable = matches!(volume_phase(volume), "Available" | "Pending");
+        let is_available = matches!(volume_phase(volume), "Available" | "Pending");
         !claimed
-            && usable
+            && is_available
             && volume.metadata.deletion_timestamp.is_none()
-            && node.is_none_or(|node| reaches(volume, node))
+            && node.is_none_or(|node| is_usable_on(volume, node))
             && mismatch(volume, claim).is_none()
     });
-    free.min_by_key(|volume| volume.spec.as_ref().map(capacity))
+    available.min_by_key(|volume| volume.spec.as_ref().map(capacity))
 }
 
 /// The reason why a volume does not satisfy a claim; `None` if it does.
 pub fn mismatch(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Option<&'static str> {
-    let (Some(has), Some(wants)) = (&volume.spec, &claim.spec) else {
+    let (Some(volume_spec), Some(claim_spec)) = (&volume.spec, &claim.spec) else {
         return Some("spec");
     };
     let class = |name: &Option<String>| name.clone().unwrap_or_default();
     let mode = |mode: &Option<String>| mode.clone().unwrap_or_else(|| "Filesystem".into());
-    let modes = has.access_modes.as_deref().unwrap_or_default();
-    let mut wanted = wants.access_modes.iter().flatten();
-    if class(&has.storage_class_name) != class(&wants.storage_class_name) {
+    let modes = volume_spec.access_modes.as_deref().unwrap_or_default();
+    let mut requested_modes = claim_spec.access_modes.iter().flatten();
+    if class(&volume_spec.storage_class_name) != class(&claim_spec.storage_class_name) {
         Some("storageClassName does not match")
-    } else if capacity(has) < wanted_bytes(claim) {
+    } else if capacity(volume_spec) < requested_bytes(claim) {
         Some("requested PV is too small")
-    } else if mode(&has.volume_mode) != mode(&wants.volume_mode) {
+    } else if mode(&volume_spec.volume_mode) != mode(&claim_spec.volume_mode) {
         Some("incompatible volumeMode")
-    } else if !wanted.all(|mode| modes.contains(mode)) {
+    } else if !requested_modes.all(|mode| modes.contains(mode)) {
         Some("incompatible accessMode")
-    } else if let Some(selector) = &wants.selector
+    } else if let Some(selector) = &claim_spec.selector
         && !selector::selects(selector, volume.metadata.labels.as_ref())
     {
         Some("the selector does not match its labels")
@@ -310,7 +310,7 @@ fn capacity(spec: &PersistentVolumeSpec) -> u64 {
 }
 
 /// The size that a claim asks for, in bytes.
-pub fn wanted_bytes(claim: &PersistentVolumeClaim) -> u64 {
+pub fn requested_bytes(claim: &PersistentVolumeClaim) -> u64 {
     let resources = claim.spec.as_ref().and_then(|spec| spec.resources.as_ref());
     bytes(resources.and_then(|resources| resources.requests.as_ref()))
 }

@@ -59,9 +59,9 @@ impl<T: Cached> Table<T> {
 
     /// The summaries of the pod with this key or the one before it, and of the pod after it.
     pub(super) fn summaries_near(&self, key: &ObjectKey) -> impl Iterator<Item = &PodSummary> {
-        let near = [self.objects.get_prev(key), self.objects.get_next(key)];
-        let near = near.into_iter().flatten();
-        near.filter_map(|(_, entry)| entry.summary())
+        let neighbours = [self.objects.get_prev(key), self.objects.get_next(key)];
+        let neighbours = neighbours.into_iter().flatten();
+        neighbours.filter_map(|(_, entry)| entry.summary())
     }
 
     /// Sets or removes an object and updates the indexes. Returns its key as the indexes share it, and the previous
@@ -71,8 +71,8 @@ impl<T: Cached> Table<T> {
         key: ObjectKey,
         entry: Option<Entry<T>>,
     ) -> (Arc<ObjectKey>, Option<Arc<T>>) {
-        let known = self.objects.get_key_value(&key);
-        let key = known.map_or_else(|| Arc::new(key), |(key, _)| key.clone());
+        let existing = self.objects.get_key_value(&key);
+        let key = existing.map_or_else(|| Arc::new(key), |(key, _)| key.clone());
         let new = entry.as_ref().map(|entry| entry.object().clone());
         let old = match entry {
             Some(entry) => self.objects.insert(key.clone(), entry),

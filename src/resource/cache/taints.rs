@@ -43,7 +43,7 @@ pub fn taints(node: &Node) -> &[Taint] {
 pub fn tolerations<'a>(pod: &'a Pod, taint: &'a Taint) -> impl Iterator<Item = &'a Toleration> {
     let tolerations = pod.spec.as_ref().and_then(|s| s.tolerations.as_deref());
     let tolerations = tolerations.unwrap_or_default().iter();
-    tolerations.filter(|toleration| covers(toleration, taint))
+    tolerations.filter(|toleration| matches_taint(toleration, taint))
 }
 
 /// Whether the pod tolerates the taint, even if only for a limited time. As in Kubernetes, every pod that is not
@@ -57,7 +57,7 @@ pub fn tolerates(pod: &Pod, taint: &Taint) -> bool {
     taint.key == MEMORY_PRESSURE && has_resources || tolerations(pod, taint).next().is_some()
 }
 
-fn covers(toleration: &Toleration, taint: &Taint) -> bool {
+fn matches_taint(toleration: &Toleration, taint: &Taint) -> bool {
     fn non_empty(text: Option<&String>) -> Option<&str> {
         text.map(String::as_str).filter(|text| !text.is_empty())
     }
@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_toleration_covers_as_in_kubernetes() {
+    fn tolerations_match_as_in_kubernetes() {
         let taint: Taint =
             serde_json::from_value(json!({"key": "a", "value": "1", "effect": "NoSchedule"}))
                 .unwrap();

@@ -15,7 +15,7 @@ use crate::resource::schema::json;
 pub const HASH_LABEL: &str = "pod-template-hash";
 
 /// Whether two templates make equal pods. Ignores metadata that is not copied to pods.
-pub fn are_alike(one: &PodTemplateSpec, other: &PodTemplateSpec) -> bool {
+pub fn are_equivalent(one: &PodTemplateSpec, other: &PodTemplateSpec) -> bool {
     one.spec == other.spec
         && labels(one).eq(labels(other))
         && annotations(one).eq(annotations(other))
@@ -66,7 +66,7 @@ mod tests {
     fn templates_are_compared_without_the_hash_label() {
         let labels = json!({"labels": {"app": "web"}});
         let one = template(&labels, "web:1");
-        for (metadata, image, alike) in [
+        for (metadata, image, is_equivalent) in [
             (labels.clone(), "web:1", true),
             (labels.clone(), "web:2", false),
             (
@@ -92,10 +92,10 @@ mod tests {
             (json!({"labels": {"app": "web", "b": ""}}), "web:1", false),
         ] {
             let other = template(&metadata, image);
-            assert_eq!(are_alike(&one, &other), alike, "{metadata} {image}");
+            assert_eq!(are_equivalent(&one, &other), is_equivalent, "{metadata} {image}");
             assert_eq!(
                 fingerprint(&one) == fingerprint(&other),
-                alike,
+                is_equivalent,
                 "{metadata} {image}"
             );
         }

@@ -53,7 +53,7 @@ fn pod(random: &mut StdRng, name: &str) -> Value {
 }
 
 /// The results of all queries, as text.
-fn everything(cache: &Cache) -> Vec<String> {
+fn query_all(cache: &Cache) -> Vec<String> {
     fn names<'a>(
         what: &str,
         objects: impl Iterator<Item = (&'a ObjectKey, &'a Arc<Pod>)>,
@@ -80,7 +80,7 @@ fn the_cache_equals_a_fresh_fill_and_clones_never_change() {
     let mut random = StdRng::seed_from_u64(1);
     let mut store = Store::new();
     let mut cache = Cache::default();
-    let mut before = everything(&cache);
+    let mut before = query_all(&cache);
     for step in 0..2_000 {
         let name = format!("p{}", random.random_range(0..60));
         let key = format!("pods/ns{}/{name}", random.random_range(0..3));
@@ -89,14 +89,14 @@ fn the_cache_equals_a_fresh_fill_and_clones_never_change() {
         let clone = cache.clone();
         let (changes, unreadable) = cache.apply(&events);
         assert_eq!((changes.len(), unreadable.len()), (events.len(), 0));
-        assert_eq!(everything(&clone), before);
-        before = everything(&cache);
+        assert_eq!(query_all(&clone), before);
+        before = query_all(&cache);
         // Checking every few steps is enough, because an error stays in the cache for several changes.
         if step % 8 == 0 {
-            assert_eq!(before, everything(&Cache::fill(&store.view()).0));
+            assert_eq!(before, query_all(&Cache::fill(&store.view()).0));
         }
     }
-    assert_eq!(before, everything(&Cache::fill(&store.view()).0));
+    assert_eq!(before, query_all(&Cache::fill(&store.view()).0));
     assert!(
         cache.list::<Pod>().count() > 60,
         "the test has something to compare"
@@ -149,14 +149,14 @@ fn a_change_names_owners_before_and_after() {
 fn a_change_reports_whether_the_object_is_being_deleted() {
     let mut store = Store::new();
     let (mut cache, _) = Cache::fill(&store.view());
-    let mut ends = |object: Option<Value>| {
+    let mut is_deleted_or_deleting = |object: Option<Value>| {
         let (changes, _) = cache.apply(&write(&mut store, "configmaps/default/a", object));
-        changes[0].ends
+        changes[0].is_deleted_or_deleting
     };
-    assert!(!ends(Some(json!({ "metadata": { "name": "a" } }))));
+    assert!(!is_deleted_or_deleting(Some(json!({ "metadata": { "name": "a" } }))));
     let deletion = json!({ "name": "a", "deletionTimestamp": "2026-01-01T00:00:00Z" });
-    assert!(ends(Some(json!({ "metadata": deletion }))));
-    assert!(ends(None));
+    assert!(is_deleted_or_deleting(Some(json!({ "metadata": deletion }))));
+    assert!(is_deleted_or_deleting(None));
 }
 
 #[test]
@@ -188,20 +188,20 @@ fn a_cache_filled_in_pieces_of_a_changing_state_equals_a_fresh_fill() {
     }
     let (mut filling, mut pieces) = (Filling::default(), 0);
     let cache = loop {
-        filling.read(&store.view());
+        filling.read_piece(&store.view());
         pieces += 1;
         for _ in 0..50 {
             let events = change(&mut store);
-            filling.change(&store.view(), &events);
+            filling.apply_events(&store.view(), &events);
         }
-        if let Some(cache) = filling.whole() {
+        if let Some(cache) = filling.complete_cache() {
             break cache;
         }
     };
     assert!(pieces > 5, "{pieces} pieces");
     assert_eq!(
-        everything(&cache),
-        everything(&Cache::fill(&store.view()).0)
+        query_all(&cache),
+        query_all(&Cache::fill(&store.view()).0)
     );
 }
 
@@ -215,10 +215,10 @@ fn a_large_value_is_a_piece_of_its_own() {
     }
     let mut filling = Filling::default();
     for _ in 0..3 {
-        let taken = filling.read(&store.view());
-        assert_eq!(taken.changes.len(), 1);
+        let applied = filling.read_piece(&store.view());
+        assert_eq!(applied.changes.len(), 1);
     }
-    let cache = filling.whole().unwrap();
+    let cache = filling.complete_cache().unwrap();
     let key = ObjectKey::new("default", "b");
     let map = cache.get::<Partial<ConfigMap>>(&key).unwrap();
     let stored = store.view();
@@ -248,9 +248,9 @@ fn only_pods_in_use_stay_decoded_and_no_answer_changes() {
     let (mut store, mut cache, mut release) =
         (Store::new(), Cache::default(), PodRelease::default());
     create_pods(2_000, &mut store, &mut cache, &mut release);
-    assert_eq!(cache.decoded_pods(), 501, "those that changed last");
+    assert_eq!(cache.decoded_pods(), 501, "the last changed pods stay decoded");
     sweep_all(&mut cache, &mut release);
-    assert_eq!(cache.decoded_pods(), 501, "they were in use a moment ago");
+    assert_eq!(cache.decoded_pods(), 501, "recently used pods survive one sweep");
     sweep_all(&mut cache, &mut release);
     assert_eq!(cache.decoded_pods(), 0);
 
@@ -267,7 +267,7 @@ fn only_pods_in_use_stay_decoded_and_no_answer_changes() {
     for _ in 0..3 {
         assert_eq!(cache.pods_matching("ns0", is_even).count(), 1_000);
         sweep_all(&mut cache, &mut release);
-        assert_eq!(cache.decoded_pods(), 1_000, "those that are read stay");
+        assert_eq!(cache.decoded_pods(), 1_000, "pods that are read stay decoded");
     }
 
     let fresh = Cache::fill(&store.view()).0;
@@ -282,8 +282,8 @@ fn a_released_pod_leaves_the_indexes_when_it_is_deleted() {
     let (changes, _) = cache.apply(&write(&mut store, "pods/ns0/p0000", None));
     assert_eq!(changes[0].labels_before.as_ref().unwrap()["even"], "true");
     assert_eq!(
-        everything(&cache),
-        everything(&Cache::fill(&store.view()).0)
+        query_all(&cache),
+        query_all(&Cache::fill(&store.view()).0)
     );
 }
 

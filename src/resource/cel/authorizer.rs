@@ -143,17 +143,17 @@ impl<'a> Rights<'a> {
         if let Err(why) = steps.spend(cost) {
             return Some(Err(why));
         }
-        let made = self.next(name, &texts?)?;
-        Some(made.map(|made| Val::Rights(Rc::new(made))))
+        let rights = self.call_builder(name, &texts?)?;
+        Some(rights.map(|rights| Val::Rights(Rc::new(rights))))
     }
 
-    fn next(&self, name: &str, texts: &[Text<'a>]) -> Option<Result<Self, String>> {
-        let empty = || Some(Err(format!("{name} must not be empty")));
+    fn call_builder(&self, name: &str, texts: &[Text<'a>]) -> Option<Result<Self, String>> {
+        let empty_error = || Some(Err(format!("{name} must not be empty")));
         Some(Ok(match (self, name, texts) {
             (Self::Authorizer(..), "path", [text]) | (Self::Group(..), "resource", [text])
                 if text.trim().is_empty() =>
             {
-                return empty();
+                return empty_error();
             }
             (Self::Authorizer(principal, _), "path", [path]) => {
                 Self::Path(principal.clone(), path.clone())
@@ -237,7 +237,7 @@ mod tests {
         let view = View::default();
         let rules = Authorizer::new(&view, sender);
         let request = json!({"requestResource": {"group": "apps", "resource": "deployments"}, "namespace": "x", "name": "a"});
-        let program = Program::parse_alone(text).unwrap();
+        let program = Program::parse_standalone(text).unwrap();
         let variables = BTreeMap::from([("authorizer", authorizer(&rules, &request))]);
         let value = program.run(variables, &mut 200_000)?;
         Ok(format!("{value:?}"))

@@ -80,9 +80,9 @@ impl<'a, 's> Scope<'a, 's> {
                     .ok_or_else(overflow),
                 other => Err(no_overload("-_", &[&other])),
             },
-            Expression::Both(a, b) => self.logic(a, b, false),
-            Expression::Either(a, b) => self.logic(a, b, true),
-            Expression::Choice(all) => {
+            Expression::And(a, b) => self.eval_logical(a, b, false),
+            Expression::Or(a, b) => self.eval_logical(a, b, true),
+            Expression::Conditional(all) => {
                 let [condition, yes, no] = &**all;
                 let chosen = if self.eval_bool(condition)? { yes } else { no };
                 self.eval(chosen)
@@ -99,10 +99,10 @@ impl<'a, 's> Scope<'a, 's> {
                 other => Err(no_overload("matches", &[&other])),
             },
             Expression::Call { name, arguments } => self.call(name, arguments),
-            Expression::Loop(inner) => self.repeat(inner),
+            Expression::Loop(inner) => self.eval_loop(inner),
             Expression::Bind { name, value, body } => {
                 let value = self.eval(value)?;
-                self.with(name, value, |scope| scope.eval(body))
+                self.with_variable(name, value, |scope| scope.eval(body))
             }
             Expression::Bytes(bytes) => {
                 self.steps.spend_on_text(bytes.len())?;
@@ -114,17 +114,17 @@ impl<'a, 's> Scope<'a, 's> {
 
     fn map(&mut self, entries: &'a [(Expression, Expression)]) -> Computed<'a> {
         self.steps.spend_on_items(entries.len())?;
-        let mut made: Vec<(Val<'a>, Val<'a>)> = Vec::with_capacity(entries.len());
+        let mut evaluated: Vec<(Val<'a>, Val<'a>)> = Vec::with_capacity(entries.len());
         for (key, value) in entries {
             let (key, value) = (self.eval(key)?, self.eval(value)?);
             let weight = self.steps.weight(&key);
-            self.steps.spend(made.len().saturating_mul(weight) / 8)?;
-            if made.iter().any(|(known, _)| known.equals(&key)) {
+            self.steps.spend(evaluated.len().saturating_mul(weight) / 8)?;
+            if evaluated.iter().any(|(known, _)| known.equals(&key)) {
                 return Err("duplicate key in a map".to_owned());
             }
-            made.push((key, value));
+            evaluated.push((key, value));
         }
-        Ok(Val::Entries(Rc::new(made)))
+        Ok(Val::Entries(Rc::new(evaluated)))
     }
 
     fn call(&mut self, name: &str, arguments: &'a [Expression]) -> Computed<'a> {
@@ -174,20 +174,20 @@ impl<'a, 's> Scope<'a, 's> {
         }
     }
 
-    /// Evaluates `&&` and `||`. If one side has the value `decides`, an error on the other side is ignored.
-    fn logic(&mut self, a: &'a Expression, b: &'a Expression, decides: bool) -> Computed<'a> {
+    /// Evaluates `&&` and `||`. If one side has the value `short_circuit`, an error on the other side is ignored.
+    fn eval_logical(&mut self, a: &'a Expression, b: &'a Expression, short_circuit: bool) -> Computed<'a> {
         let first = self.eval_bool(a);
-        if first == Ok(decides) {
-            return Ok(Val::Bool(decides));
+        if first == Ok(short_circuit) {
+            return Ok(Val::Bool(short_circuit));
         }
         let second = self.eval_bool(b)?;
-        if second == decides {
-            return Ok(Val::Bool(decides));
+        if second == short_circuit {
+            return Ok(Val::Bool(short_circuit));
         }
         first.map(Val::Bool)
     }
 
-    fn with(
+    fn with_variable(
         &mut self,
         name: &'a str,
         value: Val<'a>,
@@ -206,11 +206,11 @@ impl<'a, 's> Scope<'a, 's> {
         use Operator::{Equal, Greater, GreaterOrEqual, In, Less, LessOrEqual, NotEqual};
         let weights = (self.steps.weight(a), self.steps.weight(b));
         self.steps.spend(weights.0.min(weights.1))?;
-        let ordered = |holds: fn(Ordering) -> bool| {
+        let ordered = |predicate: fn(Ordering) -> bool| {
             let order = a
                 .order(b)
                 .ok_or_else(|| no_overload("a comparison", &[a, b]));
-            order.map(|order| Val::Bool(holds(order)))
+            order.map(|order| Val::Bool(predicate(order)))
         };
         match operator {
             Equal => Ok(Val::Bool(a.equals(b))),
@@ -240,7 +240,7 @@ impl<'a, 's> Scope<'a, 's> {
         }
     }
 
-    fn repeat(&mut self, inner: &'a Loop) -> Computed<'a> {
+    fn eval_loop(&mut self, inner: &'a Loop) -> Computed<'a> {
         let over = self.eval(&inner.over)?;
         if inner.kind == LoopKind::OptMap {
             let Val::Optional(value) = over else {
@@ -249,7 +249,7 @@ impl<'a, 's> Scope<'a, 's> {
             let Some(value) = value else {
                 return Ok(Val::Optional(None));
             };
-            let mapped = self.with(&inner.item, (*value).clone(), |scope| {
+            let mapped = self.with_variable(&inner.item, (*value).clone(), |scope| {
                 scope.eval(&inner.body)
             })?;
             return Ok(Val::Optional(Some(Rc::new(mapped))));
@@ -269,12 +269,12 @@ impl<'a, 's> Scope<'a, 's> {
             _ => return Err(no_overload("a macro", &[&over])),
         };
         self.steps.spend_on_items(pairs.len())?;
-        let (mut taken, mut count, mut failed) = (Vec::new(), 0, None);
+        let (mut results, mut count, mut last_error) = (Vec::new(), 0, None);
         for (key, item) in pairs {
-            let decided = self.item(inner, key, &item);
-            match (inner.kind, decided) {
-                (LoopKind::Map, mapped) => taken.extend(mapped?),
-                (LoopKind::Filter, Ok(Some(Val::Bool(true)))) => taken.push(item),
+            let outcome = self.eval_body(inner, key, &item);
+            match (inner.kind, outcome) {
+                (LoopKind::Map, mapped) => results.extend(mapped?),
+                (LoopKind::Filter, Ok(Some(Val::Bool(true)))) => results.push(item),
                 (LoopKind::All, Ok(Some(Val::Bool(false)))) => return Ok(Val::Bool(false)),
                 (LoopKind::Exists, Ok(Some(Val::Bool(true)))) => return Ok(Val::Bool(true)),
                 (LoopKind::ExistsOne, Ok(Some(Val::Bool(true)))) => count += 1,
@@ -282,24 +282,24 @@ impl<'a, 's> Scope<'a, 's> {
                 (_, Ok(_)) => return Err("a macro needs a condition".to_owned()),
                 // As with `&&` and `||`, the error is ignored if a later item decides the result.
                 (LoopKind::All | LoopKind::Exists, Err(why)) if self.steps.left() > 0 => {
-                    failed = Some(why);
+                    last_error = Some(why);
                 }
                 (_, Err(why)) => return Err(why),
             }
         }
-        if let Some(why) = failed {
+        if let Some(why) = last_error {
             return Err(why);
         }
         Ok(match inner.kind {
             LoopKind::All => Val::Bool(true),
             LoopKind::Exists => Val::Bool(false),
             LoopKind::ExistsOne => Val::Bool(count == 1),
-            LoopKind::Filter | LoopKind::Map | LoopKind::OptMap => Val::list(taken),
+            LoopKind::Filter | LoopKind::Map | LoopKind::OptMap => Val::list(results),
         })
     }
 
     /// Evaluates the loop body for one item; `None` if the condition of `map` filters the item out.
-    fn item(
+    fn eval_body(
         &mut self,
         inner: &'a Loop,
         key: Val<'a>,
@@ -316,10 +316,10 @@ impl<'a, 's> Scope<'a, 's> {
             scope.eval(&inner.body)
         };
         let value = match &inner.key {
-            Some(name) => self.with(name, key, |scope| {
-                scope.with(&inner.item, item.clone(), body)
+            Some(name) => self.with_variable(name, key, |scope| {
+                scope.with_variable(&inner.item, item.clone(), body)
             }),
-            None => self.with(&inner.item, item.clone(), body),
+            None => self.with_variable(&inner.item, item.clone(), body),
         };
         value.map(|value| (!skipped).then_some(value))
     }
@@ -329,9 +329,9 @@ fn field_of<'a>(of: &Val<'a>, field: &str, optional: bool) -> Computed<'a> {
     if let Val::Optional(None) = of {
         return Ok(Val::Optional(None));
     }
-    let chained = matches!(of, Val::Optional(_));
+    let is_chained = matches!(of, Val::Optional(_));
     let found = of.field(field);
-    if optional || chained {
+    if optional || is_chained {
         return Ok(Val::Optional(found.map(Rc::new)));
     }
     found.ok_or_else(|| format!("no such key: {field}"))
@@ -367,7 +367,7 @@ fn item_of<'a>(of: &Val<'a>, at: &Val<'a>, optional: bool) -> Computed<'a> {
 
 fn arithmetic<'a>(operator: Operator, a: &Val<'a>, b: &Val<'a>) -> Computed<'a> {
     use Operator::{Add, Divide, Multiply, Remainder, Subtract};
-    let wrong = || no_overload("an operator", &[a, b]);
+    let type_error = || no_overload("an operator", &[a, b]);
     match (a, b) {
         (Val::Int(a), Val::Int(b)) => {
             if *b == 0 && matches!(operator, Divide | Remainder) {
@@ -418,13 +418,13 @@ fn arithmetic<'a>(operator: Operator, a: &Val<'a>, b: &Val<'a>) -> Computed<'a> 
                 all.extend(more);
                 return Ok(Val::list(all));
             }
-            let (a, b) = a.double().zip(b.double()).ok_or_else(wrong)?;
+            let (a, b) = a.double().zip(b.double()).ok_or_else(type_error)?;
             Ok(Val::Double(match operator {
                 Add => a + b,
                 Subtract => a - b,
                 Multiply => a * b,
                 Divide => a / b,
-                _ => return Err(wrong()),
+                _ => return Err(type_error()),
             }))
         }
     }

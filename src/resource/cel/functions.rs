@@ -18,7 +18,7 @@ use super::value::{Val, no_overload};
 use crate::resource::custom::pattern::Patterns;
 use crate::resource::limits::truncated;
 use crate::resource::schema::quantity::Quantity;
-use net::{has, masked, of_url, range};
+use net::{cidr_contains, masked, call_on_url, parse_cidr};
 
 /// Longest text that may be searched with a pattern that an expression has computed, in bytes.
 const SEARCHED_BYTES_MAX: usize = 16 * 1024;
@@ -117,29 +117,29 @@ pub(super) fn exists(name: &str) -> bool {
 
 /// Calls a function. The steps for its arguments are already charged, but not those for its result.
 pub(super) fn call<'a>(name: &str, arguments: &[Val<'a>], steps: &mut Steps<'_>) -> Computed<'a> {
-    prepay(name, arguments, steps)?;
-    let done = match arguments {
+    charge_in_advance(name, arguments, steps)?;
+    let result = match arguments {
         [] => (name == "optional.none").then_some(Ok(Val::Optional(None))),
         [Val::Text(text), rest @ ..] => {
-            of_text(name, text, rest, steps).or_else(|| of_time_string(name, text, rest))
+            call_on_text(name, text, rest, steps).or_else(|| call_on_time_string(name, text, rest))
         }
         [Val::Rights(rights), rest @ ..] => rights.call(name, rest, steps),
-        [of, rest @ ..] => of_list(name, of, rest).or_else(|| of_object(name, of, rest)),
+        [of, rest @ ..] => call_on_list(name, of, rest).or_else(|| call_on_object(name, of, rest)),
     };
-    let done = done.or_else(|| of_any(name, arguments));
-    done.unwrap_or_else(|| Err(no_overload(name, &arguments.iter().collect::<Vec<_>>())))
+    let result = result.or_else(|| call_on_any(name, arguments));
+    result.unwrap_or_else(|| Err(no_overload(name, &arguments.iter().collect::<Vec<_>>())))
 }
 
 /// Functions of a field with the format `date-time` or `duration`. The object has such a field as a string.
-fn of_time_string<'a>(name: &str, text: &str, rest: &[Val<'a>]) -> Option<Computed<'a>> {
+fn call_on_time_string<'a>(name: &str, text: &str, rest: &[Val<'a>]) -> Option<Computed<'a>> {
     let time = text.parse().ok().map(Val::Time);
     let time = time.or_else(|| duration(text).map(Val::Duration))?;
-    of_object(name, &time, rest)
+    call_on_object(name, &time, rest)
 }
 
 /// Charges in advance for results that are larger than the arguments, and for work that grows faster than the
 /// arguments.
-fn prepay(name: &str, arguments: &[Val<'_>], steps: &mut Steps<'_>) -> Result<(), String> {
+fn charge_in_advance(name: &str, arguments: &[Val<'_>], steps: &mut Steps<'_>) -> Result<(), String> {
     match (name, arguments) {
         ("split", [Val::Text(text), Val::Text(separator), ..]) => {
             steps.spend_on_items(text.matches(&**separator).count())
@@ -164,35 +164,35 @@ fn prepay(name: &str, arguments: &[Val<'_>], steps: &mut Steps<'_>) -> Result<()
     }
 }
 
-fn number<'a>(number: Option<usize>) -> Val<'a> {
-    Val::Int(number.map_or(-1, |number| number as i64))
+fn index_value<'a>(index: Option<usize>) -> Val<'a> {
+    Val::Int(index.map_or(-1, |index| index as i64))
 }
 
 /// Functions for all types.
-fn of_any<'a>(name: &str, arguments: &[Val<'a>]) -> Option<Computed<'a>> {
+fn call_on_any<'a>(name: &str, arguments: &[Val<'a>]) -> Option<Computed<'a>> {
     let first = arguments.first()?;
-    let wrong = || Err(no_overload(name, &arguments.iter().collect::<Vec<_>>()));
+    let type_error = || Err(no_overload(name, &arguments.iter().collect::<Vec<_>>()));
     Some(match name {
         "size" => first
             .size()
-            .map_or_else(wrong, |size| Ok(Val::Int(size as i64))),
+            .map_or_else(type_error, |size| Ok(Val::Int(size as i64))),
         "dyn" => Ok(first.clone()),
         "type" => Ok(Val::Type(first.type_name())),
         "optional.of" => Ok(Val::Optional(Some(Rc::new(first.clone())))),
         "optional.ofNonZeroValue" => {
-            let zero = first.size() == Some(0)
+            let is_zero = first.size() == Some(0)
                 || first.double() == Some(0.0)
                 || matches!(first, Val::Null | Val::Bool(false));
-            Ok(Val::Optional((!zero).then(|| Rc::new(first.clone()))))
+            Ok(Val::Optional((!is_zero).then(|| Rc::new(first.clone()))))
         }
         "math.greatest" | "math.least" | "max" | "min" => {
             let all = match arguments {
                 [only] => only.items().unwrap_or_else(|| vec![only.clone()]),
-                several => several.to_vec(),
+                values => values.to_vec(),
             };
-            extreme(&all, name.ends_with("greatest") || name == "max").map_or_else(wrong, Ok)
+            extreme(&all, name.ends_with("greatest") || name == "max").map_or_else(type_error, Ok)
         }
-        "string" => text_of(first).map_or_else(wrong, |text| Ok(Val::text(text))),
+        "string" => text_of(first).map_or_else(type_error, |text| Ok(Val::text(text))),
         "int" => match first {
             Val::Int(number) => Ok(Val::Int(*number)),
             Val::Uint(number) => i64::try_from(*number)
@@ -200,18 +200,18 @@ fn of_any<'a>(name: &str, arguments: &[Val<'a>]) -> Option<Computed<'a>> {
                 .map_err(|_| "integer overflow".to_owned()),
             Val::Double(number) if number.abs() < 9.2e18 => Ok(Val::Int(*number as i64)),
             Val::Time(time) => Ok(Val::Int(time.as_second())),
-            _ => wrong(),
+            _ => type_error(),
         },
         "uint" => match first {
             Val::Uint(number) => Ok(Val::Uint(*number)),
             Val::Int(number) => u64::try_from(*number)
                 .map(Val::Uint)
                 .map_err(|_| "integer overflow".to_owned()),
-            _ => wrong(),
+            _ => type_error(),
         },
         "double" => first
             .double()
-            .map_or_else(wrong, |number| Ok(Val::Double(number))),
+            .map_or_else(type_error, |number| Ok(Val::Double(number))),
         "duration" | "timestamp" | "quantity" | "ip" | "cidr" | "url" if arguments.len() == 1 => {
             Ok(first.clone())
         }
@@ -252,7 +252,7 @@ fn text_of(value: &Val<'_>) -> Option<String> {
     })
 }
 
-fn of_text<'a>(
+fn call_on_text<'a>(
     name: &str,
     text: &str,
     rest: &[Val<'a>],
@@ -262,7 +262,7 @@ fn of_text<'a>(
         Some(Val::Text(other)) => Some(&**other),
         _ => None,
     };
-    let whole = |at: usize| match rest.get(at) {
+    let int_arg = |at: usize| match rest.get(at) {
         Some(Val::Int(number)) => usize::try_from(*number).ok(),
         _ => None,
     };
@@ -270,8 +270,8 @@ fn of_text<'a>(
         let all: Vec<char> = text.chars().collect();
         Some(all.get(from..to.unwrap_or(all.len()))?.iter().collect())
     };
-    let outside = || "index out of range".to_owned();
-    let char_index = |at: Option<usize>| number(at.map(|at| text[..at].chars().count()));
+    let bad_index = || "index out of range".to_owned();
+    let char_index = |at: Option<usize>| index_value(at.map(|at| text[..at].chars().count()));
     Some(Ok(match (name, other) {
         ("contains", Some(other)) => Val::Bool(text.contains(other)),
         ("startsWith", Some(other)) => Val::Bool(text.starts_with(other)),
@@ -279,13 +279,13 @@ fn of_text<'a>(
         ("indexOf", Some(other)) => char_index(text.find(other)),
         ("lastIndexOf", Some(other)) => char_index(text.rfind(other)),
         ("matches" | "find" | "findAll", Some(pattern)) => {
-            return Some(search(name, text, pattern, whole(1), steps));
+            return Some(search(name, text, pattern, int_arg(1), steps));
         }
         ("format", _) => return Some(format::format(text, &rest.first()?.items()?).map(Val::text)),
         ("split", Some(separator)) => {
-            let parts: Vec<Val<'a>> = match whole(1) {
+            let parts: Vec<Val<'a>> = match int_arg(1) {
                 Some(0) => Vec::new(),
-                Some(most) => text.splitn(most, separator).map(Val::text).collect(),
+                Some(limit) => text.splitn(limit, separator).map(Val::text).collect(),
                 None if separator.is_empty() => {
                     text.chars().map(|c| Val::text(c.to_string())).collect()
                 }
@@ -297,8 +297,8 @@ fn of_text<'a>(
             let Some(Val::Text(to)) = rest.get(1) else {
                 return None;
             };
-            let most = whole(2).unwrap_or(usize::MAX);
-            Val::text(text.replacen(from, to, most))
+            let limit = int_arg(2).unwrap_or(usize::MAX);
+            Val::text(text.replacen(from, to, limit))
         }
         ("lowerAscii", _) => Val::text(text.to_ascii_lowercase()),
         ("jsonpatch.escapeKey", _) => Val::text(text.replace('~', "~0").replace('/', "~1")),
@@ -306,22 +306,22 @@ fn of_text<'a>(
         ("trim", _) => Val::text(text.trim()),
         ("reverse", _) => Val::text(text.chars().rev().collect::<String>()),
         ("charAt", _) => {
-            let at = whole(0)?;
-            return Some(chars(at, Some(at + 1)).map(Val::text).ok_or_else(outside));
+            let at = int_arg(0)?;
+            return Some(chars(at, Some(at + 1)).map(Val::text).ok_or_else(bad_index));
         }
         ("substring", _) => {
             return Some(
-                chars(whole(0)?, whole(1))
+                chars(int_arg(0)?, int_arg(1))
                     .map(Val::text)
-                    .ok_or_else(outside),
+                    .ok_or_else(bad_index),
             );
         }
-        _ => return read_text(name, text),
+        _ => return parse_from_text(name, text),
     }))
 }
 
 /// Functions that parse a value from a string.
-fn read_text<'a>(name: &str, text: &str) -> Option<Computed<'a>> {
+fn parse_from_text<'a>(name: &str, text: &str) -> Option<Computed<'a>> {
     Some(Ok(match name {
         "string" => Val::text(text),
         "int" => {
@@ -360,10 +360,10 @@ fn read_text<'a>(name: &str, text: &str) -> Option<Computed<'a>> {
             return Some(parsed(
                 name,
                 text,
-                range(text).map(|(address, bits)| Val::Range(address, bits)),
+                parse_cidr(text).map(|(address, bits)| Val::Range(address, bits)),
             ));
         }
-        "isCIDR" => Val::Bool(range(text).is_some()),
+        "isCIDR" => Val::Bool(parse_cidr(text).is_some()),
         "url" => return Some(parsed(name, text, url(text))),
         "isURL" => Val::Bool(url(text).is_some()),
         _ => return None,
@@ -383,7 +383,7 @@ fn search<'a>(
     name: &str,
     text: &str,
     pattern: &str,
-    most: Option<usize>,
+    limit: Option<usize>,
     steps: &mut Steps<'_>,
 ) -> Computed<'a> {
     if text.len() > SEARCHED_BYTES_MAX || pattern.len() > SEARCHED_BYTES_MAX {
@@ -395,7 +395,7 @@ fn search<'a>(
     Ok(match name {
         "find" => Val::text(pattern.find(text)),
         "findAll" => {
-            let found = pattern.find_all(text).take(most.unwrap_or(usize::MAX));
+            let found = pattern.find_all(text).take(limit.unwrap_or(usize::MAX));
             let found: Vec<Val<'a>> = found.map(Val::text).collect();
             steps.spend_on_items(found.len())?;
             Val::list(found)
@@ -404,24 +404,24 @@ fn search<'a>(
     })
 }
 
-fn of_list<'a>(name: &str, of: &Val<'a>, rest: &[Val<'a>]) -> Option<Computed<'a>> {
+fn call_on_list<'a>(name: &str, of: &Val<'a>, rest: &[Val<'a>]) -> Option<Computed<'a>> {
     let items = of.items()?;
     let other = || rest.first()?.items();
     let in_items = |value: &Val<'a>, items: &[Val<'a>]| items.iter().any(|item| item.equals(value));
-    let within = |some: &[Val<'a>], all: &[Val<'a>]| some.iter().all(|value| in_items(value, all));
+    let is_subset = |some: &[Val<'a>], all: &[Val<'a>]| some.iter().all(|value| in_items(value, all));
     Some(Ok(match name {
-        "sets.contains" => Val::Bool(within(&other()?, &items)),
+        "sets.contains" => Val::Bool(is_subset(&other()?, &items)),
         "sets.intersects" => Val::Bool(other()?.iter().any(|value| in_items(value, &items))),
         "sets.equivalent" => {
             let other = other()?;
-            Val::Bool(within(&other, &items) && within(&items, &other))
+            Val::Bool(is_subset(&other, &items) && is_subset(&items, &other))
         }
         "isSorted" => {
             let sorted = |pair: &[Val<'a>]| pair[0].order(&pair[1]).is_some_and(Ordering::is_le);
             Val::Bool(items.windows(2).all(sorted))
         }
         "sum" => {
-            if let Some(whole) = items
+            if let Some(integers) = items
                 .iter()
                 .map(|item| {
                     if let Val::Int(n) = item {
@@ -432,7 +432,7 @@ fn of_list<'a>(name: &str, of: &Val<'a>, rest: &[Val<'a>]) -> Option<Computed<'a
                 })
                 .collect::<Option<Vec<_>>>()
             {
-                let sum = whole.into_iter().try_fold(0_i64, i64::checked_add);
+                let sum = integers.into_iter().try_fold(0_i64, i64::checked_add);
                 return Some(
                     sum.map(Val::Int)
                         .ok_or_else(|| "integer overflow".to_owned()),
@@ -441,12 +441,12 @@ fn of_list<'a>(name: &str, of: &Val<'a>, rest: &[Val<'a>]) -> Option<Computed<'a
             let numbers: Option<Vec<f64>> = items.iter().map(Val::double).collect();
             Val::Double(numbers?.iter().sum())
         }
-        "indexOf" => number(
+        "indexOf" => index_value(
             items
                 .iter()
                 .position(|item| rest.first().is_some_and(|r| item.equals(r))),
         ),
-        "lastIndexOf" => number(
+        "lastIndexOf" => index_value(
             items
                 .iter()
                 .rposition(|item| rest.first().is_some_and(|r| item.equals(r))),
@@ -472,7 +472,7 @@ fn of_list<'a>(name: &str, of: &Val<'a>, rest: &[Val<'a>]) -> Option<Computed<'a
 }
 
 /// Functions of quantities, addresses, URLs, times and optional values.
-fn of_object<'a>(name: &str, of: &Val<'a>, rest: &[Val<'a>]) -> Option<Computed<'a>> {
+fn call_on_object<'a>(name: &str, of: &Val<'a>, rest: &[Val<'a>]) -> Option<Computed<'a>> {
     let order = || of.order(rest.first()?);
     Some(Ok(match (of, name) {
         (Val::Quantity(_), "compareTo") => Val::Int(order()? as i64),
@@ -498,17 +498,17 @@ fn of_object<'a>(name: &str, of: &Val<'a>, rest: &[Val<'a>]) -> Option<Computed<
                 Val::Text(text) => text.parse().ok()?,
                 _ => return None,
             };
-            Val::Bool(has(*address, *bits, other))
+            Val::Bool(cidr_contains(*address, *bits, other))
         }
         (Val::Range(address, bits), "containsCIDR") => {
             let (other, other_bits) = match rest.first()? {
                 Val::Range(other, bits) => (*other, *bits),
-                Val::Text(text) => range(text)?,
+                Val::Text(text) => parse_cidr(text)?,
                 _ => return None,
             };
-            Val::Bool(other_bits >= *bits && has(*address, *bits, other))
+            Val::Bool(other_bits >= *bits && cidr_contains(*address, *bits, other))
         }
-        (Val::Url(url), _) => return of_url(name, url).map(Ok),
+        (Val::Url(url), _) => return call_on_url(name, url).map(Ok),
         (Val::Time(time), _) => {
             let zone = match rest.first() {
                 Some(Val::Text(zone)) => Some(&**zone),

@@ -6,7 +6,7 @@ use super::parse::Expression;
 
 impl Expression {
     /// Adds the variables that this expression reads to `found`. `bound` has the variables of the enclosing macros.
-    pub(super) fn read<'a>(&'a self, bound: &mut Vec<&'a str>, found: &mut BTreeSet<&'a str>) {
+    pub(super) fn collect_variables<'a>(&'a self, bound: &mut Vec<&'a str>, found: &mut BTreeSet<&'a str>) {
         match self {
             Self::Variable(name) => {
                 if !bound.contains(&name.as_str()) {
@@ -18,43 +18,43 @@ impl Expression {
                 arguments: items, ..
             } => {
                 for item in items {
-                    item.read(bound, found);
+                    item.collect_variables(bound, found);
                 }
             }
             Self::Map(entries) => {
                 for (key, value) in entries {
-                    key.read(bound, found);
-                    value.read(bound, found);
+                    key.collect_variables(bound, found);
+                    value.collect_variables(bound, found);
                 }
             }
             Self::Field { of, .. }
             | Self::Has { of, .. }
             | Self::Not(of)
             | Self::Negative(of)
-            | Self::Matches(of, _) => of.read(bound, found),
+            | Self::Matches(of, _) => of.collect_variables(bound, found),
             Self::Item { of, at, .. } => {
-                of.read(bound, found);
-                at.read(bound, found);
+                of.collect_variables(bound, found);
+                at.collect_variables(bound, found);
             }
-            Self::Both(a, b) | Self::Either(a, b) | Self::Binary(_, a, b) => {
-                a.read(bound, found);
-                b.read(bound, found);
+            Self::And(a, b) | Self::Or(a, b) | Self::Binary(_, a, b) => {
+                a.collect_variables(bound, found);
+                b.collect_variables(bound, found);
             }
-            Self::Choice(all) => all.iter().for_each(|inner| inner.read(bound, found)),
+            Self::Conditional(all) => all.iter().for_each(|inner| inner.collect_variables(bound, found)),
             Self::Loop(inner) => {
-                inner.over.read(bound, found);
-                let outside = bound.len();
+                inner.over.collect_variables(bound, found);
+                let outer_len = bound.len();
                 bound.push(&inner.item);
                 bound.extend(inner.key.as_deref());
                 for part in inner.condition.iter().chain([&inner.body]) {
-                    part.read(bound, found);
+                    part.collect_variables(bound, found);
                 }
-                bound.truncate(outside);
+                bound.truncate(outer_len);
             }
             Self::Bind { name, value, body } => {
-                value.read(bound, found);
+                value.collect_variables(bound, found);
                 bound.push(name);
-                body.read(bound, found);
+                body.collect_variables(bound, found);
                 bound.pop();
             }
             Self::Null

@@ -55,9 +55,9 @@ pub(super) enum Expression {
     },
     Not(Box<Expression>),
     Negative(Box<Expression>),
-    Both(Box<Expression>, Box<Expression>),
-    Either(Box<Expression>, Box<Expression>),
-    Choice(Box<[Expression; 3]>),
+    And(Box<Expression>, Box<Expression>),
+    Or(Box<Expression>, Box<Expression>),
+    Conditional(Box<[Expression; 3]>),
     Binary(Operator, Box<Expression>, Box<Expression>),
     /// `text.matches('…')` with a literal pattern, which is compiled once.
     Matches(Box<Expression>, Arc<Pattern>),
@@ -134,9 +134,9 @@ pub(super) fn parse(text: &str, memory: &mut Patterns) -> Result<Expression, Com
         constructors: 0,
         patterns: memory,
     };
-    let whole = parser.choice()?;
+    let expression = parser.conditional()?;
     match parser.tokens.next() {
-        None => Ok(whole),
+        None => Ok(expression),
         Some(token) => Err(syntax(format!("unexpected {token:?}"))),
     }
 }
@@ -154,12 +154,12 @@ struct Parser<'p> {
 type Parsed = Result<Expression, CompileError>;
 
 impl Parser<'_> {
-    fn take(&mut self, sign: &'static str) -> bool {
+    fn consume(&mut self, sign: &'static str) -> bool {
         self.tokens.next_if_eq(&Token::Sign(sign)).is_some()
     }
 
     fn expect(&mut self, sign: &'static str) -> Result<(), CompileError> {
-        if self.take(sign) {
+        if self.consume(sign) {
             return Ok(());
         }
         let found = self.tokens.peek();
@@ -167,7 +167,7 @@ impl Parser<'_> {
     }
 
     /// Counts an operator.
-    fn count(&mut self) -> Result<(), CompileError> {
+    fn count_operator(&mut self) -> Result<(), CompileError> {
         self.operators += 1;
         if self.operators > OPERATORS_MAX {
             return Err(syntax(format!(
@@ -189,38 +189,38 @@ impl Parser<'_> {
     }
 
     /// Parses `a ? b : c`, or any expression with a higher precedence.
-    fn choice(&mut self) -> Parsed {
+    fn conditional(&mut self) -> Parsed {
         let operators = self.operators;
         self.depth += 1;
         if self.depth > DEPTH_MAX {
             return Err(syntax(format!("may be nested at most {DEPTH_MAX} times")));
         }
-        let mut whole = self.either()?;
-        if self.take("?") {
-            let yes = self.either()?;
+        let mut expression = self.disjunction()?;
+        if self.consume("?") {
+            let yes = self.disjunction()?;
             self.expect(":")?;
-            let no = self.choice()?;
-            whole = Expression::Choice(Box::new([whole, yes, no]));
+            let no = self.conditional()?;
+            expression = Expression::Conditional(Box::new([expression, yes, no]));
         }
         self.depth -= 1;
         self.operators = operators;
-        Ok(whole)
+        Ok(expression)
     }
 
-    fn either(&mut self) -> Parsed {
+    fn disjunction(&mut self) -> Parsed {
         let mut left = self.conjunction()?;
-        while self.take("||") {
-            self.count()?;
-            left = Expression::Either(Box::new(left), Box::new(self.conjunction()?));
+        while self.consume("||") {
+            self.count_operator()?;
+            left = Expression::Or(Box::new(left), Box::new(self.conjunction()?));
         }
         Ok(left)
     }
 
     fn conjunction(&mut self) -> Parsed {
         let mut left = self.relation()?;
-        while self.take("&&") {
-            self.count()?;
-            left = Expression::Both(Box::new(left), Box::new(self.relation()?));
+        while self.consume("&&") {
+            self.count_operator()?;
+            left = Expression::And(Box::new(left), Box::new(self.relation()?));
         }
         Ok(left)
     }
@@ -237,14 +237,14 @@ impl Parser<'_> {
             (">", Greater),
         ];
         loop {
-            let found = signs.into_iter().find(|(sign, _)| self.take(sign));
+            let found = signs.into_iter().find(|(sign, _)| self.consume(sign));
             let in_list = || Token::Name("in".to_owned());
             let operator = match found {
                 Some((_, operator)) => operator,
                 None if self.tokens.next_if_eq(&in_list()).is_some() => In,
                 None => return Ok(left),
             };
-            self.count()?;
+            self.count_operator()?;
             left = Expression::Binary(operator, Box::new(left), Box::new(self.sum()?));
         }
     }
@@ -253,11 +253,11 @@ impl Parser<'_> {
         let mut left = self.product()?;
         loop {
             let operator = match () {
-                () if self.take("+") => Operator::Add,
-                () if self.take("-") => Operator::Subtract,
+                () if self.consume("+") => Operator::Add,
+                () if self.consume("-") => Operator::Subtract,
                 () => return Ok(left),
             };
-            self.count()?;
+            self.count_operator()?;
             left = Expression::Binary(operator, Box::new(left), Box::new(self.product()?));
         }
     }
@@ -266,31 +266,31 @@ impl Parser<'_> {
         let mut left = self.unary()?;
         loop {
             let operator = match () {
-                () if self.take("*") => Operator::Multiply,
-                () if self.take("/") => Operator::Divide,
-                () if self.take("%") => Operator::Remainder,
+                () if self.consume("*") => Operator::Multiply,
+                () if self.consume("/") => Operator::Divide,
+                () if self.consume("%") => Operator::Remainder,
                 () => return Ok(left),
             };
-            self.count()?;
+            self.count_operator()?;
             left = Expression::Binary(operator, Box::new(left), Box::new(self.unary()?));
         }
     }
 
     fn unary(&mut self) -> Parsed {
-        let (mut not, mut negative) = (0_usize, 0_usize);
-        while self.take("!") {
-            not += 1;
+        let (mut not_count, mut minus_count) = (0_usize, 0_usize);
+        while self.consume("!") {
+            not_count += 1;
         }
-        while not == 0 && self.take("-") {
-            negative += 1;
+        while not_count == 0 && self.consume("-") {
+            minus_count += 1;
         }
         let mut inner = self.member()?;
-        if not % 2 == 1 {
+        if not_count % 2 == 1 {
             inner = Expression::Not(Box::new(inner));
-        } else if not > 0 {
+        } else if not_count > 0 {
             inner = Expression::Not(Box::new(Expression::Not(Box::new(inner))));
         }
-        if negative % 2 == 1 {
+        if minus_count % 2 == 1 {
             inner = match inner {
                 Expression::Int(number) => Expression::Int(number.wrapping_neg()),
                 Expression::Double(number) => Expression::Double(-number),
@@ -304,11 +304,11 @@ impl Parser<'_> {
     fn member(&mut self) -> Parsed {
         let mut of = self.primary()?;
         loop {
-            self.count()?;
-            if self.take(".") {
+            self.count_operator()?;
+            if self.consume(".") {
                 let name = self.name()?;
-                of = if self.take("(") {
-                    self.call_of(of, name)?
+                of = if self.consume("(") {
+                    self.method_call(of, name)?
                 } else {
                     Expression::Field {
                         of: Box::new(of),
@@ -316,25 +316,25 @@ impl Parser<'_> {
                         optional: false,
                     }
                 };
-            } else if self.take(".?") {
+            } else if self.consume(".?") {
                 let field = unescaped(&self.name()?);
                 of = Expression::Field {
                     of: Box::new(of),
                     field,
                     optional: true,
                 };
-            } else if is_type(&of) && self.take("{") {
+            } else if is_type(&of) && self.consume("{") {
                 of = self.object_literal()?;
-            } else if self.take("[?") {
-                let at = Box::new(self.choice()?);
+            } else if self.consume("[?") {
+                let at = Box::new(self.conditional()?);
                 self.expect("]")?;
                 of = Expression::Item {
                     of: Box::new(of),
                     at,
                     optional: true,
                 };
-            } else if self.take("[") {
-                let at = Box::new(self.choice()?);
+            } else if self.consume("[") {
+                let at = Box::new(self.conditional()?);
                 self.expect("]")?;
                 of = Expression::Item {
                     of: Box::new(of),
@@ -350,11 +350,11 @@ impl Parser<'_> {
     /// The fields of `Object.spec{replicas: 1}`. An object is a map, so its type does not matter.
     fn object_literal(&mut self) -> Parsed {
         let mut entries = Vec::new();
-        while !self.take("}") {
+        while !self.consume("}") {
             let name = Expression::Text(unescaped(&self.name()?));
             self.expect(":")?;
-            entries.push((name, self.choice()?));
-            if !self.take(",") {
+            entries.push((name, self.conditional()?));
+            if !self.consume(",") {
                 self.expect("}")?;
                 break;
             }
@@ -372,9 +372,9 @@ impl Parser<'_> {
     /// The arguments up to the closing parenthesis.
     fn arguments(&mut self, end: &'static str) -> Result<Vec<Expression>, CompileError> {
         let mut arguments = Vec::new();
-        while !self.take(end) {
-            arguments.push(self.choice()?);
-            if !self.take(",") {
+        while !self.consume(end) {
+            arguments.push(self.conditional()?);
+            if !self.consume(",") {
                 self.expect(end)?;
                 break;
             }
@@ -390,7 +390,7 @@ impl Parser<'_> {
             Some(Token::Text(text)) => Ok(Expression::Text(text)),
             Some(Token::Bytes(bytes)) => Ok(Expression::Bytes(bytes)),
             Some(Token::Sign("(")) => {
-                let inner = self.choice()?;
+                let inner = self.conditional()?;
                 self.expect(")")?;
                 Ok(inner)
             }
@@ -403,7 +403,7 @@ impl Parser<'_> {
                 "true" => Ok(Expression::Bool(true)),
                 "false" => Ok(Expression::Bool(false)),
                 "null" => Ok(Expression::Null),
-                _ if self.take("(") => self.call(name),
+                _ if self.consume("(") => self.call(name),
                 _ => Ok(Expression::Variable(name)),
             },
             other => Err(syntax(format!("unexpected {other:?}"))),
@@ -413,11 +413,11 @@ impl Parser<'_> {
     fn map(&mut self) -> Parsed {
         self.count_constructor()?;
         let mut entries = Vec::new();
-        while !self.take("}") {
-            let key = self.choice()?;
+        while !self.consume("}") {
+            let key = self.conditional()?;
             self.expect(":")?;
-            entries.push((key, self.choice()?));
-            if !self.take(",") {
+            entries.push((key, self.conditional()?));
+            if !self.consume(",") {
                 self.expect("}")?;
                 break;
             }
@@ -434,16 +434,16 @@ impl Parser<'_> {
                 _ => Err(syntax("has() needs a field")),
             };
         }
-        known(name, arguments)
+        checked_call(name, arguments)
     }
 
     /// `of.name(…)`.
-    fn call_of(&mut self, of: Expression, name: String) -> Parsed {
+    fn method_call(&mut self, of: Expression, name: String) -> Parsed {
         self.count_constructor()?;
         let mut arguments = self.arguments(")")?;
-        if let Expression::Variable(space) = &of {
-            let whole = format!("{space}.{name}");
-            if whole == "cel.bind" && arguments.len() == 3 {
+        if let Expression::Variable(namespace) = &of {
+            let full_name = format!("{namespace}.{name}");
+            if full_name == "cel.bind" && arguments.len() == 3 {
                 let mut arguments = arguments.into_iter();
                 let (name, value, body) = (arguments.next(), arguments.next(), arguments.next());
                 let (Some(Expression::Variable(name)), Some(value), Some(body)) =
@@ -454,15 +454,15 @@ impl Parser<'_> {
                 let (value, body) = (Box::new(value), Box::new(body));
                 return Ok(Expression::Bind { name, value, body });
             }
-            if functions::exists(&whole) {
-                return known(whole, arguments);
+            if functions::exists(&full_name) {
+                return checked_call(full_name, arguments);
             }
         }
         let found = LOOPS.iter().find(|(known, _)| *known == name);
         if let Some((_, kind)) = found
             && arguments.len() >= 2
         {
-            return looped(*kind, of, arguments);
+            return loop_macro(*kind, of, arguments);
         }
         if name == "matches"
             && let [Expression::Text(pattern)] = arguments.as_slice()
@@ -471,7 +471,7 @@ impl Parser<'_> {
             return Ok(Expression::Matches(Box::new(of), pattern));
         }
         arguments.insert(0, of);
-        known(name, arguments)
+        checked_call(name, arguments)
     }
 }
 
@@ -484,14 +484,14 @@ fn is_type(expression: &Expression) -> bool {
     }
 }
 
-fn known(name: String, arguments: Vec<Expression>) -> Parsed {
+fn checked_call(name: String, arguments: Vec<Expression>) -> Parsed {
     if functions::exists(&name) {
         return Ok(Expression::Call { name, arguments });
     }
     Err(CompileError::UnknownFunction(truncated(&name)))
 }
 
-fn looped(kind: LoopKind, over: Expression, mut arguments: Vec<Expression>) -> Parsed {
+fn loop_macro(kind: LoopKind, over: Expression, mut arguments: Vec<Expression>) -> Parsed {
     let body = arguments.pop();
     let mut variables = arguments.into_iter();
     let first = variables.next();

@@ -18,13 +18,13 @@ fn run(text: &str, object: &Value) -> Result<String, String> {
 }
 
 #[test]
-fn conditions_hold() {
+fn true_expressions_evaluate_to_true() {
     let object = json!({
         "a": 1, "f": 2.5, "s": "web-1", "l": [1, 2, 3], "m": {"k": "v", "x-y": "z"}, "in": 1,
         "ports": [{"name": "a", "port": 80}, {"name": "b", "port": 443}],
         "time": "2026-01-01T00:00:00Z", "wait": "90s", "none": null,
     });
-    let holds = [
+    let expressions = [
         "self.a == 1 && self.f > 2 && -self.a < 0 && !(self.a == 2)",
         "1 + 2 * 3 == 7 && (1 + 2) * 3 == 9 && 7 / 2 == 3 && 7 % 2 == 1 && 7.0 / 2.0 == 3.5",
         "self.l.all(x, x > 0) && self.l.exists(x, x == 3) && self.l.exists_one(x, x > 2)",
@@ -58,7 +58,7 @@ fn conditions_hold() {
         "'%s has %d%%, %.2f and %x'.format([self.s, self.a, self.f, 255]) == 'web-1 has 1%, 2.50 and ff'",
         r#"'%s'.format([[1, 'a', null, {'b': 2.5}]]) == '[1, "a", null, {"b":2.500000}]'"#,
     ];
-    for text in holds {
+    for text in expressions {
         assert_eq!(run(text, &object), Ok("Bool(true)".to_owned()), "{text}");
     }
 }
@@ -92,13 +92,13 @@ fn errors_are_reported() {
 
 #[test]
 fn object_literals_are_built() {
-    let made = "Object{spec: Object.spec{replicas: self.a + 1, labels: {'b': [1, null]}}}";
-    let program = Program::parse_alone(made).unwrap();
+    let text = "Object{spec: Object.spec{replicas: self.a + 1, labels: {'b': [1, null]}}}";
+    let program = Program::parse_standalone(text).unwrap();
     let object = json!({"a": 1});
     let variables = BTreeMap::from([("self", super::object(&object))]);
-    let made = program.run(variables, &mut 1_000).unwrap().to_json();
+    let value = program.run(variables, &mut 1_000).unwrap().to_json();
     assert_eq!(
-        made,
+        value,
         Ok(json!({"spec": {"replicas": 2, "labels": {"b": [1, null]}}}))
     );
 }
@@ -145,11 +145,11 @@ fn growing_values_cost_steps() {
     let all = "[1],".repeat(2_000);
     assert!(Program::parse(&format!("[{all}]"), &mut Patterns::default()).is_err());
     // The smallest duration has no positive one.
-    let least = format!(
+    let smallest = format!(
         "[duration('-1s')]{}.map(x, -x)",
         ".map(x, x + x)".repeat(63)
     );
-    assert_eq!(run(&least, &object), Err("integer overflow".to_owned()));
+    assert_eq!(run(&smallest, &object), Err("integer overflow".to_owned()));
 }
 
 #[test]

@@ -75,40 +75,40 @@ pub(super) fn tokens(text: &str) -> Result<Vec<Token>, CompileError> {
 }
 
 fn number(text: &str) -> Result<(Token, &str), CompileError> {
-    let wrong = || syntax(format!("{:?} is not a number", truncated(text)));
+    let invalid = || syntax(format!("{:?} is not a number", truncated(text)));
     if let Some(hex) = text.strip_prefix("0x") {
         let end = hex
             .find(|c: char| !c.is_ascii_hexdigit())
             .unwrap_or(hex.len());
-        let value = i64::from_str_radix(&hex[..end], 16).map_err(|_| wrong())?;
+        let value = i64::from_str_radix(&hex[..end], 16).map_err(|_| invalid())?;
         return Ok((Token::Int(value), &hex[end..]));
     }
     let mut end = 0;
     let bytes = text.as_bytes();
     while end < bytes.len() {
-        let part = match bytes[end] {
+        let is_part_of_number = match bytes[end] {
             b'0'..=b'9' | b'e' | b'E' => true,
             // `1.size()` has no fraction.
             b'.' => bytes.get(end + 1).is_some_and(u8::is_ascii_digit),
             b'+' | b'-' => matches!(bytes[end - 1], b'e' | b'E'),
             _ => false,
         };
-        if !part {
+        if !is_part_of_number {
             break;
         }
         end += 1;
     }
     let (digits, rest) = text.split_at(end);
     if let Some(rest) = rest.strip_prefix(['u', 'U']) {
-        return Ok((Token::Uint(digits.parse().map_err(|_| wrong())?), rest));
+        return Ok((Token::Uint(digits.parse().map_err(|_| invalid())?), rest));
     }
     let token = if digits.contains(['.', 'e', 'E']) {
-        Token::Double(digits.parse().map_err(|_| wrong())?)
+        Token::Double(digits.parse().map_err(|_| invalid())?)
     } else if digits == "9223372036854775808" {
         // This value is valid only after a minus, as the smallest integer.
         Token::Int(i64::MIN)
     } else {
-        Token::Int(digits.parse().map_err(|_| wrong())?)
+        Token::Int(digits.parse().map_err(|_| invalid())?)
     };
     Ok((token, rest))
 }
@@ -137,8 +137,8 @@ fn quoted(text: &str, raw: bool, bytes: bool) -> Result<(Vec<u8>, &str), Compile
 
 /// Reads what follows a backslash.
 fn escape<'a>(text: &'a str, bytes: bool, out: &mut Vec<u8>) -> Result<&'a str, CompileError> {
-    let wrong = || syntax("a backslash before something that cannot be escaped");
-    let kind = text.chars().next().ok_or_else(wrong)?;
+    let invalid = || syntax("a backslash before something that cannot be escaped");
+    let kind = text.chars().next().ok_or_else(invalid)?;
     let simple = match kind {
         'n' => Some('\n'),
         't' => Some('\t'),
@@ -160,14 +160,14 @@ fn escape<'a>(text: &'a str, bytes: bool, out: &mut Vec<u8>) -> Result<&'a str, 
         'u' => (1, 4, 16),
         'U' => (1, 8, 16),
         '0'..='3' => (0, 3, 8),
-        _ => return Err(wrong()),
+        _ => return Err(invalid()),
     };
-    let code = text.get(start..start + digits).ok_or_else(wrong)?;
-    let code = u32::from_str_radix(code, base).map_err(|_| wrong())?;
+    let code = text.get(start..start + digits).ok_or_else(invalid)?;
+    let code = u32::from_str_radix(code, base).map_err(|_| invalid())?;
     if bytes && digits < 4 {
-        out.push(u8::try_from(code).map_err(|_| wrong())?);
+        out.push(u8::try_from(code).map_err(|_| invalid())?);
     } else {
-        let c = char::from_u32(code).ok_or_else(wrong)?;
+        let c = char::from_u32(code).ok_or_else(invalid)?;
         out.extend_from_slice(c.encode_utf8(&mut buffer).as_bytes());
     }
     Ok(&text[start + digits..])

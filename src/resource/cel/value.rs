@@ -20,7 +20,7 @@ pub enum Text<'a> {
     /// A part of the object or of the expression.
     Borrowed(&'a str),
     /// A string that an expression built.
-    Made(Rc<str>),
+    Owned(Rc<str>),
 }
 
 impl Deref for Text<'_> {
@@ -29,7 +29,7 @@ impl Deref for Text<'_> {
     fn deref(&self) -> &str {
         match self {
             Self::Borrowed(text) => text,
-            Self::Made(text) => text,
+            Self::Owned(text) => text,
         }
     }
 }
@@ -104,14 +104,14 @@ impl<'a> From<&'a Value> for Val<'a> {
 impl<'a> Val<'a> {
     fn number(number: &Number) -> Self {
         let unsigned = || number.as_u64().map(Self::Uint);
-        let whole = number.as_i64().map(Self::Int).or_else(unsigned);
-        whole.unwrap_or_else(|| Self::Double(number.as_f64().unwrap_or_default()))
+        let integer = number.as_i64().map(Self::Int).or_else(unsigned);
+        integer.unwrap_or_else(|| Self::Double(number.as_f64().unwrap_or_default()))
     }
 
     /// A text that an expression made.
     pub(super) fn text(text: impl Into<String>) -> Self {
         let text: String = text.into();
-        Self::Text(Text::Made(text.into()))
+        Self::Text(Text::Owned(text.into()))
     }
 
     /// A list that an expression made.
@@ -198,23 +198,23 @@ impl<'a> Val<'a> {
         }
     }
 
-    /// Estimates the work of comparing the value, and stops counting at `most`. A list may contain another list many
+    /// Estimates the work of comparing the value, and stops counting at `limit`. A list may contain another list many
     /// times, and that list a third one, so a complete count might never end.
-    pub(super) fn weight(&self, most: usize) -> usize {
-        let mut left = most;
+    pub(super) fn weight(&self, limit: usize) -> usize {
+        let mut left = limit;
         self.weigh(&mut left);
-        most - left
+        limit - left
     }
 
     fn weigh(&self, left: &mut usize) {
-        let own = match self {
+        let own_weight = match self {
             Self::Text(text) => text.len() / 16 + 1,
             Self::Bytes(bytes) => bytes.len() / 16 + 1,
             // Each key is compared with all others.
             Self::Entries(entries) => entries.len() * entries.len() / 8 + 1,
             _ => 1,
         };
-        *left = left.saturating_sub(own);
+        *left = left.saturating_sub(own_weight);
         match self {
             Self::Array(items) => weigh_all(*items, left),
             Self::Object(members) => weigh_all(members.values(), left),
@@ -289,7 +289,7 @@ impl<'a> Val<'a> {
                 self.order(&Self::parse_like(text, self)?)
             }
             (Self::Int(_) | Self::Uint(_), Self::Int(_) | Self::Uint(_)) => {
-                Some(self.whole()?.cmp(&other.whole()?))
+                Some(self.as_integer()?.cmp(&other.as_integer()?))
             }
             _ => self.double()?.partial_cmp(&other.double()?),
         }
@@ -303,7 +303,7 @@ impl<'a> Val<'a> {
         }
     }
 
-    fn whole(&self) -> Option<i128> {
+    fn as_integer(&self) -> Option<i128> {
         match self {
             Self::Int(number) => Some((*number).into()),
             Self::Uint(number) => Some((*number).into()),
@@ -347,11 +347,11 @@ impl<'a> Val<'a> {
                     self.entries().unwrap_or_default(),
                     other.entries().unwrap_or_default(),
                 );
-                let has = |(key, value): &(Self, Self)| {
+                let is_in_other = |(key, value): &(Self, Self)| {
                     b.iter()
                         .any(|(other, found)| other.equals(key) && found.equals(value))
                 };
-                a.len() == b.len() && a.iter().all(has)
+                a.len() == b.len() && a.iter().all(is_in_other)
             }
             _ => self.order(other) == Some(Ordering::Equal),
         }

@@ -19,7 +19,7 @@ const COMMON_FIELDS: [&str; 3] = ["apiVersion", "kind", "metadata"];
 /// Removes the fields that the schema does not have. Returns a message for each.
 pub(super) fn prune_root(object: &mut Value, schema: &Schema) -> Vec<String> {
     let mut pruning = Pruning::default();
-    pruning.members(object, Some(schema), true);
+    pruning.prune_members(object, Some(schema), true);
     pruning.unknown
 }
 
@@ -31,16 +31,16 @@ struct Pruning {
 
 impl Pruning {
     /// Removes unknown fields from a value. Without a schema, all fields of an object are unknown.
-    fn value(&mut self, value: &mut Value, schema: Option<&Schema>) {
+    fn prune_value(&mut self, value: &mut Value, schema: Option<&Schema>) {
         match value {
-            Value::Object(_) => self.members(value, schema, false),
+            Value::Object(_) => self.prune_members(value, schema, false),
             Value::Array(items) => {
                 let schema = schema.and_then(|schema| schema.items.as_deref());
                 for (at, item) in items.iter_mut().enumerate() {
                     if item.is_object() || item.is_array() {
                         let before = self.path.len();
                         write!(self.path, "[{at}]").expect("a string can always be written to");
-                        self.value(item, schema);
+                        self.prune_value(item, schema);
                         self.path.truncate(before);
                     }
                 }
@@ -49,7 +49,7 @@ impl Pruning {
         }
     }
 
-    fn members(&mut self, object: &mut Value, schema: Option<&Schema>, root: bool) {
+    fn prune_members(&mut self, object: &mut Value, schema: Option<&Schema>, root: bool) {
         let Value::Object(members) = object else {
             return;
         };
@@ -58,26 +58,26 @@ impl Pruning {
             if (root || embedded) && COMMON_FIELDS.contains(&name.as_str()) {
                 return true;
             }
-            let known = schema.and_then(|schema| schema.member(name));
+            let member_schema = schema.and_then(|schema| schema.member(name));
             let before = self.path.len();
             let dot = if before == 0 { "" } else { "." };
             write!(self.path, "{dot}{name}").expect("a string can always be written to");
             let keeps_all = schema.is_some_and(|schema| schema.preserves_unknown);
-            if known.is_some() {
-                self.value(value, known);
+            if member_schema.is_some() {
+                self.prune_value(value, member_schema);
             } else if !keeps_all && self.unknown.len() < UNKNOWN_MAX {
                 self.unknown.push(format!("unknown field {:?}", self.path));
             }
             self.path.truncate(before);
-            known.is_some() || keeps_all
+            member_schema.is_some() || keeps_all
         });
         if embedded {
-            self.metadata(members);
+            self.prune_metadata(members);
         }
     }
 
     /// Normalises the metadata of an embedded object, which has the same fields as top-level metadata.
-    fn metadata(&mut self, members: &mut Map<String, Value>) {
+    fn prune_metadata(&mut self, members: &mut Map<String, Value>) {
         let Some(metadata) = members.get_mut("metadata") else {
             return;
         };
@@ -123,7 +123,7 @@ pub(super) fn set_defaults(value: &mut Value, schema: &Schema) {
         values: VALUES_MAX + 1,
         bytes: BODY_BYTES_MAX + 1,
     };
-    budget.fill(value, schema);
+    budget.add_defaults(value, schema);
 }
 
 /// The number of values and bytes that defaults may still add.
@@ -133,17 +133,17 @@ struct Budget {
 }
 
 impl Budget {
-    fn is_full(&self) -> bool {
+    fn is_exhausted(&self) -> bool {
         self.values == 0 || self.bytes == 0
     }
 
-    fn take(&mut self, value: &Value) {
+    fn charge(&mut self, value: &Value) {
         self.values = self.values.saturating_sub(count(value));
         self.bytes = self.bytes.saturating_sub(text_bytes(value));
     }
 
-    fn fill(&mut self, value: &mut Value, schema: &Schema) {
-        if !schema.has_defaults || self.is_full() {
+    fn add_defaults(&mut self, value: &mut Value, schema: &Schema) {
+        if !schema.has_defaults || self.is_exhausted() {
             return;
         }
         match value {
@@ -151,22 +151,22 @@ impl Budget {
                 for (name, property) in schema.defaults.iter().map(|at| &schema.properties[*at]) {
                     if let Some(default) = &property.default
                         && !members.contains_key(&**name)
-                        && !self.is_full()
+                        && !self.is_exhausted()
                     {
-                        self.take(default);
+                        self.charge(default);
                         members.insert(name.to_string(), (**default).clone());
                     }
                 }
                 for (name, value) in members {
                     if let Some(schema) = schema.member(name) {
-                        self.fill(value, schema);
+                        self.add_defaults(value, schema);
                     }
                 }
             }
             Value::Array(items) => {
                 if let Some(schema) = &schema.items {
                     for item in items {
-                        self.fill(item, schema);
+                        self.add_defaults(item, schema);
                     }
                 }
             }

@@ -65,8 +65,8 @@ pub(super) fn cells(columns: &[Column], object: &Value, now: Timestamp) -> Vec<V
         match (column.type_.as_str(), value) {
             ("string", value) if !value.is_string() && !value.is_null() => value.to_string().into(),
             ("integer", Value::Number(number)) => {
-                let whole = number.as_i64();
-                json!(whole.or_else(|| number.as_f64().map(|number| number as i64)))
+                let integer = number.as_i64();
+                json!(integer.or_else(|| number.as_f64().map(|number| number as i64)))
             }
             ("string", Value::String(_))
             | ("number", Value::Number(_))

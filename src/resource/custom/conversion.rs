@@ -1,9 +1,9 @@
 //! Conversion webhooks: an operator's server converts custom objects between the versions of their definition.
 //!
-//! An object stays in the version in which it was written last. To read it in another version, send the [`question`]
-//! and remember the answer in [`Converted`], from where [`Resource::serve`] takes it.
+//! An object stays in the version in which it was written last. To read it in another version, send the [request]
+//! and cache the answer in [`Converted`], from where [`Resource::convert_for_client`] takes it.
 //!
-//! [`question`]: Resource::question
+//! [request]: Resource::conversion_request
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher};
@@ -17,7 +17,7 @@ use crate::resource::outside::{Answer, Question, Server};
 use crate::resource::schema::json::{carry, filled_text, hash, remove};
 
 /// How long a conversion may take, as in Kubernetes.
-const SECONDS_MAX: u32 = 30;
+const TIMEOUT_SECONDS: u32 = 30;
 
 /// `spec.conversion` with the strategy `Webhook`.
 #[derive(Debug)]
@@ -70,20 +70,20 @@ impl Resource {
     }
 
     /// Whether an object must be converted before clients of this version can see it.
-    pub fn is_foreign(&self, object: &Value) -> bool {
+    pub fn needs_conversion(&self, object: &Value) -> bool {
         self.has_converter()
-            && object["apiVersion"] != self.api_version(self.at)
-            && !self.converted.with(|known| known.contains_key(&id(object)))
+            && object["apiVersion"] != self.api_version(self.version_index)
+            && !self.converted.with(|conversions| conversions.contains_key(&id(object)))
     }
 
     /// The same resource in the version of this object, or in the storage version if the definition lacks that
     /// version.
     pub(crate) fn in_version_of(mut self, object: &Value) -> Self {
         let mut versions = self.definition.versions.iter();
-        let own = versions.position(|version| {
+        let index = versions.position(|version| {
             object["apiVersion"] == format!("{}/{}", self.definition.group, version.name)
         });
-        self.at = own.unwrap_or_else(|| self.definition.storage());
+        self.version_index = index.unwrap_or_else(|| self.definition.storage());
         self
     }
 
@@ -93,14 +93,14 @@ impl Resource {
     }
 
     /// Builds the request that asks the webhook to convert these objects; `None` if there is no webhook.
-    pub fn question(
+    pub fn conversion_request(
         &self,
         objects: &[Value],
         api_version: Option<&str>,
         (id, uid): (u64, &str),
     ) -> Option<Question> {
         let converter = self.definition.converter.as_ref()?;
-        let own = self.api_version(self.at);
+        let own_version = self.api_version(self.version_index);
         Some(Question {
             id,
             server: converter.server.clone(),
@@ -109,11 +109,11 @@ impl Resource {
                 "kind": "ConversionReview",
                 "request": {
                     "uid": uid,
-                    "desiredAPIVersion": api_version.unwrap_or(&own),
+                    "desiredAPIVersion": api_version.unwrap_or(&own_version),
                     "objects": objects,
                 },
             }),
-            timeout_seconds: SECONDS_MAX,
+            timeout_seconds: TIMEOUT_SECONDS,
         })
     }
 
@@ -121,19 +121,19 @@ impl Resource {
     ///
     /// # Errors
     /// The answer is a failure, or does not match the request.
-    pub fn remember(&self, objects: &[Value], uid: &str, answer: &Answer) -> Result<(), String> {
-        let own = self.api_version(self.at);
-        let converted = self.read_answer(objects, &own, uid, answer)?;
-        self.converted.with(|known| {
+    pub fn cache_conversions(&self, objects: &[Value], uid: &str, answer: &Answer) -> Result<(), String> {
+        let own_version = self.api_version(self.version_index);
+        let converted = self.read_answer(objects, &own_version, uid, answer)?;
+        self.converted.with(|conversions| {
             for (before, after) in objects.iter().zip(converted) {
-                known.insert(id(before), after.to_string().into());
+                conversions.insert(id(before), after.to_string().into());
             }
         });
         Ok(())
     }
 
     /// Forgets all objects that were converted.
-    pub fn forget(&self) {
+    pub fn clear_conversions(&self) {
         self.converted.with(BTreeMap::clear);
     }
 
@@ -147,23 +147,23 @@ impl Resource {
         answer: &Answer,
     ) -> Result<Vec<Value>, String> {
         let kind = &self.definition.kind;
-        let failed = |why: &str| {
+        let failure = |why: &str| {
             let from = objects.first().map(|object| object["apiVersion"].clone());
             let from = from.unwrap_or_default();
             format!("conversion webhook for {from}, Kind={kind} failed: {why}")
         };
-        let review = answer.as_ref().map_err(|why| failed(why))?;
+        let review = answer.as_ref().map_err(|why| failure(why))?;
         let response = &review["response"];
         if response["uid"] != uid {
-            return Err(failed(&format!("expected response.uid={uid:?}")));
+            return Err(failure(&format!("expected response.uid={uid:?}")));
         }
         if response["result"]["status"] != "Success" {
             let why = filled_text(&response["result"]["message"]);
-            return Err(failed(why.unwrap_or("it gives no reason")));
+            return Err(failure(why.unwrap_or("it gives no reason")));
         }
         let converted = response["convertedObjects"].as_array();
         let converted = converted.map_or(&[][..], Vec::as_slice);
-        let is_right = |(before, after): (&Value, &Value)| {
+        let is_same_object = |(before, after): (&Value, &Value)| {
             let same = |field: &str| before["metadata"][field] == after["metadata"][field];
             after["apiVersion"] == api_version
                 && after["kind"] == before["kind"]
@@ -171,12 +171,12 @@ impl Resource {
                 && same("namespace")
                 && same("uid")
         };
-        if converted.len() != objects.len() || !objects.iter().zip(converted).all(is_right) {
+        if converted.len() != objects.len() || !objects.iter().zip(converted).all(is_same_object) {
             let why = "it returned other objects than it was asked to convert";
-            return Err(failed(why));
+            return Err(failure(why));
         }
         let pairs = objects.iter().zip(converted);
-        let kept = pairs.map(|(before, after)| {
+        let objects_with_metadata = pairs.map(|(before, after)| {
             let mut object = after.clone();
             object["metadata"] = before["metadata"].clone();
             for field in ["labels", "annotations"] {
@@ -184,14 +184,14 @@ impl Resource {
             }
             object
         });
-        Ok(kept.collect())
+        Ok(objects_with_metadata.collect())
     }
 
     /// Replaces an object by its stored conversion to this version, if it needs one, and normalises it.
-    pub(super) fn serve_converted(&self, object: &mut Value) {
-        if object["apiVersion"] != self.api_version(self.at) {
-            let known = self.converted.with(|known| known.get(&id(object)).cloned());
-            let converted = known.and_then(|text| serde_json::from_slice::<Value>(&text).ok());
+    pub(super) fn apply_cached_conversion(&self, object: &mut Value) {
+        if object["apiVersion"] != self.api_version(self.version_index) {
+            let cached = self.converted.with(|conversions| conversions.get(&id(object)).cloned());
+            let converted = cached.and_then(|text| serde_json::from_slice::<Value>(&text).ok());
             // If there is no conversion, the object stays unchanged and keeps its old apiVersion.
             let Some(mut converted) = converted else {
                 return;
@@ -228,7 +228,7 @@ mod tests {
         }});
         Resource {
             definition: Arc::new(Definition::read(&source.to_string().into()).unwrap()),
-            at: 1,
+            version_index: 1,
             converted: Converted::default(),
         }
     }
@@ -238,9 +238,9 @@ mod tests {
         let resource = resource();
         let object = |version: &str| json!({"apiVersion": version, "kind": "A", "metadata": {"name": "x", "uid": "u"}});
         let stored = object("a.com/v1");
-        assert!(resource.is_foreign(&stored));
+        assert!(resource.needs_conversion(&stored));
         let question = resource
-            .question(std::slice::from_ref(&stored), None, (1, "q"))
+            .conversion_request(std::slice::from_ref(&stored), None, (1, "q"))
             .unwrap();
         assert_eq!(question.body["request"]["desiredAPIVersion"], "a.com/v2");
         let mut converted = object("a.com/v2");
@@ -255,18 +255,18 @@ mod tests {
         let mut other = converted.clone();
         other["metadata"]["uid"] = json!("v");
         resource
-            .remember(&objects, "q", &answer(&other))
+            .cache_conversions(&objects, "q", &answer(&other))
             .unwrap_err();
         resource
-            .remember(&objects, "other", &answer(&converted))
+            .cache_conversions(&objects, "other", &answer(&converted))
             .unwrap_err();
         resource
-            .remember(&objects, "q", &answer(&converted))
+            .cache_conversions(&objects, "q", &answer(&converted))
             .unwrap();
-        assert!(!resource.is_foreign(&stored));
+        assert!(!resource.needs_conversion(&stored));
         let mut seen = stored;
         seen["metadata"]["resourceVersion"] = json!("7");
-        resource.serve(&mut seen);
+        resource.convert_for_client(&mut seen);
         let metadata =
             json!({"name": "x", "uid": "u", "labels": {"a": "b"}, "resourceVersion": "7"});
         assert_eq!(

@@ -96,9 +96,9 @@ pub struct Version {
 #[derive(Debug)]
 pub struct Scale {
     /// The desired number of replicas.
-    pub wanted: String,
+    pub spec_replicas: String,
     /// The current number of replicas.
-    pub found: String,
+    pub status_replicas: String,
     /// The selector of the pods, as text.
     pub selector: Option<String>,
 }
@@ -214,7 +214,7 @@ impl Definition {
             spec,
             status,
         } = serde_json::from_slice(source)?;
-        let is_true = |c: &Condition| c.type_ == "Established" && c.status == "True";
+        let is_established = |c: &Condition| c.type_ == "Established" && c.status == "True";
         let group = spec.group;
         let version = |version| Version::of(version, &group, &spec.names.kind);
         Ok(Self {
@@ -227,7 +227,7 @@ impl Definition {
             short_names: spec.names.short_names,
             categories: spec.names.categories,
             namespaced: spec.scope == "Namespaced",
-            established: status.conditions.iter().any(is_true),
+            established: status.conditions.iter().any(is_established),
             terminating: metadata.deletion_timestamp.is_some(),
             converter: Converter::read(&spec.conversion),
             schemas: OnceLock::new(),
@@ -238,8 +238,8 @@ impl Definition {
 
     /// Whether it was parsed from exactly this JSON.
     pub(super) fn is_from(&self, source: &Bytes) -> bool {
-        let same = self.source.as_ptr() == source.as_ptr() && self.source.len() == source.len();
-        same || self.source == *source
+        let is_same_buffer = self.source.as_ptr() == source.as_ptr() && self.source.len() == source.len();
+        is_same_buffer || self.source == *source
     }
 
     /// Its names.
@@ -290,13 +290,13 @@ impl Definition {
     pub(super) fn schemas(&self) -> &[Schema] {
         let schemas = self.schemas.get_or_init(|| {
             let object: Value = serde_json::from_slice(&self.source).unwrap_or_default();
-            let mut structure = SchemaParser::default();
+            let mut parser = SchemaParser::default();
             let schema = |at| {
                 let schema = &object["spec"]["versions"][at]["schema"]["openAPIV3Schema"];
-                structure.parse_root(schema, "")
+                parser.parse_root(schema, "")
             };
             let all = (0..self.versions.len()).map(schema).collect();
-            let bytes = structure.patterns.bytes;
+            let bytes = parser.patterns.bytes;
             EXPRESSIONS_BYTES.fetch_add(bytes, Ordering::Relaxed);
             Schemas { all, bytes }
         });
@@ -353,8 +353,8 @@ impl Version {
             columns.push(Column::age());
         }
         let deprecation = spec.deprecated.then(|| {
-            let plain = || format!("{group}/{} {kind} is deprecated", spec.name);
-            spec.deprecation_warning.unwrap_or_else(plain)
+            let default_warning = || format!("{group}/{} {kind} is deprecated", spec.name);
+            spec.deprecation_warning.unwrap_or_else(default_warning)
         });
         let fields = spec.selectable_fields.into_iter();
         let field = |field: FieldSpec| {
@@ -367,8 +367,8 @@ impl Version {
             deprecation,
             has_status: spec.subresources.status.is_some(),
             scale: spec.subresources.scale.map(|scale| Scale {
-                wanted: pointer(&scale.spec_replicas_path),
-                found: pointer(&scale.status_replicas_path),
+                spec_replicas: pointer(&scale.spec_replicas_path),
+                status_replicas: pointer(&scale.status_replicas_path),
                 selector: scale.label_selector_path.as_deref().map(pointer),
             }),
             columns,

@@ -14,7 +14,7 @@ fn invalid_fields(schema: &Value, before: Value, after: Value) -> Vec<String> {
     let source = json!({"metadata": {"name": "frogs.example.com"}, "spec": spec});
     let resource = Resource {
         definition: Arc::new(Definition::read(&source.to_string().into()).unwrap()),
-        at: 0,
+        version_index: 0,
         converted: Converted::default(),
     };
     let before = (!before.is_null()).then(|| json!({ "spec": before }));

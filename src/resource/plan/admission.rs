@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::super::admission::limit_range;
 use super::super::admission::pod_security::{
-    ENFORCE, Level, Policy, Violations, broken_by, least_level,
+    ENFORCE, Level, Policy, Violations, existing_pod_warnings, required_level,
 };
 use super::super::admission::quota::{self, Amounts, Decoded};
 use super::super::cache::pods::METADATA_SERVICE;
@@ -57,12 +57,12 @@ fn check_limits(ctx: &Context<'_>, object: &Value) -> Result<(), Status> {
 
 fn faults_of_pod(range: &LimitRange, object: &Value) -> Result<Vec<String>, Status> {
     let spec: PodSpec = deserialize(&object["spec"])?;
-    Ok(limit_range::faults_of_pod(range, &spec))
+    Ok(limit_range::pod_violations(range, &spec))
 }
 
 fn faults_of_claim(range: &LimitRange, object: &Value) -> Result<Vec<String>, Status> {
     let claim: PersistentVolumeClaim = deserialize(object)?;
-    Ok(limit_range::faults_of_claim(range, &claim))
+    Ok(limit_range::claim_violations(range, &claim))
 }
 
 /// Checks a namespace's PodSecurity labels if they have changed. Returns warnings about existing pods that the new
@@ -96,7 +96,7 @@ fn check_labels(
     let pods: Vec<Value> = pods
         .filter_map(|(_, record)| serde_json::from_slice(&record.value).ok())
         .collect();
-    Ok(broken_by(name, new, pods.iter()))
+    Ok(existing_pod_warnings(name, new, pods.iter()))
 }
 
 /// Rejects a pod that violates its namespace's PodSecurity level, and warns about a workload whose pods would be
@@ -122,7 +122,7 @@ fn check_security(
     let is_pod = ctx.kind.kind == "Pod";
     let violations_of = |rule| Some(Violations::of(rule, spec, annotations)).filter(|v| !v.is_empty());
     if is_pod && let Some(violations) = violations_of(policy.enforce) {
-        let sufficient_level = least_level(spec, annotations);
+        let sufficient_level = required_level(spec, annotations);
         let why = format!(
             "violates PodSecurity \"{}\": {violations}; to allow it: kubectl label --overwrite namespace {name} \
              {ENFORCE}={sufficient_level}",
@@ -246,7 +246,7 @@ fn charge(
         }
         let name = quota.metadata.name.as_deref().unwrap_or_default();
         if let Decoded::Pod(pod) = &new
-            && let Some(why) = quota::unnamed(&hard, pod)
+            && let Some(why) = quota::missing_resources_error(&hard, pod)
         {
             return Err(forbidden(
                 ctx,
@@ -260,7 +260,7 @@ fn charge(
             continue;
         }
         let mut used = current_usage(ctx, &quota, &hard, now)?;
-        if let Some(why) = quota::refusal(name, &requested, &used, &hard) {
+        if let Some(why) = quota::exceeded_error(name, &requested, &used, &hard) {
             return Err(forbidden(ctx, object, &why));
         }
         for (name, amount) in &requested {

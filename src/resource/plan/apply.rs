@@ -85,7 +85,7 @@ pub(super) fn merge_config(
             Set::default()
         };
         let created = as_created(ctx, current);
-        managers = Managers::before(current, created.as_ref(), &last_applied, form, &api_version);
+        managers = Managers::before_first_apply(current, created.as_ref(), &last_applied, form, &api_version);
     }
     let force = ctx.request.options.force;
     let object = managers.apply(current, &config, form, writer, force);
@@ -123,7 +123,7 @@ fn validated_config(ctx: &Context<'_>, body: &Value) -> Result<Value, Status> {
     }
     let mut config = ctx.decode_config(body)?;
     ctx.match_path(&mut config)?;
-    if let Some((path, key)) = apply::repeated(&config, Form::of(ctx.kind)) {
+    if let Some((path, key)) = apply::find_duplicate_key(&config, Form::of(ctx.kind)) {
         let why = format!("{path}: duplicate entries for key {key}");
         return Err(schema_mismatch(ctx, &why));
     }

@@ -33,7 +33,7 @@ pub(super) fn to_request_version(
     mut object: Value,
 ) -> Result<Value, Status> {
     if !resource.has_converter() {
-        resource.serve(&mut object);
+        resource.convert_for_client(&mut object);
         return Ok(object);
     }
     let mut object = convert(ctx, object, &ctx.kind.api_version())?;
@@ -74,7 +74,7 @@ pub(super) fn convert(
     let objects = [object];
     let (id, uid) = answers.identify("conversion", &json!([api_version, objects]));
     let Some(answer) = answers.answer(id) else {
-        let question = resource.question(&objects, Some(api_version), (id, &uid));
+        let question = resource.conversion_request(&objects, Some(api_version), (id, &uid));
         ctx.questions.borrow_mut().extend(question);
         return Err(Status::unheard());
     };

@@ -235,7 +235,7 @@ fn params(ctx: &Context<'_>, policy: &Policy, binding: &Binding) -> Result<Vec<V
     let read = |value: &[u8]| {
         let mut object: Value = serde_json::from_slice(value).unwrap_or_default();
         if let AnyKind::Custom(resource) = &found {
-            resource.serve(&mut object);
+            resource.convert_for_client(&mut object);
         }
         object
     };

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::{Map, Value};
 
 use super::{Causes, at_most, complain};
-use crate::resource::admission::quota::{BY_PLURAL, OF_CLAIMS, OF_PODS, OF_SERVICES, is_counted};
+use crate::resource::admission::quota::{COUNTED_BY_PLURAL, CLAIM_RESOURCES, POD_RESOURCES, SERVICE_RESOURCES, is_counted};
 use crate::resource::request::names;
 use crate::resource::schema::quantity::Quantity;
 
@@ -167,9 +167,9 @@ fn fit(scopes: &[&str], spec: &Value, path: &str, causes: &mut Causes) {
             continue;
         }
         let fits = |name: &&str| match *scope {
-            "VolumeAttributesClass" => OF_CLAIMS.contains(name),
+            "VolumeAttributesClass" => CLAIM_RESOURCES.contains(name),
             "BestEffort" => *name == "pods",
-            _ => OF_PODS.contains(name) && !name.ends_with("ephemeral-storage"),
+            _ => POD_RESOURCES.contains(name) && !name.ends_with("ephemeral-storage"),
         };
         if !hard.iter().filter(|name| is_standard(name)).all(fits) {
             causes.invalid(path, &value, "unsupported scope applied to resource");
@@ -186,10 +186,10 @@ fn fit(scopes: &[&str], spec: &Value, path: &str, causes: &mut Causes) {
 }
 
 fn is_standard(name: &str) -> bool {
-    OF_PODS.contains(&name)
-        || OF_SERVICES.contains(&name)
-        || OF_CLAIMS.contains(&name)
-        || BY_PLURAL.contains(&name)
+    POD_RESOURCES.contains(&name)
+        || SERVICE_RESOURCES.contains(&name)
+        || CLAIM_RESOURCES.contains(&name)
+        || COUNTED_BY_PLURAL.contains(&name)
 }
 
 /// Whether the amount is a number of objects.
@@ -197,8 +197,8 @@ fn is_number(name: &str) -> bool {
     let objects = ["pods", "persistentvolumeclaims"].contains(&name);
     objects
         || name.starts_with("count/")
-        || OF_SERVICES.contains(&name)
-        || BY_PLURAL.contains(&name)
+        || SERVICE_RESOURCES.contains(&name)
+        || COUNTED_BY_PLURAL.contains(&name)
 }
 
 /// The scopes of a quota cannot change.

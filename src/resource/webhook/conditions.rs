@@ -56,7 +56,7 @@ impl Condition {
         let read = |condition: &Value| {
             Some(Self {
                 name: condition["name"].as_str()?.to_owned(),
-                program: Program::parse_alone(condition["expression"].as_str()?).ok()?,
+                program: Program::parse_standalone(condition["expression"].as_str()?).ok()?,
             })
         };
         conditions.filter_map(read).collect()

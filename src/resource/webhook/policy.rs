@@ -144,7 +144,7 @@ fn text(value: &Value) -> String {
 
 /// Parses the expression in a field. Validation has already rejected expressions that cannot be parsed.
 fn parse_program(parent: &Value, field: &str) -> Option<Program> {
-    Program::parse_alone(filled_text(&parent[field])?).ok()
+    Program::parse_standalone(filled_text(&parent[field])?).ok()
 }
 
 impl Policy {

@@ -238,7 +238,7 @@ mod tests {
                     uid: "u".into(),
                     controller: true,
                 }],
-                ends: false,
+                is_deleted_or_deleting: false,
                 deletion_progressed: false,
                 labels_before: None,
             };
@@ -269,7 +269,7 @@ mod tests {
                 uid: "u".into(),
                 controller: true,
             }],
-            ends: true,
+            is_deleted_or_deleting: true,
             deletion_progressed: true,
             labels_before: None,
         };

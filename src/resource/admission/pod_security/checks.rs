@@ -47,8 +47,8 @@ const CHECKS: [Check; 18] = [
     (Restricted, 8, None, privilege_escalation),
     (Restricted, 22, None, dropped_capabilities),
     (Restricted, 0, None, volume_types),
-    (Restricted, 0, None, root),
-    (Restricted, 23, None, user_zero),
+    (Restricted, 0, None, run_as_non_root),
+    (Restricted, 23, None, run_as_user),
     (Restricted, 19, None, seccomp_is_set),
 ];
 
@@ -64,11 +64,11 @@ pub(super) fn run(
         annotations,
         minor,
     };
-    let holds = |(from, since, replaced, _): &&Check| {
+    let applies = |(from, since, replaced, _): &&Check| {
         let replaced = level == Restricted && replaced.is_some_and(|since| minor >= since);
         level >= *from && minor >= *since && !replaced
     };
-    let checks = CHECKS.iter().filter(holds);
+    let checks = CHECKS.iter().filter(applies);
     checks.filter_map(|(.., check)| check(&pod)).collect()
 }
 
@@ -89,18 +89,18 @@ impl<'a> Pod<'a> {
             .collect()
     }
 
-    /// Names the pod and the containers that set `securityContext.<field>` to a value for which `bad` returns true,
-    /// for example `pod and container "c"`. `bad` sees every value that is set, so it can also collect them.
-    fn setters(&self, field: &str, mut bad: impl FnMut(&Value) -> bool) -> Option<String> {
+    /// Names the pod and the containers that set `securityContext.<field>` to a forbidden value,
+    /// for example `pod and container "c"`. `is_forbidden` sees every value that is set, so it can also collect them.
+    fn setters(&self, field: &str, mut is_forbidden: impl FnMut(&Value) -> bool) -> Option<String> {
         let mut setters = Vec::new();
-        let own = &self.spec["securityContext"][field];
-        if !own.is_null() && bad(own) {
+        let pod_value = &self.spec["securityContext"][field];
+        if !pod_value.is_null() && is_forbidden(pod_value) {
             setters.push("pod".to_owned());
         }
         let mut containers = Vec::new();
         for container in self.containers() {
-            let set = &container["securityContext"][field];
-            if !set.is_null() && bad(set) {
+            let value = &container["securityContext"][field];
+            if !value.is_null() && is_forbidden(value) {
                 containers.push(container["name"].as_str().unwrap_or_default());
             }
         }
@@ -126,7 +126,7 @@ fn quoted<'a>(texts: impl IntoIterator<Item = &'a str>) -> String {
     texts.collect::<Vec<_>>().join(", ")
 }
 
-fn because(reason: &str, detail: String) -> (String, String) {
+fn violation(reason: &str, detail: String) -> (String, String) {
     (reason.to_owned(), detail)
 }
 
@@ -137,43 +137,43 @@ fn texts(list: &Value) -> impl Iterator<Item = &str> {
 }
 
 fn app_armor(pod: &Pod<'_>) -> Violation {
-    const OLD: &str = "container.apparmor.security.beta.kubernetes.io/";
+    const LEGACY_PREFIX: &str = "container.apparmor.security.beta.kubernetes.io/";
     let mut values = BTreeSet::new();
     let setters = pod.setters("appArmorProfile", |profile| {
         let kind = profile["type"].as_str().unwrap_or_default();
-        let bad = !["RuntimeDefault", "Localhost"].contains(&kind);
-        if bad {
+        let is_forbidden = !["RuntimeDefault", "Localhost"].contains(&kind);
+        if is_forbidden {
             values.insert(kind.to_owned());
         }
-        bad
+        is_forbidden
     });
     let annotations = pod.annotations.as_object().into_iter().flatten();
     let annotations = annotations.filter(|(name, value)| {
         let value = value.as_str().unwrap_or_default();
         let allowed = ["", "runtime/default"].contains(&value) || value.starts_with("localhost/");
-        name.starts_with(OLD) && !allowed
+        name.starts_with(LEGACY_PREFIX) && !allowed
     });
-    let old: Vec<String> = annotations
+    let legacy: Vec<String> = annotations
         .map(|(name, value)| format!("{name}={value}"))
         .collect();
     let mut setters: Vec<String> = setters.into_iter().collect();
-    if !old.is_empty() {
-        setters.push(plural("annotation", old.len()));
+    if !legacy.is_empty() {
+        setters.push(plural("annotation", legacy.len()));
     }
     if setters.is_empty() {
         return None;
     }
-    let values: Vec<&str> = values.iter().chain(&old).map(String::as_str).collect();
+    let values: Vec<&str> = values.iter().chain(&legacy).map(String::as_str).collect();
     let reason = plural("forbidden AppArmor profile", values.len());
     let (setters, values) = (setters.join(" and "), quoted(values));
-    Some(because(
+    Some(violation(
         &reason,
         format!("{setters} must not set AppArmor profile type to {values}"),
     ))
 }
 
 /// A message that names the containers that add capabilities outside of `allowed`, and those capabilities.
-fn adding(pod: &Pod<'_>, allowed: &[&str]) -> Option<String> {
+fn forbidden_capabilities(pod: &Pod<'_>, allowed: &[&str]) -> Option<String> {
     let mut added = BTreeSet::new();
     for container in pod.containers() {
         let adds = texts(&container["securityContext"]["capabilities"]["add"]);
@@ -204,26 +204,26 @@ fn added_capabilities(pod: &Pod<'_>) -> Violation {
         "SETUID",
         "SYS_CHROOT",
     ];
-    Some(because("non-default capabilities", adding(pod, &ALLOWED)?))
+    Some(violation("non-default capabilities", forbidden_capabilities(pod, &ALLOWED)?))
 }
 
 fn dropped_capabilities(pod: &Pod<'_>) -> Violation {
-    let keeping = pod.containers_that(|container| {
+    let not_dropping = pod.containers_that(|container| {
         let drops = &container["securityContext"]["capabilities"]["drop"];
         !texts(drops).any(|name| name == "ALL")
     });
     let mut details = Vec::new();
-    if !keeping.is_empty() {
-        let keeping = list_containers(&keeping);
+    if !not_dropping.is_empty() {
+        let not_dropping = list_containers(&not_dropping);
         details.push(format!(
-            "{keeping} must set securityContext.capabilities.drop=[\"ALL\"]"
+            "{not_dropping} must set securityContext.capabilities.drop=[\"ALL\"]"
         ));
     }
-    details.extend(adding(pod, &["NET_BIND_SERVICE"]));
+    details.extend(forbidden_capabilities(pod, &["NET_BIND_SERVICE"]));
     if details.is_empty() {
         return None;
     }
-    Some(because("unrestricted capabilities", details.join("; ")))
+    Some(violation("unrestricted capabilities", details.join("; ")))
 }
 
 fn host_namespaces(pod: &Pod<'_>) -> Violation {
@@ -233,7 +233,7 @@ fn host_namespaces(pod: &Pod<'_>) -> Violation {
     if shared.is_empty() {
         return None;
     }
-    Some(because("host namespaces", shared.join(", ")))
+    Some(violation("host namespaces", shared.join(", ")))
 }
 
 /// Kagero's own rule: a pod that can reach the cloud's metadata service has the machine's rights in the cloud, which
@@ -241,7 +241,7 @@ fn host_namespaces(pod: &Pod<'_>) -> Violation {
 fn metadata_service(pod: &Pod<'_>) -> Violation {
     let value = &pod.annotations[METADATA_SERVICE];
     (!value.is_null()).then(|| {
-        because(
+        violation(
             "cloud's metadata service",
             format!("{METADATA_SERVICE}={value}"),
         )
@@ -263,7 +263,7 @@ fn host_paths(pod: &Pod<'_>) -> Violation {
     if mounted.is_empty() {
         return None;
     }
-    Some(because("hostPath volumes", names(&mounted)))
+    Some(violation("hostPath volumes", names(&mounted)))
 }
 
 fn volume_types(pod: &Pod<'_>) -> Violation {
@@ -279,44 +279,44 @@ fn volume_types(pod: &Pod<'_>) -> Violation {
         "secret",
     ];
     let is_allowed = |volume: &Value| ALLOWED.iter().any(|kind| !volume[*kind].is_null());
-    let others = volumes(pod, |volume| !is_allowed(volume));
-    if others.is_empty() {
+    let forbidden = volumes(pod, |volume| !is_allowed(volume));
+    if forbidden.is_empty() {
         return None;
     }
-    let kinds = others.iter().map(|volume| {
+    let kinds = forbidden.iter().map(|volume| {
         let mut fields = volume.as_object().into_iter().flatten();
         let source = fields.find(|(name, value)| *name != "name" && !value.is_null());
         source.map_or("unknown", |(name, _)| name.as_str())
     });
     let kinds: BTreeSet<&str> = kinds.collect();
-    let uses = if others.len() == 1 { "uses" } else { "use" };
+    let uses = if forbidden.len() == 1 { "uses" } else { "use" };
     let kind = plural("restricted volume type", kinds.len());
-    let (names, kinds) = (names(&others), quoted(kinds));
-    Some(because(
+    let (names, kinds) = (names(&forbidden), quoted(kinds));
+    Some(violation(
         "restricted volume types",
         format!("{names} {uses} {kind} {kinds}"),
     ))
 }
 
 fn host_ports(pod: &Pod<'_>) -> Violation {
-    let of = |container: &Value| -> BTreeSet<String> {
+    let ports_of = |container: &Value| -> BTreeSet<String> {
         let ports = container["ports"].as_array().into_iter().flatten();
         let ports = ports.filter_map(|port| port["hostPort"].as_i64());
         let used = ports.filter(|port| *port != 0);
         used.map(|port| port.to_string()).collect()
     };
-    let containers = pod.containers_that(|container| !of(container).is_empty());
+    let containers = pod.containers_that(|container| !ports_of(container).is_empty());
     if containers.is_empty() {
         return None;
     }
-    let ports: BTreeSet<String> = pod.containers().flat_map(of).collect();
+    let ports: BTreeSet<String> = pod.containers().flat_map(ports_of).collect();
     let uses = if containers.len() == 1 { "uses" } else { "use" };
     let (word, containers) = (
         plural("hostPort", ports.len()),
         list_containers(&containers),
     );
     let ports: Vec<String> = ports.into_iter().collect();
-    Some(because(
+    Some(violation(
         "hostPort",
         format!("{containers} {uses} {word} {}", ports.join(", ")),
     ))
@@ -329,27 +329,27 @@ fn privileged(pod: &Pod<'_>) -> Violation {
         return None;
     }
     let containers = list_containers(&containers);
-    Some(because(
+    Some(violation(
         "privileged",
         format!("{containers} must not set securityContext.privileged=true"),
     ))
 }
 
 fn proc_mount(pod: &Pod<'_>) -> Violation {
-    let of = |container: &Value| {
+    let custom_mount = |container: &Value| {
         let mount = container["securityContext"]["procMount"].as_str();
         mount.filter(|mount| *mount != "Default").map(str::to_owned)
     };
-    let containers = pod.containers_that(|container| of(container).is_some());
+    let containers = pod.containers_that(|container| custom_mount(container).is_some());
     if containers.is_empty() {
         return None;
     }
-    let mounts: BTreeSet<String> = pod.containers().filter_map(of).collect();
+    let mounts: BTreeSet<String> = pod.containers().filter_map(custom_mount).collect();
     let (containers, mounts) = (
         list_containers(&containers),
         quoted(mounts.iter().map(String::as_str)),
     );
-    Some(because(
+    Some(violation(
         "procMount",
         format!("{containers} must not set securityContext.procMount to {mounts}"),
     ))
@@ -372,20 +372,20 @@ fn se_linux(pod: &Pod<'_>) -> Violation {
         (user, role) = (user | has_user, role | has_role);
         bad_kind || has_user || has_role
     })?;
-    let mut bad = Vec::new();
+    let mut details = Vec::new();
     if !kinds.is_empty() {
         let names = quoted(kinds.iter().map(String::as_str));
-        bad.push(format!("{} {names}", plural("type", kinds.len())));
+        details.push(format!("{} {names}", plural("type", kinds.len())));
     }
     for (is_set, what) in [(user, "user"), (role, "role")] {
         if is_set {
-            bad.push(format!("{what} may not be set"));
+            details.push(format!("{what} may not be set"));
         }
     }
-    let bad = bad.join("; ");
-    Some(because(
+    let details = details.join("; ");
+    Some(violation(
         "seLinuxOptions",
-        format!("{setters} set forbidden securityContext.seLinuxOptions: {bad}"),
+        format!("{setters} set forbidden securityContext.seLinuxOptions: {details}"),
     ))
 }
 
@@ -394,39 +394,39 @@ fn seccomp(pod: &Pod<'_>) -> Violation {
     let mut values = BTreeSet::new();
     let setters = pod.setters("seccompProfile", |profile| {
         let kind = profile["type"].as_str().unwrap_or_default();
-        let bad = !["RuntimeDefault", "Localhost"].contains(&kind);
-        if bad {
+        let is_forbidden = !["RuntimeDefault", "Localhost"].contains(&kind);
+        if is_forbidden {
             values.insert(kind.to_owned());
         }
-        bad
+        is_forbidden
     })?;
     let values = quoted(values.iter().map(String::as_str));
-    Some(because(
+    Some(violation(
         "seccompProfile",
         format!("{setters} must not set securityContext.seccompProfile.type to {values}"),
     ))
 }
 
 fn seccomp_is_set(pod: &Pod<'_>) -> Violation {
-    if let Some(bad) = seccomp(pod) {
-        return Some(bad);
+    if let Some(forbidden) = seccomp(pod) {
+        return Some(forbidden);
     }
-    let without = without(pod, "seccompProfile")?;
-    Some(because(
+    let containers_without = containers_without(pod, "seccompProfile")?;
+    Some(violation(
         "seccompProfile",
         format!(
-            "pod or {without} must set securityContext.seccompProfile.type to \"RuntimeDefault\" or \"Localhost\""
+            "pod or {containers_without} must set securityContext.seccompProfile.type to \"RuntimeDefault\" or \"Localhost\""
         ),
     ))
 }
 
 /// Names the containers for which this field of `securityContext` is set neither by the container nor by the pod.
-fn without(pod: &Pod<'_>, field: &str) -> Option<String> {
+fn containers_without(pod: &Pod<'_>, field: &str) -> Option<String> {
     if !pod.spec["securityContext"][field].is_null() {
         return None;
     }
-    let without = pod.containers_that(|container| container["securityContext"][field].is_null());
-    (!without.is_empty()).then(|| list_containers(&without))
+    let containers_without = pod.containers_that(|container| container["securityContext"][field].is_null());
+    (!containers_without.is_empty()).then(|| list_containers(&containers_without))
 }
 
 fn sysctls(pod: &Pod<'_>) -> Violation {
@@ -445,8 +445,8 @@ fn sysctls(pod: &Pod<'_>) -> Violation {
         ("net.ipv4.tcp_rmem", 32),
         ("net.ipv4.tcp_wmem", 32),
     ];
-    let set = pod.spec["securityContext"]["sysctls"].as_array();
-    let set = set
+    let names = pod.spec["securityContext"]["sysctls"].as_array();
+    let names = names
         .into_iter()
         .flatten()
         .filter_map(|sysctl| sysctl["name"].as_str());
@@ -454,50 +454,50 @@ fn sysctls(pod: &Pod<'_>) -> Violation {
         let mut allowed = ALLOWED.iter();
         allowed.any(|(other, since)| *other == name && pod.minor >= *since)
     };
-    let bad: Vec<&str> = set.filter(|name| !is_allowed(name)).collect();
-    if bad.is_empty() {
+    let forbidden: Vec<&str> = names.filter(|name| !is_allowed(name)).collect();
+    if forbidden.is_empty() {
         return None;
     }
-    Some(because("forbidden sysctls", bad.join(", ")))
+    Some(violation("forbidden sysctls", forbidden.join(", ")))
 }
 
 fn windows_host_process(pod: &Pod<'_>) -> Violation {
     let setters = pod.setters("windowsOptions", |options| options["hostProcess"] == true)?;
-    Some(because(
+    Some(violation(
         "hostProcess",
         format!("{setters} must not set securityContext.windowsOptions.hostProcess=true"),
     ))
 }
 
 fn privilege_escalation(pod: &Pod<'_>) -> Violation {
-    let may = |container: &Value| container["securityContext"]["allowPrivilegeEscalation"] != false;
-    let containers = pod.containers_that(may);
+    let may_escalate = |container: &Value| container["securityContext"]["allowPrivilegeEscalation"] != false;
+    let containers = pod.containers_that(may_escalate);
     if containers.is_empty() {
         return None;
     }
     let containers = list_containers(&containers);
-    Some(because(
+    Some(violation(
         "allowPrivilegeEscalation != false",
         format!("{containers} must set securityContext.allowPrivilegeEscalation=false"),
     ))
 }
 
-fn root(pod: &Pod<'_>) -> Violation {
+fn run_as_non_root(pod: &Pod<'_>) -> Violation {
     const REASON: &str = "runAsNonRoot != true";
     if let Some(setters) = pod.setters("runAsNonRoot", |value| *value == false) {
         let detail = format!("{setters} must not set securityContext.runAsNonRoot=false");
-        return Some(because(REASON, detail));
+        return Some(violation(REASON, detail));
     }
-    let without = without(pod, "runAsNonRoot")?;
-    Some(because(
+    let containers_without = containers_without(pod, "runAsNonRoot")?;
+    Some(violation(
         REASON,
-        format!("pod or {without} must set securityContext.runAsNonRoot=true"),
+        format!("pod or {containers_without} must set securityContext.runAsNonRoot=true"),
     ))
 }
 
-fn user_zero(pod: &Pod<'_>) -> Violation {
+fn run_as_user(pod: &Pod<'_>) -> Violation {
     let setters = pod.setters("runAsUser", |user| *user == 0)?;
-    Some(because(
+    Some(violation(
         "runAsUser=0",
         format!("{setters} must not set runAsUser=0"),
     ))

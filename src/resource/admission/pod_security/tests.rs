@@ -14,7 +14,7 @@ fn violations(level: &str, spec: &Value) -> String {
 }
 
 /// A pod with one container `c` that has this security context.
-fn with(context: &Value) -> Value {
+fn pod_with_context(context: &Value) -> Value {
     json!({"containers": [{"name": "c", "securityContext": context}]})
 }
 
@@ -22,9 +22,9 @@ fn with(context: &Value) -> Value {
 fn baseline_forbids_access_to_the_node() {
     let port = json!({"containerPort": 80, "hostPort": 80});
     for (spec, expected) in [
-        (with(&json!({})), ""),
+        (pod_with_context(&json!({})), ""),
         (
-            with(&json!({"capabilities": {"add": ["CHOWN"], "drop": ["ALL"]}, "runAsUser": 0})),
+            pod_with_context(&json!({"capabilities": {"add": ["CHOWN"], "drop": ["ALL"]}, "runAsUser": 0})),
             "",
         ),
         (
@@ -32,7 +32,7 @@ fn baseline_forbids_access_to_the_node() {
             "host namespaces (hostNetwork=true, hostPID=true)",
         ),
         (
-            with(&json!({"privileged": true})),
+            pod_with_context(&json!({"privileged": true})),
             "privileged (container \"c\" must not set securityContext.privileged=true)",
         ),
         (
@@ -44,12 +44,12 @@ fn baseline_forbids_access_to_the_node() {
             "hostPort (containers \"i\", \"c\" use hostPort 80)",
         ),
         (
-            with(&json!({"capabilities": {"add": ["SYS_ADMIN", "NET_RAW"]}})),
+            pod_with_context(&json!({"capabilities": {"add": ["SYS_ADMIN", "NET_RAW"]}})),
             "non-default capabilities (container \"c\" must not include \"NET_RAW\", \"SYS_ADMIN\" in \
              securityContext.capabilities.add)",
         ),
         (
-            with(&json!({"seccompProfile": {"type": "Unconfined"}, "procMount": "Unmasked"})),
+            pod_with_context(&json!({"seccompProfile": {"type": "Unconfined"}, "procMount": "Unmasked"})),
             "procMount (container \"c\" must not set securityContext.procMount to \"Unmasked\"), seccompProfile (container \
              \"c\" must not set securityContext.seccompProfile.type to \"Unconfined\")",
         ),
@@ -82,9 +82,9 @@ fn baseline_forbids_the_metadata_service() {
 }
 
 #[test]
-fn restricted_wants_a_hardened_pod() {
+fn restricted_requires_a_hardened_pod() {
     assert_eq!(
-        violations("restricted", &with(&json!({}))),
+        violations("restricted", &pod_with_context(&json!({}))),
         "allowPrivilegeEscalation != false (container \"c\" must set securityContext.allowPrivilegeEscalation=false), \
          unrestricted capabilities (container \"c\" must set securityContext.capabilities.drop=[\"ALL\"]), runAsNonRoot != true \
          (pod or container \"c\" must set securityContext.runAsNonRoot=true), seccompProfile (pod or container \"c\" must set \
@@ -92,8 +92,8 @@ fn restricted_wants_a_hardened_pod() {
     );
     let hardened = json!({"allowPrivilegeEscalation": false, "capabilities": {"drop": ["ALL"], "add": ["NET_BIND_SERVICE"]},
         "runAsNonRoot": true, "seccompProfile": {"type": "RuntimeDefault"}});
-    assert_eq!(violations("restricted", &with(&hardened)), "");
-    let mut nfs = with(&hardened);
+    assert_eq!(violations("restricted", &pod_with_context(&hardened)), "");
+    let mut nfs = pod_with_context(&hardened);
     nfs["volumes"] = json!([{"name": "v", "nfs": {"server": "s", "path": "/"}}]);
     nfs["securityContext"] = json!({"runAsUser": 0});
     assert_eq!(
@@ -101,14 +101,14 @@ fn restricted_wants_a_hardened_pod() {
         "restricted volume types (volume \"v\" uses restricted volume type \"nfs\"), runAsUser=0 (pod must not set runAsUser=0)"
     );
     assert_eq!(
-        violations("restricted:v1.0", &with(&json!({"runAsNonRoot": true}))),
+        violations("restricted:v1.0", &pod_with_context(&json!({"runAsNonRoot": true}))),
         "",
         "older versions have fewer rules"
     );
 }
 
 #[test]
-fn labels_of_a_namespace_decide() {
+fn namespace_labels_set_the_policy() {
     let policy = |labels: Value| {
         let mut causes = Causes::default();
         let namespace = json!({"metadata": {"labels": labels}});
@@ -147,7 +147,7 @@ fn labels_of_a_namespace_decide() {
 #[test]
 fn stricter_namespace_warns_of_its_existing_pods() {
     let pod =
-        |name: &str, context: Value| json!({"metadata": {"name": name}, "spec": with(&context)});
+        |name: &str, context: Value| json!({"metadata": {"name": name}, "spec": pod_with_context(&context)});
     let pods = [
         pod("a", json!({"privileged": true})),
         pod("b", json!({})),
@@ -158,11 +158,11 @@ fn stricter_namespace_warns_of_its_existing_pods() {
         version: Version::default(),
     };
     assert_eq!(
-        broken_by("n", rule, pods.iter()),
+        existing_pod_warnings("n", rule, pods.iter()),
         [
             "existing pods in namespace \"n\" violate the new PodSecurity enforce level \"baseline:latest\"",
             "a (and 1 other pod): privileged",
         ]
     );
-    assert!(broken_by("n", rule, pods[1..2].iter()).is_empty());
+    assert!(existing_pod_warnings("n", rule, pods[1..2].iter()).is_empty());
 }

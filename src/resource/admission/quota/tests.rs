@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::*;
 
-fn shown(prefix: &str, object: &Value) -> String {
+fn usage_text(prefix: &str, object: &Value) -> String {
     let json = object.to_string();
     let decoded = Decoded::new(prefix, json.as_bytes()).unwrap();
     let (used, _) = usage(prefix, decoded.get(), Timestamp::UNIX_EPOCH);
@@ -55,7 +55,7 @@ fn objects_use_what_kubernetes_counts() {
         ("secrets", json!({}), "count/secrets=1 secrets=1"),
         ("jobs.batch", json!({}), "count/jobs.batch=1"),
     ] {
-        assert_eq!(shown(prefix, &object), expected);
+        assert_eq!(usage_text(prefix, &object), expected);
         for name in expected
             .split(' ')
             .filter_map(|part| part.split('=').next())
@@ -67,7 +67,7 @@ fn objects_use_what_kubernetes_counts() {
 }
 
 #[test]
-fn scopes_choose_pods() {
+fn scopes_select_pods() {
     let quota = |spec: Value| -> ResourceQuota {
         serde_json::from_value(json!({"metadata": {}, "spec": spec})).unwrap()
     };
@@ -114,7 +114,7 @@ fn a_cpu_quota_requires_cpu_in_every_container() {
     let containers = json!([{"name": "a", "resources": {"limits": {"cpu": "1"}}}, {"name": "b"}]);
     let pod = json!({"metadata": {}, "spec": {"containers": containers}});
     let pod: Pod = serde_json::from_value(pod).unwrap();
-    let missing = unnamed(&hard(&quota), &pod);
+    let missing = missing_resources_error(&hard(&quota), &pod);
     assert_eq!(
         missing.as_deref(),
         Some("must specify limits.cpu for: b; memory for: a,b")
@@ -129,6 +129,6 @@ fn pod_level_resources_make_container_resources_optional() {
     };
     let hard = Amounts::from([("limits.cpu".to_owned(), Quantity::whole(1))]);
     let missing = "must specify limits.cpu for: c".to_owned();
-    assert_eq!(unnamed(&hard, &pod(json!({}))), Some(missing));
-    assert_eq!(unnamed(&hard, &pod(json!({"limits": {"cpu": "1"}}))), None);
+    assert_eq!(missing_resources_error(&hard, &pod(json!({}))), Some(missing));
+    assert_eq!(missing_resources_error(&hard, &pod(json!({"limits": {"cpu": "1"}}))), None);
 }

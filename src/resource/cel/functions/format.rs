@@ -36,35 +36,35 @@ pub(super) fn format(text: &str, values: &[Val<'_>]) -> Result<String, String> {
         let clause = rest.chars().next().ok_or("unexpected end of string")?;
         rest = &rest[clause.len_utf8()..];
         let value = values.next().ok_or("there are more clauses than values")?;
-        out += &written(clause, precision, value)?;
+        out += &format_clause(clause, precision, value)?;
     }
     out += rest;
     Ok(out)
 }
 
-fn written(clause: char, precision: usize, value: &Val<'_>) -> Result<String, String> {
-    let wrong = |what: &str| format!("{what}, was given {}", value.type_name());
+fn format_clause(clause: char, precision: usize, value: &Val<'_>) -> Result<String, String> {
+    let type_error = |what: &str| format!("{what}, was given {}", value.type_name());
     let number = || match value {
         Val::Double(number) => Ok(*number),
-        _ => Err(wrong("%f and %e can only be used on doubles")),
+        _ => Err(type_error("%f and %e can only be used on doubles")),
     };
     Ok(match (clause, value) {
-        ('s', _) => plain(value).ok_or_else(|| wrong("%s cannot be used on this type"))?,
-        ('d', Val::Int(_) | Val::Uint(_)) => plain(value).unwrap_or_default(),
-        ('d', _) => return Err(wrong("%d can only be used on integers")),
-        ('f', _) => grouped(&format!("{:.precision$}", number()?)),
+        ('s', _) => unquoted(value).ok_or_else(|| type_error("%s cannot be used on this type"))?,
+        ('d', Val::Int(_) | Val::Uint(_)) => unquoted(value).unwrap_or_default(),
+        ('d', _) => return Err(type_error("%d can only be used on integers")),
+        ('f', _) => group_thousands(&format!("{:.precision$}", number()?)),
         ('e', _) => scientific(number()?, precision),
         ('b', Val::Bool(value)) => u8::from(*value).to_string(),
         ('x', Val::Text(text)) => hexadecimal(text.as_bytes()),
         ('x', Val::Bytes(bytes)) => hexadecimal(bytes),
-        ('X', Val::Text(_) | Val::Bytes(_)) => written('x', precision, value)?.to_uppercase(),
+        ('X', Val::Text(_) | Val::Bytes(_)) => format_clause('x', precision, value)?.to_uppercase(),
         ('b' | 'o' | 'x' | 'X', Val::Int(number)) => {
             let sign = if *number < 0 { "-" } else { "" };
             format!("{sign}{}", in_base(clause, number.unsigned_abs()))
         }
         ('b' | 'o' | 'x' | 'X', Val::Uint(number)) => in_base(clause, *number),
         ('b' | 'o' | 'x' | 'X', _) => {
-            return Err(wrong(&format!("%{clause} can only be used on integers")));
+            return Err(type_error(&format!("%{clause} can only be used on integers")));
         }
         _ => return Err(format!("unrecognized formatting clause {clause:?}")),
     })
@@ -87,7 +87,7 @@ fn hexadecimal(bytes: &[u8]) -> String {
 }
 
 /// Inserts a comma between each group of three digits of the integer part.
-fn grouped(number: &str) -> String {
+fn group_thousands(number: &str) -> String {
     let end = number.find('.').unwrap_or(number.len());
     let mut out = String::new();
     for (at, c) in number[..end].char_indices() {
@@ -117,7 +117,7 @@ fn scientific(number: f64, precision: usize) -> String {
     format!("{digits}\u{202f}×\u{202f}10{sign}{exponent}")
 }
 
-fn plain(value: &Val<'_>) -> Option<String> {
+fn unquoted(value: &Val<'_>) -> Option<String> {
     match value {
         Val::Null => Some("null".to_owned()),
         Val::Text(text) => Some(text.to_string()),
@@ -144,11 +144,11 @@ fn plain(value: &Val<'_>) -> Option<String> {
 fn quoted(value: &Val<'_>) -> Option<String> {
     Some(match value {
         Val::Text(text) => format!("{:?}", &**text),
-        Val::Bytes(_) => format!("b{:?}", plain(value)?),
+        Val::Bytes(_) => format!("b{:?}", unquoted(value)?),
         Val::Double(number) => format!("{number:.6}"),
-        Val::Time(_) => format!("timestamp({:?})", plain(value)?),
-        Val::Duration(_) => format!("duration({:?})", plain(value)?),
-        _ => plain(value)?,
+        Val::Time(_) => format!("timestamp({:?})", unquoted(value)?),
+        Val::Duration(_) => format!("duration({:?})", unquoted(value)?),
+        _ => unquoted(value)?,
     })
 }
 
@@ -158,9 +158,9 @@ mod tests {
 
     #[test]
     fn numbers_are_written_as_by_cel_go() {
-        assert_eq!(grouped("1234567.50"), "1,234,567.50");
-        assert_eq!(grouped("-123.5"), "-123.5");
-        assert_eq!(grouped("-1234"), "-1,234");
+        assert_eq!(group_thousands("1234567.50"), "1,234,567.50");
+        assert_eq!(group_thousands("-123.5"), "-123.5");
+        assert_eq!(group_thousands("-1234"), "-1,234");
         assert_eq!(
             scientific(1_052.032_911_275, 6),
             "1.052033\u{202f}×\u{202f}10⁰³"

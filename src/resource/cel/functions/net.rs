@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use super::super::value::Val;
 
-pub(super) fn of_url<'a>(name: &str, url: &url::Url) -> Option<Val<'a>> {
+pub(super) fn call_on_url<'a>(name: &str, url: &url::Url) -> Option<Val<'a>> {
     Some(match name {
         "getScheme" => Val::text(url.scheme()),
         "getHostname" => Val::text(url.host_str().unwrap_or_default().trim_matches(['[', ']'])),
@@ -34,13 +34,13 @@ pub(super) fn masked(address: IpAddr, bits: u8) -> IpAddr {
     }
 }
 
-pub(super) fn has(address: IpAddr, bits: u8, other: IpAddr) -> bool {
+pub(super) fn cidr_contains(address: IpAddr, bits: u8, other: IpAddr) -> bool {
     address.is_ipv4() == other.is_ipv4() && masked(address, bits) == masked(other, bits)
 }
 
-pub(super) fn range(text: &str) -> Option<(IpAddr, u8)> {
+pub(super) fn parse_cidr(text: &str) -> Option<(IpAddr, u8)> {
     let (address, bits) = text.split_once('/')?;
     let (address, bits): (IpAddr, u8) = (address.parse().ok()?, bits.parse().ok()?);
-    let most = if address.is_ipv4() { 32 } else { 128 };
-    (bits <= most).then_some((address, bits))
+    let bits_max = if address.is_ipv4() { 32 } else { 128 };
+    (bits <= bits_max).then_some((address, bits))
 }

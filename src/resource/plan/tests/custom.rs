@@ -118,9 +118,9 @@ fn a_cache_of_definitions_sees_each_change() {
     };
     let plural = "customresourcedefinitions";
     let mut cluster = Cluster::new();
-    let mut stamps = vec![custom::stamp(&cluster.store.view())];
+    let mut stamps = vec![custom::definitions_version(&cluster.store.view())];
     let mut remember = |cluster: &Cluster| {
-        let stamp = custom::stamp(&cluster.store.view());
+        let stamp = custom::definitions_version(&cluster.store.view());
         assert!(!stamps.contains(&stamp), "{stamp:?}");
         stamps.push(stamp);
     };
