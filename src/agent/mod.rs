@@ -27,5 +27,5 @@ pub use node::{Agent, Leases, NodeCounts};
 pub use operation::*;
 pub use render::NodeInfo;
 pub use resolver::{CLUSTER_DOMAIN, Resolver, ResolverSource};
-pub use supplies::{MEASURE_EVERY, PodFiles, Resource, Supplies, Supply};
+pub use supplies::{MEASURE_INTERVAL, PodFiles, Resource, Supplies, Supply};
 pub use types::*;

@@ -13,7 +13,7 @@ use super::maps::Data;
 use super::supplies::Supplies;
 use super::types::{
     ContainerSpec, Inventory, Limits, Mount, PodRef, PullPolicy, SandboxSpec, Uid, Volume,
-    VolumeContent, Wanted,
+    VolumeContent, DesiredPod,
 };
 use crate::resource::cache::reads::Read;
 
@@ -37,7 +37,7 @@ pub struct Desired {
     /// to it any more.
     pub maps: Vec<(Read, Option<Arc<Data>>)>,
     /// New or changed pods.
-    pub upsert: Vec<Wanted>,
+    pub upsert: Vec<DesiredPod>,
     /// UIDs of pods that no longer exist.
     pub remove: Vec<Uid>,
     /// UIDs of wanted pods whose new definition cannot be read. Their containers keep running, but nothing new is
@@ -101,7 +101,7 @@ pub enum Input {
         /// Its result.
         verdict: Verdict,
     },
-    /// The machine's available resources. Send it every [`super::MEASURE_EVERY`].
+    /// The machine's available resources. Send it every [`super::MEASURE_INTERVAL`].
     Measured(Box<Supplies>),
     /// Time has passed. Send it at least once a second: back-offs and deadlines are only checked then.
     Tick,

@@ -43,12 +43,12 @@ impl Resolver {
     /// Reads a pod's spec. As in Kubernetes, `ClusterFirst` means the host's name servers on the host's network.
     pub fn of(spec: &PodSpec, namespace: &str) -> Self {
         let config = spec.dns_config.clone().unwrap_or_default();
-        let on_host = spec.host_network == Some(true);
+        let uses_host_network = spec.host_network == Some(true);
         let source = match spec.dns_policy.as_deref() {
             Some("None") => ResolverSource::Nobody,
             Some("Default") => ResolverSource::Host,
             Some("ClusterFirstWithHostNet") => ResolverSource::Cluster(namespace.to_owned()),
-            _ if on_host => ResolverSource::Host,
+            _ if uses_host_network => ResolverSource::Host,
             _ => ResolverSource::Cluster(namespace.to_owned()),
         };
         let PodDNSConfig {
@@ -85,21 +85,21 @@ impl Resolver {
             },
             _ => File::parse(host),
         };
-        add(&mut file.servers, &self.servers);
-        add(&mut file.searches, &self.searches);
+        append_new(&mut file.servers, &self.servers);
+        append_new(&mut file.searches, &self.searches);
         let name = |option: &str| option.split(':').next().map(str::to_owned);
         file.options
             .retain(|option| !self.options.iter().any(|own| name(own) == name(option)));
-        add(&mut file.options, &self.options);
+        append_new(&mut file.options, &self.options);
         file.servers.truncate(SERVERS_MAX);
-        file.write()
+        file.render()
     }
 }
 
-fn add(all: &mut Vec<String>, more: &[String]) {
-    for one in more {
-        if !all.contains(one) {
-            all.push(one.clone());
+fn append_new(list: &mut Vec<String>, additions: &[String]) {
+    for item in additions {
+        if !list.contains(item) {
+            list.push(item.clone());
         }
     }
 }
@@ -127,7 +127,7 @@ impl File {
         file
     }
 
-    fn write(&self) -> String {
+    fn render(&self) -> String {
         let mut text = String::new();
         for server in &self.servers {
             text.extend(["nameserver ", server, "\n"]);
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_network_of_its_own_a_pod_asks_the_hosts_servers() {
+    fn without_cluster_dns_a_pod_uses_the_hosts_name_servers() {
         let spec = serde_json::from_value(json!({"containers": []})).unwrap();
         let text = Resolver::of(&spec, "shop").text(None, HOST);
         assert!(text.starts_with("nameserver 9.9.9.9\n"), "{text}");

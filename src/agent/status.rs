@@ -28,16 +28,16 @@ pub(super) fn status(
     wall: Timestamp,
 ) -> PodStatus {
     let context = machine.context(assignment, node);
-    let begun = machine.slots.values().any(|slot| slot.current.is_some());
-    let pod_ips = if begun || machine.sandbox.is_some() {
+    let has_any_instance = machine.slots.values().any(|slot| slot.current.is_some());
+    let pod_ips = if has_any_instance || machine.sandbox.is_some() {
         context.pod_ips()
     } else {
         Vec::new()
     };
     let host_ips = context.host_ips();
-    let before = machine.reported.as_ref().map(|report| &report.status);
-    let before = before.or(assignment.pod.status.as_ref());
-    let view = View::new(machine, assignment, node, before);
+    let previous = machine.reported.as_ref().map(|report| &report.status);
+    let previous = previous.or(assignment.pod.status.as_ref());
+    let view = View::new(machine, assignment, node, previous);
     let phase = view.phase();
     let ending = machine.ending.as_ref();
     let init: Vec<ContainerStatus> = render::init_containers(assignment)
@@ -74,8 +74,8 @@ pub(super) fn status(
 pub(super) fn resources(machine: &PodMachine, status: &PodStatus) -> Option<ResourceRequirements> {
     let conditions = status.conditions.iter().flatten();
     let mut names = conditions.map(|condition| condition.type_.as_str());
-    let changes = names.any(|name| [PENDING, IN_PROGRESS].contains(&name));
-    machine.shared.clone().filter(|_| !changes)
+    let is_resizing = names.any(|name| [PENDING, IN_PROGRESS].contains(&name));
+    machine.shared.clone().filter(|_| !is_resizing)
 }
 
 fn time(timestamp: Timestamp) -> Time {
@@ -92,7 +92,7 @@ struct View<'a> {
     /// The maximum size of one container's message, in bytes.
     message_bytes_max: usize,
     /// The status that was last reported.
-    before: Option<&'a PodStatus>,
+    previous: Option<&'a PodStatus>,
 }
 
 impl<'a> View<'a> {
@@ -100,21 +100,21 @@ impl<'a> View<'a> {
         machine: &'a PodMachine,
         assignment: &'a Assignment,
         node: &'a NodeInfo,
-        before: Option<&'a PodStatus>,
+        previous: Option<&'a PodStatus>,
     ) -> Self {
-        let began = machine.mains_began_in(assignment);
+        let mains_began = machine.mains_began_in(assignment);
         let init = render::init_containers(assignment);
-        let incomplete = init.filter(|init| !machine.is_initialized(began, init));
+        let incomplete = init.filter(|init| !machine.is_initialized(mains_began, init));
         let mains = render::main_containers(assignment).count();
         let containers = mains + render::init_containers(assignment).count();
-        let share = MESSAGES_BYTES_MAX / containers.max(1);
+        let bytes_per_container = MESSAGES_BYTES_MAX / containers.max(1);
         Self {
             machine,
             assignment,
             node,
             incomplete: incomplete.map(|init| init.name.as_str()).collect(),
-            message_bytes_max: share.clamp(MESSAGE_BYTES_MIN, MESSAGE_BYTES_MAX),
-            before,
+            message_bytes_max: bytes_per_container.clamp(MESSAGE_BYTES_MIN, MESSAGE_BYTES_MAX),
+            previous,
         }
     }
 
@@ -146,63 +146,63 @@ impl<'a> View<'a> {
     /// The four conditions that the kubelet always sets, and the conditions of a resize. Conditions of other types stay
     /// in the store unchanged. A new type must also be added to `CONDITIONS` in `actors/leader/session/guard.rs`.
     fn conditions(&self, phase: &str, wall: Timestamp) -> Vec<PodCondition> {
-        let old = self.before.and_then(|status| status.conditions.as_deref());
+        let old = self.previous.and_then(|status| status.conditions.as_deref());
         let old = old.unwrap_or_default();
         let ended = matches!(phase, "Succeeded" | "Failed");
         let completed = (phase == "Succeeded").then_some("PodCompleted");
-        let unready = self.unready();
+        let unready = self.unready_containers();
         let ready = unready.is_empty() && !ended;
-        let gates = gates_hold(&self.assignment.pod);
-        let containers = Verdict {
-            holds: ready,
+        let gates_pass = gates_hold(&self.assignment.pod);
+        let containers = ConditionValue {
+            is_true: ready,
             reason: completed.or(Some("ContainersNotReady")),
             message: format!("containers with unready status: [{}]", unready.join(" ")),
         };
-        let initialized = Verdict {
-            holds: self.is_initialized() || completed.is_some(),
+        let initialized = ConditionValue {
+            is_true: self.is_initialized() || completed.is_some(),
             reason: completed.or(Some("ContainersNotInitialized")),
             message: format!(
                 "containers with incomplete status: [{}]",
                 self.incomplete.join(" ")
             ),
         };
-        let pod = if ready && !gates {
-            Verdict {
-                holds: false,
+        let pod = if ready && !gates_pass {
+            ConditionValue {
+                is_true: false,
                 reason: Some("ReadinessGatesNotReady"),
                 message: "a readiness gate does not hold".to_owned(),
             }
         } else {
             containers.clone()
         };
-        let scheduled = Verdict {
-            holds: true,
+        let scheduled = ConditionValue {
+            is_true: true,
             reason: None,
             message: String::new(),
         };
-        let own = [
+        let node_conditions = [
             ("PodScheduled", scheduled),
             ("Initialized", initialized),
             ("ContainersReady", containers),
             ("Ready", pod),
         ];
-        let made = own.iter().map(|(name, verdict)| {
+        let conditions = node_conditions.iter().map(|(name, value)| {
             let old = old.iter().find(|condition| condition.type_ == *name);
-            verdict.condition(name, old, completed.is_some(), wall)
+            value.condition(name, old, completed.is_some(), wall)
         });
-        let mut made: Vec<_> = made.collect();
-        let resizing = self.resizing().filter(|_| !ended);
-        for mut passing in resizing.into_iter().chain(self.evicted()) {
-            let before = old.iter().find(|old| old.type_ == passing.type_);
+        let mut conditions: Vec<_> = conditions.collect();
+        let resizing = self.resize_condition().filter(|_| !ended);
+        for mut transient in resizing.into_iter().chain(self.eviction_condition()) {
+            let before = old.iter().find(|old| old.type_ == transient.type_);
             let since = before.and_then(|before| before.last_transition_time.clone());
-            passing.last_transition_time = Some(since.unwrap_or_else(|| time(wall)));
-            made.push(passing);
+            transient.last_transition_time = Some(since.unwrap_or_else(|| time(wall)));
+            conditions.push(transient);
         }
-        made
+        conditions
     }
 
     /// The condition that shows controllers that the pod was evicted.
-    fn evicted(&self) -> Option<PodCondition> {
+    fn eviction_condition(&self) -> Option<PodCondition> {
         let ending = self.machine.ending.as_ref()?;
         self.machine.is_evicted().then(|| PodCondition {
             type_: "DisruptionTarget".to_owned(),
@@ -214,7 +214,7 @@ impl<'a> View<'a> {
     }
 
     /// The condition that shows that a resize is not yet applied to the containers.
-    fn resizing(&self) -> Option<PodCondition> {
+    fn resize_condition(&self) -> Option<PodCondition> {
         let condition = |name: &str, reason: Option<&str>, message: Option<&String>| PodCondition {
             type_: name.to_owned(),
             status: "True".to_owned(),
@@ -235,14 +235,14 @@ impl<'a> View<'a> {
             Some(slot)
         };
         let slot = self
-            .resizable()
+            .long_running_containers()
             .find_map(|container| outdated(&container))?;
         let error = slot.resize_error.as_ref();
         Some(condition(IN_PROGRESS, error.map(|_| "Error"), error))
     }
 
     /// The containers that run as long as the pod.
-    fn resizable(&self) -> impl Iterator<Item = &Container> {
+    fn long_running_containers(&self) -> impl Iterator<Item = &Container> {
         let sidecars = render::init_containers(self.assignment).filter(|c| render::is_sidecar(c));
         sidecars.chain(render::main_containers(self.assignment))
     }
@@ -250,34 +250,34 @@ impl<'a> View<'a> {
     /// The resources of a running container: its requested ones, once the node has applied them.
     fn resources(&self, container: &Container) -> Option<ResourceRequirements> {
         let current = self.slot(container)?.current.as_ref()?;
-        let waits = self.machine.postponed.is_some();
+        let is_postponed = self.machine.postponed.is_some();
         if !current.is_running() {
             return None;
         }
-        if waits || self.machine.outdated(current, container).is_some() {
-            let init = self.before?.init_container_statuses.iter().flatten();
-            let mut all = init.chain(self.before?.container_statuses.iter().flatten());
-            return all
+        if is_postponed || self.machine.outdated(current, container).is_some() {
+            let init = self.previous?.init_container_statuses.iter().flatten();
+            let mut statuses = init.chain(self.previous?.container_statuses.iter().flatten());
+            return statuses
                 .find(|status| status.name == container.name)?
                 .resources
                 .clone();
         }
-        let named = container.resources.as_ref()?;
-        let known = |amounts: &Option<BTreeMap<String, Quantity>>| {
+        let requested = container.resources.as_ref()?;
+        let cpu_and_memory = |amounts: &Option<BTreeMap<String, Quantity>>| {
             let mut amounts = amounts.clone()?;
             amounts.retain(|name, _| ["cpu", "memory"].contains(&name.as_str()));
             (!amounts.is_empty()).then_some(amounts)
         };
         let resources = ResourceRequirements {
             claims: None,
-            limits: known(&named.limits),
-            requests: known(&named.requests),
+            limits: cpu_and_memory(&requested.limits),
+            requests: cpu_and_memory(&requested.requests),
         };
         (resources != ResourceRequirements::default()).then_some(resources)
     }
 
-    fn unready(&self) -> Vec<String> {
-        self.resizable()
+    fn unready_containers(&self) -> Vec<String> {
+        self.long_running_containers()
             .filter(|c| !self.slot(c).is_some_and(|slot| slot.is_ready(c)))
             .map(|c| c.name.clone())
             .collect()
@@ -287,11 +287,11 @@ impl<'a> View<'a> {
         let empty = Slot::default();
         let slot = self.slot(container).unwrap_or(&empty);
         let current = slot.current.as_ref();
-        let again = slot
+        let will_restart = slot
             .code()
             .is_some_and(|code| restarts(self.assignment, code, container, init));
-        let ends = self.machine.ending.is_some() || self.machine.is_deleted();
-        let waits = slot.waiting.as_ref().filter(|_| again && !ends);
+        let is_ending = self.machine.ending.is_some() || self.machine.is_deleted();
+        let restart_wait = slot.waiting.as_ref().filter(|_| will_restart && !is_ending);
         let terminated = |instance: &Instance| {
             let exit = instance.exit()?;
             Some(ApiState {
@@ -300,7 +300,7 @@ impl<'a> View<'a> {
             })
         };
         let (state, last) = match current.map(|c| (c, &c.state)) {
-            Some((_, ContainerState::Running { started_at })) if slot.is_up() || ends => {
+            Some((_, ContainerState::Running { started_at })) if slot.is_up() || is_ending => {
                 let running = ContainerStateRunning {
                     started_at: Some(time(*started_at)),
                 };
@@ -310,7 +310,7 @@ impl<'a> View<'a> {
                 };
                 (state, slot.last.as_ref().and_then(terminated))
             }
-            Some((instance, ContainerState::Exited(_))) if waits.is_none() => (
+            Some((instance, ContainerState::Exited(_))) if restart_wait.is_none() => (
                 terminated(instance).unwrap_or_default(),
                 slot.last.as_ref().and_then(terminated),
             ),
@@ -323,9 +323,9 @@ impl<'a> View<'a> {
             ),
         };
         let resources = self.resources(container);
-        let well = slot.exit().is_some_and(|exit| exit.code == 0);
+        let has_succeeded = slot.exit().is_some_and(|exit| exit.code == 0);
         let ready = if init && !render::is_sidecar(container) {
-            well
+            has_succeeded
         } else {
             slot.is_ready(container)
         };
@@ -387,13 +387,13 @@ impl<'a> View<'a> {
     }
 
     fn terminated(&self, instance: &Instance, exit: &Exit) -> ContainerStateTerminated {
-        let by_code = if exit.code == 0 { "Completed" } else { "Error" };
+        let default_reason = if exit.code == 0 { "Completed" } else { "Error" };
         ContainerStateTerminated {
             container_id: self.container_id(instance),
             exit_code: exit.code,
             finished_at: Some(time(exit.finished_at)),
             message: (!exit.message.is_empty()).then(|| self.shorten(&exit.message)),
-            reason: Some(exit.reason.clone().unwrap_or_else(|| by_code.to_owned())),
+            reason: Some(exit.reason.clone().unwrap_or_else(|| default_reason.to_owned())),
             signal: None,
             // 1970-01-01 for a container that never ran, as in the kubelet. Without a value, clients print year 1.
             started_at: Some(time(exit.started_at.unwrap_or(Timestamp::UNIX_EPOCH))),
@@ -407,13 +407,13 @@ fn has_begun(slot: &Slot) -> bool {
 
 /// A condition's value, with the reason if it is false.
 #[derive(Clone)]
-struct Verdict {
-    holds: bool,
+struct ConditionValue {
+    is_true: bool,
     reason: Option<&'static str>,
     message: String,
 }
 
-impl Verdict {
+impl ConditionValue {
     fn condition(
         &self,
         name: &str,
@@ -421,14 +421,14 @@ impl Verdict {
         completed: bool,
         wall: Timestamp,
     ) -> PodCondition {
-        let status = if self.holds { "True" } else { "False" };
+        let status = if self.is_true { "True" } else { "False" };
         let unchanged = old.filter(|old| old.status == status);
         let since = unchanged.and_then(|old| old.last_transition_time.clone());
-        let explained = !self.holds || (completed && self.reason == Some("PodCompleted"));
+        let has_reason = !self.is_true || (completed && self.reason == Some("PodCompleted"));
         PodCondition {
             last_transition_time: Some(since.unwrap_or_else(|| time(wall))),
-            message: (!self.holds && !completed).then(|| self.message.clone()),
-            reason: self.reason.filter(|_| explained).map(ToOwned::to_owned),
+            message: (!self.is_true && !completed).then(|| self.message.clone()),
+            reason: self.reason.filter(|_| has_reason).map(ToOwned::to_owned),
             status: status.to_owned(),
             type_: name.to_owned(),
             ..PodCondition::default()

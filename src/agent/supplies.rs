@@ -9,16 +9,16 @@ use serde::{Deserialize, Serialize};
 use super::types::{PodUsage, Uid};
 
 /// How often supplies are measured (the kubelet's `MonitoringInterval`).
-pub const MEASURE_EVERY: Duration = Duration::from_secs(10);
+pub const MEASURE_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a shortage counts after it has ended, so that pods do not come back at once (the kubelet's
 /// `evictionPressureTransitionPeriod`).
-pub(super) const SHORTAGE_LASTS: Duration = Duration::from_secs(300);
+pub(super) const PRESSURE_TRANSITION_PERIOD: Duration = Duration::from_secs(300);
 /// Less free memory than this is a shortage, in bytes.
 const MEMORY_MIN: u64 = 100 << 20;
 /// Less free disk than this is a shortage, in bytes.
 const DISK_MIN: u64 = 2 << 30;
 /// On small machines the threshold is the capacity divided by this number, if that is less than the amounts above.
-const THRESHOLD_SHARE: u64 = 10;
+const THRESHOLD_DIVISOR: u64 = 10;
 
 /// The capacity of a resource, and the available amount.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -69,11 +69,11 @@ impl Resource {
 
     /// The minimum amount that must be available.
     pub(super) fn threshold(self, supply: Supply) -> u64 {
-        let part = supply.capacity / THRESHOLD_SHARE;
+        let fraction = supply.capacity / THRESHOLD_DIVISOR;
         match self {
-            Self::Memory => part.min(MEMORY_MIN),
-            Self::Disk => part.min(DISK_MIN),
-            Self::Pids => part,
+            Self::Memory => fraction.min(MEMORY_MIN),
+            Self::Disk => fraction.min(DISK_MIN),
+            Self::Pids => fraction,
         }
     }
 }
@@ -108,8 +108,8 @@ pub struct Supplies {
 /// Bytes as a quantity.
 pub(super) fn quantity(bytes: u64) -> String {
     let units = [(30, "Gi"), (20, "Mi"), (10, "Ki")];
-    let fits = |(bits, _): &&(u32, &str)| bytes > 0 && bytes.trailing_zeros() >= *bits;
-    units.iter().find(fits).map_or_else(
+    let divides_evenly = |(bits, _): &&(u32, &str)| bytes > 0 && bytes.trailing_zeros() >= *bits;
+    units.iter().find(divides_evenly).map_or_else(
         || bytes.to_string(),
         |(bits, unit)| format!("{}{unit}", bytes >> bits),
     )

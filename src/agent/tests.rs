@@ -18,13 +18,13 @@ mod summary;
 mod supplies;
 mod words;
 
-use summary::{amounts, summary};
+use summary::{format_limits, summary};
 use words::Words;
 
 /// More steps than this after one input count as an endless loop.
 const STEPS_MAX: usize = 1_000;
 
-type Failed = Box<dyn Error>;
+type ScriptError = Box<dyn Error>;
 
 fn node() -> NodeInfo {
     NodeInfo {
@@ -47,11 +47,11 @@ struct World {
     maps: BTreeMap<String, Value>,
     engine: Inventory,
     failing: BTreeMap<String, Failure>,
-    hanging: BTreeSet<u64>,
-    hangs: Option<String>,
+    hanging_tickets: BTreeSet<u64>,
+    hanging_operation: Option<String>,
     /// Assigned pods are sent as fresh: no other node can ever have run them.
     fresh: bool,
-    ids: u32,
+    last_id: u32,
     /// The results of probes, by the name of their kind. The others succeed.
     verdicts: BTreeMap<&'static str, Verdict>,
     /// Probes that have begun since the last tick.
@@ -69,10 +69,10 @@ impl World {
             maps: BTreeMap::new(),
             engine: Inventory::default(),
             failing: BTreeMap::new(),
-            hanging: BTreeSet::new(),
-            hangs: None,
+            hanging_tickets: BTreeSet::new(),
+            hanging_operation: None,
             fresh: false,
-            ids: 0,
+            last_id: 0,
             verdicts: BTreeMap::new(),
             probings: Vec::new(),
             output: String::new(),
@@ -88,7 +88,7 @@ impl World {
         let mut steps = 0;
         while let Some(input) = inputs.pop() {
             steps += 1;
-            assert!(steps < STEPS_MAX, "the agent never comes to rest");
+            assert!(steps < STEPS_MAX, "the agent is in an endless loop");
             let actions = self.agent.step(input, self.now, self.wall());
             for action in actions {
                 if let Some(next) = self.perform(action) {
@@ -138,10 +138,10 @@ impl World {
                 uid,
                 operation,
             } => {
-                let hangs = self.hangs.as_deref() == Some(operation.name());
-                let outcome = self.operate(&operation, &uid, hangs);
-                if hangs {
-                    self.hanging.insert(ticket);
+                let should_hang = self.hanging_operation.as_deref() == Some(operation.name());
+                let outcome = self.operate(&operation, &uid, should_hang);
+                if should_hang {
+                    self.hanging_tickets.insert(ticket);
                     return None;
                 }
                 Some(Input::Performed {
@@ -153,7 +153,7 @@ impl World {
         }
     }
 
-    fn operate(&mut self, operation: &Operation, uid: &str, hangs: bool) -> Outcome {
+    fn operate(&mut self, operation: &Operation, uid: &str, should_hang: bool) -> Outcome {
         let name = operation.name();
         let subject = match operation {
             Operation::EnsureImage { image, policy, .. } => format!("{image} {policy:?}"),
@@ -164,7 +164,7 @@ impl World {
                 format!("{id} {}s{}", grace.as_secs(), hook.unwrap_or_default())
             }
             Operation::RunHook { id, check } => format!("{id} {check:?}"),
-            Operation::ResizeContainer { id, limits } => format!("{id} {}", amounts(limits)),
+            Operation::ResizeContainer { id, limits } => format!("{id} {}", format_limits(limits)),
             Operation::RemoveContainer { id } | Operation::RemoveSandbox { id } => id.clone(),
             Operation::WriteVolumes { volumes, .. } => format!("{}", volumes.len()),
             Operation::RemovePod { .. } => String::new(),
@@ -182,21 +182,21 @@ impl World {
                 message,
             };
         }
-        if hangs {
+        if should_hang {
             return Outcome::Done;
         }
-        self.obey(operation)
+        self.apply(operation)
     }
 
-    fn obey(&mut self, operation: &Operation) -> Outcome {
+    fn apply(&mut self, operation: &Operation) -> Outcome {
         let wall = self.wall();
         match operation {
             Operation::EnsureImage { image, .. } => Outcome::ImageReady {
                 image_id: format!("sha256:{image}"),
             },
             Operation::StartSandbox(spec) => {
-                self.ids += 1;
-                let id = format!("s{}", self.ids);
+                self.last_id += 1;
+                let id = format!("s{}", self.last_id);
                 let ips = vec!["172.17.0.2".parse().unwrap()];
                 self.engine.sandboxes.push(SandboxRecord {
                     id: id.clone(),
@@ -210,8 +210,8 @@ impl World {
                 Outcome::SandboxStarted { id, ips }
             }
             Operation::StartContainer(spec) => {
-                self.ids += 1;
-                let id = format!("c{}", self.ids);
+                self.last_id += 1;
+                let id = format!("c{}", self.last_id);
                 self.engine.containers.push(ContainerRecord {
                     id: id.clone(),
                     pod: spec.pod.clone(),
@@ -230,7 +230,7 @@ impl World {
                 }
             }
             Operation::StopContainer { id, .. } => {
-                self.end(|c| c.id == *id, 143);
+                self.exit_containers(|c| c.id == *id, 143);
                 Outcome::Done
             }
             Operation::RemoveContainer { id } => {
@@ -254,9 +254,9 @@ impl World {
         }
     }
 
-    fn end(&mut self, which: impl Fn(&ContainerRecord) -> bool, code: i32) {
+    fn exit_containers(&mut self, is_selected: impl Fn(&ContainerRecord) -> bool, code: i32) {
         let finished_at = self.wall();
-        for container in self.engine.containers.iter_mut().filter(|c| which(c)) {
+        for container in self.engine.containers.iter_mut().filter(|c| is_selected(c)) {
             if let ContainerState::Running { started_at } = container.state {
                 container.state = ContainerState::Exited(Exit {
                     code,
@@ -269,12 +269,12 @@ impl World {
         }
     }
 
-    fn desire(&mut self, full: bool, upsert: &[&str], remove: Vec<Uid>) {
+    fn send_desired(&mut self, full: bool, upsert: &[&str], remove: Vec<Uid>) {
         let desired = Desired {
             leader_term: self.leader_term,
             full,
             maps: self.maps(),
-            upsert: upsert.iter().map(|uid| self.wanted(uid)).collect(),
+            upsert: upsert.iter().map(|uid| self.desired_pod(uid)).collect(),
             remove,
             unreadable: Vec::new(),
         };
@@ -285,7 +285,7 @@ impl World {
     }
 }
 
-fn object(uid: &str, spec: &str) -> Result<Value, Failed> {
+fn object(uid: &str, spec: &str) -> Result<Value, ScriptError> {
     let spec: Value = serde_json::from_str(spec)?;
     Ok(json!({"metadata": {"name": uid, "namespace": "default", "uid": uid}, "spec": spec}))
 }
@@ -293,15 +293,15 @@ fn object(uid: &str, spec: &str) -> Result<Value, Failed> {
 impl Runner for World {
     type Command = Command;
 
-    fn run(&mut self, command: &Command, _context: &Context) -> Result<String, Failed> {
+    fn run(&mut self, command: &Command, _context: &Context) -> Result<String, ScriptError> {
         let mut args = command.consume_args();
         let words: Vec<&str> = std::iter::from_fn(|| args.next_pos()).collect();
         let mut words = Words(words.into_iter());
         let name = command.name.as_str();
-        let known = self.leader_does(name, &mut words)?
-            || self.engine_does(name, &mut words)?
-            || self.agent_does(name, &mut words)?;
-        if !known {
+        let is_known = self.leader_command(name, &mut words)?
+            || self.engine_command(name, &mut words)?
+            || self.agent_command(name, &mut words)?;
+        if !is_known {
             return Err(format!("unknown command {name}").into());
         }
         Ok(std::mem::take(&mut self.output))
@@ -310,7 +310,7 @@ impl Runner for World {
 
 impl World {
     /// Commands for the leader.
-    fn leader_does(&mut self, name: &str, words: &mut Words<'_>) -> Result<bool, Failed> {
+    fn leader_command(&mut self, name: &str, words: &mut Words<'_>) -> Result<bool, ScriptError> {
         match name {
             // pod UID SPEC
             "pod" => {
@@ -344,11 +344,11 @@ impl World {
             // full [UID…], assign UID…
             "full" | "assign" => {
                 let uids: Vec<&str> = words.0.by_ref().collect();
-                self.desire(name == "full", &uids, Vec::new());
+                self.send_desired(name == "full", &uids, Vec::new());
             }
             "remove" => {
                 let uid = words.word()?.to_owned();
-                self.desire(false, &[], vec![uid]);
+                self.send_desired(false, &[], vec![uid]);
             }
             // delete UID GRACE: the leader marks the pod as deleted and sends it.
             "delete" => {
@@ -357,7 +357,7 @@ impl World {
                 let meta = &mut self.objects.get_mut(uid).ok_or("no such pod")?["metadata"];
                 meta["deletionTimestamp"] = json!("1970-01-01T00:00:00Z");
                 meta["deletionGracePeriodSeconds"] = json!(grace);
-                self.desire(false, &[uid], Vec::new());
+                self.send_desired(false, &[uid], Vec::new());
             }
             // restore UID: the leader's state is from before the pod's deletion.
             "restore" => {
@@ -378,7 +378,7 @@ impl World {
     }
 
     /// Commands for the runtime and its containers.
-    fn engine_does(&mut self, name: &str, words: &mut Words<'_>) -> Result<bool, Failed> {
+    fn engine_command(&mut self, name: &str, words: &mut Words<'_>) -> Result<bool, ScriptError> {
         match name {
             "list" => {
                 let listed = self.listing();
@@ -388,7 +388,7 @@ impl World {
             "exit" => {
                 let (uid, name) = (words.word()?, words.word()?);
                 let code = words.number()?;
-                self.end(|c| c.pod.uid == uid && c.name == name, code);
+                self.exit_containers(|c| c.pod.uid == uid && c.name == name, code);
                 let listed = self.listing();
                 self.feed(listed);
             }
@@ -419,17 +419,17 @@ impl World {
             }
             "mend" => self.failing.clear(),
             // hang OPERATION
-            "hang" => self.hangs = Some(words.word()?.to_owned()),
+            "hang" => self.hanging_operation = Some(words.word()?.to_owned()),
             // stops UID: operations that hang end, and the pod's containers are killed.
             "stops" => {
-                self.hangs = None;
-                self.end(|_| true, 137);
+                self.hanging_operation = None;
+                self.exit_containers(|_| true, 137);
                 let uid = words.word()?;
                 self.end_hanging(uid);
             }
             // finish UID: operations that hang succeed.
             "finish" => {
-                self.hangs = None;
+                self.hanging_operation = None;
                 let uid = words.word()?;
                 self.end_hanging(uid);
             }
@@ -441,7 +441,7 @@ impl World {
     }
 
     fn end_hanging(&mut self, uid: &str) {
-        for ticket in std::mem::take(&mut self.hanging) {
+        for ticket in std::mem::take(&mut self.hanging_tickets) {
             self.feed(Input::Performed {
                 ticket,
                 uid: uid.to_owned(),
@@ -453,15 +453,15 @@ impl World {
     fn print_engine(&mut self) {
         for c in &self.engine.containers {
             let exited = matches!(c.state, ContainerState::Exited(_));
-            let alive = if exited { "exited" } else { "running" };
-            writeln!(self.output, "{} {}#{} {alive}", c.id, c.name, c.attempt).unwrap();
+            let state = if exited { "exited" } else { "running" };
+            writeln!(self.output, "{} {}#{} {state}", c.id, c.name, c.attempt).unwrap();
         }
         for sandbox in &self.engine.sandboxes {
             writeln!(self.output, "{} sandbox#{}", sandbox.id, sandbox.attempt).unwrap();
         }
     }
 
-    fn agent_does(&mut self, name: &str, words: &mut Words<'_>) -> Result<bool, Failed> {
+    fn agent_command(&mut self, name: &str, words: &mut Words<'_>) -> Result<bool, ScriptError> {
         match name {
             // restart-agent [LOSES-LEASES]
             "restart-agent" => {
@@ -512,76 +512,76 @@ impl World {
     }
 }
 
-fn script(name: &str) {
+fn run_script(name: &str) {
     let path = format!("../agent/testscripts/{name}");
     goldenscript::run(&mut World::new(), path).expect("the script's output is as recorded");
 }
 
 #[test]
 fn lifecycle() {
-    script("lifecycle");
+    run_script("lifecycle");
 }
 
 #[test]
 fn restart_policy_status_and_failing_pod_reason_and_failing_pod_deletable_and_liveness_restart_count()
  {
-    script("restarts");
+    run_script("restarts");
 }
 
 #[test]
 fn pod_active_deadline() {
-    script("deadline");
+    run_script("deadline");
 }
 
 #[test]
 fn images() {
-    script("images");
+    run_script("images");
 }
 
 #[test]
 fn init_then_app_always_and_init_then_app_never_and_init_fails_always_and_init_fails_never() {
-    script("init");
+    run_script("init");
 }
 
 #[test]
 fn adoption() {
-    script("adoption");
+    run_script("adoption");
 }
 
 #[test]
 fn fencing() {
-    script("fencing");
+    run_script("fencing");
 }
 
 #[test]
 fn pressure() {
-    script("pressure");
+    run_script("pressure");
 }
 
 #[test]
 fn resize() {
-    script("resize");
+    run_script("resize");
 }
 
 #[test]
 fn unique() {
-    script("unique");
+    run_script("unique");
 }
 
 #[test]
 fn deletion() {
-    script("deletion");
+    run_script("deletion");
 }
 
 #[test]
-fn a_container_that_could_not_start_did_so_at_the_epoch_as_the_kubelet_says() {
+fn a_container_that_never_ran_reports_the_unix_epoch_as_its_start_time() {
     let mut world = World::new();
     world.now = Duration::from_secs(1_000_000);
     let spec = r#"{"restartPolicy":"Never","containers":[{"name":"bad","image":"i:1"}]}"#;
     world.objects.insert("p".into(), object("p", spec).unwrap());
     world.failing.insert("bad".into(), Failure::Start);
     world.feed(world.listing());
-    world.desire(true, &["p"], Vec::new());
+    world.send_desired(true, &["p"], Vec::new());
     let ended = "/status/containerStatuses/0/state/terminated";
     let first = world.objects["p"].pointer(ended).unwrap().clone();
     assert_eq!(first["reason"], "StartError");
@@ -590,6 +590,6 @@ fn a_container_that_could_not_start_did_so_at_the_epoch_as_the_kubelet_says() {
     // A new agent only has the pod's status.
     world.agent = Agent::new(node());
     world.feed(world.listing());
-    world.desire(true, &["p"], Vec::new());
+    world.send_desired(true, &["p"], Vec::new());
     assert_eq!(world.objects["p"].pointer(ended), Some(&first));
 }

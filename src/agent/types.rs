@@ -37,7 +37,7 @@ pub struct PodRef {
 
 /// A pod that the leader wants on this node. `reads` and `hashes` are computed only once, because a pod may be large.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Wanted {
+pub struct DesiredPod {
     pub(super) pod: Pod,
     /// No other node can ever have run this pod. If it is unique, it may start with its first lease.
     pub(super) fresh: bool,
@@ -47,7 +47,7 @@ pub struct Wanted {
     pub(super) hashes: BTreeMap<String, String>,
 }
 
-impl Wanted {
+impl DesiredPod {
     /// Wraps a pod that is bound to this node. `fresh`: no other node can ever have run it.
     pub fn new(pod: Pod, fresh: bool) -> Self {
         let spec = pod.spec.iter();
@@ -88,8 +88,8 @@ pub struct Assignment {
 
 impl Assignment {
     /// Sets the objects that the pod refers to.
-    pub(super) fn refer(&mut self, to: Referred) {
-        (self.config_maps, self.secrets, self.claims) = (to.config_maps, to.secrets, to.claims);
+    pub(super) fn set_referred(&mut self, referred: Referred) {
+        (self.config_maps, self.secrets, self.claims) = (referred.config_maps, referred.secrets, referred.claims);
     }
 }
 

@@ -15,7 +15,7 @@ use super::secret_source::SecretSource;
 use super::{edges, kubeconfig};
 
 /// The advice for a user without credentials.
-pub(super) const NO_CREDENTIALS: &str =
+pub(super) const CREDENTIALS_HINT: &str =
     "use --secret FILE, or a kubeconfig that `kagero kubeconfig` made";
 
 /// An API, and the credentials for it.
@@ -40,15 +40,15 @@ impl Access {
             });
         }
         let is_local = is_loopback(&address);
-        let configured = kubeconfig::default_path().filter(|path| path.exists());
-        let current = configured.map(|path| Self::of_kubeconfig(&path));
+        let kubeconfig_path = kubeconfig::default_path().filter(|path| path.exists());
+        let current = kubeconfig_path.map(|path| Self::of_kubeconfig(&path));
         match current {
             // An unusable kubeconfig must not prevent access to a node on this machine.
             Some(Ok(current)) if current.address == address || !is_local => {
                 Ok(Self { address, ..current })
             }
             Some(Err(error)) if !is_local => Err(error),
-            None if !is_local => bail!("no credentials for {address}: {NO_CREDENTIALS}"),
+            None if !is_local => bail!("no credentials for {address}: {CREDENTIALS_HINT}"),
             _ => Ok(Self {
                 address,
                 credentials: None,
@@ -77,7 +77,7 @@ impl Access {
 
 /// Reads a secret's file.
 pub fn read_secret(path: &Path) -> anyhow::Result<ClusterSecret> {
-    let shown = path.display();
-    let text = fs::read_to_string(path).with_context(|| format!("--secret {shown}"))?;
-    ClusterSecret::parse(&text).with_context(|| format!("--secret {shown}"))
+    let path_text = path.display();
+    let text = fs::read_to_string(path).with_context(|| format!("--secret {path_text}"))?;
+    ClusterSecret::parse(&text).with_context(|| format!("--secret {path_text}"))
 }

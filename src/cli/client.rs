@@ -164,10 +164,10 @@ impl Client {
     pub async fn patch(
         &self,
         path: &str,
-        how: Patch,
-        change: &Value,
+        patch_type: Patch,
+        patch: &Value,
     ) -> Result<Value, ClientError> {
-        let body = Some((how.content_type(), change));
+        let body = Some((patch_type.content_type(), patch));
         self.json(Method::PATCH, path, body).await
     }
 
@@ -180,17 +180,17 @@ impl Client {
     /// [`Lines::next`] has its own.
     pub async fn watch(&self, path: &str) -> Result<Lines, ClientError> {
         let until = Instant::now() + self.deadline;
-        let answer = timeout_at(until, self.send(Method::GET, path, None));
-        let answer = answer.await.map_err(|_| self.too_late())??;
-        if !answer.status().is_success() {
-            let code = answer.status().as_u16();
-            let body = timeout_at(until, self.collect(answer.into_body()));
-            return Err(refusal(code, &body.await.map_err(|_| self.too_late())??));
+        let response = timeout_at(until, self.send(Method::GET, path, None));
+        let response = response.await.map_err(|_| self.timeout_error())??;
+        if !response.status().is_success() {
+            let code = response.status().as_u16();
+            let body = timeout_at(until, self.read_body(response.into_body()));
+            return Err(status_error(code, &body.await.map_err(|_| self.timeout_error())??));
         }
         Ok(Lines {
             address: self.address.clone(),
-            body: answer.into_body(),
-            read: BytesMut::new(),
+            body: response.into_body(),
+            buffer: BytesMut::new(),
         })
     }
 
@@ -210,18 +210,18 @@ impl Client {
         path: &str,
         body: Option<(&'static str, &Value)>,
     ) -> Result<Bytes, ClientError> {
-        let work = async {
-            let answer = self.send(method, path, body).await?;
-            let status = answer.status();
-            let bytes = self.collect(answer.into_body()).await?;
+        let exchange = async {
+            let response = self.send(method, path, body).await?;
+            let status = response.status();
+            let bytes = self.read_body(response.into_body()).await?;
             if status.is_success() {
                 Ok(bytes)
             } else {
-                Err(refusal(status.as_u16(), &bytes))
+                Err(status_error(status.as_u16(), &bytes))
             }
         };
-        let answer = tokio::time::timeout(self.deadline, work).await;
-        answer.map_err(|_| self.too_late())?
+        let response = tokio::time::timeout(self.deadline, exchange).await;
+        response.map_err(|_| self.timeout_error())?
     }
 
     async fn send(
@@ -246,7 +246,7 @@ impl Client {
             address: self.address.clone(),
             error,
         })?;
-        let broken = |error| self.broken(error);
+        let broken = |error| self.connection_error(error);
         let (mut sender, connection) = http1::handshake(TokioIo::new(stream))
             .await
             .map_err(broken)?;
@@ -255,29 +255,29 @@ impl Client {
         sender.send_request(request).await.map_err(broken)
     }
 
-    async fn collect(&self, mut body: Incoming) -> Result<Bytes, ClientError> {
-        let mut read = BytesMut::new();
+    async fn read_body(&self, mut body: Incoming) -> Result<Bytes, ClientError> {
+        let mut buffer = BytesMut::new();
         while let Some(frame) = body.frame().await {
-            let frame = frame.map_err(|error| self.broken(error))?;
+            let frame = frame.map_err(|error| self.connection_error(error))?;
             let Ok(data) = frame.into_data() else {
                 continue; // trailers
             };
-            if read.len() + data.len() > RESPONSE_BYTES_MAX {
+            if buffer.len() + data.len() > RESPONSE_BYTES_MAX {
                 return Err(ClientError::TooLong(RESPONSE_BYTES_MAX));
             }
-            read.extend_from_slice(&data);
+            buffer.extend_from_slice(&data);
         }
-        Ok(read.freeze())
+        Ok(buffer.freeze())
     }
 
-    fn broken(&self, error: hyper::Error) -> ClientError {
+    fn connection_error(&self, error: hyper::Error) -> ClientError {
         ClientError::Broken {
             address: self.address.clone(),
             error,
         }
     }
 
-    fn too_late(&self) -> ClientError {
+    fn timeout_error(&self) -> ClientError {
         ClientError::Deadline {
             address: self.address.clone(),
             deadline: self.deadline,
@@ -290,7 +290,7 @@ impl Client {
 pub struct Lines {
     address: String,
     body: Incoming,
-    read: BytesMut,
+    buffer: BytesMut,
 }
 
 impl Lines {
@@ -299,10 +299,10 @@ impl Lines {
     pub async fn next(&mut self, wait_max: Duration) -> Result<Option<Value>, ClientError> {
         let until = Instant::now() + wait_max;
         loop {
-            if let Some(line) = take_line(&mut self.read) {
+            if let Some(line) = take_line(&mut self.buffer) {
                 return Ok(Some(serde_json::from_slice(&line)?));
             }
-            if self.read.len() > WATCH_LINE_BYTES_MAX {
+            if self.buffer.len() > WATCH_LINE_BYTES_MAX {
                 return Err(ClientError::TooLong(WATCH_LINE_BYTES_MAX));
             }
             let frame = timeout_at(until, self.body.frame()).await;
@@ -318,7 +318,7 @@ impl Lines {
                 }
                 Some(Ok(frame)) => {
                     if let Ok(data) = frame.into_data() {
-                        self.read.extend_from_slice(&data);
+                        self.buffer.extend_from_slice(&data);
                     }
                 }
             }
@@ -327,10 +327,10 @@ impl Lines {
 }
 
 /// Removes the first complete, non-empty line, and returns it without its line break.
-fn take_line(read: &mut BytesMut) -> Option<Bytes> {
+fn take_line(buffer: &mut BytesMut) -> Option<Bytes> {
     loop {
-        let end = read.iter().position(|byte| *byte == b'\n')?;
-        let line = read.split_to(end + 1).freeze();
+        let end = buffer.iter().position(|byte| *byte == b'\n')?;
+        let line = buffer.split_to(end + 1).freeze();
         let line = line.slice(..end);
         if !line.iter().all(u8::is_ascii_whitespace) {
             return Some(line);
@@ -339,7 +339,7 @@ fn take_line(read: &mut BytesMut) -> Option<Bytes> {
 }
 
 /// Converts an error answer: its Status object, or else the beginning of its body.
-fn refusal(code: u16, body: &[u8]) -> ClientError {
+fn status_error(code: u16, body: &[u8]) -> ClientError {
     const SHOWN_CHARS_MAX: usize = 200;
     let status: Value = serde_json::from_slice(body).unwrap_or_default();
     let text = |member: &str| status[member].as_str().map(str::to_owned);

@@ -28,7 +28,7 @@ impl Network for OnePipe {
     }
 }
 
-fn pair() -> (Client, DuplexStream) {
+fn client_and_server() -> (Client, DuplexStream) {
     let (ours, theirs) = tokio::io::duplex(64 << 10);
     let network = Rc::new(OnePipe(RefCell::new(Some(ours))));
     (Client::new(network, "api:6443"), theirs)
@@ -36,12 +36,12 @@ fn pair() -> (Client, DuplexStream) {
 
 /// Reads the head and the body of one request.
 async fn read_request(server: &mut DuplexStream) -> String {
-    let mut read = Vec::new();
+    let mut received = Vec::new();
     loop {
-        let mut piece = [0; 1_024];
-        let count = server.read(&mut piece).await.unwrap();
-        read.extend_from_slice(&piece[..count]);
-        let text = String::from_utf8(read.clone()).unwrap();
+        let mut chunk = [0; 1_024];
+        let count = server.read(&mut chunk).await.unwrap();
+        received.extend_from_slice(&chunk[..count]);
+        let text = String::from_utf8(received.clone()).unwrap();
         let Some((head, body)) = text.split_once("\r\n\r\n") else {
             continue;
         };
@@ -54,7 +54,7 @@ async fn read_request(server: &mut DuplexStream) -> String {
     }
 }
 
-async fn answer(server: &mut DuplexStream, status: &str, body: &str) {
+async fn respond(server: &mut DuplexStream, status: &str, body: &str) {
     let length = body.len();
     let text = format!("HTTP/1.1 {status}\r\ncontent-length: {length}\r\n\r\n{body}");
     server.write_all(text.as_bytes()).await.unwrap();
@@ -63,11 +63,11 @@ async fn answer(server: &mut DuplexStream, status: &str, body: &str) {
 #[tokio::test]
 async fn a_patch_carries_its_type_and_returns_the_object() {
     let work = async {
-        let (client, mut server) = pair();
+        let (client, mut server) = client_and_server();
         let path = "/api/v1/namespaces/default/configmaps/a";
         let serve = async {
             let request = read_request(&mut server).await;
-            answer(&mut server, "200 OK", r#"{"data":{"k":"w"}}"#).await;
+            respond(&mut server, "200 OK", r#"{"data":{"k":"w"}}"#).await;
             request
         };
         let change = json!({"data": {"k": "w"}});
@@ -84,17 +84,17 @@ async fn a_patch_carries_its_type_and_returns_the_object() {
 #[tokio::test]
 async fn an_error_response_carries_the_status() {
     let work = async {
-        let (client, mut server) = pair();
+        let (client, mut server) = client_and_server();
         let serve = async {
             read_request(&mut server).await;
             let status =
                 r#"{"kind":"Status","reason":"NotFound","message":"pods \"a\" not found"}"#;
-            answer(&mut server, "404 Not Found", status).await;
+            respond(&mut server, "404 Not Found", status).await;
         };
-        let ((), refused) = tokio::join!(serve, client.get("/api/v1/namespaces/x/pods/a"));
-        let refused = refused.unwrap_err();
-        assert_eq!(refused.code(), Some(404));
-        let message = refused.to_string();
+        let ((), result) = tokio::join!(serve, client.get("/api/v1/namespaces/x/pods/a"));
+        let error = result.unwrap_err();
+        assert_eq!(error.code(), Some(404));
+        let message = error.to_string();
         assert_eq!(message, "pods \"a\" not found (NotFound, HTTP 404)");
     };
     LocalSet::new().run_until(work).await;
@@ -103,7 +103,7 @@ async fn an_error_response_carries_the_status() {
 #[tokio::test]
 async fn failed_connection_names_the_address() {
     let work = async {
-        let (client, _server) = pair();
+        let (client, _server) = client_and_server();
         client.network.connect("once").await.unwrap();
         let error = client.get("/").await.unwrap_err().to_string();
         assert!(error.starts_with("cannot connect to api:6443"), "{error}");
@@ -114,29 +114,29 @@ async fn failed_connection_names_the_address() {
 #[tokio::test(start_paused = true)]
 async fn a_request_without_a_response_times_out() {
     let work = async {
-        let (client, _server) = pair();
+        let (client, _server) = client_and_server();
         let client = client.with_deadline(Duration::from_secs(3));
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let error = client.get("/readyz").await.unwrap_err();
         assert!(matches!(error, ClientError::Deadline { .. }), "{error}");
-        assert_eq!(begun.elapsed().as_secs(), 3);
+        assert_eq!(started_at.elapsed().as_secs(), 3);
     };
     LocalSet::new().run_until(work).await;
 }
 
 #[tokio::test]
-async fn a_watch_survives_any_cut_and_ends_with_the_server() {
+async fn a_watch_joins_lines_split_across_chunks_and_ends_with_the_stream() {
     let work = async {
-        let (client, mut server) = pair();
+        let (client, mut server) = client_and_server();
         let serve = async {
             read_request(&mut server).await;
             let head = "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n";
             server.write_all(head.as_bytes()).await.unwrap();
             let events = "{\"type\":\"ADDED\"}\n\n{\"type\":\"DELETED\"}\n";
-            for piece in events.as_bytes().chunks(7) {
-                let size = format!("{:x}\r\n", piece.len());
+            for chunk in events.as_bytes().chunks(7) {
+                let size = format!("{:x}\r\n", chunk.len());
                 server.write_all(size.as_bytes()).await.unwrap();
-                server.write_all(piece).await.unwrap();
+                server.write_all(chunk).await.unwrap();
                 server.write_all(b"\r\n").await.unwrap();
                 tokio::task::yield_now().await;
             }
@@ -159,15 +159,15 @@ async fn a_watch_survives_any_cut_and_ends_with_the_server() {
 #[tokio::test]
 async fn a_refused_watch_is_an_error() {
     let work = async {
-        let (client, mut server) = pair();
+        let (client, mut server) = client_and_server();
         let serve = async {
             read_request(&mut server).await;
             let status = r#"{"kind":"Status","reason":"Expired","message":"too old"}"#;
-            answer(&mut server, "410 Gone", status).await;
+            respond(&mut server, "410 Gone", status).await;
         };
         let path = "/api/v1/pods?watch=true&resourceVersion=1";
-        let ((), refused) = tokio::join!(serve, client.watch(path));
-        assert_eq!(refused.unwrap_err().code(), Some(410));
+        let ((), result) = tokio::join!(serve, client.watch(path));
+        assert_eq!(result.unwrap_err().code(), Some(410));
     };
     LocalSet::new().run_until(work).await;
 }

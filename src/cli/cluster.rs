@@ -34,7 +34,7 @@ use crate::env::node_network::has_rights;
 use crate::env::runtime::{ContainerRuntime, RuntimeOptions};
 
 /// Delay between two checks of the cluster. An election takes about ten times as long.
-pub const POLL: Duration = Duration::from_millis(20);
+pub const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long a node may take to end before it is killed: the time for its container engine, and 3 s for everything else.
 const STOP_TIMEOUT: Duration = CLOSE_TIMEOUT.saturating_add(Duration::from_secs(3));
 /// Timeout for a simple request to a node.
@@ -47,7 +47,7 @@ const PORT_TRIES_MAX: usize = 1_000;
 /// How many bytes from the end of a dead node's log are shown: enough for a panic's message and its stack.
 const LOG_SHOWN_BYTES: usize = 8_000;
 /// The file with the cluster's secret.
-const SECRET: &str = "secret";
+const SECRET_FILE: &str = "secret";
 
 /// Settings of a cluster.
 #[derive(Clone, Debug)]
@@ -99,7 +99,7 @@ pub struct LocalNode {
     boot_id: String,
     child: Option<Child>,
     /// When its last process died, unless that ended by itself after SIGTERM.
-    died: Option<Instant>,
+    died_at: Option<Instant>,
 }
 
 impl LocalNode {
@@ -114,10 +114,10 @@ impl LocalNode {
     }
 
     /// The exit status of its process, if that has ended. Returned only once.
-    pub fn ended(&mut self) -> Option<std::process::ExitStatus> {
+    pub fn take_exit_status(&mut self) -> Option<std::process::ExitStatus> {
         let status = self.child.as_mut()?.try_wait().ok().flatten()?;
         self.child = None;
-        self.died = Some(Instant::now());
+        self.died_at = Some(Instant::now());
         Some(status)
     }
 
@@ -125,7 +125,7 @@ impl LocalNode {
     async fn kill(&mut self) -> anyhow::Result<()> {
         if let Some(mut child) = self.child.take() {
             let killed = child.kill().await;
-            self.died = Some(Instant::now());
+            self.died_at = Some(Instant::now());
             killed.with_context(|| format!("killing {}", self.name))?;
         }
         Ok(())
@@ -149,28 +149,28 @@ impl LocalNode {
 }
 
 impl Cluster {
-    /// Starts the processes, which find each other by themselves. [`Cluster::ready`] waits until they have formed a
+    /// Starts the processes, which find each other by themselves. [`Cluster::wait_until_ready`] waits until they have formed a
     /// cluster.
     pub async fn start(layout: Layout, entropy: &mut Entropy) -> anyhow::Result<Self> {
         let directory = Directory::create(entropy, layout.runtime)?;
         let addresses = free_addresses(&*edges::network(), entropy, layout.nodes * 4).await?;
-        let credentials = new_secret(&directory.path().join(SECRET), entropy)?;
+        let credentials = new_secret(&directory.path().join(SECRET_FILE), entropy)?;
         let mut nodes = Vec::new();
-        for (index, free) in addresses.chunks_exact(4).enumerate() {
+        for (index, ports) in addresses.chunks_exact(4).enumerate() {
             let name = format!("n{}", index + 1);
             let directories = RuntimeOptions::below(&directory.path().join(&name));
             nodes.push(LocalNode {
                 directories,
-                listen: free[0].clone(),
-                api: free[1].clone(),
+                listen: ports[0].clone(),
+                api: ports[1].clone(),
                 ingress: if layout.own_ingress_ports {
-                    [free[2].clone(), free[3].clone()]
+                    [ports[2].clone(), ports[3].clone()]
                 } else {
                     ingress_ports().map(str::to_owned)
                 },
                 boot_id: new_id(entropy),
                 child: None,
-                died: None,
+                died_at: None,
                 name,
             });
         }
@@ -207,8 +207,8 @@ impl Cluster {
             .context("opening a node's log")?;
         let mut command = Command::new(&self.program);
         for (name, _) in std::env::vars_os() {
-            let ours = name.to_string_lossy().starts_with("KAGERO_");
-            if ours || name == "NOTIFY_SOCKET" {
+            let is_kagero_variable = name.to_string_lossy().starts_with("KAGERO_");
+            if is_kagero_variable || name == "NOTIFY_SOCKET" {
                 command.env_remove(name);
             }
         }
@@ -232,16 +232,16 @@ impl Cluster {
         self.start_process(index)
     }
 
-    /// Kills a node's process with SIGKILL. For the loss of a whole machine, call [`Self::wipe`] too.
+    /// Kills a node's process with SIGKILL. For the loss of a whole machine, call [`Self::remove_pods`] too.
     pub async fn kill_process(&mut self, index: usize) -> anyhow::Result<()> {
         self.nodes[index].kill().await
     }
 
     /// Removes the pods of a node that was killed.
-    pub async fn wipe(&self, index: usize) -> anyhow::Result<()> {
+    pub async fn remove_pods(&self, index: usize) -> anyhow::Result<()> {
         let node = &self.nodes[index];
         let wiped = async { leftovers::wipe(&*self.runtime(node).await?).await };
-        wiped.await.with_context(|| removing(node))?;
+        wiped.await.with_context(|| removal_context(node))?;
         Ok(())
     }
 
@@ -262,13 +262,13 @@ impl Cluster {
             ("name", node.name.clone()),
             (
                 "secret",
-                self.directory.path().join(SECRET).display().to_string(),
+                self.directory.path().join(SECRET_FILE).display().to_string(),
             ),
             ("listen", node.listen.clone()),
             ("api", node.api.clone()),
             ("seeds", seeds.join(",")),
             ("voters", self.layout.voters().to_string()),
-            ("runtime", super::flag(self.layout.runtime)),
+            ("runtime", super::runtime_flag(self.layout.runtime)),
             ("run-dir", run_dir.display().to_string()),
             ("data-dir", data_dir.display().to_string()),
             ("machine-id", machine_id),
@@ -304,9 +304,9 @@ impl Cluster {
     }
 
     /// Another node whose process runs.
-    pub fn other_than(&self, index: usize) -> anyhow::Result<usize> {
-        let alive = |other: &usize| *other != index && self.nodes[*other].pid().is_some();
-        let other = (0..self.nodes.len()).find(alive);
+    pub fn other_running_node(&self, index: usize) -> anyhow::Result<usize> {
+        let is_other_running = |other: &usize| *other != index && self.nodes[*other].pid().is_some();
+        let other = (0..self.nodes.len()).find(is_other_running);
         other.context("no other node is left")
     }
 
@@ -324,42 +324,42 @@ impl Cluster {
 
     /// The cluster's status according to each node that answers.
     pub async fn statuses(&self) -> Vec<ClusterStatus> {
-        let asked = (0..self.nodes.len()).map(|index| self.status(index));
-        let answers = futures::future::join_all(asked).await;
+        let requests = (0..self.nodes.len()).map(|index| self.status(index));
+        let answers = futures::future::join_all(requests).await;
         answers.into_iter().flatten().collect()
     }
 
     /// Waits until every node is ready and there are enough voters. Fails if a node's process ends.
-    pub async fn ready(&mut self, until: Instant) -> anyhow::Result<ClusterStatus> {
+    pub async fn wait_until_ready(&mut self, until: Instant) -> anyhow::Result<ClusterStatus> {
         // Checks at least once, so that the error can name what is missing.
-        let waits_for = loop {
+        let problem = loop {
             for index in 0..self.nodes.len() {
-                if let Some(status) = self.nodes[index].ended() {
+                if let Some(status) = self.nodes[index].take_exit_status() {
                     let name = &self.nodes[index].name;
                     bail!("{name} ended ({status}):\n{}", self.log_tail(name));
                 }
             }
-            match self.whole().await {
+            match self.check_ready().await {
                 Ok(status) => return Ok(status),
                 Err(reason) if Instant::now() >= until => break reason,
-                Err(_) => sleep(POLL).await,
+                Err(_) => sleep(POLL_INTERVAL).await,
             }
         };
         bail!(
-            "the cluster is not ready: {waits_for}\n{}",
+            "the cluster is not ready: {problem}\n{}",
             self.log_tail("n1")
         )
     }
 
     /// Whether every node is ready and there are enough voters. The error says what is missing.
-    pub async fn whole(&self) -> Result<ClusterStatus, String> {
+    pub async fn check_ready(&self) -> Result<ClusterStatus, String> {
         for (index, node) in self.nodes.iter().enumerate() {
             let client = self.client(index).with_deadline(REQUEST_TIMEOUT);
             let ready = client.text("/readyz").await;
             ready.map_err(|error| format!("{} is not ready: {error}", node.name))?;
         }
         let status = self.status(0).await.map_err(|error| error.to_string())?;
-        complete(&status)?;
+        check_members(&status)?;
         let nodes = self
             .client(0)
             .get("/api/v1/nodes")
@@ -404,11 +404,11 @@ impl Cluster {
         let clearing = self.nodes.iter().map(async |node: &LocalNode| {
             let cleared = async {
                 let runtime = self.runtime(node).await?;
-                leftovers::clear(&*runtime, node.died).await?;
+                leftovers::clear(&*runtime, node.died_at).await?;
                 runtime.retire().await?;
                 anyhow::Ok(())
             };
-            cleared.await.with_context(|| removing(node))
+            cleared.await.with_context(|| removal_context(node))
         });
         let wiped = futures::future::join_all(clearing).await;
         stopped
@@ -429,13 +429,13 @@ pub fn ingress_ports() -> [&'static str; 2] {
     }
 }
 
-fn removing(node: &LocalNode) -> String {
+fn removal_context(node: &LocalNode) -> String {
     format!("removing the pods of {}", node.name)
 }
 
 /// Whether a status shows all voters, a recent heartbeat from each member, and no node twice. After a restart a node is
 /// a member twice until the configuration without its old incarnation is committed.
-fn complete(status: &ClusterStatus) -> Result<(), String> {
+fn check_members(status: &ClusterStatus) -> Result<(), String> {
     /// A member that was silent for longer counts as gone: twenty heartbeats at the slowest.
     const SILENT_MS_MAX: u64 = 2_000;
     let mut names = BTreeSet::new();
@@ -487,7 +487,7 @@ async fn free_addresses(
     entropy: &mut Entropy,
     count: usize,
 ) -> anyhow::Result<Vec<String>> {
-    let mut held = Vec::new();
+    let mut listeners = Vec::new();
     let mut addresses = Vec::new();
     for _ in 0..PORT_TRIES_MAX + count {
         if addresses.len() == count {
@@ -495,7 +495,7 @@ async fn free_addresses(
         }
         let address = format!("127.0.0.1:{}", entropy.random_range(PORTS));
         if let Ok(listener) = network.listen(&address).await {
-            held.push(listener);
+            listeners.push(listener);
             addresses.push(address);
         }
     }
@@ -541,8 +541,8 @@ mod tests {
     #[test]
     fn a_cluster_is_complete_with_all_voters_alive_and_no_node_twice() {
         let (leader, second) = (("n1", "leader", 0), ("n2", "voter", 100));
-        let whole = status(&[leader, second, ("n3", "voter", 90), ("n4", "learner", 80)]);
-        assert_eq!(complete(&whole), Ok(()));
+        let healthy = status(&[leader, second, ("n3", "voter", 90), ("n4", "learner", 80)]);
+        assert_eq!(check_members(&healthy), Ok(()));
         let cases = [
             (("n3", "learner", 9), "2 of 3 voters"),
             (("n3", "voter", 9_000), "n3 is silent"),
@@ -550,7 +550,7 @@ mod tests {
         ];
         for (third, missing) in cases {
             assert_eq!(
-                complete(&status(&[leader, second, third])),
+                check_members(&status(&[leader, second, third])),
                 Err(missing.to_owned())
             );
         }

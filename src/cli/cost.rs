@@ -46,8 +46,8 @@ fn render(ledger: &Ledger) -> String {
     let hourly = ledger.sizes.values();
     let hourly: f64 = hourly.map(|line| line.running as f64 * line.price).sum();
     let budget = ledger.budget.map(|budget| format!(" of {budget}"));
-    let before = ledger.last_month;
-    let before = before.map(|cost| format!("; the month before: {cost:.2}"));
+    let last_month = ledger.last_month;
+    let last_month = last_month.map(|cost| format!("; the month before: {cost:.2}"));
     format!(
         "{}\n\n{} (UTC) until {:.0}: {:.2}{}, and {hourly:.2} an hour now{}\nevictions: {}, which left pods without a machine for {:.0} pod-minutes\n",
         sizes.trim_fmt(),
@@ -55,7 +55,7 @@ fn render(ledger: &Ledger) -> String {
         ledger.until,
         ledger.cost(),
         budget.unwrap_or_default(),
-        before.unwrap_or_default(),
+        last_month.unwrap_or_default(),
         ledger.evictions,
         ledger.interrupted_pod_minutes,
     )

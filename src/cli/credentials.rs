@@ -15,9 +15,9 @@ use crate::env::network::Network;
 use crate::env::tls::User;
 
 /// How far a new certificate's beginning lies in the past, because a node's clock may be a day behind.
-const LEEWAY: Duration = Duration::from_secs(2 * 24 * 3_600);
+const BACKDATE_PERIOD: Duration = Duration::from_secs(2 * 24 * 3_600);
 /// How long a command's own certificate is valid; a node's clock may be a day ahead. It is never shown to the user.
-const OWN_VALIDITY: Duration = Duration::from_secs(2 * 24 * 3_600);
+const COMMAND_VALIDITY: Duration = Duration::from_secs(2 * 24 * 3_600);
 
 /// A user's client certificate, and the data to verify the API's certificate, all in PEM.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,7 +46,7 @@ impl Credentials {
             names: &[],
             addresses: &[],
             uses: Uses::Client,
-            valid: Some((now - LEEWAY, now + validity)),
+            valid: Some((now - BACKDATE_PERIOD, now + validity)),
         };
         let issued = authorities.issue(&leaf, Entropy::from_system().bytes());
         let issued = issued.with_context(|| format!("making a certificate for {user}"))?;
@@ -66,7 +66,7 @@ impl Credentials {
 
     /// Creates an administrator's credentials, for a command or a local cluster.
     pub fn administrator(secret: &ClusterSecret) -> anyhow::Result<Self> {
-        Self::issue(secret, "admin", &[ADMINS.to_owned()], OWN_VALIDITY)
+        Self::issue(secret, "admin", &[ADMINS.to_owned()], COMMAND_VALIDITY)
     }
 
     /// Connects to the API at this address as this user.

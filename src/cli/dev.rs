@@ -10,12 +10,12 @@ use anyhow::{Context, bail};
 use clap::Args;
 use tokio::time::{Instant, sleep};
 
-use super::cluster::{Cluster, Layout, LocalNode, POLL, ingress_ports};
+use super::cluster::{Cluster, Layout, LocalNode, POLL_INTERVAL, ingress_ports};
 use super::edges::NODES_MAX;
 use super::helper::{Runner, RuntimeArgs};
 use super::news::News;
 use super::progress::Progress;
-use super::{edges, kubeconfig, leftovers, print, signals, tell};
+use super::{edges, kubeconfig, leftovers, print, signals, print_stderr};
 use crate::env::entropy::Entropy;
 
 pub(super) const EXAMPLES: &str = "Examples:
@@ -29,16 +29,16 @@ Then, in another terminal:
   kubectl --context kagero-dev-n2 get pods   through the second node's API";
 
 /// How long the cluster may take to form: process starts and one election, with a debug build on a busy machine.
-pub const READY_WITHIN: Duration = Duration::from_secs(60);
+pub const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Delay before a node's process is started again, as in the systemd unit in deploy/.
-const RESTART_AFTER: Duration = Duration::from_secs(1);
+const RESTART_DELAY: Duration = Duration::from_secs(1);
 /// `dev` gives up after this many starts of a node in a row that ended within [`STABLE_AFTER`].
 const QUICK_EXITS_MAX: u32 = 5;
 /// A process that ran this long counts as stable.
 const STABLE_AFTER: Duration = Duration::from_secs(10);
 
 /// How often the nodes are polled for the current leader.
-const NEWS_POLL: Duration = Duration::from_secs(1);
+const NEWS_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of development clusters in one kubeconfig. A further one replaces the last.
 const DEVS_MAX: usize = 10;
 
@@ -68,18 +68,18 @@ impl DevArgs {
     /// Runs the cluster until a signal.
     pub(super) async fn execute(self) -> anyhow::Result<()> {
         let mut stop = signals::Stop::listen()?;
-        let stopping = |signal| {
-            tell(format_args!("{signal}: stopping"));
+        let on_signal = |signal| {
+            print_stderr(format_args!("{signal}: stopping"));
             Ok(())
         };
         let runtime = match stop.or(self.containers.choose()).await {
-            Ok(Runner::Itself(runtime)) => runtime,
-            Ok(Runner::Helper(helper)) => return helper.follow(stop).await,
-            Err(signal) => return stopping(signal),
+            Ok(Runner::ThisProcess(runtime)) => runtime,
+            Ok(Runner::Helper(helper)) => return helper.forward_signals(stop).await,
+            Err(signal) => return on_signal(signal),
         };
         let prepared = async {
             leftovers::collect().await;
-            edges::offer_web_image(runtime).await?;
+            edges::provide_web_image(runtime).await?;
             let layout = Layout {
                 nodes: self.nodes,
                 runtime,
@@ -90,17 +90,17 @@ impl DevArgs {
         };
         let mut cluster = match stop.or(prepared).await {
             Ok(started) => started?,
-            Err(signal) => return stopping(signal),
+            Err(signal) => return on_signal(signal),
         };
-        let own = cluster.directory().join("kubeconfig");
-        let kubeconfig = self.kubeconfig.unwrap_or(own);
+        let default_path = cluster.directory().join("kubeconfig");
+        let kubeconfig = self.kubeconfig.unwrap_or(default_path);
         let mut added = None;
         let served = serve(&mut cluster, &kubeconfig, &mut added);
         let served = stop.or(served).await;
-        let served = served.unwrap_or_else(stopping);
-        let forgotten = added.as_ref().map_or(Ok(()), kubeconfig::remove);
+        let served = served.unwrap_or_else(on_signal);
+        let entries_removed = added.as_ref().map_or(Ok(()), kubeconfig::remove);
         let stopped = stop.clean_up(cluster.stop()).await;
-        served.and(forgotten).and(stopped)
+        served.and(entries_removed).and(stopped)
     }
 }
 
@@ -112,7 +112,7 @@ async fn serve(
 ) -> anyhow::Result<()> {
     let progress = Progress::new();
     progress.step("starting");
-    let ready = cluster.ready(Instant::now() + READY_WITHIN).await;
+    let ready = cluster.wait_until_ready(Instant::now() + READY_TIMEOUT).await;
     progress.finish();
     let status = ready?;
     let news = News::new(&status, Instant::now());
@@ -122,8 +122,8 @@ async fn serve(
         &contexts,
         cluster.credentials(),
     )?);
-    announce(cluster, kubeconfig);
-    tell(format_args!("{} leads", status.leader));
+    print_usage(cluster, kubeconfig);
+    print_stderr(format_args!("{} leads", status.leader));
     supervise(cluster, news).await
 }
 
@@ -133,7 +133,7 @@ async fn contexts(cluster: &Cluster, kubeconfig: &Path) -> anyhow::Result<Vec<(S
     let mut prefix = "kagero-dev".to_owned();
     for number in 2..=DEVS_MAX {
         match kubeconfig::server_of(kubeconfig, &prefix)? {
-            Some(server) if edges::answers(&server).await => {
+            Some(server) if edges::is_reachable(&server).await => {
                 prefix = format!("kagero-dev{number}");
             }
             _ => break,
@@ -143,27 +143,27 @@ async fn contexts(cluster: &Cluster, kubeconfig: &Path) -> anyhow::Result<Vec<(S
         .nodes
         .first()
         .map(|node| (prefix.clone(), node.api.clone()));
-    let name = |node: &LocalNode| (format!("{prefix}-{}", node.name), node.api.clone());
+    let node_context = |node: &LocalNode| (format!("{prefix}-{}", node.name), node.api.clone());
     Ok(first
         .into_iter()
-        .chain(cluster.nodes.iter().map(name))
+        .chain(cluster.nodes.iter().map(node_context))
         .collect())
 }
 
 /// Prints a line `name key=value …` for each node, then the kubeconfig. Programs can parse this output.
-fn announce(cluster: &Cluster, kubeconfig: &Path) {
+fn print_usage(cluster: &Cluster, kubeconfig: &Path) {
     for index in 0..cluster.nodes.len() {
-        announce_node(cluster, index);
+        print_node(cluster, index);
     }
     print(format_args!("export KUBECONFIG={}\n", kubeconfig.display()));
     let directory = cluster.directory().display();
-    tell(format_args!(
+    print_stderr(format_args!(
         "Ingresses are served at {}; logs are in {directory}; Ctrl-C ends the cluster",
         ingress_ports().join(" and ")
     ));
 }
 
-fn announce_node(cluster: &Cluster, index: usize) {
+fn print_node(cluster: &Cluster, index: usize) {
     let node = &cluster.nodes[index];
     let (name, api, peer) = (&node.name, &node.api, &node.listen);
     let pid = node.pid().unwrap_or_default();
@@ -173,45 +173,45 @@ fn announce_node(cluster: &Cluster, index: usize) {
 }
 
 async fn supervise(cluster: &mut Cluster, mut news: News) -> anyhow::Result<()> {
-    let mut lives = vec![(Instant::now(), 0); cluster.nodes.len()];
+    let mut starts = vec![(Instant::now(), 0); cluster.nodes.len()];
     let addresses = cluster.nodes.iter();
     let addresses: Vec<_> = addresses
         .map(|node| (node.name.clone(), node.api.clone()))
         .collect();
-    let mut looked = Instant::now();
+    let mut polled_at = Instant::now();
     loop {
-        sleep(POLL).await;
+        sleep(POLL_INTERVAL).await;
         let mut ended = Vec::new();
         for (index, (name, _)) in addresses.iter().enumerate() {
-            if let Some(status) = cluster.nodes[index].ended() {
-                tell(format_args!("{name} ended ({status}); restarting it"));
+            if let Some(status) = cluster.nodes[index].take_exit_status() {
+                print_stderr(format_args!("{name} ended ({status}); restarting it"));
                 news.on_end(name);
                 ended.push(index);
             }
         }
         if !ended.is_empty() {
-            sleep(RESTART_AFTER).await;
+            sleep(RESTART_DELAY).await;
         }
         for index in ended {
-            let (born, short_lives) = &mut lives[index];
-            *short_lives = if born.elapsed() < STABLE_AFTER {
-                *short_lives + 1
+            let (started_at, quick_exits) = &mut starts[index];
+            *quick_exits = if started_at.elapsed() < STABLE_AFTER {
+                *quick_exits + 1
             } else {
                 0
             };
-            if *short_lives >= QUICK_EXITS_MAX {
+            if *quick_exits >= QUICK_EXITS_MAX {
                 let name = &addresses[index].0;
                 bail!("{name} keeps ending:\n{}", cluster.log_tail(name));
             }
             cluster.start_process(index).context("restarting it")?;
-            *born = Instant::now();
-            announce_node(cluster, index);
+            *started_at = Instant::now();
+            print_node(cluster, index);
         }
-        if looked.elapsed() >= NEWS_POLL {
-            let seen = cluster.statuses().await;
-            looked = Instant::now();
-            if let Some(line) = news.on_poll(&addresses, &seen, looked) {
-                tell(line);
+        if polled_at.elapsed() >= NEWS_INTERVAL {
+            let statuses = cluster.statuses().await;
+            polled_at = Instant::now();
+            if let Some(line) = news.on_poll(&addresses, &statuses, polled_at) {
+                print_stderr(line);
             }
         }
     }

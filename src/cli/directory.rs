@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use rand::RngCore;
 
-use super::{RuntimeChoice, flag};
+use super::{RuntimeChoice, runtime_flag};
 use crate::env::entropy::Entropy;
 
 /// The directory's name is this prefix and eight hexadecimal digits.
@@ -30,7 +30,7 @@ pub struct Directory {
     /// Locked while the owner lives.
     _lock: File,
     /// Whether the directory stays after its owner ends, so that the next start can remove the rest.
-    kept: bool,
+    should_keep: bool,
 }
 
 impl Directory {
@@ -38,36 +38,36 @@ impl Directory {
     pub fn create(entropy: &mut Entropy, runtime: RuntimeChoice) -> anyhow::Result<Self> {
         // Root's processes may run as other users, which must be able to reach their files in the directory.
         let is_root = rustix::process::geteuid().is_root();
-        let passable = runtime == RuntimeChoice::Process && is_root;
-        let mode = if passable { 0o711 } else { 0o700 };
-        let mut last = None;
+        let is_traversable = runtime == RuntimeChoice::Process && is_root;
+        let mode = if is_traversable { 0o711 } else { 0o700 };
+        let mut last_error = None;
         for parent in parents() {
             for _ in 0..NAME_TRIES_MAX {
                 let path = parent.join(format!("{PREFIX}{:08x}", entropy.next_u32()));
-                match Self::make(&path, mode) {
+                match Self::create_and_lock(&path, mode) {
                     Ok(Some(lock)) => {
                         let directory = Self {
                             path,
                             _lock: lock,
-                            kept: false,
+                            should_keep: false,
                         };
-                        fs::write(directory.path.join(RUNTIME), flag(runtime))?;
+                        fs::write(directory.path.join(RUNTIME), runtime_flag(runtime))?;
                         return Ok(directory);
                     }
                     Ok(None) => {} // another process removed it as an orphan just before it was locked
                     Err(error) => {
-                        last = Some((path, error));
+                        last_error = Some((path, error));
                         break;
                     }
                 }
             }
         }
-        let (path, error) = last.context("no name for a directory is free")?;
+        let (path, error) = last_error.context("no name for a directory is free")?;
         Err(error).with_context(|| format!("creating {}", path.display()))
     }
 
-    /// Creates the directory and locks it. Returns `None` if another process took it for an orphan first.
-    pub(super) fn make(path: &Path, mode: u32) -> io::Result<Option<File>> {
+    /// Creates the directory and locks it. Returns `None` if another process removed it as an orphan first.
+    pub(super) fn create_and_lock(path: &Path, mode: u32) -> io::Result<Option<File>> {
         fs::DirBuilder::new().mode(0o700).create(path)?;
         // Set explicitly, whatever the umask is.
         fs::set_permissions(path, fs::Permissions::from_mode(mode))?;
@@ -75,7 +75,7 @@ impl Directory {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             lock => lock?,
         };
-        Ok(try_hold(&lock)?.then_some(lock))
+        Ok(try_lock_file(&lock)?.then_some(lock))
     }
 
     /// The directory's path.
@@ -91,7 +91,7 @@ impl Directory {
 
     /// Keeps the directory when its owner ends, because some of its pods may remain.
     pub fn keep(&mut self) {
-        self.kept = true;
+        self.should_keep = true;
     }
 
     /// Removes the directory.
@@ -103,7 +103,7 @@ impl Directory {
 
 impl Drop for Directory {
     fn drop(&mut self) {
-        if !self.kept {
+        if !self.should_keep {
             // If this fails, the next start removes the rest.
             let _ = fs::remove_dir_all(&self.path);
         }
@@ -121,7 +121,7 @@ pub(super) fn parents() -> Vec<PathBuf> {
 }
 
 /// Locks a lock file. Returns false if another process holds the lock, or has removed the file.
-pub(super) fn try_hold(lock: &File) -> io::Result<bool> {
+pub(super) fn try_lock_file(lock: &File) -> io::Result<bool> {
     match lock.try_lock() {
         Ok(()) => Ok(lock.metadata()?.nlink() > 0),
         Err(TryLockError::WouldBlock) => Ok(false),
@@ -131,7 +131,7 @@ pub(super) fn try_hold(lock: &File) -> io::Result<bool> {
 
 /// Creates a file that only this user can read and write, whatever the umask is.
 pub(super) fn create_private(path: &Path) -> io::Result<File> {
-    let mut private = File::options();
-    private.read(true).write(true).create_new(true).mode(0o600);
-    private.open(path)
+    let mut options = File::options();
+    options.read(true).write(true).create_new(true).mode(0o600);
+    options.open(path)
 }

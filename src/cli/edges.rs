@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use tracing::info;
 
 use super::directory::Directory;
-use super::{RuntimeChoice, tell};
+use super::{RuntimeChoice, print_stderr};
 use crate::agent::CLUSTER_DOMAIN;
 use crate::env::Env;
 use crate::env::checkpoint::FileCheckpoint;
@@ -95,23 +95,23 @@ impl RuntimeOptions {
 
     /// Locks the run directory until the returned file is dropped or this process ends. A node's containers are
     /// identified by its run directory, so two processes with the same one would stop each other's containers.
-    pub fn hold(&self) -> anyhow::Result<File> {
-        let shown = self.run_dir.display();
-        let held = File::open(&self.run_dir).with_context(|| format!("--run-dir {shown}"))?;
-        match held.try_lock() {
+    pub fn lock_run_dir(&self) -> anyhow::Result<File> {
+        let path_text = self.run_dir.display();
+        let lock = File::open(&self.run_dir).with_context(|| format!("--run-dir {path_text}"))?;
+        match lock.try_lock() {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => anyhow::bail!(
-                "--run-dir {shown}: another kagero process of this machine uses it; each node needs its own --name or --run-dir"
+                "--run-dir {path_text}: another kagero process of this machine uses it; each node needs its own --name or --run-dir"
             ),
             Err(TryLockError::Error(error)) => {
-                tracing::warn!(%error, "cannot lock --run-dir {shown}; make sure that no other kagero process uses it");
+                tracing::warn!(%error, "cannot lock --run-dir {path_text}; make sure that no other kagero process uses it");
             }
         }
-        Ok(held)
+        Ok(lock)
     }
 
     /// Directories for a runtime that runs no pods.
-    fn nowhere() -> Self {
+    fn without_pods() -> Self {
         Self {
             run_dir: std::env::temp_dir(),
             data_dir: std::env::temp_dir(),
@@ -129,9 +129,9 @@ pub fn network() -> Rc<dyn Network> {
 }
 
 /// Whether a server on this machine or in its local network accepts connections at `host:port`.
-pub async fn answers(address: &str) -> bool {
-    const NEAR: Duration = Duration::from_millis(500);
-    let connected = tokio::time::timeout(NEAR, network().connect(address)).await;
+pub async fn is_reachable(address: &str) -> bool {
+    const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
+    let connected = tokio::time::timeout(CONNECT_TIMEOUT, network().connect(address)).await;
     matches!(connected, Ok(Ok(_)))
 }
 
@@ -187,8 +187,8 @@ pub fn check_ranges(
 /// machine that a node would leave behind if it could not start.
 pub async fn check_ports(addresses: [(&'static str, &String); 2]) -> Result<(), StartError> {
     for (flag, address) in addresses {
-        let free = Tcp.listen(address).await.map(drop);
-        free.map_err(|error| StartError::Listen {
+        let bound = Tcp.listen(address).await.map(drop);
+        bound.map_err(|error| StartError::Listen {
             flag,
             address: address.clone(),
             error,
@@ -260,10 +260,10 @@ fn wireguard_key(mode: PodNetworkMode) -> anyhow::Result<Option<WireGuardKey>> {
     match mode {
         PodNetworkMode::WireGuard => key().map(Some).context("--pod-network wireguard"),
         PodNetworkMode::Auto => {
-            let tell = |error: &anyhow::Error| {
+            let log_error = |error: &anyhow::Error| {
                 info!("pods reach only machines with private addresses: {error:#}");
             };
-            Ok(key().inspect_err(tell).ok())
+            Ok(key().inspect_err(log_error).ok())
         }
         PodNetworkMode::Direct | PodNetworkMode::Overlay => Ok(None),
     }
@@ -276,14 +276,14 @@ pub async fn resolve(choice: RuntimeChoice) -> RuntimeChoice {
         return choice;
     }
     let Err(reason) = probe_native().await else {
-        tell("runtime: kagero, isolated containers without an engine");
+        print_stderr("runtime: kagero, isolated containers without an engine");
         return RuntimeChoice::Kagero;
     };
-    if docker(&RuntimeOptions::nowhere()).await.is_ok() {
-        tell(format_args!("runtime: docker, because: {reason:#}"));
+    if docker(&RuntimeOptions::without_pods()).await.is_ok() {
+        print_stderr(format_args!("runtime: docker, because: {reason:#}"));
         return RuntimeChoice::Docker;
     }
-    tell(format_args!(
+    print_stderr(format_args!(
         "runtime: process, which does not isolate pods, because no Docker engine answers, and: {reason:#}"
     ));
     RuntimeChoice::Process
@@ -300,7 +300,7 @@ async fn probe_native() -> anyhow::Result<()> {
 
 /// Resolves `auto` for a node. It chooses Kagero's own containers, unless they do not work or this node already has
 /// containers in Docker; then it chooses Docker. Pods only run as plain processes if an operator chooses that.
-async fn automatic(directories: &RuntimeOptions) -> anyhow::Result<Rc<dyn ContainerRuntime>> {
+async fn auto_runtime(directories: &RuntimeOptions) -> anyhow::Result<Rc<dyn ContainerRuntime>> {
     let docker = match docker(directories).await {
         Err(error) => Err(error),
         Ok(docker) => {
@@ -338,14 +338,14 @@ pub async fn runtime(
         RuntimeChoice::Process => {
             let clock = Rc::new(SystemClock::new());
             let runtime = ProcessRuntime::new(&directories.run_dir, &directories.data_dir, clock);
-            let shown = directories.run_dir.display();
+            let path_text = directories.run_dir.display();
             Ok(Rc::new(
-                runtime.with_context(|| format!("--run-dir {shown}"))?,
+                runtime.with_context(|| format!("--run-dir {path_text}"))?,
             ))
         }
         RuntimeChoice::Kagero => Ok(Rc::new(native(directories).await?)),
         RuntimeChoice::Docker => Ok(Rc::new(docker(directories).await?)),
-        RuntimeChoice::Auto => automatic(directories).await,
+        RuntimeChoice::Auto => auto_runtime(directories).await,
     }
 }
 
@@ -360,7 +360,7 @@ async fn docker(directories: &RuntimeOptions) -> anyhow::Result<DockerRuntime> {
     let scope = directories.run_dir.display().to_string();
     let mut options = DockerOptions::new(&scope, &directories.run_dir, &directories.data_dir)?;
     options.over_ipv6 = directories.over_ipv6;
-    let answered = async {
+    let connected = async {
         let runtime = DockerRuntime::connect(options).await;
         let runtime = runtime.context("no Docker engine answers; start one, or use --runtime process to run pods as plain processes of this host")?;
         let version = runtime.version().await;
@@ -368,14 +368,14 @@ async fn docker(directories: &RuntimeOptions) -> anyhow::Result<DockerRuntime> {
         Ok(runtime)
     };
     let seconds = ENGINE_TIMEOUT.as_secs();
-    let answered = tokio::time::timeout(ENGINE_TIMEOUT, answered).await;
-    answered.with_context(|| format!("the Docker engine does not answer within {seconds} s"))?
+    let connected = tokio::time::timeout(ENGINE_TIMEOUT, connected).await;
+    connected.with_context(|| format!("the Docker engine does not answer within {seconds} s"))?
 }
 
 /// Runs this program in a helper container until it ends.
 pub async fn run_helper(arguments: Vec<String>) -> anyhow::Result<()> {
     anyhow::ensure!(is_engine_here(), "DOCKER_HOST is another machine");
-    let docker = docker(&RuntimeOptions::nowhere()).await?;
+    let docker = docker(&RuntimeOptions::without_pods()).await?;
     Ok(docker.run_helper(arguments).await?)
 }
 
@@ -387,11 +387,11 @@ pub async fn demo_container(runtime: RuntimeChoice) -> anyhow::Result<Value> {
         return Ok(json!({"name": "web", "image": image, "args": ["--port", "0"]}));
     }
     let image = if runtime == RuntimeChoice::Kagero {
-        native_web_image().await?
+        import_native_web_image().await?
     } else {
-        let docker = docker(&RuntimeOptions::nowhere()).await?;
-        pause_image(&docker).await?;
-        web_image(&docker).await?
+        let docker = docker(&RuntimeOptions::without_pods()).await?;
+        import_pause_image(&docker).await?;
+        import_web_image(&docker).await?
     };
     Ok(json!({
         "name": "web",
@@ -403,22 +403,22 @@ pub async fn demo_container(runtime: RuntimeChoice) -> anyhow::Result<Value> {
 
 /// Imports the image `kagero.dev/web:built-in` into Docker, so that the same manifest works with both runtimes, without
 /// a registry.
-pub async fn offer_web_image(runtime: RuntimeChoice) -> anyhow::Result<()> {
+pub async fn provide_web_image(runtime: RuntimeChoice) -> anyhow::Result<()> {
     if runtime == RuntimeChoice::Process {
         return Ok(());
     }
     if runtime == RuntimeChoice::Kagero {
-        return native_web_image().await.map(drop);
+        return import_native_web_image().await.map(drop);
     }
-    let docker = docker(&RuntimeOptions::nowhere()).await?;
-    pause_image(&docker).await?;
-    let image = web_image(&docker).await?;
-    let named = docker.name_image(&image, WEB_IMAGE, WEB_TAG).await;
-    named.context("tagging the web server's image")
+    let docker = docker(&RuntimeOptions::without_pods()).await?;
+    import_pause_image(&docker).await?;
+    let image = import_web_image(&docker).await?;
+    let tagged = docker.name_image(&image, WEB_IMAGE, WEB_TAG).await;
+    tagged.context("tagging the web server's image")
 }
 
 /// Imports the web server's image into the images of the `kagero` runtime. Returns its name.
-async fn native_web_image() -> anyhow::Result<String> {
+async fn import_native_web_image() -> anyhow::Result<String> {
     let name = format!("{WEB_IMAGE}:{WEB_TAG}");
     let program = Program::current()?;
     let entry = [program.path_inside(), "web".to_owned()];
@@ -427,16 +427,16 @@ async fn native_web_image() -> anyhow::Result<String> {
     Ok(name)
 }
 
-async fn web_image(docker: &DockerRuntime) -> anyhow::Result<String> {
+async fn import_web_image(docker: &DockerRuntime) -> anyhow::Result<String> {
     let entry = [Program::current()?.path_inside(), "web".to_owned()];
     let image = docker.ensure_self_image(WEB_IMAGE, &entry).await;
     image.context("importing the web server's image")
 }
 
 /// Imported before the nodes start. Otherwise all of them would import it at the same time.
-async fn pause_image(docker: &DockerRuntime) -> anyhow::Result<()> {
-    let made = docker.ensure_pause_image().await;
-    made.context("importing the pause container's image")?;
+async fn import_pause_image(docker: &DockerRuntime) -> anyhow::Result<()> {
+    let imported = docker.ensure_pause_image().await;
+    imported.context("importing the pause container's image")?;
     Ok(())
 }
 
@@ -448,14 +448,14 @@ mod tests {
     fn only_one_process_can_hold_a_run_directory() {
         let directory = tempfile::tempdir().unwrap();
         let directories = RuntimeOptions::below(directory.path());
-        let first = directories.hold().unwrap();
-        let refused = directories.hold().unwrap_err().to_string();
-        let shown = directory.path().display().to_string();
+        let first = directories.lock_run_dir().unwrap();
+        let refused = directories.lock_run_dir().unwrap_err().to_string();
+        let path_text = directory.path().display().to_string();
         assert!(
-            refused.contains(&shown) && refused.contains("--run-dir"),
+            refused.contains(&path_text) && refused.contains("--run-dir"),
             "{refused}"
         );
         drop(first);
-        directories.hold().unwrap();
+        directories.lock_run_dir().unwrap();
     }
 }

@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_duration_has_a_unit_and_lies_ahead() {
+    fn a_duration_needs_a_unit_and_is_between_zero_and_a_day() {
         for (text, seconds) in [
             ("0s", 0),
             ("30s", 30),

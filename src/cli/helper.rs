@@ -29,18 +29,18 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::time::timeout;
 
 use super::signals::Stop;
-use super::{Reported, RuntimeChoice, edges, tell};
+use super::{Reported, RuntimeChoice, edges, print_stderr};
 use crate::env::entropy::Entropy;
 use crate::env::node_network::has_rights;
 
-/// The files that the helper gets: standard input, output and error, the working directory, and the mount namespace.
-const FILES: usize = 5;
+/// How many files the helper gets: standard input, output and error, the working directory, and the mount namespace.
+const FILE_COUNT: usize = 5;
 /// The helper's first line if the command has started. Any other first line is an error message. The second line is the
 /// exit code.
 const STARTED: &str = "started";
 
 /// Timeout for the helper's password. The helper sends it at once; the timeout allows for a busy machine.
-const PASSWORD_WITHIN: Duration = Duration::from_secs(5);
+const PASSWORD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What the helper runs, as one line of JSON.
 #[derive(Serialize, Deserialize)]
@@ -67,7 +67,7 @@ pub struct RuntimeArgs {
 /// The process that runs the cluster.
 pub(super) enum Runner {
     /// This process, with this runtime.
-    Itself(RuntimeChoice),
+    ThisProcess(RuntimeChoice),
     /// The same command in a helper container.
     Helper(Helper),
 }
@@ -80,15 +80,15 @@ impl RuntimeArgs {
         if runtime == RuntimeChoice::Docker && !has_rights() && !self.no_helper {
             match Helper::start().await {
                 Ok(helper) => return Runner::Helper(helper),
-                Err(error) => tell(format_args!("no helper container: {error:#}")),
+                Err(error) => print_stderr(format_args!("no helper container: {error:#}")),
             }
         }
         if !edges::has_pod_network(runtime) {
-            tell(
+            print_stderr(
                 "Services and their names do not work here: they need containers on this machine, and root or the group docker",
             );
         }
-        Runner::Itself(runtime)
+        Runner::ThisProcess(runtime)
     }
 }
 
@@ -117,12 +117,12 @@ impl Helper {
                 bail!("the engine's containers cannot have root's rights on this machine");
             }
         };
-        tell(
+        print_stderr(
             "a helper container gives this command the rights to change the machine's network; with --no-helper, Services do not work",
         );
         stream.writable().await?;
         send_files(&stream).context("sending it the terminal")?;
-        let request = serde_json::to_string(&Request::own()?)?;
+        let request = serde_json::to_string(&Request::of_this_process()?)?;
         stream.write_all(format!("{request}\n").as_bytes()).await?;
         let mut lines = BufReader::new(stream).lines();
         let answer = lines.next_line().await?.context("it ended")?;
@@ -131,7 +131,7 @@ impl Helper {
     }
 
     /// Forwards signals until the command ends, then returns the command's result.
-    pub(super) async fn follow(mut self, mut stop: Stop) -> anyhow::Result<()> {
+    pub(super) async fn forward_signals(mut self, mut stop: Stop) -> anyhow::Result<()> {
         let line = loop {
             match stop.or(self.0.next_line()).await {
                 Ok(line) => break line?,
@@ -154,13 +154,13 @@ impl Helper {
 
 impl Request {
     /// This process's command, with the runtime already chosen, so that it starts no further helper.
-    fn own() -> io::Result<Self> {
-        let chosen = [("KAGERO_RUNTIME", "docker"), ("KAGERO_NO_HELPER", "true")];
-        let chosen = chosen.map(|(name, value)| (name.into(), value.into()));
+    fn of_this_process() -> io::Result<Self> {
+        let overrides = [("KAGERO_RUNTIME", "docker"), ("KAGERO_NO_HELPER", "true")];
+        let overrides = overrides.map(|(name, value)| (name.into(), value.into()));
         Ok(Self {
             program: std::env::current_exe()?,
             arguments: std::env::args_os().skip(1).collect(),
-            variables: std::env::vars_os().chain(chosen).collect(),
+            variables: std::env::vars_os().chain(overrides).collect(),
             group: getegid().as_raw(),
             groups: getgroups()?.iter().map(|group| group.as_raw()).collect(),
         })
@@ -176,26 +176,26 @@ async fn accept(listener: &UnixListener, password: &str) -> io::Result<UnixStrea
             continue;
         }
         let mut offered = vec![0; password.len()];
-        let read = timeout(PASSWORD_WITHIN, stream.read_exact(&mut offered)).await;
+        let read = timeout(PASSWORD_TIMEOUT, stream.read_exact(&mut offered)).await;
         if matches!(read, Ok(Ok(_))) && offered == password.as_bytes() {
             return Ok(stream);
         }
     }
 }
 
-/// Sends the [`FILES`] with one byte.
+/// Sends the helper's file descriptors, attached to a message of one byte.
 fn send_files(stream: &UnixStream) -> io::Result<()> {
     let (input, output, errors) = (io::stdin(), io::stdout(), io::stderr());
     let directory = rustix::fs::open(".", OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
     let mounts = File::open("/proc/self/ns/mnt")?;
-    let files: [_; FILES] = [
+    let files: [_; FILE_COUNT] = [
         input.as_fd(),
         output.as_fd(),
         errors.as_fd(),
         directory.as_fd(),
         mounts.as_fd(),
     ];
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(FILES))];
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(FILE_COUNT))];
     let mut control = SendAncillaryBuffer::new(&mut space);
     control.push(SendAncillaryMessage::ScmRights(&files));
     sendmsg(
@@ -213,7 +213,7 @@ mod tests {
 
     /// Needs root, because the helper runs as root.
     #[tokio::test]
-    async fn only_a_process_with_the_password_is_taken_for_the_helper() {
+    async fn only_a_process_with_the_password_is_accepted_as_the_helper() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("socket");
         let listener = UnixListener::bind(&path).unwrap();
@@ -221,7 +221,7 @@ mod tests {
             let mut client = UnixStream::connect(&path).await.unwrap();
             client.write_all(offered.as_bytes()).await.unwrap();
         }
-        let mut taken = accept(&listener, "right").await.unwrap();
-        assert_eq!(taken.read_u8().await.unwrap(), b'2');
+        let mut accepted = accept(&listener, "right").await.unwrap();
+        assert_eq!(accepted.read_u8().await.unwrap(), b'2');
     }
 }

@@ -15,7 +15,7 @@ use tokio::sync::watch;
 
 use super::output::{Output, table};
 use super::run::containers::{by_registry, mirror};
-use super::{edges, print, tell};
+use super::{edges, print, print_stderr};
 use crate::env::native::DOCKER_CONFIG;
 
 pub(super) const EXAMPLES: &str = "Examples:
@@ -140,14 +140,14 @@ fn render_list(images: &[Image], output: Output) -> anyhow::Result<String> {
                 "bytes": image.bytes,
             })
         };
-        let all: Vec<_> = images.iter().map(image).collect();
-        return Ok(serde_json::to_string_pretty(&all)? + "\n");
+        let entries: Vec<_> = images.iter().map(image).collect();
+        return Ok(serde_json::to_string_pretty(&entries)? + "\n");
     }
     let mut rows = table(&["NAME", "ID", "SIZE"]);
     for image in images {
         let id = image.id.to_string();
         let digits = id.rsplit(':').next().unwrap_or_default();
-        let short = digits.get(..ID_DIGITS).unwrap_or(digits);
+        let short_id = digits.get(..ID_DIGITS).unwrap_or(digits);
         let size = format!("{:.1} MB", image.bytes as f64 / BYTES_PER_MB);
         let unnamed = ["<none>".to_owned()];
         let names = if image.names.is_empty() {
@@ -156,7 +156,7 @@ fn render_list(images: &[Image], output: Output) -> anyhow::Result<String> {
             &image.names
         };
         for name in names {
-            rows.add_row([name, short, &*size]);
+            rows.add_row([name, short_id, &*size]);
         }
     }
     Ok(format!("{rows}\n"))
@@ -164,20 +164,20 @@ fn render_list(images: &[Image], output: Output) -> anyhow::Result<String> {
 
 /// Removes as many of the images as possible. Fails if any could not be removed.
 fn remove(store: &ImageStore, images: &[String]) -> anyhow::Result<()> {
-    let mut kept = 0;
+    let mut failures = 0;
     for image in images {
         match store.remove(image) {
             Ok(()) => print(format_args!("removed {image}\n")),
             Err(error @ (RemoveError::NotFound(_) | RemoveError::InUse { .. })) => {
-                tell(format_args!("error: {error}"));
-                kept += 1;
+                print_stderr(format_args!("error: {error}"));
+                failures += 1;
             }
             Err(error) => return Err(error.into()),
         }
     }
     anyhow::ensure!(
-        kept == 0,
-        "{kept} of {} images were not removed",
+        failures == 0,
+        "{failures} of {} images were not removed",
         images.len()
     );
     Ok(())

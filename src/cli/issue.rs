@@ -64,13 +64,13 @@ impl TokenArgs {
     pub(super) async fn execute(self) -> anyhow::Result<()> {
         let secret = self.secret.read().await?;
         let now = SystemTime::from(SystemClock::new().wall());
-        let ends = self.validity.map(|validity| now + validity);
-        let ends = ends.and_then(|ends| ends.duration_since(SystemTime::UNIX_EPOCH).ok());
+        let expires_at = self.validity.map(|validity| now + validity);
+        let expires_at = expires_at.and_then(|time| time.duration_since(SystemTime::UNIX_EPOCH).ok());
         let allowed = Allowed {
             token: self.name.clone(),
             nodes: self.nodes.clone(),
             labels: self.labels.iter().cloned().collect(),
-            ends: ends.map(|ends| ends.as_secs()),
+            ends: expires_at.map(|time| time.as_secs()),
         };
         let token = JoinTokens::new(&secret).sign(&allowed);
         super::print(format_args!("{token}\n"));
@@ -80,18 +80,18 @@ impl TokenArgs {
 
 /// Checks the name of a token.
 fn token_name(text: &str) -> Result<String, String> {
-    let is_good = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
-    let good = !text.is_empty() && text.len() <= 63 && text.chars().all(is_good);
-    good.then(|| text.to_owned()).ok_or_else(|| {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
+    let is_valid = !text.is_empty() && text.len() <= 63 && text.chars().all(is_allowed);
+    is_valid.then(|| text.to_owned()).ok_or_else(|| {
         format!("`{text}` is not a name: expected up to 63 letters, digits, -, . and _")
     })
 }
 
 /// Checks a pattern for names of nodes.
 fn pattern(text: &str) -> Result<String, String> {
-    names::node_name(&text.replace('*', "a")).map_or(Ok(text.to_owned()), |complaint| {
+    names::node_name(&text.replace('*', "a")).map_or(Ok(text.to_owned()), |problem| {
         Err(format!(
-            "no node can have a name like `{text}`: {complaint}"
+            "no node can have a name like `{text}`: {problem}"
         ))
     })
 }
@@ -146,7 +146,7 @@ impl KubeconfigArgs {
         let name = format!("kagero-{}", secret.fingerprint());
         super::print(kubeconfig::text(&name, &self.server, &credentials));
         if self.user.is_some() && groups.is_empty() {
-            super::tell(format_args!(
+            super::print_stderr(format_args!(
                 "{user} may do nothing yet. To allow it: kubectl create rolebinding {user} -n NAMESPACE --clusterrole=edit --user={user}"
             ));
         }
@@ -156,20 +156,20 @@ impl KubeconfigArgs {
 
 fn validity(text: &str) -> Result<Duration, String> {
     const HOUR: u64 = 3_600;
-    let wrong = || format!("`{text}` is not a time such as 12h, 90d or 1y, of at most 10y");
-    let unit = text.chars().next_back().ok_or_else(wrong)?;
-    let hours = match unit {
+    let invalid = || format!("`{text}` is not a time such as 12h, 90d or 1y, of at most 10y");
+    let unit = text.chars().next_back().ok_or_else(invalid)?;
+    let unit_hours = match unit {
         'h' => 1,
         'd' => 24,
         'y' => 365 * 24,
-        _ => return Err(wrong()),
+        _ => return Err(invalid()),
     };
-    let number: u64 = text[..text.len() - 1].parse().map_err(|_| wrong())?;
-    let hours = number.saturating_mul(hours);
-    let is_good = (1..=DAYS_MAX * 24).contains(&hours);
-    is_good
+    let number: u64 = text[..text.len() - 1].parse().map_err(|_| invalid())?;
+    let hours = number.saturating_mul(unit_hours);
+    let is_valid = (1..=DAYS_MAX * 24).contains(&hours);
+    is_valid
         .then(|| Duration::from_secs(hours * HOUR))
-        .ok_or_else(wrong)
+        .ok_or_else(invalid)
 }
 
 #[cfg(test)]
@@ -183,7 +183,7 @@ mod tests {
             [days("48h"), days("90d"), days("1y")],
             [Ok(2), Ok(90), Ok(365)]
         );
-        for wrong in [
+        for invalid in [
             "",
             "1",
             "0d",
@@ -193,7 +193,7 @@ mod tests {
             "99999999999999999999d",
             "1ä",
         ] {
-            assert!(validity(wrong).is_err(), "{wrong}");
+            assert!(validity(invalid).is_err(), "{invalid}");
         }
     }
 }

@@ -19,9 +19,9 @@ const LISTS: [&str; 3] = ["clusters", "contexts", "users"];
 
 /// The file that kubectl would use: the first one in `$KUBECONFIG`, or else `~/.kube/config`.
 pub fn default_path() -> Option<PathBuf> {
-    let named = std::env::var_os("KUBECONFIG").and_then(|list| std::env::split_paths(&list).next());
-    let named = named.filter(|path| !path.as_os_str().is_empty());
-    named.or_else(|| std::env::home_dir().map(|home| home.join(".kube/config")))
+    let from_env = std::env::var_os("KUBECONFIG").and_then(|list| std::env::split_paths(&list).next());
+    let from_env = from_env.filter(|path| !path.as_os_str().is_empty());
+    from_env.or_else(|| std::env::home_dir().map(|home| home.join(".kube/config")))
 }
 
 /// The server of a kubeconfig's current context, and the credentials for it.
@@ -36,15 +36,15 @@ pub struct CurrentContext {
 /// Reads the current context.
 pub fn current_context(path: &Path) -> anyhow::Result<CurrentContext> {
     let config = read(path)?;
-    let shown = path.display();
+    let path_text = path.display();
     let current = config["current-context"].as_str();
     let current = current.filter(|name| !name.is_empty());
-    let current = current.with_context(|| format!("{shown} has no current-context"))?;
+    let current = current.with_context(|| format!("{path_text} has no current-context"))?;
     let context = find_entry(&config, "contexts", current)
-        .with_context(|| format!("{shown} has no context {current}"))?;
+        .with_context(|| format!("{path_text} has no context {current}"))?;
     let cluster = context["context"]["cluster"].as_str().unwrap_or_default();
     let cluster = find_entry(&config, "clusters", cluster)
-        .with_context(|| format!("{shown} has no cluster of context {current}"))?;
+        .with_context(|| format!("{path_text} has no cluster of context {current}"))?;
     let user = context["context"]["user"].as_str().unwrap_or_default();
     let user = find_entry(&config, "users", user).map_or(&Value::Null, |user| &user["user"]);
     let read = || {
@@ -57,7 +57,7 @@ pub fn current_context(path: &Path) -> anyhow::Result<CurrentContext> {
             credentials: credentials.transpose()?,
         })
     };
-    read().with_context(|| format!("{shown}, context {current}"))
+    read().with_context(|| format!("{path_text}, context {current}"))
 }
 
 /// Reads the certificates from a cluster's entry and a user's entry.
@@ -132,21 +132,21 @@ pub struct Added {
     /// Name and server's `host:port` of each entry.
     entries: Vec<(String, String)>,
     /// Directories that were created for the file, the deepest first.
-    made: Vec<PathBuf>,
+    created_directories: Vec<PathBuf>,
     /// The previous current context.
-    current: Value,
+    previous_context: Value,
 }
 
 /// The text of a kubeconfig with one context.
 pub fn text(name: &str, server: &str, credentials: &Credentials) -> String {
     let mut config = empty();
-    push(&mut config, name, server, credentials);
+    push_entries(&mut config, name, server, credentials);
     config["current-context"] = json!(name);
     serde_yaml_ng::to_string(&config).expect("a JSON value has a YAML form")
 }
 
 /// Adds a cluster, a user and a context of the same name.
-fn push(config: &mut Value, name: &str, server: &str, credentials: &Credentials) {
+fn push_entries(config: &mut Value, name: &str, server: &str, credentials: &Credentials) {
     let encoded = |text: &str| json!(STANDARD.encode(text));
     let mut cluster = json!({
         "server": url(server),
@@ -180,29 +180,29 @@ pub fn add(
 ) -> anyhow::Result<Added> {
     let names: Vec<_> = entries.iter().map(|(name, _)| name.as_str()).collect();
     let mut config = if path.exists() {
-        without(read(path)?, &names)
+        without_entries(read(path)?, &names)
     } else {
         empty()
     };
     for (name, server) in entries {
-        push(&mut config, name, server, credentials);
+        push_entries(&mut config, name, server, credentials);
     }
-    let current = std::mem::replace(&mut config["current-context"], json!(names.first()));
+    let previous_context = std::mem::replace(&mut config["current-context"], json!(names.first()));
     let parents = path.ancestors().skip(1);
-    let made: Vec<_> = parents
+    let created_directories: Vec<_> = parents
         .take_while(|parent| !parent.as_os_str().is_empty() && !parent.exists())
         .map(Path::to_owned)
         .collect();
     let written = write(path, &config);
     if written.is_err() {
-        remove_empty(&made);
+        remove_empty(&created_directories);
     }
     written?;
     Ok(Added {
         path: path.to_owned(),
         entries: entries.to_vec(),
-        made,
-        current,
+        created_directories,
+        previous_context,
     })
 }
 
@@ -224,22 +224,22 @@ pub fn remove(added: &Added) -> anyhow::Result<()> {
     }
     let config = read(path)?;
     // Another cluster may have replaced the entry in the meantime.
-    let still = |(name, server): &&(String, String)| {
+    let is_unchanged = |(name, server): &&(String, String)| {
         let cluster = find_entry(&config, "clusters", name);
         cluster.is_some_and(|cluster| cluster["cluster"]["server"] == url(server))
     };
-    let names: Vec<_> = added.entries.iter().filter(still).collect();
+    let names: Vec<_> = added.entries.iter().filter(is_unchanged).collect();
     let names: Vec<_> = names.iter().map(|(name, _)| name.as_str()).collect();
-    let mut config = without(config.clone(), &names);
-    let bare = |list: &str| config[list].as_array().is_none_or(Vec::is_empty);
-    if LISTS.iter().all(|list| bare(list)) {
+    let mut config = without_entries(config.clone(), &names);
+    let is_empty_list = |list: &str| config[list].as_array().is_none_or(Vec::is_empty);
+    if LISTS.iter().all(|list| is_empty_list(list)) {
         fs::remove_file(path).with_context(|| format!("removing {}", path.display()))?;
-        remove_empty(&added.made);
+        remove_empty(&added.created_directories);
         return Ok(());
     }
-    let before = added.current.as_str().unwrap_or_default();
-    if config["current-context"] == "" && find_entry(&config, "contexts", before).is_some() {
-        config["current-context"] = json!(before);
+    let previous = added.previous_context.as_str().unwrap_or_default();
+    if config["current-context"] == "" && find_entry(&config, "contexts", previous).is_some() {
+        config["current-context"] = json!(previous);
     }
     write(path, &config)
 }
@@ -254,15 +254,15 @@ fn empty() -> Value {
 }
 
 /// Removes the entries with these names.
-fn without(mut config: Value, names: &[&str]) -> Value {
-    let ours = |name: &Value| name.as_str().is_some_and(|name| names.contains(&name));
+fn without_entries(mut config: Value, names: &[&str]) -> Value {
+    let is_listed = |name: &Value| name.as_str().is_some_and(|name| names.contains(&name));
     for list in LISTS {
         match &mut config[list] {
-            Value::Array(entries) => entries.retain(|entry| !ours(&entry["name"])),
+            Value::Array(entries) => entries.retain(|entry| !is_listed(&entry["name"])),
             missing => *missing = json!([]),
         }
     }
-    if ours(&config["current-context"]) {
+    if is_listed(&config["current-context"]) {
         config["current-context"] = json!("");
     }
     config
@@ -274,14 +274,14 @@ fn find_entry<'a>(config: &'a Value, list: &str, name: &str) -> Option<&'a Value
 }
 
 fn read(path: &Path) -> anyhow::Result<Value> {
-    let shown = path.display();
-    let text = fs::read_to_string(path).with_context(|| format!("reading {shown}"))?;
+    let path_text = path.display();
+    let text = fs::read_to_string(path).with_context(|| format!("reading {path_text}"))?;
     let config: Value =
-        serde_yaml_ng::from_str(&text).with_context(|| format!("{shown} is not YAML"))?;
+        serde_yaml_ng::from_str(&text).with_context(|| format!("{path_text} is not YAML"))?;
     match config {
         Value::Null => Ok(empty()),
         Value::Object(_) => Ok(config),
-        _ => anyhow::bail!("{shown} is not a kubeconfig: expected a mapping"),
+        _ => anyhow::bail!("{path_text} is not a kubeconfig: expected a mapping"),
     }
 }
 
@@ -368,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_file_is_private_and_goes_away_again() {
+    fn a_new_file_is_private_and_is_removed_with_its_entries() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("new/config");
         let added = add(&path, &entries()).unwrap();
@@ -379,7 +379,7 @@ mod tests {
         assert_eq!(names, 1, "no temporary file stays");
         remove(&added).unwrap();
         assert!(!path.exists());
-        assert!(!path.parent().unwrap().exists(), "it was made for the file");
+        assert!(!path.parent().unwrap().exists(), "the new folder is removed");
     }
 
     #[test]
@@ -399,9 +399,9 @@ mod tests {
         let second = add(&path, &[("kagero-dev".into(), "127.0.0.1:1".into())]).unwrap();
         remove(&first).unwrap();
         assert_eq!(server(&path).unwrap(), "127.0.0.1:1");
-        let of = |name| server_of(&path, name).unwrap();
-        assert_eq!(of("kagero-dev").as_deref(), Some("127.0.0.1:1"));
-        assert_eq!(of("kagero-dev-n2"), None);
+        let server_named = |name| server_of(&path, name).unwrap();
+        assert_eq!(server_named("kagero-dev").as_deref(), Some("127.0.0.1:1"));
+        assert_eq!(server_named("kagero-dev-n2"), None);
         remove(&second).unwrap();
         assert!(!path.exists());
     }

@@ -36,12 +36,12 @@ impl Capacity {
             memory_bytes: total,
         };
         for directory in own_cgroups(Path::new("/sys/fs/cgroup")) {
-            capacity.limit(&directory);
+            capacity.apply_cgroup_limits(&directory);
         }
         Ok(capacity)
     }
 
-    fn limit(&mut self, cgroup: &Path) {
+    fn apply_cgroup_limits(&mut self, cgroup: &Path) {
         let read = |file: &str| fs::read_to_string(cgroup.join(file)).unwrap_or_default();
         if let Some(millis) = cpu_limit(&read("cpu.max")) {
             self.cpu_millis = self.cpu_millis.min(millis);
@@ -60,18 +60,18 @@ pub fn process_memory_bytes(memory: u64) -> u64 {
 
 /// Raises this process's limit of open files. Shells and service managers set it to 1,024 because of programs that use
 /// `select`, but a node has a connection for each watch.
-pub fn open_more_files() {
-    let now = getrlimit(Resource::Nofile);
-    let most = now.maximum.unwrap_or(OPEN_FILES).min(OPEN_FILES);
-    if now.current.is_none_or(|current| current >= most) {
+pub fn raise_open_files_limit() {
+    let limit = getrlimit(Resource::Nofile);
+    let target = limit.maximum.unwrap_or(OPEN_FILES).min(OPEN_FILES);
+    if limit.current.is_none_or(|current| current >= target) {
         return;
     }
-    let more = Rlimit {
-        current: Some(most),
-        maximum: now.maximum,
+    let raised = Rlimit {
+        current: Some(target),
+        maximum: limit.maximum,
     };
-    if let Err(error) = setrlimit(Resource::Nofile, more) {
-        tracing::warn!(%error, "cannot raise the limit of open files to {most}");
+    if let Err(error) = setrlimit(Resource::Nofile, raised) {
+        tracing::warn!(%error, "cannot raise the limit of open files to {target}");
     }
 }
 
@@ -82,8 +82,8 @@ fn own_cgroups(root: &Path) -> Vec<PathBuf> {
         .lines()
         .find_map(|line| line.strip_prefix("0::/"));
     let own = own.map(|path| root.join(path)).unwrap_or_default();
-    let within = own.ancestors().take_while(|above| above.starts_with(root));
-    within.map(Path::to_owned).collect()
+    let cgroups = own.ancestors().take_while(|ancestor| ancestor.starts_with(root));
+    cgroups.map(Path::to_owned).collect()
 }
 
 /// Parses `cpu.max`: "quota period" in microseconds, or "max period".
@@ -101,9 +101,9 @@ pub fn host_name() -> String {
 
 /// Checks that the host's name can be used as the node's name.
 pub fn node_name(host: &str) -> anyhow::Result<String> {
-    if let Some(complaint) = names::node_name(host) {
+    if let Some(problem) = names::node_name(host) {
         bail!(
-            "the host's name {host:?} cannot be the node's name: {complaint}; set another one with --name"
+            "the host's name {host:?} cannot be the node's name: {problem}; set another one with --name"
         );
     }
     Ok(host.to_owned())
@@ -150,20 +150,20 @@ impl Usage {
 
 /// Parses a CPU quantity (`2`, `1.5` or `500m`) into millicores.
 pub fn cpu_millis(text: &str) -> Result<u64, String> {
-    let bad = || format!("`{text}` is not a CPU quantity: expected e.g. 2, 1.5 or 500m");
+    let invalid = || format!("`{text}` is not a CPU quantity: expected e.g. 2, 1.5 or 500m");
     if let Some(millis) = text.strip_suffix('m') {
-        return millis.parse().map_err(|_| bad());
+        return millis.parse().map_err(|_| invalid());
     }
     let (whole, fraction) = text.split_once('.').unwrap_or((text, "0"));
     if fraction.is_empty() || fraction.len() > 3 || !fraction.bytes().all(|b| b.is_ascii_digit()) {
-        return Err(bad());
+        return Err(invalid());
     }
-    let whole: u64 = whole.parse().map_err(|_| bad())?;
-    let fraction: u64 = format!("{fraction:0<3}").parse().map_err(|_| bad())?;
+    let whole: u64 = whole.parse().map_err(|_| invalid())?;
+    let fraction: u64 = format!("{fraction:0<3}").parse().map_err(|_| invalid())?;
     let millis = whole
         .checked_mul(1_000)
         .and_then(|whole| whole.checked_add(fraction));
-    millis.ok_or_else(bad)
+    millis.ok_or_else(invalid)
 }
 
 /// Parses a memory quantity: bytes, or a number with the suffix `Ki`, `Mi`, `Gi`, `Ti`, `k`, `M`, `G` or `T`.
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cgroup_lowers_and_never_raises() {
+    fn cgroup_limits_lower_the_capacity_and_never_raise_it() {
         let directory = tempfile::tempdir().unwrap();
         let mut capacity = Capacity {
             cpu_millis: 2_000,
@@ -210,7 +210,7 @@ mod tests {
         };
         fs::write(directory.path().join("cpu.max"), "150000 100000\n").unwrap();
         fs::write(directory.path().join("memory.max"), "536870912\n").unwrap();
-        capacity.limit(directory.path());
+        capacity.apply_cgroup_limits(directory.path());
         let lowered = Capacity {
             cpu_millis: 1_500,
             memory_bytes: 1 << 29,
@@ -218,7 +218,7 @@ mod tests {
         assert_eq!(capacity, lowered);
         fs::write(directory.path().join("cpu.max"), "max 100000\n").unwrap();
         fs::write(directory.path().join("memory.max"), "max\n").unwrap();
-        capacity.limit(directory.path());
+        capacity.apply_cgroup_limits(directory.path());
         assert_eq!(capacity, lowered);
     }
 

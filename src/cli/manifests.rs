@@ -17,12 +17,12 @@ const BYTES_MAX: u64 = 16 << 20;
 
 /// The objects of all files, in the order of the files' names.
 pub fn read(directory: &Path) -> anyhow::Result<Vec<Manifest>> {
-    let shown = directory.display();
-    let entries = fs::read_dir(directory).with_context(|| format!("--manifests {shown}"))?;
+    let path_text = directory.display();
+    let entries = fs::read_dir(directory).with_context(|| format!("--manifests {path_text}"))?;
     let mut files = Vec::new();
     for entry in entries {
         let path = entry
-            .with_context(|| format!("--manifests {shown}"))?
+            .with_context(|| format!("--manifests {path_text}"))?
             .path();
         let suffix = path.extension().and_then(|suffix| suffix.to_str());
         if matches!(suffix, Some("yaml" | "yml" | "json")) && path.is_file() {
@@ -35,7 +35,7 @@ pub fn read(directory: &Path) -> anyhow::Result<Vec<Manifest>> {
         let flag_and_path = || format!("--manifests {}", path.display());
         bytes += path.metadata().with_context(flag_and_path)?.len();
         if bytes > BYTES_MAX {
-            bail!("--manifests {shown}: more than {BYTES_MAX} bytes in all");
+            bail!("--manifests {path_text}: more than {BYTES_MAX} bytes in all");
         }
         let text = fs::read_to_string(&path).with_context(flag_and_path)?;
         let name = path.file_name().unwrap_or_default().to_string_lossy();
@@ -48,10 +48,10 @@ pub fn read(directory: &Path) -> anyhow::Result<Vec<Manifest>> {
 fn parse(file: &str, text: &str) -> anyhow::Result<Vec<Manifest>> {
     let mut manifests = Vec::new();
     let documents = serde_yaml_ng::Deserializer::from_str(text);
-    for (at, document) in documents.enumerate() {
-        let place = format!("{file}, document {}", at + 1);
-        let read = || format!("document {}", at + 1);
-        let value = Value::deserialize(document).with_context(read)?;
+    for (index, document) in documents.enumerate() {
+        let location = format!("{file}, document {}", index + 1);
+        let document_label = || format!("document {}", index + 1);
+        let value = Value::deserialize(document).with_context(document_label)?;
         let objects = match (&value["kind"], &value["items"]) {
             // An empty document, as between two separators.
             _ if value.is_null() => Vec::new(),
@@ -59,7 +59,7 @@ fn parse(file: &str, text: &str) -> anyhow::Result<Vec<Manifest>> {
             _ => vec![value],
         };
         for object in objects {
-            manifests.push(Manifest::new(place.clone(), object).with_context(read)?);
+            manifests.push(Manifest::new(location.clone(), object).with_context(document_label)?);
         }
     }
     Ok(manifests)
@@ -92,14 +92,14 @@ mod tests {
             ("c.txt", "{"),
             ("d.yml", ""),
         ];
-        let places = read_files(&files).unwrap();
+        let locations = read_files(&files).unwrap();
         let expected = [
             "a.json, document 1",
             "a.json, document 1",
             "b.yaml, document 1",
             "b.yaml, document 3",
         ];
-        assert_eq!(places, expected);
+        assert_eq!(locations, expected);
     }
 
     #[test]

@@ -52,9 +52,9 @@ use clap_complete::Shell;
 use crate::env::timers;
 
 /// Exit code of a command that failed.
-const FAILED: u8 = 1;
+const EXIT_FAILED: u8 = 1;
 /// Exit code after an invalid command line or configuration.
-const USAGE: u8 = 2;
+const EXIT_USAGE: u8 = 2;
 
 const EXAMPLES: &str = "Examples:
   kagero demo                      see a cluster lose its leader and carry on
@@ -169,24 +169,24 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
     let cli = match settings::parse(arguments) {
         Ok(cli) => cli,
         Err(settings::SettingsError::Usage(clap_error)) => {
-            let code = u8::try_from(clap_error.exit_code()).unwrap_or(USAGE);
+            let code = u8::try_from(clap_error.exit_code()).unwrap_or(EXIT_USAGE);
             // Help goes to standard output, errors to standard error. A closed pipe is not an error.
             let _ = clap_error.print();
             return code.into();
         }
         Err(error) => {
-            tell(format_args!("error: {error}"));
-            return USAGE.into();
+            print_stderr(format_args!("error: {error}"));
+            return EXIT_USAGE.into();
         }
     };
     match cli.command {
         Command::Run(arguments) => arguments.execute(),
-        Command::Dev(arguments) => in_system(arguments.execute()),
+        Command::Dev(arguments) => run_in_actix(arguments.execute()),
         Command::Demo(arguments) => match arguments.check() {
-            Ok(()) => in_system(arguments.execute()),
+            Ok(()) => run_in_actix(arguments.execute()),
             Err(problem) => {
-                tell(format_args!("error: {problem}"));
-                USAGE.into()
+                print_stderr(format_args!("error: {problem}"));
+                EXIT_USAGE.into()
             }
         },
         Command::Secret { command: None } => {
@@ -195,16 +195,16 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
         }
         Command::Secret {
             command: Some(SecretCommand::Rotate(arguments)),
-        } => in_system(arguments.execute()),
-        Command::Kubeconfig(arguments) => in_system(arguments.execute()),
-        Command::Token(arguments) => in_system(arguments.execute()),
-        Command::Revoke(arguments) => in_system(arguments.execute()),
-        Command::Status(arguments) => in_system(arguments.execute()),
-        Command::Evict(arguments) => in_system(arguments.execute()),
-        Command::Roll(arguments) => in_system(arguments.execute()),
-        Command::Image(arguments) => in_system(arguments.execute()),
+        } => run_in_actix(arguments.execute()),
+        Command::Kubeconfig(arguments) => run_in_actix(arguments.execute()),
+        Command::Token(arguments) => run_in_actix(arguments.execute()),
+        Command::Revoke(arguments) => run_in_actix(arguments.execute()),
+        Command::Status(arguments) => run_in_actix(arguments.execute()),
+        Command::Evict(arguments) => run_in_actix(arguments.execute()),
+        Command::Roll(arguments) => run_in_actix(arguments.execute()),
+        Command::Image(arguments) => run_in_actix(arguments.execute()),
         Command::Recover(arguments) => arguments.execute(),
-        Command::Uninstall(arguments) => in_system(arguments.execute()),
+        Command::Uninstall(arguments) => run_in_actix(arguments.execute()),
         Command::Completion { shell } => {
             // Written to memory first, because `generate` panics if it cannot write.
             let mut script = Vec::new();
@@ -220,32 +220,32 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
             pause::pause();
             ExitCode::SUCCESS
         }
-        Command::Helper(arguments) => ended(arguments.execute()),
-        Command::Web { port } => in_system(async move { Ok(web::web(port).await?) }),
+        Command::Helper(arguments) => exit_code(arguments.execute()),
+        Command::Web { port } => run_in_actix(async move { Ok(web::web(port).await?) }),
     }
 }
 
 /// A thread for blocking calls ends after this time without work, and returns its part of the allocator's memory. With
 /// tokio's 10 s, the node's periodic checks would take turns on all threads of a past peak and keep them alive.
-const BLOCKING_THREAD_IDLE: Duration = Duration::from_millis(250);
+const BLOCKING_THREAD_KEEP_ALIVE: Duration = Duration::from_millis(250);
 
 /// Runs a command inside an actix system, and prints its error.
 ///
 /// The command is a task of its own, because the system's first one is polled whenever any task is woken.
-fn in_system(command: impl Future<Output = anyhow::Result<()>> + 'static) -> ExitCode {
+fn run_in_actix(command: impl Future<Output = anyhow::Result<()>> + 'static) -> ExitCode {
     let command = async {
-        let ended = actix_rt::spawn(command).await;
-        ended.unwrap_or_else(|failed| std::panic::resume_unwind(failed.into_panic()))
+        let joined = actix_rt::spawn(command).await;
+        joined.unwrap_or_else(|failed| std::panic::resume_unwind(failed.into_panic()))
     };
     let system = actix_rt::System::with_tokio_rt(|| {
         let mut runtime = tokio::runtime::Builder::new_current_thread();
-        let runtime = runtime.enable_all().thread_keep_alive(BLOCKING_THREAD_IDLE);
+        let runtime = runtime.enable_all().thread_keep_alive(BLOCKING_THREAD_KEEP_ALIVE);
         runtime
             .build()
             .expect("the system lets a process have an event loop")
     });
     timers::align();
-    ended(system.block_on(command))
+    exit_code(system.block_on(command))
 }
 
 /// Another process has printed the error, and has ended with this exit code.
@@ -254,21 +254,21 @@ fn in_system(command: impl Future<Output = anyhow::Result<()>> + 'static) -> Exi
 struct Reported(u8);
 
 /// Prints a command's error.
-fn ended(result: anyhow::Result<()>) -> ExitCode {
+fn exit_code(result: anyhow::Result<()>) -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             if let Some(Reported(code)) = error.downcast_ref() {
                 return (*code).into();
             }
-            tell(format_args!("error: {error:#}"));
-            FAILED.into()
+            print_stderr(format_args!("error: {error:#}"));
+            EXIT_FAILED.into()
         }
     }
 }
 
 /// Prints a line for people on standard error. Ignores a closed pipe, where `eprintln!` would panic.
-fn tell(line: impl Display) {
+fn print_stderr(line: impl Display) {
     let _ = writeln!(std::io::stderr(), "{line}");
 }
 
@@ -279,27 +279,27 @@ fn print(result: impl Display) {
 }
 
 /// The value of `--runtime` for a runtime.
-fn flag(runtime: RuntimeChoice) -> String {
+fn runtime_flag(runtime: RuntimeChoice) -> String {
     let value = runtime.to_possible_value();
     value.expect("no choice is skipped").get_name().to_owned()
 }
 
 /// Whether standard error is a terminal that may show colours: <https://no-color.org>.
-fn colourful() -> bool {
-    let refused = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
-    std::io::stderr().is_terminal() && !refused
+fn use_colour() -> bool {
+    let is_disabled = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
+    std::io::stderr().is_terminal() && !is_disabled
 }
 
 /// Checks the form `host:port`, which all address flags have.
 fn address(text: &str) -> Result<String, String> {
     let expected = "expected HOST:PORT, e.g. 127.0.0.1:7443, [::1]:7443 or n1.example:7443";
     let (host, port) = text.rsplit_once(':').ok_or(expected)?;
-    let within = host
+    let bracketed = host
         .strip_prefix('[')
         .and_then(|host| host.strip_suffix(']'));
-    let inner = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
-    let is_host = within.map_or_else(
-        || !host.is_empty() && host.chars().all(inner),
+    let is_name_char = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
+    let is_host = bracketed.map_or_else(
+        || !host.is_empty() && host.chars().all(is_name_char),
         |ip| ip.parse::<Ipv6Addr>().is_ok(),
     );
     if !is_host {

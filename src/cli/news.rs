@@ -12,7 +12,7 @@ use crate::actors::protocol::messages::ClusterStatus;
 
 /// The quorum counts as lost after this long without a leader. An election takes a tenth of it, and a killed process is
 /// running again by then.
-pub const NO_LEADER: Duration = Duration::from_secs(4);
+pub const NO_LEADER_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The last known state of the cluster.
 #[derive(Debug)]
@@ -20,9 +20,9 @@ pub struct News {
     cluster: String,
     leader: String,
     term: u64,
-    heard: Instant,
+    leader_seen_at: Instant,
     /// The loss of the quorum was reported.
-    lost: bool,
+    is_loss_reported: bool,
     /// The incarnation of each member, by name.
     members: BTreeMap<String, String>,
     /// Nodes whose process has ended, with its incarnation. They count as lost until another incarnation replaces it.
@@ -38,8 +38,8 @@ impl News {
             cluster: status.cluster_id.clone(),
             leader: status.leader.clone(),
             term: status.term,
-            heard: now,
-            lost: false,
+            leader_seen_at: now,
+            is_loss_reported: false,
             members: members.collect(),
             ended: BTreeMap::new(),
         }
@@ -56,14 +56,14 @@ impl News {
     pub fn on_poll(
         &mut self,
         nodes: &[(String, String)],
-        seen: &[ClusterStatus],
+        statuses: &[ClusterStatus],
         now: Instant,
     ) -> Option<String> {
-        let Some(status) = self.newest(seen) else {
-            let due = !self.lost && now.duration_since(self.heard) >= NO_LEADER;
-            return due.then(|| {
-                self.lost = true;
-                self.loss(nodes)
+        let Some(status) = self.newest_status(statuses) else {
+            let is_due = !self.is_loss_reported && now.duration_since(self.leader_seen_at) >= NO_LEADER_TIMEOUT;
+            return is_due.then(|| {
+                self.is_loss_reported = true;
+                self.quorum_loss_line(nodes)
             });
         };
         let is_new = status.cluster_id != self.cluster;
@@ -73,7 +73,7 @@ impl News {
                 "a new cluster has formed, {}, and it is empty: no node of the previous cluster is left; {leader}",
                 status.cluster_id
             ))
-        } else if self.lost {
+        } else if self.is_loss_reported {
             Some(format!("the quorum is back: {leader}"))
         } else {
             (status.leader != self.leader || status.term != self.term).then_some(leader)
@@ -93,13 +93,13 @@ impl News {
 
     /// The status with the highest term. Statuses of the known cluster are preferred, because a second cluster may
     /// form.
-    fn newest<'a>(&self, seen: &'a [ClusterStatus]) -> Option<&'a ClusterStatus> {
-        let known = |status: &&ClusterStatus| status.cluster_id == self.cluster;
-        seen.iter()
-            .max_by_key(|status| (known(status), status.term))
+    fn newest_status<'a>(&self, statuses: &'a [ClusterStatus]) -> Option<&'a ClusterStatus> {
+        let is_known_cluster = |status: &&ClusterStatus| status.cluster_id == self.cluster;
+        statuses.iter()
+            .max_by_key(|status| (is_known_cluster(status), status.term))
     }
 
-    fn loss(&self, nodes: &[(String, String)]) -> String {
+    fn quorum_loss_line(&self, nodes: &[(String, String)]) -> String {
         let alive = nodes
             .iter()
             .find(|(name, _)| !self.ended.contains_key(name));
@@ -170,21 +170,21 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_lost_quorum_is_reported_once_with_advice() {
-        let begun = Instant::now();
-        let mut news = News::new(&status("c", "n1", 1), begun);
+        let started_at = Instant::now();
+        let mut news = News::new(&status("c", "n1", 1), started_at);
         news.on_end("n2");
         let dead_is_member = [status("c", "n1", 1)];
-        assert_eq!(news.on_poll(&nodes(), &dead_is_member, begun), None);
+        assert_eq!(news.on_poll(&nodes(), &dead_is_member, started_at), None);
         news.on_end("n3");
-        assert_eq!(news.on_poll(&nodes(), &[], begun), None, "an election");
-        let reported = news.on_poll(&nodes(), &[], begun + NO_LEADER).unwrap();
+        assert_eq!(news.on_poll(&nodes(), &[], started_at), None, "an election is not reported");
+        let reported = news.on_poll(&nodes(), &[], started_at + NO_LEADER_TIMEOUT).unwrap();
         let command = "kagero recover --api 127.0.0.1:1 --dead n2,n3";
         assert!(
             reported.contains("no quorum") && reported.ends_with(command),
             "{reported}"
         );
-        assert_eq!(news.on_poll(&nodes(), &[], begun + 2 * NO_LEADER), None);
-        let back = news.on_poll(&nodes(), &[status("c", "n1", 3)], begun + 2 * NO_LEADER);
+        assert_eq!(news.on_poll(&nodes(), &[], started_at + 2 * NO_LEADER_TIMEOUT), None);
+        let back = news.on_poll(&nodes(), &[status("c", "n1", 3)], started_at + 2 * NO_LEADER_TIMEOUT);
         assert_eq!(
             back.as_deref(),
             Some("the quorum is back: n1 leads (term 3)")
@@ -193,14 +193,14 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn replaced_node_is_not_reported_as_lost() {
-        let begun = Instant::now();
-        let mut news = News::new(&status("c", "n1", 1), begun);
+        let started_at = Instant::now();
+        let mut news = News::new(&status("c", "n1", 1), started_at);
         news.on_end("n2");
-        let mut again = status("c", "n1", 1);
-        again.members[1].incarnation = "i4".into();
-        assert_eq!(news.on_poll(&nodes(), &[again], begun), None);
+        let mut restarted = status("c", "n1", 1);
+        restarted.members[1].incarnation = "i4".into();
+        assert_eq!(news.on_poll(&nodes(), &[restarted], started_at), None);
         news.on_end("n3");
-        let reported = news.on_poll(&nodes(), &[], begun + NO_LEADER).unwrap();
+        let reported = news.on_poll(&nodes(), &[], started_at + NO_LEADER_TIMEOUT).unwrap();
         assert!(reported.ends_with("--dead n3"), "{reported}");
     }
 

@@ -13,10 +13,10 @@ pub enum Output {
 }
 
 /// Creates a table without borders, with these column headers.
-pub(super) fn table(head: &[&str]) -> Table {
+pub(super) fn table(headers: &[&str]) -> Table {
     let mut table = Table::new();
     table
         .load_style(presets::NOTHING)
-        .set_header(head.iter().copied());
+        .set_header(headers.iter().copied());
     table
 }

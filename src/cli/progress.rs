@@ -8,7 +8,7 @@ use std::time::Duration;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 /// How often the live line is redrawn.
-const TICK: Duration = Duration::from_millis(100);
+const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The progress of a command.
 pub struct Progress {
@@ -23,7 +23,7 @@ impl Progress {
     /// Uses a live line if standard error is a terminal and NO_COLOR is not set.
     pub fn new() -> Self {
         Self {
-            live: super::colourful().then(live_line),
+            live: super::use_colour().then(live_line),
             printed: RefCell::default(),
             waits_for: RefCell::default(),
         }
@@ -62,7 +62,7 @@ impl Progress {
         }
         why.clone_into(&mut self.waits_for.borrow_mut());
         if self.live.is_none() && !why.is_empty() {
-            super::tell(format_args!("waiting: {why}"));
+            super::print_stderr(format_args!("waiting: {why}"));
         }
     }
 
@@ -84,7 +84,7 @@ impl Progress {
 
     fn print_line(&self, what: &str) {
         if *self.printed.borrow() != what {
-            super::tell(what);
+            super::print_stderr(what);
             what.clone_into(&mut self.printed.borrow_mut());
         }
     }
@@ -94,15 +94,15 @@ fn live_line() -> ProgressBar {
     let line = ProgressBar::with_draw_target(Some(0), ProgressDrawTarget::stderr());
     let style = ProgressStyle::with_template("{spinner:.cyan} {msg} {elapsed:.dim}");
     line.set_style(style.expect("the template names known fields"));
-    line.enable_steady_tick(TICK);
+    line.enable_steady_tick(REDRAW_INTERVAL);
     line
 }
 
 /// A bar such as `━━━━╌╌╌╌`.
 fn bar(done: usize, total: usize) -> String {
     const CELLS: usize = 30;
-    let full = (done * CELLS / total.max(1)).min(CELLS);
-    format!("{}{}", "━".repeat(full), "╌".repeat(CELLS - full))
+    let filled_cells = (done * CELLS / total.max(1)).min(CELLS);
+    format!("{}{}", "━".repeat(filled_cells), "╌".repeat(CELLS - filled_cells))
 }
 
 #[cfg(test)]
@@ -127,16 +127,16 @@ mod tests {
     #[test]
     fn plain_lines_come_at_the_quarters() {
         let progress = plain();
-        let mut heard = Vec::new();
+        let mut lines = Vec::new();
         for done in 0..=30 {
             progress.count("pods", done, 30);
             let printed = progress.printed.borrow().clone();
-            if heard.last() != Some(&printed) {
-                heard.push(printed);
+            if lines.last() != Some(&printed) {
+                lines.push(printed);
             }
         }
         assert_eq!(
-            heard,
+            lines,
             [
                 "",
                 "pods: 7/30",

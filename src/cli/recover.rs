@@ -13,7 +13,7 @@ use clap::Args;
 use comfy_table::{Table, presets};
 use tokio::time::{Instant, sleep};
 
-use super::USAGE;
+use super::EXIT_USAGE;
 use super::access::Access;
 use super::client::Client;
 use super::output::Output;
@@ -36,12 +36,12 @@ Exit codes: 0 recovered (--dry-run: it could be), 1 refused, declined or failed,
 pub const PATH: &str = "/kagero/v1/recovery";
 /// Timeout of a request. Members that do not answer take some seconds, and the object store has its own timeout
 /// (`actors/recovery.rs` adds it all up).
-const DEADLINE: Duration = Duration::from_secs(60);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the cluster may take to serve again. The node with the winning log leads at once; the node that was asked
 /// must learn of it.
-const SERVES_WITHIN: Duration = Duration::from_secs(30);
+const SERVE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Delay between two checks.
-const POLL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Arguments of `kagero recover`.
 #[derive(Args, Debug)]
@@ -69,32 +69,32 @@ pub struct RecoverArgs {
 impl RecoverArgs {
     /// Shows the plan, asks, and recovers.
     pub(super) fn execute(self) -> ExitCode {
-        let asks = !self.yes && !self.dry_run;
-        if asks && !std::io::stdin().is_terminal() {
+        let should_confirm = !self.yes && !self.dry_run;
+        if should_confirm && !std::io::stdin().is_terminal() {
             eprintln!(
                 "error: cannot ask for confirmation without a terminal: use --yes to recover, or --dry-run to see the plan"
             );
-            return USAGE.into();
+            return EXIT_USAGE.into();
         }
-        super::in_system(self.recover())
+        super::run_in_actix(self.recover())
     }
 
     async fn recover(self) -> anyhow::Result<()> {
         let access = Access::to(&self.api, self.secret.as_ref()).await?;
-        let client = access.client()?.with_deadline(DEADLINE);
+        let client = access.client()?.with_deadline(REQUEST_TIMEOUT);
         let dead: BTreeSet<String> = self.dead.iter().cloned().collect();
-        let planned = ask(&client, &dead, None).await?;
+        let planned = request_recovery(&client, &dead, None).await?;
         if self.dry_run {
             return self.print(&planned);
         }
         // Printed on standard error, because standard output only has the result.
         eprint!("{}", render(&planned));
-        if !self.yes && !confirmed("Recover")? {
+        if !self.yes && !ask_confirmation("Recover")? {
             bail!("not confirmed; nothing was changed");
         }
         let confirm = Some(planned.confirm.clone());
-        let recovery = ask(&client, &dead, confirm).await?;
-        let status = serves(&client, recovery.record.epoch).await?;
+        let recovery = request_recovery(&client, &dead, confirm).await?;
+        let status = wait_for_epoch(&client, recovery.record.epoch).await?;
         match self.output {
             Output::Json => self.print(&recovery),
             Output::Table => {
@@ -118,7 +118,7 @@ impl RecoverArgs {
     }
 }
 
-async fn ask(
+async fn request_recovery(
     client: &Client,
     dead: &BTreeSet<String>,
     confirm: Option<String>,
@@ -135,7 +135,7 @@ async fn ask(
 }
 
 /// Asks on the terminal. Everything but `y` or `yes` means no.
-pub(super) fn confirmed(what: &str) -> anyhow::Result<bool> {
+pub(super) fn ask_confirmation(what: &str) -> anyhow::Result<bool> {
     eprint!("{what}? [y/N] ");
     std::io::stderr().flush()?;
     let mut line = String::new();
@@ -147,10 +147,10 @@ pub(super) fn confirmed(what: &str) -> anyhow::Result<bool> {
 }
 
 /// Waits until the node serves the new epoch.
-async fn serves(client: &Client, epoch: u64) -> anyhow::Result<ClusterStatus> {
-    let until = Instant::now() + SERVES_WITHIN;
+async fn wait_for_epoch(client: &Client, epoch: u64) -> anyhow::Result<ClusterStatus> {
+    let until = Instant::now() + SERVE_TIMEOUT;
     loop {
-        let missing = match client.get(status::PATH).await {
+        let problem = match client.get(status::PATH).await {
             Ok(answer) => {
                 let status: ClusterStatus = serde_json::from_value(answer)?;
                 if status.epoch >= epoch {
@@ -162,11 +162,11 @@ async fn serves(client: &Client, epoch: u64) -> anyhow::Result<ClusterStatus> {
         };
         if Instant::now() >= until {
             bail!(
-                "epoch {epoch} began, but {} does not serve it: {missing}",
+                "epoch {epoch} began, but {} does not serve it: {problem}",
                 client.address()
             );
         }
-        sleep(POLL).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -181,7 +181,7 @@ fn render(recovery: &Recovery) -> String {
         "STATE",
     ]);
     for member in &record.members {
-        let row = |last: String, fate: &str| {
+        let row = |last: String, state: &str| {
             let RecoveryMember {
                 name,
                 role,
@@ -193,12 +193,12 @@ fn render(recovery: &Recovery) -> String {
                 role.clone(),
                 incarnation.clone(),
                 last,
-                fate.to_owned(),
+                state.to_owned(),
             ]
         };
         let last = format!("term {} entry {}", member.last_term, member.last_index);
-        let wins = member.name == record.winner;
-        table.add_row(match (member.dead.as_str(), wins) {
+        let is_winner = member.name == record.winner;
+        table.add_row(match (member.dead.as_str(), is_winner) {
             ("", true) => row(last, "survives; its log wins"),
             ("", false) => row(last, "survives"),
             (evidence, _) => row(String::new(), &format!("dead: {evidence}")),

@@ -15,7 +15,7 @@ use super::access::Access;
 use super::client::{Client, ClientError, Patch};
 use super::secret_source::SecretSource;
 use super::status::items;
-use super::tell;
+use super::print_stderr;
 use crate::actors::protocol::registration::registered;
 use crate::resource::cache::reads::{Read, reads};
 
@@ -29,7 +29,7 @@ It holds within 5 seconds, on open connections too. Nodes with the cluster's sec
 
 Exit codes: 0 done, 1 failed, 2 bad usage.";
 
-const MAPS: &str = "/api/v1/namespaces/kube-system/configmaps";
+const CONFIG_MAPS: &str = "/api/v1/namespaces/kube-system/configmaps";
 const NAME: &str = "kagero-revoked";
 /// The maximum number of attempts, if other clients write the ConfigMap at the same time.
 const ATTEMPTS_MAX: usize = 5;
@@ -54,9 +54,9 @@ impl FromStr for Subject {
             "node" => "nodes",
             _ => return Err(expected()),
         };
-        let is_line = !name.trim().is_empty() && !name.contains(['\n', '\r']);
+        let is_one_line = !name.trim().is_empty() && !name.contains(['\n', '\r']);
         let name = name.trim().to_owned();
-        is_line.then_some(Self { entry, name }).ok_or_else(expected)
+        is_one_line.then_some(Self { entry, name }).ok_or_else(expected)
     }
 }
 
@@ -83,52 +83,52 @@ impl RevokeArgs {
         let Subject { entry, name } = &self.whose;
         let nodes = client.get("/api/v1/nodes").await;
         let nodes = nodes.with_context(|| format!("asking {}", self.api))?;
-        let cut_off = cut_off(items(&nodes), &self.whose)?;
+        let affected_nodes = affected_nodes(items(&nodes), &self.whose)?;
         let mut secrets = BTreeSet::new();
-        for (node, _) in &cut_off {
+        for (node, _) in &affected_nodes {
             let pods = format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{node}");
             secrets.extend(secrets_read_by(&client.get(&pods).await?));
         }
-        write(&client, entry, name).await?;
+        add_revocation(&client, entry, name).await?;
         super::print(format_args!("revoked {name}\n"));
-        for (node, token) in &cut_off {
+        for (node, token) in &affected_nodes {
             super::print(format_args!(
                 "node {node} is cut off; its pods are replaced elsewhere\n"
             ));
             if *entry == "nodes" {
-                tell(format_args!(
+                print_stderr(format_args!(
                     "Its machine still has the join token, which may allow other names. If somebody has read it, give the other \
                      nodes a new token, then: kagero revoke token/{token}"
                 ));
             }
         }
         if !secrets.is_empty() {
-            tell(
+            print_stderr(
                 "These Secrets were on the nodes, so whoever has a machine knows them. Replace them:",
             );
-            secrets.iter().for_each(tell);
+            secrets.iter().for_each(print_stderr);
         }
         Ok(())
     }
 }
 
 /// The nodes that lose their rights, with the tokens by which they joined.
-fn cut_off(nodes: &[Value], whose: &Subject) -> anyhow::Result<Vec<(String, String)>> {
+fn affected_nodes(nodes: &[Value], subject: &Subject) -> anyhow::Result<Vec<(String, String)>> {
     let mut names = Vec::new();
     for node in nodes {
         let node = serde_json::from_value(node.clone()).context("reading the Nodes")?;
         let Some((_, contact)) = registered(&node) else {
             continue;
         };
-        match (whose.entry, contact.token) {
-            ("nodes", None) if contact.name == whose.name => bail!(
+        match (subject.entry, contact.token) {
+            ("nodes", None) if contact.name == subject.name => bail!(
                 "node {} has the cluster's secret, so only another secret takes its rights away: `kagero secret --help`",
-                whose.name
+                subject.name
             ),
-            ("nodes", Some(token)) if contact.name == whose.name => {
+            ("nodes", Some(token)) if contact.name == subject.name => {
                 names.push((contact.name, token));
             }
-            ("tokens", Some(token)) if token == whose.name => names.push((contact.name, token)),
+            ("tokens", Some(token)) if token == subject.name => names.push((contact.name, token)),
             _ => {}
         }
     }
@@ -149,16 +149,16 @@ fn secrets_read_by(pods: &Value) -> BTreeSet<String> {
 }
 
 /// Adds a line to an entry of the ConfigMap.
-async fn write(client: &Client, entry: &str, name: &str) -> anyhow::Result<()> {
-    let path = format!("{MAPS}/{NAME}");
+async fn add_revocation(client: &Client, entry: &str, name: &str) -> anyhow::Result<()> {
+    let path = format!("{CONFIG_MAPS}/{NAME}");
     for _ in 0..ATTEMPTS_MAX {
         let written = match client.get(&path).await {
             Ok(map) => {
-                let before = map["data"][entry].as_str().unwrap_or_default();
-                if before.lines().any(|line| line.trim() == name) {
+                let revoked = map["data"][entry].as_str().unwrap_or_default();
+                if revoked.lines().any(|line| line.trim() == name) {
                     return Ok(());
                 }
-                let lines = format!("{}\n{name}\n", before.trim_end());
+                let lines = format!("{}\n{name}\n", revoked.trim_end());
                 let version = &map["metadata"]["resourceVersion"];
                 let change = json!({
                     "metadata": { "resourceVersion": version },
@@ -169,7 +169,7 @@ async fn write(client: &Client, entry: &str, name: &str) -> anyhow::Result<()> {
             Err(ClientError::Refused { code: 404, .. }) => {
                 let map =
                     json!({ "metadata": { "name": NAME }, "data": { entry: format!("{name}\n") } });
-                client.post(MAPS, &map).await
+                client.post(CONFIG_MAPS, &map).await
             }
             Err(error) => return Err(error).context("reading what was revoked before"),
         };
@@ -195,7 +195,7 @@ mod tests {
         let mut contact = contact(number);
         contact.token = token.map(str::to_owned);
         let Verb::Create(node) = register(None, PeerId(1), &contact).verb else {
-            panic!("it is new");
+            panic!("registering a new node must create it");
         };
         node
     }
@@ -208,16 +208,16 @@ mod tests {
             node(5, Some("other")),
             node(6, Some("spot")),
         ];
-        let cut = |whose: &str| cut_off(&nodes, &whose.parse().unwrap());
+        let affected = |whose: &str| affected_nodes(&nodes, &whose.parse().unwrap());
         let pair = |node: &str, token: &str| (node.to_owned(), token.to_owned());
         assert_eq!(
-            cut("token/spot").unwrap(),
+            affected("token/spot").unwrap(),
             [pair("n4", "spot"), pair("n6", "spot")]
         );
-        assert_eq!(cut("node/n5").unwrap(), [pair("n5", "other")]);
-        assert!(cut("user/n5").unwrap().is_empty());
+        assert_eq!(affected("node/n5").unwrap(), [pair("n5", "other")]);
+        assert!(affected("user/n5").unwrap().is_empty());
         assert!(
-            cut("node/n1")
+            affected("node/n1")
                 .unwrap_err()
                 .to_string()
                 .contains("another secret")
@@ -228,15 +228,15 @@ mod tests {
     }
 
     #[test]
-    fn the_secrets_of_lost_pods_are_named() {
+    fn the_secrets_that_pods_read_are_listed() {
         let volume = json!({"name": "v", "secret": {"secretName": "db"}});
         let pod = json!({
             "metadata": {"name": "p", "namespace": "a"},
             "spec": {"containers": [], "volumes": [volume]},
         });
-        let seen: Vec<_> = secrets_read_by(&json!({ "items": [pod] }))
+        let secrets: Vec<_> = secrets_read_by(&json!({ "items": [pod] }))
             .into_iter()
             .collect();
-        assert_eq!(seen, ["  a/db"]);
+        assert_eq!(secrets, ["  a/db"]);
     }
 }

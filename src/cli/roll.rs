@@ -15,7 +15,7 @@ use super::access::Access;
 use super::client::{Client, Patch};
 use super::secret_source::SecretSource;
 use super::status::{condition, items};
-use super::{evict, status, tell};
+use super::{evict, status, print_stderr};
 use crate::actors::protocol::messages::{ClusterStatus, MemberStatus};
 use crate::resource::cache::nodes::EVICTION;
 
@@ -31,11 +31,11 @@ command has not ended the old one after two minutes. Nothing is begun while the 
 Exit codes: 0 all nodes are done, 1 refused or failed (the other nodes are untouched), 2 bad usage.";
 
 /// A voter counts as alive if it answered within this time. Raft's heartbeats come ten times a second.
-const ALIVE_MS: u64 = 2_000;
+const SILENT_MS_MAX: u64 = 2_000;
 /// How long a node's pods may take to leave.
-const LEAVES_WITHIN: Duration = Duration::from_secs(60);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a node may take to come back: a reboot of a physical machine takes some minutes.
-const RETURNS_WITHIN: Duration = Duration::from_secs(900);
+const RETURN_TIMEOUT: Duration = Duration::from_secs(900);
 /// If the command succeeded and the node still has the same process after this time, there was nothing to do, for
 /// example because an earlier roll has upgraded it. A machine that shuts down has stopped its services by then.
 const UNCHANGED_AFTER: Duration = Duration::from_secs(120);
@@ -43,8 +43,8 @@ const UNCHANGED_AFTER: Duration = Duration::from_secs(120);
 /// has stopped answering by then.
 const FAILED_AFTER: Duration = Duration::from_secs(30);
 /// How long to wait until the cluster can lose a voter again. A new voter must first receive the whole state.
-const HEALS_WITHIN: Duration = Duration::from_secs(300);
-const POLL: Duration = Duration::from_secs(1);
+const HEAL_TIMEOUT: Duration = Duration::from_secs(300);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Arguments of `kagero roll`.
 #[derive(Args, Debug)]
@@ -77,9 +77,9 @@ impl RollArgs {
     pub(super) async fn execute(self) -> anyhow::Result<()> {
         let access = Access::to(&self.api, self.secret.as_ref()).await?;
         let mut apis = vec![access.client()?];
-        let all = nodes(&apis).await?;
+        let all_nodes = nodes(&apis).await?;
         for name in &self.nodes {
-            if !all.iter().any(|node| node.name == *name) {
+            if !all_nodes.iter().any(|node| node.name == *name) {
                 bail!("no node {name:?} in the cluster");
             }
         }
@@ -94,14 +94,14 @@ impl RollArgs {
                 .client()?,
             );
         }
-        let chosen = all
+        let chosen = all_nodes
             .into_iter()
             .filter(|node| self.nodes.is_empty() || self.nodes.contains(&node.name));
-        let mut begun = false;
+        let mut has_begun = false;
         for node in chosen {
-            let wait_max = if begun { HEALS_WITHIN } else { Duration::ZERO };
-            has_margin(&apis, wait_max).await?;
-            begun = true;
+            let wait_max = if has_begun { HEAL_TIMEOUT } else { Duration::ZERO };
+            wait_for_spare_voter(&apis, wait_max).await?;
+            has_begun = true;
             self.roll(&apis, &node).await?;
         }
         Ok(())
@@ -109,61 +109,61 @@ impl RollArgs {
 
     async fn roll(&self, apis: &[Client], node: &NodeState) -> anyhow::Result<()> {
         let NodeState { name, address, .. } = node;
-        tell(format_args!(
+        print_stderr(format_args!(
             "{name}: its pods and its leadership move to other nodes"
         ));
-        let in_ms = LEAVES_WITHIN.as_millis() as u64;
+        let in_ms = DRAIN_TIMEOUT.as_millis() as u64;
         let notice = json!({ "node": name, "inMs": in_ms });
-        first(apis, async |api| api.post(evict::PATH, &notice).await).await?;
-        let begun = Instant::now();
-        while begun.elapsed() < LEAVES_WITHIN && !is_free(apis, name).await? {
-            sleep(POLL).await;
+        first_success(apis, async |api| api.post(evict::PATH, &notice).await).await?;
+        let started_at = Instant::now();
+        while started_at.elapsed() < DRAIN_TIMEOUT && !is_drained(apis, name).await? {
+            sleep(POLL_INTERVAL).await;
         }
         // Another machine may have been lost in this minute.
-        if let Err(refused) = has_margin(apis, HEALS_WITHIN).await {
+        if let Err(refused) = wait_for_spare_voter(apis, HEAL_TIMEOUT).await {
             return Err(match withdraw_notice(apis, name).await {
                 Ok(()) => refused,
                 Err(error) => error.context(refused),
             });
         }
-        tell(format_args!("{name}: {}", self.command));
-        let done = Command::new("sh")
+        print_stderr(format_args!("{name}: {}", self.command));
+        let exit_status = Command::new("sh")
             .args(["-c", &self.command])
             .env("NODE", name)
             .env("ADDRESS", address)
             .status()
             .await?;
         // `ssh … reboot` fails because the connection ends, so check whether the node comes back instead.
-        let ended = Instant::now();
+        let command_ended_at = Instant::now();
         loop {
-            sleep(POLL).await;
+            sleep(POLL_INTERVAL).await;
             let seen = nodes(apis).await.unwrap_or_default();
-            let now = seen.into_iter().find(|seen| seen.name == *name);
-            let is_new = |now: &NodeState| now.ready && now.incarnation != node.incarnation;
-            if now.as_ref().is_some_and(is_new) {
+            let current = seen.into_iter().find(|seen| seen.name == *name);
+            let is_new = |current: &NodeState| current.ready && current.incarnation != node.incarnation;
+            if current.as_ref().is_some_and(is_new) {
                 withdraw_notice(apis, name).await?;
-                tell(format_args!(
+                print_stderr(format_args!(
                     "{name}: back after {} s",
-                    ended.elapsed().as_secs()
+                    command_ended_at.elapsed().as_secs()
                 ));
                 return Ok(());
             }
-            let is_untouched = now.is_some_and(|now| now.ready);
-            if !done.success() && is_untouched && ended.elapsed() > FAILED_AFTER {
+            let is_untouched = current.is_some_and(|current| current.ready);
+            if !exit_status.success() && is_untouched && command_ended_at.elapsed() > FAILED_AFTER {
                 bail!(
-                    "{name}: the command failed ({done}), and the node still runs; to let it take pods again: \
+                    "{name}: the command failed ({exit_status}), and the node still runs; to let it take pods again: \
                      kubectl annotate node {name} kagero.dev/eviction-"
                 );
             }
-            if done.success() && is_untouched && ended.elapsed() > UNCHANGED_AFTER {
+            if exit_status.success() && is_untouched && command_ended_at.elapsed() > UNCHANGED_AFTER {
                 withdraw_notice(apis, name).await?;
-                tell(format_args!("{name}: still has the same process"));
+                print_stderr(format_args!("{name}: still has the same process"));
                 return Ok(());
             }
-            if ended.elapsed() > RETURNS_WITHIN {
+            if command_ended_at.elapsed() > RETURN_TIMEOUT {
                 bail!(
-                    "{name} has no new process after {} s ({done}); the other nodes are untouched",
-                    RETURNS_WITHIN.as_secs()
+                    "{name} has no new process after {} s ({exit_status}); the other nodes are untouched",
+                    RETURN_TIMEOUT.as_secs()
                 );
             }
         }
@@ -175,14 +175,14 @@ impl RollArgs {
 async fn withdraw_notice(apis: &[Client], name: &str) -> anyhow::Result<()> {
     let path = format!("/api/v1/nodes/{name}");
     let change = json!({ "metadata": { "annotations": { EVICTION: null } } });
-    let written = first(apis, async |api| {
+    let written = first_success(apis, async |api| {
         api.patch(&path, Patch::Merge, &change).await
     });
     written.await.map(drop)
 }
 
 /// Asks one node after the other, until one answers.
-async fn first<T, E: std::error::Error + Send + Sync + 'static>(
+async fn first_success<T, E: std::error::Error + Send + Sync + 'static>(
     apis: &[Client],
     ask: impl AsyncFn(&Client) -> Result<T, E>,
 ) -> anyhow::Result<T> {
@@ -197,7 +197,7 @@ async fn first<T, E: std::error::Error + Send + Sync + 'static>(
 }
 
 async fn status(apis: &[Client]) -> anyhow::Result<ClusterStatus> {
-    let status = first(apis, async |api| api.get(status::PATH).await).await?;
+    let status = first_success(apis, async |api| api.get(status::PATH).await).await?;
     serde_json::from_value(status).context("not a kagero API")
 }
 
@@ -209,7 +209,7 @@ fn api_addresses(status: &ClusterStatus) -> Vec<String> {
 /// All nodes with a Kagero process, the leader last, so that leadership moves once.
 async fn nodes(apis: &[Client]) -> anyhow::Result<Vec<NodeState>> {
     let leader = status(apis).await?.leader;
-    let list = first(apis, async |api| api.get("/api/v1/nodes").await).await?;
+    let list = first_success(apis, async |api| api.get("/api/v1/nodes").await).await?;
     let mut nodes: Vec<_> = items(&list).iter().filter_map(parse_node).collect();
     nodes.sort_by_key(|node| (node.name == leader, node.name.clone()));
     Ok(nodes)
@@ -233,40 +233,40 @@ fn parse_node(node: &Value) -> Option<NodeState> {
 
 /// Whether a node is not the leader, and has only DaemonSet pods. It may still vote, because there may be no node to
 /// take its vote.
-async fn is_free(apis: &[Client], name: &str) -> anyhow::Result<bool> {
+async fn is_drained(apis: &[Client], name: &str) -> anyhow::Result<bool> {
     if status(apis).await?.leader == name {
         return Ok(false);
     }
     let path = format!("/api/v1/pods?fieldSelector=spec.nodeName={name}");
-    let pods = first(apis, async |api| api.get(&path).await).await?;
-    let stays = |pod: &Value| {
+    let pods = first_success(apis, async |api| api.get(&path).await).await?;
+    let is_daemon_pod = |pod: &Value| {
         let owner = &pod["metadata"]["ownerReferences"][0]["kind"];
         *owner == "DaemonSet"
     };
-    Ok(items(&pods).iter().all(stays))
+    Ok(items(&pods).iter().all(is_daemon_pod))
 }
 
 /// Waits until the cluster can lose a voter.
-async fn has_margin(apis: &[Client], wait_max: Duration) -> anyhow::Result<()> {
-    let begun = Instant::now();
+async fn wait_for_spare_voter(apis: &[Client], wait_max: Duration) -> anyhow::Result<()> {
+    let started_at = Instant::now();
     loop {
         let seen = async { Ok::<_, anyhow::Error>((status(apis).await?, nodes(apis).await?)) };
         let problem = match seen.await {
-            Ok((status, nodes)) => match problem(&status, &nodes) {
+            Ok((status, nodes)) => match quorum_problem(&status, &nodes) {
                 None => return Ok(()),
                 Some(problem) => problem,
             },
             Err(error) => error.to_string(),
         };
-        if begun.elapsed() >= wait_max {
+        if started_at.elapsed() >= wait_max {
             bail!("refused: {problem}");
         }
-        sleep(POLL).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Why the cluster cannot lose a voter now, if it cannot.
-fn problem(status: &ClusterStatus, nodes: &[NodeState]) -> Option<String> {
+fn quorum_problem(status: &ClusterStatus, nodes: &[NodeState]) -> Option<String> {
     let voters = status.members.iter();
     let voters = voters.filter(|member| ["leader", "voter"].contains(&&*member.role));
     // After a restart, a node's vote still belongs to its old process, which will never answer again.
@@ -275,18 +275,18 @@ fn problem(status: &ClusterStatus, nodes: &[NodeState]) -> Option<String> {
         nodes.any(|node| node.name == member.name && node.incarnation != member.incarnation)
     };
     let (alive, silent): (Vec<_>, Vec<_>) = voters.partition(|member| {
-        member.role == "leader" || member.silent_ms < ALIVE_MS && !is_replaced(member)
+        member.role == "leader" || member.silent_ms < SILENT_MS_MAX && !is_replaced(member)
     });
-    let all = alive.len() + silent.len();
-    if alive.len() > all / 2 + 1 {
+    let total = alive.len() + silent.len();
+    if alive.len() > total / 2 + 1 {
         return None;
     }
     let names: Vec<_> = silent.iter().map(|member| member.name.as_str()).collect();
     Some(if names.is_empty() {
-        format!("with {all} voters the cluster cannot lose one; add nodes, or upgrade by hand")
+        format!("with {total} voters the cluster cannot lose one; add nodes, or upgrade by hand")
     } else {
         format!(
-            "{} of {all} voters do not answer ({}); without one more the majority would be lost",
+            "{} of {total} voters do not answer ({}); without one more the majority would be lost",
             names.len(),
             names.join(", ")
         )
@@ -298,7 +298,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_begins_while_the_quorum_has_no_margin() {
+    fn a_roll_is_refused_while_the_cluster_cannot_lose_a_voter() {
         let status = |silent: &[u64]| {
             let members = silent.iter().enumerate().map(|(index, silent_ms)| {
                 let role = if index == 0 { "leader" } else { "voter" };
@@ -309,7 +309,7 @@ mod tests {
                 "keys": 1, "members": members.collect::<Vec<_>>()});
             serde_json::from_value(status).unwrap()
         };
-        let problem = |silent: &[u64]| super::problem(&status(silent), &[]);
+        let problem = |silent: &[u64]| super::quorum_problem(&status(silent), &[]);
         assert_eq!(problem(&[0, 100, 100]), None);
         assert_eq!(problem(&[0, 100, 100, 9_000, 100]), None);
         let refused = problem(&[0, 100, 9_000]).unwrap();
@@ -325,11 +325,11 @@ mod tests {
             ready: true,
         };
         let three = status(&[0, 100, 100]);
-        assert_eq!(super::problem(&three, &[node("0a")]), None);
-        let refused = super::problem(&three, &[node("0b")]).unwrap();
+        assert_eq!(super::quorum_problem(&three, &[node("0a")]), None);
+        let refused = super::quorum_problem(&three, &[node("0b")]).unwrap();
         assert!(
             refused.contains("(n1)"),
-            "its new process has no vote yet: {refused}"
+            "a restarted node has no vote yet: {refused}"
         );
     }
 }

@@ -19,7 +19,7 @@ use tokio::time::{sleep, timeout};
 use super::access::{Access, Credentials};
 use super::secret_source::{SecretSource, SecretStore};
 use super::status::items;
-use super::{edges, tell};
+use super::{edges, print_stderr};
 use crate::actors::protocol::client::RENEWED_AFTER;
 use crate::actors::protocol::dial::dial_any;
 use crate::actors::protocol::registration::registered;
@@ -43,13 +43,13 @@ With a vault (--secret azure://VAULT/NAME) nothing has to be copied. Run it on a
 Exit codes: 0 done, 1 failed, 2 bad usage.";
 
 /// Pause before the nodes are asked again.
-const PAUSE: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a node may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 /// How many nodes are checked at the same time.
-const AT_ONCE: usize = 16;
+const CONCURRENT_CHECKS: usize = 16;
 /// How many names a line shows.
-const SHOWN_MAX: usize = 8;
+const NAMES_SHOWN_MAX: usize = 8;
 
 /// Arguments of `kagero secret rotate`.
 #[derive(Args, Debug)]
@@ -92,7 +92,7 @@ impl RotateArgs {
     pub(super) async fn execute(self) -> anyhow::Result<()> {
         let store = self.secret.open()?;
         let (secret, text) = store.read_with_text().await?;
-        let (fresh, secrets) = match (&secret.each()[..], self.finish) {
+        let (new_secret_text, secrets) = match (&secret.each()[..], self.finish) {
             ([new, old], _) => (None, Secrets::new(old, new)?),
             ([_], true) => bail!("{store} has only one secret, so there is none to remove"),
             ([old], false) => {
@@ -105,52 +105,52 @@ impl RotateArgs {
         let nodes = self.nodes(&secrets).await?;
         if self.finish {
             let missing = secrets
-                .missing(&nodes, &[Accepts::Both, Accepts::New])
+                .lagging_nodes(&nodes, &[Accepts::Both, Accepts::New])
                 .await;
             if !missing.is_empty() {
                 bail!(
                     "these nodes do not accept the new secret yet, or do not answer, and would be shut out: {}. Wait for them: leave out \
                      --finish. Or, if they will never come back: kubectl delete node NAME",
-                    list(&missing)
+                    format_names(&missing)
                 );
             }
-            let waiting = self.volumes_that_wait(&secrets).await?;
+            let waiting = self.claims_awaiting_restore(&secrets).await?;
             if !waiting.is_empty() {
                 bail!(
                     "volumes of these claims are in the object store until their pods run, perhaps encrypted with the old secret: {}. Start the \
                      pods first, or delete the claims",
-                    list(&waiting)
+                    format_names(&waiting)
                 );
             }
             // All nodes have the new secret. Wait until no write uses a connection from before that.
             sleep(2 * RENEWED_AFTER).await;
             store.write(&first_line(&text)).await?;
-            tell(format_args!("{store} has only the new secret now."));
-        } else if let Some(fresh) = fresh {
-            store.write(&format!("{fresh}\n{}\n", text.trim())).await?;
-            tell(format_args!(
+            print_stderr(format_args!("{store} has only the new secret now."));
+        } else if let Some(new_secret_text) = new_secret_text {
+            store.write(&format!("{new_secret_text}\n{}\n", text.trim())).await?;
+            print_stderr(format_args!(
                 "{store} has a new secret now, above the old one."
             ));
         }
         print_distribution(&store, &nodes);
-        let wanted = if self.finish {
+        let expected_states = if self.finish {
             &[Accepts::New][..]
         } else {
             &[Accepts::Both, Accepts::New]
         };
-        self.wait(&secrets, wanted).await?;
+        self.wait_for_nodes(&secrets, expected_states).await?;
         self.print_result(&store);
         Ok(())
     }
 
     /// The registered nodes by name.
     async fn nodes(&self, secrets: &Secrets) -> anyhow::Result<BTreeMap<String, Contact>> {
-        let mut asked = self.nodes_by(&secrets.old.secret).await;
-        if asked.is_err() {
+        let mut nodes = self.list_nodes_with(&secrets.old.secret).await;
+        if nodes.is_err() {
             // The node may already accept only the new secret. If both fail, the old secret's error is more useful.
-            asked = self.nodes_by(&secrets.new.secret).await.or(asked);
+            nodes = self.list_nodes_with(&secrets.new.secret).await.or(nodes);
         }
-        asked.with_context(|| format!("asking {}", self.api))
+        nodes.with_context(|| format!("asking {}", self.api))
     }
 
     async fn get(&self, secret: &ClusterSecret, path: &str) -> anyhow::Result<Value> {
@@ -162,7 +162,7 @@ impl RotateArgs {
     }
 
     /// The claims whose volumes are in the object store, between two nodes.
-    async fn volumes_that_wait(&self, secrets: &Secrets) -> anyhow::Result<Vec<String>> {
+    async fn claims_awaiting_restore(&self, secrets: &Secrets) -> anyhow::Result<Vec<String>> {
         let path = "/api/v1/persistentvolumeclaims";
         let claims = self.get(&secrets.new.secret, path).await?;
         let metas = items(&claims).iter().map(|claim| &claim["metadata"]);
@@ -173,7 +173,7 @@ impl RotateArgs {
             .collect())
     }
 
-    async fn nodes_by(&self, secret: &ClusterSecret) -> anyhow::Result<BTreeMap<String, Contact>> {
+    async fn list_nodes_with(&self, secret: &ClusterSecret) -> anyhow::Result<BTreeMap<String, Contact>> {
         let nodes = self.get(secret, "/api/v1/nodes").await?;
         let nodes = items(&nodes).iter().cloned();
         let nodes = nodes.filter_map(|node| registered(&serde_json::from_value(node).ok()?));
@@ -183,13 +183,13 @@ impl RotateArgs {
     }
 
     /// Waits until all nodes accept the wanted secrets.
-    async fn wait(&self, secrets: &Secrets, wanted: &[Accepts]) -> anyhow::Result<()> {
+    async fn wait_for_nodes(&self, secrets: &Secrets, expected_states: &[Accepts]) -> anyhow::Result<()> {
         let mut last_line = String::new();
         loop {
             let nodes = self.nodes(secrets).await;
             let line = match &nodes {
                 Ok(nodes) => {
-                    let missing = secrets.missing(nodes, wanted).await;
+                    let missing = secrets.lagging_nodes(nodes, expected_states).await;
                     if missing.is_empty() {
                         return Ok(());
                     }
@@ -197,17 +197,17 @@ impl RotateArgs {
                     format!(
                         "{done} of {} nodes; waiting for {}",
                         nodes.len(),
-                        list(&missing)
+                        format_names(&missing)
                     )
                 }
                 // The node that is asked may be restarting.
                 Err(error) => format!("{error:#}"),
             };
             if line != last_line {
-                tell(&line);
+                print_stderr(&line);
                 last_line = line;
             }
-            sleep(PAUSE).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -217,7 +217,7 @@ impl RotateArgs {
             return;
         }
         super::print("All nodes accept the new secret.\n");
-        tell(format_args!(
+        print_stderr(format_args!(
             "Now make new kubeconfigs (kagero kubeconfig) and join tokens (kagero token) with it, because the old ones end with the \
              old secret. Then remove it:\n  kagero secret rotate --secret {store} --api {} --finish",
             self.api
@@ -234,16 +234,16 @@ impl Secrets {
     }
 
     /// The nodes that do not accept the wanted secrets.
-    async fn missing(&self, nodes: &BTreeMap<String, Contact>, wanted: &[Accepts]) -> Vec<String> {
-        let asked = stream::iter(nodes.values().cloned()).map(async |contact| {
-            let accepts = self.ask(&contact.address).await;
-            (!wanted.contains(&accepts)).then_some(contact.name)
+    async fn lagging_nodes(&self, nodes: &BTreeMap<String, Contact>, expected_states: &[Accepts]) -> Vec<String> {
+        let checks = stream::iter(nodes.values().cloned()).map(async |contact| {
+            let accepts = self.accepted_secrets(&contact.address).await;
+            (!expected_states.contains(&accepts)).then_some(contact.name)
         });
-        let missing = asked.buffered(AT_ONCE).collect::<Vec<_>>().await;
+        let missing = checks.buffered(CONCURRENT_CHECKS).collect::<Vec<_>>().await;
         missing.into_iter().flatten().collect()
     }
 
-    async fn ask(&self, address: &str) -> Accepts {
+    async fn accepted_secrets(&self, address: &str) -> Accepts {
         let (old, new) =
             futures::join!(self.old.is_accepted(address), self.new.is_accepted(address));
         match (old, new) {
@@ -269,14 +269,14 @@ impl SecretCheck {
     /// Whether the node at this address accepts this secret.
     async fn is_accepted(&self, address: &str) -> bool {
         // Use a new connection each time, because only a handshake shows what the node accepts now.
-        let asking = async {
+        let handshake = async {
             let dialled = dial_any(&*self.network, address, None).await;
             let ((outbox, mut inbox), _) = dialled.ok()?;
             let call = Call::Who;
             outbox.send(&FromDialler::Call { id: 1, call }).ok()?;
             inbox.next().await?.ok()
         };
-        let answer = timeout(ANSWER_TIMEOUT, asking).await;
+        let answer = timeout(ANSWER_TIMEOUT, handshake).await;
         answer.is_ok_and(|answer| answer.is_some())
     }
 }
@@ -285,18 +285,18 @@ impl SecretCheck {
 fn print_distribution(store: &SecretStore, nodes: &BTreeMap<String, Contact>) {
     if matches!(store, SecretStore::Vault(_)) {
         let minutes = store.interval().as_secs() / 60;
-        tell(format_args!(
+        print_stderr(format_args!(
             "Nodes read the vault within {minutes} minutes. Workers learn it from them within 10 more."
         ));
         return;
     }
-    tell(format_args!(
+    print_stderr(format_args!(
         "Copy {store} to each of these machines, in any order. It belongs where --secret points, usually /etc/kagero/secret:"
     ));
     for contact in nodes.values().filter(|contact| contact.token.is_none()) {
-        tell(format_args!("  {}  {}", contact.name, contact.address));
+        print_stderr(format_args!("  {}  {}", contact.name, contact.address));
     }
-    tell(
+    print_stderr(
         "Nodes read it within 10 seconds. Workers have no such file, and learn it from the others within 10 minutes.",
     );
 }
@@ -307,9 +307,9 @@ fn first_line(text: &str) -> String {
     format!("{}\n", line.unwrap_or_default().trim())
 }
 
-fn list(names: &[String]) -> String {
-    let shown = names[..names.len().min(SHOWN_MAX)].join(", ");
-    match names.len().saturating_sub(SHOWN_MAX) {
+fn format_names(names: &[String]) -> String {
+    let shown = names[..names.len().min(NAMES_SHOWN_MAX)].join(", ");
+    match names.len().saturating_sub(NAMES_SHOWN_MAX) {
         0 => shown,
         more => format!("{shown} and {more} more"),
     }
@@ -321,10 +321,10 @@ mod tests {
 
     /// A node with these secrets, on a port of this machine. It answers every request until it is dropped.
     async fn node(secret: &ClusterSecret) -> (String, tokio::task::JoinHandle<()>) {
-        let greeting = SecretCheck::new(secret).unwrap();
-        let mut listener = greeting.network.listen("127.0.0.1:0").await.unwrap();
+        let check = SecretCheck::new(secret).unwrap();
+        let mut listener = check.network.listen("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let answering = tokio::task::spawn_local(async move {
+        let server = tokio::task::spawn_local(async move {
             use crate::actors::protocol::dial::greet;
             use crate::actors::protocol::wire::{Answer, FromListener};
             while let Ok((stream, _)) = listener.accept().await {
@@ -341,7 +341,7 @@ mod tests {
                 }
             }
         });
-        (address, answering)
+        (address, server)
     }
 
     #[actix::test]
@@ -349,7 +349,7 @@ mod tests {
         let [old, new] = ["0123456789abcdef", "fedcba9876543210"].map(|half| half.repeat(2));
         let parse = |text: &str| ClusterSecret::parse(text).unwrap();
         let secrets = Secrets::new(&parse(&old), &parse(&new)).unwrap();
-        for (file, expected) in [
+        for (file, accepted) in [
             (old.clone(), Accepts::Old),
             (format!("{new}\n{old}"), Accepts::Both),
             (format!("{old}\n{new}"), Accepts::Both),
@@ -359,9 +359,9 @@ mod tests {
                 Accepts::Nothing,
             ),
         ] {
-            let (address, answering) = node(&parse(&file)).await;
-            assert_eq!(secrets.ask(&address).await, expected, "{file}");
-            answering.abort();
+            let (address, server) = node(&parse(&file)).await;
+            assert_eq!(secrets.accepted_secrets(&address).await, accepted, "{file}");
+            server.abort();
         }
     }
 
@@ -369,7 +369,7 @@ mod tests {
     fn the_new_secret_is_the_first_line() {
         assert_eq!(first_line("\n new \nold\n"), "new\n");
         let names: Vec<_> = (0..10).map(|number| format!("n{number}")).collect();
-        assert!(list(&names).ends_with("n7 and 2 more"));
-        assert_eq!(list(&names[..2]), "n0, n1");
+        assert!(format_names(&names).ends_with("n7 and 2 more"));
+        assert_eq!(format_names(&names[..2]), "n0, n1");
     }
 }

@@ -22,7 +22,7 @@ use tracing_subscriber::filter::LevelFilter;
 
 use super::addresses::ip;
 use super::edges::CLOSE_TIMEOUT;
-use super::{RuntimeChoice, USAGE, edges, machine, manifests, signals};
+use super::{RuntimeChoice, EXIT_USAGE, edges, machine, manifests, signals};
 use crate::actors::leader::manifests::Manifest;
 use crate::actors::raft::state_quota::{QUOTA_BYTES_MIN, default_quota};
 use crate::env::allocator::keep_tidy;
@@ -88,10 +88,10 @@ pub struct RunArgs {
     #[arg(long, env = "KAGERO_API", value_name = "HOST:PORT", default_value = "127.0.0.1:6443", value_parser = super::address)]
     pub api: String,
     /// Address that other nodes connect to, if it is not --listen (with address translation, for example)
-    #[arg(long, env = "KAGERO_ADVERTISE", value_name = "HOST:PORT", value_parser = dialled)]
+    #[arg(long, env = "KAGERO_ADVERTISE", value_name = "HOST:PORT", value_parser = connectable_address)]
     pub advertise: Option<String>,
     /// Addresses (--listen) of nodes through which this one finds its cluster
-    #[arg(long, env = "KAGERO_SEEDS", value_name = "HOST:PORT,…", value_delimiter = ',', value_parser = dialled)]
+    #[arg(long, env = "KAGERO_SEEDS", value_name = "HOST:PORT,…", value_delimiter = ',', value_parser = connectable_address)]
     pub seeds: Vec<String>,
     /// Form a cluster at once if no seed is in one, without waiting for all seeds; with --snapshots, from the newest
     /// snapshot
@@ -196,8 +196,8 @@ impl RunArgs {
         let input = match self.check().and_then(|()| self.bootstrap_input()) {
             Ok(input) => input,
             Err(problem) => {
-                super::tell(format_args!("error: {problem}"));
-                return USAGE.into();
+                super::print_stderr(format_args!("error: {problem}"));
+                return EXIT_USAGE.into();
             }
         };
         if self.die_with_parent {
@@ -207,8 +207,8 @@ impl RunArgs {
         }
         start_logging(&self.log);
         workers::stop_on_panic();
-        machine::open_more_files();
-        super::in_system(self.serve(input))
+        machine::raise_open_files_limit();
+        super::run_in_actix(self.serve(input))
     }
 
     /// The node's labels. If a key is given twice, the last one wins.
@@ -218,12 +218,12 @@ impl RunArgs {
 
     /// The node's labels, with the machine's zone if the cloud provides it. A worker may only have labels that its
     /// token names.
-    fn labels_at(&self, machine_id: Option<&str>) -> BTreeMap<String, String> {
+    fn labels_with_topology(&self, machine_id: Option<&str>) -> BTreeMap<String, String> {
         let is_worker = self.secret.token_file().is_some();
-        let place = machine_id.filter(|_| !is_worker).and_then(cloud::place);
-        let place = place.into_iter().flatten();
-        let place = place.map(|(key, value)| (key.to_owned(), value));
-        place.chain(self.labels()).collect()
+        let topology = machine_id.filter(|_| !is_worker).and_then(cloud::topology_labels);
+        let topology = topology.into_iter().flatten();
+        let topology = topology.map(|(key, value)| (key.to_owned(), value));
+        topology.chain(self.labels()).collect()
     }
 
     /// Checks that the options fit together.
@@ -238,12 +238,12 @@ impl RunArgs {
         self.secret.check(addresses)?;
         self.cloud.check()?;
         self.check_worker()?;
-        let dialled = self.advertise.as_ref().unwrap_or(&self.listen);
-        self.network.check(ip(dialled))?;
-        let is_shared = self.seeds.iter().any(|seed| *seed != self.listen);
-        if is_shared && ip(dialled).is_some_and(|ip| ip.is_unspecified()) {
+        let advertised = self.advertise.as_ref().unwrap_or(&self.listen);
+        self.network.check(ip(advertised))?;
+        let has_other_seeds = self.seeds.iter().any(|seed| *seed != self.listen);
+        if has_other_seeds && ip(advertised).is_some_and(|ip| ip.is_unspecified()) {
             return Err(format!(
-                "other nodes cannot connect to {dialled}, which stands for all addresses of this machine: \
+                "other nodes cannot connect to {advertised}, which stands for all addresses of this machine: \
                  set --advertise HOST:PORT to an address that the other --seeds can reach, or --listen on that address"
             ));
         }
@@ -300,9 +300,9 @@ impl RunArgs {
             None => machine::node_name(&machine::host_name())?,
         };
         edges::check_ports([("--listen", &self.listen), ("--api", &self.api)]).await?;
-        let dialled = ip(self.advertise.as_ref().unwrap_or(&self.listen));
-        let node_ips = self.network.other_addresses(dialled);
-        let network = self.network.options(dialled, &node_ips, &self.dns_upstream);
+        let advertised = ip(self.advertise.as_ref().unwrap_or(&self.listen));
+        let node_ips = self.network.other_addresses(advertised);
+        let network = self.network.options(advertised, &node_ips, &self.dns_upstream);
         let network = network.map_err(anyhow::Error::msg)?;
         let mut directories = self.directories(&name)?;
         directories.over_ipv6 = network.ipv6.is_some();
@@ -310,15 +310,15 @@ impl RunArgs {
         if self.runtime != RuntimeChoice::Process {
             // The process runtime creates its own, with a mode that lets pods' users pass through.
             let run_dir = &directories.run_dir;
-            let made = std::fs::create_dir_all(run_dir);
-            made.with_context(|| format!("--run-dir {}", run_dir.display()))?;
+            let created = std::fs::create_dir_all(run_dir);
+            created.with_context(|| format!("--run-dir {}", run_dir.display()))?;
         }
         let mut env = edges::env(self.runtime, &directories, &network).await?;
-        let _held = directories.hold()?;
+        let _lock = directories.lock_run_dir()?;
         env.objects = input.objects;
-        let own_id = self.machine_id.clone();
-        let machine_id = self.cloud.connect(&mut env, own_id).await?;
-        self.secure(&mut env, input.secret).await?;
+        let configured_id = self.machine_id.clone();
+        let machine_id = self.cloud.connect(&mut env, configured_id).await?;
+        self.enable_tls(&mut env, input.secret).await?;
         let worker = match input.token {
             Some(token) => Some(self.join(&mut env, token, &name).await?),
             None => None,
@@ -365,10 +365,10 @@ impl RunArgs {
     fn options(&self, name: String, machine_id: Option<String>) -> anyhow::Result<Options> {
         let capacity = machine::Capacity::read()?;
         let memory = capacity.memory_bytes;
-        let process = machine::process_memory_bytes(memory);
-        let left = |flag: &str, total: u64, reserved: u64| {
-            let left = total.checked_sub(reserved).filter(|left| *left > 0);
-            left.with_context(|| {
+        let process_memory = machine::process_memory_bytes(memory);
+        let allocatable = |flag: &str, total: u64, reserved: u64| {
+            let allocatable = total.checked_sub(reserved).filter(|allocatable| *allocatable > 0);
+            allocatable.with_context(|| {
                 format!("{flag}: reserves {reserved} of {total}, which leaves nothing for pods")
             })
         };
@@ -384,11 +384,11 @@ impl RunArgs {
             voters: self.voters,
             may_vote: self.voter == VoterChoice::Auto && self.secret.token_file().is_none(),
             init: self.init,
-            labels: self.labels_at(machine_id.as_deref()),
+            labels: self.labels_with_topology(machine_id.as_deref()),
             machine_id: machine_id.unwrap_or_else(|| machine::machine_id(&name)),
             boot_id: self.boot_id.clone().unwrap_or_else(machine::boot_id),
-            cpu_millis: left("--reserved-cpu", capacity.cpu_millis, self.reserved_cpu)?,
-            memory_bytes: left("--reserved-memory", memory, self.reserved_memory)?,
+            cpu_millis: allocatable("--reserved-cpu", capacity.cpu_millis, self.reserved_cpu)?,
+            memory_bytes: allocatable("--reserved-memory", memory, self.reserved_memory)?,
             pods_max: self.max_pods,
             pod_cidr: self.network.pod_cidr.join(","),
             node_ips: Vec::new(),
@@ -400,8 +400,8 @@ impl RunArgs {
             manifests: Vec::new(),
             consensus: crate::raft::Config::default(),
             history: crate::store::HistoryBounds::default(),
-            state_quota: self.state_quota.unwrap_or_else(|| default_quota(process)),
-            process_memory_bytes: process,
+            state_quota: self.state_quota.unwrap_or_else(|| default_quota(process_memory)),
+            process_memory_bytes: process_memory,
             audit: self.secret.audit.log(),
             login: self.secret.login.login()?,
             ingress: self.ingress.options(),
@@ -442,11 +442,11 @@ fn check_filter(filter: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// The configured directory, or the node's own below the `usual` one. Absolute, because container engines require that.
-fn directory(given: Option<&PathBuf>, usual: &str, name: &str) -> std::io::Result<PathBuf> {
-    let directory = given
+/// The configured directory, or the node's own below `default_parent`. Absolute, because container engines require that.
+fn directory(configured: Option<&PathBuf>, default_parent: &str, name: &str) -> std::io::Result<PathBuf> {
+    let directory = configured
         .cloned()
-        .unwrap_or_else(|| Path::new(usual).join(name));
+        .unwrap_or_else(|| Path::new(default_parent).join(name));
     std::path::absolute(directory)
 }
 
@@ -461,15 +461,15 @@ fn notify(state: &[NotifyState<'_>]) {
 /// value.
 fn start_logging(filter: &str) {
     let filter = match std::env::var("RUST_LOG") {
-        Ok(given) if filter == "info" => given,
+        Ok(configured) if filter == "info" => configured,
         _ => filter.to_owned(),
     };
     tracing_subscriber::fmt()
         .with_env_filter(EnvFilter::new(filter))
-        .with_writer(|| log_lines::Marked(std::io::stderr()))
+        .with_writer(|| log_lines::EscapingWriter(std::io::stderr()))
         // Otherwise a closed standard error would be reported on standard error, which panics.
         .log_internal_errors(false)
-        .with_ansi(super::colourful())
+        .with_ansi(super::use_colour())
         .init();
 }
 
@@ -484,8 +484,8 @@ fn voters(text: &str) -> Result<usize, String> {
 
 /// Checks a node's name by the rules of Kubernetes.
 fn node_name(text: &str) -> Result<String, String> {
-    names::node_name(text).map_or(Ok(text.to_owned()), |complaint| {
-        Err(format!("`{text}` is not a valid node name: {complaint}"))
+    names::node_name(text).map_or(Ok(text.to_owned()), |problem| {
+        Err(format!("`{text}` is not a valid node name: {problem}"))
     })
 }
 
@@ -494,11 +494,11 @@ pub(super) fn label(text: &str) -> Result<(String, String), String> {
     let (key, value) = text
         .split_once('=')
         .ok_or_else(|| format!("`{text}` is not KEY=VALUE"))?;
-    if let Some(complaint) = names::qualified(key) {
-        return Err(format!("key `{key}`: {complaint}"));
+    if let Some(problem) = names::qualified(key) {
+        return Err(format!("key `{key}`: {problem}"));
     }
-    if let Some(complaint) = names::label_value(value) {
-        return Err(format!("value `{value}` of `{key}`: {complaint}"));
+    if let Some(problem) = names::label_value(value) {
+        return Err(format!("value `{value}` of `{key}`: {problem}"));
     }
     Ok((key.to_owned(), value.to_owned()))
 }
@@ -515,10 +515,10 @@ fn name_server(text: &str) -> Result<SocketAddr, String> {
 /// Parses a quota. It must be large enough for requests in progress.
 fn state_quota(text: &str) -> Result<u64, String> {
     let bytes = machine::memory_bytes(text)?;
-    let least = QUOTA_BYTES_MIN >> 20;
-    let good = bytes >= QUOTA_BYTES_MIN;
-    good.then_some(bytes).ok_or_else(|| {
-        format!("`{text}` is less than {least}Mi, which requests in progress may need")
+    let min_mebibytes = QUOTA_BYTES_MIN >> 20;
+    let is_valid = bytes >= QUOTA_BYTES_MIN;
+    is_valid.then_some(bytes).ok_or_else(|| {
+        format!("`{text}` is less than {min_mebibytes}Mi, which requests in progress may need")
     })
 }
 
@@ -531,23 +531,23 @@ fn store_url(text: &str) -> Result<String, String> {
 /// Parses the time between two backups.
 fn interval(text: &str) -> Result<Duration, String> {
     const DAY_SECONDS: u64 = 24 * 3_600;
-    let wrong = || format!("`{text}` is not a time from 1s to 24h: a number with s, m or h");
-    let unit = text.chars().next_back().ok_or_else(wrong)?;
-    let seconds = match unit {
+    let invalid = || format!("`{text}` is not a time from 1s to 24h: a number with s, m or h");
+    let unit = text.chars().next_back().ok_or_else(invalid)?;
+    let unit_seconds = match unit {
         's' => 1,
         'm' => 60,
         'h' => 3_600,
-        _ => return Err(wrong()),
+        _ => return Err(invalid()),
     };
-    let number = text.strip_suffix(unit).ok_or_else(wrong)?;
-    let number: u64 = number.parse().map_err(|_| wrong())?;
-    let all = number.saturating_mul(seconds);
-    let good = (1..=DAY_SECONDS).contains(&all);
-    good.then(|| Duration::from_secs(all)).ok_or_else(wrong)
+    let number = text.strip_suffix(unit).ok_or_else(invalid)?;
+    let number: u64 = number.parse().map_err(|_| invalid())?;
+    let seconds = number.saturating_mul(unit_seconds);
+    let is_valid = (1..=DAY_SECONDS).contains(&seconds);
+    is_valid.then(|| Duration::from_secs(seconds)).ok_or_else(invalid)
 }
 
 /// Checks an address that other nodes connect to. Unlike an address to listen on, it must have a port.
-fn dialled(text: &str) -> Result<String, String> {
+fn connectable_address(text: &str) -> Result<String, String> {
     let address = super::address(text)?;
     if address.ends_with(":0") {
         return Err("other nodes cannot connect to port 0".into());

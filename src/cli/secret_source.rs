@@ -83,10 +83,10 @@ impl SecretStore {
     }
 
     pub(super) async fn write(&self, text: &str) -> anyhow::Result<()> {
-        let doing = || format!("writing {self}");
+        let context = || format!("writing {self}");
         match self {
-            Self::File(path) => write_private(path, text.as_bytes()).with_context(doing),
-            Self::Vault(vault) => vault.write(text).await.with_context(doing),
+            Self::File(path) => write_private(path, text.as_bytes()).with_context(context),
+            Self::Vault(vault) => vault.write(text).await.with_context(context),
         }
     }
 

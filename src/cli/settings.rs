@@ -56,13 +56,13 @@ pub enum SettingsError {
 /// Parses a command line, its environment and its configuration file.
 pub fn parse(arguments: Vec<OsString>) -> Result<Cli, SettingsError> {
     let matches = Cli::command().try_get_matches_from(&arguments)?;
-    let Some((name, sub)) = matches.subcommand() else {
+    let Some((name, subcommand_matches)) = matches.subcommand() else {
         return Ok(Cli::from_arg_matches(&matches)?);
     };
-    let Ok(Some(path)) = sub.try_get_one::<std::path::PathBuf>("config") else {
+    let Ok(Some(path)) = subcommand_matches.try_get_one::<std::path::PathBuf>("config") else {
         let mut cli = Cli::from_arg_matches(&matches)?;
         if let super::Command::Status(status) = &mut cli.command {
-            status.choose(sub)?;
+            status.choose_cluster(subcommand_matches)?;
         }
         return Ok(cli);
     };
@@ -70,11 +70,11 @@ pub fn parse(arguments: Vec<OsString>) -> Result<Cli, SettingsError> {
     let command = root
         .find_subcommand(name)
         .expect("clap matched a subcommand that it does not have");
-    let added = from_file(path, command, sub)?;
+    let file_arguments = from_file(path, command, subcommand_matches)?;
     let path = path.display().to_string();
-    let again = Cli::command().try_get_matches_from(arguments.into_iter().chain(added));
-    let again = again.map_err(|error| SettingsError::Value { path, error })?;
-    Ok(Cli::from_arg_matches(&again)?)
+    let merged_matches = Cli::command().try_get_matches_from(arguments.into_iter().chain(file_arguments));
+    let merged_matches = merged_matches.map_err(|error| SettingsError::Value { path, error })?;
+    Ok(Cli::from_arg_matches(&merged_matches)?)
 }
 
 /// Converts the file's settings to arguments, except those that the command line or the environment sets.
@@ -83,31 +83,31 @@ fn from_file(
     command: &Command,
     given: &ArgMatches,
 ) -> Result<Vec<OsString>, SettingsError> {
-    let shown = path.display().to_string();
-    let content = |problem: String| SettingsError::Content {
-        path: shown.clone(),
+    let path_text = path.display().to_string();
+    let content_error = |problem: String| SettingsError::Content {
+        path: path_text.clone(),
         problem,
     };
     let text = std::fs::read_to_string(path).map_err(|error| SettingsError::Read {
-        path: shown.clone(),
+        path: path_text.clone(),
         error,
     })?;
     let file: Value = serde_yaml_ng::from_str(&text).map_err(|error| SettingsError::Yaml {
-        path: shown.clone(),
+        path: path_text.clone(),
         error,
     })?;
     let file = match file {
         Value::Null => Mapping::new(),
         Value::Mapping(file) => file,
-        _ => return Err(content("expected a mapping of settings".into())),
+        _ => return Err(content_error("expected a mapping of settings".into())),
     };
     let mut arguments = Vec::new();
     for (key, value) in &file {
         let key = key
             .as_str()
-            .ok_or_else(|| content(format!("not a setting's name: {key:?}")))?;
+            .ok_or_else(|| content_error(format!("not a setting's name: {key:?}")))?;
         let argument = setting(command, key)
-            .ok_or_else(|| content(format!("unknown setting `{key}`; {}", known(command))))?;
+            .ok_or_else(|| content_error(format!("unknown setting `{key}`; {}", known_settings(command))))?;
         let source = given.value_source(argument.get_id().as_str());
         if matches!(
             source,
@@ -116,8 +116,8 @@ fn from_file(
             continue;
         }
         let takes_value = argument.get_action().takes_values();
-        let words = words(key, value, takes_value).map_err(content)?;
-        arguments.extend(words.map(OsString::from));
+        let text = to_argument(key, value, takes_value).map_err(content_error)?;
+        arguments.extend(text.map(OsString::from));
     }
     Ok(arguments)
 }
@@ -129,7 +129,7 @@ fn setting<'a>(command: &'a Command, key: &str) -> Option<&'a clap::Arg> {
     (!["config", "help", "version"].contains(&key)).then_some(argument)
 }
 
-fn known(command: &Command) -> String {
+fn known_settings(command: &Command) -> String {
     let visible = command
         .get_arguments()
         .filter(|argument| !argument.is_hide_set());
@@ -141,13 +141,13 @@ fn known(command: &Command) -> String {
 }
 
 /// Converts `key: value` to an argument. Lists and mappings get the form that the flag has on a command line.
-fn words(key: &str, value: &Value, takes_value: bool) -> Result<Option<String>, String> {
-    let wrong = |expected: &str| Err(format!("`{key}`: expected {expected}"));
+fn to_argument(key: &str, value: &Value, takes_value: bool) -> Result<Option<String>, String> {
+    let invalid = |expected: &str| Err(format!("`{key}`: expected {expected}"));
     if !takes_value {
         return match value {
             Value::Bool(true) => Ok(Some(format!("--{key}"))),
             Value::Bool(false) => Ok(None),
-            _ => wrong("true or false"),
+            _ => invalid("true or false"),
         };
     }
     let text = match value {
@@ -166,7 +166,7 @@ fn words(key: &str, value: &Value, takes_value: bool) -> Result<Option<String>, 
     };
     match text {
         Some(text) => Ok(Some(format!("--{key}={text}"))),
-        None => wrong("a text or a number, or a list or a mapping of these"),
+        None => invalid("a text or a number, or a list or a mapping of these"),
     }
 }
 
@@ -174,7 +174,7 @@ fn scalar(value: &Value) -> Option<String> {
     match value {
         Value::String(text) => Some(text.clone()),
         Value::Number(number) => Some(number.to_string()),
-        Value::Bool(truth) => Some(truth.to_string()),
+        Value::Bool(boolean) => Some(boolean.to_string()),
         _ => None,
     }
 }
@@ -252,7 +252,7 @@ mod tests {
     const SAMPLE: &str = include_str!("../../deploy/config.yaml");
 
     /// The sample file with all its settings uncommented.
-    fn sample_in_full() -> String {
+    fn uncommented_sample() -> String {
         let uncommented = |line: &str| match line.strip_prefix('#') {
             Some(setting) if setting.starts_with(|c: char| c.is_ascii_lowercase()) => {
                 setting.to_owned()
@@ -269,7 +269,7 @@ mod tests {
     #[test]
     fn the_sample_names_every_setting_and_parses_as_it_is_and_in_full() {
         run(SAMPLE, &[]).unwrap();
-        run(&sample_in_full(), &[]).unwrap();
+        run(&uncommented_sample(), &[]).unwrap();
         let root = Cli::command();
         let command = root.find_subcommand("run").unwrap();
         let visible = command
@@ -277,7 +277,7 @@ mod tests {
             .filter(|argument| !argument.is_hide_set());
         let names =
             visible.filter_map(|argument| setting(command, argument.get_long()?)?.get_long());
-        let file: Mapping = serde_yaml_ng::from_str(&sample_in_full()).unwrap();
+        let file: Mapping = serde_yaml_ng::from_str(&uncommented_sample()).unwrap();
         for name in names {
             assert!(file.contains_key(name), "deploy/config.yaml lacks `{name}`");
         }
@@ -287,17 +287,17 @@ mod tests {
     fn the_sample_shows_the_defaults() {
         let root = Cli::command();
         let command = root.find_subcommand("run").unwrap();
-        let file: Mapping = serde_yaml_ng::from_str(&sample_in_full()).unwrap();
+        let file: Mapping = serde_yaml_ng::from_str(&uncommented_sample()).unwrap();
         for (key, value) in &file {
             let argument = setting(command, key.as_str().unwrap()).unwrap();
             let first = value.as_sequence().and_then(|all| all.first());
-            let shown = scalar(first.unwrap_or(value));
+            let sample_value = scalar(first.unwrap_or(value));
             let default = argument
                 .get_default_values()
                 .first()
                 .map(|value| value.to_str().unwrap());
             if argument.get_action().takes_values() && default.is_some() {
-                assert_eq!(shown.as_deref(), default, "{key:?}");
+                assert_eq!(sample_value.as_deref(), default, "{key:?}");
             }
         }
     }

@@ -9,7 +9,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// The longest that cleaning up may take: enough for a hundred pods on a busy container engine. What remains after that
 /// is not removed.
-const CLEAN_UP_DEADLINE: Duration = Duration::from_secs(120);
+const CLEAN_UP_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Receives the signals. Create it first, so that a signal during start-up is not lost.
 ///
@@ -55,13 +55,13 @@ impl Stop {
         mut self,
         work: impl Future<Output = anyhow::Result<()>>,
     ) -> anyhow::Result<()> {
-        match tokio::time::timeout(CLEAN_UP_DEADLINE, self.or(work)).await {
+        match tokio::time::timeout(CLEAN_UP_TIMEOUT, self.or(work)).await {
             Ok(Ok(done)) => done,
             Ok(Err(signal)) => {
                 bail!("{signal} again: stopped without cleaning up, pods may be left behind")
             }
             Err(_) => {
-                let seconds = CLEAN_UP_DEADLINE.as_secs();
+                let seconds = CLEAN_UP_TIMEOUT.as_secs();
                 bail!("cleaning up took more than {seconds} s, pods may be left behind")
             }
         }
@@ -75,26 +75,26 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_first_signal_ends_the_work_and_the_second_the_cleaning() {
+    async fn the_first_signal_cancels_the_work_and_the_second_the_clean_up() {
         let mut stop = Stop::listen().unwrap();
         assert_eq!(stop.or(async { 7 }).await, Ok(7));
-        let tell = async {
+        let send_signal = async {
             kill_process(getpid(), Number::HUP).unwrap();
             std::future::pending::<()>().await;
         };
-        assert_eq!(stop.or(tell).await, Err("SIGHUP"));
+        assert_eq!(stop.or(send_signal).await, Err("SIGHUP"));
         let endless = async {
             kill_process(getpid(), Number::HUP).unwrap();
             std::future::pending().await
         };
-        let left = stop.clean_up(endless).await.unwrap_err().to_string();
-        assert!(left.contains("SIGHUP again"), "{left}");
+        let error = stop.clean_up(endless).await.unwrap_err().to_string();
+        assert!(error.contains("SIGHUP again"), "{error}");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn cleaning_up_comes_to_an_end() {
+    async fn cleaning_up_times_out() {
         let stop = Stop::listen().unwrap();
-        let left = stop.clean_up(std::future::pending()).await.unwrap_err();
-        assert!(left.to_string().contains("120 s"), "{left}");
+        let error = stop.clean_up(std::future::pending()).await.unwrap_err();
+        assert!(error.to_string().contains("120 s"), "{error}");
     }
 }

@@ -16,7 +16,7 @@ use k8s_openapi::api::core::v1::Node;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::access::{Access, NO_CREDENTIALS};
+use super::access::{Access, CREDENTIALS_HINT};
 use super::client::{Client, ClientError};
 use super::output::{Output, table};
 use super::secret_source::SecretSource;
@@ -104,8 +104,8 @@ impl StatusArgs {
         if self.cost {
             return cost::show(&client, self.output).await;
         }
-        let asked = overview(&client).await;
-        let overview = asked.map_err(|error| {
+        let result = overview(&client).await;
+        let overview = result.map_err(|error| {
             let refused = error.downcast_ref::<ClientError>();
             if refused.and_then(ClientError::code) != Some(503) {
                 return error;
@@ -124,9 +124,9 @@ impl StatusArgs {
 
     /// Decides which setting names the cluster: a flag before the environment, and `server` before `kubeconfig`. Two
     /// flags are an error.
-    pub(super) fn choose(&mut self, given: &ArgMatches) -> Result<(), clap::Error> {
-        let flag = |id: &str| given.value_source(id) == Some(ValueSource::CommandLine);
-        match (flag("server"), flag("kubeconfig")) {
+    pub(super) fn choose_cluster(&mut self, given: &ArgMatches) -> Result<(), clap::Error> {
+        let is_flag_given = |id: &str| given.value_source(id) == Some(ValueSource::CommandLine);
+        match (is_flag_given("server"), is_flag_given("kubeconfig")) {
             (true, true) => {
                 let problem = "--server and --kubeconfig each name a cluster: use only one of them";
                 Err(super::Cli::command().error(ErrorKind::ArgumentConflict, problem))
@@ -144,11 +144,11 @@ impl StatusArgs {
         let Some(server) = &self.server else {
             return Ok(());
         };
-        let wrong = |error| {
+        let usage_error = |error| {
             let problem = format!("--server: {error:#}");
             super::Cli::command().error(ErrorKind::ValueValidation, problem)
         };
-        kubeconfig::host_and_port(server).map(drop).map_err(wrong)
+        kubeconfig::host_and_port(server).map(drop).map_err(usage_error)
     }
 
     async fn access(&self) -> anyhow::Result<Access> {
@@ -163,7 +163,7 @@ impl StatusArgs {
             }
             let access = Access::to(&address, secret).await?;
             if access.credentials.is_none() {
-                bail!("no credentials for {server}: {NO_CREDENTIALS}");
+                bail!("no credentials for {server}: {CREDENTIALS_HINT}");
             }
             return Ok(access);
         }
@@ -193,7 +193,7 @@ pub(super) fn items(list: &Value) -> &[Value] {
 }
 
 fn summarise(cluster: ClusterStatus, nodes: &[Value], pods: &[Value]) -> Overview {
-    let on = |name: &str| {
+    let count_pods_on = |name: &str| {
         pods.iter()
             .filter(|pod| pod["spec"]["nodeName"] == name)
             .count() as u64
@@ -208,7 +208,7 @@ fn summarise(cluster: ClusterStatus, nodes: &[Value], pods: &[Value]) -> Overvie
             ready: condition(node, "Ready"),
             schedulable: node["spec"]["unschedulable"] != true,
             eviction: typed.and_then(|node| Some(eviction(&node)?.deadline)),
-            pods: on(&name),
+            pods: count_pods_on(&name),
             name,
         }
     };
@@ -228,8 +228,8 @@ fn summarise(cluster: ClusterStatus, nodes: &[Value], pods: &[Value]) -> Overvie
 /// Whether a condition of an object is true.
 pub(super) fn condition(object: &Value, name: &str) -> bool {
     let conditions = object["status"]["conditions"].as_array();
-    let holds = |condition: &Value| condition["type"] == name && condition["status"] == "True";
-    conditions.is_some_and(|conditions| conditions.iter().any(holds))
+    let is_true = |condition: &Value| condition["type"] == name && condition["status"] == "True";
+    conditions.is_some_and(|conditions| conditions.iter().any(is_true))
 }
 
 fn render(overview: &Overview) -> String {
@@ -244,10 +244,10 @@ fn render(overview: &Overview) -> String {
         cluster.keys
     );
     let lines = [
-        cluster.recovery.as_ref().map(recovered),
-        cluster.restore.as_deref().map(restored),
+        cluster.recovery.as_ref().map(recovery_line),
+        cluster.restore.as_deref().map(restore_line),
         cluster.snapshots.as_deref().map(snapshot_line),
-        cluster.room.as_deref().map(filled),
+        cluster.room.as_deref().map(quota_line),
     ];
     for line in lines.iter().flatten() {
         text.truncate(text.len() - 1);
@@ -299,7 +299,7 @@ fn render(overview: &Overview) -> String {
 }
 
 /// The line about the last recovery from a lost majority.
-fn recovered(recovery: &RecoveryRecord) -> String {
+fn recovery_line(recovery: &RecoveryRecord) -> String {
     format!(
         "recovered {} from epoch {} with the log of {}; may be lost: {}\n\n",
         recovery.time, recovery.from_epoch, recovery.winner, recovery.may_be_lost
@@ -307,14 +307,14 @@ fn recovered(recovery: &RecoveryRecord) -> String {
 }
 
 /// The line about the size of the state.
-fn filled(room: &StateQuotaStatus) -> String {
+fn quota_line(quota_status: &StateQuotaStatus) -> String {
     let StateQuotaStatus {
         used_bytes,
         quota_bytes,
         smallest,
-    } = room;
+    } = quota_status;
     let (used, quota) = (used_bytes >> 20, quota_bytes >> 20);
-    let full = if room.is_full() {
+    let full = if quota_status.is_full() {
         "; FULL: writes that make it larger are refused, delete objects that are not needed"
     } else {
         ""
@@ -342,7 +342,7 @@ fn snapshot_line(snapshots: &SnapshotStatus) -> String {
 }
 
 /// The lines about the last restore after the loss of all voters.
-fn restored(restore: &RestoreRecord) -> String {
+fn restore_line(restore: &RestoreRecord) -> String {
     let RestoreRecord {
         time,
         source,
@@ -433,8 +433,8 @@ mod tests {
             "{text}"
         );
         assert!(lines.contains(&vec!["n1", "yes", "2", "yes"]), "{text}");
-        let silent = vec!["n2", "no", "0", "no:", "not", "ready"];
-        assert!(lines.contains(&silent), "{text}");
+        let unready = vec!["n2", "no", "0", "no:", "not", "ready"];
+        assert!(lines.contains(&unready), "{text}");
         assert!(text.contains("no: cordoned\n"), "{text}");
         let end = "no: its machine ends at 2026-01-01T00:00:30Z\n";
         assert!(text.contains(end), "{text}");
@@ -508,7 +508,7 @@ mod tests {
     }
 
     #[test]
-    fn json_has_everything_flat() {
+    fn json_has_the_cluster_status_at_the_top_level() {
         let value = serde_json::to_value(example()).unwrap();
         assert_eq!(value["clusterId"], "00000000000000bb");
         assert_eq!(value["members"][0]["silentMs"], 0);
@@ -521,20 +521,20 @@ mod tests {
     }
 
     #[test]
-    fn the_port_between_machines_is_named() {
+    fn the_overlay_port_is_shown_if_nodes_are_on_different_machines() {
         let node = |name: &str, address: &str| {
             let addresses = json!([{"type": "InternalIP", "address": address}]);
             json!({"metadata": {"name": name}, "status": {"addresses": addresses}})
         };
-        let names_port = |nodes: [Value; 2]| {
+        let shows_port = |nodes: [Value; 2]| {
             let text = render(&summarise(example().cluster, &nodes, &[]));
             text.contains("UDP port 7443")
         };
-        assert!(names_port([
+        assert!(shows_port([
             node("n1", "192.0.2.1"),
             node("n2", "192.0.2.2")
         ]));
-        assert!(!names_port([
+        assert!(!shows_port([
             node("n1", "127.0.0.1"),
             node("n2", "127.0.0.1")
         ]));

@@ -15,11 +15,11 @@ use anyhow::{Context, bail};
 use clap::Args;
 
 use super::edges::{DATA_DIR, RUN_DIR};
-use super::recover::confirmed;
-use super::{RuntimeChoice, edges, leftovers, tell};
+use super::recover::ask_confirmation;
+use super::{RuntimeChoice, edges, leftovers, print_stderr};
 use crate::env::runtime::RuntimeOptions;
 use crate::env::volumes::VolumeStore;
-use settings::{configured, remove_own};
+use settings::{configured_node, remove_if_node_owned};
 
 pub(super) const EXAMPLES: &str = "Examples:
   kubectl drain NODE --ignore-daemonsets --delete-emptydir-data      first, if the cluster goes on
@@ -32,7 +32,7 @@ program or its Debian package. From directories that the configuration names, it
 Exit codes: 0 nothing is left, 1 failed or declined, 2 bad usage.";
 
 /// The files that `deploy/install.sh` and the Debian package create.
-const FILES: [&str; 3] = [
+const INSTALLED_FILES: [&str; 3] = [
     "/etc/systemd/system/kagero.service",
     "/etc/kagero",
     "/usr/local/bin/kagero",
@@ -59,36 +59,36 @@ impl UninstallArgs {
             if !std::io::stdin().is_terminal() {
                 bail!("cannot ask for confirmation without a terminal: use --yes");
             }
-            tell(format_args!(
+            print_stderr(format_args!(
                 "This removes the node from this machine, with its containers, volumes, images and secret."
             ));
-            if !confirmed("Remove")? {
+            if !ask_confirmation("Remove")? {
                 bail!("not confirmed; nothing was changed");
             }
         }
         // Afterwards the configuration is gone.
-        let configured = configured()?;
+        let configured_node = configured_node()?;
         stop_service()?;
-        for directories in nodes(configured.as_ref()) {
-            let shown = directories.run_dir.display();
-            let containers = clear(&directories).await;
+        for directories in nodes(configured_node.as_ref()) {
+            let path_text = directories.run_dir.display();
+            let containers = clear_node(&directories).await;
             let containers =
-                containers.with_context(|| format!("removing the pods of the node in {shown}"))?;
-            tell(format_args!(
-                "removed the node in {shown} and {containers} containers"
+                containers.with_context(|| format!("removing the pods of the node in {path_text}"))?;
+            print_stderr(format_args!(
+                "removed the node in {path_text} and {containers} containers"
             ));
         }
-        let mut left = Vec::new();
-        for directory in configured.iter().flat_map(named) {
-            left.extend(remove_own(directory)?);
+        let mut remaining = Vec::new();
+        for directory in configured_node.iter().flat_map(custom_directories) {
+            remaining.extend(remove_if_node_owned(directory)?);
         }
-        for text in &left {
-            tell(format_args!("{text}"));
+        for text in &remaining {
+            print_stderr(format_args!("{text}"));
         }
         let is_package = Path::new(PACKAGE).exists();
-        for path in [RUN_DIR, DATA_DIR].into_iter().chain(FILES) {
+        for path in [RUN_DIR, DATA_DIR].into_iter().chain(INSTALLED_FILES) {
             if remove(Path::new(path))? {
-                tell(format_args!("removed {path}"));
+                print_stderr(format_args!("removed {path}"));
             }
         }
         // A removed unit may still be loaded. On a machine without systemd this call fails, which is fine.
@@ -99,7 +99,7 @@ impl UninstallArgs {
                 bail!("cannot remove the Debian package with the program: try `apt purge kagero`");
             }
         }
-        if !left.is_empty() {
+        if !remaining.is_empty() {
             bail!("not everything was removed; the lines above say what is left");
         }
         Ok(())
@@ -108,10 +108,10 @@ impl UninstallArgs {
 
 /// Stops the service, and keeps it from starting again.
 fn stop_service() -> anyhow::Result<()> {
-    let is_there = FILES[0..1].iter().any(|unit| Path::new(unit).exists())
+    let has_unit = INSTALLED_FILES[0..1].iter().any(|unit| Path::new(unit).exists())
         || Path::new("/lib/systemd/system").join(SERVICE).exists();
     let runs_systemd = Path::new("/run/systemd/system").exists();
-    if is_there && runs_systemd && !systemctl(&["disable", "--now", SERVICE]) {
+    if has_unit && runs_systemd && !systemctl(&["disable", "--now", SERVICE]) {
         bail!("cannot stop {SERVICE}: `systemctl status kagero` says why");
     }
     Ok(())
@@ -123,14 +123,14 @@ fn systemctl(arguments: &[&str]) -> bool {
 }
 
 /// The directories of a node that are not below the usual ones.
-fn named(node: &RuntimeOptions) -> impl Iterator<Item = &Path> {
+fn custom_directories(node: &RuntimeOptions) -> impl Iterator<Item = &Path> {
     let all = [&node.run_dir, &node.data_dir, &node.image_dir];
     let all = all.into_iter().map(PathBuf::as_path);
     all.filter(|path| !path.starts_with(RUN_DIR) && !path.starts_with(DATA_DIR))
 }
 
 /// The directories of this machine's nodes: the one that the service runs, and those in the usual places.
-fn nodes(configured: Option<&RuntimeOptions>) -> Vec<RuntimeOptions> {
+fn nodes(configured_node: Option<&RuntimeOptions>) -> Vec<RuntimeOptions> {
     let entries = [RUN_DIR, DATA_DIR]
         .iter()
         .filter_map(|root| fs::read_dir(root).ok());
@@ -140,7 +140,7 @@ fn nodes(configured: Option<&RuntimeOptions>) -> Vec<RuntimeOptions> {
     let mut names: Vec<_> = names.filter(|name| name != "images").collect();
     names.sort();
     names.dedup();
-    let usual = names.into_iter().map(|name| RuntimeOptions {
+    let default_nodes = names.into_iter().map(|name| RuntimeOptions {
         run_dir: PathBuf::from(RUN_DIR).join(&name),
         data_dir: PathBuf::from(DATA_DIR).join(name),
         image_dir: edges::IMAGE_DIR.into(),
@@ -149,17 +149,17 @@ fn nodes(configured: Option<&RuntimeOptions>) -> Vec<RuntimeOptions> {
         over_ipv6: false,
     });
     let is_other = |node: &RuntimeOptions| {
-        configured.is_none_or(|own| own.run_dir != node.run_dir && own.data_dir != node.data_dir)
+        configured_node.is_none_or(|own| own.run_dir != node.run_dir && own.data_dir != node.data_dir)
     };
     let has_run = |node: &&RuntimeOptions| node.run_dir.exists() || node.data_dir.exists();
-    let own = configured.filter(has_run).cloned();
-    own.into_iter().chain(usual.filter(is_other)).collect()
+    let own = configured_node.filter(has_run).cloned();
+    own.into_iter().chain(default_nodes.filter(is_other)).collect()
 }
 
 /// Removes a node's pods and their kernel resources. Returns how many containers there were.
-async fn clear(directories: &RuntimeOptions) -> anyhow::Result<usize> {
+async fn clear_node(directories: &RuntimeOptions) -> anyhow::Result<usize> {
     fs::create_dir_all(&directories.run_dir)?;
-    let _held = directories.hold()?;
+    let _lock = directories.lock_run_dir()?;
     // Do this even if no runtime works any more, because the data of mounted volumes must not be deleted.
     let volumes = VolumeStore::new(&directories.run_dir, &directories.data_dir);
     let mut containers = 0;

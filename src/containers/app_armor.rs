@@ -11,19 +11,19 @@ const NAME: &str = "kagero-default";
 /// Starts with `Y` if the kernel uses AppArmor.
 const ENABLED: &str = "/sys/module/apparmor/parameters/enabled";
 /// The file in which a thread sets the profile for its next `exec` (since Linux 5.8).
-const NEXT_PROGRAM: &str = "/proc/thread-self/attr/apparmor/exec";
+const EXEC_ATTRIBUTE: &str = "/proc/thread-self/attr/apparmor/exec";
 
 /// Loads the profile for containers into the kernel, and returns its name. `None` if the kernel does not use AppArmor.
 pub fn load_app_armor() -> io::Result<Option<String>> {
-    if !fs::read(ENABLED).is_ok_and(|errors| errors.starts_with(b"Y")) {
+    if !fs::read(ENABLED).is_ok_and(|value| value.starts_with(b"Y")) {
         return Ok(None);
     }
-    parse(PROFILE, "--replace").map(|_| Some(NAME.to_owned()))
+    run_parser(PROFILE, "--replace").map(|_| Some(NAME.to_owned()))
 }
 
 /// Passes a profile to the host's `apparmor_parser`, the only program that knows the kernel's format. Returns the
 /// parser's output.
-fn parse(profile: &str, action: &str) -> io::Result<Vec<u8>> {
+fn run_parser(profile: &str, action: &str) -> io::Result<Vec<u8>> {
     let mut parser = Command::new("apparmor_parser");
     parser
         .args([action, "--skip-cache"])
@@ -55,7 +55,7 @@ fn parse(profile: &str, action: &str) -> io::Result<Vec<u8>> {
 /// Sets the profile for the next program that this process or its children execute. Must be called while `/proc` is
 /// still the host's, because an image could put another file there (CVE-2019-16884).
 pub(crate) fn use_for_next_program(profile: &str) -> io::Result<()> {
-    let mut file = fs::File::options().write(true).open(NEXT_PROGRAM)?;
+    let mut file = fs::File::options().write(true).open(EXEC_ATTRIBUTE)?;
     file.write_all(format!("exec {profile}").as_bytes())
 }
 
@@ -66,12 +66,12 @@ mod tests {
     #[test]
     fn the_hosts_parser_compiles_the_profile() {
         assert_eq!(
-            parse(PROFILE, "--names").unwrap().trim_ascii(),
+            run_parser(PROFILE, "--names").unwrap().trim_ascii(),
             NAME.as_bytes()
         );
-        parse(PROFILE, "--skip-kernel-load").unwrap();
+        run_parser(PROFILE, "--skip-kernel-load").unwrap();
         let broken = PROFILE.replace("umount", "no such rule");
-        let refused = parse(&broken, "--skip-kernel-load").unwrap_err();
+        let refused = run_parser(&broken, "--skip-kernel-load").unwrap_err();
         assert!(refused.to_string().contains("line"), "{refused}");
     }
 }

@@ -97,9 +97,9 @@ pub(crate) fn read<T: DeserializeOwned>(directory: &Path, name: &str) -> io::Res
 
 /// Writes a file of the bundle atomically: readers see the whole file or none.
 pub(crate) fn write(directory: &Path, name: &str, value: &impl Serialize) -> io::Result<()> {
-    let new = directory.join(format!("{name}.new"));
-    fs::write(&new, serde_json::to_vec(value)?)?;
-    fs::rename(new, directory.join(name))
+    let temporary = directory.join(format!("{name}.new"));
+    fs::write(&temporary, serde_json::to_vec(value)?)?;
+    fs::rename(temporary, directory.join(name))
 }
 
 /// The length of the file that [`reserve_space`] reserves, in bytes.
@@ -119,31 +119,31 @@ pub(crate) fn write_reserved(
     name: &str,
     value: &impl Serialize,
 ) -> io::Result<()> {
-    let new = directory.join(format!("{name}.new"));
+    let temporary = directory.join(format!("{name}.new"));
     let mut text = serde_json::to_vec(value)?;
     // Pad with spaces, which JSON allows, to overwrite the rest of the reserved file.
     text.resize(text.len().max(RESERVED_BYTES), b' ');
     let mut file = fs::OpenOptions::new();
-    let mut file = file.write(true).create(true).truncate(false).open(&new)?;
+    let mut file = file.write(true).create(true).truncate(false).open(&temporary)?;
     file.write_all(&text)?;
-    fs::rename(new, directory.join(name))
+    fs::rename(temporary, directory.join(name))
 }
 
 /// Removes a container's directory. If the agent is killed meanwhile, the next one finds the container in the same state,
 /// or finds a directory without `config.json` and removes the rest.
 pub(crate) fn remove(directory: &Path) -> io::Result<()> {
-    let unless_missing = |removed: io::Result<()>| match removed {
+    let ignore_not_found = |removed: io::Result<()>| match removed {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         other => other,
     };
     // This takes longest and may fail. The container is still listed then, so its removal is tried again.
-    unless_missing(fs::remove_dir_all(directory.join(UPPER)))?;
-    unless_missing(fs::remove_file(directory.join(CONFIG)))?;
+    ignore_not_found(fs::remove_dir_all(directory.join(UPPER)))?;
+    ignore_not_found(fs::remove_file(directory.join(CONFIG)))?;
     fs::remove_dir_all(directory)
 }
 
 /// Reads a container's `config.json` and `plan.json`. Fails if either is missing.
-pub(crate) fn descriptions(directory: &Path) -> io::Result<(Config, Plan)> {
+pub(crate) fn read_config_and_plan(directory: &Path) -> io::Result<(Config, Plan)> {
     let missing = |name| io::Error::new(io::ErrorKind::NotFound, format!("no {name}"));
     let config = read(directory, CONFIG)?.ok_or_else(|| missing(CONFIG))?;
     let plan = read(directory, PLAN)?.ok_or_else(|| missing(PLAN))?;

@@ -91,23 +91,23 @@ pub(crate) fn granted(
     if privileged {
         return Ok(NAMES.iter().map(|name| format!("CAP_{name}")).collect());
     }
-    let named = |names: &[String]| -> Result<BTreeSet<&str>, UnknownCapability> {
+    let resolve_names = |names: &[String]| -> Result<BTreeSet<&str>, UnknownCapability> {
         let names = names.iter().filter(|name| !is_all(name));
         names
             .map(|name| number(name).map(|number| NAMES[usize::from(number)]))
             .collect()
     };
-    let (added, dropped) = (named(add)?, named(drop)?);
-    let mut left = if add.iter().any(|name| is_all(name)) {
+    let (added, dropped) = (resolve_names(add)?, resolve_names(drop)?);
+    let mut granted = if add.iter().any(|name| is_all(name)) {
         all()
     } else if drop.iter().any(|name| is_all(name)) {
         BTreeSet::new()
     } else {
         DEFAULT.into_iter().collect()
     };
-    left.retain(|name| !dropped.contains(name));
-    left.extend(added);
-    let ordered = NAMES.iter().filter(|name| left.contains(*name));
+    granted.retain(|name| !dropped.contains(name));
+    granted.extend(added);
+    let ordered = NAMES.iter().filter(|name| granted.contains(*name));
     Ok(ordered.map(|name| format!("CAP_{name}")).collect())
 }
 

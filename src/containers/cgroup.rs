@@ -22,7 +22,7 @@ const HIERARCHY: &str = "/sys/fs/cgroup";
 const CONTROLLERS: [&str; 5] = ["cpu", "cpuacct", "memory", "pids", "devices"];
 /// How long a group may stay busy after its last process has ended: the kernel removes a process from its
 /// group shortly after it has notified the parent process.
-const BUSY_MAX: Duration = Duration::from_secs(2);
+const BUSY_TIMEOUT: Duration = Duration::from_secs(2);
 const BUSY_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The resource usage of a container.
@@ -60,7 +60,7 @@ fn field(text: &str, name: &str) -> Option<u64> {
     lines.find(|(key, _)| *key == name)?.1.trim().parse().ok()
 }
 
-fn number(file: &Path) -> Option<u64> {
+fn read_number(file: &Path) -> Option<u64> {
     fs::read_to_string(file).ok()?.trim().parse().ok()
 }
 
@@ -91,12 +91,12 @@ impl Cgroup {
         if let Self::V2(group) = self {
             enable_controllers(group)?;
         }
-        self.limit(limits)
+        self.set_limits(limits)
     }
 
     /// Sets limits of the group. Limits that are `None` stay unchanged.
-    pub(crate) fn limit(&self, limits: &Resources) -> io::Result<()> {
-        let is_limited = limits.devices.iter().any(|rule| !rule.allow);
+    pub(crate) fn set_limits(&self, limits: &Resources) -> io::Result<()> {
+        let restricts_devices = limits.devices.iter().any(|rule| !rule.allow);
         match self {
             Self::V1([cpu, _, memory, pids, devices]) => {
                 if let Some(limit) = limits.cpu {
@@ -115,7 +115,7 @@ impl Cgroup {
                 if let Some(limit) = limits.pids {
                     write(pids.join("pids.max"), &limit.limit.to_string())?;
                 }
-                if is_limited {
+                if restricts_devices {
                     devices::limit_v1(devices)?;
                 }
             }
@@ -123,7 +123,7 @@ impl Cgroup {
                 for (file, value) in v2_settings(limits) {
                     write(group.join(file), &value)?;
                 }
-                if is_limited {
+                if restricts_devices {
                     devices::limit_v2(group)?;
                 }
             }
@@ -143,7 +143,7 @@ impl Cgroup {
     pub(crate) fn usage(&self) -> Option<Usage> {
         let (cpu_nanos, memory, total, inactive, pids) = match self {
             Self::V1([_, cpuacct, memory, pids, _]) => {
-                let nanos = number(&cpuacct.join("cpuacct.usage"))?;
+                let nanos = read_number(&cpuacct.join("cpuacct.usage"))?;
                 (
                     nanos,
                     memory,
@@ -162,8 +162,8 @@ impl Cgroup {
         let inactive = field(&stat, inactive).unwrap_or(0);
         Some(Usage {
             cpu_nanos,
-            memory_bytes: number(&memory.join(total))?.saturating_sub(inactive),
-            pids: number(&pids.join("pids.current"))?,
+            memory_bytes: read_number(&memory.join(total))?.saturating_sub(inactive),
+            pids: read_number(&pids.join("pids.current"))?,
         })
     }
 
@@ -217,7 +217,7 @@ impl Cgroup {
 /// The keeper's cgroup, beside those of the containers, whose ids cannot begin with a dot.
 const KEEPER: &str = ".keeper";
 /// Trees in which systemd finds a service's processes.
-const SERVICES: [&str; 2] = ["systemd", "unified"];
+const SYSTEMD_TREES: [&str; 2] = ["systemd", "unified"];
 
 /// The directories of all cgroup trees. With version 1 that includes `systemd` and `unified`, where systemd tracks the
 /// processes of its services.
@@ -239,16 +239,16 @@ fn trees() -> io::Result<Vec<PathBuf>> {
 
 /// Moves the calling process, the keeper, into a cgroup of its own. When a service stops, systemd kills all
 /// processes in the service's cgroup, so the keeper and its containers would otherwise end with the agent.
-pub(crate) fn leave_service(all: &str) -> io::Result<()> {
-    let all = all.trim_start_matches('/');
+pub(crate) fn leave_service(parent: &str) -> io::Result<()> {
+    let parent = parent.trim_start_matches('/');
     for tree in trees()? {
         // Skip the other trees: an empty cpuset accepts no processes, and a tree without limits needs no group.
         let is_needed = CONTROLLERS
             .iter()
-            .chain(&SERVICES)
+            .chain(&SYSTEMD_TREES)
             .any(|name| tree.ends_with(name));
         if is_needed || tree == Path::new(HIERARCHY) {
-            let group = tree.join(all).join(KEEPER);
+            let group = tree.join(parent).join(KEEPER);
             fs::create_dir_all(&group)?;
             write(group.join("cgroup.procs"), "0")?;
         }
@@ -258,11 +258,11 @@ pub(crate) fn leave_service(all: &str) -> io::Result<()> {
 
 /// Removes the parent cgroup of all containers and the keeper's cgroup. Their processes must have ended. Looks in every
 /// tree, because other OCI runtimes create groups in all of them.
-pub(crate) fn remove_all(all: &str) -> io::Result<()> {
-    let all = all.trim_start_matches('/');
+pub(crate) fn remove_all(parent: &str) -> io::Result<()> {
+    let parent = parent.trim_start_matches('/');
     for tree in trees()? {
-        remove(&tree.join(all).join(KEEPER))?;
-        remove(&tree.join(all))?;
+        remove(&tree.join(parent).join(KEEPER))?;
+        remove(&tree.join(parent))?;
     }
     Ok(())
 }
@@ -273,7 +273,7 @@ fn remove(group: &Path) -> io::Result<()> {
     loop {
         match fs::remove_dir(group) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-            Err(error) if error.kind() == io::ErrorKind::ResourceBusy && waited < BUSY_MAX => {
+            Err(error) if error.kind() == io::ErrorKind::ResourceBusy && waited < BUSY_TIMEOUT => {
                 std::thread::sleep(BUSY_POLL_INTERVAL);
                 waited += BUSY_POLL_INTERVAL;
             }
@@ -285,17 +285,17 @@ fn remove(group: &Path) -> io::Result<()> {
 /// Enables the controllers for children at each level above the group, as cgroup v2 requires.
 fn enable_controllers(group: &Path) -> io::Result<()> {
     let root = Path::new(HIERARCHY);
-    let mut above: Vec<&Path> = group
+    let mut ancestors: Vec<&Path> = group
         .ancestors()
         .skip(1)
         .take_while(|directory| directory.starts_with(root))
         .collect();
-    above.reverse();
-    for directory in above {
+    ancestors.reverse();
+    for directory in ancestors {
         let control = directory.join("cgroup.subtree_control");
         let enabled = fs::read_to_string(&control)?;
-        let is_on = |name| enabled.split_whitespace().any(|word| word == name);
-        if !["cpu", "memory", "pids"].into_iter().all(is_on) {
+        let is_enabled = |name| enabled.split_whitespace().any(|word| word == name);
+        if !["cpu", "memory", "pids"].into_iter().all(is_enabled) {
             write(control, "+cpu +memory +pids")?;
         }
     }

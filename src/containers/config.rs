@@ -94,24 +94,24 @@ pub(crate) struct ContainerPaths<'a> {
 /// Makes the configuration of a container.
 pub(crate) fn config(
     image: &ImageConfig,
-    wanted: &ContainerDescription,
+    description: &ContainerDescription,
     user: &User,
-    place: ContainerPaths<'_>,
+    container_paths: ContainerPaths<'_>,
 ) -> Result<Config, ConfigError> {
     let granted = capabilities::granted(
-        wanted.privileged,
-        &wanted.capabilities_add,
-        &wanted.capabilities_drop,
+        description.privileged,
+        &description.capabilities_add,
+        &description.capabilities_drop,
     )?;
-    let confined = !wanted.privileged;
-    let paths = |paths: &[&str]| -> Vec<String> {
-        let shown = if confined { paths } else { &[] };
-        shown.iter().map(|path| (*path).to_owned()).collect()
+    let is_confined = !description.privileged;
+    let paths_if_confined = |paths: &[&str]| -> Vec<String> {
+        let selected = if is_confined { paths } else { &[] };
+        selected.iter().map(|path| (*path).to_owned()).collect()
     };
-    check_sysctls(wanted)?;
-    let filtered = confined && !wanted.unconfined_system_calls;
+    check_sysctls(description)?;
+    let has_seccomp = is_confined && !description.unconfined_system_calls;
     let mut ids = user.ids.clone();
-    for group in &wanted.groups {
+    for group in &description.groups {
         if !ids.additional_gids.contains(group) {
             ids.additional_gids.push(*group);
         }
@@ -119,11 +119,11 @@ pub(crate) fn config(
     Ok(Config {
         oci_version: VERSION.to_owned(),
         process: Process {
-            terminal: wanted.terminal,
+            terminal: description.terminal,
             user: ids,
-            args: command(image, wanted)?,
-            env: environment(image, wanted, &user.home)?,
-            cwd: working_dir(image, wanted)?,
+            args: command(image, description)?,
+            env: environment(image, description, &user.home)?,
+            cwd: working_dir(image, description)?,
             capabilities: Capabilities {
                 bounding: granted.clone(),
                 effective: granted.clone(),
@@ -134,53 +134,53 @@ pub(crate) fn config(
                 soft: OPEN_FILES.0,
                 hard: OPEN_FILES.1,
             }],
-            no_new_privileges: wanted.no_new_privileges,
-            oom_score_adj: wanted.oom_score,
-            apparmor_profile: wanted.app_armor.clone().filter(|_| confined),
+            no_new_privileges: description.no_new_privileges,
+            oom_score_adj: description.oom_score,
+            apparmor_profile: description.app_armor.clone().filter(|_| is_confined),
         },
         root: Root {
-            path: place.directory.join(ROOT),
-            readonly: wanted.read_only_root,
+            path: container_paths.directory.join(ROOT),
+            readonly: description.read_only_root,
         },
         // A joined UTS namespace has a host name.
-        hostname: wanted
+        hostname: description
             .hostname
             .clone()
-            .filter(|_| wanted.namespaces.uts == NamespaceChoice::New),
-        mounts: mounts(wanted, place.directory)?,
-        annotations: annotations(image, wanted),
+            .filter(|_| description.namespaces.uts == NamespaceChoice::New),
+        mounts: mounts(description, container_paths.directory)?,
+        annotations: annotations(image, description),
         linux: Linux {
-            namespaces: namespaces(wanted),
-            cgroups_path: place.cgroup.to_owned(),
-            resources: resources(&wanted.resources, wanted.privileged),
-            sysctl: wanted.sysctls.clone(),
-            seccomp: filtered.then(|| seccomp::default_profile(&granted)),
-            masked_paths: paths(&MASKED),
-            readonly_paths: paths(&READ_ONLY),
+            namespaces: namespaces(description),
+            cgroups_path: container_paths.cgroup.to_owned(),
+            resources: resources(&description.resources, description.privileged),
+            sysctl: description.sysctls.clone(),
+            seccomp: has_seccomp.then(|| seccomp::default_profile(&granted)),
+            masked_paths: paths_if_confined(&MASKED),
+            readonly_paths: paths_if_confined(&READ_ONLY),
         },
     })
 }
 
-fn annotations(image: &ImageConfig, wanted: &ContainerDescription) -> BTreeMap<String, String> {
-    let mut all = wanted.labels.clone();
+fn annotations(image: &ImageConfig, description: &ContainerDescription) -> BTreeMap<String, String> {
+    let mut annotations = description.labels.clone();
     if !image.stop_signal.is_empty() {
-        all.insert(STOP_SIGNAL.to_owned(), image.stop_signal.clone());
+        annotations.insert(STOP_SIGNAL.to_owned(), image.stop_signal.clone());
     }
-    all
+    annotations
 }
 
 /// Returns the command line. The image's arguments are used only if the description has no command and no arguments.
-fn command(image: &ImageConfig, wanted: &ContainerDescription) -> Result<Vec<String>, ConfigError> {
+fn command(image: &ImageConfig, description: &ContainerDescription) -> Result<Vec<String>, ConfigError> {
     let entrypoint = image.entrypoint.clone();
-    let mut command = if wanted.command.is_empty() {
+    let mut command = if description.command.is_empty() {
         entrypoint
     } else {
-        wanted.command.clone()
+        description.command.clone()
     };
-    if wanted.command.is_empty() && wanted.args.is_empty() {
+    if description.command.is_empty() && description.args.is_empty() {
         command.extend(image.cmd.iter().cloned());
     }
-    command.extend(wanted.args.iter().cloned());
+    command.extend(description.args.iter().cloned());
     if command.first().is_none_or(String::is_empty) {
         return Err(ConfigError::NoCommand);
     }
@@ -192,14 +192,14 @@ fn command(image: &ImageConfig, wanted: &ContainerDescription) -> Result<Vec<Str
 
 fn environment(
     image: &ImageConfig,
-    wanted: &ContainerDescription,
+    description: &ContainerDescription,
     home: &str,
 ) -> Result<Vec<String>, ConfigError> {
     let mut variables: Vec<(String, String)> = vec![("PATH".to_owned(), PATH.to_owned())];
-    if let Some(hostname) = &wanted.hostname {
+    if let Some(hostname) = &description.hostname {
         variables.push(("HOSTNAME".to_owned(), hostname.clone()));
     }
-    if wanted.terminal {
+    if description.terminal {
         variables.push(("TERM".to_owned(), "xterm".to_owned()));
     }
     variables.push(("HOME".to_owned(), home.to_owned()));
@@ -208,7 +208,7 @@ fn environment(
         let (name, value) = variable.split_once('=').unwrap_or((variable, ""));
         (name.to_owned(), value.to_owned())
     }));
-    variables.extend(wanted.env.iter().cloned());
+    variables.extend(description.env.iter().cloned());
     // If a variable is set twice, it gets the last value and keeps the first position.
     let mut order: Vec<&str> = Vec::new();
     let mut values: BTreeMap<&str, &str> = BTreeMap::new();
@@ -235,12 +235,12 @@ fn absolute(what: &'static str, path: &str) -> Result<String, ConfigError> {
     }
 }
 
-fn working_dir(image: &ImageConfig, wanted: &ContainerDescription) -> Result<String, ConfigError> {
-    let path = wanted.working_dir.as_deref().unwrap_or(&image.working_dir);
+fn working_dir(image: &ImageConfig, description: &ContainerDescription) -> Result<String, ConfigError> {
+    let path = description.working_dir.as_deref().unwrap_or(&image.working_dir);
     // Images may say "app" and mean "/app", as under Docker.
     let path = match path {
         "" => "/".to_owned(),
-        path if wanted.working_dir.is_none() && !path.starts_with('/') => format!("/{path}"),
+        path if description.working_dir.is_none() && !path.starts_with('/') => format!("/{path}"),
         path => path.to_owned(),
     };
     absolute("the working directory", &path)
@@ -258,31 +258,31 @@ fn mount(destination: &str, kind: &str, source: &str, options: &[&str]) -> Mount
 /// The mount point of the shared memory of a pod's containers.
 const SHARED_MEMORY: &str = "/dev/shm";
 
-fn mounts(wanted: &ContainerDescription, directory: &Path) -> Result<Vec<Mount>, ConfigError> {
-    let mut mounts = kernel_mounts(wanted);
-    let own_memory = |wish: &crate::description::Mount| {
-        Path::new(&wish.destination)
+fn mounts(description: &ContainerDescription, directory: &Path) -> Result<Vec<Mount>, ConfigError> {
+    let mut mounts = kernel_mounts(description);
+    let is_at_dev_shm = |requested: &crate::description::Mount| {
+        Path::new(&requested.destination)
             .components()
             .eq(Path::new(SHARED_MEMORY).components())
     };
-    if wanted.mounts.iter().any(own_memory) {
+    if description.mounts.iter().any(is_at_dev_shm) {
         // Remove the default mount: tools such as df show the first of two mounts on the same path.
         mounts.retain(|mount| mount.destination != SHARED_MEMORY);
     }
-    for (number, wish) in wanted.mounts.iter().enumerate() {
-        let shown = directory.join(VOLUMES).join(number.to_string());
-        mounts.push(volume(wish, shown, wanted.privileged)?);
+    for (number, requested) in description.mounts.iter().enumerate() {
+        let staging_path = directory.join(VOLUMES).join(number.to_string());
+        mounts.push(volume(requested, staging_path, description.privileged)?);
     }
     Ok(mounts)
 }
 
 /// The file systems of the kernel, as Docker mounts them.
-fn kernel_mounts(wanted: &ContainerDescription) -> Vec<Mount> {
+fn kernel_mounts(description: &ContainerDescription) -> Vec<Mount> {
     const RESTRICTED: [&str; 3] = ["nosuid", "noexec", "nodev"];
-    let with = |more: &[&'static str]| [RESTRICTED.as_slice(), more].concat();
-    let may_write = if wanted.privileged { "rw" } else { "ro" };
+    let restricted_and = |more: &[&'static str]| [RESTRICTED.as_slice(), more].concat();
+    let access = if description.privileged { "rw" } else { "ro" };
     let mut mounts = vec![mount("/proc", "proc", "proc", &RESTRICTED)];
-    if wanted.privileged {
+    if description.privileged {
         mounts.push(mount(
             "/dev",
             "bind",
@@ -302,49 +302,49 @@ fn kernel_mounts(wanted: &ContainerDescription) -> Vec<Mount> {
         ];
         mounts.push(mount("/dev/pts", "devpts", "devpts", &options));
     }
-    if wanted.namespaces.ipc != NamespaceChoice::Host || !wanted.privileged {
+    if description.namespaces.ipc != NamespaceChoice::Host || !description.privileged {
         mounts.push(mount("/dev/mqueue", "mqueue", "mqueue", &RESTRICTED));
-        mounts.push(match &wanted.namespaces.shared_memory {
+        mounts.push(match &description.namespaces.shared_memory {
             Some(shared) => Mount {
                 source: shared.clone(),
-                ..mount(SHARED_MEMORY, "bind", "", &with(&["bind"]))
+                ..mount(SHARED_MEMORY, "bind", "", &restricted_and(&["bind"]))
             },
             None => mount(
                 SHARED_MEMORY,
                 "tmpfs",
                 "shm",
-                &with(&["mode=1777", "size=65536k"]),
+                &restricted_and(&["mode=1777", "size=65536k"]),
             ),
         });
     }
-    mounts.push(mount("/sys", "sysfs", "sysfs", &with(&[may_write])));
+    mounts.push(mount("/sys", "sysfs", "sysfs", &restricted_and(&[access])));
     mounts.push(mount(
         "/sys/fs/cgroup",
         "cgroup",
         "cgroup",
-        &with(&["relatime", may_write]),
+        &restricted_and(&["relatime", access]),
     ));
     mounts
 }
 
-/// One mount of the description. `below` is where the runtime mounts a [`MountSource::Below`] and an image.
+/// One mount of the description. `staging_path` is where the runtime mounts a [`MountSource::Below`] and an image.
 fn volume(
-    wish: &crate::description::Mount,
-    below: PathBuf,
+    requested: &crate::description::Mount,
+    staging_path: PathBuf,
     privileged: bool,
 ) -> Result<Mount, ConfigError> {
-    let destination = absolute("the mount", &wish.destination)?;
+    let destination = absolute("the mount", &requested.destination)?;
     if Path::new(&destination).starts_with("/proc") {
         return Err(ConfigError::Proc(destination));
     }
-    let is_image = matches!(wish.source, MountSource::Image { .. });
-    let write = if wish.read_only || is_image {
+    let is_image = matches!(requested.source, MountSource::Image { .. });
+    let access = if requested.read_only || is_image {
         "ro"
     } else {
         "rw"
     };
     let bind = |source: PathBuf| {
-        let mut bind = mount(&destination, "bind", "", &["rbind", "rprivate", write]);
+        let mut bind = mount(&destination, "bind", "", &["rbind", "rprivate", access]);
         if !privileged {
             bind.options.push("nodev".to_owned());
         }
@@ -353,11 +353,11 @@ fn volume(
         }
         Mount { source, ..bind }
     };
-    Ok(match &wish.source {
+    Ok(match &requested.source {
         MountSource::Host(path) => bind(path.clone()),
-        MountSource::Below { .. } | MountSource::Image { .. } => bind(below),
+        MountSource::Below { .. } | MountSource::Image { .. } => bind(staging_path),
         MountSource::Memory { bytes } => {
-            let options = ["nosuid", "nodev", write, "mode=1777"];
+            let options = ["nosuid", "nodev", access, "mode=1777"];
             let mut memory = mount(&destination, "tmpfs", "tmpfs", &options);
             let size = bytes.map(|bytes| format!("size={bytes}"));
             memory.options.extend(size);
@@ -366,12 +366,12 @@ fn volume(
     })
 }
 
-fn namespaces(wanted: &ContainerDescription) -> Vec<Namespace> {
+fn namespaces(description: &ContainerDescription) -> Vec<Namespace> {
     let choices = [
-        (NamespaceKind::Network, &wanted.namespaces.network),
-        (NamespaceKind::Ipc, &wanted.namespaces.ipc),
-        (NamespaceKind::Uts, &wanted.namespaces.uts),
-        (NamespaceKind::Pid, &wanted.namespaces.pid),
+        (NamespaceKind::Network, &description.namespaces.network),
+        (NamespaceKind::Ipc, &description.namespaces.ipc),
+        (NamespaceKind::Uts, &description.namespaces.uts),
+        (NamespaceKind::Pid, &description.namespaces.pid),
     ];
     let chosen = choices
         .into_iter()
@@ -385,39 +385,39 @@ fn namespaces(wanted: &ContainerDescription) -> Vec<Namespace> {
         });
     let own = [NamespaceKind::Mount, NamespaceKind::Cgroup];
     let own = own.into_iter().map(|kind| Namespace { kind, path: None });
-    let user = wanted.namespaces.users.clone().map(|users| Namespace {
+    let user = description.namespaces.users.clone().map(|users| Namespace {
         kind: NamespaceKind::User,
         path: Some(users.file),
     });
     user.into_iter().chain(chosen).chain(own).collect()
 }
 
-pub(crate) fn resources(wanted: &Resources, privileged: bool) -> crate::oci::Resources {
+pub(crate) fn resources(limits: &Resources, privileged: bool) -> crate::oci::Resources {
     let signed = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
-    let has_cpu = wanted.cpu_shares.is_some() || wanted.cpu_quota_us.is_some();
+    let has_cpu = limits.cpu_shares.is_some() || limits.cpu_quota_us.is_some();
     crate::oci::Resources {
         devices: vec![DeviceRule {
             allow: privileged,
             access: "rwm".to_owned(),
         }],
-        memory: wanted.memory_bytes.map(|bytes| Memory {
+        memory: limits.memory_bytes.map(|bytes| Memory {
             limit: signed(bytes),
         }),
         cpu: has_cpu.then(|| Cpu {
-            shares: wanted.cpu_shares.unwrap_or(1_024),
-            quota: wanted.cpu_quota_us.map(signed),
-            period: wanted.cpu_quota_us.map(|_| CPU_PERIOD_US),
+            shares: limits.cpu_shares.unwrap_or(1_024),
+            quota: limits.cpu_quota_us.map(signed),
+            period: limits.cpu_quota_us.map(|_| CPU_PERIOD_US),
         }),
-        pids: wanted.pids.map(|pids| Pids {
+        pids: limits.pids.map(|pids| Pids {
             limit: signed(pids),
         }),
     }
 }
 
-fn check_sysctls(wanted: &ContainerDescription) -> Result<(), ConfigError> {
-    let own = |choice: &NamespaceChoice| *choice != NamespaceChoice::Host;
-    let (network, ipc) = (own(&wanted.namespaces.network), own(&wanted.namespaces.ipc));
-    let mut names = wanted.sysctls.keys();
+fn check_sysctls(description: &ContainerDescription) -> Result<(), ConfigError> {
+    let is_own = |choice: &NamespaceChoice| *choice != NamespaceChoice::Host;
+    let (network, ipc) = (is_own(&description.namespaces.network), is_own(&description.namespaces.ipc));
+    let mut names = description.sysctls.keys();
     match names.find(|name| !is_own_sysctl(name, network, ipc)) {
         Some(name) => Err(ConfigError::Sysctl(name.clone())),
         None => Ok(()),
@@ -426,11 +426,11 @@ fn check_sysctls(wanted: &ContainerDescription) -> Result<(), ConfigError> {
 
 /// Whether a sysctl belongs to a network or IPC namespace that is not the host's.
 pub(crate) fn is_own_sysctl(name: &str, own_network: bool, own_ipc: bool) -> bool {
-    let is_ipc = ["kernel.msg", "kernel.sem", "kernel.shm", "fs.mqueue."];
+    let ipc_prefixes = ["kernel.msg", "kernel.sem", "kernel.shm", "fs.mqueue."];
     let is_own = if name.starts_with("net.") {
         own_network
     } else {
-        own_ipc && is_ipc.iter().any(|prefix| name.starts_with(prefix))
+        own_ipc && ipc_prefixes.iter().any(|prefix| name.starts_with(prefix))
     };
     is_own && !name.contains('/') && !name.contains("..")
 }

@@ -39,7 +39,7 @@ const PROGRAM: &str = "program";
 /// The maximum number of attempts to send a watch request. An attempt fails if the keeper dies meanwhile.
 const WATCH_TRIES_MAX: u32 = 10;
 /// How long a killed container may take to end: the kernel frees its memory first.
-const KILLED_MAX: Duration = Duration::from_secs(30);
+const KILL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Where containers are kept and which runtime runs them.
 #[derive(Clone, Debug)]
@@ -88,21 +88,21 @@ pub struct Containers {
 }
 
 impl Containers {
-    pub(crate) fn helper(&self, word: &str, directory: &Path) -> Command {
+    pub(crate) fn helper(&self, helper_name: &str, directory: &Path) -> Command {
         let mut command = Command::new(self.settings.state.join(PROGRAM));
         command
             .args(&self.settings.helper[1..])
-            .arg(word)
+            .arg(helper_name)
             .arg(directory)
             .env_clear();
         command
     }
 
     pub(crate) fn directory(&self, id: &str) -> Result<PathBuf, Error> {
-        Ok(self.settings.state.join(CONTAINERS).join(name(id)?))
+        Ok(self.settings.state.join(CONTAINERS).join(checked_id(id)?))
     }
 
-    fn ask(&self, request: &Request, files: &[BorrowedFd<'_>]) -> io::Result<Wire> {
+    fn send_request(&self, request: &Request, files: &[BorrowedFd<'_>]) -> io::Result<Wire> {
         let keeper = self.connect()?;
         keeper.send(request, files)?;
         Ok(keeper)
@@ -114,7 +114,7 @@ impl Containers {
         id: &str,
         description: &SandboxDescription,
     ) -> Result<Sandbox, Error> {
-        let directory = self.settings.state.join(SANDBOXES).join(name(id)?);
+        let directory = self.settings.state.join(SANDBOXES).join(checked_id(id)?);
         let (network, ipc) = (!description.host_network, !description.host_ipc);
         let mut names = description.sysctls.keys();
         if let Some(name) = names.find(|name| !config::is_own_sysctl(name, network, ipc)) {
@@ -145,13 +145,13 @@ impl Containers {
 
     /// The sandbox with this id, if it is there.
     pub fn sandbox(&self, id: &str) -> Result<Option<Sandbox>, Error> {
-        let directory = self.settings.state.join(SANDBOXES).join(name(id)?);
+        let directory = self.settings.state.join(SANDBOXES).join(checked_id(id)?);
         Sandbox::find(directory).context(|| format!("cannot read sandbox {id}"))
     }
 
     /// Removes a sandbox. Its containers must have been removed first. Succeeds if the sandbox does not exist.
     pub fn remove_sandbox(&self, id: &str) -> Result<(), Error> {
-        let directory = self.settings.state.join(SANDBOXES).join(name(id)?);
+        let directory = self.settings.state.join(SANDBOXES).join(checked_id(id)?);
         sandbox::remove(&directory).context(|| format!("cannot remove sandbox {id}"))
     }
 
@@ -229,16 +229,16 @@ impl Containers {
             tries += 1;
             match self.connect().and_then(open::watch) {
                 // A dying keeper still accepts connections and then drops them. The retry reaches a new keeper.
-                Err(error) if is_dropped(&error) && tries < WATCH_TRIES_MAX => {}
+                Err(error) if is_connection_lost(&error) && tries < WATCH_TRIES_MAX => {}
                 other => break other,
             }
         };
         watch.context(|| "cannot watch containers".to_owned())
     }
 
-    /// Waits up to `at_most` for a container to end. Returns `None` if it is still running or does not exist.
-    pub fn wait(&self, id: &str, at_most: Duration) -> Result<Option<Exit>, Error> {
-        let begun = Instant::now();
+    /// Waits up to `wait_max` for a container to end. Returns `None` if it is still running or does not exist.
+    pub fn wait(&self, id: &str, wait_max: Duration) -> Result<Option<Exit>, Error> {
+        let started_at = Instant::now();
         let watch = self.watch()?;
         loop {
             match self.state(id)? {
@@ -246,10 +246,10 @@ impl Containers {
                 None => return Ok(None),
                 Some(State::Created | State::Running { .. }) => {}
             }
-            let left = at_most.saturating_sub(begun.elapsed());
-            let mut asked = [PollFd::new(&watch, PollFlags::IN)];
-            let timeout = left.try_into().ok();
-            let ready = match rustix::event::poll(&mut asked, timeout.as_ref()) {
+            let remaining = wait_max.saturating_sub(started_at.elapsed());
+            let mut poll_fds = [PollFd::new(&watch, PollFlags::IN)];
+            let timeout = remaining.try_into().ok();
+            let ready = match rustix::event::poll(&mut poll_fds, timeout.as_ref()) {
                 Err(Errno::INTR) => continue,
                 ready => ready.context(|| format!("cannot wait for {id}"))?,
             };
@@ -288,7 +288,7 @@ impl Containers {
     }
 
     /// Sends the image's stop signal to a container.
-    pub fn ask_to_stop(&self, id: &str) -> Result<(), Error> {
+    pub fn send_stop_signal(&self, id: &str) -> Result<(), Error> {
         let config: Option<Config> = bundle::read(&self.directory(id)?, bundle::CONFIG)
             .context(|| format!("cannot read {id}"))?;
         let signal = config.and_then(|mut config| config.annotations.remove(STOP_SIGNAL));
@@ -298,13 +298,13 @@ impl Containers {
     /// Sends the stop signal, kills the container after the grace period, and waits until it has ended.
     pub fn stop(&self, id: &str, grace: Duration) -> Result<Option<Exit>, Error> {
         if !grace.is_zero() {
-            self.ask_to_stop(id)?;
+            self.send_stop_signal(id)?;
             if let Some(exit) = self.wait(id, grace)? {
                 return Ok(Some(exit));
             }
         }
         self.signal(id, Signal::KILL.as_raw())?;
-        self.wait(id, KILLED_MAX)
+        self.wait(id, KILL_TIMEOUT)
     }
 
     /// Removes a container with its log and writable layer, and kills it if it is running. Succeeds if it does not exist.
@@ -337,22 +337,22 @@ impl Containers {
 
     /// Updates a container's CPU and memory limits. Limits that are `None` stay unchanged. Succeeds if the container
     /// does not exist.
-    pub fn limit(&self, id: &str, wanted: &description::Resources) -> Result<(), Error> {
+    pub fn limit(&self, id: &str, requested: &description::Resources) -> Result<(), Error> {
         let directory = self.directory(id)?;
         let limit = || -> io::Result<()> {
             let Some(mut config) = bundle::read::<Config>(&directory, bundle::CONFIG)? else {
                 return Ok(());
             };
-            let wanted = config::resources(wanted, false);
+            let requested = config::resources(requested, false);
             let limits = &mut config.linux.resources;
-            limits.cpu = wanted.cpu.or(limits.cpu);
-            limits.memory = wanted.memory.or(limits.memory);
+            limits.cpu = requested.cpu.or(limits.cpu);
+            limits.memory = requested.memory.or(limits.memory);
             let changed = Resources {
                 cpu: limits.cpu,
                 memory: limits.memory,
                 ..Resources::default()
             };
-            Cgroup::at(&self.cgroup(id)).limit(&changed)?;
+            Cgroup::at(&self.cgroup(id)).set_limits(&changed)?;
             // `list` reads the limits there.
             bundle::write(&directory, bundle::CONFIG, &config)
         };
@@ -372,8 +372,8 @@ impl Containers {
     /// The directories with the files that a container has changed, and with its logs.
     pub fn written_paths(&self, id: &str) -> Result<[PathBuf; 3], Error> {
         let directory = self.directory(id)?;
-        let old = format!("{}.1", bundle::LOG);
-        Ok([bundle::UPPER, bundle::LOG, &old].map(|name| directory.join(name)))
+        let rotated_log = format!("{}.1", bundle::LOG);
+        Ok([bundle::UPPER, bundle::LOG, &rotated_log].map(|name| directory.join(name)))
     }
 
     /// Connects to a running container's output and input. With `last_input`, the container reads the end of its input
@@ -383,7 +383,7 @@ impl Containers {
             directory: self.directory(id)?,
             last_input,
         };
-        let attach = || match self.ask(&request, &[])?.receive()? {
+        let attach = || match self.send_request(&request, &[])?.receive()? {
             Some((Answer::Attached { outputs }, files)) => {
                 let mut files = files.into_iter();
                 let stdout = files.next().filter(|_| outputs > 0);
@@ -401,8 +401,8 @@ impl Containers {
     }
 
     /// Runs an additional command in a running container.
-    pub fn exec(&self, id: &str, wanted: &exec::ExecDescription) -> Result<exec::Exec, StartError> {
-        exec::start(self, id, wanted)
+    pub fn exec(&self, id: &str, description: &exec::ExecDescription) -> Result<exec::Exec, StartError> {
+        exec::start(self, id, description)
     }
 
     /// Stops the keeper and removes the state directory. Containers must have been removed first. Idempotent.
@@ -414,7 +414,7 @@ impl Containers {
         let shut_down = || -> io::Result<()> {
             // An earlier attempt may have failed half-way. Without the program there is no keeper, and none can start.
             if state.join(PROGRAM).exists() {
-                let answer = self.ask(&Request::End, &[])?.receive()?;
+                let answer = self.send_request(&Request::End, &[])?.receive()?;
                 if let Some((Answer::Failed(failure), _)) = answer {
                     return Err(io::Error::other(failure));
                 }
@@ -434,7 +434,7 @@ impl Containers {
 }
 
 /// Checks that an id can be the name of a directory and of a cgroup.
-fn name(id: &str) -> Result<&str, Error> {
+fn checked_id(id: &str) -> Result<&str, Error> {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
     if !id.is_empty() && id.len() <= 200 && !id.starts_with('.') && id.bytes().all(is_plain) {
         return Ok(id);
@@ -447,12 +447,12 @@ fn name(id: &str) -> Result<&str, Error> {
 }
 
 fn directories(parent: &Path) -> io::Result<Vec<PathBuf>> {
-    let mut all = Vec::new();
+    let mut paths = Vec::new();
     for entry in fs::read_dir(parent)? {
-        all.push(entry?.path());
+        paths.push(entry?.path());
     }
-    all.sort();
-    Ok(all)
+    paths.sort();
+    Ok(paths)
 }
 
 /// The number of `SIGQUIT`, `QUIT` or `3`; SIGTERM for anything unknown.
@@ -478,7 +478,7 @@ fn stop_signal(text: Option<&str>) -> i32 {
     number.or_else(real_time).unwrap_or(Signal::TERM.as_raw())
 }
 
-fn is_dropped(error: &io::Error) -> bool {
+fn is_connection_lost(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe

@@ -8,14 +8,14 @@ use std::os::fd::AsFd;
 use std::path::Path;
 
 /// Character devices by major and minor number: null, zero, full, random, urandom; tty, console, ptmx.
-const OPEN: [(u32, &[u32]); 2] = [(1, &[3, 5, 7, 8, 9]), (5, &[0, 1, 2])];
+const ALLOWED_DEVICES: [(u32, &[u32]); 2] = [(1, &[3, 5, 7, 8, 9]), (5, &[0, 1, 2])];
 /// The major number of all terminals of `/dev/pts`.
-const TERMINALS: u32 = 136;
+const TERMINALS_MAJOR: u32 = 136;
 
 /// For cgroup v1: rules are written to two files.
 pub(crate) fn limit_v1(group: &Path) -> io::Result<()> {
     fs::write(group.join("devices.deny"), "a")?;
-    let few = OPEN.iter().flat_map(|(major, minors)| {
+    let minor_rules = ALLOWED_DEVICES.iter().flat_map(|(major, minors)| {
         minors
             .iter()
             .map(move |minor| format!("c {major}:{minor} rwm"))
@@ -23,9 +23,9 @@ pub(crate) fn limit_v1(group: &Path) -> io::Result<()> {
     let rules = [
         "c *:* m".to_owned(),
         "b *:* m".to_owned(),
-        format!("c {TERMINALS}:* rwm"),
+        format!("c {TERMINALS_MAJOR}:* rwm"),
     ];
-    for rule in rules.into_iter().chain(few) {
+    for rule in rules.into_iter().chain(minor_rules) {
         fs::write(group.join("devices.allow"), rule)?;
     }
     Ok(())
@@ -62,14 +62,14 @@ const fn instruction(code: u64, register: u64, from: u64, offset: u64, value: u6
 }
 
 fn program() -> Vec<u64> {
-    let answer = |value| {
+    let return_value = |value| {
         [
             instruction(SET, RESULT, 0, 0, value),
             instruction(EXIT, 0, 0, 0, 0),
         ]
     };
     let allow_if = |register, value| {
-        let [set, exit] = answer(1);
+        let [set, exit] = return_value(1);
         [instruction(IF_NOT_EQUAL, register, 0, 2, value), set, exit]
     };
     let mut program = vec![
@@ -82,10 +82,10 @@ fn program() -> Vec<u64> {
     ];
     program.extend(allow_if(ACCESS, MKNOD));
     program.push(instruction(IF_EQUAL, KIND, 0, 2, CHARACTER));
-    program.extend(answer(0));
-    program.extend(allow_if(MAJOR, TERMINALS.into()));
-    for (major, minors) in OPEN {
-        let few: Vec<u64> = minors
+    program.extend(return_value(0));
+    program.extend(allow_if(MAJOR, TERMINALS_MAJOR.into()));
+    for (major, minors) in ALLOWED_DEVICES {
+        let minor_rules: Vec<u64> = minors
             .iter()
             .flat_map(|minor| allow_if(MINOR, (*minor).into()))
             .collect();
@@ -93,12 +93,12 @@ fn program() -> Vec<u64> {
             IF_NOT_EQUAL,
             MAJOR,
             0,
-            few.len() as u64,
+            minor_rules.len() as u64,
             major.into(),
         ));
-        program.extend(few);
+        program.extend(minor_rules);
     }
-    program.extend(answer(0));
+    program.extend(return_value(0));
     program
 }
 
@@ -110,20 +110,20 @@ mod tests {
     fn allows(kind: u64, access: u64, major: u64, minor: u64) -> bool {
         let program = program();
         let mut registers = [0; 6];
-        let (mut at, given) = (0, [kind | access << 16, major, minor]);
+        let (mut position, context) = (0, [kind | access << 16, major, minor]);
         loop {
-            let step = program[at];
-            at += 1;
+            let step = program[position];
+            position += 1;
             let (register, from) = ((step >> 8 & 0xf) as usize, (step >> 12 & 0xf) as usize);
             let (offset, value) = ((step >> 16 & 0xffff) as usize, step >> 32);
             match step & 0xff {
-                LOAD => registers[register] = given[offset / 4],
+                LOAD => registers[register] = context[offset / 4],
                 COPY => registers[register] = registers[from],
                 SHIFT_RIGHT => registers[register] >>= value,
                 AND => registers[register] &= value,
                 SET => registers[register] = value,
-                IF_EQUAL if registers[register] == value => at += offset,
-                IF_NOT_EQUAL if registers[register] != value => at += offset,
+                IF_EQUAL if registers[register] == value => position += offset,
+                IF_NOT_EQUAL if registers[register] != value => position += offset,
                 IF_EQUAL | IF_NOT_EQUAL => {}
                 EXIT => return registers[0] == 1,
                 other => panic!("{other:#x}"),
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn few_devices_can_be_opened() {
+    fn only_the_allowed_devices_can_be_opened() {
         let (block, read) = (1, 2);
         assert!(allows(CHARACTER, read, 1, 3), "/dev/null");
         assert!(allows(CHARACTER, read, 5, 2), "/dev/ptmx");

@@ -23,18 +23,18 @@ pub(crate) const SANDBOX: &str = "sandbox";
 pub(crate) const PAUSE: &str = "pause";
 
 /// This program's arguments up to the one that names the helper.
-pub(crate) fn arguments_before<'a>(words: &'a [OsString], own: &str) -> &'a [OsString] {
-    let own = words.iter().position(|word| word == own);
-    own.map_or(&[], |own| &words[1..own])
+pub(crate) fn arguments_before<'a>(arguments: &'a [OsString], helper_name: &str) -> &'a [OsString] {
+    let index = arguments.iter().position(|word| word == helper_name);
+    index.map_or(&[], |index| &arguments[1..index])
 }
 
 /// Returns the command for a sandbox's pause process. Only the sandbox helper may call this. It uses `/proc/self/exe`,
 /// because in a user namespace the helper may no longer have access to the program's directory.
 pub(crate) fn pause() -> Command {
-    let words: Vec<OsString> = std::env::args_os().collect();
+    let arguments: Vec<OsString> = std::env::args_os().collect();
     let mut pause = Command::new("/proc/self/exe");
     pause
-        .args(arguments_before(&words, SANDBOX))
+        .args(arguments_before(&arguments, SANDBOX))
         .args([PAUSE, "/"]);
     pause.current_dir("/").env_clear();
     pause

@@ -12,34 +12,34 @@ use crate::helper::{
 };
 use crate::{inside, keeper, pause, plain, sandbox};
 
-/// Runs a helper process. `words` are the arguments that follow [`Settings::helper`](crate::Settings).
+/// Runs a helper process. `arguments` are those that follow [`Settings::helper`](crate::Settings).
 ///
 /// It must be called before the program opens files or starts threads.
-pub fn run_helper(words: impl Iterator<Item = OsString>) -> ExitCode {
-    let words: Vec<OsString> = words.collect();
-    let (Some(word), Some(directory)) = (words.first(), words.get(1).map(Path::new)) else {
+pub fn run_helper(arguments: impl Iterator<Item = OsString>) -> ExitCode {
+    let arguments: Vec<OsString> = arguments.collect();
+    let (Some(helper_name), Some(directory)) = (arguments.first(), arguments.get(1).map(Path::new)) else {
         eprintln!("this command is for Kagero itself");
         return ExitCode::from(2);
     };
-    let third = words.get(2).map_or(OsStr::new(""), OsString::as_os_str);
-    let done = match word.to_str() {
-        Some(START_KEEPER) => start_keeper(directory, third),
-        Some(KEEPER) => keeper::keep(directory, &third.to_string_lossy()),
+    let cgroup = arguments.get(2).map_or(OsStr::new(""), OsString::as_os_str);
+    let result = match helper_name.to_str() {
+        Some(START_KEEPER) => start_keeper(directory, cgroup),
+        Some(KEEPER) => keeper::keep(directory, &cgroup.to_string_lossy()),
         Some(CONTAINER) => Err(inside::become_container(directory)),
-        Some(RUNTIME) => Err(inside::become_runtime(directory, &words[2..])),
+        Some(RUNTIME) => Err(inside::become_runtime(directory, &arguments[2..])),
         Some(PLAIN) => plain::become_process(directory),
         Some(EXEC) => inside::enter(directory),
-        Some(SANDBOX) => sandbox::hold_namespaces(&third.to_string_lossy()),
+        Some(SANDBOX) => sandbox::hold_namespaces(&cgroup.to_string_lossy()),
         Some(PAUSE) => pause::hold_processes(),
         _ => Err(io::Error::other(format!(
             "no such helper: {}",
-            word.display()
+            helper_name.display()
         ))),
     };
-    match done {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("{}: {error}", word.display());
+            eprintln!("{}: {error}", helper_name.display());
             ExitCode::FAILURE
         }
     }
@@ -50,14 +50,14 @@ pub fn run_helper(words: impl Iterator<Item = OsString>) -> ExitCode {
 /// The keeper does not inherit the agent's standard output and error: a program that reads them to their end would wait
 /// for the keeper.
 fn start_keeper(state: &Path, cgroup: &OsStr) -> io::Result<()> {
-    let words: Vec<OsString> = std::env::args_os().collect();
+    let arguments: Vec<OsString> = std::env::args_os().collect();
     let log = File::options()
         .create(true)
         .append(true)
         .open(state.join(KEEPER_LOG))?;
-    let mut keeper = Command::new(&words[0]);
-    let before = arguments_before(&words, START_KEEPER);
-    keeper.args(before).arg(KEEPER).arg(state).arg(cgroup);
+    let mut keeper = Command::new(&arguments[0]);
+    let leading_arguments = arguments_before(&arguments, START_KEEPER);
+    keeper.args(leading_arguments).arg(KEEPER).arg(state).arg(cgroup);
     keeper.current_dir("/").stdout(Stdio::null());
     keeper.stderr(log).spawn().map(drop)
 }

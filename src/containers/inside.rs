@@ -89,7 +89,7 @@ pub(crate) fn become_container(directory: &Path) -> io::Error {
 }
 
 fn build_and_execute(directory: &Path, wire: &Wire) -> Result<std::convert::Infallible, Failure> {
-    let (config, plan) = bundle::descriptions(directory)
+    let (config, plan) = bundle::read_config_and_plan(directory)
         .context(|| format!("cannot read {}", directory.display()))?;
     rustix::process::umask(Mode::from(0o022));
     set_oom_score(config.process.oom_score_adj)

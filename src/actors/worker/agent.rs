@@ -18,7 +18,7 @@ use crate::actors::protocol::node_messages::{
     AssignPods, AssignRefused, PodNotes, PodReport, PodReports,
 };
 use crate::agent::{
-    Action, Agent, Desired, Input, Inventory, LeaderTerm, MEASURE_EVERY, NodeInfo, Operation,
+    Action, Agent, Desired, Input, Inventory, LeaderTerm, MEASURE_INTERVAL, NodeInfo, Operation,
     Outcome, Refusal, Report, Uid,
 };
 use crate::env::clock::Clock;
@@ -239,7 +239,7 @@ impl Actor for NodeAgent {
         ctx.spawn(watch.into_actor(self));
         every(ctx, TICK, |agent, ctx| agent.step(Input::Tick, ctx));
         every(ctx, tokens::LOOK, Self::renew_tokens);
-        ctx.run_later(MEASURE_EVERY, Self::measure);
+        ctx.run_later(MEASURE_INTERVAL, Self::measure);
         every(ctx, LEASES_LOOK, Self::look_at_leases);
         // Nodes that share an engine (`kagero dev`) do not all list it at the same moment.
         let spread = Duration::from_millis(self.entropy.random_range(0..1_000));

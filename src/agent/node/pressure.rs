@@ -8,7 +8,7 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{Container, Pod, PodSpec};
 
 use super::super::pod::PodMachine;
-use super::super::supplies::{PodFiles, Resource, SHORTAGE_LASTS, Supplies, Supply, quantity};
+use super::super::supplies::{PodFiles, Resource, PRESSURE_TRANSITION_PERIOD, Supplies, Supply, quantity};
 use super::super::types::{PodUsage, Uid};
 use super::Agent;
 use crate::resource::cache::pods::{Part, totals};
@@ -54,7 +54,7 @@ impl Agent {
         let mut short = None;
         for (resource, supply) in &supplies.left {
             if resource.is_short(*supply) {
-                self.short_until.insert(*resource, now + SHORTAGE_LASTS);
+                self.short_until.insert(*resource, now + PRESSURE_TRANSITION_PERIOD);
                 short = short.or(Some((*resource, *supply)));
             }
         }

@@ -33,7 +33,7 @@ use super::maps::Maps;
 use super::operation::{Action, Operation, Outcome, Report};
 use super::render::{self, Context, NodeInfo};
 use super::types::{
-    Assignment, ContainerRecord, ContainerState, Limits, PodRef, SandboxRecord, Wanted,
+    Assignment, ContainerRecord, ContainerState, Limits, PodRef, SandboxRecord, DesiredPod,
 };
 use crate::resource::cache::pods::{Requests, ephemeral_containers};
 use crate::resource::cache::reads::Read;
@@ -189,14 +189,14 @@ impl PodMachine {
     }
 
     /// Takes the definition that the leader wants.
-    pub(super) fn want(&mut self, wanted: Wanted, maps: &Maps) {
+    pub(super) fn want(&mut self, wanted: DesiredPod, maps: &Maps) {
         (self.reads, self.hashes) = (wanted.reads, wanted.hashes);
         let mut assignment = Assignment {
             ephemeral: ephemeral_containers(&wanted.pod),
             pod: wanted.pod,
             ..Assignment::default()
         };
-        assignment.refer(maps.of(&self.reads));
+        assignment.set_referred(maps.of(&self.reads));
         self.assign(assignment);
     }
 
@@ -206,7 +206,7 @@ impl PodMachine {
             return;
         };
         if changed.iter().any(|read| self.reads.contains(read)) {
-            assignment.refer(maps.of(&self.reads));
+            assignment.set_referred(maps.of(&self.reads));
             self.render_again();
         }
     }

@@ -33,8 +33,8 @@ const MODE_DEFAULT: i32 = 0o644;
 /// many bytes were rendered.
 pub fn volumes(context: &Context<'_>) -> (Result<Vec<Volume>, ConfigError>, usize) {
     let mut budget = FILES_BYTES_MAX;
-    let made = render_all(context, &mut budget);
-    (made, FILES_BYTES_MAX - budget)
+    let rendered = render_all(context, &mut budget);
+    (rendered, FILES_BYTES_MAX - budget)
 }
 
 fn render_all(context: &Context<'_>, budget: &mut usize) -> Result<Vec<Volume>, ConfigError> {
@@ -44,14 +44,14 @@ fn render_all(context: &Context<'_>, budget: &mut usize) -> Result<Vec<Volume>, 
     let group = group.transpose()?;
     let volumes = context.spec().volumes.iter().flatten();
     let volumes = volumes.filter(|volume| volume.image.is_none());
-    let made = volumes.map(|volume| {
+    let rendered = volumes.map(|volume| {
         Ok(Volume {
             name: volume.name.clone(),
             group,
             content: content(context, volume, group, budget)?,
         })
     });
-    made.collect()
+    rendered.collect()
 }
 
 /// Renders what a volume holds.
@@ -78,9 +78,9 @@ fn content(
             }),
             (.., Some(source)) => Ok(server::nfs(&source, options)),
             _ => {
-                let driven = spec.csi.map(|source| server::csi(&source, options, group));
-                let driven = driven.transpose()?.flatten();
-                driven.ok_or_else(|| ConfigError::Volume(volume.name.clone()))
+                let csi_content = spec.csi.map(|source| server::csi(&source, options, group));
+                let csi_content = csi_content.transpose()?.flatten();
+                csi_content.ok_or_else(|| ConfigError::Volume(volume.name.clone()))
             }
         };
     }
@@ -98,17 +98,17 @@ fn content(
     let mut files = Files {
         volume: &volume.name,
         budget,
-        made: Vec::new(),
+        entries: Vec::new(),
     };
     if let Some(source) = &volume.config_map {
         let items = source.items.as_deref();
-        let wanted = Wanted::new(items, source.optional, source.default_mode);
-        files.add_config_map(context, &source.name, &wanted)?;
+        let selection = KeySelection::new(items, source.optional, source.default_mode);
+        files.add_config_map(context, &source.name, &selection)?;
     } else if let Some(source) = &volume.secret {
         let name = source.secret_name.as_deref().unwrap_or_default();
         let items = source.items.as_deref();
-        let wanted = Wanted::new(items, source.optional, source.default_mode);
-        files.add_secret(context, name, &wanted)?;
+        let selection = KeySelection::new(items, source.optional, source.default_mode);
+        files.add_secret(context, name, &selection)?;
     } else if let Some(source) = &volume.downward_api {
         let items = source.items.as_deref().unwrap_or_default();
         let mode = source.default_mode.unwrap_or(MODE_DEFAULT);
@@ -121,7 +121,7 @@ fn content(
     } else {
         return Err(ConfigError::Volume(volume.name.clone()));
     }
-    Ok(VolumeContent::Files(files.made))
+    Ok(VolumeContent::Files(files.entries))
 }
 
 /// The size of an `emptyDir` in memory, as in Kubernetes: its `sizeLimit`, but no more than the pod's containers may use
@@ -129,16 +129,16 @@ fn content(
 fn memory_bytes(context: &Context<'_>, limit: Option<&Text>) -> Result<u64, ConfigError> {
     let limit = limit.map(|limit| Quantity::parse(&limit.0)).transpose()?;
     let limit = limit.map(Quantity::value).filter(|bytes| *bytes > 0);
-    let most = |resources: Option<&ResourceRequirements>| {
+    let memory_limit = |resources: Option<&ResourceRequirements>| {
         let limits = resources?.limits.as_ref()?;
         Some(Quantity::parse(&limits.get("memory")?.0).ok()?.value())
     };
     let containers = context.spec().containers.iter();
-    let together = || containers.map(|one| most(one.resources.as_ref())).sum();
-    let of_pod = most(shared(context.spec())).or_else(together);
-    let of_pod = of_pod.filter(|bytes| *bytes > 0);
-    let all = [limit, of_pod].into_iter().flatten();
-    Ok(all.fold(context.node.memory_bytes, u64::min))
+    let containers_total = || containers.map(|container| memory_limit(container.resources.as_ref())).sum();
+    let pod_limit = memory_limit(shared(context.spec())).or_else(containers_total);
+    let pod_limit = pod_limit.filter(|bytes| *bytes > 0);
+    let limits = [limit, pod_limit].into_iter().flatten();
+    Ok(limits.fold(context.node.memory_bytes, u64::min))
 }
 
 /// The claim behind a volume, if it is one.
@@ -148,14 +148,14 @@ fn claimed(context: &Context<'_>, volume: &PodVolume) -> Option<Claimed> {
 }
 
 /// Which keys of a ConfigMap or a Secret become files.
-struct Wanted<'a> {
+struct KeySelection<'a> {
     /// All keys if empty.
     items: &'a [KeyToPath],
     optional: bool,
     mode: i32,
 }
 
-impl<'a> Wanted<'a> {
+impl<'a> KeySelection<'a> {
     fn new(items: Option<&'a [KeyToPath]>, optional: Option<bool>, mode: Option<i32>) -> Self {
         Self {
             items: items.unwrap_or_default(),
@@ -170,20 +170,20 @@ struct Files<'a> {
     volume: &'a str,
     /// How many more bytes the files of this pod may take.
     budget: &'a mut usize,
-    made: Vec<File>,
+    entries: Vec<File>,
 }
 
 impl Files<'_> {
     fn add(&mut self, path: &str, mode: i32, content: &[u8]) -> Result<(), ConfigError> {
-        let inside = |part: &str| !matches!(part, "" | "." | "..");
-        if !path.split('/').all(inside) {
+        let is_plain_name = |part: &str| !matches!(part, "" | "." | "..");
+        if !path.split('/').all(is_plain_name) {
             return Err(ConfigError::Path(path.to_owned()));
         }
-        not_deep(path)?;
+        check_depth(path)?;
         let bytes = content.len().max(1).next_multiple_of(FILE_BYTES_MIN);
-        let left = self.budget.checked_sub(bytes);
-        *self.budget = left.ok_or_else(|| ConfigError::Files(self.volume.to_owned()))?;
-        self.made.push(File {
+        let remaining = self.budget.checked_sub(bytes);
+        *self.budget = remaining.ok_or_else(|| ConfigError::Files(self.volume.to_owned()))?;
+        self.entries.push(File {
             path: path.to_owned(),
             mode: u32::try_from(mode).unwrap_or_default() & 0o777,
             content: Bytes::copy_from_slice(content),
@@ -195,48 +195,48 @@ impl Files<'_> {
         &mut self,
         context: &Context<'_>,
         name: &str,
-        wanted: &Wanted<'_>,
+        selection: &KeySelection<'_>,
     ) -> Result<(), ConfigError> {
         let map = match context.config_map(name) {
-            Err(_) if wanted.optional => return Ok(()),
+            Err(_) if selection.optional => return Ok(()),
             found => found?,
         };
-        let missing = |key: &str| context.missing_key("ConfigMap", name, key);
-        self.select(map, wanted, missing)
+        let missing_key_error = |key: &str| context.missing_key("ConfigMap", name, key);
+        self.add_keys(map, selection, missing_key_error)
     }
 
     fn add_secret(
         &mut self,
         context: &Context<'_>,
         name: &str,
-        wanted: &Wanted<'_>,
+        selection: &KeySelection<'_>,
     ) -> Result<(), ConfigError> {
         let secret = match context.secret(name) {
-            Err(_) if wanted.optional => return Ok(()),
+            Err(_) if selection.optional => return Ok(()),
             found => found?,
         };
-        let missing = |key: &str| context.missing_key("Secret", name, key);
-        self.select(secret, wanted, missing)
+        let missing_key_error = |key: &str| context.missing_key("Secret", name, key);
+        self.add_keys(secret, selection, missing_key_error)
     }
 
     /// Adds all keys as files with the key's name, or the selected keys at their given paths.
-    fn select(
+    fn add_keys(
         &mut self,
         data: &Data,
-        wanted: &Wanted<'_>,
-        missing: impl Fn(&str) -> ConfigError,
+        selection: &KeySelection<'_>,
+        missing_key_error: impl Fn(&str) -> ConfigError,
     ) -> Result<(), ConfigError> {
-        if wanted.items.is_empty() {
+        if selection.items.is_empty() {
             let mut pairs = data.pairs();
-            return pairs.try_for_each(|pair| self.add(pair.key, wanted.mode, pair.value));
+            return pairs.try_for_each(|pair| self.add(pair.key, selection.mode, pair.value));
         }
-        for item in wanted.items {
+        for item in selection.items {
             match data.get(&item.key) {
                 Some(pair) => {
-                    self.add(&item.path, item.mode.unwrap_or(wanted.mode), pair.value)?;
+                    self.add(&item.path, item.mode.unwrap_or(selection.mode), pair.value)?;
                 }
-                None if wanted.optional => {}
-                None => return Err(missing(&item.key)),
+                None if selection.optional => {}
+                None => return Err(missing_key_error(&item.key)),
             }
         }
         Ok(())
@@ -264,11 +264,11 @@ impl Files<'_> {
     /// Adds the files of a `podCertificate` source, from the keys and certificates that this node holds.
     fn add_certificate(
         &mut self,
-        held: &Data,
+        certificates: &Data,
         source: &Source,
         mode: i32,
     ) -> Result<(), ConfigError> {
-        let part = |part| held.get(&source.key(part)).map(|pair| pair.value);
+        let part = |part| certificates.get(&source.key(part)).map(|pair| pair.value);
         let Some((key, chain)) = part(Part::Key).zip(part(Part::Chain)) else {
             let why = part(Part::Refusal)
                 .unwrap_or(b"it has not answered the pod's PodCertificateRequest yet");
@@ -282,8 +282,8 @@ impl Files<'_> {
             (&source.key_path, key),
             (&source.certificate_chain_path, chain),
         ];
-        let mut wanted = files.into_iter().filter(|(path, _)| !path.is_empty());
-        wanted.try_for_each(|(path, content)| self.add(path, mode, content))
+        let mut requested_files = files.into_iter().filter(|(path, _)| !path.is_empty());
+        requested_files.try_for_each(|(path, content)| self.add(path, mode, content))
     }
 
     /// Adds the files of one source of a `projected` volume.
@@ -294,11 +294,11 @@ impl Files<'_> {
         mode: i32,
     ) -> Result<(), ConfigError> {
         if let Some(source) = &projection.config_map {
-            let wanted = Wanted::new(source.items.as_deref(), source.optional, Some(mode));
-            self.add_config_map(context, &source.name, &wanted)
+            let selection = KeySelection::new(source.items.as_deref(), source.optional, Some(mode));
+            self.add_config_map(context, &source.name, &selection)
         } else if let Some(source) = &projection.secret {
-            let wanted = Wanted::new(source.items.as_deref(), source.optional, Some(mode));
-            self.add_secret(context, &source.name, &wanted)
+            let selection = KeySelection::new(source.items.as_deref(), source.optional, Some(mode));
+            self.add_secret(context, &source.name, &selection)
         } else if let Some(source) = &projection.downward_api {
             self.add_downward(context, source.items.as_deref().unwrap_or_default(), mode)
         } else if let Some(source) = &projection.service_account_token {
@@ -313,7 +313,7 @@ impl Files<'_> {
             self.add_certificate(context.tokens()?, &source, mode)
         } else if let Some(source) = &projection.cluster_trust_bundle {
             match context.tokens()?.get(&bundle_key(source)) {
-                Some(trusted) => self.add(&source.path, mode, trusted.value),
+                Some(bundle) => self.add(&source.path, mode, bundle.value),
                 None if source.optional == Some(true) => self.add(&source.path, mode, b""),
                 None => Err(ConfigError::Missing {
                     kind: "clustertrustbundle",
@@ -330,7 +330,7 @@ impl Files<'_> {
     }
 }
 
-fn not_deep(path: &str) -> Result<(), ConfigError> {
+fn check_depth(path: &str) -> Result<(), ConfigError> {
     let parts = path.split('/').filter(|part| !part.is_empty());
     if parts.count() > PATH_PARTS_MAX {
         return Err(ConfigError::Deep(shown(path)));
@@ -342,7 +342,7 @@ fn not_deep(path: &str) -> Result<(), ConfigError> {
 pub(super) fn mounts(
     context: &Context<'_>,
     container: &Container,
-    known: &BTreeMap<String, String>,
+    variables: &BTreeMap<String, String>,
     budget: &mut Budget,
 ) -> Result<Vec<Mount>, ConfigError> {
     let mut mounts = Vec::new();
@@ -362,26 +362,26 @@ pub(super) fn mounts(
             _ => MountSource::Volume(mount.name.clone()),
         };
         let sub_path = match &mount.sub_path_expr {
-            Some(expression) => expand(expression, known, PATH_BYTES_MAX)
+            Some(expression) => expand(expression, variables, PATH_BYTES_MAX)
                 .ok_or_else(|| ConfigError::Path(expression.clone()))?,
             None => mount.sub_path.clone().unwrap_or_default(),
         };
         if sub_path.starts_with('/') || sub_path.split('/').any(|part| part == "..") {
             return Err(ConfigError::Path(sub_path));
         }
-        not_deep(&sub_path)?;
-        not_deep(&mount.mount_path)?;
+        check_depth(&sub_path)?;
+        check_depth(&mount.mount_path)?;
         // Kubernetes mounts rendered files and images read-only, whatever the mount says.
-        let rendered = volume.empty_dir.is_none()
+        let is_rendered = volume.empty_dir.is_none()
             && volume.host_path.is_none()
             && volume.nfs.is_none()
             && claimed.is_none();
-        let of_claim = claimed.is_some_and(|claimed| claimed.read_only);
+        let is_claim_read_only = claimed.is_some_and(|claimed| claimed.read_only);
         let mount = Mount {
             target: mount.mount_path.clone(),
             source,
             sub_path,
-            read_only: rendered || of_claim || mount.read_only == Some(true),
+            read_only: is_rendered || is_claim_read_only || mount.read_only == Some(true),
         };
         budget.count_work(mount.bytes());
         mounts.push(mount);

@@ -9,9 +9,9 @@ use crate::resource::ObjectKey;
 use crate::resource::cache::reads::Read;
 
 impl World {
-    pub(super) fn wanted(&self, uid: &str) -> Wanted {
+    pub(super) fn desired_pod(&self, uid: &str) -> DesiredPod {
         let pod = serde_json::from_value(self.objects[uid].clone()).unwrap();
-        Wanted::new(pod, self.fresh)
+        DesiredPod::new(pod, self.fresh)
     }
 
     pub(super) fn maps(&self) -> Vec<(Read, Option<Arc<Data>>)> {
@@ -36,8 +36,8 @@ fn a_pod_over_the_nodes_limit_fails_and_the_others_stay() {
         world.objects.insert(uid.into(), object(uid, spec).unwrap());
     }
     world.feed(world.listing());
-    world.desire(true, &["b", "c"], Vec::new());
-    world.desire(false, &["a"], Vec::new());
+    world.send_desired(true, &["b", "c"], Vec::new());
+    world.send_desired(false, &["a"], Vec::new());
     let phase = |world: &World, uid: &str| world.objects[uid]["status"]["phase"].clone();
     assert_eq!(phase(&world, "a"), "Failed");
     assert_eq!(world.objects["a"]["status"]["reason"], "OutOfpods");
@@ -48,12 +48,12 @@ fn a_pod_over_the_nodes_limit_fails_and_the_others_stay() {
     });
     world.feed(world.listing());
     world.objects.insert("0".into(), object("0", spec).unwrap());
-    world.desire(true, &["0", "a", "b", "c"], Vec::new());
+    world.send_desired(true, &["0", "a", "b", "c"], Vec::new());
     let phases = ["0", "a", "b", "c"].map(|uid| phase(&world, uid));
     assert_eq!(phases, ["Failed", "Failed", "Running", "Running"]);
     // When a pod goes, another one may take its place.
     world.objects.insert("d".into(), object("d", spec).unwrap());
-    world.desire(false, &["d"], vec!["b".into()]);
+    world.send_desired(false, &["d"], vec!["b".into()]);
     assert_eq!(phase(&world, "d"), "Running");
 }
 
@@ -66,14 +66,14 @@ fn a_waiting_pod_starts_when_only_its_config_map_is_sent() {
         .objects
         .insert("p".into(), object("p", &spec).unwrap());
     world.feed(world.listing());
-    world.desire(true, &["p"], Vec::new());
+    world.send_desired(true, &["p"], Vec::new());
     let waiting = "/status/containerStatuses/0/state/waiting/reason";
     let reason = world.objects["p"].pointer(waiting);
     assert_eq!(reason, Some(&json!("CreateContainerConfigError")));
     world
         .maps
         .insert("settings".into(), json!({"MODE": "fast"}));
-    world.desire(false, &[], Vec::new());
+    world.send_desired(false, &[], Vec::new());
     assert_eq!(world.objects["p"]["status"]["phase"], "Running");
 }
 
@@ -96,23 +96,23 @@ fn long_rendering_is_spread_over_steps() {
         leader_term: world.leader_term,
         full: true,
         maps: world.maps(),
-        upsert: uids.iter().map(|uid| world.wanted(uid)).collect(),
+        upsert: uids.iter().map(|uid| world.desired_pod(uid)).collect(),
         remove: Vec::new(),
         unreadable: Vec::new(),
     });
-    let mut written = Vec::new();
+    let mut writes_per_step = Vec::new();
     loop {
         let actions = world.agent.step(input, world.now, world.wall());
         let writes = actions.iter().filter(|action| {
             matches!(action, Action::Perform { operation, .. } if operation.name() == "write-volumes")
         });
-        written.push(writes.count());
+        writes_per_step.push(writes.count());
         if !actions.contains(&Action::StepAgain) {
             break;
         }
         input = Input::Tick;
     }
-    assert_eq!(written, [2, 2, 2]);
+    assert_eq!(writes_per_step, [2, 2, 2]);
 }
 
 /// How many ticks the agent requests until it has nothing more to do for this input.
@@ -124,14 +124,14 @@ fn ticks_for(world: &mut World, mut input: Input) -> usize {
         }
         input = Input::Tick;
     }
-    unreachable!("it returns when nothing is left")
+    unreachable!("the loop only ends by returning")
 }
 
 /// A delta with these pods and nothing else.
 fn delta(world: &World, uids: &[&str]) -> Input {
     Input::Desired(Desired {
         leader_term: world.leader_term,
-        upsert: uids.iter().map(|uid| world.wanted(uid)).collect(),
+        upsert: uids.iter().map(|uid| world.desired_pod(uid)).collect(),
         ..Desired::default()
     })
 }
@@ -156,15 +156,15 @@ fn long_rendering_that_fails_is_spread_over_steps() {
         .objects
         .insert("p".into(), object("p", &spec).unwrap());
     world.feed(world.listing());
-    world.desire(true, &["p"], Vec::new());
+    world.send_desired(true, &["p"], Vec::new());
     let waiting = "/status/containerStatuses/9/state/waiting/reason";
     let reason = world.objects["p"].pointer(waiting);
     assert_eq!(reason, Some(&json!("CreateContainerConfigError")));
-    let echo = delta(&world, &["p"]);
+    let unchanged = delta(&world, &["p"]);
     assert_eq!(
-        ticks_for(&mut world, echo),
+        ticks_for(&mut world, unchanged),
         0,
-        "only its status has changed"
+        "a status change renders nothing"
     );
     world.objects.get_mut("p").unwrap()["metadata"]["annotations"] = json!({"n": "1"});
     let annotated = delta(&world, &["p"]);
@@ -173,7 +173,7 @@ fn long_rendering_that_fails_is_spread_over_steps() {
 }
 
 #[test]
-fn files_that_turn_out_to_be_the_same_are_spread_as_well() {
+fn rendering_of_unchanged_files_is_also_spread_over_steps() {
     let mut world = World::new();
     let large = "x".repeat(bounds::STEP_BYTES_MAX / 2);
     world.maps.insert("large".into(), json!({ "k": large }));
@@ -186,7 +186,7 @@ fn files_that_turn_out_to_be_the_same_are_spread_as_well() {
             .insert(uid.into(), object(uid, &spec).unwrap());
     }
     world.feed(world.listing());
-    world.desire(true, &uids, Vec::new());
+    world.send_desired(true, &uids, Vec::new());
     world.feed(Input::Tick);
     for uid in uids {
         assert_eq!(world.objects[uid]["status"]["phase"], "Running");
@@ -209,12 +209,12 @@ fn outcomes_without_a_tick_do_not_reset_the_rendering_limit() {
         .objects
         .insert("p".into(), object("p", &spec).unwrap());
     world.feed(world.listing());
-    world.hangs = Some("ensure-image".to_owned());
-    world.desire(true, &["p"], Vec::new());
-    assert_eq!(world.hanging.len(), CONTAINERS);
+    world.hanging_operation = Some("ensure-image".to_owned());
+    world.send_desired(true, &["p"], Vec::new());
+    assert_eq!(world.hanging_tickets.len(), CONTAINERS);
     world.feed(Input::Tick);
     let mut started = 0;
-    for ticket in std::mem::take(&mut world.hanging) {
+    for ticket in std::mem::take(&mut world.hanging_tickets) {
         let image_id = "sha256:i".to_owned();
         let performed = Input::Performed {
             ticket,
@@ -237,7 +237,7 @@ fn pod_host_ip_and_generation_updates() {
     world.feed(world.listing());
     for generation in [1, 2] {
         world.objects.get_mut("p").unwrap()["metadata"]["generation"] = json!(generation);
-        world.desire(generation == 1, &["p"], Vec::new());
+        world.send_desired(generation == 1, &["p"], Vec::new());
         let status = &world.objects["p"]["status"];
         assert_eq!(status["hostIP"], "10.0.0.1");
         assert_eq!(status["observedGeneration"], generation);

@@ -9,7 +9,7 @@ use super::super::{Limits, Report};
 /// Formats a report as `pod Running ready [c:running#0]`.
 pub(super) fn summary(report: &Report) -> String {
     let status = &report.status;
-    let holds = |name: &str| {
+    let is_true = |name: &str| {
         let conditions = status.conditions.iter().flatten();
         conditions
             .clone()
@@ -26,7 +26,7 @@ pub(super) fn summary(report: &Report) -> String {
         ("PodResizePending", " waits-for-resources"),
         ("PodResizeInProgress", " resizes"),
     ] {
-        if holds(condition) {
+        if is_true(condition) {
             line += word;
         }
     }
@@ -44,17 +44,17 @@ pub(super) fn summary(report: &Report) -> String {
 }
 
 /// Formats limits: CPU weight, CPU time and memory, then the pod-level limits.
-pub(super) fn amounts(limits: &Limits) -> String {
+pub(super) fn format_limits(limits: &Limits) -> String {
     let (cpu, memory) = (limits.cpu_quota_us, limits.memory_bytes);
-    let both = |cpu: Option<u64>, memory: Option<u64>| {
+    let format_pair = |cpu: Option<u64>, memory: Option<u64>| {
         format!("{} {}", cpu.unwrap_or_default(), memory.unwrap_or_default())
     };
-    let mut text = format!("{} {}", limits.cpu_shares, both(cpu, memory));
-    if let Some(all) = limits.shared {
+    let mut text = format!("{} {}", limits.cpu_shares, format_pair(cpu, memory));
+    if let Some(pod_limits) = limits.shared {
         write!(
             text,
             ", its pod {}",
-            both(all.cpu_quota_us, all.memory_bytes)
+            format_pair(pod_limits.cpu_quota_us, pod_limits.memory_bytes)
         )
         .unwrap();
     }
@@ -62,7 +62,7 @@ pub(super) fn amounts(limits: &Limits) -> String {
 }
 
 fn container_summary(container: &ContainerStatus) -> String {
-    let words = |state: &Option<ApiState>| match state.clone().unwrap_or_default() {
+    let format_state = |state: &Option<ApiState>| match state.clone().unwrap_or_default() {
         ApiState {
             running: Some(_), ..
         } => "running".to_owned(),
@@ -80,9 +80,9 @@ fn container_summary(container: &ContainerStatus) -> String {
         "{}#{}:{}",
         container.name,
         container.restart_count,
-        words(&container.state)
+        format_state(&container.state)
     );
-    let last = words(&container.last_state);
+    let last = format_state(&container.last_state);
     if !last.is_empty() {
         write!(line, "<{last}").unwrap();
     }

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use super::words::Words;
-use super::{Failed, World};
+use super::{ScriptError, World};
 use crate::agent::{Input, PodFiles, PodUsage, Resource, Supplies, Supply, Usage};
 
 impl World {
     /// `short RESOURCE AVAILABLE CAPACITY USAGE`
-    pub(super) fn measure(&mut self, words: &mut Words<'_>) -> Result<(), Failed> {
+    pub(super) fn measure(&mut self, words: &mut Words<'_>) -> Result<(), ScriptError> {
         let resource = match words.word()? {
             "memory" => Resource::Memory,
             "disk" => Resource::Disk,
@@ -24,7 +24,7 @@ impl World {
             left: [(resource, supply)].into(),
             ..Supplies::default()
         };
-        let asked = self.agent.writers(self.now);
+        let writers = self.agent.writers(self.now);
         for (uid, containers) in used {
             if resource == Resource::Memory {
                 let usage = |bytes| Usage {
@@ -36,7 +36,7 @@ impl World {
                     .map(|(name, bytes)| (name, usage(bytes)));
                 let containers = containers.collect();
                 supplies.usage.push(PodUsage { uid, containers });
-            } else if asked.contains(&uid) {
+            } else if writers.contains(&uid) {
                 let files = PodFiles {
                     volumes: containers.clone(),
                     containers,
@@ -45,8 +45,8 @@ impl World {
             }
         }
         self.feed(Input::Measured(Box::new(supplies)));
-        let short = self.agent.shortages(self.now);
-        writeln!(self.output, "short of {short:?}")?;
+        let shortages = self.agent.shortages(self.now);
+        writeln!(self.output, "short of {shortages:?}")?;
         Ok(())
     }
 }

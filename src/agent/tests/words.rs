@@ -2,19 +2,19 @@
 
 use std::error::Error;
 
-use super::Failed;
+use super::ScriptError;
 
 /// A command's arguments, read one after the other.
 pub(super) struct Words<'a>(pub(super) std::vec::IntoIter<&'a str>);
 
 impl<'a> Words<'a> {
-    pub(super) fn word(&mut self) -> Result<&'a str, Failed> {
+    pub(super) fn word(&mut self) -> Result<&'a str, ScriptError> {
         self.0
             .next()
-            .ok_or_else(|| Failed::from("argument missing"))
+            .ok_or_else(|| ScriptError::from("argument missing"))
     }
 
-    pub(super) fn number<T: std::str::FromStr>(&mut self) -> Result<T, Failed>
+    pub(super) fn number<T: std::str::FromStr>(&mut self) -> Result<T, ScriptError>
     where
         T::Err: Error + 'static,
     {

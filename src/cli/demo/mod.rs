@@ -17,8 +17,8 @@ use tokio::time::{Instant, sleep, timeout_at};
 use self::problems::{Problems, newest_warning};
 use self::report::{NodeLine, Report};
 use self::visitors::Visitors;
-use super::cluster::{Cluster, Layout, POLL};
-use super::dev::{self, READY_WITHIN};
+use super::cluster::{Cluster, Layout, POLL_INTERVAL};
+use super::dev::{self, READY_TIMEOUT};
 use super::helper::{Runner, RuntimeArgs};
 use super::progress::Progress;
 use super::status::{condition, items};
@@ -41,13 +41,13 @@ const EVENTS: &str = "/api/v1/namespaces/default/events";
 /// The path of the demo's pods.
 const PODS: &str = "/api/v1/namespaces/default/pods?labelSelector=app%3Dweb";
 /// Delay between two lists of pods. A list of 100 costs the cluster more than a request for its status.
-const LIST_POLL: Duration = Duration::from_millis(100);
+const LIST_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Delay between two requests for the cluster's warnings, while the pods do not show why they wait.
-const WARNINGS_POLL: Duration = Duration::from_secs(1);
+const WARNINGS_INTERVAL: Duration = Duration::from_secs(1);
 /// Warnings are shown if the number of running pods has not changed for this long: more than the 15 s after which pods
 /// of a lost node are replaced.
-const NO_PROGRESS: Duration = Duration::from_secs(20);
+const STALL_TIMEOUT: Duration = Duration::from_secs(20);
 /// The longest `--deadline`, a day. It prevents overflows when times are added.
 const DEADLINE_SECONDS_MAX: u64 = 86_400;
 
@@ -130,12 +130,12 @@ impl DemoArgs {
         let mut stop = signals::Stop::listen()?;
         let until = Instant::now() + Duration::from_secs(self.deadline);
         let mut entropy = Entropy::from_system();
-        let stopped = |signal| anyhow!("{signal}: stopped");
-        let late = |_| anyhow!("not done within --deadline {} seconds", self.deadline);
+        let interrupted = |signal| anyhow!("{signal}: stopped");
+        let timed_out = |_| anyhow!("not done within --deadline {} seconds", self.deadline);
         let chosen = stop.or(timeout_at(until, self.containers.choose())).await;
-        let runtime = match chosen.map_err(stopped)?.map_err(late)? {
-            Runner::Itself(runtime) => runtime,
-            Runner::Helper(helper) => return helper.follow(stop).await,
+        let runtime = match chosen.map_err(interrupted)?.map_err(timed_out)? {
+            Runner::ThisProcess(runtime) => runtime,
+            Runner::Helper(helper) => return helper.forward_signals(stop).await,
         };
         let no_visitors = self.why_no_visitors(runtime);
         let prepared = async {
@@ -159,8 +159,8 @@ impl DemoArgs {
             anyhow::Ok((cluster, container))
         };
         let prepared = stop.or(timeout_at(until, prepared)).await;
-        let (cluster, container) = prepared.map_err(stopped)?.map_err(late)??;
-        let mut play = Demo {
+        let (cluster, container) = prepared.map_err(interrupted)?.map_err(timed_out)??;
+        let mut demo = Demo {
             cluster,
             entropy,
             progress: Progress::new(),
@@ -168,15 +168,15 @@ impl DemoArgs {
             until,
             no_visitors,
         };
-        let acts = timeout_at(until, play.acts(container, runtime));
-        let played = match stop.or(acts).await {
-            Ok(played) => played.map_err(late).and_then(|played| played),
-            Err(signal) => Err(stopped(signal)),
+        let steps = timeout_at(until, demo.run_steps(container, runtime));
+        let outcome = match stop.or(steps).await {
+            Ok(outcome) => outcome.map_err(timed_out).and_then(|outcome| outcome),
+            Err(signal) => Err(interrupted(signal)),
         };
-        play.progress.finish();
-        let stopped = stop.clean_up(play.cluster.stop()).await;
+        demo.progress.finish();
+        let stopped = stop.clean_up(demo.cluster.stop()).await;
         let stopped = stopped.context("cleaning up");
-        let report = played?;
+        let report = outcome?;
         super::print(report);
         stopped
     }
@@ -205,61 +205,61 @@ struct Pod {
 impl Pod {
     fn read(pod: &Value) -> Self {
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-        let staying = pod["metadata"]["deletionTimestamp"].is_null();
+        let is_not_deleted = pod["metadata"]["deletionTimestamp"].is_null();
         Self {
             uid: text(&pod["metadata"]["uid"]),
             node: text(&pod["spec"]["nodeName"]),
-            running: staying && pod["status"]["phase"] == "Running" && condition(pod, "Ready"),
+            running: is_not_deleted && pod["status"]["phase"] == "Running" && condition(pod, "Ready"),
         }
     }
 }
 
 /// The cluster's newest warning, requested while the number of running pods does not change.
-struct Warning {
+struct WarningPoller {
     newest: Option<String>,
-    counted: usize,
-    changed: Instant,
-    asked: Instant,
+    running_count: usize,
+    changed_at: Instant,
+    asked_at: Instant,
 }
 
-impl Warning {
+impl WarningPoller {
     fn new() -> Self {
         let now = Instant::now();
         Self {
             newest: None,
-            counted: 0,
-            changed: now,
-            asked: now,
+            running_count: 0,
+            changed_at: now,
+            asked_at: now,
         }
     }
 
-    /// Whether to request warnings now. `counted` is the number of running pods.
-    fn is_due(&mut self, counted: usize, now: Instant) -> bool {
-        if counted != self.counted {
-            (self.counted, self.changed, self.newest) = (counted, now, None);
+    /// Whether to request warnings now.
+    fn is_due(&mut self, running_count: usize, now: Instant) -> bool {
+        if running_count != self.running_count {
+            (self.running_count, self.changed_at, self.newest) = (running_count, now, None);
         }
-        let due = now.duration_since(self.changed) >= NO_PROGRESS
-            && now.duration_since(self.asked) >= WARNINGS_POLL;
+        let due = now.duration_since(self.changed_at) >= STALL_TIMEOUT
+            && now.duration_since(self.asked_at) >= WARNINGS_INTERVAL;
         if due {
-            self.asked = now;
+            self.asked_at = now;
         }
         due
     }
 }
 
 impl Demo {
-    async fn acts(&mut self, container: Value, runtime: RuntimeChoice) -> anyhow::Result<Report> {
+    async fn run_steps(&mut self, container: Value, runtime: RuntimeChoice) -> anyhow::Result<Report> {
         let mut report = Report {
             runtime,
             pods: self.pods,
             ..Report::default()
         };
-        let begun = Instant::now();
+        let started_at = Instant::now();
         self.progress.step("starting the cluster");
-        let within = (begun + READY_WITHIN).min(self.last_check());
-        let status = self.cluster.ready(within).await?;
-        report.formed = begun.elapsed();
-        self.finished(
+        let ready_by = (started_at + READY_TIMEOUT).min(self.last_check());
+        let status = self.cluster.wait_until_ready(ready_by).await?;
+        report.formed = started_at.elapsed();
+        self.report_step(
             &format!(
                 "{} nodes, {} leads",
                 self.cluster.nodes.len(),
@@ -273,33 +273,33 @@ impl Demo {
             .cluster
             .index(&leader)
             .context("the leader is none of the nodes")?;
-        let before = self.list(lost).await?;
+        let before = self.list_pods(lost).await?;
         let visitors = match self.no_visitors {
-            None => Ok(self.invite_visitors(lost).await?),
+            None => Ok(self.start_visitors(lost).await?),
             Some(why) => Err(why),
         };
         let killed_at = self.lose_machine(lost, term, &mut report).await?;
-        self.heal(lost, &before, killed_at, &mut report).await?;
+        self.wait_for_replacements(lost, &before, killed_at, &mut report).await?;
         self.restart_machine(lost, &mut report).await?;
         report.visits = visitors.map(Visitors::finish);
-        report.machines = self.machines(lost).await?;
+        report.machines = self.node_lines(lost).await?;
         Ok(report)
     }
 
     async fn deploy(&self, container: Value, report: &mut Report) -> anyhow::Result<()> {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let deployment = deployment(self.pods, container);
         let created = self.cluster.client(0).post(DEPLOYMENTS, &deployment).await;
         created.context("creating the Deployment")?;
-        let enough = |pods: &[Pod]| pods.iter().filter(|pod| pod.running).count();
-        self.until_running(0, "pods running", enough).await?;
-        report.deployed = begun.elapsed();
-        self.finished(&format!("{} pods running", self.pods), report.deployed);
+        let count_running = |pods: &[Pod]| pods.iter().filter(|pod| pod.running).count();
+        self.wait_for_pods(0, "pods running", count_running).await?;
+        report.deployed = started_at.elapsed();
+        self.report_step(&format!("{} pods running", self.pods), report.deployed);
         Ok(())
     }
 
     /// Creates a Service and an Ingress for the pods, and starts to send requests through both.
-    async fn invite_visitors(&self, leader: usize) -> anyhow::Result<Visitors> {
+    async fn start_visitors(&self, leader: usize) -> anyhow::Result<Visitors> {
         self.progress.step("a Service and an Ingress");
         let mut visitors = Visitors::prepare(&self.cluster, leader).await?;
         for page in visitors.first_pages(self.last_check()).await? {
@@ -323,10 +323,10 @@ impl Demo {
             .done(&format!("killed {} and its pods: it led", report.lost_node));
         self.progress.step("electing a leader");
         let (wiped, elected) =
-            tokio::join!(self.cluster.wipe(lost), self.elected(lost, term, killed_at));
+            tokio::join!(self.cluster.remove_pods(lost), self.wait_for_leader(lost, term, killed_at));
         wiped?;
         let (leader, took) = elected?;
-        self.finished(&format!("{leader} leads"), took);
+        self.report_step(&format!("{leader} leads"), took);
         report.new_leader = leader;
         report.election = took;
         Ok(killed_at)
@@ -334,48 +334,48 @@ impl Demo {
 
     /// Waits for a leader with a higher term, according to any survivor. Returns its name, and how long the election
     /// took.
-    async fn elected(
+    async fn wait_for_leader(
         &self,
         lost: usize,
         term: u64,
         since: Instant,
     ) -> anyhow::Result<(String, Duration)> {
-        let gone = &self.cluster.nodes[lost].name;
+        let lost_name = &self.cluster.nodes[lost].name;
         loop {
             for index in (0..self.cluster.nodes.len()).filter(|index| *index != lost) {
                 let Ok(status) = self.cluster.status(index).await else {
                     continue; // it knows no leader yet
                 };
-                if status.term > term && status.leader != *gone {
+                if status.term > term && status.leader != *lost_name {
                     return Ok((status.leader, since.elapsed()));
                 }
             }
-            self.pause(POLL, "no new leader").await?;
+            self.sleep_or_time_out(POLL_INTERVAL, "no new leader").await?;
         }
     }
 
     /// Waits until all pods run on the surviving nodes.
-    async fn heal(
+    async fn wait_for_replacements(
         &self,
         lost: usize,
         before: &[Pod],
         killed_at: Instant,
         report: &mut Report,
     ) -> anyhow::Result<()> {
-        let gone = &self.cluster.nodes[lost].name;
-        let witness = self.cluster.other_than(lost)?;
-        let running = |pods: &[Pod]| {
+        let lost_name = &self.cluster.nodes[lost].name;
+        let via_node = self.cluster.other_running_node(lost)?;
+        let count_running = |pods: &[Pod]| {
             pods.iter()
-                .filter(|pod| pod.running && pod.node != *gone)
+                .filter(|pod| pod.running && pod.node != *lost_name)
                 .count()
         };
         let after = self
-            .until_running(witness, "pods running elsewhere", running)
+            .wait_for_pods(via_node, "pods running elsewhere", count_running)
             .await?;
         report.healed = killed_at.elapsed();
-        report.pods_lost = before.iter().filter(|pod| pod.node == *gone).count();
-        report.pods_replaced = replaced(before, &after, gone)?;
-        self.finished(
+        report.pods_lost = before.iter().filter(|pod| pod.node == *lost_name).count();
+        report.pods_replaced = count_replaced(before, &after, lost_name)?;
+        self.report_step(
             &format!("{} pods replaced", report.pods_replaced),
             report.healed,
         );
@@ -384,22 +384,22 @@ impl Demo {
 
     /// Starts the lost machine again, and waits until there are enough voters.
     async fn restart_machine(&mut self, lost: usize, report: &mut Report) -> anyhow::Result<()> {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         self.progress
             .step(&format!("{} comes back, empty", report.lost_node));
         self.cluster.start_machine(lost, &mut self.entropy)?;
-        let status = self.cluster.ready(self.last_check()).await?;
-        report.rejoined = begun.elapsed();
+        let status = self.cluster.wait_until_ready(self.last_check()).await?;
+        report.rejoined = started_at.elapsed();
         report.voters = status.voters_wanted;
-        self.finished(
+        self.report_step(
             &format!("{} of {0} voters again", report.voters),
             report.rejoined,
         );
         Ok(())
     }
 
-    async fn machines(&self, witness: usize) -> anyhow::Result<Vec<NodeLine>> {
-        let pods = self.list(witness).await?;
+    async fn node_lines(&self, via_node: usize) -> anyhow::Result<Vec<NodeLine>> {
+        let pods = self.list_pods(via_node).await?;
         let running = pods.iter().filter(|pod| pod.running).count();
         ensure!(
             running == self.pods,
@@ -418,34 +418,34 @@ impl Demo {
     }
 
     /// Waits until `count` returns the wanted number of pods. Returns these pods.
-    async fn until_running(
+    async fn wait_for_pods(
         &self,
-        witness: usize,
+        via_node: usize,
         what: &str,
         count: impl Fn(&[Pod]) -> usize,
     ) -> anyhow::Result<Vec<Pod>> {
         let mut last_problem = "the API has not answered yet".to_owned();
-        let mut broken = None;
+        let mut request_error = None;
         let mut problems = Problems::default();
-        let mut warning = Warning::new();
+        let mut warning = WarningPoller::new();
         loop {
-            match self.objects(witness, PODS).await {
+            match self.list_objects(via_node, PODS).await {
                 Ok(objects) => {
                     let pods: Vec<_> = objects.iter().map(Pod::read).collect();
-                    let counted = count(&pods);
-                    self.progress.count(what, counted, self.pods);
-                    if counted == self.pods {
+                    let running_count = count(&pods);
+                    self.progress.count(what, running_count, self.pods);
+                    if running_count == self.pods {
                         return Ok(pods);
                     }
                     let now = Instant::now();
-                    let mut why = problems.of_pods(&objects, now);
-                    if warning.is_due(counted, now) && why.is_none() {
-                        let events = self.objects(witness, EVENTS).await;
+                    let mut why = problems.observe_pods(&objects, now);
+                    if warning.is_due(running_count, now) && why.is_none() {
+                        let events = self.list_objects(via_node, EVENTS).await;
                         warning.newest = events.ok().and_then(|events| newest_warning(&events));
                     }
                     why = why.or_else(|| warning.newest.clone());
                     self.progress.waits_for(why.as_deref());
-                    last_problem = format!("{counted} of {}", self.pods);
+                    last_problem = format!("{running_count} of {}", self.pods);
                     if let Some(why) = why {
                         last_problem = format!("{last_problem}; {why}");
                     }
@@ -453,33 +453,33 @@ impl Demo {
                         bail!("no pod can run: {last_problem}");
                     }
                 }
-                Err(error) => broken = Some(format!("{error:#}")),
+                Err(error) => request_error = Some(format!("{error:#}")),
             }
-            let problem = match broken.take() {
+            let problem = match request_error.take() {
                 Some(error) => format!("{error} (before: {last_problem})"),
                 None => last_problem.clone(),
             };
-            self.pause(LIST_POLL, &format!("{what}: {problem}")).await?;
+            self.sleep_or_time_out(LIST_INTERVAL, &format!("{what}: {problem}")).await?;
         }
     }
 
-    async fn list(&self, witness: usize) -> anyhow::Result<Vec<Pod>> {
-        let pods = self.objects(witness, PODS).await?;
+    async fn list_pods(&self, via_node: usize) -> anyhow::Result<Vec<Pod>> {
+        let pods = self.list_objects(via_node, PODS).await?;
         Ok(pods.iter().map(Pod::read).collect())
     }
 
-    async fn objects(&self, witness: usize, path: &str) -> anyhow::Result<Vec<Value>> {
-        let list = self.cluster.client(witness).get(path).await?;
+    async fn list_objects(&self, via_node: usize, path: &str) -> anyhow::Result<Vec<Value>> {
+        let list = self.cluster.client(via_node).get(path).await?;
         Ok(items(&list).to_vec())
     }
 
     /// The last time for a check, so that there is still time to report what is missing.
     fn last_check(&self) -> Instant {
-        self.until - LIST_POLL
+        self.until - LIST_INTERVAL
     }
 
     /// Waits, or fails with what is missing if the time is up.
-    async fn pause(&self, time: Duration, missing: &str) -> anyhow::Result<()> {
+    async fn sleep_or_time_out(&self, time: Duration, missing: &str) -> anyhow::Result<()> {
         if Instant::now() + time >= self.last_check() {
             bail!("out of time: {missing}");
         }
@@ -487,29 +487,29 @@ impl Demo {
         Ok(())
     }
 
-    fn finished(&self, what: &str, took: Duration) {
+    fn report_step(&self, what: &str, took: Duration) {
         self.progress
             .done(&format!("{what} ({:.2} s)", took.as_secs_f64()));
     }
 }
 
 /// Counts the pods that were created since. Fails if a pod of a surviving node has changed.
-fn replaced(before: &[Pod], after: &[Pod], gone: &str) -> anyhow::Result<usize> {
-    let now: BTreeMap<_, _> = after.iter().map(|pod| (&pod.uid, pod)).collect();
-    let stayed = |pod: &&Pod| pod.node != gone;
-    for pod in before.iter().filter(stayed) {
-        let same = now
+fn count_replaced(before: &[Pod], after: &[Pod], lost_name: &str) -> anyhow::Result<usize> {
+    let by_uid: BTreeMap<_, _> = after.iter().map(|pod| (&pod.uid, pod)).collect();
+    let is_on_survivor = |pod: &&Pod| pod.node != lost_name;
+    for pod in before.iter().filter(is_on_survivor) {
+        let is_untouched = by_uid
             .get(&pod.uid)
-            .is_some_and(|now| now.running && now.node == pod.node);
+            .is_some_and(|current| current.running && current.node == pod.node);
         ensure!(
-            same,
-            "a pod of {} was disturbed by the loss of {gone}",
+            is_untouched,
+            "a pod of {} was disturbed by the loss of {lost_name}",
             pod.node
         );
     }
     let old: BTreeSet<_> = before.iter().map(|pod| &pod.uid).collect();
-    let new = |pod: &&Pod| pod.running && !old.contains(&pod.uid);
-    Ok(after.iter().filter(new).count())
+    let is_new = |pod: &&Pod| pod.running && !old.contains(&pod.uid);
+    Ok(after.iter().filter(is_new).count())
 }
 
 fn deployment(pods: usize, container: Value) -> Value {
@@ -542,7 +542,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_runs_when_it_is_ready_and_stays() {
+    fn a_pod_counts_as_running_if_it_is_ready_and_not_deleted() {
         let ready = json!([{"type": "Ready", "status": "True"}]);
         let mut object = json!({
             "metadata": {"uid": "u"}, "spec": {"nodeName": "n1"},
@@ -557,16 +557,16 @@ mod tests {
     }
 
     #[test]
-    fn replacements_are_counted_and_disturbance_is_seen() {
+    fn replacements_are_counted_and_a_changed_survivor_is_an_error() {
         let before = [pod("a", "n1", true), pod("b", "n2", true)];
         let healed = [
             pod("c", "n2", true),
             pod("b", "n2", true),
             pod("a", "n1", false),
         ];
-        assert_eq!(replaced(&before, &healed, "n1").unwrap(), 1);
+        assert_eq!(count_replaced(&before, &healed, "n1").unwrap(), 1);
         let disturbed = [pod("c", "n2", true), pod("d", "n2", true)];
-        let error = replaced(&before, &disturbed, "n1").unwrap_err().to_string();
+        let error = count_replaced(&before, &disturbed, "n1").unwrap_err().to_string();
         assert!(error.contains("a pod of n2 was disturbed"), "{error}");
     }
 

@@ -12,14 +12,14 @@ use tokio::time::Instant;
 /// The demo gives up if no pod could pull its image for this long. A pull is repeated after 10 s, and again 20 s later.
 pub const NO_IMAGE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Reasons of containers whose image could not be pulled.
-const NO_IMAGE: [&str; 4] = [
+const PULL_FAILURE_REASONS: [&str; 4] = [
     "ErrImagePull",
     "ImagePullBackOff",
     "InvalidImageName",
     "ErrImageNeverPull",
 ];
 /// Reasons of containers that are being created.
-const CREATING: [&str; 2] = ["ContainerCreating", "PodInitializing"];
+const CREATING_REASONS: [&str; 2] = ["ContainerCreating", "PodInitializing"];
 /// The most characters of a message that are shown. An engine's message may fill a page.
 const MESSAGE_CHARS_MAX: usize = 300;
 
@@ -34,31 +34,31 @@ pub struct Problems {
 
 impl Problems {
     /// Takes a list of pods. Returns the most frequent problem as `2 pods: REASON: message`.
-    pub fn of_pods(&mut self, pods: &[Value], now: Instant) -> Option<String> {
+    pub fn observe_pods(&mut self, pods: &[Value], now: Instant) -> Option<String> {
         let mut reasons: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-        let mut each = true;
+        let mut all_lack_image = true;
         for pod in pods {
             let uid = pod["metadata"]["uid"].as_str().unwrap_or_default();
-            let waiting = waits_for(pod);
+            let waiting = waiting_reason(pod);
             if let Some((reason, message)) = waiting {
                 reasons.entry(reason).or_default().push(message);
-                if NO_IMAGE.contains(&reason) {
+                if PULL_FAILURE_REASONS.contains(&reason) {
                     self.without_image.insert(uid.to_owned());
                 }
             }
             if has_begun(pod) {
                 self.without_image.remove(uid);
             }
-            each &= self.without_image.contains(uid);
+            all_lack_image &= self.without_image.contains(uid);
         }
-        if !each || pods.is_empty() {
+        if !all_lack_image || pods.is_empty() {
             self.no_image_since = None;
         } else if self.no_image_since.is_none() {
             self.no_image_since = Some(now);
         }
         let (reason, messages) = reasons.iter().max_by_key(|(_, messages)| messages.len())?;
         let message = messages.last().copied().unwrap_or_default();
-        Some(describe(messages.len(), reason, message))
+        Some(format_problem(messages.len(), reason, message))
     }
 
     /// Whether the demo should give up, because no pod can get its image.
@@ -78,18 +78,18 @@ pub fn newest_warning(events: &[Value]) -> Option<String> {
     };
     let event = warnings.max_by_key(time)?;
     let text = |field: &str| event[field].as_str().unwrap_or_default();
-    Some(format!("{}: {}", text("reason"), short(text("message"))))
+    Some(format!("{}: {}", text("reason"), one_line(text("message"))))
 }
 
 /// Reason and message of the first container that waits because of a problem.
-fn waits_for(pod: &Value) -> Option<(&str, &str)> {
+fn waiting_reason(pod: &Value) -> Option<(&str, &str)> {
     let lists = ["initContainerStatuses", "containerStatuses"].map(|list| &pod["status"][list]);
     let containers = lists.into_iter().filter_map(Value::as_array).flatten();
     let mut waiting = containers.map(|container| &container["state"]["waiting"]);
     waiting.find_map(|waiting| {
         let reason = waiting["reason"].as_str()?;
         let message = waiting["message"].as_str().unwrap_or_default();
-        (!CREATING.contains(&reason)).then_some((reason, message))
+        (!CREATING_REASONS.contains(&reason)).then_some((reason, message))
     })
 }
 
@@ -101,16 +101,16 @@ fn has_begun(pod: &Value) -> bool {
     })
 }
 
-fn describe(count: usize, reason: &str, message: &str) -> String {
+fn format_problem(count: usize, reason: &str, message: &str) -> String {
     let pods = if count == 1 { "pod" } else { "pods" };
-    match short(message).as_str() {
+    match one_line(message).as_str() {
         "" => format!("{count} {pods}: {reason}"),
         message => format!("{count} {pods}: {reason}: {message}"),
     }
 }
 
 /// Puts a message on one line and limits its length.
-fn short(message: &str) -> String {
+fn one_line(message: &str) -> String {
     let words: Vec<_> = message.split_whitespace().collect();
     words.join(" ").chars().take(MESSAGE_CHARS_MAX).collect()
 }
@@ -136,38 +136,38 @@ mod tests {
     async fn commonest_reason_for_waiting_is_printed() {
         let now = Instant::now();
         let mut problems = Problems::default();
-        let making = waiting("a", "ContainerCreating");
-        assert_eq!(problems.of_pods(std::slice::from_ref(&making), now), None);
+        let creating = waiting("a", "ContainerCreating");
+        assert_eq!(problems.observe_pods(std::slice::from_ref(&creating), now), None);
         let pods = [
-            making,
+            creating,
             waiting("b", "ErrImagePull"),
             waiting("c", "CrashLoopBackOff"),
             waiting("d", "ErrImagePull"),
         ];
-        let reported = problems.of_pods(&pods, now);
+        let reported = problems.observe_pods(&pods, now);
         assert_eq!(reported.as_deref(), Some("2 pods: ErrImagePull: no such"));
     }
 
     #[tokio::test(start_paused = true)]
     async fn gives_up_when_no_pod_can_pull_its_image() {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let mut problems = Problems::default();
         let one = waiting("a", "ErrImagePull");
-        let _ = problems.of_pods(&[one.clone(), waiting("b", "ContainerCreating")], begun);
+        let _ = problems.observe_pods(&[one.clone(), waiting("b", "ContainerCreating")], started_at);
         assert!(
-            !problems.should_give_up(begun + NO_IMAGE_TIMEOUT),
-            "b may run"
+            !problems.should_give_up(started_at + NO_IMAGE_TIMEOUT),
+            "pod b may still get its image"
         );
         let all = [one, waiting("b", "ImagePullBackOff")];
-        let _ = problems.of_pods(&all, begun);
+        let _ = problems.observe_pods(&all, started_at);
         // While a pull is repeated, the container counts as being created.
-        let again = [waiting("a", "ContainerCreating"), all[1].clone()];
-        let _ = problems.of_pods(&again, begun + NO_IMAGE_TIMEOUT / 2);
-        assert!(!problems.should_give_up(begun + NO_IMAGE_TIMEOUT / 2));
-        assert!(problems.should_give_up(begun + NO_IMAGE_TIMEOUT));
+        let retrying = [waiting("a", "ContainerCreating"), all[1].clone()];
+        let _ = problems.observe_pods(&retrying, started_at + NO_IMAGE_TIMEOUT / 2);
+        assert!(!problems.should_give_up(started_at + NO_IMAGE_TIMEOUT / 2));
+        assert!(problems.should_give_up(started_at + NO_IMAGE_TIMEOUT));
         let runs = [pod("a", json!({"running": {}})), all[1].clone()];
-        let _ = problems.of_pods(&runs, begun + NO_IMAGE_TIMEOUT);
-        assert!(!problems.should_give_up(begun + NO_IMAGE_TIMEOUT * 2));
+        let _ = problems.observe_pods(&runs, started_at + NO_IMAGE_TIMEOUT);
+        assert!(!problems.should_give_up(started_at + NO_IMAGE_TIMEOUT * 2));
     }
 
     #[test]

@@ -73,7 +73,7 @@ impl Default for Report {
 }
 
 impl Report {
-    fn acts(&self) -> [(&'static str, String); 6] {
+    fn rows(&self) -> [(&'static str, String); 6] {
         let Self {
             pods,
             lost_node,
@@ -94,7 +94,7 @@ impl Report {
         ]
         .map(|time| format!("{:.2} s", time.as_secs_f64()));
         let killed = format!("{lost_node}, the leader, by SIGKILL, and its {pods_lost} pods");
-        let whole =
+        let recovery =
             format!("{pods_replaced} pods replaced, all {pods} running {healed} after the kill");
         let quorum = format!(
             "{voters} of {voters} voters {rejoined} after {lost_node} was started again, empty"
@@ -110,47 +110,47 @@ impl Report {
                 "election",
                 format!("{new_leader} led {election} after the kill"),
             ),
-            ("whole", whole),
+            ("whole", recovery),
             ("quorum", quorum),
         ]
     }
 }
 
 impl fmt::Display for Report {
-    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
-            to,
+            f,
             "The cluster lost its leader's machine and carried on.\n"
         )?;
-        for (name, value) in self.acts() {
-            writeln!(to, "  {name:<9} {value}")?;
+        for (name, value) in self.rows() {
+            writeln!(f, "  {name:<9} {value}")?;
         }
         match self.visits {
             Ok(visits) => {
-                for (way, visits) in ["Service", "Ingress"].into_iter().zip(visits) {
+                for (route, visits) in ["Service", "Ingress"].into_iter().zip(visits) {
                     let Visits {
                         requests,
                         repeated,
                         failed,
                     } = visits;
                     writeln!(
-                        to,
-                        "  {way:<9} {failed} of {requests} requests failed meanwhile; {repeated} had to be tried again"
+                        f,
+                        "  {route:<9} {failed} of {requests} requests failed meanwhile; {repeated} had to be tried again"
                     )?;
                 }
             }
-            Err(why) => writeln!(to, "  {:<9} not tested: {why}", "pages")?,
+            Err(why) => writeln!(f, "  {:<9} not tested: {why}", "pages")?,
         }
         let (node, pods, memory, written) = ("node", "pods", "memory", "written to disk");
-        writeln!(to, "\n  {node:<8} {pods:>5}  {memory:>10}  {written:>15}")?;
+        writeln!(f, "\n  {node:<8} {pods:>5}  {memory:>10}  {written:>15}")?;
         for NodeLine { name, pods, usage } in &self.machines {
             let memory = format!("{:.1} MB", usage.resident_bytes as f64 / 1e6);
             let written = format!("{} bytes", usage.disk_written_bytes);
-            writeln!(to, "  {name:<8} {pods:>5}  {memory:>10}  {written:>15}")?;
+            writeln!(f, "  {name:<8} {pods:>5}  {memory:>10}  {written:>15}")?;
         }
-        writeln!(to, "\n  memory: resident set of the node's kagero process")?;
+        writeln!(f, "\n  memory: resident set of the node's kagero process")?;
         writeln!(
-            to,
+            f,
             "  written to disk: its write_bytes in /proc/<pid>/io since it started; pods not counted"
         )
     }

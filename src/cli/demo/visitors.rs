@@ -17,13 +17,13 @@ use crate::cli::edges;
 const SERVICES: &str = "/api/v1/namespaces/default/services";
 const INGRESSES: &str = "/apis/networking.k8s.io/v1/namespaces/default/ingresses";
 /// Time between two requests of a visitor, and between two tries of one request.
-const PAUSE: Duration = Duration::from_millis(50);
+const REQUEST_INTERVAL: Duration = Duration::from_millis(50);
 /// A try without an answer in this time has failed.
 const TRY_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often a request is tried. Until the cluster notices the loss, the Service sends every third try to a dead pod.
 const TRIES_MAX: usize = 20;
 /// A new Service and a new Ingress must lead to a pod within this time. It takes less than a second.
-const FIRST_PAGE_WITHIN: Duration = Duration::from_secs(30);
+const FIRST_PAGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The counts of a visitor's requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -39,7 +39,7 @@ pub struct Visits {
 /// One client. As a browser does, it stays with an address until that fails, and then tries the next one.
 struct Visitor {
     addresses: Vec<Client>,
-    turn: Cell<usize>,
+    current_index: Cell<usize>,
     visits: Cell<Visits>,
 }
 
@@ -48,13 +48,13 @@ impl Visitor {
         let client = |address| Client::new(edges::network(), address).with_deadline(TRY_TIMEOUT);
         Rc::new(Self {
             addresses: addresses.into_iter().map(client).collect(),
-            turn: Cell::new(first),
+            current_index: Cell::new(first),
             visits: Cell::default(),
         })
     }
 
     fn client(&self) -> &Client {
-        &self.addresses[self.turn.get() % self.addresses.len()]
+        &self.addresses[self.current_index.get() % self.addresses.len()]
     }
 
     /// Makes one request, with all its tries.
@@ -62,8 +62,8 @@ impl Visitor {
         let mut failures = 0;
         while failures < TRIES_MAX && self.client().text("/").await.is_err() {
             failures += 1;
-            self.turn.set(self.turn.get() + 1);
-            sleep(PAUSE).await;
+            self.current_index.set(self.current_index.get() + 1);
+            sleep(REQUEST_INTERVAL).await;
         }
         let mut visits = self.visits.get();
         visits.requests += 1;
@@ -75,7 +75,7 @@ impl Visitor {
 
 /// The visitor of the Service and that of the Ingress. They stop when this is dropped.
 pub struct Visitors {
-    both: [Rc<Visitor>; 2],
+    visitors: [Rc<Visitor>; 2],
     tasks: Vec<JoinHandle<()>>,
 }
 
@@ -100,7 +100,7 @@ impl Visitors {
             .context("creating the Ingress")?;
         let nodes = cluster.nodes.iter().map(|node| node.ingress[0].clone());
         Ok(Self {
-            both: [
+            visitors: [
                 Visitor::new([format!("{address}:80")], 0),
                 Visitor::new(nodes, first),
             ],
@@ -110,31 +110,31 @@ impl Visitors {
 
     /// Waits until each visitor gets a page. Returns a line for each, which names the pod that answered.
     pub async fn first_pages(&self, until: Instant) -> anyhow::Result<Vec<String>> {
-        let until = until.min(Instant::now() + FIRST_PAGE_WITHIN);
+        let until = until.min(Instant::now() + FIRST_PAGE_TIMEOUT);
         let mut lines = Vec::new();
-        for (way, visitor) in ["Service", "Ingress"].into_iter().zip(&self.both) {
+        for (route, visitor) in ["Service", "Ingress"].into_iter().zip(&self.visitors) {
             let page = loop {
                 match visitor.client().text("/").await {
                     Ok(page) => break page,
                     Err(error) if Instant::now() >= until => {
-                        bail!("no page through the {way}: {error}")
+                        bail!("no page through the {route}: {error}")
                     }
-                    Err(_) => sleep(PAUSE).await,
+                    Err(_) => sleep(REQUEST_INTERVAL).await,
                 }
             };
             let (address, pod) = (visitor.client().address(), page.trim());
-            lines.push(format!("{way} http://{address}/ leads to {pod}"));
+            lines.push(format!("{route} http://{address}/ leads to {pod}"));
         }
         Ok(lines)
     }
 
     /// Starts both visitors' request loops.
     pub fn start(&mut self) {
-        for visitor in self.both.clone() {
+        for visitor in self.visitors.clone() {
             self.tasks.push(tokio::task::spawn_local(async move {
                 loop {
                     visitor.visit().await;
-                    sleep(PAUSE).await;
+                    sleep(REQUEST_INTERVAL).await;
                 }
             }));
         }
@@ -142,7 +142,7 @@ impl Visitors {
 
     /// Stops them. Returns the visits of the Service and of the Ingress.
     pub fn finish(self) -> [Visits; 2] {
-        self.both.each_ref().map(|visitor| visitor.visits.get())
+        self.visitors.each_ref().map(|visitor| visitor.visits.get())
     }
 }
 
@@ -159,12 +159,12 @@ mod tests {
     use super::*;
 
     /// No program listens there.
-    const DEAD: &str = "127.0.0.1:1";
+    const DEAD_ADDRESS: &str = "127.0.0.1:1";
 
     #[actix::test]
     async fn a_request_has_failed_only_if_no_try_gets_a_page() {
         let mut server = edges::network().listen("127.0.0.1:0").await.unwrap();
-        let living = server.local_addr().unwrap().to_string();
+        let live_address = server.local_addr().unwrap().to_string();
         tokio::task::spawn_local(async move {
             loop {
                 let (mut client, _) = server.accept().await.unwrap();
@@ -173,8 +173,8 @@ mod tests {
                 client.write_all(page).await.unwrap();
             }
         });
-        for (second, repeated, failed) in [(living, 1, 0), (DEAD.to_owned(), 2, 2)] {
-            let visitor = Visitor::new([DEAD.to_owned(), second], 0);
+        for (second, repeated, failed) in [(live_address, 1, 0), (DEAD_ADDRESS.to_owned(), 2, 2)] {
+            let visitor = Visitor::new([DEAD_ADDRESS.to_owned(), second], 0);
             visitor.visit().await;
             visitor.visit().await;
             let expected = Visits {

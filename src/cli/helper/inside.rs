@@ -14,7 +14,7 @@ use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg}
 use rustix::process::{Gid, Pid, Signal, Uid, kill_process};
 use rustix::thread::{self, CapabilitySets, LinkNameSpaceType};
 
-use super::{FILES, Request, STARTED};
+use super::{FILE_COUNT, Request, STARTED};
 use crate::env::node_network::RIGHTS;
 
 /// Arguments of `kagero helper`.
@@ -69,8 +69,8 @@ fn run(socket: &str, user: u32, password: &str) -> anyhow::Result<()> {
     Ok(code.map_or(Ok(()), |code| writeln!(&stream, "{code}"))?)
 }
 
-fn receive_files(stream: &UnixStream) -> anyhow::Result<[OwnedFd; FILES]> {
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(FILES))];
+fn receive_files(stream: &UnixStream) -> anyhow::Result<[OwnedFd; FILE_COUNT]> {
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(FILE_COUNT))];
     let mut control = RecvAncillaryBuffer::new(&mut space);
     let mut byte = [0];
     let mut data = [IoSliceMut::new(&mut byte)];
@@ -82,7 +82,7 @@ fn receive_files(stream: &UnixStream) -> anyhow::Result<[OwnedFd; FILES]> {
     files.try_into().ok().context("no terminal came")
 }
 
-fn start(request: Request, user: Uid, files: [OwnedFd; FILES]) -> anyhow::Result<Child> {
+fn start(request: Request, user: Uid, files: [OwnedFd; FILE_COUNT]) -> anyhow::Result<Child> {
     let [input, output, errors, directory, mounts] = files;
     let entered = thread::move_into_link_name_space(mounts.as_fd(), Some(LinkNameSpaceType::Mount));
     entered.context("it cannot see this machine's files")?;
@@ -105,14 +105,14 @@ fn become_user(user: Uid, request: &Request) -> io::Result<()> {
     thread::set_thread_groups(&groups)?;
     thread::set_thread_res_gid(group, group, group)?;
     thread::set_thread_res_uid(user, user, user)?;
-    let kept = CapabilitySets {
+    let capabilities = CapabilitySets {
         effective: RIGHTS,
         permitted: RIGHTS,
         inheritable: RIGHTS,
     };
-    thread::set_capabilities(None, kept)?;
-    for right in RIGHTS {
-        thread::configure_capability_in_ambient_set(right, true)?;
+    thread::set_capabilities(None, capabilities)?;
+    for capability in RIGHTS {
+        thread::configure_capability_in_ambient_set(capability, true)?;
     }
     Ok(())
 }

@@ -21,7 +21,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How long a surplus machine may be idle before it is stopped. Most clouds charge by the second, but a start takes a
 /// minute or two, during which new pods would wait.
-const IDLE: Duration = Duration::from_secs(600);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Values of `--cloud`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -63,7 +63,7 @@ impl CloudArgs {
             pools: self.machines.iter().cloned().collect(),
             prices: self.machine_prices.iter().cloned().collect(),
             budget: self.machine_budget,
-            idle: IDLE,
+            idle: IDLE_TIMEOUT,
         }
     }
 
@@ -85,10 +85,10 @@ impl CloudArgs {
     pub(super) async fn connect(
         &self,
         env: &mut Env,
-        given: Option<String>,
+        configured_id: Option<String>,
     ) -> anyhow::Result<Option<String>> {
         let provider = match self.cloud {
-            CloudChoice::Auto if given.is_none() => detect::provider(Path::new(DMI)),
+            CloudChoice::Auto if configured_id.is_none() => detect::provider(Path::new(DMI)),
             CloudChoice::Auto | CloudChoice::None => None,
             CloudChoice::Azure => Some(Provider::Azure),
             CloudChoice::Aws => Some(Provider::Aws),
@@ -97,10 +97,10 @@ impl CloudArgs {
         let mut id = None;
         if let Some(provider) = provider {
             match detect::connect(provider, env.clock.clone()).await {
-                Ok((cloud, own)) => {
-                    info!(machine = own, "connected to the cloud's metadata service");
+                Ok((cloud, cloud_id)) => {
+                    info!(machine = cloud_id, "connected to the cloud's metadata service");
                     env.cloud = cloud;
-                    id = Some(own);
+                    id = Some(cloud_id);
                 }
                 Err(error) if self.cloud == CloudChoice::Auto => {
                     warn!(%error, ?provider, "this machine will not learn when the cloud takes it away");
@@ -108,34 +108,34 @@ impl CloudArgs {
                 Err(error) => return Err(error).context("--cloud"),
             }
         }
-        if given.is_none() {
+        if configured_id.is_none() {
             let (cloud, clock) = (env.cloud.clone(), env.clock.clone());
             env.cloud = Rc::new(WithShutdown::new(cloud, clock, Path::new(SCHEDULED)));
         }
-        Ok(given.or(id))
+        Ok(configured_id.or(id))
     }
 }
 
 /// Parses how many machines of a pool shall run: `main=3` or `batch=0-20`.
 fn pool(text: &str) -> Result<(String, Wish), String> {
-    let wrong = || format!("`{text}` is neither POOL=N nor POOL=N-M, e.g. main=3 or batch=0-20");
-    let (name, wish) = text.split_once('=').ok_or_else(wrong)?;
+    let invalid = || format!("`{text}` is neither POOL=N nor POOL=N-M, e.g. main=3 or batch=0-20");
+    let (name, wish) = text.split_once('=').ok_or_else(invalid)?;
     let (least, most) = wish.split_once('-').unwrap_or((wish, wish));
-    let number = |text: &str| text.trim().parse().map_err(|_| wrong());
+    let number = |text: &str| text.trim().parse().map_err(|_| invalid());
     let (least, most) = (number(least)?, number(most)?);
     // Google's labels allow only these characters.
     let is_label = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "-_".contains(c);
     if name.is_empty() || !name.chars().all(is_label) || least > most {
-        return Err(wrong());
+        return Err(invalid());
     }
     Ok((name.to_owned(), Wish { least, most }))
 }
 
 /// Parses a price: `Standard_B2s=1.3`.
 fn price(text: &str) -> Result<(String, f64), String> {
-    let wrong = || format!("`{text}` is not SIZE=PRICE, e.g. Standard_B2s=1.3");
-    let (size, price) = text.split_once('=').ok_or_else(wrong)?;
-    Ok((size.to_owned(), amount(price).map_err(|_| wrong())?))
+    let invalid = || format!("`{text}` is not SIZE=PRICE, e.g. Standard_B2s=1.3");
+    let (size, price) = text.split_once('=').ok_or_else(invalid)?;
+    Ok((size.to_owned(), amount(price).map_err(|_| invalid())?))
 }
 
 fn amount(text: &str) -> Result<f64, String> {
@@ -146,7 +146,7 @@ fn amount(text: &str) -> Result<f64, String> {
 
 /// The region and zone labels of a machine, if its id contains the zone: on AWS (`aws:///ZONE/…`) and Google Cloud
 /// (`gce://PROJECT/ZONE/…`).
-pub(super) fn place(machine_id: &str) -> Option<[(&'static str, String); 2]> {
+pub(super) fn topology_labels(machine_id: &str) -> Option<[(&'static str, String); 2]> {
     let (zone, region) = if let Some(rest) = machine_id.strip_prefix("aws:///") {
         let zone = rest.split('/').next()?;
         // A Local Zone has more after the region: `us-west-2-lax-1a`.
@@ -182,7 +182,7 @@ mod tests {
 
     #[test]
     fn the_zone_is_read_from_the_machine_id() {
-        let region_and_zone = |id| place(id).map(|labels| labels.map(|(_, value)| value));
+        let region_and_zone = |id| topology_labels(id).map(|labels| labels.map(|(_, value)| value));
         let expected = |zone: &str, region: &str| Some([zone.to_owned(), region.to_owned()]);
         assert_eq!(
             region_and_zone("aws:///eu-west-1a/i-0123"),

@@ -39,8 +39,8 @@ impl ContainersArgs {
     }
 
     pub(super) fn check(&self, runtime: RuntimeChoice) -> Result<(), String> {
-        let others = [RuntimeChoice::Docker, RuntimeChoice::Process];
-        if !self.registry_mirrors.is_empty() && others.contains(&runtime) {
+        let other_runtimes = [RuntimeChoice::Docker, RuntimeChoice::Process];
+        if !self.registry_mirrors.is_empty() && other_runtimes.contains(&runtime) {
             return Err(
                 "--registry-mirrors needs --runtime kagero. Docker has its own setting for them in /etc/docker/daemon.json"
                     .into(),
@@ -49,13 +49,13 @@ impl ContainersArgs {
         let Some(program) = &self.oci_runtime else {
             return Ok(());
         };
-        let shown = program.display();
+        let path_text = program.display();
         if runtime != RuntimeChoice::Kagero {
-            return Err(format!("--oci-runtime {shown} needs --runtime kagero"));
+            return Err(format!("--oci-runtime {path_text} needs --runtime kagero"));
         }
         if !program.is_absolute() || !program.is_file() {
             return Err(format!(
-                "--oci-runtime {shown}: expected the absolute path of a program"
+                "--oci-runtime {path_text}: expected the absolute path of a program"
             ));
         }
         Ok(())
@@ -64,11 +64,11 @@ impl ContainersArgs {
 
 /// The mirrors of each registry, in their order.
 pub(in crate::cli) fn by_registry(mirrors: &[(String, String)]) -> BTreeMap<String, Vec<String>> {
-    let mut all = BTreeMap::<String, Vec<String>>::new();
+    let mut grouped = BTreeMap::<String, Vec<String>>::new();
     for (registry, url) in mirrors {
-        all.entry(registry.clone()).or_default().push(url.clone());
+        grouped.entry(registry.clone()).or_default().push(url.clone());
     }
-    all
+    grouped
 }
 
 /// Checks a registry and the URL of its mirror.
@@ -78,8 +78,8 @@ pub(in crate::cli) fn mirror(text: &str) -> Result<(String, String), String> {
     };
     let (registry, url) = text.split_once('=').ok_or_else(expected)?;
     let parsed: Url = url.parse().map_err(|_| expected())?;
-    let is_good = matches!(parsed.scheme(), "http" | "https") && parsed.username().is_empty();
-    if registry.is_empty() || registry.contains('/') || !is_good {
+    let is_valid = matches!(parsed.scheme(), "http" | "https") && parsed.username().is_empty();
+    if registry.is_empty() || registry.contains('/') || !is_valid {
         return Err(expected());
     }
     Ok((registry.to_owned(), url.to_owned()))

@@ -12,7 +12,7 @@ use crate::actors::ingress::acme::AcmeOptions;
 pub struct IngressArgs {
     /// Where this node serves Ingresses, for HTTP and HTTPS: two ports, or two times ADDRESS:PORT; or `off`. The ports are
     /// taken once there is an Ingress
-    #[arg(long, env = "KAGERO_INGRESS", value_name = "HTTP,HTTPS", default_value = "80,443", value_parser = places)]
+    #[arg(long, env = "KAGERO_INGRESS", value_name = "HTTP,HTTPS", default_value = "80,443", value_parser = listen_addresses)]
     pub ingress: ListenAddresses,
     /// Order certificates for Ingresses whose Secret is missing, and renew them. The address is given to the certificate
     /// authority, and by setting it you agree to its terms
@@ -44,18 +44,18 @@ impl IngressArgs {
     }
 }
 
-fn places(text: &str) -> Result<ListenAddresses, String> {
+fn listen_addresses(text: &str) -> Result<ListenAddresses, String> {
     if text == "off" {
         return Ok(ListenAddresses(None));
     }
-    let wrong = || format!("`{text}` is neither `off` nor two ports or addresses, e.g. 80,443");
-    let (http, https) = text.split_once(',').ok_or_else(wrong)?;
-    let place = |text: &str| place(text.trim()).ok_or_else(wrong);
-    Ok(ListenAddresses(Some([place(http)?, place(https)?])))
+    let invalid = || format!("`{text}` is neither `off` nor two ports or addresses, e.g. 80,443");
+    let (http, https) = text.split_once(',').ok_or_else(invalid)?;
+    let socket_addresses = |text: &str| socket_addresses(text.trim()).ok_or_else(invalid);
+    Ok(ListenAddresses(Some([socket_addresses(http)?, socket_addresses(https)?])))
 }
 
 /// A port alone means all addresses of the machine. The second address is for machines without IPv6.
-fn place(text: &str) -> Option<Vec<SocketAddr>> {
+fn socket_addresses(text: &str) -> Option<Vec<SocketAddr>> {
     if let Ok(port) = text.parse::<u16>() {
         let (all, all_ipv4) = (Ipv6Addr::UNSPECIFIED, Ipv4Addr::UNSPECIFIED);
         return Some(vec![(all, port).into(), (all_ipv4, port).into()]);
@@ -65,9 +65,9 @@ fn place(text: &str) -> Option<Vec<SocketAddr>> {
 
 fn email(text: &str) -> Result<String, String> {
     let parts = text.split_once('@');
-    let is_good = parts.is_some_and(|(name, host)| !name.is_empty() && host.contains('.'));
-    let wrong = || format!("`{text}` is no e-mail address");
-    is_good.then(|| text.to_owned()).ok_or_else(wrong)
+    let is_valid = parts.is_some_and(|(name, host)| !name.is_empty() && host.contains('.'));
+    let invalid = || format!("`{text}` is no e-mail address");
+    is_valid.then(|| text.to_owned()).ok_or_else(invalid)
 }
 
 #[cfg(test)]
@@ -76,18 +76,18 @@ mod tests {
 
     #[test]
     fn ingresses_are_served_at_two_ports_or_nowhere() {
-        let shown = |text: &str| {
-            let ListenAddresses(places) = places(text).unwrap();
+        let parse = |text: &str| {
+            let ListenAddresses(lists) = listen_addresses(text).unwrap();
             let texts = |list: Vec<SocketAddr>| list.iter().map(ToString::to_string).collect();
-            places.map(|places| places.map(texts))
+            lists.map(|lists| lists.map(texts))
         };
         let all = |port: u16| vec![format!("[::]:{port}"), format!("0.0.0.0:{port}")];
-        assert_eq!(shown("off"), None);
-        assert_eq!(shown("80,443"), Some([all(80), all(443)]));
+        assert_eq!(parse("off"), None);
+        assert_eq!(parse("80,443"), Some([all(80), all(443)]));
         let one = Some([vec!["127.0.0.1:80".to_owned()], all(443)]);
-        assert_eq!(shown("127.0.0.1:80, 443"), one);
-        for wrong in ["", "80", "80,443,8080", "on", "localhost:80,443"] {
-            assert!(places(wrong).is_err(), "{wrong}");
+        assert_eq!(parse("127.0.0.1:80, 443"), one);
+        for invalid in ["", "80", "80,443,8080", "on", "localhost:80,443"] {
+            assert!(listen_addresses(invalid).is_err(), "{invalid}");
         }
         assert!(email("me@example.com").is_ok() && email("me").is_err());
     }

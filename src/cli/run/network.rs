@@ -34,8 +34,8 @@ pub struct NetworkArgs {
 }
 
 impl NetworkArgs {
-    /// Checks that the flags fit together. `dialled` is the address to which other nodes connect, unless that is a name.
-    pub(super) fn check(&self, dialled: Option<IpAddr>) -> Result<(), String> {
+    /// Checks that the flags fit together. `advertised` is the address to which other nodes connect, unless that is a name.
+    pub(super) fn check(&self, advertised: Option<IpAddr>) -> Result<(), String> {
         let (pods, services) = (self.pods()?, self.services()?);
         if !pods.families().eq(services.families()) {
             return Err(format!(
@@ -49,11 +49,11 @@ impl NetworkArgs {
                 "--pod-cidr {pods} overlaps --service-cidr {services}"
             ));
         }
-        let own: Vec<_> = dialled.iter().chain(&self.node_ip).collect();
+        let addresses: Vec<_> = advertised.iter().chain(&self.node_ip).collect();
         for given in &self.node_ip {
-            let is_rival =
+            let is_conflicting =
                 |other: &&&IpAddr| **other != given && other.is_ipv4() == given.is_ipv4();
-            if let Some(other) = own.iter().find(is_rival) {
+            if let Some(other) = addresses.iter().find(is_conflicting) {
                 return Err(format!(
                     "--node-ip {given}: a node has one address of each family, and this one has {other} by --advertise, --listen or --node-ip"
                 ));
@@ -65,32 +65,32 @@ impl NetworkArgs {
     /// The options for the data plane. `others` are the node's addresses other than the one that peers connect to.
     pub(super) fn options(
         &self,
-        dialled: Option<IpAddr>,
+        advertised: Option<IpAddr>,
         others: &[IpAddr],
         dns_upstream: &[SocketAddr],
     ) -> Result<NetworkOptions, String> {
         Ok(NetworkOptions {
             pods: self.pods()?,
             services: self.services()?,
-            ipv6: ipv6_among(dialled.iter().chain(others)),
-            mode: self.mode(dialled),
-            always_encrypted: self.always_encrypted(dialled),
+            ipv6: ipv6_among(advertised.iter().chain(others)),
+            mode: self.mode(advertised),
+            always_encrypted: self.always_encrypted(advertised),
             dns_upstream: dns_upstream.to_vec(),
         })
     }
 
     /// `--pod-network`, unless the node is on loopback, where it has no peers on other machines.
-    fn mode(&self, dialled: Option<IpAddr>) -> Option<PodNetworkMode> {
-        let is_alone =
-            self.node_ip.is_empty() && dialled.is_some_and(|address| address.is_loopback());
-        (!is_alone).then_some(self.pod_network)
+    fn mode(&self, advertised: Option<IpAddr>) -> Option<PodNetworkMode> {
+        let is_local_only =
+            self.node_ip.is_empty() && advertised.is_some_and(|address| address.is_loopback());
+        (!is_local_only).then_some(self.pod_network)
     }
 
     /// The ranges of all pods, if this node uses WireGuard to every other machine.
-    fn always_encrypted(&self, dialled: Option<IpAddr>) -> Option<Ranges> {
-        let is_encrypted = match self.mode(dialled)? {
+    fn always_encrypted(&self, advertised: Option<IpAddr>) -> Option<Ranges> {
+        let is_encrypted = match self.mode(advertised)? {
             PodNetworkMode::WireGuard => true,
-            PodNetworkMode::Auto => dialled.is_some_and(is_public),
+            PodNetworkMode::Auto => advertised.is_some_and(is_public),
             PodNetworkMode::Direct | PodNetworkMode::Overlay => false,
         };
         self.pods().ok().filter(|_| is_encrypted)
@@ -105,23 +105,23 @@ impl NetworkArgs {
         ranges("--service-cidr", &self.service_cidr)
     }
 
-    /// The node's addresses other than `dialled`: those of `--node-ip`, and one for each IP family in which its pods
+    /// The node's addresses other than `advertised`: those of `--node-ip`, and one for each IP family in which its pods
     /// have addresses but the node has none yet.
-    pub(super) fn other_addresses(&self, dialled: Option<IpAddr>) -> Vec<IpAddr> {
+    pub(super) fn other_addresses(&self, advertised: Option<IpAddr>) -> Vec<IpAddr> {
         let mut others = self.node_ip.clone();
-        others.retain(|address| Some(*address) != dialled);
+        others.retain(|address| Some(*address) != advertised);
         others.dedup();
         // A node on loopback is not meant to be reached from other machines.
-        let Some(dialled) = dialled.filter(|address| is_usable(*address)) else {
+        let Some(advertised) = advertised.filter(|address| is_routable(*address)) else {
             return others;
         };
         for pods in self.pods().into_iter().flat_map(Ranges::all) {
             let family = pods.family();
-            if others.iter().chain([&dialled]).any(|own| family.has(*own)) {
+            if others.iter().chain([&advertised]).any(|own| family.has(*own)) {
                 continue;
             }
             match default_address(family) {
-                Ok(address) if is_usable(address) && !pods.contains(address) => {
+                Ok(address) if is_routable(address) && !pods.contains(address) => {
                     others.push(address);
                 }
                 found => tracing::warn!(
@@ -137,7 +137,7 @@ impl NetworkArgs {
 /// The first of these addresses that other machines can reach by IPv6.
 fn ipv6_among<'a>(mut addresses: impl Iterator<Item = &'a IpAddr>) -> Option<Ipv6Addr> {
     addresses.find_map(|address| match address {
-        IpAddr::V6(six) if is_usable(*address) => Some(*six),
+        IpAddr::V6(ipv6) if is_routable(*address) => Some(*ipv6),
         _ => None,
     })
 }
@@ -150,10 +150,10 @@ fn ranges(flag: &str, texts: &[String]) -> Result<Ranges, String> {
 }
 
 /// Whether packets to an address can pass from one machine to another.
-fn is_usable(address: IpAddr) -> bool {
+fn is_routable(address: IpAddr) -> bool {
     let is_special = match address {
         IpAddr::V4(_) => false,
-        IpAddr::V6(six) => six.is_unicast_link_local() || six.to_ipv4_mapped().is_some(),
+        IpAddr::V6(ipv6) => ipv6.is_unicast_link_local() || ipv6.to_ipv4_mapped().is_some(),
     };
     !(is_special || address.is_unspecified() || address.is_loopback() || address.is_multicast())
 }
@@ -169,7 +169,7 @@ fn range(text: &str, prefixes: fn(IpFamily) -> (u8, u8), why: &str) -> Result<St
             "expected a prefix from /{shortest} to /{longest}, because {why}"
         ));
     }
-    if !is_usable(range.first()) {
+    if !is_routable(range.first()) {
         return Err(
             "such addresses cannot be routed: take a part of 10.0.0.0/8 or fd00::/8".to_owned(),
         );
@@ -204,6 +204,6 @@ fn service_range(text: &str) -> Result<String, String> {
 }
 
 fn node_address(text: &str) -> Result<IpAddr, String> {
-    let address = text.parse().ok().filter(|address| is_usable(*address));
+    let address = text.parse().ok().filter(|address| is_routable(*address));
     address.ok_or_else(|| format!("`{text}` is not an IP address that other machines can reach"))
 }

@@ -104,8 +104,8 @@ impl SecretArgs {
                     .into(),
             );
         }
-        let is_open = |(_, address): &&(&str, &str)| !is_loopback(address);
-        match addresses.iter().find(is_open) {
+        let is_exposed = |(_, address): &&(&str, &str)| !is_loopback(address);
+        match addresses.iter().find(is_exposed) {
             Some((flag, address)) if self.source().is_none() && self.token_file().is_none() => {
                 Err(format!(
                     "{flag} {address} is not loopback, so others may connect, and only the cluster's secret keeps \
@@ -140,21 +140,21 @@ impl SecretArgs {
 }
 
 impl RunArgs {
-    /// Enables TLS on all of a node's connections, if it has a secret. `known` is the secret if it was already read.
-    pub(super) async fn secure(
+    /// Enables TLS on all of a node's connections, if it has a secret. `loaded` is the secret if it was already read.
+    pub(super) async fn enable_tls(
         &self,
         env: &mut Env,
-        known: Option<ClusterSecret>,
+        loaded: Option<ClusterSecret>,
     ) -> anyhow::Result<()> {
         let Some(source) = self.secret.source() else {
             anyhow::ensure!(
-                known.is_none(),
+                loaded.is_none(),
                 "the credential {CREDENTIAL} has disappeared"
             );
             return Ok(());
         };
         let store = source.open()?;
-        let secret = match known {
+        let secret = match loaded {
             Some(secret) => secret,
             None => store.read().await?,
         };
@@ -175,20 +175,20 @@ impl RunArgs {
         env.network = secured;
         env.objects = env.objects.take().map(|objects| {
             let (network, entropy) = (env.network.clone(), env.entropy.clone());
-            let accepts_open = self.secret.open_snapshots;
-            Rc::new(SealedObjects::new(objects, network, entropy, accepts_open)) as Rc<dyn Objects>
+            let accepts_unencrypted = self.secret.open_snapshots;
+            Rc::new(SealedObjects::new(objects, network, entropy, accepts_unencrypted)) as Rc<dyn Objects>
         });
         Ok(())
     }
 
     /// The names and addresses by which clients may reach this node.
     fn server_names(&self) -> ServerNames {
-        let own = [Some(&self.api), Some(&self.listen), self.advertise.as_ref()];
-        let own: Vec<_> = own.into_iter().flatten().collect();
+        let endpoints = [Some(&self.api), Some(&self.listen), self.advertise.as_ref()];
+        let endpoints: Vec<_> = endpoints.into_iter().flatten().collect();
         let services = self.network.service_cidr.iter();
         let services = services.filter_map(|range| first_service_address(Some(range)));
         let loopback = [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
-        let addresses = own.iter().filter_map(|address| ip(address));
+        let addresses = endpoints.iter().filter_map(|address| ip(address));
         let mut addresses: Vec<IpAddr> = loopback
             .into_iter()
             .chain(addresses)
@@ -198,7 +198,7 @@ impl RunArgs {
         addresses.retain(|address| !address.is_unspecified());
         addresses.sort_unstable();
         addresses.dedup();
-        let names = own.iter().filter(|address| ip(address).is_none());
+        let names = endpoints.iter().filter(|address| ip(address).is_none());
         let names = names.filter_map(|address| Some(address.rsplit_once(':')?.0.to_owned()));
         ServerNames {
             names: names.collect(),
@@ -272,6 +272,6 @@ mod tests {
             sleep(VAULT_INTERVAL).await;
             assert_eq!(secured.secret(), ClusterSecret::parse(used).ok());
         }
-        assert_eq!(cloud.borrow().vault.reads, 5, "each one costs money");
+        assert_eq!(cloud.borrow().vault.reads, 5, "one read per interval");
     }
 }

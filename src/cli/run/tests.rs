@@ -77,10 +77,10 @@ fn another_oci_runtime_is_a_program_of_the_kagero_runtime() {
 
 #[test]
 fn only_loopback_is_listened_at_without_a_secret() {
-    for open in ["--api 0.0.0.0:6443", "--listen [::]:7443", "--api n1:1"] {
-        let flags = format!("--init {open}");
+    for exposed in ["--api 0.0.0.0:6443", "--listen [::]:7443", "--api n1:1"] {
+        let flags = format!("--init {exposed}");
         let problem = parsed(&flags).unwrap().check().unwrap_err();
-        assert!(problem.contains(open), "{problem}");
+        assert!(problem.contains(exposed), "{problem}");
         assert!(problem.contains("kagero secret"), "{problem}");
         let with_secret = format!("{flags} --secret /etc/kagero/secret");
         assert_eq!(parsed(&with_secret).unwrap().check(), Ok(()));
@@ -88,8 +88,8 @@ fn only_loopback_is_listened_at_without_a_secret() {
         let problem = old.check().unwrap_err();
         assert!(problem.contains("--secret FILE instead"), "{problem}");
     }
-    let shut = "--init --api localhost:1 --listen [::1]:0";
-    assert_eq!(parsed(shut).unwrap().check(), Ok(()));
+    let loopback_only = "--init --api localhost:1 --listen [::1]:0";
+    assert_eq!(parsed(loopback_only).unwrap().check(), Ok(()));
 }
 
 #[test]
@@ -132,20 +132,20 @@ fn advertised_address_can_be_dialled() {
         let flags = format!("--secret s --seeds a:7443,b:7443 {flags}");
         parsed(&flags).unwrap().check()
     };
-    for nowhere in [
+    for unspecified in [
         "--listen 0.0.0.0:7443",
         "--listen [::]:7443",
         "--listen 10.0.0.1:7443 --advertise 0.0.0.0:7443",
     ] {
-        let problem = check(nowhere).unwrap_err();
+        let problem = check(unspecified).unwrap_err();
         for flag in ["--advertise", "--listen"] {
             assert!(problem.contains(flag), "{problem}");
         }
     }
     assert_eq!(check("--listen 0.0.0.0:7443 --advertise a:7443"), Ok(()));
     assert_eq!(check("--listen 10.0.0.1:7443"), Ok(()));
-    let alone = parsed("--secret s --listen 0.0.0.0:1 --seeds 0.0.0.0:1 --init");
-    assert_eq!(alone.unwrap().check(), Ok(()));
+    let single_node = parsed("--secret s --listen 0.0.0.0:1 --seeds 0.0.0.0:1 --init");
+    assert_eq!(single_node.unwrap().check(), Ok(()));
 }
 
 #[test]

@@ -10,10 +10,10 @@ use crate::env::Env;
 
 /// Reads a token's file.
 pub(super) fn read_token(path: &Path) -> Result<JoinToken, String> {
-    let shown = path.display();
+    let path_text = path.display();
     let text = std::fs::read_to_string(path);
-    let text = text.map_err(|error| format!("--token {shown}: {error}"))?;
-    JoinToken::parse(&text).map_err(|error| format!("--token {shown}: {error}"))
+    let text = text.map_err(|error| format!("--token {path_text}: {error}"))?;
+    JoinToken::parse(&text).map_err(|error| format!("--token {path_text}: {error}"))
 }
 
 impl RunArgs {
@@ -22,14 +22,14 @@ impl RunArgs {
         if self.secret.token_file().is_none() {
             return Ok(());
         }
-        let set = [
+        let member_flags = [
             ("--secret", self.secret.secret.is_some()),
             ("--init", self.init),
             ("--auto-recover", self.auto_recover),
             ("--snapshots", self.snapshots.is_some()),
             ("--manifests", self.manifests.is_some()),
         ];
-        match set.iter().find(|(_, is_set)| *is_set) {
+        match member_flags.iter().find(|(_, is_set)| *is_set) {
             Some((flag, _)) => Err(format!(
                 "{flag} is for nodes with the cluster's secret: leave it out with --token"
             )),

@@ -15,21 +15,21 @@ use crate::resource::cache::nodes::CONTACT;
 pub(super) fn describe(nodes: &[Value]) -> String {
     // Machines with the same mode and the same kind of address choose the same transport, so two of each kind are
     // enough.
-    let mut sorts: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
-    for (mode, address) in nodes.iter().filter_map(end) {
-        let sort = sorts.entry((mode, is_public(address))).or_default();
-        if sort.len() < 2 {
-            sort.insert((mode, address));
+    let mut groups: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+    for (mode, address) in nodes.iter().filter_map(endpoint) {
+        let group = groups.entry((mode, is_public(address))).or_default();
+        if group.len() < 2 {
+            group.insert((mode, address));
         }
     }
-    let ends = || sorts.values().flatten().copied();
-    let pairs = ends().flat_map(|one| ends().map(move |other| [one, other]));
+    let endpoints = || groups.values().flatten().copied();
+    let pairs = endpoints().flat_map(|one| endpoints().map(move |other| [one, other]));
     let pairs = pairs.filter(|[one, other]| one.1 != other.1);
     let lines: BTreeSet<_> = pairs.map(|pair| line(way(pair, None))).collect();
     lines.into_iter().collect()
 }
 
-fn end(node: &Value) -> Option<(PodNetworkMode, IpAddr)> {
+fn endpoint(node: &Value) -> Option<(PodNetworkMode, IpAddr)> {
     let mut addresses = node["status"]["addresses"].as_array()?.iter();
     let address = addresses.find(|address| address["type"] == "InternalIP")?;
     let contact = node["metadata"]["annotations"][CONTACT].as_str();
@@ -41,15 +41,15 @@ fn end(node: &Value) -> Option<(PodNetworkMode, IpAddr)> {
 }
 
 fn line(way: Way) -> String {
-    let open = "firewalls must let it through";
-    let how = match way {
-        Way::Overlay => format!("by UDP port {OVERLAY_PORT}, not encrypted; {open}"),
+    let firewall_hint = "firewalls must let it through";
+    let transport = match way {
+        Way::Overlay => format!("by UDP port {OVERLAY_PORT}, not encrypted; {firewall_hint}"),
         Way::WireGuard(_) => {
-            format!("by UDP port {WIREGUARD_PORT}, encrypted by WireGuard; {open}")
+            format!("by UDP port {WIREGUARD_PORT}, encrypted by WireGuard; {firewall_hint}")
         }
         Way::Direct => "by plain routes, not encrypted".to_owned(),
     };
-    format!("between machines: pods' packets go {how}\n")
+    format!("between machines: pods' packets go {transport}\n")
 }
 
 #[cfg(test)]
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_way_in_use_is_named_once() {
+    fn each_transport_in_use_is_listed_once() {
         let described = |addresses: &[&str]| {
             let mut contact = crate::actors::testing::host::contact(1);
             contact.pod_network.mode = PodNetworkMode::Auto;

@@ -10,7 +10,7 @@ use std::path::Path;
 
 use anyhow::{Context, bail};
 
-use crate::cli::{Command, machine, settings, tell};
+use crate::cli::{Command, machine, settings, print_stderr};
 use crate::env::runtime::RuntimeOptions;
 
 const CONFIG: &str = "/etc/kagero/config.yaml";
@@ -24,11 +24,11 @@ const SETTINGS: [(&str, &str); 4] = [
     ("KAGERO_IMAGE_DIR=", "--image-dir"),
 ];
 /// A node's folders in which every entry has a generated name.
-const COLLECTIONS: [&str; 5] = ["configurations", "layers", "pods", "storage", "users"];
+const GENERATED_FOLDERS: [&str; 5] = ["configurations", "layers", "pods", "storage", "users"];
 const FILES: [&str; 5] = ["images.json", "leases", "leases.tmp", "locks", "pod-range"];
 /// The folder of the containers' own files, and what is in it.
 const CONTAINERS: &str = "c";
-const OF_CONTAINERS: [&str; 8] = [
+const CONTAINERS_ENTRIES: [&str; 8] = [
     "boot",
     "containers",
     "keeper.log",
@@ -38,10 +38,10 @@ const OF_CONTAINERS: [&str; 8] = [
     "runtime",
     "sandboxes",
 ];
-const OF_DISK: &str = "lost+found";
+const LOST_AND_FOUND: &str = "lost+found";
 
 /// The directories of the node that the service runs; `None` if there is no configuration.
-pub(super) fn configured() -> anyhow::Result<Option<RuntimeOptions>> {
+pub(super) fn configured_node() -> anyhow::Result<Option<RuntimeOptions>> {
     if !Path::new(CONFIG).exists() {
         return Ok(None);
     }
@@ -74,45 +74,45 @@ fn directories(config: &Path, environment: &str) -> anyhow::Result<RuntimeOption
 }
 
 /// Removes a directory if only a node's files are in it. Otherwise returns what the user must do.
-pub(super) fn remove_own(directory: &Path) -> anyhow::Result<Option<String>> {
-    let shown = directory.display();
-    let removing = || format!("removing {shown}");
+pub(super) fn remove_if_node_owned(directory: &Path) -> anyhow::Result<Option<String>> {
+    let path_text = directory.display();
+    let removing = || format!("removing {path_text}");
     // If the path is a link, use the folder that it points to.
     let directory = match directory.canonicalize() {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         found => found.with_context(removing)?,
     };
-    let (mut own, mut others) = (Vec::new(), Vec::new());
+    let (mut node_entries, mut other_entries) = (Vec::new(), Vec::new());
     for entry in fs::read_dir(&directory).with_context(removing)? {
         let path = entry.with_context(removing)?.path();
         let name = path.file_name().unwrap_or_default().to_string_lossy();
-        if is_own(&path, &name).with_context(removing)? {
-            own.push(path);
-        } else if name != OF_DISK {
-            others.push(name.into_owned());
+        if is_made_by_node(&path, &name).with_context(removing)? {
+            node_entries.push(path);
+        } else if name != LOST_AND_FOUND {
+            other_entries.push(name.into_owned());
         }
     }
-    if !others.is_empty() {
+    if !other_entries.is_empty() {
         return Ok(Some(format!(
-            "left {shown} as it is, because not everything in it is the node's: {}. Delete what you do not need",
-            others.join(", ")
+            "left {path_text} as it is, because not everything in it is the node's: {}. Delete what you do not need",
+            other_entries.join(", ")
         )));
     }
-    for path in own {
+    for path in node_entries {
         super::remove(&path)?;
     }
     match fs::remove_dir(&directory) {
         // A mount point cannot be removed, so it stays empty.
-        Err(error) if is_disk(&error) => tell(format_args!("emptied {shown}")),
+        Err(error) if is_mount_point(&error) => print_stderr(format_args!("emptied {path_text}")),
         removed => {
             removed.with_context(removing)?;
-            tell(format_args!("removed {shown}"));
+            print_stderr(format_args!("removed {path_text}"));
         }
     }
     Ok(None)
 }
 
-fn is_disk(error: &io::Error) -> bool {
+fn is_mount_point(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         ErrorKind::ResourceBusy | ErrorKind::DirectoryNotEmpty
@@ -120,13 +120,13 @@ fn is_disk(error: &io::Error) -> bool {
 }
 
 /// Whether a node has created this entry and everything in it.
-fn is_own(path: &Path, name: &str) -> io::Result<bool> {
+fn is_made_by_node(path: &Path, name: &str) -> io::Result<bool> {
     let is_known: fn(&str) -> bool = match name {
-        CONTAINERS | "keeper" => |name| OF_CONTAINERS.contains(&name),
+        CONTAINERS | "keeper" => |name| CONTAINERS_ENTRIES.contains(&name),
         "registry" => {
             |name| name.starts_with("upload-") || name.parse::<kagero_images::Digest>().is_ok()
         }
-        _ if COLLECTIONS.contains(&name) => is_generated,
+        _ if GENERATED_FOLDERS.contains(&name) => is_generated,
         _ => return Ok(FILES.contains(&name)),
     };
     for entry in fs::read_dir(path)? {
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_goes_only_if_everything_in_it_is_the_nodes() {
+    fn a_directory_is_removed_only_if_the_node_made_everything_in_it() {
         let folder = tempfile::tempdir().unwrap();
         let at = |path: &str| folder.path().join("data").join(path);
         let make = || {
@@ -190,26 +190,26 @@ mod tests {
         ] {
             make();
             fs::create_dir_all(at(other)).unwrap();
-            let left = remove_own(&at("")).unwrap().unwrap();
+            let advice = remove_if_node_owned(&at("")).unwrap().unwrap();
             let name = other.split('/').next().unwrap();
-            assert!(left.contains(name), "{left}");
+            assert!(advice.contains(name), "{advice}");
             assert!(at(other).exists() && at("pods").join(ID).exists());
             fs::remove_dir_all(at("")).unwrap();
         }
         make();
-        assert_eq!(remove_own(&at("")).unwrap(), None);
+        assert_eq!(remove_if_node_owned(&at("")).unwrap(), None);
         assert!(!at("").exists());
-        assert_eq!(remove_own(&at("")).unwrap(), None, "it was never made");
+        assert_eq!(remove_if_node_owned(&at("")).unwrap(), None, "a missing folder is fine");
     }
 
     #[test]
     fn a_new_disk_is_emptied_and_a_link_followed() {
         let folder = tempfile::tempdir().unwrap();
         let (disk, link) = (folder.path().join("disk"), folder.path().join("link"));
-        fs::create_dir_all(disk.join(OF_DISK)).unwrap();
+        fs::create_dir_all(disk.join(LOST_AND_FOUND)).unwrap();
         fs::create_dir_all(disk.join("pods").join(ID)).unwrap();
         std::os::unix::fs::symlink(&disk, &link).unwrap();
-        assert_eq!(remove_own(&link).unwrap(), None);
-        assert!(disk.join(OF_DISK).exists() && !disk.join("pods").exists());
+        assert_eq!(remove_if_node_owned(&link).unwrap(), None);
+        assert!(disk.join(LOST_AND_FOUND).exists() && !disk.join("pods").exists());
     }
 }

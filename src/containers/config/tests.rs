@@ -3,16 +3,16 @@
 use super::*;
 use crate::users;
 
-fn config_of(wanted: &ContainerDescription) -> Result<Config, ConfigError> {
+fn config_of(description: &ContainerDescription) -> Result<Config, ConfigError> {
     let user = users::find("", "", "").unwrap();
-    let place = ContainerPaths {
+    let paths = ContainerPaths {
         directory: Path::new("/state/one"),
         cgroup: "/kagero/one",
     };
-    config(&ImageConfig::default(), wanted, &user, place)
+    config(&ImageConfig::default(), description, &user, paths)
 }
 
-fn of(command: &str) -> ContainerDescription {
+fn container_running(command: &str) -> ContainerDescription {
     ContainerDescription {
         command: vec![command.to_owned()],
         ..ContainerDescription::default()
@@ -20,12 +20,12 @@ fn of(command: &str) -> ContainerDescription {
 }
 
 #[test]
-fn a_configuration_reads_as_it_was_written() {
-    let config = config_of(&of("nginx")).unwrap();
+fn a_configuration_round_trips_and_unknown_fields_are_refused() {
+    let config = config_of(&container_running("nginx")).unwrap();
     let text = serde_json::to_string(&config).unwrap();
     assert_eq!(serde_json::from_str::<Config>(&text).unwrap(), config);
-    let more = text.replacen('{', r#"{"hooks":{},"#, 1);
-    let refused = serde_json::from_str::<Config>(&more).unwrap_err();
+    let with_hooks = text.replacen('{', r#"{"hooks":{},"#, 1);
+    let refused = serde_json::from_str::<Config>(&with_hooks).unwrap_err();
     assert!(refused.to_string().contains("hooks"), "{refused}");
 }
 
@@ -42,12 +42,12 @@ fn image_arguments_are_used_only_with_the_image_entrypoint() {
         ..ImageConfig::default()
     };
     let command = |program: &str, args: &str| {
-        let wanted = ContainerDescription {
+        let description = ContainerDescription {
             command: words(program),
             args: words(args),
             ..ContainerDescription::default()
         };
-        super::command(&image, &wanted).unwrap().join(" ")
+        super::command(&image, &description).unwrap().join(" ")
     };
     assert_eq!(command("", ""), "/entry -x serve");
     assert_eq!(command("", "check"), "/entry -x check");
@@ -57,62 +57,62 @@ fn image_arguments_are_used_only_with_the_image_entrypoint() {
 
 #[test]
 fn sysctl_that_would_change_the_host_is_refused() {
-    let with = |name: &str, network: NamespaceChoice| {
-        let mut wanted = of("true");
-        wanted.sysctls.insert(name.to_owned(), "1".to_owned());
-        wanted.namespaces.network = network;
-        config_of(&wanted)
+    let config_with_sysctl = |name: &str, network: NamespaceChoice| {
+        let mut description = container_running("true");
+        description.sysctls.insert(name.to_owned(), "1".to_owned());
+        description.namespaces.network = network;
+        config_of(&description)
     };
     let refused = |name: &str| Err(ConfigError::Sysctl(name.to_owned()));
     let name = "net.core.somaxconn";
-    assert!(with(name, NamespaceChoice::New).is_ok());
-    assert_eq!(with(name, NamespaceChoice::Host), refused(name));
+    assert!(config_with_sysctl(name, NamespaceChoice::New).is_ok());
+    assert_eq!(config_with_sysctl(name, NamespaceChoice::Host), refused(name));
     for name in [
         "kernel.panic",
         "vm.swappiness",
         "net./../kernel.panic",
         "net.x/y",
     ] {
-        assert_eq!(with(name, NamespaceChoice::New), refused(name));
+        assert_eq!(config_with_sysctl(name, NamespaceChoice::New), refused(name));
     }
-    let mut wanted = of("true");
-    wanted.mounts.push(crate::description::Mount {
+    let mut description = container_running("true");
+    description.mounts.push(crate::description::Mount {
         destination: "/proc/sys".to_owned(),
         source: MountSource::Memory { bytes: None },
         read_only: false,
     });
     assert_eq!(
-        config_of(&wanted),
+        config_of(&description),
         Err(ConfigError::Proc("/proc/sys".to_owned()))
     );
 }
 
 #[test]
 fn a_volume_at_dev_shm_replaces_the_default_mount() {
-    let mut wanted = of("postgres");
-    let places = |wanted: &ContainerDescription| {
-        let mounts = config_of(wanted).unwrap().mounts.into_iter();
-        let there = mounts.filter(|mount| mount.destination == SHARED_MEMORY);
-        there.map(|mount| mount.kind).collect::<Vec<_>>()
+    let mut description = container_running("postgres");
+    let shm_mount_types = |description: &ContainerDescription| {
+        let mounts = config_of(description).unwrap().mounts.into_iter();
+        let at_dev_shm = mounts.filter(|mount| mount.destination == SHARED_MEMORY);
+        at_dev_shm.map(|mount| mount.kind).collect::<Vec<_>>()
     };
-    assert_eq!(places(&wanted), ["tmpfs"]);
-    wanted.mounts.push(crate::description::Mount {
+    assert_eq!(shm_mount_types(&description), ["tmpfs"]);
+    description.mounts.push(crate::description::Mount {
         destination: SHARED_MEMORY.to_owned(),
         source: MountSource::Host("/volume".into()),
         read_only: false,
     });
-    assert_eq!(places(&wanted), ["bind"]);
+    assert_eq!(shm_mount_types(&description), ["bind"]);
 }
 
 #[test]
 fn all_but_privileged_containers_get_the_app_armor_profile() {
     for (privileged, expected) in [(false, Some("strict")), (true, None)] {
-        let wanted = ContainerDescription {
+        let description = ContainerDescription {
             privileged,
             app_armor: Some("strict".to_owned()),
-            ..of("nginx")
+            ..container_running("nginx")
         };
-        let config = serde_json::to_value(config_of(&wanted).unwrap()).unwrap();
+        let config = serde_json::to_value(config_of(&description).unwrap()).unwrap();
         assert_eq!(config["process"]["apparmorProfile"].as_str(), expected);
     }
 }

@@ -23,7 +23,7 @@ use crate::wire::Wire;
 
 /// The timeout for starting a command. Without it, a container could stop the new process before `exec` and block
 /// the calling thread forever.
-const START_MAX: Duration = Duration::from_secs(20);
+const START_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A command to run in a container, with the container's user, directory and environment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -71,7 +71,7 @@ impl Exec {
 
     /// Returns a file that becomes readable when the command has ended. Use it to avoid blocking a thread in
     /// [`wait`](Self::wait).
-    pub fn end(&self) -> Result<OwnedFd, Error> {
+    pub fn exit_fd(&self) -> Result<OwnedFd, Error> {
         let file = || -> io::Result<OwnedFd> {
             let Some(wire) = &self.wire else {
                 let pid = i32::try_from(self.helper.id()).map_err(io::Error::other)?;
@@ -114,20 +114,20 @@ pub fn resize(terminal: &OwnedFd, rows: u16, columns: u16) -> Result<(), Error> 
 /// Makes a host process start in a new session, with a new controlling terminal. Returns the master side.
 pub fn give_terminal(command: &mut Command) -> io::Result<OwnedFd> {
     let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC;
-    let watcher = openpt(flags)?;
-    unlockpt(&watcher)?;
-    let program = ioctl_tiocgptpeer(&watcher, flags)?;
+    let master = openpt(flags)?;
+    unlockpt(&master)?;
+    let slave = ioctl_tiocgptpeer(&master, flags)?;
     command
-        .stdin(program.try_clone()?)
-        .stdout(program.try_clone()?)
-        .stderr(program);
+        .stdin(slave.try_clone()?)
+        .stdout(slave.try_clone()?)
+        .stderr(slave);
     kagero_system_calls::give_terminal(command);
-    Ok(watcher)
+    Ok(master)
 }
 
 /// Both ends of the pipes for a command's standard input, output and error.
 struct Pipes {
-    theirs: [OwnedFd; 3],
+    child_ends: [OwnedFd; 3],
     stdin: Option<OwnedFd>,
     stdout: OwnedFd,
     stderr: OwnedFd,
@@ -143,7 +143,7 @@ fn pipes(has_stdin: bool) -> io::Result<Pipes> {
     let (our_stdout, stdout) = pipe_with(PipeFlags::CLOEXEC)?;
     let (our_stderr, stderr) = pipe_with(PipeFlags::CLOEXEC)?;
     Ok(Pipes {
-        theirs: [stdin, stdout, stderr],
+        child_ends: [stdin, stdout, stderr],
         stdin: our_stdin,
         stdout: our_stdout,
         stderr: our_stderr,
@@ -151,46 +151,46 @@ fn pipes(has_stdin: bool) -> io::Result<Pipes> {
 }
 
 /// Writes the command to an in-memory file, because it may be too long for a message.
-fn file_of(wanted: &EnterCommand) -> io::Result<OwnedFd> {
+fn write_to_memfd(command: &EnterCommand) -> io::Result<OwnedFd> {
     let file = rustix::fs::memfd_create("command", MemfdFlags::CLOEXEC)?;
     let mut file = std::fs::File::from(file);
-    serde_json::to_writer(&mut file, wanted)?;
+    serde_json::to_writer(&mut file, command)?;
     io::Seek::rewind(&mut file)?;
     Ok(file.into())
 }
 
 pub(crate) fn start(
-    all: &Containers,
+    containers: &Containers,
     id: &str,
-    wanted: &ExecDescription,
+    description: &ExecDescription,
 ) -> Result<Exec, StartError> {
-    if wanted.command.is_empty() {
+    if description.command.is_empty() {
         return Err(crate::config::ConfigError::NoCommand.into());
     }
-    let cannot = || format!("cannot run a command in {id}");
-    let directory = all.directory(id)?;
-    let plan: Option<Plan> = bundle::read(&directory, bundle::PLAN).context(cannot)?;
+    let context = || format!("cannot run a command in {id}");
+    let directory = containers.directory(id)?;
+    let plan: Option<Plan> = bundle::read(&directory, bundle::PLAN).context(context)?;
     let Some(plan) = plan else {
         return Err(StartError::Setup(format!("there is no container {id:?}")));
     };
     if let Some(runtime) = &plan.runtime {
-        return start_by_runtime(all, id, wanted, runtime);
+        return start_by_runtime(containers, id, description, runtime);
     }
     let command = EnterCommand {
-        args: wanted.command.clone(),
-        env: wanted.env.clone(),
-        terminal: wanted.terminal,
+        args: description.command.clone(),
+        env: description.env.clone(),
+        terminal: description.terminal,
     };
-    let (wire, far) = Wire::pair().context(cannot)?;
-    let mut helper = all.helper(helper::EXEC, &directory);
+    let (wire, helper_end) = Wire::pair().context(context)?;
+    let mut helper = containers.helper(helper::EXEC, &directory);
     let helper = helper
-        .stdin(OwnedFd::from(far))
+        .stdin(OwnedFd::from(helper_end))
         .stdout(Stdio::null())
         .spawn()
-        .context(cannot)?;
-    let pipes = pipes(wanted.stdin).context(cannot)?;
-    let file = file_of(&command).context(cannot)?;
-    let [stdin, stdout, stderr] = &pipes.theirs;
+        .context(context)?;
+    let pipes = pipes(description.stdin).context(context)?;
+    let file = write_to_memfd(&command).context(context)?;
+    let [stdin, stdout, stderr] = &pipes.child_ends;
     let files = [file.as_fd(), stdin.as_fd(), stdout.as_fd(), stderr.as_fd()];
     let mut exec = Exec {
         stdin: pipes.stdin,
@@ -200,15 +200,15 @@ pub(crate) fn start(
         helper,
         wire: None,
     };
-    wire.send(&(), &files).context(cannot)?;
-    let limit = |most| set_socket_timeout(&wire, Timeout::Recv, most).map_err(io::Error::from);
-    limit(Some(START_MAX)).context(cannot)?;
-    let entered = wire.receive().context(cannot)?;
-    limit(None).context(cannot)?;
+    wire.send(&(), &files).context(context)?;
+    let set_timeout = |timeout| set_socket_timeout(&wire, Timeout::Recv, timeout).map_err(io::Error::from);
+    set_timeout(Some(START_TIMEOUT)).context(context)?;
+    let entered = wire.receive().context(context)?;
+    set_timeout(None).context(context)?;
     match entered {
         Some((Entered::Started, mut files)) => {
             if let Some(terminal) = files.pop() {
-                let copy = || terminal.try_clone().context(cannot);
+                let copy = || terminal.try_clone().context(context);
                 exec.stdin = Some(copy()?);
                 exec.stdout = Some(copy()?);
                 exec.stderr = None;
@@ -225,33 +225,33 @@ pub(crate) fn start(
 
 /// Runs the command with another OCI runtime (`runc exec`), which enters the container by itself.
 fn start_by_runtime(
-    all: &Containers,
+    containers: &Containers,
     id: &str,
-    wanted: &ExecDescription,
+    description: &ExecDescription,
     runtime: &std::path::Path,
 ) -> Result<Exec, StartError> {
-    if wanted.terminal {
+    if description.terminal {
         let runtime = runtime.display();
         return Err(StartError::Setup(format!(
             "a terminal is not possible yet with --oci-runtime {runtime}"
         )));
     }
-    let cannot = || format!("cannot run a command in {id}");
-    let directory = all.directory(id)?;
-    let config: Option<Config> = bundle::read(&directory, bundle::CONFIG).context(cannot)?;
+    let context = || format!("cannot run a command in {id}");
+    let directory = containers.directory(id)?;
+    let config: Option<Config> = bundle::read(&directory, bundle::CONFIG).context(context)?;
     let mut command = Command::new(runtime);
-    command.args(all.runtime_options(&directory)).arg("exec");
+    command.args(containers.runtime_options(&directory)).arg("exec");
     if let Some(config) = config {
         command.args(["--cwd", &config.process.cwd]);
     }
-    for (name, value) in &wanted.env {
+    for (name, value) in &description.env {
         command.arg("--env").arg(format!("{name}={value}"));
     }
-    let pipes = pipes(wanted.stdin).context(cannot)?;
-    let [stdin, stdout, stderr] = pipes.theirs;
+    let pipes = pipes(description.stdin).context(context)?;
+    let [stdin, stdout, stderr] = pipes.child_ends;
     command
         .arg(id)
-        .args(&wanted.command)
+        .args(&description.command)
         .stdin(stdin)
         .stdout(stdout)
         .stderr(stderr);
@@ -260,7 +260,7 @@ fn start_by_runtime(
         stdout: Some(pipes.stdout),
         stderr: Some(pipes.stderr),
         terminal: None,
-        helper: command.spawn().context(cannot)?,
+        helper: command.spawn().context(context)?,
         wire: None,
     })
 }

@@ -14,10 +14,10 @@ use crate::error::{Context, Error};
 impl Containers {
     /// The path of a container's cgroup.
     pub(super) fn cgroup(&self, id: &str) -> String {
-        let all = &self.settings.cgroup;
+        let parent = &self.settings.cgroup;
         match self.group_of(id) {
-            Some(group) => format!("{all}/{}/{id}", group.name),
-            None => format!("{all}/{id}"),
+            Some(group) => format!("{parent}/{}/{id}", group.name),
+            None => format!("{parent}/{id}"),
         }
     }
 
@@ -43,12 +43,12 @@ impl Containers {
     }
 
     /// Updates the limits of a container's group. Does nothing if the container has no group.
-    pub fn limit_group(&self, id: &str, wanted: &Resources) -> Result<(), Error> {
+    pub fn limit_group(&self, id: &str, limits: &Resources) -> Result<(), Error> {
         let Some(group) = self.group_of(id) else {
             return Ok(());
         };
         let group = Group {
-            resources: *wanted,
+            resources: *limits,
             ..group
         };
         let directory = self.directory(id)?;

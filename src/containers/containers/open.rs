@@ -23,10 +23,10 @@ use crate::wire::{self, Wire};
 use crate::{helper, inside, sandbox};
 
 /// The boot id of the machine when the state was written.
-const BOOT: &str = "boot";
+const BOOT_ID_FILE: &str = "boot";
 /// How long a new agent waits for container starts that the previous agent requested. They take milliseconds, unless
 /// a volume hangs.
-const STARTS_MAX: Duration = Duration::from_secs(10);
+const STARTS_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval at which such a start is polled.
 const POLL_INTERVAL: Timespec = Timespec {
     tv_sec: 0,
@@ -37,11 +37,11 @@ impl Containers {
     /// Opens the node's containers and starts the keeper if there is none. Running containers are not affected.
     pub fn open(settings: Settings) -> Result<Self, Error> {
         let state = settings.state.clone();
-        let opened = Self { settings };
-        opened
+        let containers = Self { settings };
+        containers
             .prepare()
             .context(|| format!("cannot use {}", state.display()))?;
-        Ok(opened)
+        Ok(containers)
     }
 
     fn prepare(&self) -> io::Result<()> {
@@ -64,15 +64,15 @@ impl Containers {
     /// Waits for the starts that a killed agent had requested from the keeper. Until its command runs, such a container
     /// looks as if its start was never requested. The agent would remove it, and its command could run twice.
     fn await_starts(&self) -> io::Result<()> {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         for directory in directories(&self.settings.state.join(CONTAINERS))? {
             let has_started = || directory.join(bundle::PROCESS).exists();
             if has_started() {
                 continue;
             }
             // The keeper closes this connection if it does not know the container, or if the start fails.
-            let keeper = self.ask(&Request::Wait(directory.clone()), &[])?;
-            while !has_started() && begun.elapsed() < STARTS_MAX {
+            let keeper = self.send_request(&Request::Wait(directory.clone()), &[])?;
+            while !has_started() && started_at.elapsed() < STARTS_TIMEOUT {
                 match poll(
                     &mut [PollFd::new(&keeper, PollFlags::IN)],
                     Some(&POLL_INTERVAL),
@@ -117,9 +117,9 @@ impl Containers {
             .stdin(socket)
             .status()?;
         // The keeper answers once it has taken over the containers of an earlier one.
-        let answers =
+        let is_up =
             status.success() && Wire::connect(address).is_ok_and(|keeper| watch(keeper).is_ok());
-        if answers {
+        if is_up {
             return Ok(());
         }
         let log = state.join(helper::KEEPER_LOG);
@@ -137,11 +137,11 @@ impl Containers {
             Path::new(&self.settings.helper[0]),
             self.settings.state.join(PROGRAM),
         );
-        let same = |one: &fs::Metadata, other: &fs::Metadata| {
+        let is_same_file = |one: &fs::Metadata, other: &fs::Metadata| {
             (one.dev(), one.ino()) == (other.dev(), other.ino())
         };
         match fs::metadata(&to) {
-            Ok(there) if same(&there, &fs::metadata(from)?) => return Ok(()),
+            Ok(mounted) if is_same_file(&mounted, &fs::metadata(from)?) => return Ok(()),
             Ok(_) => unmount_all(&to)?,
             Err(_) => fs::write(&to, "")?,
         }
@@ -158,9 +158,9 @@ impl Containers {
 
     /// After a reboot, marks all containers that ran as exited: their pids may belong to other processes now.
     fn forget_earlier_boot(&self) -> io::Result<()> {
-        let now = fs::read_to_string("/proc/sys/kernel/random/boot_id")?;
-        let file = self.settings.state.join(BOOT);
-        if fs::read_to_string(&file).is_ok_and(|earlier| earlier == now) {
+        let boot_id = fs::read_to_string("/proc/sys/kernel/random/boot_id")?;
+        let file = self.settings.state.join(BOOT_ID_FILE);
+        if fs::read_to_string(&file).is_ok_and(|earlier| earlier == boot_id) {
             return Ok(());
         }
         for directory in directories(&self.settings.state.join(CONTAINERS))? {
@@ -172,7 +172,7 @@ impl Containers {
                 bundle::write(&directory, bundle::EXIT, &ended)?;
             }
         }
-        fs::write(file, now)
+        fs::write(file, boot_id)
     }
 
     /// Removes containers and sandboxes that a killed agent had only begun to create. They have no labels yet, so the

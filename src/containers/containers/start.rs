@@ -21,7 +21,7 @@ use crate::state::State;
 use crate::{helper, users};
 
 /// The highest id of a user or group in a user namespace, see [`crate::Users`].
-const OWN_ID_MAX: u32 = 65_535;
+const USER_NAMESPACE_ID_MAX: u32 = 65_535;
 
 impl Containers {
     /// Starts a container from unpacked layers, the lowest first; returns once its command runs.
@@ -30,7 +30,7 @@ impl Containers {
         id: &str,
         image: &ImageConfig,
         layers: &[PathBuf],
-        wanted: &ContainerDescription,
+        description: &ContainerDescription,
         output: Output,
     ) -> Result<State, StartError> {
         let directory = self.directory(id)?;
@@ -38,9 +38,9 @@ impl Containers {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
                 return Err(StartError::Exists(id.to_owned()));
             }
-            made => made.context(|| format!("cannot make {}", directory.display()))?,
+            created => created.context(|| format!("cannot make {}", directory.display()))?,
         }
-        let started = self.start_in(&directory, id, image, layers, wanted, output);
+        let started = self.start_in(&directory, id, image, layers, description, output);
         if started.is_err() {
             // Report why the start failed, and ignore errors of the cleanup.
             let _ = self.remove(id);
@@ -54,60 +54,60 @@ impl Containers {
         id: &str,
         image: &ImageConfig,
         layers: &[PathBuf],
-        wanted: &ContainerDescription,
+        description: &ContainerDescription,
         output: Output,
     ) -> Result<State, StartError> {
         let read = |path| {
             inside::read_image_file(layers, path)
                 .context(|| format!("cannot read the image's /{path}"))
         };
-        let user = wanted.user.as_deref().unwrap_or(&image.user);
+        let user = description.user.as_deref().unwrap_or(&image.user);
         let user = users::find(user, &read("etc/passwd")?, &read("etc/group")?)?;
-        if let Some(group) = &wanted.group {
+        if let Some(group) = &description.group {
             let written = bundle::write(directory, bundle::GROUP, group);
             written.context(|| format!("cannot write {}", directory.display()))?;
         }
         let cgroup = self.cgroup(id);
         let mut config = config::config(
             image,
-            wanted,
+            description,
             &user,
             ContainerPaths {
                 directory,
                 cgroup: &cgroup,
             },
         )?;
-        if wanted.namespaces.users.is_some() {
-            refuse_for_user_namespace(wanted, &config)?;
+        if description.namespaces.users.is_some() {
+            check_user_namespace_support(description, &config)?;
         }
-        let plan = self.plan(layers, wanted);
+        let plan = self.plan(layers, description);
         if let Some(runtime) = &self.settings.runtime {
-            refuse_for_runtime(runtime, wanted)?;
+            check_runtime_support(runtime, description)?;
             lower_limits(&mut config);
         }
         write_bundle(directory, &config, &plan)
             .context(|| format!("cannot write {}", directory.display()))?;
         if plan.runtime.is_none() {
-            let made = Cgroup::at(&cgroup).create(&config.linux.resources);
-            made.context(|| format!("cannot make the cgroup {cgroup}"))?;
+            let created = Cgroup::at(&cgroup).create(&config.linux.resources);
+            created.context(|| format!("cannot make the cgroup {cgroup}"))?;
         }
-        if let Some(group) = &wanted.group {
+        if let Some(group) = &description.group {
             // The group has this container now, so it stays when another member is removed.
-            let made = self.make_group(group);
-            made.context(|| format!("cannot make the cgroup {}", group.name))?;
+            let created = self.make_group(group);
+            created.context(|| format!("cannot make the cgroup {}", group.name))?;
         }
         let start = Start {
             directory: directory.to_owned(),
             command: self.command(directory, id, plan.runtime.as_deref()),
-            processes: match &wanted.namespaces.pid {
+            processes: match &description.namespaces.pid {
                 // Another OCI runtime creates the namespace itself.
                 _ if plan.runtime.is_some() => Processes::Host,
                 NamespaceChoice::New => Processes::Own,
                 NamespaceChoice::Host => Processes::Host,
                 NamespaceChoice::Join(path) => Processes::Of(path.clone()),
             },
-            stdin: wanted.stdin,
-            terminal: wanted.terminal,
+            stdin: description.stdin,
+            terminal: description.terminal,
             is_runtime: plan.runtime.is_some(),
         };
         let files = match &output {
@@ -119,10 +119,10 @@ impl Containers {
 
     /// Asks the keeper to start a container and waits until the command was executed.
     fn request_start(&self, start: Start, files: &[BorrowedFd<'_>]) -> Result<State, StartError> {
-        let asked = self
-            .ask(&Request::Start(start), files)
+        let answer = self
+            .send_request(&Request::Start(start), files)
             .and_then(|keeper| keeper.receive());
-        match asked.context(|| "the keeper does not answer".to_owned())? {
+        match answer.context(|| "the keeper does not answer".to_owned())? {
             Some((Answer::Started(running), _)) => Ok(State::Running {
                 pid: running.process.pid,
                 started_at: running.started_at,
@@ -133,9 +133,9 @@ impl Containers {
         }
     }
 
-    fn plan(&self, layers: &[PathBuf], wanted: &ContainerDescription) -> Plan {
+    fn plan(&self, layers: &[PathBuf], description: &ContainerDescription) -> Plan {
         let (mut volumes, mut images) = (Vec::new(), Vec::new());
-        for (number, mount) in wanted.mounts.iter().enumerate() {
+        for (number, mount) in description.mounts.iter().enumerate() {
             match &mount.source {
                 MountSource::Below { directory, path } => volumes.push(Volume {
                     number,
@@ -154,27 +154,27 @@ impl Containers {
             layers: layers.to_vec(),
             volumes,
             images,
-            devices: wanted.privileged,
-            root_user: wanted
+            devices: description.privileged,
+            root_user: description
                 .namespaces
                 .users
                 .as_ref()
                 .map_or(0, |users| users.first),
-            stdin: wanted.stdin && !wanted.terminal,
+            stdin: description.stdin && !description.terminal,
             runtime: self.settings.runtime.clone(),
         }
     }
 
     /// The command line of a container's first process.
     fn command(&self, directory: &Path, id: &str, runtime: Option<&Path>) -> Vec<PathBuf> {
-        let own = if runtime.is_some() {
+        let helper_name = if runtime.is_some() {
             helper::RUNTIME
         } else {
             helper::CONTAINER
         };
         let mut command = vec![self.settings.state.join(PROGRAM)];
         command.extend(self.settings.helper[1..].iter().map(PathBuf::from));
-        command.extend([PathBuf::from(own), directory.to_owned()]);
+        command.extend([PathBuf::from(helper_name), directory.to_owned()]);
         if let Some(runtime) = runtime {
             command.push(runtime.to_owned());
             command.extend(
@@ -199,12 +199,12 @@ fn write_bundle(directory: &Path, config: &Config, plan: &Plan) -> io::Result<()
         fs::create_dir(directory.join(name))?;
     }
     for (number, layer) in plan.layers.iter().enumerate() {
-        let place = directory.join(bundle::LAYERS).join(number.to_string());
+        let layer_path = directory.join(bundle::LAYERS).join(number.to_string());
         if plan.root_user == 0 {
-            symlink(layer, place)?;
+            symlink(layer, layer_path)?;
         } else {
             // The layer is mounted here with other owners.
-            fs::create_dir(place)?;
+            fs::create_dir(layer_path)?;
         }
     }
     chown(
@@ -218,47 +218,47 @@ fn write_bundle(directory: &Path, config: &Config, plan: &Plan) -> io::Result<()
 
 /// Lowers a container's limits to those of this process: runc fails if a limit is above its own.
 fn lower_limits(config: &mut Config) {
-    let own = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
+    let own_limit = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
     for limit in &mut config.process.rlimits {
-        limit.hard = limit.hard.min(own);
-        limit.soft = limit.soft.min(own);
+        limit.hard = limit.hard.min(own_limit);
+        limit.soft = limit.soft.min(own_limit);
     }
 }
 
 /// Refuses what works only with Kagero's own runtime so far.
-fn refuse_for_runtime(runtime: &Path, wanted: &ContainerDescription) -> Result<(), StartError> {
-    let refused = if wanted.terminal {
+fn check_runtime_support(runtime: &Path, description: &ContainerDescription) -> Result<(), StartError> {
+    let feature = if description.terminal {
         "a terminal"
-    } else if wanted.stdin {
+    } else if description.stdin {
         "standard input"
-    } else if wanted.namespaces.users.is_some() {
+    } else if description.namespaces.users.is_some() {
         "users of its own"
     } else {
         return Ok(());
     };
     let runtime = runtime.display();
     Err(StartError::Setup(format!(
-        "{refused} is not possible yet with --oci-runtime {runtime}"
+        "{feature} is not possible yet with --oci-runtime {runtime}"
     )))
 }
 
 /// Refuses what cannot work in a user namespace. The kernel would only say "Invalid argument".
-fn refuse_for_user_namespace(
-    wanted: &ContainerDescription,
+fn check_user_namespace_support(
+    description: &ContainerDescription,
     config: &Config,
 ) -> Result<(), StartError> {
     let user = &config.process.user;
     let mut ids = [&user.uid, &user.gid]
         .into_iter()
         .chain(&user.additional_gids);
-    let refused = if wanted.privileged {
+    let feature = if description.privileged {
         "a privileged container".to_owned()
-    } else if let Some(id) = ids.find(|id| **id > OWN_ID_MAX) {
+    } else if let Some(id) = ids.find(|id| **id > USER_NAMESPACE_ID_MAX) {
         format!("the user or group {id}")
     } else {
         return Ok(());
     };
     Err(StartError::Setup(format!(
-        "{refused} needs the host's users: set hostUsers: true in the pod"
+        "{feature} needs the host's users: set hostUsers: true in the pod"
     )))
 }

@@ -68,7 +68,7 @@ fn start(
     let wanted = files.next().context_none("no command")?;
     let wanted: Command = serde_json::from_reader(std::fs::File::from(wanted))
         .context(|| "cannot read the command".to_owned())?;
-    let (mut config, _) = bundle::descriptions(directory)
+    let (mut config, _) = bundle::read_config_and_plan(directory)
         .context(|| format!("cannot read {}", directory.display()))?;
     set_environment(&mut config, &wanted.env);
     confine::choose_profile(&config)?;

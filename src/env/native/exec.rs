@@ -163,7 +163,7 @@ fn connect(mut command: kagero_containers::Exec, spec: &ExecSpec) -> io::Result<
         resize: terminal.map(resizer),
     };
     // A pipe receiver can wait for the readiness of any file. This file is never read.
-    let end = pipe::Receiver::from_owned_fd_unchecked(command.end().map_err(io::Error::other)?)?;
+    let end = pipe::Receiver::from_owned_fd_unchecked(command.exit_fd().map_err(io::Error::other)?)?;
     let mut command = Command(Some(command));
     Ok(ends.connect(async move {
         end.readable().await.map_err(engine)?;

@@ -503,7 +503,7 @@ impl ContainerRuntime for NativeRuntime {
             };
             let asked = id.to_owned();
             let asked = self
-                .with(move |parts| parts.containers.ask_to_stop(&asked))
+                .with(move |parts| parts.containers.send_stop_signal(&asked))
                 .await;
             asked.map_err(engine)?;
             if let Ok(ended) = tokio::time::timeout(grace, ends).await {

@@ -8,14 +8,14 @@ use serde::de::DeserializeOwned;
 use tracing::error;
 
 use crate::actors::protocol::node_messages::{WireAssignment, WireMap};
-use crate::agent::{Data, Uid, Wanted};
+use crate::agent::{Data, Uid, DesiredPod};
 use crate::resource::cache::reads::Read;
 
 /// A decoded assignment.
 #[derive(Default)]
 pub(super) struct Decoded {
     pub(super) maps: Vec<(Read, Option<Arc<Data>>)>,
-    pub(super) pods: Vec<Wanted>,
+    pub(super) pods: Vec<DesiredPod>,
     /// UIDs of the pods that cannot be decoded.
     pub(super) unreadable: Vec<Uid>,
 }
@@ -50,7 +50,7 @@ pub(super) fn decode_all(maps: Vec<WireMap>, pods: Vec<WireAssignment>) -> Decod
     }
     for assignment in pods {
         match serde_json::from_slice(&assignment.pod) {
-            Ok(pod) => decoded.pods.push(Wanted::new(pod, assignment.fresh)),
+            Ok(pod) => decoded.pods.push(DesiredPod::new(pod, assignment.fresh)),
             // The node stays Ready, and its other pods start. Otherwise all its pods would be evicted, and the
             // unreadable one would do the same to the next node.
             Err(error) => {

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use actix::prelude::*;
 
 use super::{NodeAgent, USAGE_DEADLINE};
-use crate::agent::{Input, MEASURE_EVERY, Resource, Supplies};
+use crate::agent::{Input, MEASURE_INTERVAL, Resource, Supplies};
 
 #[derive(Message)]
 #[rtype(result = "()")]
@@ -50,7 +50,7 @@ impl Handler<Measured> for NodeAgent {
     type Result = ();
 
     fn handle(&mut self, Measured(supplies): Measured, ctx: &mut Self::Context) {
-        ctx.run_later(MEASURE_EVERY, Self::measure);
+        ctx.run_later(MEASURE_INTERVAL, Self::measure);
         self.step(Input::Measured(Box::new(supplies)), ctx);
     }
 }

@@ -96,8 +96,8 @@ impl LoginArgs {
 
 fn issuer_url(text: &str) -> Result<String, String> {
     let url = url::Url::parse(text).map_err(|error| error.to_string())?;
-    let good = url.scheme() == "https" && url.query().is_none() && url.fragment().is_none();
-    good.then(|| text.to_owned()).ok_or_else(|| {
+    let is_valid = url.scheme() == "https" && url.query().is_none() && url.fragment().is_none();
+    is_valid.then(|| text.to_owned()).ok_or_else(|| {
         "expected the provider's address as its tokens have it, https://…".to_owned()
     })
 }
@@ -138,11 +138,11 @@ mod tests {
         assert_eq!(prefix(&["--oidc-username-claim=email"]), "");
         assert_eq!(prefix(&["--oidc-username-prefix=-"]), "");
         assert_eq!(prefix(&["--oidc-username-prefix", "x:"]), "x:");
-        let alone = Cli::try_parse_from(["kagero", "--oidc-client-id=c"]);
-        assert!(alone.is_err(), "without a provider");
-        let plain =
+        let without_issuer = Cli::try_parse_from(["kagero", "--oidc-client-id=c"]);
+        assert!(without_issuer.is_err(), "a client id needs an issuer");
+        let without_tls =
             Cli::try_parse_from(["kagero", "--oidc-issuer-url=http://a", "--oidc-client-id=c"]);
-        assert!(plain.is_err(), "without TLS");
+        assert!(without_tls.is_err(), "the issuer must use HTTPS");
         assert!(
             rules(&["--oidc-ca-file=/nowhere"])
                 .unwrap_err()
