@@ -68,7 +68,7 @@ fn start(
     let request_file = files.next().context_none("no command")?;
     let request: Command = serde_json::from_reader(std::fs::File::from(request_file))
         .context(|| "cannot read the command".to_owned())?;
-    let (mut config, _) = bundle::descriptions(directory)
+    let (mut config, _) = bundle::read_config_and_plan(directory)
         .context(|| format!("cannot read {}", directory.display()))?;
     set_environment(&mut config, &request.env);
     confine::set_app_armor_profile(&config)?;

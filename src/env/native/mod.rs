@@ -504,7 +504,7 @@ impl ContainerRuntime for NativeRuntime {
             };
             let id_copy = id.to_owned();
             let result = self
-                .with(move |parts| parts.containers.ask_to_stop(&id_copy))
+                .with(move |parts| parts.containers.send_stop_signal(&id_copy))
                 .await;
             result.map_err(engine)?;
             if let Ok(ended) = tokio::time::timeout(grace, exited).await {
