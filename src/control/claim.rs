@@ -149,7 +149,7 @@ impl<'a> ControllerRefManager<'a> {
 
     /// Whether its selector names this label.
     pub(crate) fn selects_by(&self, label: &str) -> bool {
-        self.selector.names(label)
+        self.selector.has_requirement_on(label)
     }
 
     /// Returns the objects that this one owns and whose labels match. Releases owned objects that no longer match, and

@@ -166,7 +166,7 @@ impl<'a> Reconciliation<'a> {
             propagation_policy: Some("Background".into()),
             ..Deletion::default()
         };
-        let delete = WRITER.delete_as::<Job>(key, &job.metadata, deletion);
+        let delete = WRITER.delete_with_options::<Job>(key, &job.metadata, deletion);
         let message = format!("Deleted job {}", key.name);
         let event = self.event(Level::Normal, "SuccessfulDelete", &message);
         self.outcome.write_with_event(delete, event);

@@ -89,7 +89,7 @@ impl Controller for CustomResources {
                     propagation_policy: Some("Background".into()),
                     ..Deletion::default()
                 };
-                outcome.write(WRITER.delete_as::<CustomObject>(object, &value.metadata, deletion));
+                outcome.write(WRITER.delete_with_options::<CustomObject>(object, &value.metadata, deletion));
             }
         }
         if !left {
@@ -195,7 +195,7 @@ mod tests {
             .unwrap()
             .metadata
             .clone();
-        world.submit(&WRITER.delete_as::<CustomObject>(&key, &meta, deletion));
+        world.submit(&WRITER.delete_with_options::<CustomObject>(&key, &meta, deletion));
         let change_of_child =
             |world: &World| world.get("frogs.example.com/default/child").is_some();
         assert!(change_of_child(&world), "it is waited for");

@@ -136,7 +136,7 @@ fn delete_all<T: Cached>(
                     propagation_policy: Some("Background".into()),
                     ..Deletion::default()
                 };
-                outcome.write(WRITER.delete_as::<T>(key, meta, deletion));
+                outcome.write(WRITER.delete_with_options::<T>(key, meta, deletion));
             }
             continue;
         };

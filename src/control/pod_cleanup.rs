@@ -80,7 +80,7 @@ impl Controller for PodCleanup {
                 grace_period_seconds: Some(0),
                 ..Deletion::default()
             };
-            outcome.write(WRITER.delete_as::<Pod>(key, &pod.metadata, deletion));
+            outcome.write(WRITER.delete_with_options::<Pod>(key, &pod.metadata, deletion));
         }
         Ok(outcome)
     }

@@ -146,7 +146,7 @@ impl<'a> PodControl<'a> {
         let delete = self
             .maker
             .writer
-            .delete_as::<Pod>(key, &pod.metadata, deletion);
+            .delete_with_options::<Pod>(key, &pod.metadata, deletion);
         self.write(delete, "SuccessfulDelete", &message, outcome);
     }
 

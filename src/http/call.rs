@@ -16,7 +16,7 @@ use super::query::Query;
 use super::route::ResourcePath;
 use super::upgrade::Upgrade;
 use crate::actors::protocol::messages::Consistency;
-use crate::resource::plan::concern;
+use crate::resource::plan::may_need_webhooks;
 use crate::resource::{self, Options, Request, Status};
 use crate::store::View;
 
@@ -78,7 +78,7 @@ impl Call {
             groups: user.groups.clone(),
         };
         let view = self.context.view(Consistency::AtLeast(0)).await?;
-        if !concern(&view, &request) {
+        if !may_need_webhooks(&view, &request) {
             return Ok(());
         }
         self.context.state.admission.permit(request).await

@@ -20,7 +20,7 @@ use super::metrics::{Metrics, refused_flows};
 use super::policy_cache::PolicyCache;
 use super::state::State;
 use crate::actors::protocol::messages::{Consistency, Read, Submit, Subscription, Watch};
-use crate::resource::plan::concern;
+use crate::resource::plan::may_need_webhooks;
 use crate::resource::{Reply, Request, Status};
 use crate::store::{Revision, View};
 
@@ -147,7 +147,7 @@ impl Context {
         wait: &Waits,
     ) -> Result<Reply, Status> {
         let view = self.view(Consistency::AtLeast(0)).await?;
-        if concern(&view, &request) {
+        if may_need_webhooks(&view, &request) {
             drop((view, turns));
             let admission = &self.state.admission;
             return admission

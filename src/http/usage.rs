@@ -216,7 +216,7 @@ fn item(kind: &str, metadata: &Metadata, usage: &NodeUsage) -> Value {
 
 fn amounts(used: Used) -> Value {
     json!({
-        "cpu": Quantity::of_nanos(used.cpu_nanos.into()).decimal(),
+        "cpu": Quantity::from_nanos(used.cpu_nanos.into()).decimal(),
         "memory": Quantity::whole(used.memory_bytes).bytes(),
     })
 }

@@ -10,9 +10,9 @@ use k8s_openapi::api::core::v1::{ClusterTrustBundleProjection, Pod, VolumeProjec
 use serde_json::Value;
 
 use super::kinds::registry;
-use super::schema::json::filled_text;
+use super::schema::json::non_empty_str;
 use super::selector::Labels;
-use super::validate::certificates::blocks;
+use super::validate::certificates::pem_blocks;
 use crate::store::{Revision, View};
 
 /// The key of the RuntimeClass handler in the result of [`NodeObjects::find`].
@@ -111,7 +111,7 @@ impl NodeObjects {
             if let Some(name) = &source.name {
                 return bundle["metadata"]["name"] == *name;
             }
-            let signer = filled_text(&bundle["spec"]["signerName"]);
+            let signer = non_empty_str(&bundle["spec"]["signerName"]);
             let labels = labels.as_ref();
             signer.is_some()
                 && signer == source.signer_name.as_deref()
@@ -121,7 +121,7 @@ impl NodeObjects {
         selected.peek()?;
         let texts = selected.filter_map(|bundle| bundle["spec"]["trustBundle"].as_str());
         let certificates: BTreeSet<Vec<u8>> = texts
-            .filter_map(|text| blocks(text, "CERTIFICATE").ok())
+            .filter_map(|text| pem_blocks(text, "CERTIFICATE").ok())
             .flatten()
             .collect();
         Some(certificates.iter().map(|der| pem(der)).collect())

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use serde_json::Value;
 
-use super::schema::json::{filled_text, hash};
+use super::schema::json::{non_empty_str, hash};
 
 /// The default port of a webhook's Service.
 const HTTPS_PORT: u16 = 443;
@@ -66,13 +66,13 @@ impl Server {
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let service = &config["service"];
         let port = service["port"].as_u64();
-        let address = match filled_text(&config["url"]) {
+        let address = match non_empty_str(&config["url"]) {
             Some(url) => Address::Url(url.to_owned()),
             None => Address::Service {
                 namespace: text(&service["namespace"]),
                 name: text(&service["name"]),
                 port: port.and_then(|port| port.try_into().ok()).unwrap_or(HTTPS_PORT),
-                path: filled_text(&service["path"]).unwrap_or("/").to_owned(),
+                path: non_empty_str(&service["path"]).unwrap_or("/").to_owned(),
             },
         };
         Self {

@@ -21,7 +21,7 @@ use super::rbac::{self, Authorizer, MASTERS, User};
 use super::request::{
     Annotations, PatchType, Plan, PlannedReply, Reply, Request, Splice, Stamp, Status, Verb,
 };
-use super::schema::json::bytes_at_least;
+use super::schema::json::min_encoded_bytes;
 use super::validate::{self, Causes};
 use super::webhook::conditions::Steps;
 use super::webhook::notes::Notes;
@@ -66,7 +66,7 @@ pub use allocation::{SERVICE_RANGE, first_service_address};
 pub use definitions::CLEANUP_FINALIZER;
 pub use delete::{FOREGROUND, ORPHAN};
 pub use subresources::scale_of;
-pub use webhooks::concern;
+pub use webhooks::may_need_webhooks;
 
 /// Estimated work for deleting a whole collection, which may read thousands of objects, and for a patch that copies.
 pub const COLLECTION_WORK_BYTES: usize = 1 << 20;
@@ -106,7 +106,7 @@ pub fn plan_again(
     if questions.is_empty() {
         return plan;
     }
-    Err(Status::unheard())
+    Err(Status::awaiting_webhook())
 }
 
 /// The external calls, such as to webhooks, that must be answered before a write can be planned. Empty if it can be
@@ -191,7 +191,7 @@ fn plan_once(
     };
     plan.reply.annotations = annotations;
     if ctx.needs_webhook_call.get() {
-        return Err(Status::unheard());
+        return Err(Status::awaiting_webhook());
     }
     plan.reply.warnings.extend(ctx.warnings.take());
     let deprecation = |custom: &custom::Resource| custom.version().deprecation.clone();
@@ -210,7 +210,7 @@ fn plan_verb(ctx: &Context<'_>, stamp: &mut Stamp<'_>) -> Result<Plan, Status> {
         (Verb::Delete(deletion), None) => delete::plan(ctx, deletion, stamp.now),
         (Verb::DeleteCollection { .. }, None) => delete::plan_collection(ctx, stamp.now),
         (Verb::Connect(options), _) => {
-            webhooks::may_connect(ctx, options)?;
+            webhooks::admit_connect(ctx, options)?;
             Ok(ctx.finish(Vec::new(), reply(200, Bytes::new(), None), None, true))
         }
         (_, Some(name)) => subresources::plan(ctx, name, stamp),
@@ -223,7 +223,7 @@ pub fn work_bytes(view: &View, request: &Request) -> usize {
     let body_bytes = match &request.verb {
         // A few bytes of patch can copy an object many times.
         Verb::Patch(PatchType::Json, patch) if has_copy_or_move(patch) => COLLECTION_WORK_BYTES,
-        Verb::Create(body) | Verb::Update(body) | Verb::Patch(_, body) => bytes_at_least(body),
+        Verb::Create(body) | Verb::Update(body) | Verb::Patch(_, body) => min_encoded_bytes(body),
         Verb::Delete(_) | Verb::Connect(_) => 0,
         Verb::DeleteCollection { .. } => COLLECTION_WORK_BYTES,
     };
@@ -232,14 +232,14 @@ pub fn work_bytes(view: &View, request: &Request) -> usize {
     // Even a small custom object may be expensive, depending on its schema.
     let is_custom = matches!(kind, Some(AnyKind::Custom(_)));
     // An admission policy may be expensive too. Policies do not apply to Kagero's internal writes.
-    let is_admitted = !request.is_own() || request.options.heard.is_some();
-    let is_judged = is_admitted
+    let is_admitted = !request.is_internal() || request.options.heard.is_some();
+    let needs_cel_evaluation = is_admitted
         && kind
             .as_ref()
-            .is_some_and(|kind| webhooks::is_judged(view, request, &kind.row()));
+            .is_some_and(|kind| webhooks::needs_cel_evaluation(view, request, &kind.row()));
     // A namespace's new PodSecurity level is compared with all of its pods.
     let is_long = is_custom
-        || is_judged
+        || needs_cel_evaluation
         || ["customresourcedefinitions", "namespaces"].contains(&&*resource.plural);
     let stored_bytes = kind.zip(request.name.as_deref()).and_then(|(kind, name)| {
         let key = kind.row().key(request.namespace.as_deref(), name);
@@ -485,10 +485,10 @@ impl<'a> Context<'a> {
         validate::metadata(object, rules.name, causes);
         match rules.custom {
             Some(resource) => {
-                validate::lengths_of_metadata(object, causes);
+                validate::check_metadata_lengths(object, causes);
                 resource.validate(object, before, causes);
             }
-            None => validate::lengths(object, causes),
+            None => validate::check_lengths(object, causes),
         }
         (rules.validate)(object, causes);
         read_by_all::check(self, object, before, causes);
@@ -501,7 +501,7 @@ impl<'a> Context<'a> {
             self.request.verb,
             Verb::Delete(_) | Verb::DeleteCollection { .. }
         );
-        if self.request.is_own()
+        if self.request.is_internal()
             || is_delete
             || self.request.subresource.as_deref() == Some("eviction")
         {

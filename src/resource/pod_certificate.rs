@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 
 use super::fnv;
 use super::request::names;
-use super::schema::json::{filled_text, remove};
-use super::validate::certificates::blocks;
+use super::schema::json::{non_empty_str, remove};
+use super::validate::certificates::pem_blocks;
 
 /// A pod's request for a certificate: `PodCertificateProjection`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -87,7 +87,7 @@ impl Source {
         let sources = volumes.filter_map(|volume| volume["projected"]["sources"].as_array());
         let sources = sources
             .flatten()
-            .filter_map(|one| one.get("podCertificate"));
+            .filter_map(|source| source.get("podCertificate"));
         let mut sources = sources.filter_map(|source| Self::deserialize(source).ok());
         sources.find(|source| source.id() == id)
     }
@@ -102,11 +102,11 @@ impl Source {
 
     /// The request for a stored pod, with its stored ServiceAccount and Node. `stub` is the PKCS #10 request in DER.
     pub fn request(&self, pod: &Value, account: &Value, node: &Value, stub: &[u8]) -> Value {
-        let [of_pod, account, node] = [pod, account, node].map(|object| &object["metadata"]);
-        let owner = json!({"apiVersion": "v1", "kind": "Pod", "name": of_pod["name"], "uid": of_pod["uid"]});
+        let [pod_meta, account, node] = [pod, account, node].map(|object| &object["metadata"]);
+        let owner = json!({"apiVersion": "v1", "kind": "Pod", "name": pod_meta["name"], "uid": pod_meta["uid"]});
         let mut spec = json!({
             "signerName": self.signer_name,
-            "podName": of_pod["name"], "podUID": of_pod["uid"],
+            "podName": pod_meta["name"], "podUID": pod_meta["uid"],
             "serviceAccountName": account["name"], "serviceAccountUID": account["uid"],
             "nodeName": node["name"], "nodeUID": node["uid"],
             "maxExpirationSeconds": self.max_expiration_seconds,
@@ -119,7 +119,7 @@ impl Source {
         json!({
             "apiVersion": "certificates.k8s.io/v1",
             "kind": "PodCertificateRequest",
-            "metadata": {"name": self.request_name(pod), "namespace": of_pod["namespace"], "ownerReferences": [owner]},
+            "metadata": {"name": self.request_name(pod), "namespace": pod_meta["namespace"], "ownerReferences": [owner]},
             "spec": spec,
         })
     }
@@ -131,21 +131,21 @@ impl Verdict {
         let (status, name) = (&request["status"], &request["metadata"]["name"]);
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let mut conditions = status["conditions"].as_array().into_iter().flatten();
-        let end = conditions.find(|one| {
-            let kind = one["type"].as_str();
-            one["status"] == "True" && matches!(kind, Some("Issued" | "Denied" | "Failed"))
+        let final_condition = conditions.find(|condition| {
+            let kind = condition["type"].as_str();
+            condition["status"] == "True" && matches!(kind, Some("Issued" | "Denied" | "Failed"))
         });
-        let Some(end) = end else {
+        let Some(final_condition) = final_condition else {
             return Self::Pending;
         };
-        if end["type"] != "Issued" {
-            let [kind, reason, message] = ["type", "reason", "message"].map(|key| text(&end[key]));
+        if final_condition["type"] != "Issued" {
+            let [kind, reason, message] = ["type", "reason", "message"].map(|key| text(&final_condition[key]));
             return Self::Refused(format!(
                 "PodCertificateRequest {name}: {kind} ({reason}): {message}"
             ));
         }
         let refresh_at = text(&status["beginRefreshAt"]).parse::<Timestamp>().ok();
-        match filled_text(&status["certificateChain"]).zip(refresh_at) {
+        match non_empty_str(&status["certificateChain"]).zip(refresh_at) {
             Some((chain, refresh_at)) => Self::Issued {
                 chain: chain.to_owned(),
                 refresh_at: refresh_at.as_second(),
@@ -159,7 +159,7 @@ impl Verdict {
 
 /// The first certificate of a chain, in DER.
 pub fn leaf(chain: &str) -> Option<Vec<u8>> {
-    blocks(chain, "CERTIFICATE").ok()?.into_iter().next()
+    pem_blocks(chain, "CERTIFICATE").ok()?.into_iter().next()
 }
 
 #[cfg(test)]
@@ -168,19 +168,19 @@ mod tests {
 
     #[test]
     fn the_status_gives_the_outcome_of_a_request() {
-        let of = |kind: &str, mut status: Value| {
+        let verdict = |kind: &str, mut status: Value| {
             status["conditions"] =
                 json!([{"type": kind, "status": "True", "reason": "Policy", "message": "no"}]);
             Verdict::of(&json!({"metadata": {"name": "r"}, "status": status}))
         };
-        assert_eq!(of("Seen", json!({})), Verdict::Pending);
+        assert_eq!(verdict("Seen", json!({})), Verdict::Pending);
         for kind in ["Denied", "Failed"] {
             let why = format!("PodCertificateRequest \"r\": {kind} (Policy): no");
-            assert_eq!(of(kind, json!({})), Verdict::Refused(why));
+            assert_eq!(verdict(kind, json!({})), Verdict::Refused(why));
         }
-        assert!(matches!(of("Issued", json!({})), Verdict::Refused(_)));
+        assert!(matches!(verdict("Issued", json!({})), Verdict::Refused(_)));
         let status = json!({"certificateChain": "c", "beginRefreshAt": "1970-01-01T00:01:00Z"});
         let (chain, refresh_at) = ("c".to_owned(), 60);
-        assert_eq!(of("Issued", status), Verdict::Issued { chain, refresh_at });
+        assert_eq!(verdict("Issued", status), Verdict::Issued { chain, refresh_at });
     }
 }

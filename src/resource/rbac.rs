@@ -66,8 +66,8 @@ impl User {
 
     /// A ServiceAccount, with the groups that every ServiceAccount is in.
     pub fn service_account(namespace: &str, name: &str) -> Self {
-        let own = format!("system:serviceaccounts:{namespace}");
-        let groups = ["system:serviceaccounts", &own, AUTHENTICATED];
+        let namespace_group = format!("system:serviceaccounts:{namespace}");
+        let groups = ["system:serviceaccounts", &namespace_group, AUTHENTICATED];
         Self::new(&format!("{SERVICE_ACCOUNT}{namespace}:{name}"), &groups)
     }
 
@@ -160,14 +160,14 @@ pub struct Rule {
     pub urls: Vec<String>,
 }
 
-fn has(list: &[String], wanted: &str) -> bool {
+fn contains_or_wildcard(list: &[String], wanted: &str) -> bool {
     list.iter().any(|one| one == "*" || one == wanted)
 }
 
 /// Whether the path in a rule, which may end with `*`, matches this path.
-fn is_path(rule: &str, path: &str) -> bool {
-    let start = rule.strip_suffix('*');
-    rule == path || start.is_some_and(|start| path.starts_with(start.trim_end_matches('*')))
+fn path_matches(rule: &str, path: &str) -> bool {
+    let prefix = rule.strip_suffix('*');
+    rule == path || prefix.is_some_and(|prefix| path.starts_with(prefix.trim_end_matches('*')))
 }
 
 impl Rule {
@@ -190,11 +190,11 @@ impl Rule {
 
     /// Whether the rule allows this.
     pub fn allows(&self, access: &Access<'_>) -> bool {
-        if !has(&self.verbs, access.verb) {
+        if !contains_or_wildcard(&self.verbs, access.verb) {
             return false;
         }
         match access.target {
-            Target::Path(path) => self.urls.iter().any(|rule| is_path(rule, path)),
+            Target::Path(path) => self.urls.iter().any(|rule| path_matches(rule, path)),
             Target::Resource {
                 group,
                 resource,
@@ -202,17 +202,17 @@ impl Rule {
                 name,
                 ..
             } => {
-                let is_meant = |rule: &String| match rule.split_once('/') {
+                let matches_resource = |rule: &String| match rule.split_once('/') {
                     _ if rule == "*" => true,
                     None => subresource.is_empty() && rule == resource,
                     Some((_, "")) => false,
-                    Some((of, part)) => part == subresource && (of == "*" || of == resource),
+                    Some((rule_resource, rule_subresource)) => rule_subresource == subresource && (rule_resource == "*" || rule_resource == resource),
                 };
-                has(&self.api_groups, group)
-                    && self.resources.iter().any(is_meant)
+                contains_or_wildcard(&self.api_groups, group)
+                    && self.resources.iter().any(matches_resource)
                     // A create, a list and a deletion of a collection have no name, so no name ever allows them.
                     && (self.resource_names.is_empty()
-                        || self.resource_names.iter().any(|only| only == name))
+                        || self.resource_names.iter().any(|allowed| allowed == name))
             }
         }
     }
@@ -378,11 +378,11 @@ impl Policy {
         user: &'a User,
         namespace: &'a str,
     ) -> impl Iterator<Item = Grant<'a>> {
-        let as_member = user
+        let group_bindings = user
             .groups
             .iter()
             .filter_map(|group| self.groups.get(group));
-        let bindings = self.users.get(&user.name).into_iter().chain(as_member);
+        let bindings = self.users.get(&user.name).into_iter().chain(group_bindings);
         let mut seen = BTreeSet::new();
         bindings
             .flatten()

@@ -74,7 +74,7 @@ pub const FRONT_PROXY: &str = "system:kagero:front-proxy";
 
 impl Request {
     /// Whether a component of this program sent it: the dispatcher, the scheduler or a controller.
-    pub fn is_own(&self) -> bool {
+    pub fn is_internal(&self) -> bool {
         self.user.starts_with(OWN_USERS)
     }
 }

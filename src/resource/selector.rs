@@ -88,7 +88,7 @@ impl Labels {
         let mut scanner = Scanner { rest: text.trim() };
         let mut requirements = Vec::new();
         while !scanner.rest.is_empty() {
-            push(&mut requirements, scanner.requirement()?.checked()?)?;
+            push(&mut requirements, scanner.requirement()?.validated()?)?;
             match scanner.next() {
                 Some(",") if !scanner.rest.is_empty() => {}
                 None => break,
@@ -115,13 +115,13 @@ impl Labels {
                 key: key.clone(),
                 operator: Operator::In(BTreeSet::from([value.clone()])),
             };
-            push(&mut requirements, requirement.checked()?)?;
+            push(&mut requirements, requirement.validated()?)?;
         }
         for expression in selector.match_expressions.iter().flatten() {
             let values = expression.values.iter().flatten();
             let values: BTreeSet<String> = values.cloned().collect();
-            let listed = !values.is_empty();
-            let operator = match (expression.operator.as_str(), listed) {
+            let has_values = !values.is_empty();
+            let operator = match (expression.operator.as_str(), has_values) {
                 ("In", true) => Operator::In(values),
                 ("NotIn", true) => Operator::NotIn(values),
                 ("Exists", false) => Operator::Exists,
@@ -144,7 +144,7 @@ impl Labels {
                 }
             };
             let key = expression.key.clone();
-            push(&mut requirements, Requirement { key, operator }.checked()?)?;
+            push(&mut requirements, Requirement { key, operator }.validated()?)?;
         }
         Ok(Self(requirements))
     }
@@ -170,7 +170,7 @@ impl Labels {
     }
 
     /// Whether there is a requirement on this label.
-    pub fn names(&self, label: &str) -> bool {
+    pub fn has_requirement_on(&self, label: &str) -> bool {
         self.0.iter().any(|requirement| requirement.key == label)
     }
 
@@ -198,9 +198,9 @@ impl Labels {
 /// selectors to compare; [`Labels::of`] checked it when it was written.
 pub fn selects(selector: &LabelSelector, labels: Option<&BTreeMap<String, String>>) -> bool {
     let get = |key: &str| labels.and_then(|labels| labels.get(key));
-    let mut equal = selector.match_labels.iter().flatten();
+    let mut match_labels = selector.match_labels.iter().flatten();
     let mut expressions = selector.match_expressions.iter().flatten();
-    equal.all(|(key, value)| get(key) == Some(value))
+    match_labels.all(|(key, value)| get(key) == Some(value))
         && expressions.all(|expression| {
             let value = get(&expression.key);
             let mut values = expression.values.iter().flatten();
@@ -228,8 +228,8 @@ fn push<T>(requirements: &mut Vec<T>, requirement: T) -> Result<(), SelectorErro
 /// An object's `LabelSelector` (JSON) in the form used in queries: `app=web,tier in (a,b),!gone`.
 pub fn text(selector: &Value) -> String {
     let labels = selector["matchLabels"].as_object();
-    let equal = labels.into_iter().flatten();
-    let mut parts: Vec<String> = equal
+    let match_labels = labels.into_iter().flatten();
+    let mut parts: Vec<String> = match_labels
         .map(|(key, value)| format!("{key}={}", value.as_str().unwrap_or_default()))
         .collect();
     let expressions = selector["matchExpressions"].as_array();
@@ -261,7 +261,7 @@ impl Requirement {
         }
     }
 
-    fn checked(self) -> Result<Self, SelectorError> {
+    fn validated(self) -> Result<Self, SelectorError> {
         if let Some(why) = names::qualified(&self.key) {
             return Err(SelectorError(format!(
                 "invalid label key {:?}: {why}",
@@ -287,7 +287,7 @@ struct Scanner<'a> {
     rest: &'a str,
 }
 
-const SIGNS: [&str; 9] = ["==", "!=", "=", "!", "(", ")", ",", "<", ">"];
+const OPERATORS: [&str; 9] = ["==", "!=", "=", "!", "(", ")", ",", "<", ">"];
 
 impl<'a> Scanner<'a> {
     fn next(&mut self) -> Option<&'a str> {
@@ -295,7 +295,7 @@ impl<'a> Scanner<'a> {
         if text.is_empty() {
             return None;
         }
-        let sign = SIGNS.iter().find(|sign| text.starts_with(**sign));
+        let sign = OPERATORS.iter().find(|sign| text.starts_with(**sign));
         let end = match sign {
             Some(sign) => sign.len(),
             None => text
@@ -313,7 +313,7 @@ impl<'a> Scanner<'a> {
 
     fn word(&mut self) -> Result<&'a str, SelectorError> {
         match self.next() {
-            Some(token) if !is_sign(token) => Ok(token),
+            Some(token) if !is_operator(token) => Ok(token),
             other => Err(unexpected(other.unwrap_or_default(), "identifier")),
         }
     }
@@ -375,8 +375,8 @@ impl<'a> Scanner<'a> {
     }
 }
 
-fn is_sign(token: &str) -> bool {
-    SIGNS.contains(&token)
+fn is_operator(token: &str) -> bool {
+    OPERATORS.contains(&token)
 }
 
 fn unexpected(found: &str, expected: &str) -> SelectorError {
@@ -390,7 +390,7 @@ struct FieldRequirement {
     /// The value if there is none.
     absent: &'static str,
     value: String,
-    equal: bool,
+    should_equal: bool,
 }
 
 static METADATA: [SelectableField; 2] = [
@@ -412,14 +412,14 @@ impl FieldRequirement {
             .pointers
             .iter()
             .find_map(|pointer| object.pointer(pointer));
-        let same = match found {
+        let is_same = match found {
             Some(Value::String(text)) => *text == self.value,
             Some(Value::Null) | None => self.absent == self.value,
             Some(Value::Bool(flag)) => self.value.parse() == Ok(*flag),
             Some(Value::Number(number)) => self.value.parse().ok().as_ref() == Some(number),
             Some(_) => false,
         };
-        same == self.equal
+        is_same == self.should_equal
     }
 }
 
@@ -434,7 +434,7 @@ fn parse_fields(kind: &Row<'_>, text: &str) -> Result<Vec<FieldRequirement>, Str
 }
 
 fn parse_field(kind: &Row<'_>, part: &str) -> Result<FieldRequirement, String> {
-    let (label, value, equal) = if let Some((label, value)) = part.split_once("!=") {
+    let (label, value, should_equal) = if let Some((label, value)) = part.split_once("!=") {
         (label, value, false)
     } else if let Some((label, value)) = part.split_once("==").or_else(|| part.split_once('=')) {
         (label, value, true)
@@ -466,7 +466,7 @@ fn parse_field(kind: &Row<'_>, part: &str) -> Result<FieldRequirement, String> {
         pointers,
         absent,
         value: unescape(value),
-        equal,
+        should_equal,
     })
 }
 

@@ -237,11 +237,11 @@ pub(super) fn metadata(object: &Value, name_rule: names::Rule, causes: &mut Caus
     if name.is_empty() {
         causes.required("metadata.name", "name or generateName is required");
     } else {
-        complain(causes, "metadata.name", name, name_rule);
+        check_name(causes, "metadata.name", name, name_rule);
     }
     labels(&metadata["labels"], "metadata.labels", causes);
     annotations(&metadata["annotations"], "metadata.annotations", causes);
-    owners(&metadata["ownerReferences"], causes);
+    check_owners(&metadata["ownerReferences"], causes);
     let finalizers = metadata["finalizers"].as_array();
     at_most(
         FINALIZERS_MAX,
@@ -251,7 +251,7 @@ pub(super) fn metadata(object: &Value, name_rule: names::Rule, causes: &mut Caus
     );
     for finalizer in finalizers.into_iter().flatten() {
         let text = finalizer.as_str().unwrap_or_default();
-        complain(causes, "metadata.finalizers", text, names::qualified);
+        check_name(causes, "metadata.finalizers", text, names::qualified);
     }
 }
 
@@ -264,49 +264,49 @@ pub(super) fn at_most(items_max: usize, items: usize, path: &str, causes: &mut C
 }
 
 /// Maps that may have any number of entries, because Kagero does not process their entries.
-const PAIRS: [&str; 4] = ["annotations", "binaryData", "data", "stringData"];
+const UNLIMITED_MAPS: [&str; 4] = ["annotations", "binaryData", "data", "stringData"];
 
 /// Adds an error for each list or map that is longer than [`ITEMS_MAX`].
-pub(super) fn lengths(object: &Value, causes: &mut Causes) {
-    if has_long(object) {
-        lengths_at(object, "", causes);
+pub(super) fn check_lengths(object: &Value, causes: &mut Causes) {
+    if has_long_collection(object) {
+        check_lengths_at(object, "", causes);
     }
 }
 
-/// Like [`lengths`], for the metadata only. The rest of a custom resource is read only by clients.
-pub(super) fn lengths_of_metadata(object: &Value, causes: &mut Causes) {
-    if has_long(&object["metadata"]) {
-        lengths_at(&object["metadata"], "metadata", causes);
+/// Like [`check_lengths`], for the metadata only. The rest of a custom resource is read only by clients.
+pub(super) fn check_metadata_lengths(object: &Value, causes: &mut Causes) {
+    if has_long_collection(&object["metadata"]) {
+        check_lengths_at(&object["metadata"], "metadata", causes);
     }
 }
 
-fn has_long(value: &Value) -> bool {
+fn has_long_collection(value: &Value) -> bool {
     match value {
-        Value::Array(items) => items.len() > ITEMS_MAX || items.iter().any(has_long),
+        Value::Array(items) => items.len() > ITEMS_MAX || items.iter().any(has_long_collection),
         Value::Object(members) => {
-            let mut looked_at = members
+            let mut limited = members
                 .iter()
-                .filter(|(name, _)| !PAIRS.contains(&name.as_str()));
-            members.len() > ITEMS_MAX || looked_at.any(|(_, member)| has_long(member))
+                .filter(|(name, _)| !UNLIMITED_MAPS.contains(&name.as_str()));
+            members.len() > ITEMS_MAX || limited.any(|(_, member)| has_long_collection(member))
         }
         _ => false,
     }
 }
 
-fn lengths_at(value: &Value, path: &str, causes: &mut Causes) {
+fn check_lengths_at(value: &Value, path: &str, causes: &mut Causes) {
     match value {
         Value::Array(items) => {
             at_most(ITEMS_MAX, items.len(), path, causes);
-            for (index, item) in items.iter().enumerate().filter(|(_, item)| has_long(item)) {
-                lengths_at(item, &format!("{path}[{index}]"), causes);
+            for (index, item) in items.iter().enumerate().filter(|(_, item)| has_long_collection(item)) {
+                check_lengths_at(item, &format!("{path}[{index}]"), causes);
             }
         }
         Value::Object(members) => {
             at_most(ITEMS_MAX, members.len(), path, causes);
             for (name, member) in members {
-                if !PAIRS.contains(&name.as_str()) && has_long(member) {
+                if !UNLIMITED_MAPS.contains(&name.as_str()) && has_long_collection(member) {
                     let dot = if path.is_empty() { "" } else { "." };
-                    lengths_at(member, &format!("{path}{dot}{name}"), causes);
+                    check_lengths_at(member, &format!("{path}{dot}{name}"), causes);
                 }
             }
         }
@@ -317,9 +317,9 @@ fn lengths_at(value: &Value, path: &str, causes: &mut Causes) {
 /// Checks the keys and values of the labels under `path`.
 pub(super) fn labels(labels: &Value, path: &str, causes: &mut Causes) {
     for (key, value) in labels.as_object().into_iter().flatten() {
-        complain(causes, path, key, names::qualified);
+        check_name(causes, path, key, names::qualified);
         let value = value.as_str().unwrap_or_default();
-        complain(causes, path, value, names::label_value);
+        check_name(causes, path, value, names::label_value);
     }
 }
 
@@ -333,14 +333,14 @@ pub(super) fn non_negative(object: &Value, path: &str, field: &str, causes: &mut
 }
 
 /// Adds an error if the text does not follow `rule`.
-pub(super) fn complain(
+pub(super) fn check_name(
     causes: &mut Causes,
     path: impl Into<String>,
     text: &str,
     rule: names::Rule,
 ) {
-    if let Some(complaint) = rule(text) {
-        causes.invalid(path, &json!(text), &complaint);
+    if let Some(error) = rule(text) {
+        causes.invalid(path, &json!(text), &error);
     }
 }
 
@@ -350,7 +350,7 @@ pub(super) fn annotations(annotations: &Value, path: &str, causes: &mut Causes) 
     for (key, value) in annotations.as_object().into_iter().flatten() {
         // As in Kubernetes, the keys of annotations may have capital letters.
         let lower = key.to_lowercase();
-        complain(causes, path, &lower, names::qualified);
+        check_name(causes, path, &lower, names::qualified);
         bytes += key.len() + value.as_str().map_or(0, str::len);
     }
     if bytes > ANNOTATIONS_BYTES_MAX {
@@ -358,7 +358,7 @@ pub(super) fn annotations(annotations: &Value, path: &str, causes: &mut Causes) 
     }
 }
 
-fn owners(owners: &Value, causes: &mut Causes) {
+fn check_owners(owners: &Value, causes: &mut Causes) {
     let owners = owners.as_array().map_or(&[][..], Vec::as_slice);
     for (index, owner) in owners.iter().enumerate() {
         for field in ["apiVersion", "kind", "name", "uid"] {
@@ -443,21 +443,21 @@ mod tests {
     fn lists_and_maps_are_limited_except_for_user_data() {
         let reported = |object: Value| {
             let mut causes = Causes::default();
-            lengths(&object, &mut causes);
+            check_lengths(&object, &mut causes);
             causes.to_string()
         };
         let map =
             |pairs: usize| -> Value { (0..pairs).map(|n| (n.to_string(), json!(""))).collect() };
-        let most = json!({
+        let at_limit = json!({
             "metadata": {"labels": map(ITEMS_MAX), "annotations": map(ITEMS_MAX + 1)},
             "data": map(ITEMS_MAX + 1),
             "spec": [vec![1; ITEMS_MAX]],
         });
-        assert_eq!(reported(most), "");
-        let many = json!({"metadata": {"labels": map(ITEMS_MAX + 1)}, "spec": {"a": [{"b": vec![1; ITEMS_MAX + 1]}]}});
+        assert_eq!(reported(at_limit), "");
+        let over_limit = json!({"metadata": {"labels": map(ITEMS_MAX + 1)}, "spec": {"a": [{"b": vec![1; ITEMS_MAX + 1]}]}});
         let refused = "[metadata.labels: Invalid value: 1025: must have at most 1024 items, \
             spec.a[0].b: Invalid value: 1025: must have at most 1024 items]";
-        assert_eq!(reported(many), refused);
+        assert_eq!(reported(over_limit), refused);
     }
 
     #[test]

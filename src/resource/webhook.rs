@@ -16,7 +16,7 @@ use std::sync::Arc;
 use serde_json::Value;
 
 use super::outside::Server;
-use super::schema::json::filled_text;
+use super::schema::json::non_empty_str;
 use crate::store::View;
 use conditions::Condition;
 use matching::Matching;
@@ -78,7 +78,7 @@ impl Hook {
             let known = ["v1", "v1beta1"].into_iter();
             known.into_iter().find(|known| version == known)
         });
-        let effects = filled_text(&hook["sideEffects"]);
+        let effects = non_empty_str(&hook["sideEffects"]);
         Self {
             id: format!("{configuration}/{name}"),
             name,

@@ -138,7 +138,7 @@ fn millis(
 }
 
 fn shown(millis: u64) -> String {
-    Quantity::thousandths(millis).decimal()
+    Quantity::from_millis(millis).decimal()
 }
 
 /// A metric with a value for each pod.

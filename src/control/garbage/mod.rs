@@ -181,5 +181,5 @@ fn collect_dependent<T: Cached>(
         propagation_policy: Some(policy.into()),
         ..Deletion::default()
     };
-    outcome.write(WRITER.delete_as::<T>(key, meta, deletion));
+    outcome.write(WRITER.delete_with_options::<T>(key, meta, deletion));
 }

@@ -307,7 +307,7 @@ impl<'a> Run<'a> {
             propagation_policy: Some("Foreground".into()),
             ..Deletion::default()
         };
-        outcome.write(WRITER.delete_as::<Job>(self.key, &self.job.metadata, deletion));
+        outcome.write(WRITER.delete_with_options::<Job>(self.key, &self.job.metadata, deletion));
     }
 
     /// Adopted pods may lack the finalizer.

@@ -81,7 +81,7 @@ fn lose(world: &mut World, pod: &str) {
         grace_period_seconds: Some(0),
         ..Deletion::default()
     };
-    world.submit(&WRITER.delete_as::<Pod>(&key(pod), &object.metadata, deletion));
+    world.submit(&WRITER.delete_with_options::<Pod>(&key(pod), &object.metadata, deletion));
 }
 
 /// Fails all active pods with odd indexes and lets the others succeed, again and again, with pauses between.

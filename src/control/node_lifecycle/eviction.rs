@@ -124,7 +124,7 @@ fn remove(
         grace_period_seconds: node_is_lost.then_some(0),
         ..Deletion::default()
     };
-    let delete = WRITER.delete_as::<Pod>(key, &pod.metadata, deletion);
+    let delete = WRITER.delete_with_options::<Pod>(key, &pod.metadata, deletion);
     let source = pod_source(COMPONENT, pod);
     let message = format!("Marking for deletion Pod {key}");
     let reason = "TaintManagerEviction";

@@ -120,7 +120,7 @@ pub(super) fn evict(
             grace_period_seconds: Some(grace),
             ..Deletion::default()
         };
-        let delete = WRITER.delete_as::<Pod>(pod_key, &pod.metadata, deletion);
+        let delete = WRITER.delete_with_options::<Pod>(pod_key, &pod.metadata, deletion);
         let message = format!(
             "The machine of node {} will be terminated; the pod has {grace} s to end",
             key.name

@@ -64,7 +64,7 @@ pub(crate) enum Object<'a> {
 /// Converts a sum to a quantity. Sums of CPU are in thousandths, all other sums in whole units.
 pub(crate) fn amount(name: &str, sum: u64) -> Quantity {
     if name == "cpu" {
-        Quantity::thousandths(sum)
+        Quantity::from_millis(sum)
     } else {
         Quantity::whole(sum)
     }

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use super::{Resource, coerce};
 use crate::resource::outside::{Answer, Question, Server};
-use crate::resource::schema::json::{carry, filled_text, hash, remove};
+use crate::resource::schema::json::{copy_field, non_empty_str, hash, remove};
 
 /// How long a conversion may take, as in Kubernetes.
 const SECONDS_MAX: u32 = 30;
@@ -158,7 +158,7 @@ impl Resource {
             return Err(failed(&format!("expected response.uid={uid:?}")));
         }
         if response["result"]["status"] != "Success" {
-            let why = filled_text(&response["result"]["message"]);
+            let why = non_empty_str(&response["result"]["message"]);
             return Err(failed(why.unwrap_or("it gives no reason")));
         }
         let converted = response["convertedObjects"].as_array();
@@ -180,7 +180,7 @@ impl Resource {
             let mut object = after.clone();
             object["metadata"] = before["metadata"].clone();
             for field in ["labels", "annotations"] {
-                carry(&mut object["metadata"], &after["metadata"], field);
+                copy_field(&mut object["metadata"], &after["metadata"], field);
             }
             object
         });

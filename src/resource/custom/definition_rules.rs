@@ -8,9 +8,9 @@ use super::json_path::JsonPath;
 use super::structure::SchemaParser;
 use crate::resource::kinds::registry::kinds;
 use crate::resource::request::names;
-use crate::resource::schema::json::{filled_text, items, set_default};
+use crate::resource::schema::json::{non_empty_str, items, set_default};
 use crate::resource::validate::webhook::client_config;
-use crate::resource::validate::{Causes, complain};
+use crate::resource::validate::{Causes, check_name};
 
 /// The annotation that a definition in one of Kubernetes' own groups must have. Its value refers to the approval.
 const APPROVAL_ANNOTATION: &str = "api-approved.kubernetes.io";
@@ -23,7 +23,7 @@ const SELECTABLE_FIELDS_MAX: usize = 8;
 
 pub(in crate::resource) fn default(object: &mut Value) {
     let names = &mut object["spec"]["names"];
-    if let Some(kind) = filled_text(&names["kind"]).map(str::to_owned) {
+    if let Some(kind) = non_empty_str(&names["kind"]).map(str::to_owned) {
         set_default(names, "singular", kind.to_lowercase());
         set_default(names, "listKind", format!("{kind}List"));
     }
@@ -96,7 +96,7 @@ fn validate_group(group: &str, annotations: &Value, causes: &mut Causes) {
     if group.is_empty() {
         return causes.required("spec.group", "");
     }
-    complain(causes, "spec.group", group, names::dns_subdomain);
+    check_name(causes, "spec.group", group, names::dns_subdomain);
     if !group.contains('.') {
         let detail = "should be a domain with at least one dot";
         causes.invalid("spec.group", &json!(group), detail);
@@ -110,7 +110,7 @@ fn validate_group(group: &str, annotations: &Value, causes: &mut Causes) {
         let rest = group.strip_suffix(domain);
         rest.is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
     });
-    if protected && filled_text(&annotations[APPROVAL_ANNOTATION]).is_none() {
+    if protected && non_empty_str(&annotations[APPROVAL_ANNOTATION]).is_none() {
         let detail = "protected groups must have approval annotation \"api-approved.kubernetes.io\", see \
                       https://github.com/kubernetes/enhancements/pull/1111";
         causes.required(format!("metadata.annotations[{APPROVAL_ANNOTATION}]"), detail);
@@ -120,18 +120,18 @@ fn validate_group(group: &str, annotations: &Value, causes: &mut Causes) {
 fn validate_names(names: &Value, causes: &mut Causes) {
     for field in ["plural", "singular", "kind", "listKind"] {
         let path = format!("spec.names.{field}");
-        match filled_text(&names[field]) {
+        match non_empty_str(&names[field]) {
             None => causes.required(path, ""),
             Some(name) if field.ends_with("ind") => {
-                complain(causes, path, &name.to_lowercase(), names::dns_1035_label);
+                check_name(causes, path, &name.to_lowercase(), names::dns_1035_label);
             }
-            Some(name) => complain(causes, path, name, names::dns_1035_label),
+            Some(name) => check_name(causes, path, name, names::dns_1035_label),
         }
     }
     for field in ["shortNames", "categories"] {
         for (index, name) in names[field].as_array().into_iter().flatten().enumerate() {
             let path = format!("spec.names.{field}[{index}]");
-            complain(
+            check_name(
                 causes,
                 path,
                 name.as_str().unwrap_or_default(),
@@ -164,7 +164,7 @@ fn validate_versions(versions: &Value, causes: &mut Causes) {
     for (index, version) in versions.iter().enumerate() {
         let path = format!("spec.versions[{index}]");
         let name = version["name"].as_str().unwrap_or_default();
-        complain(causes, format!("{path}.name"), name, names::dns_1035_label);
+        check_name(causes, format!("{path}.name"), name, names::dns_1035_label);
         if !seen.insert(name) {
             causes.invalid(
                 "spec.versions",
@@ -217,7 +217,7 @@ fn validate_json_paths(version: &Value, path: &str, causes: &mut Causes) {
     ];
     for (field, prefix, is_required) in scale_paths.into_iter().filter(|_| !scale.is_null()) {
         let path = format!("{path}.subresources.scale.{field}");
-        match filled_text(&scale[field]) {
+        match non_empty_str(&scale[field]) {
             None if is_required => causes.required(path, ""),
             None => {}
             Some(text) if is_simple_path(text) && text.starts_with(prefix) => {}

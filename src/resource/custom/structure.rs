@@ -12,7 +12,7 @@ use serde_json::{Map, Value, json};
 use super::pattern::{Pattern, Patterns};
 use super::rule::Rule;
 use crate::resource::cel::CompileError;
-use crate::resource::schema::json::bytes_at_least;
+use crate::resource::schema::json::min_encoded_bytes;
 use crate::resource::schema::json::without_zero_fraction;
 use crate::resource::validate::Causes;
 
@@ -368,7 +368,7 @@ impl SchemaParser {
         }
         let items = schema.items.as_deref();
         let default = |key: &String| items?.property(key)?.default.as_deref();
-        let bytes: usize = keys.iter().filter_map(default).map(bytes_at_least).sum();
+        let bytes: usize = keys.iter().filter_map(default).map(min_encoded_bytes).sum();
         if bytes > LIST_KEYS_DEFAULTS_BYTES_MAX {
             let detail = format!(
                 "the defaults of these fields may have at most {LIST_KEYS_DEFAULTS_BYTES_MAX} bytes"

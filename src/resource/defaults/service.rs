@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
-use crate::resource::schema::json::{filled_text, is_filled, items, member, remove, set_default};
+use crate::resource::schema::json::{non_empty_str, is_non_empty_list, items, member, remove, set_default};
 
 /// The default timeout of session affinity, in seconds.
 const AFFINITY_TIMEOUT_SECONDS: i64 = 10_800;
@@ -48,8 +48,8 @@ pub(crate) fn service(object: &mut Value) {
         set_default(spec, "allocateLoadBalancerNodePorts", true);
     }
     // An old client sends only `clusterIP`.
-    if !is_filled(&spec["clusterIPs"]) {
-        match filled_text(&spec["clusterIP"]).map(str::to_owned) {
+    if !is_non_empty_list(&spec["clusterIPs"]) {
+        match non_empty_str(&spec["clusterIP"]).map(str::to_owned) {
             Some(address) => spec["clusterIPs"] = json!([address]),
             None => remove(spec, "clusterIPs"),
         }
@@ -75,7 +75,7 @@ pub(crate) fn endpoint_slice(object: &mut Value) {
 
 /// Whether traffic from outside can reach a Service with this spec.
 pub(crate) fn is_externally_accessible(spec: &Value) -> bool {
-    has_node_ports(spec) || spec["type"] == "ClusterIP" && is_filled(&spec["externalIPs"])
+    has_node_ports(spec) || spec["type"] == "ClusterIP" && is_non_empty_list(&spec["externalIPs"])
 }
 
 /// Whether a Service of this type uses node ports.
@@ -112,7 +112,7 @@ fn keep_addresses(spec: &mut Value, before: &Value) {
     }
     // An old client changes only `clusterIP`, and not `clusterIPs`.
     if spec["clusterIP"] != before["clusterIP"] && spec["clusterIPs"] == before["clusterIPs"] {
-        match filled_text(&spec["clusterIP"]).map(str::to_owned) {
+        match non_empty_str(&spec["clusterIP"]).map(str::to_owned) {
             Some(address) => spec["clusterIPs"] = json!([address]),
             None => remove(spec, "clusterIPs"),
         }

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::{AGE, NAME, VERBS, count, text};
 use crate::resource::kinds::row::{Kind, Rules, Subresource};
 use crate::resource::kinds::table::{age, name};
-use crate::resource::schema::json::{is_filled, member, remove, set_default};
+use crate::resource::schema::json::{is_non_empty_list, member, remove, set_default};
 use crate::resource::validate::autoscaler;
 
 const fn status(version: &'static str) -> Subresource {
@@ -63,7 +63,7 @@ pub(super) const V1: Kind = Kind {
 fn default(object: &mut Value) {
     let spec = member(object, "spec");
     set_default(spec, "minReplicas", 1);
-    if !is_filled(&spec["metrics"]) {
+    if !is_non_empty_list(&spec["metrics"]) {
         spec["metrics"] = json!([cpu_metric(&json!(80))]);
     }
 }
@@ -121,7 +121,7 @@ fn to_v1(object: &mut Value) {
     for (field, annotation) in ANNOTATED_FIELDS {
         let value = object["spec"][field].take();
         remove(&mut object["spec"], field);
-        if is_filled(&value) || value.is_object() {
+        if is_non_empty_list(&value) || value.is_object() {
             member(&mut object["metadata"], "annotations")[annotation] = value.to_string().into();
         }
     }

@@ -7,7 +7,7 @@ use super::{AGE, NAME, BASE_ROW, field, status, text};
 use crate::resource::kinds::row::{Kind, Rules, Subresource};
 use crate::resource::kinds::table::{age, duration, name, text_or};
 use crate::resource::request::names;
-use crate::resource::schema::json::{carry, member, set_default};
+use crate::resource::schema::json::{copy_field, member, set_default};
 use crate::resource::validate::{certificates, kept};
 
 /// Their API group.
@@ -53,9 +53,9 @@ pub(super) const SIGNING_REQUEST: Kind = Kind {
     rules: Rules {
         name: names::path_segment,
         // As in Kubernetes, the spec cannot be changed.
-        restore_fields: |new, current| carry(new, current, "spec"),
+        restore_fields: |new, current| copy_field(new, current, "spec"),
         validate: certificates::signing_request,
-        warn: certificates::signer_is_missing,
+        warn: certificates::missing_signer_warnings,
         ..Rules::NONE
     },
     ..BASE_ROW

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::{AGE, NAME, VERBS, status, text};
 use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{NONE, age, name, text_or};
-use crate::resource::schema::json::{filled_text, is_filled, member, set_default};
+use crate::resource::schema::json::{non_empty_str, is_non_empty_list, member, set_default};
 use crate::resource::validate::ingress;
 
 /// The maximum number of hosts that the table lists. Further hosts are only counted.
@@ -36,7 +36,7 @@ pub(super) const INGRESS: Kind = Kind {
     ],
     cells: |object, now| {
         let spec = &object["spec"];
-        let ports = if is_filled(&spec["tls"]) {
+        let ports = if is_non_empty_list(&spec["tls"]) {
             "80, 443"
         } else {
             "80"
@@ -98,8 +98,8 @@ pub(super) const INGRESS_CLASS: Kind = Kind {
 fn class_cells(object: &Value, now: Timestamp) -> Vec<Value> {
     let spec = &object["spec"];
     let parameters = &spec["parameters"];
-    let text = |field: &str| filled_text(&parameters[field]).unwrap_or_default();
-    let reference = match filled_text(&parameters["apiGroup"]) {
+    let text = |field: &str| non_empty_str(&parameters[field]).unwrap_or_default();
+    let reference = match non_empty_str(&parameters["apiGroup"]) {
         _ if parameters.is_null() => NONE.to_owned(),
         Some(group) => format!("{}.{group}/{}", text("kind"), text("name")),
         None => format!("{}/{}", text("kind"), text("name")),
@@ -114,7 +114,7 @@ fn class_cells(object: &Value, now: Timestamp) -> Vec<Value> {
 
 fn hosts(rules: &Value) -> String {
     let rules = rules.as_array().map_or(&[][..], Vec::as_slice);
-    let mut hosts = rules.iter().filter_map(|rule| filled_text(&rule["host"]));
+    let mut hosts = rules.iter().filter_map(|rule| non_empty_str(&rule["host"]));
     let shown: Vec<&str> = hosts.by_ref().take(HOSTS_SHOWN_MAX).collect();
     match rules.len().saturating_sub(HOSTS_SHOWN_MAX) {
         _ if shown.is_empty() => "*".to_owned(),
@@ -128,7 +128,7 @@ fn hosts(rules: &Value) -> String {
 fn addresses(entries: &Value) -> String {
     let entries = entries.as_array().into_iter().flatten();
     let address = |entry: &Value| {
-        let address = filled_text(&entry["ip"]).or(filled_text(&entry["hostname"]));
+        let address = non_empty_str(&entry["ip"]).or(non_empty_str(&entry["hostname"]));
         address.map(str::to_owned)
     };
     let sorted: BTreeSet<String> = entries.filter_map(address).collect();

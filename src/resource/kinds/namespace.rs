@@ -7,7 +7,7 @@ use super::{AGE, NAME, field, status, text};
 use crate::resource::kinds::row::{Kind, Rules, Subresource};
 use crate::resource::kinds::table::{age, name, text_or};
 use crate::resource::request::names;
-use crate::resource::schema::json::carry;
+use crate::resource::schema::json::copy_field;
 
 pub(super) const KIND: Kind = Kind {
     group: "",
@@ -43,7 +43,7 @@ pub(super) const KIND: Kind = Kind {
         returns_deleted: true,
         default: label_with_name,
         prepare,
-        restore_fields: |new, current| carry(new, current, "spec"),
+        restore_fields: |new, current| copy_field(new, current, "spec"),
         ..Rules::NONE
     },
 };

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::{AGE, NAME, SUBRESOURCE_VERBS, VERBS, field, pod_cells, proxy, status, text, wide};
 use crate::resource::defaults;
 use crate::resource::kinds::row::{Kind, Rules, SelectableField, Subresource};
-use crate::resource::schema::json::{carry, is_filled};
+use crate::resource::schema::json::{copy_field, is_non_empty_list};
 use crate::resource::validate::{self, pod_update};
 
 pub(super) const KIND: Kind = Kind {
@@ -121,7 +121,7 @@ pub(super) const KIND: Kind = Kind {
         restore_fields: |new, current| {
             for field in ["priority", "preemptionPolicy", "priorityClassName"] {
                 if new["spec"][field].is_null() {
-                    carry(&mut new["spec"], &current["spec"], field);
+                    copy_field(&mut new["spec"], &current["spec"], field);
                 }
             }
         },
@@ -134,7 +134,7 @@ pub(super) const KIND: Kind = Kind {
 fn prepare(object: &mut Value) {
     let class = defaults::pod::quality_of_service(&object["spec"]);
     object["status"] = json!({"phase": "Pending", "qosClass": class});
-    if is_filled(&object["spec"]["schedulingGates"]) {
+    if is_non_empty_list(&object["spec"]["schedulingGates"]) {
         object["status"]["conditions"] = json!([{
             "type": "PodScheduled",
             "status": "False",

@@ -4,7 +4,7 @@ use super::{AGE, NAME, BASE_ROW, text};
 use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{age, name, text_or};
 use crate::resource::request::names;
-use crate::resource::validate::{complain, kept};
+use crate::resource::validate::{check_name, kept};
 
 pub(super) const KIND: Kind = Kind {
     group: "node.k8s.io",
@@ -21,7 +21,7 @@ pub(super) const KIND: Kind = Kind {
         validate: |object, causes| {
             kept::required(object, causes);
             if let Some(handler) = object["handler"].as_str().filter(|text| !text.is_empty()) {
-                complain(causes, "handler", handler, names::dns_label);
+                check_name(causes, "handler", handler, names::dns_label);
             }
         },
         validate_update: |new, current, causes| {

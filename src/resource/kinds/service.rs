@@ -8,7 +8,7 @@ use crate::resource::defaults;
 use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{NONE, age, name, text_or};
 use crate::resource::request::names;
-use crate::resource::schema::json::filled_text;
+use crate::resource::schema::json::non_empty_str;
 use crate::resource::validate::service;
 
 pub(super) const KIND: Kind = Kind {
@@ -71,7 +71,7 @@ fn external_ips(object: &Value) -> String {
     let ingress = object["status"]["loadBalancer"]["ingress"].as_array();
     let is_load_balancer = spec["type"] == "LoadBalancer";
     let ingress_ips = ingress.into_iter().flatten().filter(|_| is_load_balancer);
-    let ingress_ips = ingress_ips.filter_map(|entry| filled_text(&entry["ip"]).or(filled_text(&entry["hostname"])));
+    let ingress_ips = ingress_ips.filter_map(|entry| non_empty_str(&entry["ip"]).or(non_empty_str(&entry["hostname"])));
     let user_ips = spec["externalIPs"].as_array().into_iter().flatten();
     let all: Vec<&str> = ingress_ips.chain(user_ips.filter_map(Value::as_str)).collect();
     match (all.is_empty(), is_load_balancer) {

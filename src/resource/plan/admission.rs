@@ -189,7 +189,7 @@ pub(super) fn admit(
     let is_changed = |old: &Value| old["spec"] != object["spec"] || gains_metadata_access(object, old);
     let has_changes = current.is_none_or(is_changed);
     // A controller's change of an existing object must not fail because of what a client stored earlier.
-    if !has_changes || !is_new && ctx.request.is_own() {
+    if !has_changes || !is_new && ctx.request.is_internal() {
         return Ok(Admitted::default());
     }
     let warnings = check_security(ctx, object, current, stamp.pod_security)?;
@@ -233,7 +233,7 @@ fn charge(
     if let Some(current) = current {
         let (_, before) = measure(current)?;
         for (name, amount) in &mut requested {
-            *amount = amount.less(before.get(name).copied().unwrap_or_default());
+            *amount = amount.saturating_sub(before.get(name).copied().unwrap_or_default());
         }
     }
     requested.retain(|_, amount| *amount != Quantity::default());

@@ -5,7 +5,7 @@ use serde_json::Value;
 use super::super::apply::{self, Conflict, Form, Managers, Set};
 use super::super::request::{Plan, Stamp, Status};
 use super::super::schema::document;
-use super::super::schema::json::{filled_text, remove};
+use super::super::schema::json::{non_empty_str, remove};
 use super::super::validate::Causes;
 use super::decode::{Decoded, Managed, schema_mismatch};
 use super::managed_fields::writer;
@@ -23,15 +23,15 @@ pub(super) fn plan(ctx: &Context<'_>, body: &Value, stamp: &mut Stamp<'_>) -> Re
     if ctx.view.get(&key).is_some() {
         let stored = ctx.load()?;
         let decoded = merge_config(ctx, &stored, body, stamp.now)?;
-        let is_conditional = filled_text(&body["metadata"]["resourceVersion"]).is_some();
+        let is_conditional = non_empty_str(&body["metadata"]["resourceVersion"]).is_some();
         return replace(ctx, stored, decoded, is_conditional, stamp);
     }
     check_create_permission(ctx, name)?;
     let config = validated_config(ctx, body)?;
-    if filled_text(&config["metadata"]["uid"]).is_some() {
+    if non_empty_str(&config["metadata"]["uid"]).is_some() {
         return Err(Status::not_found(ctx.kind, name));
     }
-    if filled_text(&body["metadata"]["name"]).is_none() {
+    if non_empty_str(&body["metadata"]["name"]).is_none() {
         let mut causes = Causes::default();
         causes.required("metadata.name", "name or generateName is required");
         return Err(Status::invalid(ctx.kind, "", &causes));

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::super::kinds::certificates::GROUP;
 use super::super::request::Status;
-use super::super::schema::json::{carry, filled_text, remove};
+use super::super::schema::json::{copy_field, non_empty_str, remove};
 use super::Context;
 use crate::resource::rbac::{Access, Policy};
 
@@ -37,7 +37,7 @@ pub(super) fn admit(ctx: &Context<'_>, object: &mut Value) -> Result<(), Status>
 
 /// Checks that the user may attest for the signer of a trust bundle.
 pub(super) fn check_attest_permission(ctx: &Context<'_>, bundle: &Value) -> Result<(), Status> {
-    match filled_text(&bundle["spec"]["signerName"]) {
+    match non_empty_str(&bundle["spec"]["signerName"]) {
         Some(signer) if ctx.kind.kind == "ClusterTrustBundle" => {
             let name = bundle["metadata"]["name"].as_str().unwrap_or_default();
             check_signer_permission(ctx, name, "attest", signer)
@@ -65,7 +65,7 @@ pub(super) fn check_signer_status(ctx: &Context<'_>, stored: &Value, object: &mu
     }
     // An issued certificate never changes.
     if !before[certificate_field].is_null() {
-        carry(after, before, certificate_field);
+        copy_field(after, before, certificate_field);
     }
     Ok(())
 }

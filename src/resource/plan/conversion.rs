@@ -46,7 +46,7 @@ pub(super) fn encode_for_store(ctx: &Context<'_>, object: &Value, value: &Bytes)
     let Some(resource) = ctx.kind.rules.custom else {
         return Ok(value.clone());
     };
-    if resource.has_converter() && ctx.request.is_own() {
+    if resource.has_converter() && ctx.request.is_internal() {
         return Ok(value.clone());
     }
     let stored = convert(ctx, object.clone(), &resource.storage_version())?;
@@ -69,14 +69,14 @@ pub(super) fn convert(
     };
     let Some(answers) = &ctx.request.options.heard else {
         ctx.needs_webhook_call.set(true);
-        return Err(Status::unheard());
+        return Err(Status::awaiting_webhook());
     };
     let objects = [object];
     let (id, uid) = answers.identify("conversion", &json!([api_version, objects]));
     let Some(answer) = answers.answer(id) else {
         let question = resource.question(&objects, Some(api_version), (id, &uid));
         ctx.questions.borrow_mut().extend(question);
-        return Err(Status::unheard());
+        return Err(Status::awaiting_webhook());
     };
     let converted = resource.read_answer(&objects, api_version, &uid, &answer);
     let converted = converted.map_err(Status::internal)?.pop();

@@ -9,7 +9,7 @@ use super::super::request::names;
 use super::super::request::time;
 use super::super::request::{MANIFESTS, Plan, Splice, Stamp, Status};
 use super::super::schema;
-use super::super::schema::json::{carry, filled_text, is_filled, remove};
+use super::super::schema::json::{copy_field, non_empty_str, is_non_empty_list, remove};
 use super::super::validate::ingress::CLASS_ANNOTATION;
 use super::super::validate::{self, Causes};
 use super::codec;
@@ -28,7 +28,7 @@ const GENERATE_ATTEMPTS_MAX: usize = 8;
 pub(super) fn plan(ctx: &Context<'_>, body: &Value, stamp: &mut Stamp<'_>) -> Result<Plan, Status> {
     let mut decoded = ctx.decode(body)?;
     ctx.match_namespace(&mut decoded.object)?;
-    if filled_text(&decoded.object["metadata"]["resourceVersion"]).is_some() {
+    if non_empty_str(&decoded.object["metadata"]["resourceVersion"]).is_some() {
         let message = "resourceVersion should not be set on objects to be created";
         return Err(Status::bad_request(message));
     }
@@ -66,7 +66,7 @@ pub(super) fn create(
     }
     let admitted = admission::admit(ctx, &object, None, stamp)?;
     webhooks::validate(ctx, &object, &Value::Null)?;
-    let range_changes = pod_range::give(ctx, &mut object);
+    let range_changes = pod_range::allocate(ctx, &mut object);
     definitions::establish(ctx, &mut object, stamp.now);
     if let Managed::Applied(fields) = decoded.managed {
         super::managed_fields::set_owners(&mut object, fields);
@@ -104,7 +104,7 @@ fn apply_defaults(
     object: &mut Value,
     stamp: &mut Stamp<'_>,
 ) -> Result<Vec<String>, Status> {
-    let field_warnings = registration::keep(ctx, object, None);
+    let field_warnings = registration::restore(ctx, object, None);
     let rules = &ctx.kind.rules;
     if !rules.status_on_create {
         remove(object, "status");
@@ -121,7 +121,7 @@ fn apply_defaults(
 pub(super) fn prepare(ctx: &Context<'_>, object: &mut Value) {
     (ctx.kind.rules.prepare)(object);
     // Objects that the control plane creates keep the status that it gave them.
-    if object["status"].is_null() || !ctx.request.is_own() {
+    if object["status"].is_null() || !ctx.request.is_internal() {
         complete_status(ctx, object);
     }
 }
@@ -132,7 +132,7 @@ pub(super) fn complete_status(ctx: &Context<'_>, object: &mut Value) {
     let Some(ty) = ty.and_then(|ty| ty.field("status")?.shape.object()) else {
         return;
     };
-    let unset = schema::prune::unset(ty);
+    let unset = schema::prune::zero_value(ty);
     match &mut object["status"] {
         Value::Object(status) => {
             for (name, value) in unset.as_object().into_iter().flatten() {
@@ -166,7 +166,7 @@ fn run_mutating_webhooks(ctx: &Context<'_>, object: Value, stamp: &mut Stamp<'_>
     webhooks::mutate(ctx, object, &Value::Null, &mut |patched| {
         let mut object = ctx.decode_patched(patched)?;
         for field in SERVER_FIELDS {
-            carry(&mut object["metadata"], &stamped, field);
+            copy_field(&mut object["metadata"], &stamped, field);
         }
         apply_defaults(ctx, &mut object, stamp)?;
         Ok(object)
@@ -175,7 +175,7 @@ fn run_mutating_webhooks(ctx: &Context<'_>, object: Value, stamp: &mut Stamp<'_>
 
 /// Checks the rules that apply only to new objects.
 fn check_new(ctx: &Context<'_>, object: &Value, causes: &mut Causes) {
-    if ctx.kind.kind == "Pod" && is_filled(&object["spec"]["ephemeralContainers"]) {
+    if ctx.kind.kind == "Pod" && is_non_empty_list(&object["spec"]["ephemeralContainers"]) {
         causes.forbidden("spec.ephemeralContainers", "cannot be set on create");
     }
     if ctx.kind.kind == "Ingress" {
@@ -189,10 +189,10 @@ fn check_new(ctx: &Context<'_>, object: &Value, causes: &mut Causes) {
 /// Generates a missing name from `generateName`, if possible one that is free.
 fn generate_name(ctx: &Context<'_>, object: &mut Value, stamp: &mut Stamp<'_>) {
     let metadata = &mut object["metadata"];
-    if filled_text(&metadata["name"]).is_some() {
+    if non_empty_str(&metadata["name"]).is_some() {
         return;
     }
-    let Some(base) = filled_text(&metadata["generateName"]).map(str::to_owned) else {
+    let Some(base) = non_empty_str(&metadata["generateName"]).map(str::to_owned) else {
         return;
     };
     let mut candidate = names::generate(&base, stamp.entropy);
@@ -235,7 +235,7 @@ fn require_active_namespace(ctx: &Context<'_>, object: &Value) -> Result<Vec<Com
 /// creates it in every namespace, and a pod created just before that must not fail.
 fn missing_account<'a>(ctx: &Context<'_>, object: &'a Value) -> Option<&'a str> {
     let spec = object.pointer(ctx.kind.rules.pod_spec?)?;
-    let account = filled_text(&spec["serviceAccountName"])?;
+    let account = non_empty_str(&spec["serviceAccountName"])?;
     let kind = registry::find("", "v1", "serviceaccounts")?;
     let exists = account == "default" || ctx.view.get(&kind.key(ctx.namespace(), account)).is_some();
     (!exists).then_some(account)
@@ -244,7 +244,7 @@ fn missing_account<'a>(ctx: &Context<'_>, object: &'a Value) -> Option<&'a str> 
 /// Ensures that the ServiceAccount of the object's pods has not changed at the commit, or is still absent.
 fn account_unchanged_guard(ctx: &Context<'_>, object: &Value) -> Option<Compare> {
     let spec = object.pointer(ctx.kind.rules.pod_spec?)?;
-    let account = filled_text(&spec["serviceAccountName"]).filter(|name| *name != "default")?;
+    let account = non_empty_str(&spec["serviceAccountName"]).filter(|name| *name != "default")?;
     let key = registry::find("", "v1", "serviceaccounts")?.key(ctx.namespace(), account);
     let mod_revision = ctx.view.get(&key).map_or(0, |record| record.mod_revision);
     Some(Compare { key, mod_revision })
@@ -315,7 +315,7 @@ fn stamp_metadata(ctx: &Context<'_>, object: &mut Value, stamp: &mut Stamp<'_>) 
     ] {
         remove(metadata, field);
     }
-    let keeps_uid = filled_text(&metadata["uid"]).is_some() && ctx.request.user == MANIFESTS;
+    let keeps_uid = non_empty_str(&metadata["uid"]).is_some() && ctx.request.user == MANIFESTS;
     if !keeps_uid {
         metadata["uid"] = names::uid(stamp.entropy).into();
     }

@@ -10,7 +10,7 @@ use super::super::custom;
 use super::super::kinds::registry::Row;
 use super::super::request::Status;
 use super::super::schema;
-use super::super::schema::json::{bytes_at_least, filled_text, remove};
+use super::super::schema::json::{min_encoded_bytes, non_empty_str, remove};
 use super::super::schema::normalize::{normalize_fields, normalize_metadata};
 use super::super::schema::prune::prune;
 use super::super::schema::strict::{self, Problem, ProblemKind};
@@ -77,7 +77,7 @@ impl Context<'_> {
         // Checked before the rules of its kind, because an object that is too large cannot be stored. A client may send
         // back a stored object with a long status, so the cluster's additional bytes are allowed.
         let bytes_max = super::OBJECT_BYTES_MAX + super::STATUS_RESERVE_BYTES;
-        super::check_size(bytes_at_least(&decoded.object), bytes_max)?;
+        super::check_size(min_encoded_bytes(&decoded.object), bytes_max)?;
         Ok(decoded)
     }
 
@@ -90,7 +90,7 @@ impl Context<'_> {
             kind: self.kind.kind,
         };
         let config = copy_with_type(body, &expected_type)?;
-        super::check_size(bytes_at_least(&config), super::OBJECT_BYTES_MAX)?;
+        super::check_size(min_encoded_bytes(&config), super::OBJECT_BYTES_MAX)?;
         let problems = match self.kind.rules.custom {
             Some(resource) => {
                 let mut object = config.clone();
@@ -123,7 +123,7 @@ impl Context<'_> {
     pub(super) fn match_path(&self, object: &mut Value) -> Result<(), Status> {
         let metadata = &mut object["metadata"];
         let name = self.name()?;
-        match filled_text(&metadata["name"]) {
+        match non_empty_str(&metadata["name"]) {
             None => metadata["name"] = name.into(),
             Some(given) if given == name => {}
             Some(given) => {
@@ -138,7 +138,7 @@ impl Context<'_> {
     /// Checks that the object's namespace is the one in the path.
     pub(super) fn match_namespace(&self, object: &mut Value) -> Result<(), Status> {
         let metadata = &mut object["metadata"];
-        let given = filled_text(&metadata["namespace"]);
+        let given = non_empty_str(&metadata["namespace"]);
         match (self.namespace(), given) {
             (None, _) => remove(metadata, "namespace"),
             (Some(namespace), Some(given)) if given != namespace => {
@@ -319,7 +319,7 @@ pub(super) fn claimed_revision<'a>(
     name: &str,
     object: &'a Value,
 ) -> Result<Option<&'a str>, Status> {
-    let text = match filled_text(&object["metadata"]["resourceVersion"]) {
+    let text = match non_empty_str(&object["metadata"]["resourceVersion"]) {
         None | Some("0") => return Ok(None),
         Some(text) => text,
     };

@@ -9,7 +9,7 @@ use super::super::kinds::registry::Row;
 use super::super::request::status::success;
 use super::super::request::time;
 use super::super::request::{Deletion, Plan, PlannedReply, Precondition, Splice, Status, Verb};
-use super::super::schema::json::{filled_text, is_filled, remove};
+use super::super::schema::json::{non_empty_str, is_non_empty_list, remove};
 use super::super::selector::Selector;
 use super::super::validate::Causes;
 use super::Context;
@@ -18,7 +18,7 @@ use super::codec;
 use super::conditions::mark_evicted;
 use super::conversion;
 use super::definitions;
-use super::update::is_held;
+use super::update::has_finalizers;
 use super::webhooks;
 use crate::store::{Compare, Operation, Revision, Transaction};
 
@@ -39,7 +39,7 @@ impl Deletion {
     /// Parses `meta/v1 DeleteOptions`. The second value says whether it is a dry run. The types have been checked
     /// before.
     pub fn from_options(options: &Value) -> (Self, bool) {
-        let text = |value: &Value| filled_text(value).map(str::to_owned);
+        let text = |value: &Value| non_empty_str(value).map(str::to_owned);
         let given = &options["preconditions"];
         // The old form of `propagationPolicy`, from when there were only two policies.
         let orphans = options["orphanDependents"].as_bool();
@@ -53,7 +53,7 @@ impl Deletion {
                 resource_version: text(&given["resourceVersion"]),
             },
         };
-        (deletion, is_filled(&options["dryRun"]))
+        (deletion, is_non_empty_list(&options["dryRun"]))
     }
 }
 
@@ -77,7 +77,7 @@ pub(super) fn plan(ctx: &Context<'_>, deletion: &Deletion, now: Timestamp) -> Re
     refuse_in_use(ctx, name, &stored.object)?;
     // For an eviction, webhooks were asked about the eviction itself.
     if ctx.request.subresource.is_none() {
-        webhooks::may_delete(ctx, &stored.object)?;
+        webhooks::admit_delete(ctx, &stored.object)?;
     }
     let is_conditional = deletion.precondition.resource_version.is_some();
     match choose_removal(ctx, &stored.object, deletion, now) {
@@ -134,7 +134,7 @@ pub(super) fn plan_collection(ctx: &Context<'_>, now: Timestamp) -> Result<Plan,
             Some(custom) if custom.has_converter() && !field_selector.is_empty() => {
                 match conversion::to_request_version(ctx, custom, object.clone()) {
                     // Continue, to collect the webhook calls for all objects at once.
-                    Err(status) if status.is_unheard() => continue,
+                    Err(status) if status.is_awaiting_webhook() => continue,
                     converted => Some(converted?),
                 }
             }
@@ -146,7 +146,7 @@ pub(super) fn plan_collection(ctx: &Context<'_>, now: Timestamp) -> Result<Plan,
         let name = object["metadata"]["name"].as_str().unwrap_or_default();
         check_preconditions(ctx.kind, name, &object, record.mod_revision, deletion)?;
         refuse_in_use(ctx, name, &object)?;
-        webhooks::may_delete(ctx, &object)?;
+        webhooks::admit_delete(ctx, &object)?;
         let key = key.to_owned();
         let mut operations = Vec::new();
         let operation = match choose_removal(ctx, &object, deletion, now) {
@@ -242,7 +242,7 @@ fn choose_removal(ctx: &Context<'_>, object: &Value, deletion: &Deletion, now: T
     } else {
         0
     };
-    if grace == 0 && !is_held(&marked) {
+    if grace == 0 && !has_finalizers(&marked) {
         return Removal::Now;
     }
     if is_deleting {
@@ -264,7 +264,7 @@ fn choose_removal(ctx: &Context<'_>, object: &Value, deletion: &Deletion, now: T
 /// The propagation policy of a deletion, or the kind's own if it names none.
 fn effective_policy<'a>(ctx: &Context<'_>, object: &Value, deletion: &'a Deletion) -> Option<&'a str> {
     let metadata = &object["metadata"];
-    let is_decided = is_filled(&metadata["finalizers"]) || !metadata["deletionTimestamp"].is_null();
+    let is_decided = is_non_empty_list(&metadata["finalizers"]) || !metadata["deletionTimestamp"].is_null();
     let default = (ctx.kind.rules.orphans_by_default && !is_decided).then_some("Orphan");
     let requested = deletion.propagation_policy.as_deref();
     requested.filter(|policy| !policy.is_empty()).or(default)
@@ -297,7 +297,7 @@ fn set_policy(object: &mut Value, policy: Option<&str>) {
 /// still have containers that are being stopped, and its name must stay in use until its node confirms that all are
 /// gone.
 fn pod_grace_seconds(object: &Value, deletion: &Deletion) -> i64 {
-    let is_unbound = filled_text(&object["spec"]["nodeName"]).is_none();
+    let is_unbound = non_empty_str(&object["spec"]["nodeName"]).is_none();
     let is_finished = matches!(
         object["status"]["phase"].as_str(),
         Some("Succeeded" | "Failed")

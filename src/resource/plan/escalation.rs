@@ -18,20 +18,20 @@ pub(super) fn check(ctx: &Context<'_>, object: &Value, stored: Option<&Value>) -
         return Ok(());
     };
     if ctx.kind.kind == "Service" {
-        outside_addresses(ctx, &user, object, stored)?;
-        return balanced_ports(ctx, &user, object, stored);
+        check_external_ips(ctx, &user, object, stored)?;
+        return check_load_balancer_ports(ctx, &user, object, stored);
     }
     if ctx.kind.group != GROUP {
         return Ok(());
     }
-    if stored.is_some_and(|stored| is_housekeeping(object, stored)) {
+    if stored.is_some_and(|stored| is_garbage_collection_change(object, stored)) {
         return Ok(());
     }
     let policy = Policy::of(ctx.view);
-    let place = ctx.namespace().unwrap_or_default();
+    let namespace = ctx.namespace().unwrap_or_default();
     let name = object["metadata"]["name"].as_str().unwrap_or_default();
     let role = if object["roleRef"].is_object() {
-        read(&object["roleRef"])?
+        deserialize_field(&object["roleRef"])?
     } else {
         RoleRef {
             kind: ctx.kind.kind.to_owned(),
@@ -40,29 +40,29 @@ pub(super) fn check(ctx: &Context<'_>, object: &Value, stored: Option<&Value>) -
     };
     let is_role = !object["roleRef"].is_object();
     let verb = if is_role { "escalate" } else { "bind" };
-    if policy.may_exceed(&user, verb, &role, place) {
+    if policy.has_verb_on_role(&user, verb, &role, namespace) {
         return Ok(());
     }
-    let forbidden = |lacks: rbac::escalation::Lacks| {
+    let forbidden = |missing: rbac::escalation::MissingPermissions| {
         let why = format!(
             "{}\nWhoever may {verb:?} the role can do it all the same",
-            lacks.text(&user)
+            missing.text(&user)
         );
         Status::forbidden(ctx.kind, name, &why)
     };
     if is_role {
-        let rules: Option<Vec<Rule>> = read(&object["rules"])?;
+        let rules: Option<Vec<Rule>> = deserialize_field(&object["rules"])?;
         let rules = rules.unwrap_or_default();
-        policy.has_all(&user, place, &rules).map_err(forbidden)?;
+        policy.check_holds_all(&user, namespace, &rules).map_err(forbidden)?;
         if object["aggregationRule"].is_object() {
             // An aggregated role may gather any rule of any role, also of future ones.
             policy
-                .has_all(&user, "", &Rule::everything())
+                .check_holds_all(&user, "", &Rule::everything())
                 .map_err(forbidden)?;
         }
         return Ok(());
     }
-    let Some(rules) = policy.rules_of(&role, place) else {
+    let Some(rules) = policy.rules_of(&role, namespace) else {
         let plural = if role.kind == "Role" {
             "roles"
         } else {
@@ -71,35 +71,35 @@ pub(super) fn check(ctx: &Context<'_>, object: &Value, stored: Option<&Value>) -
         let kind = registry::find(GROUP, "v1", plural).expect("roles are in the registry");
         return Err(Status::not_found(kind, &role.name));
     };
-    policy.has_all(&user, place, rules).map_err(forbidden)
+    policy.check_holds_all(&user, namespace, rules).map_err(forbidden)
 }
 
 /// All nodes send traffic for a Service's `externalIPs` to its pods, even if the address belongs to another server
 /// (CVE-2020-8554). So adding such an address needs the permission for `services/status`, which allows the same.
-fn outside_addresses(
+fn check_external_ips(
     ctx: &Context<'_>,
     user: &User,
     object: &Value,
     stored: Option<&Value>,
 ) -> Result<(), Status> {
     let addresses = |object: &Value| object["spec"]["externalIPs"].as_array().cloned();
-    let before = stored.and_then(addresses).unwrap_or_default();
-    let mut now = addresses(object).into_iter().flatten();
-    let Some(new) = now.find(|address| !before.contains(address)) else {
+    let old_ips = stored.and_then(addresses).unwrap_or_default();
+    let mut current_ips = addresses(object).into_iter().flatten();
+    let Some(added_ip) = current_ips.find(|address| !old_ips.contains(address)) else {
         return Ok(());
     };
-    if may_divert(ctx, user) {
+    if may_divert_traffic(ctx, user) {
         return Ok(());
     }
     let name = object["metadata"]["name"].as_str().unwrap_or_default();
     let why = format!(
-        "spec.externalIPs: {new} would take the connections of all pods to that address: only who may update services/status \
+        "spec.externalIPs: {added_ip} would take the connections of all pods to that address: only who may update services/status \
          can add one"
     );
     Err(Status::forbidden(ctx.kind, name, &why))
 }
 
-fn may_divert(ctx: &Context<'_>, user: &User) -> bool {
+fn may_divert_traffic(ctx: &Context<'_>, user: &User) -> bool {
     let namespace = ctx.namespace().unwrap_or_default();
     let access = Access::to("update", "", "services/status", namespace);
     Policy::of(ctx.view).allows(user, &access)
@@ -110,20 +110,20 @@ type Port = (u64, String);
 
 /// A Service of type `LoadBalancer` gets its ports on the nodes' addresses, even ports that another Service has there.
 /// So taking a port from another namespace needs the same permission as `externalIPs`.
-fn balanced_ports(
+fn check_load_balancer_ports(
     ctx: &Context<'_>,
     user: &User,
     object: &Value,
     stored: Option<&Value>,
 ) -> Result<(), Status> {
-    let before = stored.map(balanced).unwrap_or_default();
-    let new = &balanced(object) - &before;
-    if new.is_empty() {
+    let old_ports = stored.map(load_balancer_ports).unwrap_or_default();
+    let added_ports = &load_balancer_ports(object) - &old_ports;
+    if added_ports.is_empty() {
         return Ok(());
     }
     let namespace = ctx.namespace().unwrap_or_default();
-    let taken = taken_by_others(ctx.view, namespace, &new);
-    let Some((number, protocol)) = taken.filter(|_| !may_divert(ctx, user)) else {
+    let taken_port = port_used_elsewhere(ctx.view, namespace, &added_ports);
+    let Some((number, protocol)) = taken_port.filter(|_| !may_divert_traffic(ctx, user)) else {
         return Ok(());
     };
     let name = object["metadata"]["name"].as_str().unwrap_or_default();
@@ -135,19 +135,19 @@ fn balanced_ports(
 }
 
 /// One of these ports that a Service of another namespace has at the nodes' addresses.
-fn taken_by_others(view: &View, namespace: &str, wanted: &BTreeSet<Port>) -> Option<Port> {
-    let own = format!("services/{namespace}/");
+fn port_used_elsewhere(view: &View, namespace: &str, wanted_ports: &BTreeSet<Port>) -> Option<Port> {
+    let own_prefix = format!("services/{namespace}/");
     for (key, record) in view.range("services/") {
         // Most Services have no such port, and are not decoded.
         let text = std::str::from_utf8(&record.value).unwrap_or_default();
-        if key.starts_with(&own) || !(text.contains("LoadBalancer") || text.contains("nodePort")) {
+        if key.starts_with(&own_prefix) || !(text.contains("LoadBalancer") || text.contains("nodePort")) {
             continue;
         }
         let other: Value = serde_json::from_str(text).unwrap_or_default();
-        let mut all = balanced(&other)
+        let mut other_ports = load_balancer_ports(&other)
             .into_iter()
             .chain(ports(&other, "nodePort"));
-        if let Some(port) = all.find(|port| wanted.contains(port)) {
+        if let Some(port) = other_ports.find(|port| wanted_ports.contains(port)) {
             return Some(port);
         }
     }
@@ -155,7 +155,7 @@ fn taken_by_others(view: &View, namespace: &str, wanted: &BTreeSet<Port>) -> Opt
 }
 
 /// The ports of a Service, if the nodes are its load balancer.
-fn balanced(service: &Value) -> BTreeSet<Port> {
+fn load_balancer_ports(service: &Value) -> BTreeSet<Port> {
     let spec = &service["spec"];
     if spec["type"] == "LoadBalancer" && spec["loadBalancerClass"].is_null() {
         ports(service, "port")
@@ -165,29 +165,29 @@ fn balanced(service: &Value) -> BTreeSet<Port> {
 }
 
 fn ports(service: &Value, field: &str) -> BTreeSet<Port> {
-    let all = service["spec"]["ports"].as_array().into_iter().flatten();
-    let all = all.filter_map(|port| {
+    let ports = service["spec"]["ports"].as_array().into_iter().flatten();
+    let ports = ports.filter_map(|port| {
         let protocol = port["protocol"].as_str().unwrap_or("TCP");
         Some((port[field].as_u64()?, protocol.to_owned()))
     });
-    all.collect()
+    ports.collect()
 }
 
-fn read<T: serde::de::DeserializeOwned>(value: &Value) -> Result<T, Status> {
+fn deserialize_field<T: serde::de::DeserializeOwned>(value: &Value) -> Result<T, Status> {
     T::deserialize(value).map_err(|error| Status::bad_request(error.to_string()))
 }
 
 /// Whether only owner references and finalizers change, as during garbage collection. Labels must not change, because
 /// roles are aggregated by label.
-fn is_housekeeping(object: &Value, stored: &Value) -> bool {
-    let rest = |object: &Value| {
-        let mut rest = object.clone();
+fn is_garbage_collection_change(object: &Value, stored: &Value) -> bool {
+    let stripped = |object: &Value| {
+        let mut stripped = object.clone();
         for field in ["ownerReferences", "finalizers"] {
-            remove(&mut rest["metadata"], field);
+            remove(&mut stripped["metadata"], field);
         }
-        rest
+        stripped
     };
-    rest(object) == rest(stored)
+    stripped(object) == stripped(stored)
 }
 
 #[cfg(test)]
@@ -206,7 +206,7 @@ mod tests {
         world.create("services", json!({"metadata": meta, "spec": spec}));
         let is_taken = |namespace: &str, port: Value| {
             let service = json!({"spec": {"type": "LoadBalancer", "ports": [port]}});
-            taken_by_others(&world.view(), namespace, &balanced(&service)).is_some()
+            port_used_elsewhere(&world.view(), namespace, &load_balancer_ports(&service)).is_some()
         };
         assert!(is_taken("other", json!({"port": 5432})));
         assert!(is_taken("other", json!({"port": 30080})));

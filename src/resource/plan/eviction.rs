@@ -6,18 +6,18 @@ use super::super::kinds::registry;
 use super::super::request::time;
 use super::super::request::{Deletion, Plan, Stamp, Status};
 use super::super::selector::Labels;
-use super::subresource_steps::{created, posted, typed};
+use super::subresource_steps::{set_created_reply, admit_posted, decode_as};
 use super::{Context, Stored, codec, delete, add_changes};
 use crate::store::{Compare, Operation};
 
 /// The seconds after which kubectl tries again.
-const RETRY_SECONDS: u32 = 10;
-const REFUSED: &str = "Cannot evict pod as it would violate the pod's disruption budget.";
+const RETRY_AFTER_SECONDS: u32 = 10;
+const REFUSAL_MESSAGE: &str = "Cannot evict pod as it would violate the pod's disruption budget.";
 
 pub(super) fn plan(ctx: &Context<'_>, body: &Value, stamp: &Stamp<'_>) -> Result<Plan, Status> {
-    let mut decoded = typed(ctx, body, "policy/v1", "Eviction")?;
+    let mut decoded = decode_as(ctx, body, "policy/v1", "Eviction")?;
     ctx.match_path(&mut decoded.object)?;
-    decoded.object = posted(ctx, decoded.object)?;
+    decoded.object = admit_posted(ctx, decoded.object)?;
     let (deletion, dry_run) = Deletion::from_options(&decoded.object["deleteOptions"]);
     let budget_update = take_from_budget(ctx, &ctx.load()?.object, stamp)?;
     let mut plan = delete::plan(ctx, &deletion, stamp.now)?;
@@ -26,7 +26,7 @@ pub(super) fn plan(ctx: &Context<'_>, body: &Value, stamp: &Stamp<'_>) -> Result
     }
     // The budget is updated in the deletion's transaction, so that two concurrent evictions cannot both use it.
     add_changes(&mut plan.transactions, budget_update);
-    created(&mut plan);
+    set_created_reply(&mut plan);
     Ok(plan)
 }
 
@@ -36,11 +36,11 @@ fn take_from_budget(
     pod: &Value,
     stamp: &Stamp<'_>,
 ) -> Result<Option<(Compare, Operation)>, Status> {
-    let idle = matches!(
+    let is_not_running = matches!(
         pod["status"]["phase"].as_str(),
         Some("Succeeded" | "Failed" | "Pending")
     );
-    if idle || !pod["metadata"]["deletionTimestamp"].is_null() {
+    if is_not_running || !pod["metadata"]["deletionTimestamp"].is_null() {
         return Ok(None);
     }
     let mut budgets = budgets_of(ctx, pod)?;
@@ -59,25 +59,25 @@ fn take_from_budget(
         number(&status["desiredHealthy"]),
     );
     if !is_ready(pod) {
-        let always = object["spec"]["unhealthyPodEvictionPolicy"] == "AlwaysAllow";
-        if always || desired > 0 && healthy >= desired {
+        let always_allows = object["spec"]["unhealthyPodEvictionPolicy"] == "AlwaysAllow";
+        if always_allows || desired > 0 && healthy >= desired {
             return Ok(None);
         }
     }
-    let of = object["metadata"]["name"].as_str().unwrap_or_default();
+    let budget_name = object["metadata"]["name"].as_str().unwrap_or_default();
     if number(&status["observedGeneration"]) < number(&object["metadata"]["generation"]) {
         let why =
-            format!("{REFUSED} The disruption budget {of} is still being processed by the server.");
-        return Err(Status::too_many_requests(why, RETRY_SECONDS));
+            format!("{REFUSAL_MESSAGE} The disruption budget {budget_name} is still being processed by the server.");
+        return Err(Status::too_many_requests(why, RETRY_AFTER_SECONDS));
     }
-    let allowed = number(&status["disruptionsAllowed"]);
-    if allowed <= 0 {
+    let allowed_disruptions = number(&status["disruptionsAllowed"]);
+    if allowed_disruptions <= 0 {
         let why = format!(
-            "{REFUSED} The disruption budget {of} needs {desired} healthy pods and has {healthy} currently"
+            "{REFUSAL_MESSAGE} The disruption budget {budget_name} needs {desired} healthy pods and has {healthy} currently"
         );
-        return Err(Status::too_many_requests(why, RETRY_SECONDS));
+        return Err(Status::too_many_requests(why, RETRY_AFTER_SECONDS));
     }
-    status["disruptionsAllowed"] = json!(allowed - 1);
+    status["disruptionsAllowed"] = json!(allowed_disruptions - 1);
     status["disruptedPods"][name] = time::text(stamp.now).into();
     budget.object["status"] = status;
     let compare = budget.compare();
@@ -98,18 +98,18 @@ fn is_ready(pod: &Value) -> bool {
 fn budgets_of(ctx: &Context<'_>, pod: &Value) -> Result<Vec<Stored>, Status> {
     let kind = registry::find("policy", "v1", "poddisruptionbudgets");
     let kind = kind.expect("budgets are in the registry");
-    let mut found = Vec::new();
+    let mut budgets = Vec::new();
     for (key, record) in ctx.view.range(&kind.key_prefix(ctx.namespace())) {
         let object = super::parse(&record.value)?;
         // Validation has refused selectors that cannot be read.
         let selector = Labels::of_json(&object["spec"]["selector"]);
         if selector.is_ok_and(|selector| selector.matches_json(&pod["metadata"]["labels"])) {
-            found.push(Stored {
+            budgets.push(Stored {
                 key: key.to_owned(),
                 object,
                 revision: record.mod_revision,
             });
         }
     }
-    Ok(found)
+    Ok(budgets)
 }

@@ -8,7 +8,7 @@ use super::Context;
 use super::decode::Managed;
 
 /// Updates the field owners of a changed object. Only objects that were written with server-side apply have owners.
-pub(super) fn note(
+pub(super) fn update(
     ctx: &Context<'_>,
     object: &mut Value,
     current: &Value,

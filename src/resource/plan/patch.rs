@@ -5,7 +5,7 @@ use serde_json::Value;
 use super::super::patch;
 use super::super::request::{PatchType, Plan, Stamp, Status};
 use super::super::schema;
-use super::super::schema::json::filled_text;
+use super::super::schema::json::non_empty_str;
 use super::super::validate::Causes;
 use super::decode::Decoded;
 use super::update::{expect_current, replace};
@@ -13,28 +13,28 @@ use super::{Context, Stored, apply};
 
 pub(super) fn plan(
     ctx: &Context<'_>,
-    how: PatchType,
+    patch_type: PatchType,
     body: &Value,
     stamp: &mut Stamp<'_>,
 ) -> Result<Plan, Status> {
-    if how == PatchType::Apply {
+    if patch_type == PatchType::Apply {
         return apply::plan(ctx, body, stamp);
     }
     let stored = ctx.load()?;
-    let mut decoded = decoded(ctx, &stored, how, body)?;
+    let mut decoded = apply_and_decode(ctx, &stored, patch_type, body)?;
     ctx.match_path(&mut decoded.object)?;
     expect_current(ctx, &stored, &decoded.object)?;
-    replace(ctx, stored, decoded, is_conditional(how, body), stamp)
+    replace(ctx, stored, decoded, is_conditional(patch_type, body), stamp)
 }
 
 /// Applies the patch and decodes the result. If decoding fails, the error is an invalid patch, not a bad request.
-pub(super) fn decoded(
+pub(super) fn apply_and_decode(
     ctx: &Context<'_>,
     stored: &Stored,
-    how: PatchType,
+    patch_type: PatchType,
     body: &Value,
 ) -> Result<Decoded, Status> {
-    let patched = patched(ctx, stored, how, body)?;
+    let patched = apply_to_stored(ctx, stored, patch_type, body)?;
     let decoded = ctx.decode(&patched).map_err(|status| {
         if status.code != 400 {
             return status;
@@ -43,7 +43,7 @@ pub(super) fn decoded(
         causes.invalid("patch", &Value::Null, &status.message);
         Status::invalid_as("", "", "", &causes)
     })?;
-    if filled_text(&decoded.object["metadata"]["name"]).is_none() {
+    if non_empty_str(&decoded.object["metadata"]["name"]).is_none() {
         let name = ctx.name()?;
         return Err(Status::bad_request(format!(
             "the name of the object ({name} based on URL) was undeterminable: name must be provided"
@@ -53,17 +53,17 @@ pub(super) fn decoded(
 }
 
 /// Applies the patch to the stored object, as the client sees it.
-fn patched(ctx: &Context<'_>, stored: &Stored, how: PatchType, body: &Value) -> Result<Value, Status> {
+fn apply_to_stored(ctx: &Context<'_>, stored: &Stored, patch_type: PatchType, body: &Value) -> Result<Value, Status> {
     let mut current = stored.object.clone();
     current["metadata"]["resourceVersion"] = stored.revision.to_string().into();
     if let Some(translate) = ctx.kind.rules.translate_stored {
         translate(&mut current);
     }
-    if ctx.request.is_own() {
+    if ctx.request.is_internal() {
         let ty = schema::root(&ctx.kind.api_version(), ctx.kind.kind);
-        return Ok(patch::apply_unlimited(ty, &current, how, body)?);
+        return Ok(patch::apply_unlimited(ty, &current, patch_type, body)?);
     }
-    apply(&ctx.kind.api_version(), ctx.kind.kind, &current, how, body)
+    apply(&ctx.kind.api_version(), ctx.kind.kind, &current, patch_type, body)
 }
 
 /// Applies a patch to an object of the given type.
@@ -71,21 +71,21 @@ pub(super) fn apply(
     api_version: &str,
     kind: &str,
     current: &Value,
-    how: PatchType,
+    patch_type: PatchType,
     body: &Value,
 ) -> Result<Value, Status> {
-    expect_served(how)?;
+    reject_server_side_apply(patch_type)?;
     Ok(patch::apply(
         schema::root(api_version, kind),
         current,
-        how,
+        patch_type,
         body,
     )?)
 }
 
 /// Rejects server-side apply. A `Scale` has no fields that several managers could own.
-fn expect_served(how: PatchType) -> Result<(), Status> {
-    if how == PatchType::Apply {
+fn reject_server_side_apply(patch_type: PatchType) -> Result<(), Status> {
+    if patch_type == PatchType::Apply {
         return Err(Status::unsupported_media_type(
             "server-side apply (application/apply-patch+yaml) is not served here; accepted media types include: \
              application/json-patch+json, application/merge-patch+json, application/strategic-merge-patch+json",
@@ -95,13 +95,13 @@ fn expect_served(how: PatchType) -> Result<(), Status> {
 }
 
 /// Whether the patch requires a certain revision of the object.
-pub(super) fn is_conditional(how: PatchType, body: &Value) -> bool {
-    match how {
+pub(super) fn is_conditional(patch_type: PatchType, body: &Value) -> bool {
+    match patch_type {
         PatchType::Json => {
             let operations = body.as_array().into_iter().flatten();
             let mut paths = operations.filter_map(|operation| operation["path"].as_str());
             paths.any(|path| path == "/metadata/resourceVersion")
         }
-        _ => filled_text(&body["metadata"]["resourceVersion"]).is_some(),
+        _ => non_empty_str(&body["metadata"]["resourceVersion"]).is_some(),
     }
 }

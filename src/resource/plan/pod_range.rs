@@ -14,17 +14,17 @@ use serde_json::{Value, json};
 
 use super::super::cache::nodes::{CONTACT, REGISTRAR};
 use super::super::ip_range::Range;
-use super::super::schema::json::{carry, filled_text};
+use super::super::schema::json::{copy_field, non_empty_str};
 use super::Context;
 use crate::store::{Compare, Operation};
 
 /// The key of the record. Not an API object.
-const RECORD: &str = "kagero-pod-ranges/";
+const RECORD_KEY: &str = "kagero-pod-ranges/";
 /// At most 2 to the power of this many node ranges are used. No cluster has more nodes.
 const NODE_BITS_MAX: u32 = 16;
-/// Workers get no new range from the last of so many parts, so that a stolen join token cannot keep members from
+/// The last 1/32 of the ranges is not given to workers, so that a stolen join token cannot keep members from
 /// getting one. That leaves 8 of the 256 ranges of a /16.
-const PARTS: u128 = 32;
+const MEMBER_RESERVE_DIVISOR: u128 = 32;
 /// The field with the first range, and the list of all.
 const FIELDS: [&str; 2] = ["podCIDR", "podCIDRs"];
 
@@ -42,50 +42,50 @@ struct Contact {
 }
 
 /// Adds a range to a Node that has none. Returns the comparison and the write to add to its transaction.
-pub(super) fn give(ctx: &Context<'_>, object: &mut Value) -> Option<(Compare, Operation)> {
+pub(super) fn allocate(ctx: &Context<'_>, object: &mut Value) -> Option<(Compare, Operation)> {
     if ctx.kind.kind != "Node"
         || ctx.request.user != REGISTRAR
-        || filled_text(&object["spec"][FIELDS[0]]).is_some()
+        || non_empty_str(&object["spec"][FIELDS[0]]).is_some()
     {
         return None;
     }
     let contact = object["metadata"]["annotations"][CONTACT].as_str()?;
     let contact: Contact = serde_json::from_str(contact).ok()?;
-    let all = contact.pod_cidr.as_deref()?.split(',').map(Range::parse);
-    let all: Vec<Range> = all.collect::<Option<_>>()?;
-    let count = all.iter().map(node_capacity).min()?;
+    let cluster_ranges = contact.pod_cidr.as_deref()?.split(',').map(Range::parse);
+    let cluster_ranges: Vec<Range> = cluster_ranges.collect::<Option<_>>()?;
+    let count = cluster_ranges.iter().map(node_capacity).min()?;
     let name = object["metadata"]["name"].as_str()?.to_owned();
 
-    let record = ctx.view.get(RECORD);
+    let record = ctx.view.get(RECORD_KEY);
     let owners = record.and_then(|record| serde_json::from_slice(&record.value).ok());
     let mut owners: BTreeMap<IpAddr, String> = owners.unwrap_or_default();
     let is_deleted = |node: &String| ctx.view.get(&ctx.kind.key(None, node)).is_none();
     // A node has the range with the same number in each family.
-    let ranges = |number| all.iter().map(move |all| of_node(all, number));
-    let owners_of = |number| ranges(number).filter_map(|range| owners.get(&range.first));
-    let is_left =
-        |number: &u128| owners_of(*number).all(|owner| *owner == name || is_deleted(owner));
-    let held = contact.pod_gateway.and_then(|gateway| {
-        let number = |all: &Range| Some(all.distance(gateway)? >> node_bits(all));
-        all.iter().find_map(number)
+    let ranges = |index| cluster_ranges.iter().map(move |range| node_range(range, index));
+    let owners_of = |index| ranges(index).filter_map(|range| owners.get(&range.first));
+    let is_available =
+        |index: &u128| owners_of(*index).all(|owner| *owner == name || is_deleted(owner));
+    let index_in_use = contact.pod_gateway.and_then(|gateway| {
+        let index_of = |range: &Range| Some(range.distance(gateway)? >> node_host_bits(range));
+        cluster_ranges.iter().find_map(index_of)
     });
     let is_worker = contact.token.is_some();
-    let open = count - if is_worker { count / PARTS } else { 0 };
-    let number = (0..count)
-        .find(|number| owners_of(*number).any(|owner| *owner == name) && is_left(number))
-        .or_else(|| held.filter(|held| *held < open && is_left(held)))
-        .or_else(|| (0..open).find(|number| owners_of(*number).next().is_none()))
-        .or_else(|| (0..open).find(is_left))?;
-    let texts: Vec<_> = ranges(number).map(|range| range.to_string()).collect();
-    object["spec"][FIELDS[0]] = json!(texts[0]);
-    object["spec"][FIELDS[1]] = json!(texts);
-    owners.extend(ranges(number).map(|range| (range.first, name.clone())));
+    let usable_count = count - if is_worker { count / MEMBER_RESERVE_DIVISOR } else { 0 };
+    let index = (0..count)
+        .find(|index| owners_of(*index).any(|owner| *owner == name) && is_available(index))
+        .or_else(|| index_in_use.filter(|index| *index < usable_count && is_available(index)))
+        .or_else(|| (0..usable_count).find(|index| owners_of(*index).next().is_none()))
+        .or_else(|| (0..usable_count).find(is_available))?;
+    let cidrs: Vec<_> = ranges(index).map(|range| range.to_string()).collect();
+    object["spec"][FIELDS[0]] = json!(cidrs[0]);
+    object["spec"][FIELDS[1]] = json!(cidrs);
+    owners.extend(ranges(index).map(|range| (range.first, name.clone())));
     let compare = Compare {
-        key: RECORD.to_owned(),
+        key: RECORD_KEY.to_owned(),
         mod_revision: record.map_or(0, |record| record.mod_revision),
     };
     let put = Operation::Put {
-        key: RECORD.to_owned(),
+        key: RECORD_KEY.to_owned(),
         value: serde_json::to_vec(&owners)
             .expect("its keys are strings")
             .into(),
@@ -94,37 +94,37 @@ pub(super) fn give(ctx: &Context<'_>, object: &mut Value) -> Option<(Compare, Op
 }
 
 /// The number of host bits in a node's range. A node gets a /24 with 253 addresses for pods, or a /64 as in Kubernetes.
-fn node_bits(all: &Range) -> u32 {
-    if all.first.is_ipv4() { 8 } else { 64 }
+fn node_host_bits(cluster_range: &Range) -> u32 {
+    if cluster_range.first.is_ipv4() { 8 } else { 64 }
 }
 
 /// The number of node ranges that fit in a range.
-fn node_capacity(all: &Range) -> u128 {
-    let bits = all.host_bits.checked_sub(node_bits(all));
+fn node_capacity(cluster_range: &Range) -> u128 {
+    let bits = cluster_range.host_bits.checked_sub(node_host_bits(cluster_range));
     bits.map_or(0, |bits| 1 << bits.min(NODE_BITS_MAX))
 }
 
 /// The node range with this index inside a larger range.
-fn of_node(all: &Range, number: u128) -> Range {
-    let host_bits = node_bits(all);
+fn node_range(cluster_range: &Range, index: u128) -> Range {
+    let host_bits = node_host_bits(cluster_range);
     Range {
-        first: all.at(number << host_bits),
+        first: cluster_range.at(index << host_bits),
         host_bits,
     }
 }
 
 /// Keeps a Node's range, whatever a client sends. Returns a warning if the client sent a different one.
-pub(super) fn keep(object: &mut Value, stored: Option<&Value>) -> Option<String> {
+pub(super) fn restore(object: &mut Value, stored: Option<&Value>) -> Option<String> {
     let [field, _] = FIELDS;
-    let sent = filled_text(&object["spec"][field]).map(str::to_owned);
+    let sent = non_empty_str(&object["spec"][field]).map(str::to_owned);
     let before = stored.map_or(&Value::Null, |stored| &stored["spec"]);
     for field in FIELDS {
         // Do not add an empty spec to a Node that has none.
         if object["spec"].is_object() || !before[field].is_null() {
-            carry(&mut object["spec"], before, field);
+            copy_field(&mut object["spec"], before, field);
         }
     }
-    let is_other = sent.is_some() && sent.as_deref() != before[field].as_str();
-    is_other
+    let is_changed = sent.is_some() && sent.as_deref() != before[field].as_str();
+    is_changed
         .then(|| format!("spec.{field}: only the control plane writes this; it stays as it was"))
 }

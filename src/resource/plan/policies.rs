@@ -9,7 +9,7 @@ use crate::resource::apply::{Form, merge};
 use crate::resource::kinds::registry::{AnyKind, Row};
 use crate::resource::patch;
 use crate::resource::request::{PatchType, Status};
-use crate::resource::schema::json::filled_text;
+use crate::resource::schema::json::non_empty_str;
 use crate::resource::selector::Labels;
 use crate::resource::webhook::GROUP;
 use crate::resource::webhook::matching::Matching;
@@ -24,15 +24,15 @@ const PARAMS_MAX: usize = 100;
 const SELECTED_BYTES_MAX: usize = 1 << 20;
 
 /// Whether policies have rules for a change.
-fn concern(ctx: &Context<'_>, mutating: bool, change: Change<'_>) -> bool {
+fn has_matching_policy(ctx: &Context<'_>, is_mutating: bool, change: Change<'_>) -> bool {
     ctx.is_admitted()
         && ctx.kind.group != GROUP
-        && policy::concern(ctx.view, mutating, &ctx.target(change))
+        && policy::concern(ctx.view, is_mutating, &ctx.target(change))
 }
 
 /// Refuses a change that breaks a policy.
-pub(super) fn judge(ctx: &Context<'_>, change: Change<'_>) -> Result<(), Status> {
-    if !concern(ctx, false, change) {
+pub(super) fn validate(ctx: &Context<'_>, change: Change<'_>) -> Result<(), Status> {
+    if !has_matching_policy(ctx, false, change) {
         return Ok(());
     }
     let (request, namespace) = (
@@ -48,8 +48,8 @@ pub(super) fn judge(ctx: &Context<'_>, change: Change<'_>) -> Result<(), Status>
         steps: &ctx.steps,
     };
     // Evaluate all policies, because each may add annotations to the audit log.
-    let mut refused = None;
-    each(
+    let mut denial = None;
+    for_each_match(
         ctx,
         false,
         change,
@@ -63,18 +63,18 @@ pub(super) fn judge(ctx: &Context<'_>, change: Change<'_>) -> Result<(), Status>
                 },
             };
             if let Some(violation) = apply_actions(ctx, policy, binding, opinion)
-                && refused.is_none()
+                && denial.is_none()
             {
                 let (policy, name, why) = (&policy.name, &binding.name, &violation.message);
                 let why = format!(
                     "ValidatingAdmissionPolicy '{policy}' with binding '{name}' denied request: {why}"
                 );
-                refused = Some(refusal(ctx, change, &violation.reason, &why));
+                denial = Some(refusal(ctx, change, &violation.reason, &why));
             }
             Ok(())
         },
     )?;
-    refused.map_or(Ok(()), Err)
+    denial.map_or(Ok(()), Err)
 }
 
 /// Applies a policy's result with the binding's actions (deny, warn, audit). Returns the violation that rejects the
@@ -85,9 +85,9 @@ fn apply_actions(
     binding: &Binding,
     opinion: Opinion,
 ) -> Option<Violation> {
-    let mut refused = None;
+    let mut denial = None;
     let (policy, name) = (&policy.name, &binding.name);
-    for (at, violation) in opinion.violations {
+    for (index, violation) in opinion.violations {
         let why = &violation.message;
         if binding.warns {
             ctx.warnings.borrow_mut().push(format!(
@@ -99,115 +99,115 @@ fn apply_actions(
                 "message": why,
                 "policy": policy,
                 "binding": name,
-                "expressionIndex": at,
+                "expressionIndex": index,
                 "validationActions": binding.actions,
             }));
         }
         if binding.denies {
-            refused.get_or_insert(violation);
+            denial.get_or_insert(violation);
         }
     }
     for (key, text) in opinion.notes {
         ctx.notes.borrow_mut().add(key, &text);
     }
-    refused.or_else(|| opinion.mistakes.into_iter().next())
+    denial.or_else(|| opinion.mistakes.into_iter().next())
 }
 
-/// Lets the mutating policies change an object. With `again`, runs only the policies that ask to be reinvoked after
+/// Lets the mutating policies change an object. With `is_reinvocation`, runs only the policies that ask to be reinvoked after
 /// later changes.
 pub(super) fn mutate(
     ctx: &Context<'_>,
     object: Value,
     before: &Value,
-    again: bool,
-    settle: &mut dyn FnMut(&Value) -> Result<Value, Status>,
+    is_reinvocation: bool,
+    normalize: &mut dyn FnMut(&Value) -> Result<Value, Status>,
 ) -> Result<Value, Status> {
-    if !concern(ctx, true, Change::of(&object, before)) {
+    if !has_matching_policy(ctx, true, Change::of(&object, before)) {
         return Ok(object);
     }
-    let mut now = object;
-    let first = now.clone();
-    let change = Change::of(&first, before);
+    let mut current = object;
+    let original = current.clone();
+    let change = Change::of(&original, before);
     let (request, namespace) = (
         ctx.attributes(change, ctx.kind.version),
         ctx.namespace_of(change)?.unwrap_or(&Value::Null),
     );
-    each(
+    for_each_match(
         ctx,
         true,
         change,
         namespace,
         &mut |policy, binding, params| {
-            if again && !policy.sees_again {
+            if is_reinvocation && !policy.sees_again {
                 return Ok(());
             }
-            let refused = |violation: &Violation| {
+            let to_status = |violation: &Violation| {
                 let why = format!(
                     "policy '{}' with binding '{}' denied request: {}",
                     policy.name, binding.name, violation.message
                 );
                 refusal(ctx, change, &violation.reason, &why)
             };
-            let params = params.map_err(|violation| refused(&violation))?;
-            for at in 0..policy.changes() {
+            let params = params.map_err(|violation| to_status(&violation))?;
+            for index in 0..policy.changes() {
                 let write = Write {
-                    object: &now,
+                    object: &current,
                     before,
                     request: &request,
                     namespace,
                     authorizer: ctx.authorizer(),
                     steps: &ctx.steps,
                 };
-                let changes = policy.change(at, write, params);
-                let patched = match changes.map_err(|violation| refused(&violation))? {
+                let changes = policy.change(index, write, params);
+                let patched = match changes.map_err(|violation| to_status(&violation))? {
                     None => continue,
-                    Some(Changes::Merge(config)) => merge(&now, &config, Form::of(ctx.kind)),
+                    Some(Changes::Merge(config)) => merge(&current, &config, Form::of(ctx.kind)),
                     Some(Changes::Patch(patch)) => {
-                        let patched = patch::apply(None, &now, PatchType::Json, &patch);
-                        patched.map_err(|why| refused(&Violation::invalid(why.to_string())))?
+                        let patched = patch::apply(None, &current, PatchType::Json, &patch);
+                        patched.map_err(|why| to_status(&Violation::invalid(why.to_string())))?
                     }
                 };
-                now = settle(&patched)?;
+                current = normalize(&patched)?;
             }
             Ok(())
         },
     )?;
-    Ok(now)
+    Ok(current)
 }
 
-type Then<'a> = dyn FnMut(&Policy, &Binding, Result<&Value, Violation>) -> Result<(), Status> + 'a;
+type MatchCallback<'a> = dyn FnMut(&Policy, &Binding, Result<&Value, Violation>) -> Result<(), Status> + 'a;
 
 /// Calls a function for each policy, binding and parameter that match a change.
-fn each(
+fn for_each_match(
     ctx: &Context<'_>,
-    mutating: bool,
+    is_mutating: bool,
     change: Change<'_>,
     namespace: &Value,
-    then: &mut Then<'_>,
+    callback: &mut MatchCallback<'_>,
 ) -> Result<(), Status> {
-    let bindings = bindings(ctx.view, mutating);
+    let bindings = bindings(ctx.view, is_mutating);
     let target = ctx.target(change);
     let labels = (!namespace.is_null()).then(|| &namespace["metadata"]["labels"]);
-    let concerns = |matching: &Matching| {
+    let applies = |matching: &Matching| {
         matching.version(&target).is_some()
             && matching.selects_namespace(labels)
             && matching.selects_object([change.object, change.before])
     };
-    for policy in policies(ctx.view, mutating) {
-        if !concerns(&policy.matching) {
+    for policy in policies(ctx.view, is_mutating) {
+        if !applies(&policy.matching) {
             continue;
         }
-        let own = bindings.iter().filter(|one| one.policy == policy.name);
-        for binding in own.filter(|one| one.matching.as_ref().is_none_or(concerns)) {
+        let policy_bindings = bindings.iter().filter(|binding| binding.policy == policy.name);
+        for binding in policy_bindings.filter(|binding| binding.matching.as_ref().is_none_or(applies)) {
             match params(ctx, &policy, binding) {
-                Ok(all) => {
-                    for params in &all {
-                        then(&policy, binding, Ok(params))?;
+                Ok(all_params) => {
+                    for params in &all_params {
+                        callback(&policy, binding, Ok(params))?;
                     }
                 }
                 Err(why) => {
                     if let Some(violation) = policy.failed(why) {
-                        then(&policy, binding, Err(violation))?;
+                        callback(&policy, binding, Err(violation))?;
                     }
                 }
             }
@@ -221,45 +221,45 @@ fn params(ctx: &Context<'_>, policy: &Policy, binding: &Binding) -> Result<Vec<V
     let Some((api_version, kind)) = &policy.params else {
         return Ok(vec![Value::Null]);
     };
-    let found = AnyKind::of_type(ctx.view, api_version, kind);
-    let found = found.ok_or_else(|| {
+    let param_kind = AnyKind::of_type(ctx.view, api_version, kind);
+    let param_kind = param_kind.ok_or_else(|| {
         format!("failed to configure policy: there is no {kind} of {api_version}")
     })?;
-    let (row, reference) = (found.row(), &binding.params);
-    let namespace = filled_text(&reference["namespace"]).or(ctx.namespace());
+    let (row, reference) = (param_kind.row(), &binding.params);
+    let namespace = non_empty_str(&reference["namespace"]).or(ctx.namespace());
     let namespace = namespace.filter(|_| row.namespaced);
     if row.namespaced && namespace.is_none() {
         let why = "cannot use namespaced paramRef in policy binding that matches cluster-scoped resources";
         return Err(why.to_owned());
     }
-    let read = |value: &[u8]| {
+    let decode = |value: &[u8]| {
         let mut object: Value = serde_json::from_slice(value).unwrap_or_default();
-        if let AnyKind::Custom(resource) = &found {
+        if let AnyKind::Custom(resource) = &param_kind {
             resource.serve(&mut object);
         }
         object
     };
-    let all: Vec<Value> = if let Some(name) = filled_text(&reference["name"]) {
+    let objects: Vec<Value> = if let Some(name) = non_empty_str(&reference["name"]) {
         let record = ctx.view.get(&row.key(namespace, name));
-        let object = record.map(|record| read(&record.value));
+        let object = record.map(|record| decode(&record.value));
         object.into_iter().collect()
     } else {
-        selected(ctx, &row, namespace, &reference["selector"], &read)?
+        select_params(ctx, &row, namespace, &reference["selector"], &decode)?
     };
-    if all.is_empty() && reference["parameterNotFoundAction"] == "Deny" {
+    if objects.is_empty() && reference["parameterNotFoundAction"] == "Deny" {
         let why = "no params found for policy binding with `Deny` parameterNotFoundAction";
         return Err(why.to_owned());
     }
-    Ok(all)
+    Ok(objects)
 }
 
 /// The first objects of a kind that a binding selects as its parameters.
-fn selected(
+fn select_params(
     ctx: &Context<'_>,
     row: &Row<'_>,
     namespace: Option<&str>,
     selector: &Value,
-    read: &dyn Fn(&[u8]) -> Value,
+    decode: &dyn Fn(&[u8]) -> Value,
 ) -> Result<Vec<Value>, String> {
     let labels = Labels::of_json(selector).unwrap_or_default();
     let (mut selected, mut bytes) = (Vec::new(), 0);
@@ -272,7 +272,7 @@ fn selected(
                  parameters from; name one in paramRef, or keep them in a namespace of their own"
             ));
         }
-        let object = read(&record.value);
+        let object = decode(&record.value);
         if labels.matches_json(&object["metadata"]["labels"]) {
             selected.push(object);
         }
@@ -296,5 +296,5 @@ fn refusal(ctx: &Context<'_>, change: Change<'_>, reason: &str, why: &str) -> St
         reason: reason.to_owned(),
         ..Status::forbidden(ctx.kind, change.name, why)
     };
-    status.because(why)
+    status.with_cause(why)
 }

@@ -4,17 +4,17 @@ use serde_json::{Value, json};
 
 use super::super::kinds::registry::{self, Kind};
 use super::super::request::Status;
-use super::super::schema::json::filled_text;
+use super::super::schema::json::non_empty_str;
 use super::super::validate::priority_class::SYSTEM_CLASSES;
 use super::Context;
 
-const PREEMPTS: &str = "PreemptLowerPriority";
+const DEFAULT_PREEMPTION_POLICY: &str = "PreemptLowerPriority";
 
 /// Sets the priority of a new pod. Refuses a second class that is the default for all pods.
 pub(super) fn admit(ctx: &Context<'_>, object: &mut Value) -> Result<(), Status> {
     match ctx.kind.kind {
         "Pod" => set_priority(ctx, object),
-        "PriorityClass" => one_default(ctx, object),
+        "PriorityClass" => check_single_default(ctx, object),
         _ => Ok(()),
     }
 }
@@ -24,44 +24,44 @@ fn set_priority(ctx: &Context<'_>, pod: &mut Value) -> Result<(), Status> {
         .as_str()
         .unwrap_or_default()
         .to_owned();
-    let refused = |why: &str| Err(Status::forbidden(ctx.kind, &name, why));
-    let class = match filled_text(&pod["spec"]["priorityClassName"]) {
-        Some(class) => match find(ctx, class) {
+    let refuse = |why: &str| Err(Status::forbidden(ctx.kind, &name, why));
+    let class = match non_empty_str(&pod["spec"]["priorityClassName"]) {
+        Some(class) => match find_class(ctx, class) {
             Some(class) => class,
-            None => return refused(&format!("no PriorityClass with name {class} was found")),
+            None => return refuse(&format!("no PriorityClass with name {class} was found")),
         },
-        None => default(ctx).unwrap_or_else(|| json!({"value": 0})),
+        None => default_class(ctx).unwrap_or_else(|| json!({"value": 0})),
     };
     let priority = class["value"].as_i64().unwrap_or(0);
-    let policy = filled_text(&class["preemptionPolicy"]).unwrap_or(PREEMPTS);
+    let policy = non_empty_str(&class["preemptionPolicy"]).unwrap_or(DEFAULT_PREEMPTION_POLICY);
     let spec = &mut pod["spec"];
     if spec["priority"]
         .as_i64()
         .is_some_and(|given| given != priority)
     {
         let given = &spec["priority"];
-        return refused(&format!(
+        return refuse(&format!(
             "the integer value of priority ({given}) must not be provided in pod spec; priority admission controller \
              computed {priority} from the given PriorityClass name"
         ));
     }
-    if let Some(given) = filled_text(&spec["preemptionPolicy"]).filter(|given| *given != policy) {
-        return refused(&format!(
+    if let Some(given) = non_empty_str(&spec["preemptionPolicy"]).filter(|given| *given != policy) {
+        return refuse(&format!(
             "the string value of PreemptionPolicy ({given}) must not be provided in pod spec; priority admission \
              controller computed {policy} from the given PriorityClass name"
         ));
     }
     spec["priority"] = json!(priority);
     spec["preemptionPolicy"] = json!(policy);
-    if let Some(name) = filled_text(&class["metadata"]["name"]) {
+    if let Some(name) = non_empty_str(&class["metadata"]["name"]) {
         spec["priorityClassName"] = json!(name);
     }
     Ok(())
 }
 
 /// Finds a class by name. The system classes exist from the start, even before their objects are stored.
-fn find(ctx: &Context<'_>, name: &str) -> Option<Value> {
-    let stored = ctx.view.get(&kind().key(None, name));
+fn find_class(ctx: &Context<'_>, name: &str) -> Option<Value> {
+    let stored = ctx.view.get(&priority_class_kind().key(None, name));
     if let Some(class) = stored.and_then(|record| serde_json::from_slice(&record.value).ok()) {
         return Some(class);
     }
@@ -70,8 +70,8 @@ fn find(ctx: &Context<'_>, name: &str) -> Option<Value> {
 }
 
 /// The default class, for pods that name none. If there are several, the lowest is used, as in Kubernetes.
-fn default(ctx: &Context<'_>) -> Option<Value> {
-    let prefix = kind().key_prefix(None);
+fn default_class(ctx: &Context<'_>) -> Option<Value> {
+    let prefix = priority_class_kind().key_prefix(None);
     let classes = ctx.view.range(&prefix);
     let classes =
         classes.filter_map(|(_, record)| serde_json::from_slice::<Value>(&record.value).ok());
@@ -79,12 +79,12 @@ fn default(ctx: &Context<'_>) -> Option<Value> {
     defaults.min_by_key(|class| class["value"].as_i64())
 }
 
-fn one_default(ctx: &Context<'_>, class: &Value) -> Result<(), Status> {
+fn check_single_default(ctx: &Context<'_>, class: &Value) -> Result<(), Status> {
     if class["globalDefault"] != true {
         return Ok(());
     }
     let name = class["metadata"]["name"].as_str().unwrap_or_default();
-    let other = default(ctx).filter(|other| other["metadata"]["name"] != name);
+    let other = default_class(ctx).filter(|other| other["metadata"]["name"] != name);
     let Some(other) = other else { return Ok(()) };
     let other = other["metadata"]["name"].as_str().unwrap_or_default();
     let why =
@@ -92,7 +92,7 @@ fn one_default(ctx: &Context<'_>, class: &Value) -> Result<(), Status> {
     Err(Status::forbidden(ctx.kind, name, &why))
 }
 
-fn kind() -> &'static Kind {
+fn priority_class_kind() -> &'static Kind {
     let kind = registry::find("scheduling.k8s.io", "v1", "priorityclasses");
     kind.expect("priority classes are in the registry")
 }

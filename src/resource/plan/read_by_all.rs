@@ -42,29 +42,29 @@ fn limits(ctx: &Context<'_>) -> Option<(usize, usize)> {
 
 /// Adds an error if storing the object would exceed the limit on the number or total size of its kind.
 pub(super) fn check(ctx: &Context<'_>, object: &Value, before: Option<&Value>, causes: &mut Causes) {
-    let Some((most, bytes_max)) = limits(ctx).filter(|_| !ctx.request.is_own()) else {
+    let Some((count_max, bytes_max)) = limits(ctx).filter(|_| !ctx.request.is_internal()) else {
         return;
     };
     let bytes = |object: &Value| object.to_string().len();
-    let (own, own_before) = (bytes(object), before.map_or(0, bytes));
+    let (new_bytes, old_bytes) = (bytes(object), before.map_or(0, bytes));
     let prefix = ctx.kind.key_prefix(ctx.namespace());
-    let all = ctx.view.range(&prefix);
-    let (count, all_bytes) = all.fold((0, 0), |(count, bytes), (_, record)| {
+    let records = ctx.view.range(&prefix);
+    let (count, total_bytes) = records.fold((0, 0), |(count, bytes), (_, record)| {
         (count + 1, bytes + record.value.len())
     });
     let plural = ctx.kind.plural;
-    let place = match ctx.namespace() {
+    let scope = match ctx.namespace() {
         Some(_) => "namespace",
         None => "cluster",
     };
-    if before.is_none() && count >= most {
-        let why = format!("this {place} has {most} {plural}, and may not have more");
+    if before.is_none() && count >= count_max {
+        let why = format!("this {scope} has {count_max} {plural}, and may not have more");
         causes.forbidden("metadata.name", &why);
     }
-    let is_larger = own > own_before;
-    if is_larger && (all_bytes + own).saturating_sub(own_before) > bytes_max {
+    let is_larger = new_bytes > old_bytes;
+    if is_larger && (total_bytes + new_bytes).saturating_sub(old_bytes) > bytes_max {
         let why = format!(
-            "all {plural} of this {place} together may have at most {bytes_max} bytes, because other requests read them"
+            "all {plural} of this {scope} together may have at most {bytes_max} bytes, because other requests read them"
         );
         causes.forbidden("metadata.name", &why);
     }

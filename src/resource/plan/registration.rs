@@ -9,16 +9,16 @@ use super::super::cache::storage::{FORMER_NODE, RECLAIM, RESTORE};
 use super::{Context, pod_range};
 
 /// The prefix of the user names of Kagero's own controllers. No other user can have such a name.
-const CONTROLLERS: &str = "system:kagero:";
+const CONTROLLER_USER_PREFIX: &str = "system:kagero:";
 
 /// Restores such annotations and the range of the stored object, if any, whatever the client sent. Returns a warning for each
 /// one that the client tried to change.
-pub(super) fn keep(ctx: &Context<'_>, object: &mut Value, stored: Option<&Value>) -> Vec<String> {
+pub(super) fn restore(ctx: &Context<'_>, object: &mut Value, stored: Option<&Value>) -> Vec<String> {
     let user = ctx.request.user.as_str();
     let is_node = ctx.kind.kind == "Node";
     let protected: &[&str] = match ctx.kind.kind {
         "Node" if user != REGISTRAR => &[INCARNATION, CONTACT],
-        "PersistentVolumeClaim" if !user.starts_with(CONTROLLERS) => {
+        "PersistentVolumeClaim" if !user.starts_with(CONTROLLER_USER_PREFIX) => {
             &[RESTORE, FORMER_NODE, RECLAIM]
         }
         _ => return Vec::new(),
@@ -43,7 +43,7 @@ pub(super) fn keep(ctx: &Context<'_>, object: &mut Value, stored: Option<&Value>
         ));
     }
     if is_node {
-        warnings.extend(pod_range::keep(object, stored));
+        warnings.extend(pod_range::restore(object, stored));
     }
     warnings
 }

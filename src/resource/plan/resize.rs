@@ -5,44 +5,44 @@ use serde_json::Value;
 
 use super::super::defaults::pod::quality_of_service;
 use super::super::request::{Plan, Stamp, Status};
-use super::super::schema::json::{carry, items};
+use super::super::schema::json::{copy_field, items};
 use super::super::validate::Causes;
-use super::subresource_steps::{body, put_spec};
+use super::subresource_steps::{decode_body, put_spec};
 use super::{Context, webhooks};
 
 /// The only resources that can be changed for a running container.
-const CHANGEABLE: [&str; 2] = ["cpu", "memory"];
+const RESIZABLE_RESOURCES: [&str; 2] = ["cpu", "memory"];
 
 pub(super) fn plan(ctx: &Context<'_>, stamp: &Stamp<'_>) -> Result<Plan, Status> {
     let stored = ctx.load()?;
-    let sent = body(ctx, &stored, stamp.now)?;
+    let sent = decode_body(ctx, &stored, stamp.now)?;
     let mut object = stored.object.clone();
     let mut causes = Causes::default();
-    take_all(&mut object, &sent.0.object, &mut causes);
+    copy_resources(&mut object, &sent.0.object, &mut causes);
     let current = &stored.object;
-    let mut object = webhooks::admit_part(ctx, object, current, &mut |patched| {
+    let mut object = webhooks::admit_subresource(ctx, object, current, &mut |patched| {
         let (mut object, patched) = (current.clone(), ctx.decode_patched(patched)?);
-        take_all(&mut object, &patched, &mut Causes::default());
+        copy_resources(&mut object, &patched, &mut Causes::default());
         Ok(object)
     })?;
     (ctx.kind.rules.default)(&mut object);
     if causes.is_empty() {
         (ctx.kind.rules.validate)(&object, &mut causes);
     }
-    let class = |object: &Value| quality_of_service(&object["spec"]);
-    if class(&object) != class(&stored.object) {
+    let qos_class = |object: &Value| quality_of_service(&object["spec"]);
+    if qos_class(&object) != qos_class(&stored.object) {
         let detail = "Pod QOS Class may not change as a result of resizing";
-        causes.invalid("spec", &class(&object).into(), detail);
+        causes.invalid("spec", &qos_class(&object).into(), detail);
     }
     put_spec(ctx, stored, object, sent, &mut causes, stamp)
 }
 
 /// Copies the requested resources to the stored pod and its containers.
-fn take_all(object: &mut Value, wanted: &Value, causes: &mut Causes) {
+fn copy_resources(object: &mut Value, requested: &Value, causes: &mut Causes) {
     for list in ["initContainers", "containers"] {
-        take(object, wanted, list, causes);
+        copy_container_resources(object, requested, list, causes);
     }
-    let (old, new) = (&object["spec"]["resources"], &wanted["spec"]["resources"]);
+    let (old, new) = (&object["spec"]["resources"], &requested["spec"]["resources"]);
     if old == new {
         return;
     }
@@ -53,30 +53,30 @@ fn take_all(object: &mut Value, wanted: &Value, causes: &mut Causes) {
         causes.forbidden("spec.resources", detail);
         return;
     }
-    check(old, new, "spec.resources", causes);
+    check_resource_change(old, new, "spec.resources", causes);
     object["spec"]["resources"] = new.clone();
 }
 
 /// Copies the resources of the requested containers to the stored containers of the same name. All other changes are
 /// ignored, as in Kubernetes.
-fn take(object: &mut Value, wanted: &Value, list: &str, causes: &mut Causes) {
-    let of_wanted = wanted["spec"][list].as_array();
-    let of_wanted = of_wanted.map_or(&[][..], Vec::as_slice);
+fn copy_container_resources(object: &mut Value, requested: &Value, list: &str, causes: &mut Causes) {
+    let requested_containers = requested["spec"][list].as_array();
+    let requested_containers = requested_containers.map_or(&[][..], Vec::as_slice);
     let count = object["spec"][list].as_array().map_or(0, Vec::len);
-    if count != of_wanted.len() {
+    if count != requested_containers.len() {
         let detail = "containers may not be added or removed on resize";
         causes.forbidden(format!("spec.{list}"), detail);
         return;
     }
-    let pairs = items(&mut object["spec"], list).zip(of_wanted);
-    for (index, (container, wanted)) in pairs.enumerate() {
+    let pairs = items(&mut object["spec"], list).zip(requested_containers);
+    for (index, (container, requested)) in pairs.enumerate() {
         let path = format!("spec.{list}[{index}]");
-        if container["name"] != wanted["name"] {
+        if container["name"] != requested["name"] {
             causes.forbidden(path, "containers may not be renamed or reordered on resize");
             continue;
         }
-        let (old, new) = (&container["resources"], &wanted["resources"]);
-        if old == new && container["resizePolicy"] == wanted["resizePolicy"] {
+        let (old, new) = (&container["resources"], &requested["resources"]);
+        if old == new && container["resizePolicy"] == requested["resizePolicy"] {
             continue;
         }
         if list == "initContainers" && container["restartPolicy"] != "Always" {
@@ -84,14 +84,14 @@ fn take(object: &mut Value, wanted: &Value, list: &str, causes: &mut Causes) {
             causes.forbidden(format!("{path}.resources"), detail);
             continue;
         }
-        check(old, new, &format!("{path}.resources"), causes);
+        check_resource_change(old, new, &format!("{path}.resources"), causes);
         container["resources"] = new.clone();
-        carry(container, wanted, "resizePolicy");
+        copy_field(container, requested, "resizePolicy");
     }
 }
 
 /// Checks that only amounts of CPU and memory change, and that none is removed.
-fn check(old: &Value, new: &Value, path: &str, causes: &mut Causes) {
+fn check_resource_change(old: &Value, new: &Value, path: &str, causes: &mut Causes) {
     for part in ["requests", "limits"] {
         let amounts = |resources: &Value| resources[part].as_object().cloned().unwrap_or_default();
         let (old, new) = (amounts(old), amounts(new));
@@ -99,8 +99,8 @@ fn check(old: &Value, new: &Value, path: &str, causes: &mut Causes) {
             let detail = format!("resource {part} cannot be removed");
             causes.forbidden(format!("{path}.{part}"), &detail);
         }
-        let is_fixed = |name: &&String| !CHANGEABLE.contains(&name.as_str());
-        let mut names = new.keys().filter(is_fixed);
+        let is_immutable = |name: &&String| !RESIZABLE_RESOURCES.contains(&name.as_str());
+        let mut names = new.keys().filter(is_immutable);
         if names.any(|name| old.get(name) != new.get(name)) {
             let detail = "only cpu and memory resources are mutable";
             causes.forbidden(format!("{path}.{part}"), detail);

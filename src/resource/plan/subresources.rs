@@ -8,14 +8,14 @@ use serde_json::{Value, json};
 use super::super::kinds::registry::Row;
 use super::super::request::time;
 use super::super::request::{Plan, Stamp, Status, Verb};
-use super::super::schema::json::{carry, filled_text, is_filled, remove};
+use super::super::schema::json::{copy_field, non_empty_str, is_non_empty_list, remove};
 use super::super::selector;
 use super::super::validate::{Causes, non_negative, pod_update};
 use super::codec;
 use super::conditions::set_condition;
 use super::decode::{self, ExpectedType};
-use super::subresource_steps::{body, created, posted, put_spec, refuse_new_faults, typed};
-use super::update::{count_generation, expect_current, put_or_remove};
+use super::subresource_steps::{decode_body, set_created_reply, admit_posted, put_spec, refuse_new_errors, decode_as};
+use super::update::{bump_generation, expect_current, put_or_remove};
 use super::{Context, certificates, create, eviction, managed_fields, patch, resize, webhooks};
 
 pub(super) fn plan(ctx: &Context<'_>, name: &str, stamp: &mut Stamp<'_>) -> Result<Plan, Status> {
@@ -35,30 +35,30 @@ pub(super) fn plan(ctx: &Context<'_>, name: &str, stamp: &mut Stamp<'_>) -> Resu
 /// Changes only the status.
 fn status(ctx: &Context<'_>, now: Timestamp) -> Result<Plan, Status> {
     let stored = ctx.load()?;
-    let (decoded, conditional) = body(ctx, &stored, now)?;
+    let (decoded, is_conditional) = decode_body(ctx, &stored, now)?;
     if ctx.kind.rules.translate_stored.is_some() {
         let why = "the status can be written in the version in which objects are stored";
         return Err(Status::bad_request(why));
     }
     let mut object = stored.object.clone();
-    carry(&mut object, &decoded.object, "status");
+    copy_field(&mut object, &decoded.object, "status");
     if object.get("status").is_none() {
         // Some kinds always have a status.
         (ctx.kind.rules.default)(&mut object);
     }
-    if !ctx.request.is_own() {
+    if !ctx.request.is_internal() {
         create::complete_status(ctx, &mut object);
     }
     certificates::check_signer_status(ctx, &stored.object, &mut object)?;
     let current = &stored.object;
-    let mut object = webhooks::admit_part(ctx, object, current, &mut |patched| {
+    let mut object = webhooks::admit_subresource(ctx, object, current, &mut |patched| {
         let mut object = current.clone();
-        carry(&mut object, &ctx.decode_patched(patched)?, "status");
+        copy_field(&mut object, &ctx.decode_patched(patched)?, "status");
         Ok(object)
     })?;
-    if ctx.kind.kind == "Pod" && !ctx.request.is_own() {
+    if ctx.kind.kind == "Pod" && !ctx.request.is_internal() {
         // The QoS class follows from the spec, so a client cannot change it.
-        carry(&mut object["status"], &current["status"], "qosClass");
+        copy_field(&mut object["status"], &current["status"], "qosClass");
         let mut causes = Causes::default();
         pod_update::addresses(&object, current, &mut causes);
         if !causes.is_empty() {
@@ -66,11 +66,11 @@ fn status(ctx: &Context<'_>, now: Timestamp) -> Result<Plan, Status> {
         }
     }
     // The control plane's own status writes do not update field owners: they are frequent, and have one writer.
-    if !ctx.request.is_own() {
-        managed_fields::note(ctx, &mut object, current, decoded.managed.for_subresource(), now);
+    if !ctx.request.is_internal() {
+        managed_fields::update(ctx, &mut object, current, decoded.managed.for_subresource(), now);
     }
-    refuse_new_faults(ctx, &stored.object, &object)?;
-    let mut plan = ctx.put(stored, &object, conditional)?;
+    refuse_new_errors(ctx, &stored.object, &object)?;
+    let mut plan = ctx.put(stored, &object, is_conditional)?;
     plan.reply.warnings = decoded.warnings;
     Ok(plan)
 }
@@ -78,7 +78,7 @@ fn status(ctx: &Context<'_>, now: Timestamp) -> Result<Plan, Status> {
 /// Changes only the conditions of a certificate request.
 fn approval(ctx: &Context<'_>, now: Timestamp) -> Result<Plan, Status> {
     let stored = ctx.load()?;
-    let (decoded, conditional) = body(ctx, &stored, now)?;
+    let (decoded, is_conditional) = decode_body(ctx, &stored, now)?;
     let signer = stored.object["spec"]["signerName"].as_str();
     certificates::check_signer_permission(ctx, ctx.name()?, "approve", signer.unwrap_or_default())?;
     let mut object = stored.object.clone();
@@ -99,8 +99,8 @@ fn approval(ctx: &Context<'_>, now: Timestamp) -> Result<Plan, Status> {
     } else {
         object["status"]["conditions"] = conditions;
     }
-    refuse_new_faults(ctx, &stored.object, &object)?;
-    let mut plan = ctx.put(stored, &object, conditional)?;
+    refuse_new_errors(ctx, &stored.object, &object)?;
+    let mut plan = ctx.put(stored, &object, is_conditional)?;
     plan.reply.warnings = decoded.warnings;
     Ok(plan)
 }
@@ -109,28 +109,28 @@ fn approval(ctx: &Context<'_>, now: Timestamp) -> Result<Plan, Status> {
 fn ephemeral_containers(ctx: &Context<'_>, stamp: &Stamp<'_>) -> Result<Plan, Status> {
     const FIELD: &str = "ephemeralContainers";
     let stored = ctx.load()?;
-    let sent = body(ctx, &stored, stamp.now)?;
+    let sent = decode_body(ctx, &stored, stamp.now)?;
     let mut object = stored.object.clone();
-    carry(&mut object["spec"], &sent.0.object["spec"], FIELD);
+    copy_field(&mut object["spec"], &sent.0.object["spec"], FIELD);
     (ctx.kind.rules.default)(&mut object);
     let current = &stored.object;
-    let object = webhooks::admit_part(ctx, object, current, &mut |patched| {
+    let object = webhooks::admit_subresource(ctx, object, current, &mut |patched| {
         let mut object = current.clone();
         let patched = ctx.decode_patched(patched)?;
-        carry(&mut object["spec"], &patched["spec"], FIELD);
+        copy_field(&mut object["spec"], &patched["spec"], FIELD);
         (ctx.kind.rules.default)(&mut object);
         Ok(object)
     })?;
     let mut causes = Causes::default();
     (ctx.kind.rules.validate)(&object, &mut causes);
-    let now = object["spec"][FIELD].as_array();
-    for before in stored.object["spec"][FIELD]
+    let new_containers = object["spec"][FIELD].as_array();
+    for existing in stored.object["spec"][FIELD]
         .as_array()
         .into_iter()
         .flatten()
     {
-        if !now.is_some_and(|now| now.contains(before)) {
-            let name = before["name"].as_str().unwrap_or_default();
+        if !new_containers.is_some_and(|list| list.contains(existing)) {
+            let name = existing["name"].as_str().unwrap_or_default();
             let detail = format!("existing ephemeral containers {name:?} may not be changed");
             causes.forbidden(format!("spec.{FIELD}"), &detail);
         }
@@ -141,10 +141,10 @@ fn ephemeral_containers(ctx: &Context<'_>, stamp: &Stamp<'_>) -> Result<Plan, St
 /// Changes only a namespace's finalizers. When the last is removed, the namespace is deleted.
 fn finalize(ctx: &Context<'_>, now: Timestamp) -> Result<Plan, Status> {
     let stored = ctx.load()?;
-    let (decoded, conditional) = body(ctx, &stored, now)?;
+    let (decoded, is_conditional) = decode_body(ctx, &stored, now)?;
     let mut object = stored.object.clone();
-    carry(&mut object, &decoded.object, "spec");
-    let mut plan = put_or_remove(ctx, stored, &object, conditional)?;
+    copy_field(&mut object, &decoded.object, "spec");
+    let mut plan = put_or_remove(ctx, stored, &object, is_conditional)?;
     plan.reply.warnings = decoded.warnings;
     Ok(plan)
 }
@@ -172,16 +172,16 @@ pub fn scale_of(kind: &Row<'_>, object: &Value) -> Value {
         "resourceVersion",
         "creationTimestamp",
     ] {
-        carry(&mut metadata, &object["metadata"], field);
+        copy_field(&mut metadata, &object["metadata"], field);
     }
-    if let Some((wanted, found, selector)) = kind.rules.custom.map(|custom| custom.replicas(object))
+    if let Some((desired, observed, selector)) = kind.rules.custom.map(|custom| custom.replicas(object))
     {
         return json!({
             "kind": SCALE.kind,
             "apiVersion": SCALE.api_version,
             "metadata": metadata,
-            "spec": {"replicas": wanted},
-            "status": {"replicas": found, "selector": selector},
+            "spec": {"replicas": desired},
+            "status": {"replicas": observed, "selector": selector},
         });
     }
     let mut selector = object["spec"]["selector"].clone();
@@ -207,37 +207,37 @@ fn scale(ctx: &Context<'_>) -> Result<Plan, Status> {
     let mut current = scale_of(ctx.kind, &stored.object);
     current["metadata"]["resourceVersion"] = stored.revision.to_string().into();
     let validation = &ctx.request.options.field_validation;
-    let (mut decoded, conditional) = match &ctx.request.verb {
+    let (mut decoded, is_conditional) = match &ctx.request.verb {
         Verb::Update(body) => (decode::decode(body, &SCALE, validation)?, None),
-        Verb::Patch(how, body) => {
-            let patched = patch::apply(SCALE.api_version, SCALE.kind, &current, *how, body)?;
+        Verb::Patch(patch_type, body) => {
+            let patched = patch::apply(SCALE.api_version, SCALE.kind, &current, *patch_type, body)?;
             let decoded = decode::decode(&patched, &SCALE, validation)?;
-            (decoded, Some(patch::is_conditional(*how, body)))
+            (decoded, Some(patch::is_conditional(*patch_type, body)))
         }
         _ => return Err(Status::method_not_allowed()),
     };
     ctx.match_path(&mut decoded.object)?;
-    let named = expect_current(ctx, &stored, &decoded.object)?;
+    let has_revision = expect_current(ctx, &stored, &decoded.object)?;
     let mut causes = Causes::default();
     non_negative(&decoded.object["spec"], "spec", "replicas", &mut causes);
     if !causes.is_empty() {
         let name = ctx.name()?;
         return Err(Status::invalid_as("autoscaling", SCALE.kind, name, &causes));
     }
-    decoded.object = webhooks::admit_part(ctx, decoded.object, &current, &mut |patched| {
+    decoded.object = webhooks::admit_subresource(ctx, decoded.object, &current, &mut |patched| {
         Ok(decode::decode(patched, &SCALE, "Ignore")?.object)
     })?;
     let mut object = stored.object.clone();
-    let wanted = json!(decoded.object["spec"]["replicas"].as_i64().unwrap_or(0));
+    let desired = json!(decoded.object["spec"]["replicas"].as_i64().unwrap_or(0));
     match ctx.kind.rules.custom {
         Some(custom) => {
-            custom.set_replicas(&mut object, wanted);
-            refuse_new_faults(ctx, &stored.object, &object)?;
+            custom.set_replicas(&mut object, desired);
+            refuse_new_errors(ctx, &stored.object, &object)?;
         }
-        None => object["spec"]["replicas"] = wanted,
+        None => object["spec"]["replicas"] = desired,
     }
-    count_generation(ctx, &mut object, &stored.object);
-    let mut plan = ctx.put(stored, &object, conditional.unwrap_or(named))?;
+    bump_generation(ctx, &mut object, &stored.object);
+    let mut plan = ctx.put(stored, &object, is_conditional.unwrap_or(has_revision))?;
     plan.reply.object = codec::encode(&scale_of(ctx.kind, &object));
     plan.reply.warnings = decoded.warnings;
     Ok(plan)
@@ -245,18 +245,18 @@ fn scale(ctx: &Context<'_>) -> Result<Plan, Status> {
 
 /// Binds a pod to a node. This is possible only once.
 fn binding(ctx: &Context<'_>, body: &Value, stamp: &Stamp<'_>) -> Result<Plan, Status> {
-    let mut decoded = typed(ctx, body, "v1", "Binding")?;
+    let mut decoded = decode_as(ctx, body, "v1", "Binding")?;
     ctx.match_path(&mut decoded.object)?;
-    decoded.object = posted(ctx, decoded.object)?;
+    decoded.object = admit_posted(ctx, decoded.object)?;
     let stored = ctx.load()?;
-    let conditional = expect_current(ctx, &stored, &decoded.object)?;
+    let is_conditional = expect_current(ctx, &stored, &decoded.object)?;
     let name = ctx.name()?;
     let target = &decoded.object["target"];
     let mut causes = Causes::default();
     if !matches!(target["kind"].as_str(), None | Some("" | "Node")) {
         causes.not_supported("target.kind", &target["kind"], &["Node", "<empty>"]);
     }
-    let Some(node) = filled_text(&target["name"]) else {
+    let Some(node) = non_empty_str(&target["name"]) else {
         causes.required("target.name", "");
         return Err(Status::invalid_as("", "Binding", name, &causes));
     };
@@ -264,15 +264,15 @@ fn binding(ctx: &Context<'_>, body: &Value, stamp: &Stamp<'_>) -> Result<Plan, S
         return Err(Status::invalid_as("", "Binding", name, &causes));
     }
     let mut object = stored.object.clone();
-    if let Some(bound) = filled_text(&object["spec"]["nodeName"]) {
-        let why = format!("pod {name} is already assigned to node {bound:?}");
+    if let Some(bound_node) = non_empty_str(&object["spec"]["nodeName"]) {
+        let why = format!("pod {name} is already assigned to node {bound_node:?}");
         return Err(Status::conflict(ctx.kind, name, &why));
     }
     if !object["metadata"]["deletionTimestamp"].is_null() {
         let why = format!("pod {name} is being deleted, cannot be assigned to a host");
         return Err(Status::conflict(ctx.kind, name, &why));
     }
-    if is_filled(&object["spec"]["schedulingGates"]) {
+    if is_non_empty_list(&object["spec"]["schedulingGates"]) {
         let why = format!("pod {name} has non-empty .spec.schedulingGates");
         return Err(Status::conflict(ctx.kind, name, &why));
     }
@@ -284,10 +284,10 @@ fn binding(ctx: &Context<'_>, body: &Value, stamp: &Stamp<'_>) -> Result<Plan, S
     {
         object["metadata"]["annotations"][key] = value.clone();
     }
-    refuse_new_faults(ctx, &stored.object, &object)?;
+    refuse_new_errors(ctx, &stored.object, &object)?;
     let condition = json!({"type": "PodScheduled", "status": "True", "lastTransitionTime": time::text(stamp.now)});
     set_condition(&mut object["status"], condition);
-    let mut plan = ctx.put(stored, &object, conditional)?;
-    created(&mut plan);
+    let mut plan = ctx.put(stored, &object, is_conditional)?;
+    set_created_reply(&mut plan);
     Ok(plan)
 }

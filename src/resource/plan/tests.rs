@@ -110,13 +110,13 @@ impl Cluster {
     }
 }
 
-/// The kind with this plural name. For a name that is not served, see [`place`].
+/// The kind with this plural name. For a name that is not served, see [`resource_name`].
 fn kind_of(plural: &str) -> &'static Kind {
     let mut kinds = kinds().iter();
     kinds.find(|kind| kind.plural == plural).unwrap()
 }
 
-fn place(plural: &str) -> ResourceName {
+fn resource_name(plural: &str) -> ResourceName {
     let kind = kinds().iter().find(|kind| kind.plural == plural);
     kind.map_or_else(|| ResourceName::new("", "v1", plural), Kind::resource_name)
 }
@@ -128,12 +128,12 @@ fn namespace(plural: &str) -> Option<String> {
 }
 
 fn is_storage(plural: &str) -> bool {
-    let starts = ["persistentvolume", "storageclass", "csi", "volumeatt"];
-    starts.iter().any(|start| plural.starts_with(start))
+    let prefixes = ["persistentvolume", "storageclass", "csi", "volumeatt"];
+    prefixes.iter().any(|prefix| plural.starts_with(prefix))
 }
 
 /// A valid object of a kind for which [`is_storage`] is true.
-fn storage(plural: &str) -> Value {
+fn storage_object(plural: &str) -> Value {
     match plural {
         "persistentvolumes" => json!({"spec": {
             "accessModes": ["ReadWriteOnce"], "capacity": {"storage": "1"}, "claimRef": {"name": "c"},
@@ -155,7 +155,7 @@ fn storage(plural: &str) -> Value {
 }
 
 /// A valid object of a kind that Kagero mostly just stores, if it needs more than a name.
-fn idle_object(plural: &str) -> Option<Value> {
+fn passive_object(plural: &str) -> Option<Value> {
     let class = json!({"name": "r", "exactly": {"deviceClassName": "c"}});
     let claim = json!({"devices": {"requests": [class]}});
     Some(match plural {
@@ -201,7 +201,7 @@ fn request(plural: &str, path: Option<&str>, verb: Verb) -> Request {
         .flat_map(|path| path.split('/'))
         .map(str::to_owned);
     Request {
-        resource: place(plural),
+        resource: resource_name(plural),
         namespace: namespace(plural),
         name: parts.next(),
         subresource: parts.next(),

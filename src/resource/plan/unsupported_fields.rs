@@ -24,7 +24,7 @@ pub(super) use walk::check;
 #[derive(Clone, Copy)]
 enum When {
     /// If it has any value: not absent, false or empty.
-    Filled,
+    NonEmpty,
     /// If it is one of these texts.
     Is(&'static [&'static str]),
     /// If it is a text other than these.
@@ -33,29 +33,29 @@ enum When {
 
 /// What happens with fields that are not supported.
 #[derive(Clone, Copy)]
-enum Use {
+enum Handling {
     /// They are informational, in Kubernetes and here. The text explains why.
-    Informs(#[expect(dead_code, reason = "for who reads the table")] &'static str),
+    Info(#[expect(dead_code, reason = "for readers of the table")] &'static str),
     /// They are ignored, and the client is warned.
     Warned(When),
     /// A volume that no agent can create. The client is warned that the pod will not start.
-    Stuck(When),
+    BlocksPod(When),
     /// They are refused, because ignoring them would be unsafe; the text says what would happen.
     Refused(When, &'static str),
 }
 
 /// Field names, separated by spaces, and what happens with them. `limits.cpu` is a key of the map `limits`.
-type Row = (&'static str, Use);
+type Row = (&'static str, Handling);
 
 /// A type by its short name in the schema, its supported fields, and the rows for the others.
 type Fields = (&'static str, &'static str, &'static [Row]);
 
-use Use::{Informs, Refused, Stuck, Warned};
-use When::{Filled, Is, IsNot};
+use Handling::{Info, Refused, BlocksPod, Warned};
+use When::{NonEmpty, Is, IsNot};
 
 /// The whole table.
 static TYPES: [&[Fields]; 7] = [
-    OTHERS,
+    OTHER_TYPES,
     definitions::TYPES,
     extensions::TYPES,
     kept::TYPES,
@@ -64,18 +64,18 @@ static TYPES: [&[Fields]; 7] = [
     workloads::TYPES,
 ];
 
-const STATUS: Row = ("status", Informs("who acts on the object writes it"));
+const STATUS: Row = ("status", Info("written by the object's controller"));
 
 const APP_PROTOCOL: Row = (
     "appProtocol",
-    Informs("for clients and proxies that ask what a port speaks"),
+    Info("for clients and proxies that ask what a port speaks"),
 );
-const FOR_DRIVERS: Row = ("spec", Informs("storage drivers bring who acts on it"));
+const FOR_DRIVERS: Row = ("spec", Info("only storage drivers act on it"));
 
 /// The types that are not in `limits.rs`, `placement.rs` and `workloads.rs`. Sorted by name, for binary search.
-static OTHERS: &[Fields] = &[
+static OTHER_TYPES: &[Fields] = &[
     ("AggregationRule", "clusterRoleSelectors", &[]),
-    ("AppArmorProfile", "", &[PROFILE_FILE, PROFILE_OF_HOST]),
+    ("AppArmorProfile", "", &[PROFILE_FILE, PROFILE_TYPE]),
     ("Binding", "apiVersion kind metadata target", &[]),
     ("BoundObjectReference", "apiVersion kind name uid", &[]),
     ("CSIDriver", "apiVersion kind metadata", &[FOR_DRIVERS]),
@@ -86,12 +86,12 @@ static OTHERS: &[Fields] = &[
         &[
             (
                 "driver",
-                Stuck(IsNot(&["nfs.csi.k8s.io", "smb.csi.k8s.io"])),
+                BlocksPod(IsNot(&["nfs.csi.k8s.io", "smb.csi.k8s.io"])),
             ),
             (
                 "controllerExpandSecretRef controllerPublishSecretRef fsType nodeExpandSecretRef nodePublishSecretRef \
                  volumeHandle",
-                Informs("for drivers that make or attach volumes"),
+                Info("for drivers that make or attach volumes"),
             ),
         ],
     ),
@@ -100,7 +100,7 @@ static OTHERS: &[Fields] = &[
         "apiVersion kind metadata",
         &[(
             "capacity maximumVolumeSize nodeTopology storageClassName",
-            Informs("drivers write it, for tools"),
+            Info("drivers write it, for tools"),
         )],
     ),
     ("Capabilities", "add drop", &[]),
@@ -132,7 +132,7 @@ static OTHERS: &[Fields] = &[
         "args command env envFrom image imagePullPolicy lifecycle livenessProbe name ports readinessProbe resizePolicy \
          resources restartPolicy securityContext startupProbe stdin stdinOnce terminationMessagePath terminationMessagePolicy tty \
          volumeMounts workingDir",
-        &[("volumeDevices", Warned(Filled))],
+        &[("volumeDevices", Warned(NonEmpty))],
     ),
     (
         "ContainerPort",
@@ -145,7 +145,7 @@ static OTHERS: &[Fields] = &[
         "apiVersion dryRun gracePeriodSeconds kind orphanDependents preconditions propagationPolicy",
         &[(
             "ignoreStoreReadErrorWithClusterBreakingPotential",
-            Informs("for objects that cannot be decrypted; none is encrypted"),
+            Info("for objects that cannot be decrypted; none is encrypted"),
         )],
     ),
     ("DownwardAPIProjection", "items", &[]),
@@ -164,8 +164,8 @@ static OTHERS: &[Fields] = &[
         "Endpoint",
         "addresses conditions hostname nodeName targetRef",
         &[
-            ("deprecatedTopology hints", Warned(Filled)),
-            ("zone", Informs("only hints make use of it")),
+            ("deprecatedTopology hints", Warned(NonEmpty)),
+            ("zone", Info("only hints make use of it")),
         ],
     ),
     ("EndpointAddress", "hostname ip nodeName targetRef", &[]),
@@ -191,7 +191,7 @@ static OTHERS: &[Fields] = &[
          terminationMessagePath terminationMessagePolicy tty volumeMounts workingDir",
         &[(
             "lifecycle livenessProbe ports readinessProbe resizePolicy resources restartPolicy startupProbe volumeDevices",
-            Informs("refused, as in Kubernetes"),
+            Info("refused, as in Kubernetes"),
         )],
     ),
     ("EphemeralVolumeSource", "volumeClaimTemplate", &[]),
@@ -201,7 +201,7 @@ static OTHERS: &[Fields] = &[
         &[(
             "action count eventTime firstTimestamp involvedObject lastTimestamp message reason related \
              reportingComponent reportingInstance series source type",
-            Informs("an event tells people what happened"),
+            Info("an event tells people what happened"),
         )],
     ),
     ("Eviction", "apiVersion deleteOptions kind metadata", &[]),
@@ -218,14 +218,14 @@ static OTHERS: &[Fields] = &[
     ("IPBlock", "cidr except", &[]),
     ("ImageVolumeSource", "pullPolicy reference", &[]),
     ("Ingress", "apiVersion kind metadata spec", &[STATUS]),
-    ("IngressBackend", "service", &[("resource", Warned(Filled))]),
+    ("IngressBackend", "service", &[("resource", Warned(NonEmpty))]),
     ("IngressClass", "apiVersion kind metadata spec", &[]),
     (
         "IngressClassSpec",
         "controller",
         &[(
             "parameters",
-            Informs("for the controller that the class names"),
+            Info("for the controller that the class names"),
         )],
     ),
     ("IngressRule", "host http", &[]),
@@ -246,26 +246,26 @@ static OTHERS: &[Fields] = &[
         &[
             (
                 "acquireTime holderIdentity leaseDurationSeconds leaseTransitions renewTime",
-                Informs("those who want to hold it read and write them"),
+                Info("only the lease's candidates use them"),
             ),
-            ("preferredHolder strategy", Warned(Filled)),
+            ("preferredHolder strategy", Warned(NonEmpty)),
         ],
     ),
     (
         "Lifecycle",
         "postStart preStop",
-        &[("stopSignal", Warned(Filled))],
+        &[("stopSignal", Warned(NonEmpty))],
     ),
     (
         "LifecycleHandler",
         "exec httpGet sleep",
-        &[("tcpSocket", Warned(Filled))],
+        &[("tcpSocket", Warned(NonEmpty))],
     ),
     ("LocalObjectReference", "name", &[]),
     (
         "LocalVolumeSource",
         "path",
-        &[("fsType", Informs("for block devices; a folder has one"))],
+        &[("fsType", Info("for block devices; a folder has one"))],
     ),
     ("NFSVolumeSource", "path readOnly server", &[]),
     ("Namespace", "apiVersion kind metadata spec", &[STATUS]),
@@ -291,9 +291,9 @@ static OTHERS: &[Fields] = &[
         &[
             (
                 "configSource externalID",
-                Informs("Kubernetes acts on them no longer"),
+                Info("Kubernetes acts on them no longer"),
             ),
-            ("providerID", Informs("for programs that ask the cloud")),
+            ("providerID", Info("for programs that ask the cloud")),
         ],
     ),
     ("ObjectFieldSelector", "apiVersion fieldPath", &[]),
@@ -302,7 +302,7 @@ static OTHERS: &[Fields] = &[
         "annotations finalizers generateName labels name namespace ownerReferences resourceVersion uid",
         &[(
             "creationTimestamp deletionGracePeriodSeconds deletionTimestamp generation managedFields selfLink",
-            Informs("the server's own, whatever a client says"),
+            Info("set by the server"),
         )],
     ),
     (
@@ -310,8 +310,8 @@ static OTHERS: &[Fields] = &[
         "kind name",
         &[(
             "apiVersion fieldPath namespace resourceVersion uid",
-            Informs(
-                "a Binding is to a node, which its name tells; a volume keeps who its claim is",
+            Info(
+                "a Binding needs only the node's name; a volume only records its claim",
             ),
         )],
     ),
@@ -337,7 +337,7 @@ static OTHERS: &[Fields] = &[
         &[
             (
                 "dataSource dataSourceRef volumeAttributesClassName",
-                Warned(Filled),
+                Warned(NonEmpty),
             ),
             ("volumeMode", Warned(IsNot(&["Filesystem"]))),
         ],
@@ -353,12 +353,12 @@ static OTHERS: &[Fields] = &[
         "accessModes capacity claimRef csi hostPath local mountOptions nfs nodeAffinity persistentVolumeReclaimPolicy \
          storageClassName",
         &[
-            ("volumeAttributesClassName", Warned(Filled)),
+            ("volumeAttributesClassName", Warned(NonEmpty)),
             ("volumeMode", Warned(IsNot(&["Filesystem"]))),
             (
                 "awsElasticBlockStore azureDisk azureFile cephfs cinder fc flexVolume flocker gcePersistentDisk \
                  glusterfs iscsi photonPersistentDisk portworxVolume quobyte rbd scaleIO storageos vsphereVolume",
-                Stuck(Filled),
+                BlocksPod(NonEmpty),
             ),
         ],
     ),
@@ -373,11 +373,11 @@ static OTHERS: &[Fields] = &[
         &[
             (
                 "fsGroupChangePolicy",
-                Informs("how soon a volume is ready, not what it is then"),
+                Info("affects only how fast a volume is prepared"),
             ),
             (
                 "seLinuxChangePolicy seLinuxOptions windowsOptions",
-                Warned(Filled),
+                Warned(NonEmpty),
             ),
             (
                 "supplementalGroupsPolicy",
@@ -396,7 +396,7 @@ static OTHERS: &[Fields] = &[
         &[(
             "resourceClaims",
             Refused(
-                Filled,
+                NonEmpty,
                 "its containers would start without the devices that it claims",
             ),
         )],
@@ -424,11 +424,11 @@ static OTHERS: &[Fields] = &[
         "ResourceRequirements",
         "limits requests",
         &[
-            ("claims", Warned(Filled)),
+            ("claims", Warned(NonEmpty)),
             (
                 "requests.ephemeral-storage",
-                Informs(
-                    "who uses less than this leaves a full disk last; nodes are not chosen by it",
+                Info(
+                    "pods below it are evicted last from a full disk; not used in scheduling",
                 ),
             ),
         ],
@@ -442,7 +442,7 @@ static OTHERS: &[Fields] = &[
     ("RoleRef", "apiGroup kind name", &[]),
     ("Scale", "apiVersion kind metadata spec", &[STATUS]),
     ("ScaleSpec", "replicas", &[]),
-    ("SeccompProfile", "", &[PROFILE_FILE, PROFILE_OF_HOST]),
+    ("SeccompProfile", "", &[PROFILE_FILE, PROFILE_TYPE]),
     (
         "Secret",
         "apiVersion data immutable kind metadata stringData type",
@@ -463,14 +463,14 @@ static OTHERS: &[Fields] = &[
          seccompProfile",
         &[
             ("procMount", Warned(IsNot(&["Default"]))),
-            ("seLinuxOptions windowsOptions", Warned(Filled)),
+            ("seLinuxOptions windowsOptions", Warned(NonEmpty)),
         ],
     ),
     ("Service", "apiVersion kind metadata spec", &[STATUS]),
     (
         "ServiceAccount",
         "apiVersion automountServiceAccountToken imagePullSecrets kind metadata",
-        &[("secrets", Informs("for people, since tokens are asked for"))],
+        &[("secrets", Info("unused: tokens are requested"))],
     ),
     (
         "ServiceAccountTokenProjection",
@@ -492,10 +492,10 @@ static OTHERS: &[Fields] = &[
          sessionAffinity trafficDistribution type",
         &[
             // With source ranges, the load balancer's addresses accept no connections at all.
-            ("loadBalancerIP loadBalancerSourceRanges", Warned(Filled)),
+            ("loadBalancerIP loadBalancerSourceRanges", Warned(NonEmpty)),
             (
                 "sessionAffinityConfig",
-                Informs("a client stays with its pod as long as that is ready, however long"),
+                Info("a client stays with its pod as long as that is ready, however long"),
             ),
         ],
     ),
@@ -503,7 +503,7 @@ static OTHERS: &[Fields] = &[
     (
         "StorageClass",
         "allowVolumeExpansion apiVersion kind metadata parameters provisioner reclaimPolicy volumeBindingMode",
-        &[("allowedTopologies mountOptions", Warned(Filled))],
+        &[("allowedTopologies mountOptions", Warned(NonEmpty))],
     ),
     ("Subject", "apiGroup kind name namespace", &[]),
     ("Sysctl", "name value", &[]),
@@ -522,7 +522,7 @@ static OTHERS: &[Fields] = &[
             "awsElasticBlockStore azureDisk azureFile cephfs cinder csi fc flexVolume flocker \
              gcePersistentDisk gitRepo glusterfs iscsi photonPersistentDisk \
              portworxVolume quobyte rbd scaleIO storageos vsphereVolume",
-            Stuck(Filled),
+            BlocksPod(NonEmpty),
         )],
     ),
     (
@@ -547,15 +547,15 @@ static OTHERS: &[Fields] = &[
     (
         "VolumeResourceRequirements",
         "requests",
-        &[("limits", Informs("no volume is ever larger than asked for"))],
+        &[("limits", Info("no volume is ever larger than asked for"))],
     ),
 ];
 
 const PROFILE_FILE: Row = (
     "localhostProfile",
-    Informs("only with the type Localhost, which is refused"),
+    Info("only with the type Localhost, which is refused"),
 );
-const PROFILE_OF_HOST: Row = (
+const PROFILE_TYPE: Row = (
     "type",
     Refused(
         Is(&["Localhost"]),

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::{Map, Value, json};
 
 use super::super::request::{Plan, Splice, Stamp, Status};
-use super::super::schema::json::{carry, filled_text, is_filled, remove};
+use super::super::schema::json::{copy_field, non_empty_str, is_non_empty_list, remove};
 use super::super::validate::Causes;
 use super::codec;
 use super::decode::{Decoded, claimed_revision};
@@ -17,7 +17,7 @@ use super::{
 };
 
 /// Metadata that clients cannot change.
-const IMMUTABLE: [&str; 8] = [
+const IMMUTABLE_METADATA: [&str; 8] = [
     "creationTimestamp",
     "deletionGracePeriodSeconds",
     "deletionTimestamp",
@@ -32,15 +32,15 @@ pub(super) fn plan(ctx: &Context<'_>, body: &Value, stamp: &mut Stamp<'_>) -> Re
     let mut decoded = ctx.decode(body)?;
     ctx.match_path(&mut decoded.object)?;
     let stored = ctx.load()?;
-    let conditional = expect_current(ctx, &stored, &decoded.object)?;
-    must_have_read(ctx, conditional)?;
-    replace(ctx, stored, decoded, conditional, stamp)
+    let is_conditional = expect_current(ctx, &stored, &decoded.object)?;
+    require_resource_version(ctx, is_conditional)?;
+    replace(ctx, stored, decoded, is_conditional, stamp)
 }
 
 /// Requires a resourceVersion in an update of a custom resource, as proof that the client has read the object.
 /// Kubernetes also requires it for a few built-in kinds; Kagero does not.
-pub(super) fn must_have_read(ctx: &Context<'_>, conditional: bool) -> Result<(), Status> {
-    if conditional || ctx.kind.rules.custom.is_none() || ctx.request.is_own() {
+pub(super) fn require_resource_version(ctx: &Context<'_>, is_conditional: bool) -> Result<(), Status> {
+    if is_conditional || ctx.kind.rules.custom.is_none() || ctx.request.is_internal() {
         return Ok(());
     }
     let mut causes = Causes::default();
@@ -57,7 +57,7 @@ pub(super) fn expect_current(
 ) -> Result<bool, Status> {
     let name = ctx.name()?;
     let uid = &stored.object["metadata"]["uid"];
-    if let Some(given) = filled_text(&object["metadata"]["uid"])
+    if let Some(given) = non_empty_str(&object["metadata"]["uid"])
         && uid != given
     {
         let uid = uid.as_str().unwrap_or_default();
@@ -77,27 +77,27 @@ pub(super) fn replace(
     ctx: &Context<'_>,
     stored: Stored,
     decoded: Decoded,
-    conditional: bool,
+    is_conditional: bool,
     stamp: &mut Stamp<'_>,
 ) -> Result<Plan, Status> {
     let mut object = decoded.object;
     let rules = &ctx.kind.rules;
     let current = &stored.object;
-    let kept = carry_all(ctx, &mut object, current);
+    let restore_warnings = restore_and_default(ctx, &mut object, current);
     let mut object = webhooks::mutate(ctx, object, current, &mut |patched| {
         let mut object = ctx.decode_patched(patched)?;
-        carry_all(ctx, &mut object, current);
+        restore_and_default(ctx, &mut object, current);
         Ok(object)
     })?;
     let mut causes = Causes::default();
     ctx.check_object(&object, Some(current), &mut causes);
-    no_new_finalizers(&object, current, &mut causes);
+    forbid_new_finalizers(&object, current, &mut causes);
     (rules.validate_update)(&object, current, &mut causes);
     claims::check_expansion(ctx, &object, current, &mut causes);
-    let ignored = unsupported_fields::check(ctx.kind, &object, Some(current), &mut causes);
+    let unsupported_warnings = unsupported_fields::check(ctx.kind, &object, Some(current), &mut causes);
     // For internal writes, ignore errors in fields that a client has stored. They must not keep a node from
     // registering, or a pod from being cleaned up.
-    if !causes.is_empty() && !ctx.request.is_own() {
+    if !causes.is_empty() && !ctx.request.is_internal() {
         return Err(Status::invalid(ctx.kind, ctx.name()?, &causes));
     }
     escalation::check(ctx, &object, Some(current))?;
@@ -105,17 +105,17 @@ pub(super) fn replace(
     let admitted = admission::admit(ctx, &object, Some(current), stamp)?;
     let allocated = allocation::allocate(ctx, &mut object, Some(current), stamp)?;
     webhooks::validate(ctx, &object, current)?;
-    count_generation(ctx, &mut object, current);
+    bump_generation(ctx, &mut object, current);
     let mut warnings = decoded.warnings;
-    warnings.extend(ignored);
-    warnings.extend(kept);
-    let given = pod_range::give(ctx, &mut object);
+    warnings.extend(unsupported_warnings);
+    warnings.extend(restore_warnings);
+    let range_changes = pod_range::allocate(ctx, &mut object);
     definitions::establish(ctx, &mut object, stamp.now);
-    managed_fields::note(ctx, &mut object, current, decoded.managed, stamp.now);
-    let mut plan = put_or_remove(ctx, stored, &object, conditional)?;
-    super::add_changes(&mut plan.transactions, given);
+    managed_fields::update(ctx, &mut object, current, decoded.managed, stamp.now);
+    let mut plan = put_or_remove(ctx, stored, &object, is_conditional)?;
+    super::add_changes(&mut plan.transactions, range_changes);
     // A removed object has already released its addresses and ports.
-    if !is_released(&object) {
+    if !is_removable(&object) {
         allocated.add_to(&mut plan.transactions);
         warnings.extend(admitted.add_to(ctx, &mut plan.transactions));
     }
@@ -124,16 +124,16 @@ pub(super) fn replace(
 }
 
 /// Restores the fields that a client may not change, and adds defaults. Returns warnings about the ignored changes.
-fn carry_all(ctx: &Context<'_>, object: &mut Value, current: &Value) -> Vec<String> {
+fn restore_and_default(ctx: &Context<'_>, object: &mut Value, current: &Value) -> Vec<String> {
     let rules = &ctx.kind.rules;
-    carry_metadata(object, current);
-    let kept = registration::keep(ctx, object, Some(current));
+    restore_metadata(object, current);
+    let restore_warnings = registration::restore(ctx, object, Some(current));
     if ctx.kind.subresource("status").is_some() {
-        carry(object, current, "status");
+        copy_field(object, current, "status");
     }
     (rules.restore_fields)(object, current);
     (rules.default)(object);
-    kept
+    restore_warnings
 }
 
 /// Stores the object, or removes it if nothing keeps it any more.
@@ -141,40 +141,40 @@ pub(super) fn put_or_remove(
     ctx: &Context<'_>,
     stored: Stored,
     object: &Value,
-    conditional: bool,
+    is_conditional: bool,
 ) -> Result<Plan, Status> {
-    if !is_released(object) {
-        return ctx.put(stored, object, conditional);
+    if !is_removable(object) {
+        return ctx.put(stored, object, is_conditional);
     }
     let reply = super::reply(200, codec::encode(object), Some(Splice::Committed));
-    Ok(ctx.remove(stored, reply, conditional))
+    Ok(ctx.remove(stored, reply, is_conditional))
 }
 
 /// Whether the object can be removed now: it is being deleted, and has no grace period and no finalizers left. A
 /// namespace also has finalizers in its spec.
-fn is_released(object: &Value) -> bool {
+fn is_removable(object: &Value) -> bool {
     let metadata = &object["metadata"];
     !metadata["deletionTimestamp"].is_null()
         && metadata["deletionGracePeriodSeconds"].as_i64().unwrap_or(0) == 0
-        && !is_held(object)
+        && !has_finalizers(object)
 }
 
 /// Whether a finalizer keeps the object.
-pub(super) fn is_held(object: &Value) -> bool {
-    is_filled(&object["metadata"]["finalizers"]) || is_filled(&object["spec"]["finalizers"])
+pub(super) fn has_finalizers(object: &Value) -> bool {
+    is_non_empty_list(&object["metadata"]["finalizers"]) || is_non_empty_list(&object["spec"]["finalizers"])
 }
 
 /// Increases the generation if the spec has changed, or the equivalent part of a kind without a spec.
-pub(super) fn count_generation(ctx: &Context<'_>, object: &mut Value, current: &Value) {
-    let changed = if let Some(resource) = ctx.kind.rules.custom {
+pub(super) fn bump_generation(ctx: &Context<'_>, object: &mut Value, current: &Value) {
+    let has_changed = if let Some(resource) = ctx.kind.rules.custom {
         resource.is_new_generation(object, current)
     } else {
         // Only PodTemplates have a top-level `template`.
-        let changed = |part| object.get(part) != current.get(part);
+        let has_changed = |part| object.get(part) != current.get(part);
         ctx.kind.rules.generation
-            && (changed("spec") || changed("template") || is_annotated(ctx, object, current))
+            && (has_changed("spec") || has_changed("template") || has_changed_annotations(ctx, object, current))
     };
-    if changed {
+    if has_changed {
         let generation = current["metadata"]["generation"].as_i64().unwrap_or(0);
         object["metadata"]["generation"] = json!(generation.saturating_add(1));
     }
@@ -182,33 +182,33 @@ pub(super) fn count_generation(ctx: &Context<'_>, object: &mut Value, current: &
 
 /// Whether the annotations of a Deployment have changed. Kubernetes treats that like a change of the spec, because the
 /// ReplicaSets inherit them. The controller's own annotation is ignored.
-fn is_annotated(ctx: &Context<'_>, object: &Value, current: &Value) -> bool {
+fn has_changed_annotations(ctx: &Context<'_>, object: &Value, current: &Value) -> bool {
     fn annotations(object: &Value) -> Option<&Map<String, Value>> {
         let annotations = object["metadata"]["annotations"].as_object();
         annotations.filter(|annotations| !annotations.is_empty())
     }
     ctx.kind.kind == "Deployment"
-        && !ctx.request.is_own()
+        && !ctx.request.is_internal()
         && annotations(object) != annotations(current)
 }
 
-fn carry_metadata(object: &mut Value, current: &Value) {
-    for field in IMMUTABLE {
-        carry(&mut object["metadata"], &current["metadata"], field);
+fn restore_metadata(object: &mut Value, current: &Value) {
+    for field in IMMUTABLE_METADATA {
+        copy_field(&mut object["metadata"], &current["metadata"], field);
     }
     remove(&mut object["metadata"], "resourceVersion");
 }
 
-fn no_new_finalizers(object: &Value, current: &Value, causes: &mut Causes) {
+fn forbid_new_finalizers(object: &Value, current: &Value, causes: &mut Causes) {
     if current["metadata"]["deletionTimestamp"].is_null() {
         return;
     }
-    let list = |object: &Value| -> BTreeSet<String> {
+    let finalizers_of = |object: &Value| -> BTreeSet<String> {
         let finalizers = object["metadata"]["finalizers"].as_array();
-        let texts = finalizers.into_iter().flatten().filter_map(Value::as_str);
-        texts.map(str::to_owned).collect()
+        let names = finalizers.into_iter().flatten().filter_map(Value::as_str);
+        names.map(str::to_owned).collect()
     };
-    if !list(object).is_subset(&list(current)) {
+    if !finalizers_of(object).is_subset(&finalizers_of(current)) {
         let detail = "no new finalizers can be added if the object is being deleted";
         causes.forbidden("metadata.finalizers", detail);
     }

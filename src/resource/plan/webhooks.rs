@@ -11,12 +11,12 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 
 use super::change::Change;
-use super::{Context, conversion, policies as rules};
+use super::{Context, conversion, policies};
 use crate::resource::kinds::registry::{AnyKind, Row};
 use crate::resource::outside::Question;
 use crate::resource::patch;
 use crate::resource::request::{OWN_USERS, PatchType, Request, Status, Verb};
-use crate::resource::schema::json::filled_text;
+use crate::resource::schema::json::non_empty_str;
 use crate::resource::webhook::matching::Target;
 use crate::resource::webhook::{GROUP, Hook, Task, Verdict, all, conditions, policy};
 use crate::store::View;
@@ -24,7 +24,7 @@ use crate::store::View;
 /// The error message for a write that was planned without the webhook responses that it needs.
 const NOT_CALLED_YET: &str = "an admission webhook must be asked about this first; try again";
 /// The prefix of the service accounts of Kubernetes' own controllers. Policies make exceptions for them.
-const CONTROLLERS: &str = "system:serviceaccount:kube-system:";
+const CONTROLLER_USER_PREFIX: &str = "system:serviceaccount:kube-system:";
 const CONTROLLER_GROUPS: [&str; 3] = [
     "system:serviceaccounts",
     "system:serviceaccounts:kube-system",
@@ -33,24 +33,24 @@ const CONTROLLER_GROUPS: [&str; 3] = [
 
 impl Status {
     /// 429: the write needs webhook responses that it does not have yet. Nothing was written.
-    pub(super) fn unheard() -> Self {
+    pub(super) fn awaiting_webhook() -> Self {
         Self::too_many_requests(NOT_CALLED_YET, 1)
     }
 
     /// Whether a write was planned without the webhook responses that it needs.
-    pub fn is_unheard(&self) -> bool {
+    pub fn is_awaiting_webhook(&self) -> bool {
         self.message == NOT_CALLED_YET
     }
 }
 
 /// Whether a request may need webhook calls. The webhooks' selectors may still exclude it later.
-pub fn concern(view: &View, request: &Request) -> bool {
+pub fn may_need_webhooks(view: &View, request: &Request) -> bool {
     let resource = &request.resource;
     let kind = AnyKind::find(view, &resource.group, &resource.version, &resource.plural);
     let Some(kind) = kind else { return false };
     if let AnyKind::Custom(custom) = &kind
         && custom.has_converter()
-        && !request.is_own()
+        && !request.is_internal()
     {
         return true;
     }
@@ -59,7 +59,7 @@ pub fn concern(view: &View, request: &Request) -> bool {
     }
     let hooks = [Task::Mutating, Task::Validating].map(|task| all(view, task));
     let row = kind.row();
-    let asks = |operation: &&'static str| {
+    let has_webhook = |operation: &&'static str| {
         let target = Target {
             operation,
             kind: &row,
@@ -71,28 +71,28 @@ pub fn concern(view: &View, request: &Request) -> bool {
     };
     // Policies are applied while a write is planned. Only controllers need to know about them in advance, because not
     // all of their writes go through admission.
-    operations(request).iter().any(asks) || request.is_own() && is_judged(view, request, &row)
+    operations(request).iter().any(has_webhook) || request.is_internal() && needs_cel_evaluation(view, request, &row)
 }
 
 /// Whether admission policies or webhook match conditions apply to a request. Evaluating them may take longer than the
 /// rest of the plan.
-pub(super) fn is_judged(view: &View, request: &Request, kind: &Row<'_>) -> bool {
+pub(super) fn needs_cel_evaluation(view: &View, request: &Request, kind: &Row<'_>) -> bool {
     let target = |operation| Target {
         operation,
         kind,
         subresource: request.subresource.as_deref().unwrap_or_default(),
         name: request.name.as_deref().unwrap_or_default(),
     };
-    let sorts = [true, false].into_iter();
-    let mut asked =
-        sorts.flat_map(|mutating| operations(request).iter().map(move |o| (mutating, *o)));
+    let mutating_flags = [true, false].into_iter();
+    let mut combinations =
+        mutating_flags.flat_map(|mutating| operations(request).iter().map(move |o| (mutating, *o)));
     let has_conditions = |hook: &Arc<Hook>| {
         let mut operations = operations(request).iter();
         !hook.conditions.is_empty()
             && operations.any(|operation| hook.matching.version(&target(operation)).is_some())
     };
     let hooks = [Task::Mutating, Task::Validating].into_iter();
-    asked.any(|(mutating, operation)| policy::concern(view, mutating, &target(operation)))
+    combinations.any(|(mutating, operation)| policy::concern(view, mutating, &target(operation)))
         || hooks
             .flat_map(|task| all(view, task))
             .any(|hook| has_conditions(&hook))
@@ -108,27 +108,27 @@ fn operations(request: &Request) -> &'static [&'static str] {
     }
 }
 
-/// Lets the mutating webhooks change an object, one after the other. `settle` turns the result of a patch into a
+/// Lets the mutating webhooks change an object, one after the other. `normalize` turns the result of a patch into a
 /// normalized object.
 pub(super) fn mutate(
     ctx: &Context<'_>,
     mut object: Value,
     before: &Value,
-    settle: &mut dyn FnMut(&Value) -> Result<Value, Status>,
+    normalize: &mut dyn FnMut(&Value) -> Result<Value, Status>,
 ) -> Result<Value, Status> {
-    object = rules::mutate(ctx, object, before, false, settle)?;
+    object = policies::mutate(ctx, object, before, false, normalize)?;
     let hooks = ctx.hooks(Task::Mutating);
     if hooks.is_empty() {
         return Ok(object);
     }
     // The object as it was before the first change by a webhook.
-    let mut judged = None;
-    let (mut asked, mut again) = (Vec::new(), BTreeSet::<usize>::new());
+    let mut original = None;
+    let (mut reinvocable, mut to_reinvoke) = (Vec::new(), BTreeSet::<usize>::new());
     // Calls one webhook. Returns whether it was called, and whether it changed the object.
-    let mut pass = |hook: &Hook| {
-        let (patch, version) = match ctx.ask(hook, Change::of(&object, before))? {
-            CallState::Nothing => return Ok((false, false)),
-            CallState::Open => return Err(Status::unheard()),
+    let mut call_webhook = |hook: &Hook| {
+        let (patch, version) = match ctx.call_state(hook, Change::of(&object, before))? {
+            CallState::NotMatched => return Ok((false, false)),
+            CallState::Pending => return Err(Status::awaiting_webhook()),
             CallState::Responded(Verdict::Denied(status), _) => return Err(status),
             CallState::Responded(Verdict::Allowed { patch: None, .. }, _) => {
                 return Ok((true, false));
@@ -140,82 +140,82 @@ pub(super) fn mutate(
                 version,
             ) => (patch, version),
         };
-        let seen = ctx.seen(&object, &version)?;
-        let patched = patch::apply(None, &seen, PatchType::Json, &patch).map_err(|why| {
+        let converted = ctx.convert_to(&object, &version)?;
+        let patched = patch::apply(None, &converted, PatchType::Json, &patch).map_err(|why| {
             let name = &hook.name;
             Status::internal(format!(
                 "admission webhook {name:?} sent a bad patch: {why}"
             ))
         })?;
-        let settled = settle(&ctx.seen(&patched, ctx.kind.version)?)?;
-        let has_changed = settled != object;
+        let normalized = normalize(&ctx.convert_to(&patched, ctx.kind.version)?)?;
+        let has_changed = normalized != object;
         if has_changed {
-            let replaced = std::mem::replace(&mut object, settled);
-            judged.get_or_insert(replaced);
+            let replaced = std::mem::replace(&mut object, normalized);
+            original.get_or_insert(replaced);
         }
         Ok((true, has_changed))
     };
-    for (at, hook) in hooks.iter().enumerate() {
-        let (was_asked, has_changed) = pass(hook)?;
+    for (index, hook) in hooks.iter().enumerate() {
+        let (was_called, has_changed) = call_webhook(hook)?;
         if has_changed {
-            again.extend(&asked);
+            to_reinvoke.extend(&reinvocable);
         }
-        if was_asked && hook.sees_again {
-            asked.push(at);
+        if was_called && hook.sees_again {
+            reinvocable.push(index);
         }
     }
-    for at in again {
-        pass(&hooks[at])?;
+    for index in to_reinvoke {
+        call_webhook(&hooks[index])?;
     }
-    if judged.is_some_and(|judged| judged != object) {
-        object = rules::mutate(ctx, object, before, true, settle)?;
+    if original.is_some_and(|original| original != object) {
+        object = policies::mutate(ctx, object, before, true, normalize)?;
     }
     Ok(object)
 }
 
 /// Runs the validating webhooks on an object in its final form.
 pub(super) fn validate(ctx: &Context<'_>, object: &Value, before: &Value) -> Result<(), Status> {
-    judge(ctx, Task::Validating, Change::of(object, before))
+    run_webhooks(ctx, Task::Validating, Change::of(object, before))
 }
 
 /// Runs all webhooks on a deletion.
-pub(super) fn may_delete(ctx: &Context<'_>, object: &Value) -> Result<(), Status> {
+pub(super) fn admit_delete(ctx: &Context<'_>, object: &Value) -> Result<(), Status> {
     let change = Change::of(&Value::Null, object);
-    judge(ctx, Task::Mutating, change)?;
-    judge(ctx, Task::Validating, change)
+    run_webhooks(ctx, Task::Mutating, change)?;
+    run_webhooks(ctx, Task::Validating, change)
 }
 
 /// Runs all webhooks on a CONNECT request, such as `exec`. `options` are the request's options.
-pub(super) fn may_connect(ctx: &Context<'_>, options: &Value) -> Result<(), Status> {
+pub(super) fn admit_connect(ctx: &Context<'_>, options: &Value) -> Result<(), Status> {
     let change = Change {
         operation: "CONNECT",
         name: ctx.name()?,
         object: options,
         before: &Value::Null,
     };
-    judge(ctx, Task::Mutating, change)?;
-    judge(ctx, Task::Validating, change)
+    run_webhooks(ctx, Task::Mutating, change)?;
+    run_webhooks(ctx, Task::Validating, change)
 }
 
 /// Runs the mutating and validating webhooks on an object that is sent to a subresource.
-pub(super) fn admit_part(
+pub(super) fn admit_subresource(
     ctx: &Context<'_>,
     object: Value,
     before: &Value,
-    settle: &mut dyn FnMut(&Value) -> Result<Value, Status>,
+    normalize: &mut dyn FnMut(&Value) -> Result<Value, Status>,
 ) -> Result<Value, Status> {
-    let object = mutate(ctx, object, before, settle)?;
+    let object = mutate(ctx, object, before, normalize)?;
     validate(ctx, &object, before)?;
     Ok(object)
 }
 
 /// Runs the webhooks for one task. All calls are made in parallel, so the slowest webhook determines the duration.
-fn judge(ctx: &Context<'_>, task: Task, change: Change<'_>) -> Result<(), Status> {
+fn run_webhooks(ctx: &Context<'_>, task: Task, change: Change<'_>) -> Result<(), Status> {
     if task == Task::Validating {
-        rules::judge(ctx, change)?;
+        policies::validate(ctx, change)?;
     }
     for hook in ctx.hooks(task) {
-        if let CallState::Responded(Verdict::Denied(status), _) = ctx.ask(&hook, change)? {
+        if let CallState::Responded(Verdict::Denied(status), _) = ctx.call_state(&hook, change)? {
             ctx.questions.borrow_mut().clear();
             return Err(status);
         }
@@ -226,9 +226,9 @@ fn judge(ctx: &Context<'_>, task: Task, change: Change<'_>) -> Result<(), Status
 /// The state of a webhook call.
 enum CallState {
     /// The webhook does not match the request.
-    Nothing,
+    NotMatched,
     /// The webhook has not been called yet.
-    Open,
+    Pending,
     /// The webhook has responded or timed out. The string is the API version in which it saw the object.
     Responded(Verdict, String),
 }
@@ -236,15 +236,15 @@ enum CallState {
 impl Context<'_> {
     /// Whether webhooks and policies see the request.
     pub(super) fn is_admitted(&self) -> bool {
-        !self.request.is_own() || self.request.options.heard.is_some()
+        !self.request.is_internal() || self.request.options.heard.is_some()
     }
 
     /// The subresource that rules are matched against. Internal writes to a CustomResourceDefinition count as writes to
     /// `status`, as in Kubernetes. So rules for definitions cannot block the removal of the finalizer.
     fn subresource(&self) -> &str {
-        let is_own = self.request.is_own() && self.kind.kind == "CustomResourceDefinition";
-        let named = self.request.subresource.as_deref();
-        named.unwrap_or(if is_own { "status" } else { "" })
+        let is_internal = self.request.is_internal() && self.kind.kind == "CustomResourceDefinition";
+        let requested = self.request.subresource.as_deref();
+        requested.unwrap_or(if is_internal { "status" } else { "" })
     }
 
     /// Describes a change in the terms that rules match on.
@@ -265,30 +265,30 @@ impl Context<'_> {
         all(self.view, task)
     }
 
-    fn ask(&self, hook: &Hook, change: Change<'_>) -> Result<CallState, Status> {
+    fn call_state(&self, hook: &Hook, change: Change<'_>) -> Result<CallState, Status> {
         let target = self.target(change);
         let Some(version) = hook.matching.version(&target) else {
-            return Ok(CallState::Nothing);
+            return Ok(CallState::NotMatched);
         };
         let namespace = self.namespace_of(change)?;
-        let labels = namespace.map(|one| &one["metadata"]["labels"]);
+        let labels = namespace.map(|object| &object["metadata"]["labels"]);
         let is_selected = hook.matching.selects_namespace(labels)
             && hook.matching.selects_object([change.object, change.before]);
         if !is_selected {
-            return Ok(CallState::Nothing);
+            return Ok(CallState::NotMatched);
         }
         let version = if self.kind.rules.custom.is_some() {
             version
         } else {
             self.kind.version
         };
-        let mut asked = self.attributes(change, version);
-        let object = self.seen(change.object, version)?;
-        let before = self.seen(change.before, version)?;
-        let variables = conditions::variables(&object, &before, &asked, self.authorizer());
+        let mut admission_request = self.attributes(change, version);
+        let object = self.convert_to(change.object, version)?;
+        let before = self.convert_to(change.before, version)?;
+        let variables = conditions::variables(&object, &before, &admission_request, self.authorizer());
         match conditions::hold(&hook.conditions, &variables, &self.steps) {
             Ok(true) => {}
-            Ok(false) => return Ok(CallState::Nothing),
+            Ok(false) => return Ok(CallState::NotMatched),
             Err(why) => {
                 let failed = Verdict::failed(hook, &why);
                 return Ok(CallState::Responded(failed, version.to_owned()));
@@ -300,22 +300,22 @@ impl Context<'_> {
             let why = format!("admission webhook {name:?} does not support dry run");
             return Err(Status::bad_request(why));
         }
-        asked["object"] = object;
-        asked["oldObject"] = before;
-        Ok(self.answer(hook, asked, version))
+        admission_request["object"] = object;
+        admission_request["oldObject"] = before;
+        Ok(self.lookup_response(hook, admission_request, version))
     }
 
     /// The webhook's response, if there is one already. Otherwise the call is recorded as an open question.
-    fn answer(&self, hook: &Hook, mut asked: Value, version: &str) -> CallState {
-        let Some(heard) = &self.request.options.heard else {
+    fn lookup_response(&self, hook: &Hook, mut admission_request: Value, version: &str) -> CallState {
+        let Some(answers) = &self.request.options.heard else {
             self.needs_webhook_call.set(true);
-            return CallState::Open;
+            return CallState::Pending;
         };
-        let (id, uid) = heard.identify(&hook.id, &asked);
-        if let Some(answer) = heard.answer(id) {
+        let (id, uid) = answers.identify(&hook.id, &admission_request);
+        if let Some(answer) = answers.answer(id) {
             let review = answer.as_ref().as_ref().ok();
-            let said = review.and_then(|it| it["response"]["auditAnnotations"].as_object());
-            for (key, text) in said.into_iter().flatten() {
+            let annotations = review.and_then(|it| it["response"]["auditAnnotations"].as_object());
+            for (key, text) in annotations.into_iter().flatten() {
                 let key = format!("{}/{key}", hook.name);
                 let mut notes = self.notes.borrow_mut();
                 notes.add(key, text.as_str().unwrap_or_default());
@@ -326,18 +326,18 @@ impl Context<'_> {
             }
             return CallState::Responded(verdict, version.to_owned());
         }
-        asked["uid"] = uid.into();
+        admission_request["uid"] = uid.into();
         self.questions.borrow_mut().push(Question {
             id,
             server: hook.server.clone(),
             body: json!({
                 "apiVersion": format!("admission.k8s.io/{}", hook.version),
                 "kind": "AdmissionReview",
-                "request": asked,
+                "request": admission_request,
             }),
             timeout_seconds: hook.seconds_max,
         });
-        CallState::Open
+        CallState::Pending
     }
 
     /// The namespace that a change belongs to, if there is one. A namespace belongs to itself.
@@ -346,14 +346,14 @@ impl Context<'_> {
         change: Change<'a>,
     ) -> Result<Option<&'a Value>, Status> {
         if self.kind.kind == "Namespace" {
-            let mut own = [change.object, change.before].into_iter();
-            return Ok(own.find(|object| object["metadata"].is_object()));
+            let mut versions = [change.object, change.before].into_iter();
+            return Ok(versions.find(|object| object["metadata"].is_object()));
         }
         self.namespace_object()
     }
 
     /// Converts an object to this version of its custom resource. Built-in kinds are not converted.
-    fn seen(&self, object: &Value, version: &str) -> Result<Value, Status> {
+    fn convert_to(&self, object: &Value, version: &str) -> Result<Value, Status> {
         if self.kind.rules.custom.is_none() || object["kind"] != self.kind.kind {
             return Ok(object.clone());
         }
@@ -365,58 +365,58 @@ impl Context<'_> {
     /// expressions.
     pub(super) fn attributes(&self, change: Change<'_>, version: &str) -> Value {
         let (row, request) = (self.kind, self.request);
-        let shown = if change.object.is_null() {
+        let object = if change.object.is_null() {
             change.before
         } else {
             change.object
         };
-        let api_version = filled_text(&shown["apiVersion"]).unwrap_or_default();
-        let (group, own) = api_version.split_once('/').unwrap_or(("", api_version));
-        let of_row = (group, own) == (row.group, row.version);
+        let api_version = non_empty_str(&object["apiVersion"]).unwrap_or_default();
+        let (group, object_version) = api_version.split_once('/').unwrap_or(("", api_version));
+        let is_main_resource = (group, object_version) == (row.group, row.version);
         let kind =
-            |version: &str| json!({"group": group, "version": version, "kind": shown["kind"]});
+            |version: &str| json!({"group": group, "version": version, "kind": object["kind"]});
         let resource =
             |version: &str| json!({"group": row.group, "version": version, "resource": row.plural});
-        let mut asked = json!({
-            "kind": kind(if of_row { version } else { own }),
+        let mut attributes = json!({
+            "kind": kind(if is_main_resource { version } else { object_version }),
             "resource": resource(version),
-            "requestKind": kind(own),
+            "requestKind": kind(object_version),
             "requestResource": resource(row.version),
             "name": change.name,
             "operation": change.operation,
-            "userInfo": self.sender(),
+            "userInfo": self.user_info(),
             "dryRun": request.options.dry_run,
         });
         if let Some(namespace) = &request.namespace {
-            asked["namespace"] = json!(namespace);
+            attributes["namespace"] = json!(namespace);
         } else if row.kind == "Namespace" {
-            asked["namespace"] = json!(change.name);
+            attributes["namespace"] = json!(change.name);
         }
-        if let Some(part) = &request.subresource {
-            asked["subResource"] = json!(part);
-            asked["requestSubResource"] = json!(part);
+        if let Some(subresource) = &request.subresource {
+            attributes["subResource"] = json!(subresource);
+            attributes["requestSubResource"] = json!(subresource);
         }
         let options = match &request.verb {
             Verb::Create(_) => "CreateOptions",
             Verb::Update(_) => "UpdateOptions",
             Verb::Patch(..) => "PatchOptions",
             Verb::Delete(_) | Verb::DeleteCollection { .. } => "DeleteOptions",
-            Verb::Connect(_) => return asked,
+            Verb::Connect(_) => return attributes,
         };
-        asked["options"] = json!({"apiVersion": "meta.k8s.io/v1", "kind": options});
+        attributes["options"] = json!({"apiVersion": "meta.k8s.io/v1", "kind": options});
         let manager = &request.options.field_manager;
         if !manager.is_empty() && options != "DeleteOptions" {
-            asked["options"]["fieldManager"] = json!(manager);
+            attributes["options"]["fieldManager"] = json!(manager);
         }
-        asked
+        attributes
     }
 
     /// The user who sent the request. Kagero's controllers appear under the names of Kubernetes' controllers.
-    fn sender(&self) -> Value {
+    fn user_info(&self) -> Value {
         let request = self.request;
         match request.user.strip_prefix(OWN_USERS) {
             Some(name) => {
-                json!({"username": format!("{CONTROLLERS}{name}"), "groups": CONTROLLER_GROUPS})
+                json!({"username": format!("{CONTROLLER_USER_PREFIX}{name}"), "groups": CONTROLLER_GROUPS})
             }
             None => json!({"username": request.user, "groups": request.groups}),
         }

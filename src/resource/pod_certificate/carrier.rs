@@ -1,8 +1,8 @@
 //! Carries `podCertificate` sources through the types of `k8s-openapi`, which are older and would drop them.
 //!
-//! The cache decodes such a source as a `clusterTrustBundle` whose name is [`MARK`] followed by the source's JSON. So
+//! The cache decodes such a source as a `clusterTrustBundle` whose name is [`PLACEHOLDER_PREFIX`] followed by the source's JSON. So
 //! controllers copy, compare and hash it with the rest of a template, and nodes get it with their pods. Objects that
-//! are written to the store get the real field back; validation refuses the mark. This file can be deleted when
+//! are written to the store get the real field back; validation refuses placeholders. This file can be deleted when
 //! `k8s-openapi` has the field.
 
 use k8s_openapi::api::core::v1::{Pod, VolumeProjection};
@@ -12,10 +12,10 @@ use serde_json::{Value, json};
 use super::Source;
 
 /// The prefix of a placeholder's name. No real ClusterTrustBundle has a slash in its name.
-pub(crate) const MARK: &str = "/podCertificate ";
+pub(crate) const PLACEHOLDER_PREFIX: &str = "/podCertificate ";
 
 /// Where pods, workloads, CronJobs and ControllerRevisions have volumes.
-const VOLUMES: [&str; 4] = [
+const VOLUME_POINTERS: [&str; 4] = [
     "/spec/volumes",
     "/spec/template/spec/volumes",
     "/spec/jobTemplate/spec/template/spec/volumes",
@@ -29,7 +29,7 @@ pub(crate) fn pack(json: &[u8]) -> Option<Value> {
     let mut object = serde_json::from_str(text).ok()?;
     replace_sources(&mut object, |projection| {
         let source = Source::deserialize(projection.get("podCertificate")?).ok()?;
-        let name = format!("{MARK}{}", source.text());
+        let name = format!("{PLACEHOLDER_PREFIX}{}", source.text());
         Some(json!({"clusterTrustBundle": {"name": name, "path": ""}}))
     });
     Some(object)
@@ -38,14 +38,14 @@ pub(crate) fn pack(json: &[u8]) -> Option<Value> {
 /// The reverse of [`pack`]: replaces the placeholders in an object by the real sources.
 pub fn unpack(object: &mut Value) {
     replace_sources(object, |projection| {
-        let source = named(projection["clusterTrustBundle"]["name"].as_str()?)?;
+        let source = parse_placeholder(projection["clusterTrustBundle"]["name"].as_str()?)?;
         Some(json!({ "podCertificate": source }))
     });
 }
 
 /// The source that a projection carries, if any.
 pub fn source(projection: &VolumeProjection) -> Option<Source> {
-    named(projection.cluster_trust_bundle.as_ref()?.name.as_deref()?)
+    parse_placeholder(projection.cluster_trust_bundle.as_ref()?.name.as_deref()?)
 }
 
 /// All sources of a pod from the cache.
@@ -56,8 +56,8 @@ pub fn sources(pod: &Pod) -> impl Iterator<Item = Source> {
     projected.flatten().filter_map(source)
 }
 
-fn named(name: &str) -> Option<Source> {
-    serde_json::from_str(name.strip_prefix(MARK)?).ok()
+fn parse_placeholder(name: &str) -> Option<Source> {
+    serde_json::from_str(name.strip_prefix(PLACEHOLDER_PREFIX)?).ok()
 }
 
 fn replace_sources(object: &mut Value, replacement: impl Fn(&Value) -> Option<Value>) {
@@ -68,7 +68,7 @@ fn replace_sources(object: &mut Value, replacement: impl Fn(&Value) -> Option<Va
         let list = value.pointer_mut(pointer).and_then(Value::as_array_mut);
         list.into_iter().flatten()
     }
-    for pointer in VOLUMES {
+    for pointer in VOLUME_POINTERS {
         let volumes = list(object, pointer);
         for projection in volumes.flat_map(|volume| list(volume, "/projected/sources")) {
             if let Some(other) = replacement(projection) {
@@ -89,10 +89,10 @@ mod tests {
 
     fn assert_round_trip<T: Decode + Serialize>(object: &Value, pointer: &str) {
         let typed = T::decode(&object.to_string().into()).unwrap();
-        let mut again = json!(typed);
-        unpack(&mut again);
+        let mut encoded = json!(typed);
+        unpack(&mut encoded);
         assert_eq!(
-            again.pointer(pointer),
+            encoded.pointer(pointer),
             Some(object.pointer(pointer).unwrap())
         );
     }
@@ -104,9 +104,9 @@ mod tests {
             json!([{"podCertificate": source}, {"clusterTrustBundle": {"name": "b", "path": "p"}}]);
         let pod = json!({"spec": {"volumes": [{"name": "v", "projected": {"sources": sources}}]}});
         let set = json!({"spec": {"template": pod}});
-        assert_round_trip::<Pod>(&pod, VOLUMES[0]);
-        assert_round_trip::<DaemonSet>(&set, VOLUMES[1]);
-        assert_round_trip::<CronJob>(&json!({"spec": {"jobTemplate": set}}), VOLUMES[2]);
-        assert_round_trip::<ControllerRevision>(&json!({ "data": set }), VOLUMES[3]);
+        assert_round_trip::<Pod>(&pod, VOLUME_POINTERS[0]);
+        assert_round_trip::<DaemonSet>(&set, VOLUME_POINTERS[1]);
+        assert_round_trip::<CronJob>(&json!({"spec": {"jobTemplate": set}}), VOLUME_POINTERS[2]);
+        assert_round_trip::<ControllerRevision>(&json!({ "data": set }), VOLUME_POINTERS[3]);
     }
 }

@@ -3,21 +3,21 @@
 //!
 //! Two verbs lift that restriction: `escalate` on a role, and `bind` on the role that a binding grants.
 
-use super::{Access, Policy, Rule, User, is_path};
+use super::{Access, Policy, Rule, User, path_matches};
 
 /// The maximum number of single permissions into which a role is split. A rule with 100 verbs for 100 resources has
 /// 10,000.
-const SINGLE_MAX: usize = 20_000;
+const PERMISSIONS_MAX: usize = 20_000;
 /// How many missing permissions a refusal lists.
 const LISTED_MAX: usize = 10;
 
 /// The reason why a user may not grant a set of rules.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Lacks {
+pub enum MissingPermissions {
     /// The user does not have these permissions.
     Rules(Vec<Rule>),
     /// The rules are too many to compare one by one.
-    Unknown,
+    TooManyRules,
 }
 
 impl Policy {
@@ -25,7 +25,7 @@ impl Policy {
     ///
     /// # Errors
     /// The permissions that the user lacks.
-    pub fn has_all(&self, user: &User, namespace: &str, wanted: &[Rule]) -> Result<(), Lacks> {
+    pub fn check_holds_all(&self, user: &User, namespace: &str, wanted: &[Rule]) -> Result<(), MissingPermissions> {
         if user.is_master() {
             return Ok(());
         }
@@ -34,22 +34,22 @@ impl Policy {
             .map(|grant| grant.rule)
             .collect();
         let is_held = |rule: &Rule| held.iter().any(|own| covers(own, rule));
-        let (mut missing, mut single) = (Vec::new(), 0_usize);
+        let (mut missing, mut permission_count) = (Vec::new(), 0_usize);
         for rule in wanted.iter().filter(|rule| !is_held(rule)) {
-            single = single.saturating_add(count(rule));
-            if single > SINGLE_MAX {
-                return Err(Lacks::Unknown);
+            permission_count = permission_count.saturating_add(count_permissions(rule));
+            if permission_count > PERMISSIONS_MAX {
+                return Err(MissingPermissions::TooManyRules);
             }
             missing.extend(split(rule).filter(|rule| !is_held(rule)));
         }
         if missing.is_empty() {
             return Ok(());
         }
-        Err(Lacks::Rules(missing))
+        Err(MissingPermissions::Rules(missing))
     }
 
     /// Whether a user has the verb `escalate` or `bind` on a role.
-    pub fn may_exceed(
+    pub fn has_verb_on_role(
         &self,
         user: &User,
         verb: &str,
@@ -66,12 +66,12 @@ impl Policy {
     }
 }
 
-impl Lacks {
+impl MissingPermissions {
     /// The text that follows "… is forbidden: ", as in Kubernetes.
     pub fn text(&self, user: &User) -> String {
         let user_text = format!("user {:?} (groups={:?})", user.name, user.groups);
         match self {
-            Self::Unknown => format!(
+            Self::TooManyRules => format!(
                 "{user_text} is attempting to grant too many RBAC permissions at once: use fewer rules, or `*`"
             ),
             Self::Rules(rules) => {
@@ -103,68 +103,68 @@ fn rule_text(rule: &Rule) -> String {
 }
 
 /// Whether one rule allows everything that another does.
-fn covers(own: &Rule, wanted: &Rule) -> bool {
-    let all = |own: &[String], wanted: &[String]| {
-        own.iter().any(|one| one == "*") || wanted.iter().all(|one| own.contains(one))
+fn covers(held: &Rule, wanted: &Rule) -> bool {
+    let covers_list = |held: &[String], wanted: &[String]| {
+        held.iter().any(|one| one == "*") || wanted.iter().all(|one| held.contains(one))
     };
-    let resource = |wanted: &String| {
-        let parts = wanted.split_once('/').map(|(_, part)| format!("*/{part}"));
-        own.resources.contains(wanted) || parts.is_some_and(|parts| own.resources.contains(&parts))
+    let covers_resource = |wanted: &String| {
+        let wildcard = wanted.split_once('/').map(|(_, part)| format!("*/{part}"));
+        held.resources.contains(wanted) || wildcard.is_some_and(|wildcard| held.resources.contains(&wildcard))
     };
     let resources =
-        own.resources.iter().any(|one| one == "*") || wanted.resources.iter().all(resource);
+        held.resources.iter().any(|one| one == "*") || wanted.resources.iter().all(covers_resource);
     // In names `*` is an ordinary character.
-    let name = |wanted: &String| own.resource_names.contains(wanted);
-    let names = own.resource_names.is_empty()
-        || !wanted.resource_names.is_empty() && wanted.resource_names.iter().all(name);
-    let path = |wanted: &String| own.urls.iter().any(|own| is_path(own, wanted));
-    all(&own.verbs, &wanted.verbs)
-        && all(&own.api_groups, &wanted.api_groups)
+    let covers_name = |wanted: &String| held.resource_names.contains(wanted);
+    let names = held.resource_names.is_empty()
+        || !wanted.resource_names.is_empty() && wanted.resource_names.iter().all(covers_name);
+    let covers_path = |wanted: &String| held.urls.iter().any(|url| path_matches(url, wanted));
+    covers_list(&held.verbs, &wanted.verbs)
+        && covers_list(&held.api_groups, &wanted.api_groups)
         && resources
         && names
-        && wanted.urls.iter().all(path)
+        && wanted.urls.iter().all(covers_path)
 }
 
 /// The number of rules that [`split`] returns.
-fn count(rule: &Rule) -> usize {
-    let of = |list: &Vec<String>| list.len().max(1);
-    let about = of(&rule.api_groups)
-        .saturating_mul(of(&rule.resources))
-        .saturating_mul(of(&rule.resource_names));
-    let about = about.saturating_add(rule.urls.len());
-    about.saturating_mul(of(&rule.verbs))
+fn count_permissions(rule: &Rule) -> usize {
+    let choices = |list: &Vec<String>| list.len().max(1);
+    let targets = choices(&rule.api_groups)
+        .saturating_mul(choices(&rule.resources))
+        .saturating_mul(choices(&rule.resource_names));
+    let targets = targets.saturating_add(rule.urls.len());
+    targets.saturating_mul(choices(&rule.verbs))
 }
 
 /// Splits a rule into rules with one verb and one resource or path each, because a user may have them from different
 /// roles.
 fn split(rule: &Rule) -> impl Iterator<Item = Rule> {
-    let one = |text: &String| vec![text.clone()];
-    let mut single = Vec::new();
+    let list_of = |text: &String| vec![text.clone()];
+    let mut permissions = Vec::new();
     for verb in &rule.verbs {
         for url in &rule.urls {
-            single.push(Rule {
-                verbs: one(verb),
-                urls: one(url),
+            permissions.push(Rule {
+                verbs: list_of(verb),
+                urls: list_of(url),
                 ..Rule::default()
             });
         }
         for group in &rule.api_groups {
             for resource in &rule.resources {
-                let whole = Rule {
-                    verbs: one(verb),
-                    api_groups: one(group),
-                    resources: one(resource),
+                let unnamed = Rule {
+                    verbs: list_of(verb),
+                    api_groups: list_of(group),
+                    resources: list_of(resource),
                     ..Rule::default()
                 };
                 if rule.resource_names.is_empty() {
-                    single.push(whole.clone());
+                    permissions.push(unnamed.clone());
                 }
-                single.extend(rule.resource_names.iter().map(|name| Rule {
-                    resource_names: one(name),
-                    ..whole.clone()
+                permissions.extend(rule.resource_names.iter().map(|name| Rule {
+                    resource_names: list_of(name),
+                    ..unnamed.clone()
                 }));
             }
         }
     }
-    single.into_iter()
+    permissions.into_iter()
 }

@@ -9,7 +9,7 @@ use super::{Access, Policy, SERVICE_ACCOUNT, Target, User};
 use crate::resource::Status;
 
 /// Roles that every cluster has, the smallest first. `cluster-admin` is never proposed: it allows everything else, too.
-const COMMON: [&str; 3] = ["view", "edit", "admin"];
+const DEFAULT_ROLES: [&str; 3] = ["view", "edit", "admin"];
 
 impl Policy {
     /// The error for a user who is not allowed this access.
@@ -29,7 +29,7 @@ impl Policy {
                 name,
             } => {
                 let kind = qualified(resource, group, "");
-                let part = qualified(resource, "", subresource);
+                let full_resource = qualified(resource, "", subresource);
                 let location = match namespace {
                     "" => "at the cluster scope".to_owned(),
                     namespace => format!("in the namespace {namespace:?}"),
@@ -40,7 +40,7 @@ impl Policy {
                     format!(" {name:?}")
                 };
                 let message_head = format!(
-                    "{kind}{object} is forbidden: User {user_name:?} cannot {verb} resource {part:?} in API group {group:?} {location}"
+                    "{kind}{object} is forbidden: User {user_name:?} cannot {verb} resource {full_resource:?} in API group {group:?} {location}"
                 );
                 let mut details = json!({"kind": resource});
                 for (field, value) in [("group", group), ("name", name)] {
@@ -65,7 +65,7 @@ impl Policy {
     fn fix_command(&self, user: &User, access: &Access<'_>) -> String {
         let location = access.namespace();
         let subject = subject(&user.name);
-        let common = COMMON.into_iter().find(|role| {
+        let common = DEFAULT_ROLES.into_iter().find(|role| {
             let rules = self.roles.get(&super::ObjectKey::new("", *role));
             rules.is_some_and(|rules| rules.iter().any(|rule| rule.allows(access)))
         });
@@ -105,8 +105,8 @@ impl Policy {
                 let target_name = qualified(resource, group, subresource);
                 let target_flag = format!("--resource={}", quoted(&target_name));
                 if is_impersonation {
-                    let only = format!("{target_flag} --resource-name={}", quoted(name));
-                    (only, format!("{target_name}-{name}"))
+                    let flags = format!("{target_flag} --resource-name={}", quoted(name));
+                    (flags, format!("{target_name}-{name}"))
                 } else {
                     (target_flag, target_name)
                 }

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::escalation::Lacks;
+use super::escalation::MissingPermissions;
 use super::*;
 
 fn policy(objects: &[(&str, Value)]) -> Policy {
@@ -186,15 +186,15 @@ fn only_cluster_role_bindings_grant_paths() {
 fn a_right_ends_with_its_binding_its_role_or_its_subject() {
     let pods = Access::to("get", "", "pods", "bank");
     let [_, bob, _] = people();
-    let bound = format!("clusterrolebindings.{GROUP}//bob");
+    let binding_key = format!("clusterrolebindings.{GROUP}//bob");
     for (key, value) in [
-        (bound.clone(), None),
+        (binding_key.clone(), None),
         (format!("clusterroles.{GROUP}//view"), None),
         (
-            bound.clone(),
+            binding_key.clone(),
             Some(binding("ClusterRole", "view", json!([]))),
         ),
-        (bound.clone(), Some(json!("nonsense"))),
+        (binding_key.clone(), Some(json!("nonsense"))),
     ] {
         let mut policy = team();
         assert!(policy.allows(&bob, &pods));
@@ -284,23 +284,23 @@ fn users_cannot_grant_permissions_that_they_lack() {
     let wanted = |rule: Value| -> Vec<Rule> { serde_json::from_value(json!([rule])).unwrap() };
     let pods =
         json!({"verbs": ["get", "delete"], "apiGroups": [""], "resources": ["pods", "x/scale"]});
-    assert_eq!(policy.has_all(&ann, "shop", &wanted(pods.clone())), Ok(()));
-    assert!(policy.has_all(&ann, "bank", &wanted(pods.clone())).is_err());
-    assert!(policy.has_all(&ann, "", &wanted(pods)).is_err());
+    assert_eq!(policy.check_holds_all(&ann, "shop", &wanted(pods.clone())), Ok(()));
+    assert!(policy.check_holds_all(&ann, "bank", &wanted(pods.clone())).is_err());
+    assert!(policy.check_holds_all(&ann, "", &wanted(pods)).is_err());
     let more = json!({"verbs": ["get"], "apiGroups": [""], "resources": ["pods", "secrets"]});
-    let Err(Lacks::Rules(missing)) = policy.has_all(&ann, "shop", &wanted(more)) else {
-        panic!("he has no secrets");
+    let Err(MissingPermissions::Rules(missing)) = policy.check_holds_all(&ann, "shop", &wanted(more)) else {
+        panic!("ann may not read secrets");
     };
     assert_eq!(missing.len(), 1);
     assert_eq!(missing[0].resources, ["secrets"]);
     let words: Vec<String> = (0..200).map(|number| format!("w{number}")).collect();
     let huge = json!({"verbs": words, "apiGroups": [""], "resources": words});
     assert_eq!(
-        policy.has_all(&ann, "shop", &wanted(huge)),
-        Err(Lacks::Unknown)
+        policy.check_holds_all(&ann, "shop", &wanted(huge)),
+        Err(MissingPermissions::TooManyRules)
     );
     // In `resourceNames`, `*` is an ordinary name and not a wildcard.
     let [.., ci] = people();
     let star = json!({"verbs": ["get"], "apiGroups": [""], "resources": ["secrets"], "resourceNames": ["*"]});
-    assert!(policy.has_all(&ci, "shop", &wanted(star)).is_err());
+    assert!(policy.check_holds_all(&ci, "shop", &wanted(star)).is_err());
 }

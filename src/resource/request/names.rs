@@ -19,52 +19,52 @@ pub const ALPHABET: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
 /// Number of characters added to `generateName`.
 const SUFFIX_CHARS: usize = 5;
 
-const LABEL: &str = "a lowercase RFC 1123 label must consist of lower case alphanumeric characters or '-', and must \
+const LABEL_ERROR: &str = "a lowercase RFC 1123 label must consist of lower case alphanumeric characters or '-', and must \
     start and end with an alphanumeric character (e.g. 'my-name',  or '123-abc', regex used for validation is \
     '[a-z0-9]([-a-z0-9]*[a-z0-9])?')";
-const LABEL_1035: &str = "a DNS-1035 label must consist of lower case alphanumeric characters or '-', start with an \
+const LABEL_1035_ERROR: &str = "a DNS-1035 label must consist of lower case alphanumeric characters or '-', start with an \
     alphabetic character, and end with an alphanumeric character (e.g. 'my-name',  or 'abc-123', regex used for \
     validation is '[a-z]([-a-z0-9]*[a-z0-9])?')";
-const SUBDOMAIN: &str = "a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '-' or \
+const SUBDOMAIN_ERROR: &str = "a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '-' or \
     '.', and must start and end with an alphanumeric character (e.g. 'example.com', regex used for validation is \
     '[a-z0-9]([-a-z0-9]*[a-z0-9])?(\\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*')";
-const QUALIFIED: &str = "name part must consist of alphanumeric characters, '-', '_' or '.', and must start and end \
+const QUALIFIED_ERROR: &str = "name part must consist of alphanumeric characters, '-', '_' or '.', and must start and end \
     with an alphanumeric character (e.g. 'MyName',  or 'my.name',  or '123-abc', regex used for validation is \
     '([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9]')";
-const LABEL_VALUE: &str = "a valid label must be an empty string or consist of alphanumeric characters, '-', '_' or \
+const LABEL_VALUE_ERROR: &str = "a valid label must be an empty string or consist of alphanumeric characters, '-', '_' or \
     '.', and must start and end with an alphanumeric character (e.g. 'MyValue',  or 'my_value',  or '12345', regex \
     used for validation is '(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?')";
-const ENV_NAME: &str = "a valid environment variable name must consist only of printable ASCII characters other \
+const ENV_NAME_ERROR: &str = "a valid environment variable name must consist only of printable ASCII characters other \
     than '='";
-const CONFIG_KEY: &str = "a valid config key must consist of alphanumeric characters, '-', '_' or '.' (e.g. \
+const CONFIG_KEY_ERROR: &str = "a valid config key must consist of alphanumeric characters, '-', '_' or '.' (e.g. \
     'key.name',  or 'KEY_NAME',  or 'key-name', regex used for validation is '[-._a-zA-Z0-9]+')";
-const PORT_NAME: &str = "must contain only alpha-numeric characters (a-z, 0-9), and hyphens (-), at least one \
+const PORT_NAME_ERROR: &str = "must contain only alpha-numeric characters (a-z, 0-9), and hyphens (-), at least one \
     letter, no two hyphens together, none at the start or the end, and at most 15 characters";
 
 /// An error text, `None` if the name is valid.
-pub type Complaint = Option<String>;
+pub type NameError = Option<String>;
 /// The type of the checks below.
-pub type Rule = fn(&str) -> Complaint;
+pub type Rule = fn(&str) -> NameError;
 
 /// DNS-1123 label: `my-name`.
-pub fn dns_label(text: &str) -> Complaint {
+pub fn dns_label(text: &str) -> NameError {
     if text.len() > LABEL_BYTES_MAX {
         return Some(too_long(LABEL_BYTES_MAX));
     }
-    (!is_dns_label(text)).then(|| LABEL.to_owned())
+    (!is_dns_label(text)).then(|| LABEL_ERROR.to_owned())
 }
 
 /// DNS-1035 label: like a DNS-1123 label, but a letter comes first. Used for names of Services.
-pub fn dns_1035_label(text: &str) -> Complaint {
+pub fn dns_1035_label(text: &str) -> NameError {
     if text.len() > LABEL_BYTES_MAX {
         return Some(too_long(LABEL_BYTES_MAX));
     }
-    let ok = is_dns_label(text) && text.starts_with(|first: char| first.is_ascii_lowercase());
-    (!ok).then(|| LABEL_1035.to_owned())
+    let is_valid = is_dns_label(text) && text.starts_with(|first: char| first.is_ascii_lowercase());
+    (!is_valid).then(|| LABEL_1035_ERROR.to_owned())
 }
 
 /// An IP address in its shortest form, so that each address has one name.
-pub fn ip_address(text: &str) -> Complaint {
+pub fn ip_address(text: &str) -> NameError {
     match text.parse::<std::net::IpAddr>() {
         Err(_) => Some("must be a valid IP address".to_owned()),
         Ok(address) if address.to_string() == text => None,
@@ -73,15 +73,15 @@ pub fn ip_address(text: &str) -> Complaint {
 }
 
 /// DNS-1123 subdomain: `my.name`.
-pub fn dns_subdomain(text: &str) -> Complaint {
+pub fn dns_subdomain(text: &str) -> NameError {
     if text.len() > SUBDOMAIN_BYTES_MAX {
         return Some(too_long(SUBDOMAIN_BYTES_MAX));
     }
-    (!text.split('.').all(is_dns_label)).then(|| SUBDOMAIN.to_owned())
+    (!text.split('.').all(is_dns_label)).then(|| SUBDOMAIN_ERROR.to_owned())
 }
 
 /// A node's name: a subdomain that is also a valid value for the label `kubernetes.io/hostname`.
-pub fn node_name(text: &str) -> Complaint {
+pub fn node_name(text: &str) -> NameError {
     if text.len() > LABEL_BYTES_MAX {
         return Some(too_long(LABEL_BYTES_MAX));
     }
@@ -89,7 +89,7 @@ pub fn node_name(text: &str) -> Complaint {
 }
 
 /// A text that fits between two slashes of a URL. Used for names of Events, which any client may choose.
-pub fn path_segment(text: &str) -> Complaint {
+pub fn path_segment(text: &str) -> NameError {
     if text.len() > SEGMENT_BYTES_MAX {
         return Some(too_long(SEGMENT_BYTES_MAX));
     }
@@ -105,15 +105,15 @@ pub fn path_segment(text: &str) -> Complaint {
 }
 
 /// A label's or annotation's key: `app`, `example.com/app`.
-pub fn qualified(text: &str) -> Complaint {
+pub fn qualified(text: &str) -> NameError {
     let name = match text.split_once('/') {
         None => text,
         Some((prefix, name)) => {
             if prefix.is_empty() {
                 return Some("prefix part must be non-empty".to_owned());
             }
-            if let Some(complaint) = dns_subdomain(prefix) {
-                return Some(format!("prefix part {complaint}"));
+            if let Some(error) = dns_subdomain(prefix) {
+                return Some(format!("prefix part {error}"));
             }
             name
         }
@@ -124,61 +124,61 @@ pub fn qualified(text: &str) -> Complaint {
     if name.len() > LABEL_BYTES_MAX {
         return Some(format!("name part {}", too_long(LABEL_BYTES_MAX)));
     }
-    (!is_label_text(name)).then(|| QUALIFIED.to_owned())
+    (!is_label_text(name)).then(|| QUALIFIED_ERROR.to_owned())
 }
 
 /// A label's value: empty, or `My_value.1`.
-pub fn label_value(text: &str) -> Complaint {
+pub fn label_value(text: &str) -> NameError {
     if text.len() > LABEL_BYTES_MAX {
         return Some(too_long(LABEL_BYTES_MAX));
     }
-    (!text.is_empty() && !is_label_text(text)).then(|| LABEL_VALUE.to_owned())
+    (!text.is_empty() && !is_label_text(text)).then(|| LABEL_VALUE_ERROR.to_owned())
 }
 
 /// An environment variable's name, by Kubernetes' current, relaxed rule.
-pub fn env_name(text: &str) -> Complaint {
-    let ok = |c: char| (' '..='~').contains(&c) && c != '=';
-    (text.is_empty() || !text.chars().all(ok)).then(|| ENV_NAME.to_owned())
+pub fn env_name(text: &str) -> NameError {
+    let is_allowed = |c: char| (' '..='~').contains(&c) && c != '=';
+    (text.is_empty() || !text.chars().all(is_allowed)).then(|| ENV_NAME_ERROR.to_owned())
 }
 
 /// A ConfigMap's or Secret's key.
-pub fn config_key(text: &str) -> Complaint {
+pub fn config_key(text: &str) -> NameError {
     if text.len() > SUBDOMAIN_BYTES_MAX {
         return Some(too_long(SUBDOMAIN_BYTES_MAX));
     }
     if text == "." || text.starts_with("..") {
         return Some("must not be '.' or start with '..'".to_owned());
     }
-    let ok = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
-    (text.is_empty() || !text.chars().all(ok)).then(|| CONFIG_KEY.to_owned())
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
+    (text.is_empty() || !text.chars().all(is_allowed)).then(|| CONFIG_KEY_ERROR.to_owned())
 }
 
 /// A port's name (RFC 6335 service name).
-pub fn port_name(text: &str) -> Complaint {
-    let ok = text.len() <= 15
+pub fn port_name(text: &str) -> NameError {
+    let is_valid = text.len() <= 15
         && is_dns_label(text)
         && text.bytes().any(|b| b.is_ascii_lowercase())
         && !text.contains("--");
-    (!ok).then(|| PORT_NAME.to_owned())
+    (!is_valid).then(|| PORT_NAME_ERROR.to_owned())
 }
 
 /// Whether the characters are those of a DNS label. The length is not checked, because a part of a subdomain may be longer.
 fn is_dns_label(text: &str) -> bool {
-    let ok = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
-    is_bounded(text, ok, b"-")
+    let is_alphanumeric = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
+    has_valid_bytes(text, is_alphanumeric, b"-")
 }
 
 fn is_label_text(text: &str) -> bool {
-    is_bounded(text, |b| b.is_ascii_alphanumeric(), b"-_.")
+    has_valid_bytes(text, |b| b.is_ascii_alphanumeric(), b"-_.")
 }
 
-/// Whether the text consists of `ends` and `inner` bytes, and starts and ends with one of `ends`.
-fn is_bounded(text: &str, ends: fn(u8) -> bool, inner: &[u8]) -> bool {
+/// Whether the text starts and ends with bytes that `is_edge` accepts, and has only those and `inner` bytes.
+fn has_valid_bytes(text: &str, is_edge: fn(u8) -> bool, inner: &[u8]) -> bool {
     let bytes = text.as_bytes();
     let (Some(first), Some(last)) = (bytes.first(), bytes.last()) else {
         return false;
     };
-    ends(*first) && ends(*last) && bytes.iter().all(|b| ends(*b) || inner.contains(b))
+    is_edge(*first) && is_edge(*last) && bytes.iter().all(|b| is_edge(*b) || inner.contains(b))
 }
 
 fn too_long(bytes_max: usize) -> String {
@@ -234,15 +234,15 @@ mod tests {
 
     fn check(rule: Rule, good: &[&str], bad: &[&str]) {
         for text in good {
-            assert_eq!(rule(text), None, "{text:?} is fine");
+            assert_eq!(rule(text), None, "{text:?} should be valid");
         }
         for text in bad {
-            assert!(rule(text).is_some(), "{text:?} is not");
+            assert!(rule(text).is_some(), "{text:?} should be invalid");
         }
     }
 
     #[test]
-    fn forms_are_checked() {
+    fn each_rule_accepts_and_rejects_the_right_names() {
         let long = "a".repeat(64);
         let too_many = "a.".repeat(127) + "a";
         check(

@@ -65,7 +65,7 @@ impl Status {
     /// The details are those that Kubernetes' clients create themselves for an unknown path. Some clients read the
     /// details of every 404 without checking that there are any.
     pub fn unknown_resource(what: &str) -> Self {
-        Self::unknown(what, Map::new())
+        Self::unknown_path(what, Map::new())
     }
 
     /// 404: there is no such resource or subresource.
@@ -77,10 +77,10 @@ impl Status {
             details.insert("group".into(), group.into());
         }
         details.insert("kind".into(), plural.into());
-        Self::unknown(&format!("{plural}{dot}{group}{slash}{part}"), details)
+        Self::unknown_path(&format!("{plural}{dot}{group}{slash}{part}"), details)
     }
 
-    fn unknown(what: &str, mut details: Map<String, Value>) -> Self {
+    fn unknown_path(what: &str, mut details: Map<String, Value>) -> Self {
         let cause = json!({"reason": "UnexpectedServerResponse", "message": "404 page not found"});
         details.insert("causes".into(), json!([cause]));
         let message = format!(
@@ -127,7 +127,7 @@ impl Status {
 
     /// Adds a cause that applies to the whole object. For an invalid object, kubectl shows only the causes.
     #[must_use]
-    pub fn because(self, why: &str) -> Self {
+    pub fn with_cause(self, why: &str) -> Self {
         let mut details: Map<String, Value> =
             serde_json::from_str(&self.details).unwrap_or_default();
         details.insert("causes".into(), json!([{ "message": why }]));

@@ -28,7 +28,7 @@ pub fn duration(seconds: i64) -> String {
     const HOUR: i64 = 60 * MINUTE;
     const DAY: i64 = 24 * HOUR;
     const YEAR: i64 = 365 * DAY;
-    let two = |unit: i64, name: &str, small: i64, small_name: &str| match seconds % unit / small {
+    let two_units = |unit: i64, name: &str, small: i64, small_name: &str| match seconds % unit / small {
         0 => format!("{}{name}", seconds / unit),
         rest => format!("{}{name}{rest}{small_name}", seconds / unit),
     };
@@ -36,13 +36,13 @@ pub fn duration(seconds: i64) -> String {
         ..-1 => "<invalid>".to_owned(),
         -1..0 => "0s".to_owned(),
         0..120 => format!("{seconds}s"),
-        120..600 => two(MINUTE, "m", 1, "s"),
+        120..600 => two_units(MINUTE, "m", 1, "s"),
         600..10_800 => format!("{}m", seconds / MINUTE),
-        10_800..28_800 => two(HOUR, "h", MINUTE, "m"),
+        10_800..28_800 => two_units(HOUR, "h", MINUTE, "m"),
         28_800..172_800 => format!("{}h", seconds / HOUR),
-        172_800..691_200 => two(DAY, "d", HOUR, "h"),
+        172_800..691_200 => two_units(DAY, "d", HOUR, "h"),
         691_200..63_072_000 => format!("{}d", seconds / DAY),
-        63_072_000..252_288_000 => two(YEAR, "y", DAY, "d"),
+        63_072_000..252_288_000 => two_units(YEAR, "y", DAY, "d"),
         _ => format!("{}y", seconds / YEAR),
     }
 }

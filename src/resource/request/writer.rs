@@ -46,11 +46,11 @@ impl Writer {
 
     /// Deletes an object only if it still has this UID.
     pub fn delete<T: Cached>(self, key: &ObjectKey, meta: &ObjectMeta) -> Request {
-        self.delete_as::<T>(key, meta, Deletion::default())
+        self.delete_with_options::<T>(key, meta, Deletion::default())
     }
 
     /// Like [`Self::delete`], with these options.
-    pub fn delete_as<T: Cached>(
+    pub fn delete_with_options<T: Cached>(
         self,
         key: &ObjectKey,
         meta: &ObjectMeta,

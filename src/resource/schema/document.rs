@@ -46,10 +46,10 @@ pub fn from_json(bytes: &[u8]) -> Result<Document, DocumentError> {
 
 /// Reads JSON that is part of a larger document; `meter` counts the whole document.
 pub fn from_json_part(bytes: &[u8], meter: &Meter) -> Result<Document, DocumentError> {
-    let reading = Reading::new(meter);
+    let state = ReadState::new(meter);
     let mut deserializer = serde_json::Deserializer::from_slice(bytes);
-    let value = reading.read(&mut deserializer);
-    reading.finish(value.and_then(|value| deserializer.end().map(|()| value)))
+    let value = state.read(&mut deserializer);
+    state.finish(value.and_then(|value| deserializer.end().map(|()| value)))
 }
 
 /// Reads one YAML document.
@@ -57,7 +57,7 @@ pub fn from_yaml(bytes: &[u8]) -> Result<Document, DocumentError> {
     // If one of our limits is exceeded, the error names the field. So the parser's own limits are a little higher,
     // except those for things that only the parser sees.
     // Aliases are meant for a few repeated parts, not for expanding a small text into a large object.
-    let replayed = (YAML_REPLAYED_PER_BYTE * bytes.len()).clamp(YAML_REPLAYED_MIN, 6 * VALUES_MAX);
+    let replayed_events_max = (YAML_REPLAYED_PER_BYTE * bytes.len()).clamp(YAML_REPLAYED_MIN, 6 * VALUES_MAX);
     let options = serde_saphyr::options! {
         budget: serde_saphyr::budget! {
             max_depth: DEPTH_MAX + 2,
@@ -71,7 +71,7 @@ pub fn from_yaml(bytes: &[u8]) -> Result<Document, DocumentError> {
             enforce_alias_anchor_ratio: false,
         },
         alias_limits: serde_saphyr::alias_limits! {
-            max_total_replayed_events: replayed,
+            max_total_replayed_events: replayed_events_max,
         },
         duplicate_keys: serde_saphyr::DuplicateKeyPolicy::PassThrough,
         merge_keys: serde_saphyr::MergeKeyPolicy::AsOrdinary,
@@ -79,11 +79,11 @@ pub fn from_yaml(bytes: &[u8]) -> Result<Document, DocumentError> {
         with_snippet: false,
     };
     let meter = Meter::default();
-    let reading = Reading::new(&meter);
+    let state = ReadState::new(&meter);
     let value = serde_saphyr::with_deserializer_from_slice_with_options(bytes, options, |yaml| {
-        reading.read(yaml)
+        state.read(yaml)
     });
-    reading.finish(value)
+    state.finish(value)
 }
 
 /// Checks a value that was not read here, such as the result of a patch. Safe for any nesting depth.
@@ -92,7 +92,7 @@ pub fn check(value: &Value) -> Result<(), Exceeded> {
 }
 
 fn check_at(value: &Value, depth: usize, path: &Path<'_>, meter: &Meter) -> Result<(), Exceeded> {
-    let exceeded = |bound| path.exceeds(bound);
+    let exceeded = |bound| path.exceeded_error(bound);
     meter.count_value(depth).map_err(exceeded)?;
     match value {
         Value::String(text) => meter.count_text(text).map_err(exceeded),
@@ -103,7 +103,7 @@ fn check_at(value: &Value, depth: usize, path: &Path<'_>, meter: &Meter) -> Resu
         }
         Value::Object(members) => members.iter().try_for_each(|(key, member)| {
             let path = Path::Field(path, key);
-            meter.count_key(key).map_err(|bound| path.exceeds(bound))?;
+            meter.count_key(key).map_err(|bound| path.exceeded_error(bound))?;
             check_at(member, depth + 1, &path, meter)
         }),
         _ => Ok(()),
@@ -111,14 +111,14 @@ fn check_at(value: &Value, depth: usize, path: &Path<'_>, meter: &Meter) -> Resu
 }
 
 /// State while a document is read.
-struct Reading<'a> {
+struct ReadState<'a> {
     duplicates: RefCell<Vec<String>>,
     meter: &'a Meter,
     /// The limit that stopped the reading; it is kept here because a parser's error can contain only text.
     exceeded: RefCell<Option<Exceeded>>,
 }
 
-impl<'a> Reading<'a> {
+impl<'a> ReadState<'a> {
     fn new(meter: &'a Meter) -> Self {
         Self {
             duplicates: RefCell::default(),
@@ -131,7 +131,7 @@ impl<'a> Reading<'a> {
         let seed = Seed {
             path: &Path::Root,
             depth: 0,
-            reading: self,
+            state: self,
         };
         seed.deserialize(deserializer)
     }
@@ -168,7 +168,7 @@ impl fmt::Display for Path<'_> {
 }
 
 impl Path<'_> {
-    fn exceeds(&self, bound: Bound) -> Exceeded {
+    fn exceeded_error(&self, bound: Bound) -> Exceeded {
         Exceeded {
             field: self.for_error(),
             bound,
@@ -186,16 +186,16 @@ impl Path<'_> {
 struct Seed<'a> {
     path: &'a Path<'a>,
     depth: usize,
-    reading: &'a Reading<'a>,
+    state: &'a ReadState<'a>,
 }
 
 impl Seed<'_> {
     /// Stops the reading if a limit is exceeded.
-    fn within<E: Error>(&self, counted: Result<(), Bound>) -> Result<(), E> {
+    fn enforce_limit<E: Error>(&self, counted: Result<(), Bound>) -> Result<(), E> {
         counted.map_err(|bound| {
-            let exceeded = self.path.exceeds(bound);
+            let exceeded = self.path.exceeded_error(bound);
             let error = E::custom(&exceeded);
-            *self.reading.exceeded.borrow_mut() = Some(exceeded);
+            *self.state.exceeded.borrow_mut() = Some(exceeded);
             error
         })
     }
@@ -205,7 +205,7 @@ impl<'de> DeserializeSeed<'de> for Seed<'_> {
     type Value = Value;
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
-        self.within(self.reading.meter.count_value(self.depth))?;
+        self.enforce_limit(self.state.meter.count_value(self.depth))?;
         deserializer.deserialize_any(self)
     }
 }
@@ -246,12 +246,12 @@ impl<'de> Visitor<'de> for Seed<'_> {
     }
 
     fn visit_str<E: Error>(self, value: &str) -> Result<Value, E> {
-        self.within(self.reading.meter.count_text(value))?;
+        self.enforce_limit(self.state.meter.count_text(value))?;
         Ok(value.into())
     }
 
     fn visit_string<E: Error>(self, value: String) -> Result<Value, E> {
-        self.within(self.reading.meter.count_text(&value))?;
+        self.enforce_limit(self.state.meter.count_text(&value))?;
         Ok(value.into())
     }
 
@@ -273,7 +273,7 @@ impl<'de> Visitor<'de> for Seed<'_> {
             let seed = Seed {
                 path: &Path::Index(self.path, values.len()),
                 depth: self.depth + 1,
-                reading: self.reading,
+                state: self.state,
             };
             let Some(value) = sequence.next_element_seed(seed)? else {
                 return Ok(Value::Array(values));
@@ -288,11 +288,11 @@ impl<'de> Visitor<'de> for Seed<'_> {
             let seed = Seed {
                 path: &Path::Field(self.path, &key),
                 depth: self.depth + 1,
-                reading: self.reading,
+                state: self.state,
             };
-            seed.within(self.reading.meter.count_key(&key))?;
+            seed.enforce_limit(self.state.meter.count_key(&key))?;
             let value = entries.next_value_seed(seed)?;
-            let mut duplicates = self.reading.duplicates.borrow_mut();
+            let mut duplicates = self.state.duplicates.borrow_mut();
             if object.contains_key(&key) && duplicates.len() < DUPLICATES_REPORTED_MAX {
                 duplicates.push(seed.path.for_error());
             }

@@ -39,7 +39,7 @@ pub(crate) fn remove(value: &mut Value, key: &str) {
 }
 
 /// Copies a member from `from`, or removes it if `from` does not have it.
-pub(crate) fn carry(value: &mut Value, from: &Value, key: &str) {
+pub(crate) fn copy_field(value: &mut Value, from: &Value, key: &str) {
     if from[key].is_null() {
         remove(value, key);
     } else {
@@ -56,25 +56,25 @@ pub(crate) fn items<'a>(value: &'a mut Value, key: &str) -> std::slice::IterMut<
 }
 
 /// Whether a list exists and is not empty.
-pub(crate) fn is_filled(list: &Value) -> bool {
+pub(crate) fn is_non_empty_list(list: &Value) -> bool {
     list.as_array().is_some_and(|list| !list.is_empty())
 }
 
 /// The text, if it exists and is not empty.
-pub(crate) fn filled_text(value: &Value) -> Option<&str> {
+pub(crate) fn non_empty_str(value: &Value) -> Option<&str> {
     value.as_str().filter(|text| !text.is_empty())
 }
 
 /// Hashes the JSON form of a value, without building a string.
 pub(crate) fn hash(value: &impl Serialize, hasher: &mut DefaultHasher) {
-    let written = serde_json::to_writer(Sink(hasher), value);
+    let written = serde_json::to_writer(HashWriter(hasher), value);
     written.expect("the value has a form in JSON, and a hasher takes it all");
 }
 
 /// Passes everything written to the hasher.
-struct Sink<'a>(&'a mut DefaultHasher);
+struct HashWriter<'a>(&'a mut DefaultHasher);
 
-impl io::Write for Sink<'_> {
+impl io::Write for HashWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.write(bytes);
         Ok(bytes.len())
@@ -87,7 +87,7 @@ impl io::Write for Sink<'_> {
 
 /// Estimated memory of a JSON tree, in bytes.
 pub fn memory_bytes(value: &Value) -> usize {
-    let within: usize = match value {
+    let content_bytes: usize = match value {
         Value::String(text) => text.len(),
         Value::Array(items) => items.iter().map(memory_bytes).sum(),
         Value::Object(map) => {
@@ -97,18 +97,18 @@ pub fn memory_bytes(value: &Value) -> usize {
         }
         _ => 0,
     };
-    size_of::<Value>() + within
+    size_of::<Value>() + content_bytes
 }
 
 /// The minimum number of bytes that the value takes as JSON: a cheap check before any real work.
-pub(crate) fn bytes_at_least(value: &Value) -> usize {
+pub(crate) fn min_encoded_bytes(value: &Value) -> usize {
     // One separator each; escapes in texts are not counted.
-    let of_items = |items: &[Value]| items.iter().map(|item| bytes_at_least(item) + 1).sum();
+    let items_bytes = |items: &[Value]| items.iter().map(|item| min_encoded_bytes(item) + 1).sum();
     match value {
         Value::String(text) => text.len() + 2,
-        Value::Array(items) => of_items(items),
+        Value::Array(items) => items_bytes(items),
         Value::Object(map) => {
-            let entry = |(key, value): (&String, &Value)| key.len() + 4 + bytes_at_least(value);
+            let entry = |(key, value): (&String, &Value)| key.len() + 4 + min_encoded_bytes(value);
             map.iter().map(entry).sum()
         }
         _ => 1,

@@ -68,7 +68,7 @@ impl DecodeError {
     }
 
     /// The same error, with this field added to the front of its path.
-    fn inside(mut self, name: &str) -> Self {
+    fn within_field(mut self, name: &str) -> Self {
         if let Self::TooMuch(Exceeded { field, .. }) = &mut self {
             let dot = if field.is_empty() { "" } else { "." };
             *field = format!("{name}{dot}{field}");
@@ -116,8 +116,8 @@ impl<'a> Envelope<'a> {
             match tag {
                 1 => envelope.read_type(scalar.message()?)?,
                 2 => envelope.raw = Some(scalar.message()?),
-                3 => plain(scalar.message()?.text()?, "")?,
-                4 => plain(scalar.message()?.text()?, CONTENT_TYPE)?,
+                3 => check_content_header(scalar.message()?.text()?, "")?,
+                4 => check_content_header(scalar.message()?.text()?, CONTENT_TYPE)?,
                 _ => {}
             }
         }
@@ -137,7 +137,7 @@ impl<'a> Envelope<'a> {
 }
 
 /// The content encoding or type must be absent or have its usual value.
-fn plain(actual: &str, usual: &str) -> Result<(), DecodeError> {
+fn check_content_header(actual: &str, usual: &str) -> Result<(), DecodeError> {
     if actual.is_empty() || actual == usual {
         return Ok(());
     }
@@ -154,15 +154,15 @@ fn read_message(
     while let Some((tag, scalar)) = reader.next_field()? {
         let field = |field: &&Field| field.outer_tag == outer_tag && u32::from(field.tag) == tag;
         if let Some(field) = ty.fields().iter().find(field) {
-            read_field(scalar, field, object).map_err(|error| error.inside(field.name))?;
+            read_field(scalar, field, object).map_err(|error| error.within_field(field.name))?;
             continue;
         }
         let embedded = (u32::from(outer_tag) << 8) + tag;
-        let inside = |field: &Field| {
+        let is_embedded = |field: &Field| {
             let outer = u32::from(field.outer_tag);
             tag != 0 && (outer == embedded || outer >> 8 == embedded)
         };
-        if ty.fields().iter().any(inside) {
+        if ty.fields().iter().any(is_embedded) {
             read_message(scalar.message()?, ty, embedded as u16, object)?;
         }
     }
@@ -177,7 +177,7 @@ fn read_field(
     let name = field.name;
     match field.shape {
         Shape::One(leaf) => {
-            match read_leaf(scalar, leaf)?.filter(|value| keeps(field, leaf, value)) {
+            match read_leaf(scalar, leaf)?.filter(|value| should_keep(field, leaf, value)) {
                 Some(value) => object.insert(name.to_owned(), value),
                 None => object.remove(name),
             }
@@ -233,7 +233,7 @@ fn read_entry(mut reader: Reader<'_>, shape: Shape) -> Result<(String, Value), D
         let counted = reader.meter().count_value(0);
         counted.map_err(DecodeError::too_much)?;
     }
-    Ok((key.to_owned(), value.unwrap_or_else(|| zero(shape))))
+    Ok((key.to_owned(), value.unwrap_or_else(|| zero_value(shape))))
 }
 
 /// A message that contains only a list. Protobuf has no maps of lists, so their values are wrapped like this.
@@ -248,7 +248,7 @@ fn read_items(mut reader: Reader<'_>, leaf: Leaf) -> Result<Value, DecodeError> 
 }
 
 /// The value for a map entry that has none.
-fn zero(shape: Shape) -> Value {
+fn zero_value(shape: Shape) -> Value {
     match shape {
         Shape::One(Leaf::String | Leaf::Bytes) => Value::String(String::new()),
         Shape::One(Leaf::Quantity) => Value::String("0".to_owned()),
@@ -350,7 +350,7 @@ fn read_json(mut reader: Reader<'_>) -> Result<Value, DecodeError> {
 }
 
 /// Whether a value is kept. Zeros are kept only in required fields and pointers.
-fn keeps(field: &Field, leaf: Leaf, value: &Value) -> bool {
+fn should_keep(field: &Field, leaf: Leaf, value: &Value) -> bool {
     if field.presence != Presence::Optional {
         return true;
     }

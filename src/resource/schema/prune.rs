@@ -58,11 +58,11 @@ fn is_meaningful(field: &Field, value: &Value) -> bool {
 }
 
 /// A new value of this type, as Go writes it: zeros in required fields, and an object in each field that is not a pointer.
-pub fn unset(ty: &Type) -> Value {
+pub fn zero_value(ty: &Type) -> Value {
     let fields = ty.fields().iter().filter_map(|field| {
         let value = match (field.presence, field.shape) {
             (Presence::Pointer, _) => return None,
-            (_, Shape::One(Leaf::Object(id))) => unset(id.get()),
+            (_, Shape::One(Leaf::Object(id))) => zero_value(id.get()),
             (Presence::Required, Shape::One(Leaf::Int32 | Leaf::Int64)) => 0.into(),
             (Presence::Required, Shape::One(Leaf::Bool)) => false.into(),
             (Presence::Required, Shape::One(Leaf::String)) => "".into(),
@@ -109,7 +109,7 @@ mod tests {
     fn a_new_status_has_its_required_zeros_and_objects() {
         let status = |api_version, kind| {
             let status = schema::root(api_version, kind).unwrap().field("status");
-            unset(status.unwrap().shape.object().unwrap())
+            zero_value(status.unwrap().shape.object().unwrap())
         };
         assert_eq!(status("apps/v1", "Deployment"), json!({}));
         assert_eq!(status("apps/v1", "ReplicaSet"), json!({"replicas": 0}));

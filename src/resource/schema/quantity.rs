@@ -31,7 +31,7 @@ const DIGITS_MAX: usize = 32;
 impl Quantity {
     /// Parses a quantity.
     pub fn parse(text: &str) -> Result<Self, QuantityError> {
-        let (negative, rest) = match text.as_bytes().first() {
+        let (is_negative, rest) = match text.as_bytes().first() {
             Some(b'-') => (true, &text[1..]),
             Some(b'+') => (false, &text[1..]),
             _ => (false, text),
@@ -44,27 +44,27 @@ impl Quantity {
         if whole.len() + fraction.len() == 0 || fraction.contains('.') {
             return Err(QuantityError::Syntax);
         }
-        let (numerator, denominator) = scale(suffix)?;
+        let (numerator, denominator) = parse_suffix(suffix)?;
         let whole = whole.trim_start_matches('0');
         let kept = &fraction[..fraction.len().min(DIGITS_MAX - 8)];
-        let lost = fraction[kept.len()..].bytes().any(|digit| digit != b'0');
+        let has_lost_digits = fraction[kept.len()..].bytes().any(|digit| digit != b'0');
         if whole.len() > DIGITS_MAX {
             return Err(QuantityError::Range);
         }
-        let whole = digits(whole)?.checked_mul(NANOS);
+        let whole = parse_digits(whole)?.checked_mul(NANOS);
         let whole = whole
             .and_then(|nanos| nanos.checked_mul(numerator))
             .ok_or(QuantityError::Range)?;
         // The fraction is below 1, so the result is below `numerator`, and cannot overflow when computed in two steps.
         let unit = 10_i128.pow(kept.len() as u32);
-        let fraction = digits(kept)?;
-        let share = mul_div_up(fraction, NANOS * numerator, unit).ok_or(QuantityError::Range)?;
-        let nanos = div_up(whole + share, denominator) + i128::from(lost);
+        let fraction = parse_digits(kept)?;
+        let fraction_nanos = mul_div_ceil(fraction, NANOS * numerator, unit).ok_or(QuantityError::Range)?;
+        let nanos = div_ceil(whole + fraction_nanos, denominator) + i128::from(has_lost_digits);
         if nanos > WHOLE_MAX * NANOS {
             return Err(QuantityError::Range);
         }
         Ok(Self {
-            nanos: if negative { -nanos } else { nanos },
+            nanos: if is_negative { -nanos } else { nanos },
         })
     }
 
@@ -88,21 +88,21 @@ impl Quantity {
     }
 
     fn in_units_of(self, nanos: i128) -> u64 {
-        u64::try_from(div_up(self.nanos.max(0), nanos)).unwrap_or(u64::MAX)
+        u64::try_from(div_ceil(self.nanos.max(0), nanos)).unwrap_or(u64::MAX)
     }
 
     /// A quantity of this many whole units.
     pub fn whole(units: u64) -> Self {
-        Self::of_nanos(i128::from(units).saturating_mul(NANOS))
+        Self::from_nanos(i128::from(units).saturating_mul(NANOS))
     }
 
     /// A quantity of this many thousandths.
-    pub fn thousandths(millis: u64) -> Self {
-        Self::of_nanos(i128::from(millis).saturating_mul(NANOS / 1_000))
+    pub fn from_millis(millis: u64) -> Self {
+        Self::from_nanos(i128::from(millis).saturating_mul(NANOS / 1_000))
     }
 
     /// This many billionths, but at most the largest quantity.
-    pub fn of_nanos(nanos: i128) -> Self {
+    pub fn from_nanos(nanos: i128) -> Self {
         Self {
             nanos: nanos.clamp(-WHOLE_MAX * NANOS, WHOLE_MAX * NANOS),
         }
@@ -111,13 +111,13 @@ impl Quantity {
     /// The sum, at most the largest quantity.
     #[must_use]
     pub fn plus(self, other: Self) -> Self {
-        Self::of_nanos(self.nanos + other.nanos)
+        Self::from_nanos(self.nanos + other.nanos)
     }
 
     /// The difference, but at least zero.
     #[must_use]
-    pub fn less(self, other: Self) -> Self {
-        Self::of_nanos((self.nanos - other.nanos).max(0))
+    pub fn saturating_sub(self, other: Self) -> Self {
+        Self::from_nanos((self.nanos - other.nanos).max(0))
     }
 
     /// This quantity divided by `other`; infinite or NaN if `other` is zero.
@@ -191,7 +191,7 @@ fn binary(mut number: i128) -> String {
 }
 
 /// The suffix as a fraction: numerator and denominator.
-fn scale(suffix: &str) -> Result<(i128, i128), QuantityError> {
+fn parse_suffix(suffix: &str) -> Result<(i128, i128), QuantityError> {
     let power = |base: i128, exponent: u32| base.pow(exponent);
     Ok(match suffix {
         "" => (1, 1),
@@ -210,11 +210,11 @@ fn scale(suffix: &str) -> Result<(i128, i128), QuantityError> {
         "Ti" => (1 << 40, 1),
         "Pi" => (1 << 50, 1),
         "Ei" => (1 << 60, 1),
-        _ => return exponent(suffix),
+        _ => return parse_exponent(suffix),
     })
 }
 
-fn exponent(suffix: &str) -> Result<(i128, i128), QuantityError> {
+fn parse_exponent(suffix: &str) -> Result<(i128, i128), QuantityError> {
     /// With a larger exponent, positive or negative, a quantity is out of range or rounds to a billionth.
     const EXPONENT_MAX: u32 = 18;
     let text = suffix
@@ -229,27 +229,27 @@ fn exponent(suffix: &str) -> Result<(i128, i128), QuantityError> {
     Ok(if exponent < 0 { (1, power) } else { (power, 1) })
 }
 
-fn digits(text: &str) -> Result<i128, QuantityError> {
+fn parse_digits(text: &str) -> Result<i128, QuantityError> {
     if text.is_empty() {
         return Ok(0);
     }
     text.parse().map_err(|_| QuantityError::Syntax)
 }
 
-fn div_up(dividend: i128, divisor: i128) -> i128 {
+fn div_ceil(dividend: i128, divisor: i128) -> i128 {
     dividend.div_euclid(divisor) + i128::from(dividend.rem_euclid(divisor) != 0)
 }
 
 /// `a × b ÷ c` rounded up, for `a < c`. If the product is too large, first drops digits of `a` that do not matter.
-fn mul_div_up(mut a: i128, b: i128, mut c: i128) -> Option<i128> {
+fn mul_div_ceil(mut a: i128, b: i128, mut c: i128) -> Option<i128> {
     loop {
         if let Some(product) = a.checked_mul(b) {
-            return Some(div_up(product, c));
+            return Some(div_ceil(product, c));
         }
         if c < 10 {
             return None;
         }
-        (a, c) = (div_up(a, 10), c / 10);
+        (a, c) = (div_ceil(a, 10), c / 10);
     }
 }
 
@@ -363,11 +363,11 @@ mod tests {
     fn sums_stay_in_range() {
         let parse = |text| Quantity::parse(text).unwrap();
         assert_eq!(parse("500m").plus(parse("1")).decimal(), "1500m");
-        assert_eq!(parse("1").less(parse("2")), Quantity::default());
-        let most = parse("9223372036854775807");
-        assert_eq!(most.plus(most), most);
-        assert_eq!(Quantity::whole(u64::MAX), most);
-        assert_eq!(Quantity::thousandths(1_500), parse("1.5"));
+        assert_eq!(parse("1").saturating_sub(parse("2")), Quantity::default());
+        let largest = parse("9223372036854775807");
+        assert_eq!(largest.plus(largest), largest);
+        assert_eq!(Quantity::whole(u64::MAX), largest);
+        assert_eq!(Quantity::from_millis(1_500), parse("1.5"));
     }
 
     proptest::proptest! {

@@ -43,7 +43,7 @@ pub enum ProblemKind {
 /// `null` is valid everywhere, as in Kubernetes, and means absent.
 pub fn check(object: &Value, ty: &Type) -> Vec<Problem> {
     let mut walk = Walk::default();
-    walk.object(object, ty, "");
+    walk.check_object(object, ty, "");
     walk.problems
 }
 
@@ -51,7 +51,7 @@ pub fn check(object: &Value, ty: &Type) -> Vec<Problem> {
 pub fn check_metadata(metadata: &Value) -> Vec<Problem> {
     let mut walk = Walk::default();
     walk.steps.push(Step::Field("metadata"));
-    walk.object(metadata, super::metadata(), "");
+    walk.check_object(metadata, super::metadata(), "");
     walk.problems
 }
 
@@ -81,13 +81,13 @@ fn is_go_time(text: &str) -> bool {
     /// The beginning of the year 0. A time with a UTC offset can be earlier than that.
     const FIRST_SECOND: i64 = -62_167_219_200;
     /// The format of a time. Each digit is the largest one that is allowed at its position.
-    const FORM: &str = "9999-99-99T99:99:59";
-    let fits = |(byte, most): (u8, u8)| {
-        byte == most || (most.is_ascii_digit() && (b'0'..most).contains(&byte))
+    const TIME_FORMAT: &str = "9999-99-99T99:99:59";
+    let fits = |(byte, largest): (u8, u8)| {
+        byte == largest || (largest.is_ascii_digit() && (b'0'..largest).contains(&byte))
     };
-    let has_form = text.len() > FORM.len() && text.bytes().zip(FORM.bytes()).all(fits);
+    let has_format = text.len() > TIME_FORMAT.len() && text.bytes().zip(TIME_FORMAT.bytes()).all(fits);
     let time = text.parse::<jiff::Timestamp>();
-    has_form && time.is_ok_and(|time| time.as_second() >= FIRST_SECOND)
+    has_format && time.is_ok_and(|time| time.as_second() >= FIRST_SECOND)
 }
 
 /// Whether a quantity has an exponent like `1e-999999999`, with either sign. Go clients compute all its digits, and so
@@ -105,65 +105,65 @@ struct Walk<'a> {
 }
 
 impl<'a> Walk<'a> {
-    /// `owner` is the type that has the field, for messages; "" at the root.
-    fn object(&mut self, value: &'a Value, ty: &Type, owner: &str) {
+    /// Checks an object. `owner` is the type that has the field, for messages; "" at the root.
+    fn check_object(&mut self, value: &'a Value, ty: &Type, owner: &str) {
         let map = match value {
             Value::Object(map) => map,
             Value::Null => return,
-            _ => return self.wrong(value, owner, &go_object(ty)),
+            _ => return self.report_wrong_type(value, owner, &go_object(ty)),
         };
         for (key, value) in map {
             self.steps.push(Step::Field(key));
             match ty.field(key) {
-                Some(field) => self.shape(value, field.shape, ty.short_name()),
-                None => self.unknown(),
+                Some(field) => self.check_shape(value, field.shape, ty.short_name()),
+                None => self.report_unknown(),
             }
             self.steps.pop();
         }
     }
 
-    fn shape(&mut self, value: &'a Value, shape: Shape, owner: &str) {
+    fn check_shape(&mut self, value: &'a Value, shape: Shape, owner: &str) {
         match (shape, value) {
             (_, Value::Null) => {}
-            (Shape::One(leaf), _) => self.leaf(value, leaf, owner),
+            (Shape::One(leaf), _) => self.check_leaf(value, leaf, owner),
             (Shape::List(_), Value::Array(items)) => {
                 for (at, item) in items.iter().enumerate() {
                     self.steps.push(Step::Index(at));
-                    self.shape(item, shape.element(), owner);
+                    self.check_shape(item, shape.element(), owner);
                     self.steps.pop();
                 }
             }
             (Shape::Map(_) | Shape::MapOfLists(_), Value::Object(map)) => {
                 for (key, value) in map {
                     self.steps.push(Step::MapKey(key));
-                    self.shape(value, shape.element(), owner);
+                    self.check_shape(value, shape.element(), owner);
                     self.steps.pop();
                 }
             }
-            _ => self.wrong(value, owner, &go_shape(shape)),
+            _ => self.report_wrong_type(value, owner, &go_shape(shape)),
         }
     }
 
-    fn leaf(&mut self, value: &'a Value, leaf: Leaf, owner: &str) {
+    fn check_leaf(&mut self, value: &'a Value, leaf: Leaf, owner: &str) {
         let text = value.as_str();
         match leaf {
-            Leaf::Object(id) => return self.object(value, id.get(), owner),
+            Leaf::Object(id) => return self.check_object(value, id.get(), owner),
             Leaf::Quantity => {
                 // If the number is only too large, the value is wrong, not its type.
-                let number = value.is_number()
+                let is_number = value.is_number()
                     || text.is_some_and(|t| Quantity::parse(t) != Err(QuantityError::Syntax));
-                if !number || text.is_some_and(has_huge_exponent) {
-                    self.unreadable(QuantityError::Syntax.to_string());
+                if !is_number || text.is_some_and(has_huge_exponent) {
+                    self.report_unreadable(QuantityError::Syntax.to_string());
                 }
                 return;
             }
-            Leaf::Bytes if text.is_some() => return self.base64(text.unwrap_or_default()),
+            Leaf::Bytes if text.is_some() => return self.check_base64(text.unwrap_or_default()),
             Leaf::Time | Leaf::MicroTime if text.is_some() => {
-                return self.time(text.unwrap_or_default());
+                return self.check_time(text.unwrap_or_default());
             }
             _ => {}
         }
-        let right = match leaf {
+        let has_right_type = match leaf {
             Leaf::String => value.is_string(),
             Leaf::Bool => value.is_boolean(),
             Leaf::Int32 => is_int32(value),
@@ -174,12 +174,12 @@ impl<'a> Walk<'a> {
             Leaf::Raw => true,
             Leaf::Bytes | Leaf::Time | Leaf::MicroTime | Leaf::Quantity | Leaf::Object(_) => false,
         };
-        if !right {
-            self.wrong(value, owner, go_leaf(leaf));
+        if !has_right_type {
+            self.report_wrong_type(value, owner, go_leaf(leaf));
         }
     }
 
-    fn base64(&mut self, text: &str) {
+    fn check_base64(&mut self, text: &str) {
         let standard = base64::engine::general_purpose::STANDARD;
         // Go's decoder ignores line breaks, so users may paste them.
         let bytes: Vec<u8> = text
@@ -192,14 +192,14 @@ impl<'a> Walk<'a> {
                 | base64::DecodeError::InvalidLastSymbol(at, _) => at,
                 _ => text.len(),
             };
-            self.unreadable(format!("illegal base64 data at input byte {at}"));
+            self.report_unreadable(format!("illegal base64 data at input byte {at}"));
         }
     }
 
-    fn time(&mut self, text: &str) {
+    fn check_time(&mut self, text: &str) {
         if !is_go_time(text) {
             let shown: String = text.chars().take(MAX_SHOWN_CHARS).collect();
-            self.unreadable(format!(
+            self.report_unreadable(format!(
                 "parsing time {shown:?} as \"2006-01-02T15:04:05Z07:00\": cannot parse {shown:?}"
             ));
         }
@@ -211,7 +211,7 @@ impl<'a> Walk<'a> {
         self.problems.len() == MAX_PROBLEMS
     }
 
-    fn unknown(&mut self) {
+    fn report_unknown(&mut self) {
         if self.is_full() {
             return;
         }
@@ -220,7 +220,7 @@ impl<'a> Walk<'a> {
         self.report(path, message, ProblemKind::Unknown);
     }
 
-    fn wrong(&mut self, value: &Value, owner: &str, go_type: &str) {
+    fn report_wrong_type(&mut self, value: &Value, owner: &str, go_type: &str) {
         if self.is_full() {
             return;
         }
@@ -228,7 +228,7 @@ impl<'a> Walk<'a> {
         let message = if owner.is_empty() {
             format!("json: cannot unmarshal {found} into Go value of type {go_type}")
         } else {
-            let field = self.fields();
+            let field = self.go_field_path();
             format!(
                 "json: cannot unmarshal {found} into Go struct field {owner}.{field} of type {go_type}"
             )
@@ -236,7 +236,7 @@ impl<'a> Walk<'a> {
         self.report(self.path(), message, ProblemKind::WrongType);
     }
 
-    fn unreadable(&mut self, message: String) {
+    fn report_unreadable(&mut self, message: String) {
         if self.is_full() {
             return;
         }
@@ -260,7 +260,7 @@ impl<'a> Walk<'a> {
     }
 
     /// The path in Go's form, which has only struct fields.
-    fn fields(&self) -> String {
+    fn go_field_path(&self) -> String {
         let field = |step: &Step<'a>| match *step {
             Step::Field(name) => Some(name),
             _ => None,

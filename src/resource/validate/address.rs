@@ -30,14 +30,14 @@ pub(super) fn destination(value: &Value, path: &str, causes: &mut Causes) {
     };
     // `::ffff:127.0.0.1` is the same as `127.0.0.1` for the kernel.
     let address = address.to_canonical();
-    let (link_local, link_multicast) = match address {
-        IpAddr::V4(four) => (four.is_link_local(), four.octets()[..3] == [224, 0, 0]),
-        IpAddr::V6(six) => (
-            six.is_unicast_link_local(),
-            six.segments()[0] & 0xff0f == 0xff02,
+    let (is_link_local, is_link_multicast) = match address {
+        IpAddr::V4(v4) => (v4.is_link_local(), v4.octets()[..3] == [224, 0, 0]),
+        IpAddr::V6(v6) => (
+            v6.is_unicast_link_local(),
+            v6.segments()[0] & 0xff0f == 0xff02,
         ),
     };
-    for (is_so, detail) in [
+    for (is_violated, detail) in [
         (
             address.is_unspecified(),
             "may not be unspecified (0.0.0.0 or ::)",
@@ -47,11 +47,11 @@ pub(super) fn destination(value: &Value, path: &str, causes: &mut Causes) {
             "may not be in the loopback range (127.0.0.0/8, ::1/128)",
         ),
         (
-            link_local,
+            is_link_local,
             "may not be in the link-local range (169.254.0.0/16, fe80::/10)",
         ),
         (
-            link_multicast,
+            is_link_multicast,
             "may not be in the link-local multicast range (224.0.0.0/24, ff02::/10)",
         ),
         (
@@ -59,7 +59,7 @@ pub(super) fn destination(value: &Value, path: &str, causes: &mut Causes) {
             "may not be the address of a cloud's metadata service",
         ),
     ] {
-        if is_so {
+        if is_violated {
             causes.invalid(path, value, detail);
         }
     }

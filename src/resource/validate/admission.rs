@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 
 use serde_json::{Map, Value};
 
-use super::{Causes, at_most, complain};
+use super::{Causes, at_most, check_name};
 use crate::resource::admission::quota::{BY_PLURAL, OF_CLAIMS, OF_PODS, OF_SERVICES, is_counted};
 use crate::resource::request::names;
 use crate::resource::schema::quantity::Quantity;
 
 /// The maximum number of limits in a ResourceQuota. Each write that the quota counts rewrites all limits and their
 /// usage.
-const HARD_MAX: usize = 200;
+const HARD_LIMITS_MAX: usize = 200;
 const NOT_NEGATIVE: &str = "must be greater than or equal to 0";
 /// The quota scopes for pods. The first five take no values.
 const SCOPES: [&str; 7] = [
@@ -52,12 +52,12 @@ pub(crate) fn limit_range(object: &Value, causes: &mut Causes) {
                 "either minimum or maximum storage value is required, but neither was provided";
             causes.required(format!("{path}.limits"), detail);
         }
-        order(item, &path, causes);
+        check_limit_order(item, &path, causes);
     }
 }
 
 /// Checks that minimum ≤ default request ≤ default limit ≤ maximum.
-fn order(item: &Value, path: &str, causes: &mut Causes) {
+fn check_limit_order(item: &Value, path: &str, causes: &mut Causes) {
     const FIELDS: [(&str, &str); 4] = [
         ("min", "min value"),
         ("defaultRequest", "default request value"),
@@ -65,19 +65,19 @@ fn order(item: &Value, path: &str, causes: &mut Causes) {
         ("max", "max value"),
     ];
     let amount = |field: &str, name: &str| Quantity::parse(item[field][name].as_str()?).ok();
-    for (at, (low, low_word)) in FIELDS.iter().enumerate() {
+    for (at, (low, low_label)) in FIELDS.iter().enumerate() {
         for (name, text) in item[*low].as_object().into_iter().flatten() {
-            let Some(less) = amount(low, name) else {
+            let Some(lower) = amount(low, name) else {
                 continue;
             };
-            if less.is_negative() {
+            if lower.is_negative() {
                 causes.invalid(format!("{path}.{low}[{name}]"), text, NOT_NEGATIVE);
             }
-            for (high, high_word) in &FIELDS[at + 1..] {
-                if amount(high, name).is_some_and(|more| less > more) {
-                    let (text, more) = (text.as_str().unwrap_or_default(), &item[*high][name]);
-                    let more = more.as_str().unwrap_or_default();
-                    let detail = format!("{low_word} {text} is greater than {high_word} {more}");
+            for (high, high_label) in &FIELDS[at + 1..] {
+                if amount(high, name).is_some_and(|higher| lower > higher) {
+                    let (text, higher) = (text.as_str().unwrap_or_default(), &item[*high][name]);
+                    let higher = higher.as_str().unwrap_or_default();
+                    let detail = format!("{low_label} {text} is greater than {high_label} {higher}");
                     causes.invalid(format!("{path}.{low}[{name}]"), &item[*low][name], &detail);
                 }
             }
@@ -100,12 +100,12 @@ fn order(item: &Value, path: &str, causes: &mut Causes) {
 pub(crate) fn quota(object: &Value, causes: &mut Causes) {
     let spec = &object["spec"];
     let hard = spec["hard"].as_object();
-    at_most(HARD_MAX, hard.map_or(0, Map::len), "spec.hard", causes);
+    at_most(HARD_LIMITS_MAX, hard.map_or(0, Map::len), "spec.hard", causes);
     for (name, text) in hard.into_iter().flatten() {
         let path = format!("spec.hard[{name}]");
-        complain(causes, &path, name, names::qualified);
-        let standard = is_standard(name) || name.contains('/') || name.contains("hugepages-");
-        if !standard {
+        check_name(causes, &path, name, names::qualified);
+        let is_known = is_standard(name) || name.contains('/') || name.contains("hugepages-");
+        if !is_known {
             causes.invalid(
                 path.clone(),
                 &name.as_str().into(),
@@ -117,19 +117,19 @@ pub(crate) fn quota(object: &Value, causes: &mut Causes) {
         };
         if amount.is_negative() {
             causes.invalid(path, text, NOT_NEGATIVE);
-        } else if is_number(name) && !amount.is_whole() {
+        } else if is_object_count(name) && !amount.is_whole() {
             causes.invalid(path, text, "must be an integer");
         }
     }
     let scopes = spec["scopes"].as_array().into_iter().flatten();
     let scopes: Vec<_> = scopes.filter_map(Value::as_str).collect();
-    fit(&scopes, spec, "spec.scopes", causes);
+    check_scopes(&scopes, spec, "spec.scopes", causes);
     let path = "spec.scopeSelector.matchExpressions";
-    let chosen = &spec["scopeSelector"]["matchExpressions"];
-    let mut named = Vec::new();
-    for requirement in chosen.as_array().into_iter().flatten() {
+    let expressions = &spec["scopeSelector"]["matchExpressions"];
+    let mut scope_names = Vec::new();
+    for requirement in expressions.as_array().into_iter().flatten() {
         let name = requirement["scopeName"].as_str().unwrap_or_default();
-        named.push(name);
+        scope_names.push(name);
         let values = requirement["values"].as_array().map_or(0, Vec::len);
         match requirement["operator"].as_str().unwrap_or_default() {
             operator if operator != "Exists" && SCOPES[..5].contains(&name) => {
@@ -153,11 +153,11 @@ pub(crate) fn quota(object: &Value, causes: &mut Causes) {
             }
         }
     }
-    fit(&named, spec, path, causes);
+    check_scopes(&scope_names, spec, path, causes);
 }
 
 /// Checks that the scopes exist, do not contradict each other, and are allowed for the limited resources.
-fn fit(scopes: &[&str], spec: &Value, path: &str, causes: &mut Causes) {
+fn check_scopes(scopes: &[&str], spec: &Value, path: &str, causes: &mut Causes) {
     let value = scopes.iter().copied().collect::<Value>();
     let hard = spec["hard"].as_object().into_iter().flatten();
     let hard: Vec<&str> = hard.map(|(name, _)| name.as_str()).collect();
@@ -193,9 +193,9 @@ fn is_standard(name: &str) -> bool {
 }
 
 /// Whether the amount is a number of objects.
-fn is_number(name: &str) -> bool {
-    let objects = ["pods", "persistentvolumeclaims"].contains(&name);
-    objects
+fn is_object_count(name: &str) -> bool {
+    let is_object_kind = ["pods", "persistentvolumeclaims"].contains(&name);
+    is_object_kind
         || name.starts_with("count/")
         || OF_SERVICES.contains(&name)
         || BY_PLURAL.contains(&name)
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_is_in_order() {
+    fn limit_range_bounds_must_be_ordered() {
         for (item, expected) in [
             (
                 json!({"type": "Container", "min": {"cpu": "1"}, "max": {"cpu": "2"}}),
@@ -278,7 +278,7 @@ mod tests {
     #[test]
     fn a_quota_names_what_can_be_counted() {
         let scope = |name: &str, operator: &str, values: Value| json!({"matchExpressions": [{"scopeName": name, "operator": operator, "values": values}]});
-        let of_selector = "spec.scopeSelector.matchExpressions";
+        let selector_path = "spec.scopeSelector.matchExpressions";
         let hard = json!({"pods": "1"});
         for (spec, expected) in [
             (
@@ -313,11 +313,11 @@ mod tests {
             ),
             (
                 json!({"hard": hard, "scopeSelector": scope("PriorityClass", "In", json!([]))}),
-                format!("{of_selector}.values"),
+                format!("{selector_path}.values"),
             ),
             (
                 json!({"hard": hard, "scopeSelector": scope("Terminating", "In", json!(["a"]))}),
-                format!("{of_selector}.operator"),
+                format!("{selector_path}.operator"),
             ),
         ] {
             assert_eq!(fields(quota, &spec), expected, "{spec}");

@@ -6,7 +6,7 @@ use super::Causes;
 use super::fields::{each, one_of};
 use super::webhook::matching;
 use crate::resource::request::names;
-use crate::resource::schema::json::{filled_text, is_filled};
+use crate::resource::schema::json::{non_empty_str, is_non_empty_list};
 use crate::resource::selector::Labels;
 use crate::resource::webhook::conditions::{self, AUTHORIZER, expression};
 
@@ -22,12 +22,12 @@ const REASONS: [&str; 4] = [
 /// `ValidatingAdmissionPolicy`.
 pub(crate) fn validating(object: &Value, causes: &mut Causes) {
     let spec = &object["spec"];
-    let variables = policy(spec, causes);
-    if !is_filled(&spec["validations"]) && !is_filled(&spec["auditAnnotations"]) {
+    let variables = check_common_fields(spec, causes);
+    if !is_non_empty_list(&spec["validations"]) && !is_non_empty_list(&spec["auditAnnotations"]) {
         let detail = "validations or auditAnnotations must contain at least one item";
         causes.required("spec.validations", detail);
     }
-    let of_messages: Vec<_> = variables
+    let message_variables: Vec<_> = variables
         .iter()
         .copied()
         .filter(|name| *name != AUTHORIZER)
@@ -35,15 +35,15 @@ pub(crate) fn validating(object: &Value, causes: &mut Causes) {
     for (path, rule) in each(spec, "spec", "validations") {
         expression(rule, &path, "expression", &variables, causes);
         if !rule["messageExpression"].is_null() {
-            expression(rule, &path, "messageExpression", &of_messages, causes);
+            expression(rule, &path, "messageExpression", &message_variables, causes);
         }
         one_of(rule, &path, "reason", &REASONS, causes);
     }
-    notes(object, &variables, causes);
+    check_audit_annotations(object, &variables, causes);
 }
 
 /// Validates a policy's audit annotations.
-fn notes(object: &Value, variables: &[&str], causes: &mut Causes) {
+fn check_audit_annotations(object: &Value, variables: &[&str], causes: &mut Causes) {
     let spec = &object["spec"];
     let count = spec["auditAnnotations"].as_array().map_or(0, Vec::len);
     if count > AUDIT_ANNOTATIONS_MAX {
@@ -51,23 +51,23 @@ fn notes(object: &Value, variables: &[&str], causes: &mut Causes) {
     }
     let policy = object["metadata"]["name"].as_str().unwrap_or("policy");
     let mut seen = Vec::new();
-    for (path, note) in each(spec, "spec", "auditAnnotations") {
-        let key = note["key"].as_str().unwrap_or_default();
+    for (path, annotation) in each(spec, "spec", "auditAnnotations") {
+        let key = annotation["key"].as_str().unwrap_or_default();
         if let Some(complaint) = names::qualified(&format!("{policy}/{key}")) {
-            causes.invalid(format!("{path}.key"), &note["key"], &complaint);
+            causes.invalid(format!("{path}.key"), &annotation["key"], &complaint);
         }
         if seen.contains(&key) {
-            causes.duplicate(format!("{path}.key"), &note["key"]);
+            causes.duplicate(format!("{path}.key"), &annotation["key"]);
         }
         seen.push(key);
-        expression(note, &path, "valueExpression", variables, causes);
+        expression(annotation, &path, "valueExpression", variables, causes);
     }
 }
 
 /// `MutatingAdmissionPolicy`.
 pub(crate) fn mutating(object: &Value, causes: &mut Causes) {
     let spec = &object["spec"];
-    let variables = policy(spec, causes);
+    let variables = check_common_fields(spec, causes);
     one_of(
         spec,
         "spec",
@@ -75,7 +75,7 @@ pub(crate) fn mutating(object: &Value, causes: &mut Causes) {
         &["IfNeeded", "Never"],
         causes,
     );
-    if !is_filled(&spec["mutations"]) {
+    if !is_non_empty_list(&spec["mutations"]) {
         causes.required("spec.mutations", "mutations must contain at least one item");
     }
     for (path, mutation) in each(spec, "spec", "mutations") {
@@ -98,10 +98,10 @@ pub(crate) fn mutating(object: &Value, causes: &mut Causes) {
 }
 
 /// Validates the fields that all policies share. Returns the variables that their expressions may read.
-fn policy(spec: &Value, causes: &mut Causes) -> Vec<&'static str> {
+fn check_common_fields(spec: &Value, causes: &mut Causes) -> Vec<&'static str> {
     one_of(spec, "spec", "failurePolicy", &["Fail", "Ignore"], causes);
     let constraints = &spec["matchConstraints"];
-    if is_filled(&constraints["resourceRules"]) {
+    if is_non_empty_list(&constraints["resourceRules"]) {
         for rules in ["resourceRules", "excludeResourceRules"] {
             matching(constraints, "spec.matchConstraints", rules, causes);
         }
@@ -113,7 +113,7 @@ fn policy(spec: &Value, causes: &mut Causes) -> Vec<&'static str> {
     if !params.is_null() {
         variables.push("params");
         for field in ["apiVersion", "kind"] {
-            if filled_text(&params[field]).is_none() {
+            if non_empty_str(&params[field]).is_none() {
                 causes.required(format!("spec.paramKind.{field}"), "");
             }
         }
@@ -146,20 +146,20 @@ pub(crate) fn validating_binding(object: &Value, causes: &mut Causes) {
         "spec.validationActions",
         &object["spec"]["validationActions"],
     );
-    if !is_filled(actions) {
+    if !is_non_empty_list(actions) {
         causes.required(path, "at least one validation action is required");
     }
-    let all = actions.as_array().map_or(&[][..], Vec::as_slice);
-    for (at, action) in all.iter().enumerate() {
+    let action_list = actions.as_array().map_or(&[][..], Vec::as_slice);
+    for (index, action) in action_list.iter().enumerate() {
         let known = ["Audit", "Deny", "Warn"];
         if !known.iter().any(|one| action == one) {
-            causes.not_supported(format!("{path}[{at}]"), action, &known);
+            causes.not_supported(format!("{path}[{index}]"), action, &known);
         }
-        if all[..at].contains(action) {
-            causes.duplicate(format!("{path}[{at}]"), action);
+        if action_list[..index].contains(action) {
+            causes.duplicate(format!("{path}[{index}]"), action);
         }
     }
-    if all.contains(&json!("Deny")) && all.contains(&json!("Warn")) {
+    if action_list.contains(&json!("Deny")) && action_list.contains(&json!("Warn")) {
         let detail = "must not contain both Deny and Warn (repeating the same validation failure information in the API \
                       response and headers serves no purpose)";
         causes.invalid(path, actions, detail);
@@ -169,7 +169,7 @@ pub(crate) fn validating_binding(object: &Value, causes: &mut Causes) {
 /// `MutatingAdmissionPolicyBinding`.
 pub(crate) fn mutating_binding(object: &Value, causes: &mut Causes) {
     let spec = &object["spec"];
-    if filled_text(&spec["policyName"]).is_none() {
+    if non_empty_str(&spec["policyName"]).is_none() {
         causes.required("spec.policyName", "");
     }
     for rules in ["resourceRules", "excludeResourceRules"] {
@@ -184,7 +184,7 @@ pub(crate) fn mutating_binding(object: &Value, causes: &mut Causes) {
     if params.is_null() {
         return;
     }
-    let (has_name, selector) = (filled_text(&params["name"]).is_some(), &params["selector"]);
+    let (has_name, selector) = (non_empty_str(&params["name"]).is_some(), &params["selector"]);
     if has_name == selector.is_object() {
         causes.required(path, "one of name or selector must be specified");
     }
@@ -209,7 +209,7 @@ pub(crate) fn mutating_binding(object: &Value, causes: &mut Causes) {
 mod tests {
     use super::*;
 
-    fn faults(check: fn(&Value, &mut Causes), spec: &Value) -> String {
+    fn invalid_fields(check: fn(&Value, &mut Causes), spec: &Value) -> String {
         let mut causes = Causes::default();
         check(&json!({ "spec": spec }), &mut causes);
         let fields = causes.iter().map(|cause| cause.field.replace("spec.", ""));
@@ -223,17 +223,17 @@ mod tests {
             let mut spec = json!({"matchConstraints": {"resourceRules": [rule]},
                 "validations": [{"expression": "object.spec.x == variables.y"}]});
             json_patch::merge(&mut spec, &change);
-            faults(validating, &spec)
+            invalid_fields(validating, &spec)
         };
         assert_eq!(policy(json!({})), "");
         assert_eq!(policy(json!({"validations": null})), "validations");
         let rule = json!({"validations": [{"expression": "params.x"}]});
         assert_eq!(policy(rule), "validations[0].expression");
-        let asks = "authorizer.path('/').check('get').reason()";
-        let rule = json!({"validations": [{"expression": asks, "messageExpression": asks}]});
+        let authorizer_call = "authorizer.path('/').check('get').reason()";
+        let rule = json!({"validations": [{"expression": authorizer_call, "messageExpression": authorizer_call}]});
         assert_eq!(policy(rule), "validations[0].messageExpression");
-        let note = |key: &str| json!({"key": key, "valueExpression": "object.metadata.name"});
-        let notes = json!({"auditAnnotations": [note("a"), note("a b"), note("a")]});
+        let annotation = |key: &str| json!({"key": key, "valueExpression": "object.metadata.name"});
+        let notes = json!({"auditAnnotations": [annotation("a"), annotation("a b"), annotation("a")]});
         assert_eq!(
             policy(notes),
             "auditAnnotations[1].key auditAnnotations[2].key"
@@ -242,7 +242,7 @@ mod tests {
             policy(json!({"matchConstraints": null})),
             "matchConstraints.resourceRules"
         );
-        let binding = |spec: Value| faults(validating_binding, &spec);
+        let binding = |spec: Value| invalid_fields(validating_binding, &spec);
         assert_eq!(
             binding(json!({"policyName": "a", "validationActions": ["Deny"]})),
             ""

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use super::fields::{each, one_of};
-use super::{Causes, complain};
+use super::{Causes, check_name};
 use crate::resource::limits::NEIGHBOUR_REQUIREMENTS_MAX;
 use crate::resource::request::names;
-use crate::resource::schema::json::{filled_text, is_filled};
+use crate::resource::schema::json::{non_empty_str, is_non_empty_list};
 use crate::resource::selector::Labels;
 
 const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
@@ -17,82 +17,82 @@ const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";
 /// The `PodSpec` at `path`.
 pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
     let affinity = &spec["affinity"];
-    let asked = pod_rule_size(spec);
-    if asked > NEIGHBOUR_REQUIREMENTS_MAX {
+    let rule_size = pod_rule_size(spec);
+    if rule_size > NEIGHBOUR_REQUIREMENTS_MAX {
         let detail = format!(
             "affinity to pods and topology spread may have at most {NEIGHBOUR_REQUIREMENTS_MAX} terms and requirements"
         );
-        return causes.invalid(path, &json!(asked), &detail);
+        return causes.invalid(path, &json!(rule_size), &detail);
     }
-    node_affinity(
+    check_node_affinity(
         &affinity["nodeAffinity"],
         &format!("{path}.affinity.nodeAffinity"),
         causes,
     );
     for kind in ["podAffinity", "podAntiAffinity"] {
-        let (of, path) = (&affinity[kind], format!("{path}.affinity.{kind}"));
-        for (path, term) in each(of, &path, REQUIRED) {
-            pod_term(term, &path, causes);
+        let (rules, path) = (&affinity[kind], format!("{path}.affinity.{kind}"));
+        for (path, term) in each(rules, &path, REQUIRED) {
+            check_pod_term(term, &path, causes);
         }
-        for (path, term) in each(of, &path, PREFERRED) {
-            weight(term, &path, causes);
-            pod_term(
+        for (path, term) in each(rules, &path, PREFERRED) {
+            check_weight(term, &path, causes);
+            check_pod_term(
                 &term["podAffinityTerm"],
                 &format!("{path}.podAffinityTerm"),
                 causes,
             );
         }
     }
-    spread(spec, path, causes);
-    gates(spec, path, causes);
+    check_spread(spec, path, causes);
+    check_gates(spec, path, causes);
 }
 
 /// The number of terms about other pods, and of the requirements in their selectors.
 fn pod_rule_size(spec: &Value) -> usize {
-    let list = |value: &Value| value.as_array().map_or(0, Vec::len);
-    let selector = |selector: &Value| {
+    let list_len = |value: &Value| value.as_array().map_or(0, Vec::len);
+    let selector_size = |selector: &Value| {
         let labels = selector["matchLabels"].as_object();
-        labels.map_or(0, serde_json::Map::len) + list(&selector["matchExpressions"])
+        labels.map_or(0, serde_json::Map::len) + list_len(&selector["matchExpressions"])
     };
     let term = |term: &Value| {
         let lists = ["matchLabelKeys", "mismatchLabelKeys", "namespaces"];
-        let lists = lists.map(|name| list(&term[name]));
+        let lists = lists.map(|name| list_len(&term[name]));
         let lists: usize = lists.into_iter().sum();
-        1 + lists + selector(&term["labelSelector"]) + selector(&term["namespaceSelector"])
+        1 + lists + selector_size(&term["labelSelector"]) + selector_size(&term["namespaceSelector"])
     };
-    let items = |value: &Value, of: fn(&Value) -> &Value| -> usize {
+    let total_size = |value: &Value, term_of: fn(&Value) -> &Value| -> usize {
         let items = value.as_array().into_iter().flatten();
-        items.map(|item| term(of(item))).sum()
+        items.map(|item| term(term_of(item))).sum()
     };
     let affinity = &spec["affinity"];
     let kinds = ["podAffinity", "podAntiAffinity"].map(|kind| &affinity[kind]);
-    let of_affinity = kinds.map(|kind| {
-        items(&kind[REQUIRED], |term| term)
-            + items(&kind[PREFERRED], |weighted| &weighted["podAffinityTerm"])
+    let affinity_sizes = kinds.map(|kind| {
+        total_size(&kind[REQUIRED], |term| term)
+            + total_size(&kind[PREFERRED], |weighted| &weighted["podAffinityTerm"])
     });
-    let spread = items(&spec["topologySpreadConstraints"], |term| term);
-    of_affinity.into_iter().sum::<usize>() + spread
+    let spread = total_size(&spec["topologySpreadConstraints"], |term| term);
+    affinity_sizes.into_iter().sum::<usize>() + spread
 }
 
-fn node_affinity(affinity: &Value, path: &str, causes: &mut Causes) {
+fn check_node_affinity(affinity: &Value, path: &str, causes: &mut Causes) {
     let required = &affinity[REQUIRED];
     let terms = format!("{path}.{REQUIRED}.nodeSelectorTerms");
-    if !required.is_null() && !is_filled(&required["nodeSelectorTerms"]) {
+    if !required.is_null() && !is_non_empty_list(&required["nodeSelectorTerms"]) {
         causes.required(terms, "must have at least one node selector term");
     }
     for (path, term) in each(required, &format!("{path}.{REQUIRED}"), "nodeSelectorTerms") {
-        node_term(term, &path, causes);
+        check_node_term(term, &path, causes);
     }
     for (path, term) in each(affinity, path, PREFERRED) {
-        weight(term, &path, causes);
-        node_term(&term["preference"], &format!("{path}.preference"), causes);
+        check_weight(term, &path, causes);
+        check_node_term(&term["preference"], &format!("{path}.preference"), causes);
     }
 }
 
-fn node_term(term: &Value, path: &str, causes: &mut Causes) {
+fn check_node_term(term: &Value, path: &str, causes: &mut Causes) {
     for (path, requirement) in each(term, path, "matchExpressions") {
         let key = requirement["key"].as_str().unwrap_or_default();
-        complain(causes, format!("{path}.key"), key, names::qualified);
+        check_name(causes, format!("{path}.key"), key, names::qualified);
         let values = requirement["values"].as_array().map_or(0, Vec::len);
         let values_path = format!("{path}.values");
         match requirement["operator"].as_str().unwrap_or_default() {
@@ -117,7 +117,7 @@ fn node_term(term: &Value, path: &str, causes: &mut Causes) {
     }
 }
 
-fn weight(term: &Value, path: &str, causes: &mut Causes) {
+fn check_weight(term: &Value, path: &str, causes: &mut Causes) {
     let weight = term["weight"].as_i64().unwrap_or(0);
     if !(1..=100).contains(&weight) {
         let detail = "must be in the range 1-100";
@@ -125,21 +125,21 @@ fn weight(term: &Value, path: &str, causes: &mut Causes) {
     }
 }
 
-fn pod_term(term: &Value, path: &str, causes: &mut Causes) {
+fn check_pod_term(term: &Value, path: &str, causes: &mut Causes) {
     for field in ["labelSelector", "namespaceSelector"] {
         selector(&term[field], &format!("{path}.{field}"), causes);
     }
     for (path, name) in each(term, path, "namespaces") {
-        complain(
+        check_name(
             causes,
             path,
             name.as_str().unwrap_or_default(),
             names::dns_label,
         );
     }
-    topology_key(term, path, causes);
-    label_keys(term, path, "matchLabelKeys", causes);
-    label_keys(term, path, "mismatchLabelKeys", causes);
+    check_topology_key(term, path, causes);
+    check_label_keys(term, path, "matchLabelKeys", causes);
+    check_label_keys(term, path, "mismatchLabelKeys", causes);
 }
 
 fn selector(selector: &Value, path: &str, causes: &mut Causes) {
@@ -151,22 +151,22 @@ fn selector(selector: &Value, path: &str, causes: &mut Causes) {
     }
 }
 
-fn topology_key(object: &Value, path: &str, causes: &mut Causes) {
+fn check_topology_key(object: &Value, path: &str, causes: &mut Causes) {
     let key = object["topologyKey"].as_str().unwrap_or_default();
     if key.is_empty() {
         return causes.required(format!("{path}.topologyKey"), "can not be empty");
     }
-    complain(causes, format!("{path}.topologyKey"), key, names::qualified);
+    check_name(causes, format!("{path}.topologyKey"), key, names::qualified);
 }
 
-fn label_keys(object: &Value, path: &str, field: &str, causes: &mut Causes) {
+fn check_label_keys(object: &Value, path: &str, field: &str, causes: &mut Causes) {
     let keys = each(object, path, field);
     if !keys.is_empty() && object["labelSelector"].is_null() {
         let detail = "must not be specified when labelSelector is not set";
         return causes.forbidden(format!("{path}.{field}"), detail);
     }
     for (path, key) in keys {
-        complain(
+        check_name(
             causes,
             path,
             key.as_str().unwrap_or_default(),
@@ -175,7 +175,7 @@ fn label_keys(object: &Value, path: &str, field: &str, causes: &mut Causes) {
     }
 }
 
-fn spread(spec: &Value, path: &str, causes: &mut Causes) {
+fn check_spread(spec: &Value, path: &str, causes: &mut Causes) {
     let mut seen = BTreeSet::new();
     for (path, constraint) in each(spec, path, "topologySpreadConstraints") {
         for field in ["maxSkew", "minDomains"] {
@@ -190,7 +190,7 @@ fn spread(spec: &Value, path: &str, causes: &mut Causes) {
                 );
             }
         }
-        topology_key(constraint, &path, causes);
+        check_topology_key(constraint, &path, causes);
         let allowed = ["DoNotSchedule", "ScheduleAnyway"];
         let policy = &constraint["whenUnsatisfiable"];
         if !allowed.iter().any(|one| policy == *one) {
@@ -212,7 +212,7 @@ fn spread(spec: &Value, path: &str, causes: &mut Causes) {
             &format!("{path}.labelSelector"),
             causes,
         );
-        label_keys(constraint, &path, "matchLabelKeys", causes);
+        check_label_keys(constraint, &path, "matchLabelKeys", causes);
         let pair = ["topologyKey", "whenUnsatisfiable"].map(|field| constraint[field].to_string());
         if !seen.insert(pair) {
             let pair = format!(
@@ -226,16 +226,16 @@ fn spread(spec: &Value, path: &str, causes: &mut Causes) {
     }
 }
 
-fn gates(spec: &Value, path: &str, causes: &mut Causes) {
+fn check_gates(spec: &Value, path: &str, causes: &mut Causes) {
     let mut seen = BTreeSet::new();
     for (gate_path, gate) in each(spec, path, "schedulingGates") {
         let name = gate["name"].as_str().unwrap_or_default();
-        complain(causes, gate_path.clone(), name, names::qualified);
+        check_name(causes, gate_path.clone(), name, names::qualified);
         if !seen.insert(name) {
             causes.duplicate(gate_path, &json!(name));
         }
     }
-    if !seen.is_empty() && filled_text(&spec["nodeName"]).is_some() {
+    if !seen.is_empty() && non_empty_str(&spec["nodeName"]).is_some() {
         let detail = "cannot be set until all schedulingGates have been cleared";
         causes.forbidden(format!("{path}.nodeName"), detail);
     }
@@ -254,17 +254,17 @@ mod tests {
     #[test]
     fn affinity_that_no_node_can_meet_is_refused() {
         let term = json!({"labelSelector": {"matchLabels": {"app": "web"}}, "topologyKey": "zone"});
-        let near = |term: &Value| json!({"affinity": {"podAffinity": {REQUIRED: [term]}}});
-        assert_eq!(causes(&near(&term)), "");
-        let mut odd = term.clone();
-        odd["topologyKey"] = json!("");
-        assert!(causes(&near(&odd)).ends_with("topologyKey: Required value: can not be empty"));
-        odd["topologyKey"] = json!("zone");
-        odd["labelSelector"] = json!({"matchExpressions": [{"key": "a", "operator": "Near"}]});
-        assert!(causes(&near(&odd)).contains("[0].labelSelector: Invalid value"));
-        let weighed = json!({"affinity": {"podAntiAffinity": {PREFERRED: [{"weight": 101, "podAffinityTerm": term}]}}});
+        let with_affinity = |term: &Value| json!({"affinity": {"podAffinity": {REQUIRED: [term]}}});
+        assert_eq!(causes(&with_affinity(&term)), "");
+        let mut invalid_term = term.clone();
+        invalid_term["topologyKey"] = json!("");
+        assert!(causes(&with_affinity(&invalid_term)).ends_with("topologyKey: Required value: can not be empty"));
+        invalid_term["topologyKey"] = json!("zone");
+        invalid_term["labelSelector"] = json!({"matchExpressions": [{"key": "a", "operator": "Near"}]});
+        assert!(causes(&with_affinity(&invalid_term)).contains("[0].labelSelector: Invalid value"));
+        let weighted = json!({"affinity": {"podAntiAffinity": {PREFERRED: [{"weight": 101, "podAffinityTerm": term}]}}});
         assert!(
-            causes(&weighed).ends_with("weight: Invalid value: 101: must be in the range 1-100")
+            causes(&weighted).ends_with("weight: Invalid value: 101: must be in the range 1-100")
         );
         let node = json!({"affinity": {"nodeAffinity": {REQUIRED: {"nodeSelectorTerms": []}}}});
         assert!(causes(&node).ends_with("must have at least one node selector term"));
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn constraints_and_gates() {
+    fn spread_constraints_and_scheduling_gates_are_validated() {
         let spread = |more: Value| {
             let mut one =
                 json!({"maxSkew": 1, "topologyKey": "zone", "whenUnsatisfiable": "ScheduleAnyway"});

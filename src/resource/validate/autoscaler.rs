@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::Causes;
 use crate::resource::request::names;
-use crate::resource::schema::json::filled_text;
+use crate::resource::schema::json::non_empty_str;
 use crate::resource::schema::quantity::Quantity;
 use crate::resource::selector::Labels;
 
@@ -16,20 +16,20 @@ const WINDOW_SECONDS_MAX: i64 = 3_600;
 pub(crate) fn autoscaler(object: &Value, causes: &mut Causes) {
     let spec = &object["spec"];
     for field in ["kind", "name"] {
-        if filled_text(&spec["scaleTargetRef"][field]).is_none() {
+        if non_empty_str(&spec["scaleTargetRef"][field]).is_none() {
             causes.required(format!("spec.scaleTargetRef.{field}"), "");
         }
     }
-    let (least, most) = (&spec["minReplicas"], &spec["maxReplicas"]);
-    if least.as_i64().is_some_and(|least| least < 1) {
+    let (min, max) = (&spec["minReplicas"], &spec["maxReplicas"]);
+    if min.as_i64().is_some_and(|min| min < 1) {
         let detail = "must be greater than or equal to 1";
-        causes.invalid("spec.minReplicas", least, detail);
+        causes.invalid("spec.minReplicas", min, detail);
     }
-    if most.as_i64().is_none_or(|most| most < 1) {
-        causes.invalid("spec.maxReplicas", most, "must be greater than 0");
-    } else if most.as_i64() < least.as_i64() {
+    if max.as_i64().is_none_or(|max| max < 1) {
+        causes.invalid("spec.maxReplicas", max, "must be greater than 0");
+    } else if max.as_i64() < min.as_i64() {
         let detail = "must be greater than or equal to `minReplicas`";
-        causes.invalid("spec.maxReplicas", most, detail);
+        causes.invalid("spec.maxReplicas", max, detail);
     }
     let metrics = spec["metrics"].as_array().into_iter().flatten();
     for (at, metric) in metrics.enumerate() {
@@ -60,10 +60,10 @@ fn check_metric(metric: &Value, path: &str, causes: &mut Causes) {
         return causes.required(path, detail);
     }
     if !field.ends_with("esource") {
-        return check_outside(source, field, &path, causes);
+        return check_custom_metric(source, field, &path, causes);
     }
     for name in ["name", "container"] {
-        if (name == "name" || *field == "containerResource") && filled_text(&source[name]).is_none()
+        if (name == "name" || *field == "containerResource") && non_empty_str(&source[name]).is_none()
         {
             causes.required(format!("{path}.{name}"), "must specify a resource name");
         }
@@ -91,9 +91,9 @@ fn check_metric(metric: &Value, path: &str, causes: &mut Causes) {
 }
 
 /// Validates a metric that another API server provides.
-fn check_outside(source: &Value, field: &str, path: &str, causes: &mut Causes) {
+fn check_custom_metric(source: &Value, field: &str, path: &str, causes: &mut Causes) {
     let metric = &source["metric"]["name"];
-    match filled_text(metric) {
+    match non_empty_str(metric) {
         None => causes.required(format!("{path}.metric.name"), "must specify a metric name"),
         Some(name) => {
             if let Some(complaint) = names::path_segment(name) {
@@ -112,7 +112,7 @@ fn check_outside(source: &Value, field: &str, path: &str, causes: &mut Causes) {
         );
     }
     for part in ["kind", "name"] {
-        if field == "object" && filled_text(&source["describedObject"][part]).is_none() {
+        if field == "object" && non_empty_str(&source["describedObject"][part]).is_none() {
             causes.required(format!("{path}.describedObject.{part}"), "");
         }
     }
@@ -136,10 +136,10 @@ fn check_outside(source: &Value, field: &str, path: &str, causes: &mut Causes) {
 }
 
 fn check_rules(rules: &Value, path: &str, causes: &mut Causes) {
-    let select = &rules["selectPolicy"];
+    let select_policy = &rules["selectPolicy"];
     let known = ["Disabled", "Max", "Min"];
-    if !select.is_null() && !known.iter().any(|known| select == known) {
-        causes.not_supported(format!("{path}.selectPolicy"), select, &known);
+    if !select_policy.is_null() && !known.iter().any(|known| select_policy == known) {
+        causes.not_supported(format!("{path}.selectPolicy"), select_policy, &known);
     }
     let window = &rules["stabilizationWindowSeconds"];
     if window
@@ -191,7 +191,7 @@ mod tests {
     fn an_autoscaler_names_its_target_bounds_and_metrics() {
         let target = json!({"kind": "Deployment", "name": "web"});
         let metric = |target: Value| json!([{"type": "Resource", "resource": {"name": "cpu", "target": target}}]);
-        let shrink = |rules: Value| json!({"scaleDown": rules});
+        let scale_down = |rules: Value| json!({"scaleDown": rules});
         let policy = json!({"type": "Pods", "value": 0, "periodSeconds": 1_801});
         for (spec, expected) in [
             (
@@ -238,11 +238,11 @@ mod tests {
                 "spec.metrics[0].object.describedObject.name",
             ),
             (
-                json!({"maxReplicas": 3, "behavior": shrink(json!({"selectPolicy": "Any"}))}),
+                json!({"maxReplicas": 3, "behavior": scale_down(json!({"selectPolicy": "Any"}))}),
                 "spec.behavior.scaleDown.selectPolicy",
             ),
             (
-                json!({"maxReplicas": 3, "behavior": shrink(json!({"policies": [policy]}))}),
+                json!({"maxReplicas": 3, "behavior": scale_down(json!({"policies": [policy]}))}),
                 "spec.behavior.scaleDown.policies[0].value spec.behavior.scaleDown.policies[0].periodSeconds",
             ),
         ] {

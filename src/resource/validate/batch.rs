@@ -17,7 +17,7 @@ const INDEXED_MAX: i64 = 100_000;
 /// The maximum number of rules in a failure or success policy, as in Kubernetes.
 const RULES_MAX: usize = 20;
 /// The maximum number of exit codes or conditions in a rule, as in Kubernetes.
-const CODES_MAX: usize = 255;
+const EXIT_CODES_MAX: usize = 255;
 const PATTERNS_MAX: usize = 20;
 /// The maximum length of a CronJob's name, in bytes. The names of its Jobs are eleven bytes longer and must fit into a
 /// label value.
@@ -29,8 +29,8 @@ const HOST_NAME_BYTES_MAX: usize = 63;
 pub(crate) fn job(object: &Value, causes: &mut Causes) {
     let spec = &object["spec"];
     let matcher = selector(spec, "job", causes);
-    generated_selector(object, matcher.as_ref(), causes);
-    job_spec(spec, "spec", matcher.as_ref(), causes);
+    check_generated_selector(object, matcher.as_ref(), causes);
+    check_job_spec(spec, "spec", matcher.as_ref(), causes);
     let completions = spec["completions"].as_i64().unwrap_or(0);
     let name = object["metadata"]["name"].as_str().unwrap_or_default();
     if is_indexed(spec) && completions > 0 {
@@ -47,7 +47,7 @@ pub(crate) fn job(object: &Value, causes: &mut Causes) {
 /// Checks a change of a Job. The fields from which its existing pods were created must not change.
 pub(crate) fn job_update(new: &Value, current: &Value, causes: &mut Causes) {
     let (new, current) = (&new["spec"], &current["spec"]);
-    let mut fixed = vec![
+    let mut immutable_fields = vec![
         "completionMode",
         "podFailurePolicy",
         "backoffLimitPerIndex",
@@ -57,16 +57,16 @@ pub(crate) fn job_update(new: &Value, current: &Value, causes: &mut Causes) {
         "manualSelector",
     ];
     // An Indexed Job may get more or fewer indexes if all of them run at once.
-    let elastic = is_indexed(new) && new["completions"] == new["parallelism"];
-    if !elastic {
-        fixed.push("completions");
+    let is_elastic = is_indexed(new) && new["completions"] == new["parallelism"];
+    if !is_elastic {
+        immutable_fields.push("completions");
     }
     // Where the pods run may still be chosen while the Job waits to be started.
-    let never_started = current["suspend"] == true;
-    if !never_started {
-        fixed.push("template");
+    let is_suspended = current["suspend"] == true;
+    if !is_suspended {
+        immutable_fields.push("template");
     }
-    for field in fixed {
+    for field in immutable_fields {
         if new[field] != current[field] {
             causes.invalid(format!("spec.{field}"), &new[field], "field is immutable");
         }
@@ -80,7 +80,7 @@ pub(crate) fn cron_job(object: &Value, causes: &mut Causes) {
         let detail = format!("must be no more than {CRON_NAME_BYTES_MAX} characters");
         causes.invalid("metadata.name", &object["metadata"]["name"], &detail);
     }
-    schedule(spec, causes);
+    check_schedule(spec, causes);
     one_of(
         spec,
         "spec",
@@ -108,10 +108,10 @@ pub(crate) fn cron_job(object: &Value, causes: &mut Causes) {
             &["nil", "false"],
         );
     }
-    job_spec(job, path, None, causes);
+    check_job_spec(job, path, None, causes);
 }
 
-fn schedule(spec: &Value, causes: &mut Causes) {
+fn check_schedule(spec: &Value, causes: &mut Causes) {
     let text = spec["schedule"].as_str().unwrap_or_default();
     if text.is_empty() {
         causes.required("spec.schedule", "");
@@ -146,7 +146,7 @@ fn is_indexed(spec: &Value) -> bool {
 }
 
 /// Checks that the client did not interfere with the selector and labels that the server generates.
-fn generated_selector(object: &Value, matcher: Option<&Labels>, causes: &mut Causes) {
+fn check_generated_selector(object: &Value, matcher: Option<&Labels>, causes: &mut Causes) {
     let (spec, meta) = (&object["spec"], &object["metadata"]);
     if spec["manualSelector"] == true {
         return;
@@ -172,7 +172,7 @@ fn generated_selector(object: &Value, matcher: Option<&Labels>, causes: &mut Cau
     }
 }
 
-fn job_spec(spec: &Value, path: &str, matcher: Option<&Labels>, causes: &mut Causes) {
+fn check_job_spec(spec: &Value, path: &str, matcher: Option<&Labels>, causes: &mut Causes) {
     for field in [
         "parallelism",
         "completions",
@@ -198,9 +198,9 @@ fn job_spec(spec: &Value, path: &str, matcher: Option<&Labels>, causes: &mut Cau
         &["NonIndexed", "Indexed"],
         causes,
     );
-    indexed(spec, path, causes);
-    failure_policy(spec, path, causes);
-    success_policy(spec, path, causes);
+    check_indexed_fields(spec, path, causes);
+    check_failure_policy(spec, path, causes);
+    check_success_policy(spec, path, causes);
     let policies: &[&str] = if spec["podFailurePolicy"].is_null() {
         &["Failed", "TerminatingOrFailed"]
     } else {
@@ -210,7 +210,7 @@ fn job_spec(spec: &Value, path: &str, matcher: Option<&Labels>, causes: &mut Cau
 }
 
 /// Validates the fields that only Indexed Jobs may set, and those that they must set.
-fn indexed(spec: &Value, path: &str, causes: &mut Causes) {
+fn check_indexed_fields(spec: &Value, path: &str, causes: &mut Causes) {
     if !is_indexed(spec) {
         for field in ["backoffLimitPerIndex", "successPolicy"] {
             if !spec[field].is_null() {
@@ -233,7 +233,7 @@ fn indexed(spec: &Value, path: &str, causes: &mut Causes) {
             format!("must be less than or equal to {INDEXED_MAX} when completion mode is Indexed");
         causes.invalid(format!("{path}.parallelism"), &json!(parallelism), &detail);
     }
-    let Some(failed) = spec["maxFailedIndexes"].as_i64() else {
+    let Some(max_failed) = spec["maxFailedIndexes"].as_i64() else {
         return;
     };
     let field = format!("{path}.maxFailedIndexes");
@@ -242,32 +242,32 @@ fn indexed(spec: &Value, path: &str, causes: &mut Causes) {
             format!("{path}.backoffLimitPerIndex"),
             "when maxFailedIndexes is specified",
         );
-    } else if failed > spec["completions"].as_i64().unwrap_or(0) {
+    } else if max_failed > spec["completions"].as_i64().unwrap_or(0) {
         causes.invalid(
             field,
-            &json!(failed),
+            &json!(max_failed),
             "must be less than or equal to completions",
         );
-    } else if failed > INDEXED_MAX {
+    } else if max_failed > INDEXED_MAX {
         causes.invalid(
             field,
-            &json!(failed),
+            &json!(max_failed),
             &format!("must be less than or equal to {INDEXED_MAX}"),
         );
     }
 }
 
-fn failure_policy(spec: &Value, path: &str, causes: &mut Causes) {
+fn check_failure_policy(spec: &Value, path: &str, causes: &mut Causes) {
     let policy = &spec["podFailurePolicy"];
     if policy.is_null() {
         return;
     }
-    let restarts = &spec["template"]["spec"]["restartPolicy"];
-    if restarts != "Never" {
+    let restart_policy = &spec["template"]["spec"]["restartPolicy"];
+    if restart_policy != "Never" {
         let detail = "only \"Never\" is supported when podFailurePolicy is specified";
         causes.invalid(
             format!("{path}.template.spec.restartPolicy"),
-            restarts,
+            restart_policy,
             detail,
         );
     }
@@ -279,9 +279,9 @@ fn failure_policy(spec: &Value, path: &str, causes: &mut Causes) {
     let rules = each(policy, &path, "rules");
     at_most(RULES_MAX, rules.len(), &format!("{path}.rules"), causes);
     for (path, rule) in rules.into_iter().take(RULES_MAX) {
-        failure_rule(spec, rule, &path, causes);
+        check_failure_rule(spec, rule, &path, causes);
         if !rule["onExitCodes"].is_null() {
-            exit_codes(
+            check_exit_codes(
                 &rule["onExitCodes"],
                 &format!("{path}.onExitCodes"),
                 &names,
@@ -292,7 +292,7 @@ fn failure_policy(spec: &Value, path: &str, causes: &mut Causes) {
 }
 
 /// Validates one rule of a failure policy: its action, and that it has a condition.
-fn failure_rule(spec: &Value, rule: &Value, path: &str, causes: &mut Causes) {
+fn check_failure_rule(spec: &Value, rule: &Value, path: &str, causes: &mut Causes) {
     let actions = ["Count", "FailIndex", "FailJob", "Ignore"];
     if rule["action"].as_str().is_none_or(str::is_empty) {
         causes.required(
@@ -337,7 +337,7 @@ fn failure_rule(spec: &Value, rule: &Value, path: &str, causes: &mut Causes) {
     }
 }
 
-fn exit_codes(codes: &Value, path: &str, containers: &BTreeSet<&str>, causes: &mut Causes) {
+fn check_exit_codes(codes: &Value, path: &str, containers: &BTreeSet<&str>, causes: &mut Causes) {
     one_of(codes, path, "operator", &["In", "NotIn"], causes);
     if let Some(name) = codes["containerName"].as_str()
         && !containers.contains(name)
@@ -353,9 +353,9 @@ fn exit_codes(codes: &Value, path: &str, containers: &BTreeSet<&str>, causes: &m
             "at least one value is required",
         );
     }
-    at_most(CODES_MAX, values.len(), &format!("{path}.values"), causes);
+    at_most(EXIT_CODES_MAX, values.len(), &format!("{path}.values"), causes);
     let mut seen = BTreeSet::new();
-    for (path, value) in values.into_iter().take(CODES_MAX) {
+    for (path, value) in values.into_iter().take(EXIT_CODES_MAX) {
         if codes["operator"] == "In" && *value == 0 {
             causes.invalid(path.clone(), value, "must not be 0 for the In operator");
         }
@@ -365,7 +365,7 @@ fn exit_codes(codes: &Value, path: &str, containers: &BTreeSet<&str>, causes: &m
     }
 }
 
-fn success_policy(spec: &Value, path: &str, causes: &mut Causes) {
+fn check_success_policy(spec: &Value, path: &str, causes: &mut Causes) {
     let policy = &spec["successPolicy"];
     if policy.is_null() || !is_indexed(spec) {
         return;
@@ -389,7 +389,7 @@ fn success_policy(spec: &Value, path: &str, causes: &mut Causes) {
                 "at least one of succeededCount or succeededIndexes must be specified",
             );
         }
-        let mut most = completions;
+        let mut count_max = completions;
         if let Some(text) = indexes {
             let field = format!("{path}.succeededIndexes");
             match Indexes::parse(text) {
@@ -408,12 +408,12 @@ fn success_policy(spec: &Value, path: &str, causes: &mut Causes) {
                         "must contain only indexes below completions",
                     );
                 }
-                Ok(indexes) => most = indexes.len() as i64,
+                Ok(indexes) => count_max = indexes.len() as i64,
             }
         }
         non_negative(rule, &path, "succeededCount", causes);
-        if count.is_some_and(|count| count > most) {
-            let detail = format!("must be less than or equal to {most}");
+        if count.is_some_and(|count| count > count_max) {
+            let detail = format!("must be less than or equal to {count_max}");
             causes.invalid(format!("{path}.succeededCount"), &json!(count), &detail);
         }
     }
@@ -424,17 +424,17 @@ mod tests {
     use super::*;
     use crate::resource::defaults::batch as defaults;
 
-    fn valid(more: Value) -> Value {
+    fn job_with(patch: Value) -> Value {
         let mut object = json!({"metadata": {"name": "j", "uid": "u"}, "spec": {
             "template": {"spec": {"restartPolicy": "Never", "containers": [{"name": "c", "image": "i"}]}},
         }});
-        json_patch::merge(&mut object["spec"], &more);
+        json_patch::merge(&mut object["spec"], &patch);
         defaults::job(&mut object);
         defaults::generate_selector(&mut object);
         object
     }
 
-    fn faults(object: &Value) -> String {
+    fn errors(object: &Value) -> String {
         let mut causes = Causes::default();
         job(object, &mut causes);
         causes.to_string()
@@ -442,10 +442,10 @@ mod tests {
 
     #[test]
     fn each_rule_of_a_job_names_its_field_and_reason() {
-        let never = json!({"onExitCodes": {"operator": "In", "values": [1]}, "action": "FailJob"});
-        let indexed = |more: Value| {
+        let exit_code_rule = json!({"onExitCodes": {"operator": "In", "values": [1]}, "action": "FailJob"});
+        let indexed = |patch: Value| {
             let mut spec = json!({"completionMode": "Indexed", "completions": 4, "parallelism": 2});
-            json_patch::merge(&mut spec, &more);
+            json_patch::merge(&mut spec, &patch);
             spec
         };
         let table = [
@@ -460,7 +460,7 @@ mod tests {
                 ),
                 "",
             ),
-            (json!({"podFailurePolicy": {"rules": [never]}}), ""),
+            (json!({"podFailurePolicy": {"rules": [exit_code_rule]}}), ""),
             (
                 json!({"completions": -1}),
                 "spec.completions: Invalid value: -1: must be greater than or equal to 0",
@@ -486,7 +486,7 @@ mod tests {
                 "spec.podFailurePolicy.rules[0]: Invalid value: {\"action\":\"Ignore\"}: specifying one of OnExitCodes and OnPodConditions is required",
             ),
             (
-                json!({"podFailurePolicy": {"rules": [never]}, "podReplacementPolicy": "TerminatingOrFailed"}),
+                json!({"podFailurePolicy": {"rules": [exit_code_rule]}, "podReplacementPolicy": "TerminatingOrFailed"}),
                 "spec.podReplacementPolicy: Unsupported value: \"TerminatingOrFailed\": supported values: \"Failed\"",
             ),
             (
@@ -495,15 +495,15 @@ mod tests {
                  spec.template.metadata.labels: Invalid value: {\"batch.kubernetes.io/controller-uid\":\"u\",\"batch.kubernetes.io/job-name\":\"j\",\"controller-uid\":\"u\",\"job-name\":\"j\"}: `selector` does not match template `labels`]",
             ),
         ];
-        for (more, expected) in table {
-            assert_eq!(faults(&valid(more.clone())), expected, "{more}");
+        for (patch, expected) in table {
+            assert_eq!(errors(&job_with(patch.clone())), expected, "{patch}");
         }
     }
 
     #[test]
     fn a_job_template_is_immutable_once_it_may_have_run() {
         let change = |suspended: bool| {
-            let current = valid(json!({ "suspend": suspended }));
+            let current = job_with(json!({ "suspend": suspended }));
             let mut new = current.clone();
             new["spec"]["template"]["spec"]["nodeSelector"] = json!({"disk": "fast"});
             new["spec"]["parallelism"] = json!(3);
@@ -520,7 +520,7 @@ mod tests {
 
     #[test]
     fn a_cron_job_needs_a_valid_schedule() {
-        for (more, expected) in [
+        for (patch, expected) in [
             (json!({}), ""),
             (json!({"schedule": ""}), "spec.schedule: Required value"),
             (
@@ -542,11 +542,11 @@ mod tests {
                 "schedule": "0 4 * * *", "timeZone": "Europe/Berlin",
                 "jobTemplate": {"spec": {"template": {"spec": pod}}},
             }});
-            json_patch::merge(&mut object["spec"], &more);
+            json_patch::merge(&mut object["spec"], &patch);
             defaults::cron_job(&mut object);
             let mut causes = Causes::default();
             cron_job(&object, &mut causes);
-            assert_eq!(causes.to_string(), expected, "{more}");
+            assert_eq!(causes.to_string(), expected, "{patch}");
         }
     }
 }

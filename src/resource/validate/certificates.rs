@@ -6,26 +6,26 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
-use super::{Causes, complain, kept};
+use super::{Causes, check_name, kept};
 use crate::resource::request::names;
-use crate::resource::schema::json::filled_text;
+use crate::resource::schema::json::non_empty_str;
 
 /// The signer of the client certificates that authenticate users of the API.
 pub const CLIENT_SIGNER: &str = "kubernetes.io/kube-apiserver-client";
 /// The shortest lifetime that may be requested, as in Kubernetes.
-const SECONDS_MIN: i64 = 600;
+const LIFETIME_SECONDS_MIN: i64 = 600;
 
 /// `certificates.k8s.io/v1 CertificateSigningRequest`.
 pub(crate) fn signing_request(object: &Value, causes: &mut Causes) {
     kept::required(object, causes);
     let spec = &object["spec"];
     signer(spec, "spec", causes);
-    if let Some(request) = filled_text(&spec["request"]) {
+    if let Some(request) = non_empty_str(&spec["request"]) {
         let pem = STANDARD
             .decode(request)
             .ok()
             .and_then(|pem| String::from_utf8(pem).ok());
-        let blocks = pem.map(|pem| blocks(&pem, "CERTIFICATE REQUEST"));
+        let blocks = pem.map(|pem| pem_blocks(&pem, "CERTIFICATE REQUEST"));
         if !matches!(blocks, Some(Ok(blocks)) if blocks.len() == 1) {
             let detail = "PEM block type must be CERTIFICATE REQUEST";
             causes.invalid("spec.request", &json!(""), detail);
@@ -33,7 +33,7 @@ pub(crate) fn signing_request(object: &Value, causes: &mut Causes) {
     }
     if spec["expirationSeconds"]
         .as_i64()
-        .is_some_and(|seconds| seconds < SECONDS_MIN)
+        .is_some_and(|seconds| seconds < LIFETIME_SECONDS_MIN)
     {
         let detail = "may not specify a duration less than 600 seconds (10 minutes)";
         causes.invalid("spec.expirationSeconds", &spec["expirationSeconds"], detail);
@@ -44,25 +44,25 @@ pub(crate) fn signing_request(object: &Value, causes: &mut Causes) {
 /// `certificates.k8s.io/v1 PodCertificateRequest`.
 pub(crate) fn pod_request(object: &Value, causes: &mut Causes) {
     /// An hour to 91 days, as in Kubernetes.
-    const SECONDS: std::ops::RangeInclusive<i64> = 3_600..=7_862_400;
+    const LIFETIME_SECONDS: std::ops::RangeInclusive<i64> = 3_600..=7_862_400;
     kept::required(object, causes);
     let spec = &object["spec"];
     signer(spec, "spec", causes);
-    let life = &spec["maxExpirationSeconds"];
-    if life
+    let lifetime = &spec["maxExpirationSeconds"];
+    if lifetime
         .as_i64()
-        .is_some_and(|seconds| !SECONDS.contains(&seconds))
+        .is_some_and(|seconds| !LIFETIME_SECONDS.contains(&seconds))
     {
         let detail = "must be from 3600 (1 hour) to 7862400 (91 days)";
-        causes.invalid("spec.maxExpirationSeconds", life, detail);
+        causes.invalid("spec.maxExpirationSeconds", lifetime, detail);
     }
     let conditions = object["status"]["conditions"]
         .as_array()
         .into_iter()
         .flatten();
-    let ends = conditions
+    let final_conditions = conditions
         .filter(|one| matches!(one["type"].as_str(), Some("Issued" | "Denied" | "Failed")));
-    if ends.count() > 1 {
+    if final_conditions.count() > 1 {
         let detail =
             "There may be at most one condition with type \"Issued\", \"Denied\", or \"Failed\"";
         causes.invalid("status.conditions", &json!("<value omitted>"), detail);
@@ -71,7 +71,7 @@ pub(crate) fn pod_request(object: &Value, causes: &mut Causes) {
 
 /// The `signerName` of the object at `path`.
 pub(super) fn signer(spec: &Value, path: &str, causes: &mut Causes) {
-    let Some(name) = filled_text(&spec["signerName"]) else {
+    let Some(name) = non_empty_str(&spec["signerName"]) else {
         return;
     };
     let field = format!("{path}.signerName");
@@ -80,9 +80,9 @@ pub(super) fn signer(spec: &Value, path: &str, causes: &mut Causes) {
             "must be a fully qualified domain and path of the form 'example.com/signer-name'";
         return causes.invalid(field, &json!(name), detail);
     };
-    complain(causes, &field, domain, names::dns_subdomain);
+    check_name(causes, &field, domain, names::dns_subdomain);
     for part in path.split('.') {
-        complain(causes, &field, part, names::dns_label);
+        check_name(causes, &field, part, names::dns_label);
     }
 }
 
@@ -107,7 +107,7 @@ fn conditions(conditions: &Value, causes: &mut Causes) {
 
 /// Warns about a request to one of Kubernetes' other signers, which Kagero lacks. They are for Kubernetes' own
 /// components.
-pub(crate) fn signer_is_missing(object: &Value, before: Option<&Value>) -> Vec<String> {
+pub(crate) fn missing_signer_warnings(object: &Value, before: Option<&Value>) -> Vec<String> {
     let signer = object["spec"]["signerName"].as_str().unwrap_or_default();
     let is_missing = signer.starts_with("kubernetes.io/") && signer != CLIENT_SIGNER;
     let warning =
@@ -123,35 +123,35 @@ pub(crate) fn trust_bundle(object: &Value, causes: &mut Causes) {
     kept::required(object, causes);
     let (spec, name) = (&object["spec"], &object["metadata"]["name"]);
     signer(spec, "spec", causes);
-    let (name, text) = (name.as_str().unwrap_or_default(), name);
-    match filled_text(&spec["signerName"]) {
+    let (name, name_value) = (name.as_str().unwrap_or_default(), name);
+    match non_empty_str(&spec["signerName"]) {
         Some(signer) => {
             let prefix = format!("{}:", signer.replace('/', ":"));
             if !name.starts_with(&prefix) {
                 let detail = format!(
                     "ClusterTrustBundle for signerName {signer} must be named with prefix {prefix}"
                 );
-                causes.invalid("metadata.name", text, &detail);
+                causes.invalid("metadata.name", name_value, &detail);
             }
         }
         None if name.contains(':') => {
             let detail = "ClusterTrustBundle without signer name must not have \":\" in its name";
-            causes.invalid("metadata.name", text, detail);
+            causes.invalid("metadata.name", name_value, detail);
         }
-        None => complain(causes, "metadata.name", name, names::dns_subdomain),
+        None => check_name(causes, "metadata.name", name, names::dns_subdomain),
     }
-    let Some(bundle) = filled_text(&spec["trustBundle"]) else {
+    let Some(bundle) = non_empty_str(&spec["trustBundle"]) else {
         return;
     };
     let mut invalid =
         |detail: &str| causes.invalid("spec.trustBundle", &json!("<value omitted>"), detail);
-    match blocks(bundle, "CERTIFICATE") {
+    match pem_blocks(bundle, "CERTIFICATE") {
         Err(why) => invalid(&why),
         Ok(blocks) if blocks.is_empty() => invalid("at least one trust anchor must be provided"),
         Ok(blocks) => {
             let mut seen = BTreeSet::new();
             for (index, block) in blocks.iter().enumerate() {
-                if !is_authority(block) {
+                if !is_ca_certificate(block) {
                     invalid(&format!(
                         "entry {index} is not an X.509 certificate of an authority"
                     ));
@@ -164,26 +164,26 @@ pub(crate) fn trust_bundle(object: &Value, causes: &mut Causes) {
 }
 
 /// The contents of all PEM blocks in a text, which must have this label.
-pub(crate) fn blocks(pem: &str, label: &str) -> Result<Vec<Vec<u8>>, String> {
-    let mut found = Vec::new();
+pub(crate) fn pem_blocks(pem: &str, label: &str) -> Result<Vec<Vec<u8>>, String> {
+    let mut decoded = Vec::new();
     let mut rest = pem;
-    while let Some((_, from)) = rest.split_once("-----BEGIN ") {
-        let (kind, from) = from.split_once("-----").ok_or("a block has no beginning")?;
+    while let Some((_, tail)) = rest.split_once("-----BEGIN ") {
+        let (kind, tail) = tail.split_once("-----").ok_or("a block has no beginning")?;
         if kind != label {
             return Err(format!("PEM block type must be {label}, not {kind}"));
         }
         let end = format!("-----END {kind}-----");
-        let (body, after) = from.split_once(&end).ok_or("a block has no end")?;
-        let digits: String = body.split_ascii_whitespace().collect();
-        let block = STANDARD.decode(digits);
-        found.push(block.map_err(|_| "a block has headers or is not base64")?);
+        let (body, after) = tail.split_once(&end).ok_or("a block has no end")?;
+        let base64_text: String = body.split_ascii_whitespace().collect();
+        let block = STANDARD.decode(base64_text);
+        decoded.push(block.map_err(|_| "a block has headers or is not base64")?);
         rest = after;
     }
-    Ok(found)
+    Ok(decoded)
 }
 
 /// Whether the data looks like a CA certificate. This is a rough check; the programs that trust it parse it fully.
-fn is_authority(der: &[u8]) -> bool {
+fn is_ca_certificate(der: &[u8]) -> bool {
     /// The object identifier of `basicConstraints`. In a CA certificate its value is a sequence that starts with
     /// `true`.
     const CONSTRAINTS: [u8; 5] = [0x06, 0x03, 0x55, 0x1d, 0x13];
@@ -210,7 +210,7 @@ mod tests {
     const AUTHORITY: &str = include_str!("testdata/authority.pem");
     const LEAF: &str = include_str!("testdata/leaf.pem");
 
-    fn complaints(name: &str, signer: &str, bundle: &str) -> Vec<String> {
+    fn invalid_fields(name: &str, signer: &str, bundle: &str) -> Vec<String> {
         let mut causes = Causes::default();
         let object = json!({
             "apiVersion": "certificates.k8s.io/v1", "kind": "ClusterTrustBundle", "metadata": {"name": name},
@@ -222,9 +222,9 @@ mod tests {
 
     #[test]
     fn a_bundle_has_authorities_and_the_name_of_its_signer() {
-        assert_eq!(complaints("a", "", AUTHORITY), [""; 0]);
+        assert_eq!(invalid_fields("a", "", AUTHORITY), [""; 0]);
         assert_eq!(
-            complaints("example.com:a:b", "example.com/a", AUTHORITY),
+            invalid_fields("example.com:a:b", "example.com/a", AUTHORITY),
             [""; 0]
         );
         for (name, signer) in [
@@ -232,13 +232,13 @@ mod tests {
             ("b", "example.com/a"),
             ("example.com:b", "example.com/a"),
         ] {
-            assert_eq!(complaints(name, signer, AUTHORITY), ["metadata.name"]);
+            assert_eq!(invalid_fields(name, signer, AUTHORITY), ["metadata.name"]);
         }
         let twice = format!("{AUTHORITY}{AUTHORITY}");
         let key = AUTHORITY.replace("CERTIFICATE", "PRIVATE KEY");
         for bundle in [LEAF, "hello", &twice, &key] {
             assert_eq!(
-                complaints("a", "", bundle),
+                invalid_fields("a", "", bundle),
                 ["spec.trustBundle"],
                 "{bundle}"
             );
@@ -247,7 +247,7 @@ mod tests {
 
     #[test]
     fn request_is_not_both_approved_and_denied() {
-        let of = |types: &[&str]| {
+        let error_count = |types: &[&str]| {
             let all: Value = types
                 .iter()
                 .map(|kind| json!({"type": kind, "status": "True"}))
@@ -256,8 +256,8 @@ mod tests {
             conditions(&all, &mut causes);
             causes.iter().count()
         };
-        assert_eq!(of(&["Approved", "Failed"]), 0);
-        assert_eq!(of(&["Approved", "Denied"]), 1);
-        assert_eq!(of(&["Denied", "Denied"]), 1);
+        assert_eq!(error_count(&["Approved", "Failed"]), 0);
+        assert_eq!(error_count(&["Approved", "Denied"]), 1);
+        assert_eq!(error_count(&["Denied", "Denied"]), 1);
     }
 }

@@ -11,10 +11,10 @@ const DATA_BYTES_MAX: usize = 1 << 20;
 
 /// `v1 ConfigMap`.
 pub(crate) fn config_map(object: &Value, causes: &mut Causes) {
-    let bytes = entries(object, "data", str::len, causes)
-        + entries(object, "binaryData", decoded_bytes, causes);
-    let both = object["data"].as_object().into_iter().flatten();
-    for (key, _) in both.filter(|(key, _)| !object["binaryData"][key].is_null()) {
+    let bytes = check_entries(object, "data", str::len, causes)
+        + check_entries(object, "binaryData", decoded_bytes, causes);
+    let text_entries = object["data"].as_object().into_iter().flatten();
+    for (key, _) in text_entries.filter(|(key, _)| !object["binaryData"][key].is_null()) {
         let detail = "duplicate of key present in data";
         causes.invalid(format!("binaryData[{key}]"), &json!(key), detail);
     }
@@ -25,17 +25,17 @@ pub(crate) fn config_map(object: &Value, causes: &mut Causes) {
 
 /// A change of a ConfigMap.
 pub(crate) fn config_map_update(new: &Value, current: &Value, causes: &mut Causes) {
-    immutable(new, current, &["data", "binaryData"], causes);
+    check_immutable(new, current, &["data", "binaryData"], causes);
 }
 
 /// `v1 Secret`.
 pub(crate) fn secret(object: &Value, causes: &mut Causes) {
-    let bytes = entries(object, "data", decoded_bytes, causes);
+    let bytes = check_entries(object, "data", decoded_bytes, causes);
     if bytes > DATA_BYTES_MAX {
         causes.too_long("data", DATA_BYTES_MAX);
     }
     let kind = object["type"].as_str().unwrap_or_default();
-    for key in keys_required(kind) {
+    for key in required_keys(kind) {
         if object["data"][*key].is_null() {
             causes.required(format!("data[{key}]"), "");
         }
@@ -51,10 +51,10 @@ pub(crate) fn secret_update(new: &Value, current: &Value, causes: &mut Causes) {
     if new["type"] != current["type"] {
         causes.invalid("type", &new["type"], "field is immutable");
     }
-    immutable(new, current, &["data"], causes);
+    check_immutable(new, current, &["data"], causes);
 }
 
-fn keys_required(secret_type: &str) -> &'static [&'static str] {
+fn required_keys(secret_type: &str) -> &'static [&'static str] {
     match secret_type {
         "kubernetes.io/dockerconfigjson" => &[".dockerconfigjson"],
         "kubernetes.io/dockercfg" => &[".dockercfg"],
@@ -71,7 +71,7 @@ fn decoded_bytes(base64: &str) -> usize {
 }
 
 /// Checks the keys, and returns the total size of the values.
-fn entries(object: &Value, field: &str, size: fn(&str) -> usize, causes: &mut Causes) -> usize {
+fn check_entries(object: &Value, field: &str, size: fn(&str) -> usize, causes: &mut Causes) -> usize {
     let entries = object[field].as_object().into_iter().flatten();
     let mut bytes = 0;
     for (key, value) in entries {
@@ -83,21 +83,21 @@ fn entries(object: &Value, field: &str, size: fn(&str) -> usize, causes: &mut Ca
     bytes
 }
 
-const IMMUTABLE: &str = "field is immutable when `immutable` is set";
+const IMMUTABLE_ERROR: &str = "field is immutable when `immutable` is set";
 
 /// If `immutable` is true, neither it nor the named fields may change.
-fn immutable(new: &Value, current: &Value, fields: &[&str], causes: &mut Causes) {
+fn check_immutable(new: &Value, current: &Value, fields: &[&str], causes: &mut Causes) {
     if current["immutable"] != true {
         return;
     }
     if new["immutable"] != true {
-        causes.forbidden("immutable", IMMUTABLE);
+        causes.forbidden("immutable", IMMUTABLE_ERROR);
     }
     for field in fields
         .iter()
         .filter(|field| new[**field] != current[**field])
     {
-        causes.forbidden(*field, IMMUTABLE);
+        causes.forbidden(*field, IMMUTABLE_ERROR);
     }
 }
 
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn immutable_data_stays() {
+    fn immutable_data_cannot_change() {
         let current = json!({"immutable": true, "data": {"a": "eA=="}, "type": "Opaque"});
         let fields = |check: fn(&Value, &Value, &mut Causes), new: &Value| {
             let mut causes = Causes::default();

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use super::fields::{each, one_of};
-use super::{Causes, complain, non_negative};
+use super::{Causes, check_name, non_negative};
 use crate::resource::request::names;
 use crate::resource::schema::quantity::Quantity;
 
@@ -53,35 +53,35 @@ pub(super) fn container(container: &Value, path: &str, volumes: &Volumes, causes
         causes,
     );
     for field in ["terminationMessagePath", "workingDir"] {
-        no_long_path(container, path, field, causes);
+        check_path_length(container, path, field, causes);
     }
-    ports(container, path, causes);
-    environment(container, path, causes);
-    mounts(container, path, volumes, causes);
+    check_ports(container, path, causes);
+    check_env(container, path, causes);
+    check_mounts(container, path, volumes, causes);
     resources(
         &container["resources"],
         &format!("{path}.resources"),
         causes,
     );
     for name in ["livenessProbe", "readinessProbe", "startupProbe"] {
-        probe(container, name, path, causes);
+        check_probe(container, name, path, causes);
     }
 }
 
 /// No path may be longer than Linux accepts, because the node would check each of its parts.
-pub(super) fn no_long_path(object: &Value, path: &str, field: &str, causes: &mut Causes) {
+pub(super) fn check_path_length(object: &Value, path: &str, field: &str, causes: &mut Causes) {
     let length = object[field].as_str().map_or(0, str::len);
     if length >= PATH_BYTES_MAX {
         causes.too_long(format!("{path}.{field}"), PATH_BYTES_MAX - 1);
     }
 }
 
-fn ports(container: &Value, path: &str, causes: &mut Causes) {
+fn check_ports(container: &Value, path: &str, causes: &mut Causes) {
     let mut seen = BTreeSet::new();
     for (path, port) in each(container, path, "ports") {
         let name = port["name"].as_str().unwrap_or_default();
         if !name.is_empty() {
-            complain(causes, format!("{path}.name"), name, names::port_name);
+            check_name(causes, format!("{path}.name"), name, names::port_name);
             if !seen.insert(name) {
                 causes.duplicate(format!("{path}.name"), &json!(name));
             }
@@ -90,8 +90,8 @@ fn ports(container: &Value, path: &str, causes: &mut Causes) {
             causes.required(format!("{path}.containerPort"), "");
         }
         for field in ["containerPort", "hostPort"] {
-            let unset = field == "hostPort" && port[field] == 0;
-            if !unset {
+            let is_unset = field == "hostPort" && port[field] == 0;
+            if !is_unset {
                 port_number(&port[field], &format!("{path}.{field}"), causes);
             }
         }
@@ -126,7 +126,7 @@ pub(super) fn host_ports(
 }
 
 /// On the host's network, a container's port must equal its host port.
-pub(super) fn ports_are_the_hosts(container: &Value, path: &str, causes: &mut Causes) {
+pub(super) fn check_host_network_ports(container: &Value, path: &str, causes: &mut Causes) {
     for (path, port) in each(container, path, "ports") {
         if port["hostPort"] != port["containerPort"] {
             let detail = "must match `hostPort` when `hostNetwork` is true";
@@ -139,13 +139,13 @@ pub(super) fn ports_are_the_hosts(container: &Value, path: &str, causes: &mut Ca
     }
 }
 
-fn environment(container: &Value, path: &str, causes: &mut Causes) {
+fn check_env(container: &Value, path: &str, causes: &mut Causes) {
     for (path, variable) in each(container, path, "env") {
         let name = variable["name"].as_str().unwrap_or_default();
         if name.is_empty() {
             causes.required(format!("{path}.name"), "");
         } else {
-            complain(causes, format!("{path}.name"), name, names::env_name);
+            check_name(causes, format!("{path}.name"), name, names::env_name);
         }
         if let Some(source) = variable["valueFrom"].as_object() {
             let path = format!("{path}.valueFrom");
@@ -159,13 +159,13 @@ fn environment(container: &Value, path: &str, causes: &mut Causes) {
                     "may not be specified when `value` is not empty",
                 );
             }
-            value_from(source, &path, causes);
+            check_value_from(source, &path, causes);
         }
     }
     for (path, source) in each(container, path, "envFrom") {
         let prefix = source["prefix"].as_str().unwrap_or_default();
         if !prefix.is_empty() {
-            complain(causes, format!("{path}.prefix"), prefix, names::env_name);
+            check_name(causes, format!("{path}.prefix"), prefix, names::env_name);
         }
         let kinds = ["configMapRef", "secretRef"].map(|kind| (kind, &source[kind]));
         let given: Vec<_> = kinds
@@ -190,7 +190,7 @@ fn environment(container: &Value, path: &str, causes: &mut Causes) {
     }
 }
 
-fn value_from(source: &serde_json::Map<String, Value>, path: &str, causes: &mut Causes) {
+fn check_value_from(source: &serde_json::Map<String, Value>, path: &str, causes: &mut Causes) {
     let mut given = source.iter();
     let (Some((kind, reference)), None) = (given.next(), given.next()) else {
         let detail = if source.is_empty() {
@@ -208,13 +208,13 @@ fn value_from(source: &serde_json::Map<String, Value>, path: &str, causes: &mut 
         }
         "fieldRef" => {
             let field = reference["fieldPath"].as_str().unwrap_or_default();
-            let keyed = ["metadata.labels['", "metadata.annotations['"];
-            let keyed = keyed
+            let prefixes = ["metadata.labels['", "metadata.annotations['"];
+            let is_map_entry = prefixes
                 .iter()
                 .any(|start| field.starts_with(start) && field.ends_with("']"));
             if field.is_empty() {
                 causes.required(format!("{path}.fieldPath"), "");
-            } else if !keyed && !FIELD_PATHS.contains(&field) {
+            } else if !is_map_entry && !FIELD_PATHS.contains(&field) {
                 causes.not_supported(format!("{path}.fieldPath"), &json!(field), &FIELD_PATHS);
             }
         }
@@ -230,7 +230,7 @@ fn require_text(object: &Value, path: &str, field: &str, causes: &mut Causes) {
     }
 }
 
-fn mounts(container: &Value, path: &str, volumes: &Volumes, causes: &mut Causes) {
+fn check_mounts(container: &Value, path: &str, volumes: &Volumes, causes: &mut Causes) {
     let mut seen = BTreeSet::new();
     for (path, mount) in each(container, path, "volumeMounts") {
         let name = mount["name"].as_str().unwrap_or_default();
@@ -251,12 +251,12 @@ fn mounts(container: &Value, path: &str, volumes: &Volumes, causes: &mut Causes)
             causes.invalid(format!("{path}.mountPath"), &json!(target), detail);
         }
         for field in ["mountPath", "subPath"] {
-            no_long_path(mount, &path, field, causes);
+            check_path_length(mount, &path, field, causes);
         }
-        let sub = mount["subPath"].as_str().unwrap_or_default();
-        if sub.starts_with('/') || sub.split('/').any(|part| part == "..") {
+        let sub_path = mount["subPath"].as_str().unwrap_or_default();
+        if sub_path.starts_with('/') || sub_path.split('/').any(|part| part == "..") {
             let detail = "must be a relative path without '..'";
-            causes.invalid(format!("{path}.subPath"), &json!(sub), detail);
+            causes.invalid(format!("{path}.subPath"), &json!(sub_path), detail);
         }
     }
 }
@@ -291,8 +291,8 @@ pub(super) fn resources(resources: &Value, path: &str, causes: &mut Causes) {
     for (name, request) in resources["requests"].as_object().into_iter().flatten() {
         let limit = &resources["limits"][name];
         let amount = |value: &Value| Quantity::parse(value.as_str()?).ok();
-        if let (Some(wanted), Some(allowed)) = (amount(request), amount(limit))
-            && wanted > allowed
+        if let (Some(requested), Some(allowed)) = (amount(request), amount(limit))
+            && requested > allowed
         {
             let limit = limit.as_str().unwrap_or_default();
             let detail = format!("must be less than or equal to {name} limit of {limit}");
@@ -301,7 +301,7 @@ pub(super) fn resources(resources: &Value, path: &str, causes: &mut Causes) {
     }
 }
 
-fn probe(container: &Value, name: &str, path: &str, causes: &mut Causes) {
+fn check_probe(container: &Value, name: &str, path: &str, causes: &mut Causes) {
     let probe = &container[name];
     if probe.is_null() {
         return;
@@ -339,7 +339,7 @@ fn probe(container: &Value, name: &str, path: &str, causes: &mut Causes) {
     for handler in ["httpGet", "tcpSocket", "grpc"] {
         let path = format!("{path}.{handler}");
         if !probe[handler].is_null() {
-            probe_port(&probe[handler]["port"], &path, causes);
+            check_probe_port(&probe[handler]["port"], &path, causes);
         }
     }
     if probe["exec"].is_object()
@@ -351,7 +351,7 @@ fn probe(container: &Value, name: &str, path: &str, causes: &mut Causes) {
     }
 }
 
-fn probe_port(port: &Value, path: &str, causes: &mut Causes) {
+fn check_probe_port(port: &Value, path: &str, causes: &mut Causes) {
     let path = format!("{path}.port");
     if port.is_null() {
         causes.required(path, "");
@@ -363,7 +363,7 @@ fn probe_port(port: &Value, path: &str, causes: &mut Causes) {
 /// A port of a container: its number, or the name that it has there.
 pub(super) fn port_number_or_name(port: &Value, path: &str, causes: &mut Causes) {
     match port {
-        Value::String(name) => complain(causes, path, name, names::port_name),
+        Value::String(name) => check_name(causes, path, name, names::port_name),
         number => port_number(number, path, causes),
     }
 }
@@ -392,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn images_and_ports() {
+    fn images_and_ports_are_validated() {
         check(&[
             ("image", json!(""), "c.image: Required value"),
             (
@@ -430,7 +430,7 @@ mod tests {
     }
 
     #[test]
-    fn environments() {
+    fn environment_variables_are_validated() {
         check(&[
             (
                 "env",
@@ -471,7 +471,7 @@ mod tests {
     }
 
     #[test]
-    fn probes() {
+    fn probes_are_validated() {
         check(&[
             (
                 "livenessProbe",
@@ -518,7 +518,7 @@ mod tests {
     }
 
     #[test]
-    fn mounts_and_resources() {
+    fn mounts_and_resources_are_validated() {
         check(&[
             (
                 "volumeMounts",

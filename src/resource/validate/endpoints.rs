@@ -6,37 +6,37 @@ use serde_json::{Value, json};
 
 use super::container::port_number;
 use super::fields::{each, one_of};
-use super::{Causes, address, at_most, complain};
+use super::{Causes, address, at_most, check_name};
 use crate::resource::request::names;
-use crate::resource::schema::json::{filled_text, is_filled};
+use crate::resource::schema::json::{non_empty_str, is_non_empty_list};
 
 const PROTOCOLS: [&str; 3] = ["SCTP", "TCP", "UDP"];
 /// The maximum number of endpoints in a slice, as in Kubernetes.
 const ENDPOINTS_MAX: usize = 1_000;
 /// The maximum number of ports in a slice, and of addresses in an endpoint, as in Kubernetes.
-const PARTS_MAX: usize = 100;
+const PORTS_OR_ADDRESSES_MAX: usize = 100;
 
 /// `v1 Endpoints`.
 pub(crate) fn endpoints(object: &Value, causes: &mut Causes) {
     const LISTS: [&str; 2] = ["addresses", "notReadyAddresses"];
     for (path, subset) in each(object, "", "subsets") {
-        if !LISTS.iter().any(|list| is_filled(&subset[*list])) {
+        if !LISTS.iter().any(|list| is_non_empty_list(&subset[*list])) {
             causes.required(&path, "must specify `addresses` or `notReadyAddresses`");
         }
         for list in LISTS {
-            for (path, one) in each(subset, &path, list) {
-                address::destination(&one["ip"], &format!("{path}.ip"), causes);
-                hostname(one, &path, causes);
+            for (path, entry) in each(subset, &path, list) {
+                address::destination(&entry["ip"], &format!("{path}.ip"), causes);
+                check_hostname(entry, &path, causes);
             }
         }
-        ports(subset, &path, causes);
+        check_ports(subset, &path, causes);
     }
 }
 
 /// `discovery.k8s.io/v1 EndpointSlice`.
 pub(crate) fn slice(object: &Value, causes: &mut Causes) {
     const TYPES: [&str; 3] = ["FQDN", "IPv4", "IPv6"];
-    match filled_text(&object["addressType"]) {
+    match non_empty_str(&object["addressType"]) {
         None => causes.required("addressType", ""),
         Some(_) => one_of(object, "", "addressType", &TYPES, causes),
     }
@@ -49,19 +49,19 @@ pub(crate) fn slice(object: &Value, causes: &mut Causes) {
             causes.required(format!("{path}.addresses"), detail);
         }
         at_most(
-            PARTS_MAX,
+            PORTS_OR_ADDRESSES_MAX,
             addresses.len(),
             &format!("{path}.addresses"),
             causes,
         );
         for (path, address) in &addresses {
-            of_type(&object["addressType"], address, path, causes);
+            check_address(&object["addressType"], address, path, causes);
         }
-        hostname(endpoint, path, causes);
+        check_hostname(endpoint, path, causes);
     }
     let count = object["ports"].as_array().map_or(0, Vec::len);
-    at_most(PARTS_MAX, count, "ports", causes);
-    ports(object, "", causes);
+    at_most(PORTS_OR_ADDRESSES_MAX, count, "ports", causes);
+    check_ports(object, "", causes);
 }
 
 /// A change of an EndpointSlice.
@@ -71,39 +71,39 @@ pub(crate) fn slice_update(new: &Value, current: &Value, causes: &mut Causes) {
     }
 }
 
-fn of_type(kind: &Value, address: &Value, path: &str, causes: &mut Causes) {
+fn check_address(kind: &Value, address: &Value, path: &str, causes: &mut Causes) {
     let text = address.as_str().unwrap_or_default();
-    let is_six = text.contains(':');
+    let is_ipv6 = text.contains(':');
     match kind.as_str() {
-        Some("IPv4") if is_six => causes.invalid(path, address, "must be an IPv4 address"),
-        Some("IPv6") if !is_six => causes.invalid(path, address, "must be an IPv6 address"),
+        Some("IPv4") if is_ipv6 => causes.invalid(path, address, "must be an IPv4 address"),
+        Some("IPv6") if !is_ipv6 => causes.invalid(path, address, "must be an IPv6 address"),
         Some("IPv4" | "IPv6") => address::destination(address, path, causes),
-        Some("FQDN") => complain(causes, path, text, names::dns_subdomain),
+        Some("FQDN") => check_name(causes, path, text, names::dns_subdomain),
         _ => {}
     }
 }
 
-fn hostname(object: &Value, path: &str, causes: &mut Causes) {
-    if let Some(name) = filled_text(&object["hostname"]) {
-        complain(causes, format!("{path}.hostname"), name, names::dns_label);
+fn check_hostname(object: &Value, path: &str, causes: &mut Causes) {
+    if let Some(name) = non_empty_str(&object["hostname"]) {
+        check_name(causes, format!("{path}.hostname"), name, names::dns_label);
     }
 }
 
-fn ports(object: &Value, path: &str, causes: &mut Causes) {
+fn check_ports(object: &Value, path: &str, causes: &mut Causes) {
     let mut seen = BTreeSet::new();
     for (path, port) in each(object, path, "ports") {
         let name = port["name"].as_str().unwrap_or_default();
         if !name.is_empty() {
-            complain(causes, format!("{path}.name"), name, names::dns_label);
+            check_name(causes, format!("{path}.name"), name, names::dns_label);
         }
         if !seen.insert(name) {
             causes.duplicate(format!("{path}.name"), &json!(name));
         }
         port_number(&port["port"], &format!("{path}.port"), causes);
         one_of(port, &path, "protocol", &PROTOCOLS, causes);
-        if let Some(protocol) = filled_text(&port["appProtocol"]) {
+        if let Some(protocol) = non_empty_str(&port["appProtocol"]) {
             let path = format!("{path}.appProtocol");
-            complain(causes, path, protocol, names::qualified);
+            check_name(causes, path, protocol, names::qualified);
         }
     }
 }
@@ -115,7 +115,7 @@ mod tests {
 
     #[test]
     fn each_rule_names_its_field() {
-        let of = |endpoint: Value| json!({"addressType": "IPv4", "endpoints": [endpoint]});
+        let slice_with = |endpoint: Value| json!({"addressType": "IPv4", "endpoints": [endpoint]});
         let subset = |subset: Value| json!({ "subsets": [subset] });
         let table: [(Check, Value, &[&str]); 11] = [
             (
@@ -139,17 +139,17 @@ mod tests {
                 ),
                 &["subsets[0].ports[0].port", "subsets[0].ports[1].name"],
             ),
-            (slice, of(json!({"addresses": ["10.0.0.1"]})), &[]),
+            (slice, slice_with(json!({"addresses": ["10.0.0.1"]})), &[]),
             (slice, json!({}), &["addressType"]),
             (slice, json!({"addressType": "IP"}), &["addressType"]),
             (
                 slice,
-                of(json!({"addresses": []})),
+                slice_with(json!({"addresses": []})),
                 &["endpoints[0].addresses"],
             ),
             (
                 slice,
-                of(json!({"addresses": ["fd00::1", "127.0.0.1"]})),
+                slice_with(json!({"addresses": ["fd00::1", "127.0.0.1"]})),
                 &["endpoints[0].addresses[0]", "endpoints[0].addresses[1]"],
             ),
             (

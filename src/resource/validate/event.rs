@@ -2,9 +2,9 @@
 
 use serde_json::{Value, json};
 
-use super::{Causes, complain, kept};
+use super::{Causes, check_name, kept};
 use crate::resource::request::names;
-use crate::resource::schema::json::filled_text;
+use crate::resource::schema::json::non_empty_str;
 
 /// The size limits for text fields in `events.k8s.io`, in bytes.
 const BYTES_MAX: [(&str, usize); 4] = [
@@ -50,13 +50,13 @@ pub(crate) fn check(object: &Value, causes: &mut Causes) {
 /// A new Event of `events.k8s.io`. The paths are those of the core group, as in Kubernetes.
 pub(crate) fn new(object: &Value, causes: &mut Causes) {
     for field in ["eventTime", "reportingInstance", "action", "reason"] {
-        if filled_text(&object[field]).is_none() {
+        if non_empty_str(&object[field]).is_none() {
             causes.required(field, "");
         }
     }
-    match filled_text(&object["reportingComponent"]) {
+    match non_empty_str(&object["reportingComponent"]) {
         None => causes.required("reportingController", ""),
-        Some(name) => complain(causes, "reportingController", name, names::qualified),
+        Some(name) => check_name(causes, "reportingController", name, names::qualified),
     }
     for (field, bytes_max) in BYTES_MAX {
         if object[field].as_str().map_or(0, str::len) > bytes_max {
@@ -73,13 +73,13 @@ pub(crate) fn new(object: &Value, causes: &mut Causes) {
     }
     if ["component", "host"]
         .iter()
-        .any(|part| filled_text(&object["source"][part]).is_some())
+        .any(|part| non_empty_str(&object["source"][part]).is_some())
     {
         causes.invalid("source", &object["source"], "needs to be unset");
     }
     let namespace = object["metadata"]["namespace"].as_str();
     let is_common = matches!(namespace, Some("default" | "kube-system"));
-    if filled_text(&object["involvedObject"]["namespace"]).is_none() && !is_common {
+    if non_empty_str(&object["involvedObject"]["namespace"]).is_none() && !is_common {
         let detail = "does not match event.namespace";
         causes.invalid("involvedObject.namespace", &json!(""), detail);
     }
@@ -101,7 +101,7 @@ fn series(series: &Value, causes: &mut Causes) {
     if series["count"].as_i64().unwrap_or(0) < 2 {
         causes.invalid("series.count", &series["count"], "should be at least 2");
     }
-    if filled_text(&series["lastObservedTime"]).is_none() {
+    if non_empty_str(&series["lastObservedTime"]).is_none() {
         causes.required("series.lastObservedTime", "");
     }
 }

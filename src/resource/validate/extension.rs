@@ -3,11 +3,11 @@
 use serde_json::{Value, json};
 
 use super::container::port_number;
-use super::{Causes, complain};
+use super::{Causes, check_name};
 use crate::resource::discovery::extensions::is_built_in;
 use crate::resource::outside::decode_base64;
 use crate::resource::request::names;
-use crate::resource::schema::json::filled_text;
+use crate::resource::schema::json::non_empty_str;
 
 const CERTIFICATE: &str = "-----BEGIN CERTIFICATE-----";
 
@@ -23,9 +23,9 @@ pub(crate) fn api_service(object: &Value, causes: &mut Causes) {
     if text("group").is_empty() && text("version") != "v1" {
         causes.required("spec.group", "");
     } else if !text("group").is_empty() {
-        complain(causes, "spec.group", text("group"), names::dns_subdomain);
+        check_name(causes, "spec.group", text("group"), names::dns_subdomain);
     }
-    complain(
+    check_name(
         causes,
         "spec.version",
         text("version"),
@@ -37,7 +37,7 @@ pub(crate) fn api_service(object: &Value, causes: &mut Causes) {
             causes.invalid(format!("spec.{field}"), &spec[field], &detail);
         }
     }
-    let has_authority = filled_text(&spec["caBundle"]).is_some();
+    let has_authority = non_empty_str(&spec["caBundle"]).is_some();
     let trusts_anybody = spec["insecureSkipTLSVerify"] == true;
     let service = &spec["service"];
     if service.is_null() {
@@ -52,7 +52,7 @@ pub(crate) fn api_service(object: &Value, causes: &mut Causes) {
         return;
     }
     for field in ["namespace", "name"] {
-        if filled_text(&service[field]).is_none() {
+        if non_empty_str(&service[field]).is_none() {
             causes.required(format!("spec.service.{field}"), "");
         }
     }

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::fields::{each, one_of};
 use super::{Causes, kept};
-use crate::resource::schema::json::is_filled;
+use crate::resource::schema::json::is_non_empty_list;
 
 const NUMBER_MAX: i64 = i32::MAX as i64;
 /// The maximum number of queues of a priority level, as in Kubernetes.
@@ -48,14 +48,14 @@ pub(crate) fn schema(object: &Value, causes: &mut Causes) {
                     causes.not_supported(path, verb, &VERBS);
                 }
             }
-            if rule["clusterScope"] != true && !is_filled(&rule["namespaces"]) {
+            if rule["clusterScope"] != true && !is_non_empty_list(&rule["namespaces"]) {
                 causes.required(
                     format!("{path}.namespaces"),
                     "name some, or \"*\", or set clusterScope",
                 );
             }
         }
-        if !is_filled(&rule["resourceRules"]) && !is_filled(&rule["nonResourceRules"]) {
+        if !is_non_empty_list(&rule["resourceRules"]) && !is_non_empty_list(&rule["nonResourceRules"]) {
             causes.required(path, "add resourceRules or nonResourceRules");
         }
     }

@@ -2,9 +2,9 @@
 
 use serde_json::{Value, json};
 
-use super::{Causes, complain};
+use super::{Causes, check_name};
 use crate::resource::request::names;
-use crate::resource::schema::json::filled_text;
+use crate::resource::schema::json::non_empty_str;
 
 /// The annotations of ingress-nginx that Kagero supports, without the prefix [`NGINX`]. They are implemented in
 /// `actors/ingress/annotations.rs`.
@@ -76,12 +76,12 @@ pub fn ingress(object: &Value, causes: &mut Causes) {
     }
     for (at, rule) in rules.iter().enumerate() {
         let path = format!("spec.rules[{at}]");
-        if let Some(host) = filled_text(&rule["host"]) {
+        if let Some(host) = non_empty_str(&rule["host"]) {
             if host.parse::<std::net::IpAddr>().is_ok() {
                 let detail = "must be a DNS name, not an IP address";
                 causes.invalid(format!("{path}.host"), &rule["host"], detail);
             }
-            complain(causes, format!("{path}.host"), host, host_rule(host));
+            check_name(causes, format!("{path}.host"), host, host_rule(host));
         }
         if !rule["http"].is_null() {
             let path = format!("{path}.http.paths");
@@ -108,15 +108,15 @@ pub fn ingress(object: &Value, causes: &mut Causes) {
         for (host_at, host) in items(&tls["hosts"]).iter().enumerate() {
             let host = host.as_str().unwrap_or_default();
             let path = format!("spec.tls[{at}].hosts[{host_at}]");
-            complain(causes, path, host, host_rule(host));
+            check_name(causes, path, host, host_rule(host));
         }
-        if let Some(name) = filled_text(&tls["secretName"]) {
+        if let Some(name) = non_empty_str(&tls["secretName"]) {
             let path = format!("spec.tls[{at}].secretName");
-            complain(causes, path, name, names::dns_subdomain);
+            check_name(causes, path, name, names::dns_subdomain);
         }
     }
     if let Some(class) = spec["ingressClassName"].as_str() {
-        complain(causes, "spec.ingressClassName", class, names::dns_subdomain);
+        check_name(causes, "spec.ingressClassName", class, names::dns_subdomain);
     }
 }
 
@@ -142,7 +142,7 @@ fn host_rule(host: &str) -> names::Rule {
 }
 
 /// `*.example.com`.
-fn wildcard(host: &str) -> names::Complaint {
+fn wildcard(host: &str) -> names::NameError {
     let rest = host.strip_prefix("*.");
     let is_good = rest.is_some_and(|rest| names::dns_subdomain(rest).is_none());
     (!is_good).then(|| WILDCARD.to_owned())
@@ -189,7 +189,7 @@ fn backend(backend: &Value, path: &str, causes: &mut Causes) {
         (Value::Null, service) => service_backend(service, path, causes),
         (resource, Value::Null) => {
             for field in ["kind", "name"] {
-                if filled_text(&resource[field]).is_none() {
+                if non_empty_str(&resource[field]).is_none() {
                     causes.required(format!("{path}.resource.{field}"), "");
                 }
             }
@@ -203,9 +203,9 @@ fn backend(backend: &Value, path: &str, causes: &mut Causes) {
 }
 
 fn service_backend(service: &Value, path: &str, causes: &mut Causes) {
-    match filled_text(&service["name"]) {
+    match non_empty_str(&service["name"]) {
         None => causes.required(format!("{path}.service.name"), ""),
-        Some(name) => complain(
+        Some(name) => check_name(
             causes,
             format!("{path}.service.name"),
             name,
@@ -214,11 +214,11 @@ fn service_backend(service: &Value, path: &str, causes: &mut Causes) {
     }
     let port = &service["port"];
     let number = port["number"].as_i64().unwrap_or(0);
-    match (filled_text(&port["name"]), number) {
+    match (non_empty_str(&port["name"]), number) {
         (None, 0) => causes.required(path, "port name or number is required"),
         (Some(name), 0) => {
             let path = format!("{path}.service.port.name");
-            complain(causes, path, name, names::port_name);
+            check_name(causes, path, name, names::port_name);
         }
         (None, 1..=65_535) => {}
         (None, _) => {
@@ -256,11 +256,11 @@ pub(crate) fn class(object: &Value, causes: &mut Causes) {
         return;
     }
     for field in ["kind", "name"] {
-        if filled_text(&parameters[field]).is_none() {
+        if non_empty_str(&parameters[field]).is_none() {
             causes.required(format!("spec.parameters.{field}"), "");
         }
     }
-    let namespace = filled_text(&parameters["namespace"]);
+    let namespace = non_empty_str(&parameters["namespace"]);
     match (parameters["scope"].as_str(), namespace) {
         (Some("Cluster"), Some(_)) => {
             let detail = "`parameters.scope` is set to 'Cluster'";

@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use super::Causes;
 use super::fields::each;
-use crate::resource::schema::json::{filled_text, is_filled};
+use crate::resource::schema::json::{non_empty_str, is_non_empty_list};
 use crate::resource::schema::{self, Leaf, Presence, Shape, Type};
 
 /// Adds an error for each required field that is absent or empty. The status is not checked.
@@ -49,9 +49,9 @@ fn fields(object: &Value, ty: &Type, path: &str, causes: &mut Causes) {
 fn is_missing(value: &Value, shape: Shape) -> bool {
     match shape {
         Shape::One(Leaf::Bool | Leaf::Int32 | Leaf::Int64 | Leaf::Number) => false,
-        Shape::One(Leaf::String | Leaf::Bytes) => filled_text(value).is_none(),
+        Shape::One(Leaf::String | Leaf::Bytes) => non_empty_str(value).is_none(),
         Shape::One(_) | Shape::Map(_) | Shape::MapOfLists(_) => value.is_null(),
-        Shape::List(_) => !is_filled(value),
+        Shape::List(_) => !is_non_empty_list(value),
     }
 }
 
@@ -88,7 +88,7 @@ fn requests(spec: &Value, path: &str, causes: &mut Causes) {
     for (path, request) in each(&spec["devices"], &format!("{path}.devices"), "requests") {
         match (
             request["exactly"].is_null(),
-            is_filled(&request["firstAvailable"]),
+            is_non_empty_list(&request["firstAvailable"]),
         ) {
             (true, false) => {
                 let detail = "one of `exactly` or `firstAvailable` is required";

@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::container::port_number_or_name;
 use super::fields::{each, one_of};
 use super::{Causes, address};
-use crate::resource::schema::json::filled_text;
+use crate::resource::schema::json::non_empty_str;
 use crate::resource::selector::Labels;
 
 const PROTOCOLS: [&str; 3] = ["SCTP", "TCP", "UDP"];
@@ -90,7 +90,7 @@ fn check_peer(peer: &Value, path: &str, causes: &mut Causes) {
         causes.forbidden(path, detail);
     }
     let path = format!("{path}.ipBlock");
-    let Some(all) = filled_text(&block["cidr"]) else {
+    let Some(all) = non_empty_str(&block["cidr"]) else {
         return causes.required(format!("{path}.cidr"), "");
     };
     address::range(all, &format!("{path}.cidr"), causes);

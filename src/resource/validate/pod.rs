@@ -16,7 +16,7 @@ use super::pod_dns;
 use super::shared;
 use super::storage::claim_spec;
 use super::volume;
-use super::{Causes, complain, labels, non_negative};
+use super::{Causes, check_name, labels, non_negative};
 use crate::resource::request::names;
 
 /// Longest `activeDeadlineSeconds`, as in Kubernetes.
@@ -55,7 +55,7 @@ pub(crate) fn spec(spec: &Value, path: &str, causes: &mut Causes) {
     for (field, rule) in NAMES {
         let text = spec[field].as_str().unwrap_or_default();
         if !text.is_empty() {
-            complain(causes, format!("{path}.{field}"), text, rule);
+            check_name(causes, format!("{path}.{field}"), text, rule);
         }
     }
     labels(
@@ -124,7 +124,7 @@ fn unique_label(item: &Value, path: &str, seen: &mut BTreeSet<String>, causes: &
     if name.is_empty() {
         return causes.required(path, "");
     }
-    complain(causes, path.clone(), name, names::dns_label);
+    check_name(causes, path.clone(), name, names::dns_label);
     if !seen.insert(name.to_owned()) {
         causes.duplicate(path, &json!(name));
     }
@@ -171,7 +171,7 @@ fn containers(spec: &Value, path: &str, volumes: &Volumes, causes: &mut Causes) 
     }
     if spec["hostNetwork"] == true {
         for (path, container) in each(spec, path, "containers") {
-            container::ports_are_the_hosts(container, &path, causes);
+            container::check_host_network_ports(container, &path, causes);
         }
     }
 }
@@ -285,7 +285,7 @@ fn tolerations(spec: &Value, path: &str, causes: &mut Causes) {
         let key = toleration["key"].as_str().unwrap_or_default();
         let operator = toleration["operator"].as_str().unwrap_or_default();
         if !key.is_empty() {
-            complain(causes, format!("{path}.key"), key, names::qualified);
+            check_name(causes, format!("{path}.key"), key, names::qualified);
         } else if operator != "Exists" {
             let detail = "operator must be Exists when `key` is empty, which means \"match all values and all keys\"";
             causes.invalid(format!("{path}.operator"), &json!(operator), detail);
@@ -293,7 +293,7 @@ fn tolerations(spec: &Value, path: &str, causes: &mut Causes) {
         match operator {
             "" | "Equal" => {
                 let value = toleration["value"].as_str().unwrap_or_default();
-                complain(
+                check_name(
                     causes,
                     format!("{path}.operator"),
                     value,

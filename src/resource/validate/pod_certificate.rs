@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 
 use super::fields::{each, one_of};
 use super::{Causes, annotations, at_most, certificates};
-use crate::resource::pod_certificate::carrier::MARK;
-use crate::resource::schema::json::filled_text;
+use crate::resource::pod_certificate::carrier::PLACEHOLDER_PREFIX;
+use crate::resource::schema::json::non_empty_str;
 
 /// The key types that nodes can generate.
 const KEY_TYPES: [&str; 3] = ["ECDSAP256", "ECDSAP384", "ED25519"];
@@ -39,7 +39,7 @@ pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
         }
         for (path, projection) in &projections {
             let bundle = &projection["clusterTrustBundle"]["name"];
-            if bundle.as_str().is_some_and(|name| name.starts_with(MARK)) {
+            if bundle.as_str().is_some_and(|name| name.starts_with(PLACEHOLDER_PREFIX)) {
                 let path = format!("{path}.clusterTrustBundle.name");
                 causes.invalid(path, bundle, "may not contain '/'");
             }
@@ -70,18 +70,18 @@ fn files(projection: &Value) -> impl Iterator<Item = &str> {
             .chain(&["path"])
             .map(move |field| &source[*field]);
         let all = own.chain(items.map(|item| &item["path"]));
-        all.filter_map(filled_text)
+        all.filter_map(non_empty_str)
     })
 }
 
 fn source(source: &Value, path: &str, causes: &mut Causes) {
     for field in ["signerName", "keyType"] {
-        if filled_text(&source[field]).is_none() {
+        if non_empty_str(&source[field]).is_none() {
             causes.required(format!("{path}.{field}"), "");
         }
     }
     certificates::signer(source, path, causes);
-    match filled_text(&source["keyType"]) {
+    match non_empty_str(&source["keyType"]) {
         Some(kind) if KEY_TYPES_ABSENT.contains(&kind) => {
             let detail = format!(
                 "Kagero cannot make such keys; use one of {}",
@@ -124,7 +124,7 @@ fn source(source: &Value, path: &str, causes: &mut Causes) {
 
 /// `uses` says how many files of the volume have each path.
 fn paths(source: &Value, path: &str, uses: &BTreeMap<&str, usize>, causes: &mut Causes) {
-    let given = PATHS.map(|field| filled_text(&source[field]).map(|file| (field, file)));
+    let given = PATHS.map(|field| non_empty_str(&source[field]).map(|file| (field, file)));
     if given.iter().all(Option::is_none) {
         let detail =
             "specify at least one of credentialBundlePath, keyPath, and certificateChainPath";
@@ -194,7 +194,7 @@ mod tests {
 
     #[test]
     fn a_trust_bundle_name_with_the_internal_mark_is_rejected() {
-        let found = causes(&json!([{"clusterTrustBundle": {"name": format!("{MARK}{{}}")}}]));
+        let found = causes(&json!([{"clusterTrustBundle": {"name": format!("{PLACEHOLDER_PREFIX}{{}}")}}]));
         assert!(found.contains("clusterTrustBundle.name: Invalid value"));
     }
 }

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::fields::each;
-use super::{Causes, address, complain};
+use super::{Causes, address, check_name};
 use crate::resource::request::names;
 
 /// The maximum number of name servers. The C library ignores further ones.
@@ -18,7 +18,7 @@ pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
         address::ip(&json!(text), &format!("{path}.ip"), causes);
         for (path, name) in each(alias, &path, "hostnames") {
             let name = name.as_str().unwrap_or_default();
-            complain(causes, path, name, names::dns_subdomain);
+            check_name(causes, path, name, names::dns_subdomain);
         }
     }
     config(spec, path, causes);
@@ -76,7 +76,7 @@ fn searches(config: &Value, path: &str, causes: &mut Causes) {
             .strip_suffix('.')
             .filter(|rest| !rest.is_empty())
             .unwrap_or(text);
-        complain(causes, path, text, names::dns_subdomain);
+        check_name(causes, path, text, names::dns_subdomain);
     }
 }
 

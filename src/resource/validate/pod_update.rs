@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use super::{Causes, address};
-use crate::resource::schema::json::{filled_text, is_filled, items};
+use crate::resource::schema::json::{non_empty_str, is_non_empty_list, items};
 
 const DETAIL: &str = "pod updates may not change fields other than `spec.containers[*].image`,\
     `spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,`spec.tolerations` (only additions to existing \
@@ -15,7 +15,7 @@ const DETAIL: &str = "pod updates may not change fields other than `spec.contain
 /// that the pod's node has written may stay: a pod of `--runtime process` can be at loopback.
 pub(crate) fn addresses(new: &Value, current: &Value, causes: &mut Causes) {
     let (status, old) = (&new["status"], &current["status"]);
-    if status["podIP"] != old["podIP"] && filled_text(&status["podIP"]).is_some() {
+    if status["podIP"] != old["podIP"] && non_empty_str(&status["podIP"]).is_some() {
         address::destination(&status["podIP"], "status.podIP", causes);
     }
     if status["podIPs"] != old["podIPs"] {
@@ -56,7 +56,7 @@ fn with_the_changeable(spec: &Value, old: &Value) -> Value {
             allowed[field] = spec[field].clone();
         }
     }
-    if is_filled(&old["schedulingGates"]) {
+    if is_non_empty_list(&old["schedulingGates"]) {
         allow_scheduling_changes(&mut allowed, spec, old);
     }
     let grace = "terminationGracePeriodSeconds";

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use crate::resource::schema::json::filled_text;
+use crate::resource::schema::json::non_empty_str;
 use crate::resource::schema::quantity::Quantity;
 
 /// Resources measured in bytes, which have no fractions: `300m` is less than one byte.
@@ -31,7 +31,7 @@ pub(crate) fn container(container: &Value, path: &str, warnings: &mut Vec<String
     let mut seen = BTreeSet::new();
     let variables = container["env"].as_array().into_iter().flatten();
     for (at, variable) in variables.enumerate() {
-        let Some(name) = filled_text(&variable["name"]) else {
+        let Some(name) = non_empty_str(&variable["name"]) else {
             continue;
         };
         // `PATH=$(PATH):/more` extends the first definition and does not hide it.

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::Causes;
 use crate::resource::request::names;
-use crate::resource::schema::json::{filled_text, items};
+use crate::resource::schema::json::{non_empty_str, items};
 
 const GROUP: &str = "rbac.authorization.k8s.io";
 
@@ -48,13 +48,13 @@ pub(crate) fn role(object: &Value, causes: &mut Causes) {
 
 /// Sets the default API groups in a binding, as Kubernetes does.
 pub(crate) fn default_binding(object: &mut Value) {
-    if object["roleRef"].is_object() && filled_text(&object["roleRef"]["apiGroup"]).is_none() {
+    if object["roleRef"].is_object() && non_empty_str(&object["roleRef"]["apiGroup"]).is_none() {
         object["roleRef"]["apiGroup"] = json!(GROUP);
     }
     let subjects = items(object, "subjects");
     for subject in subjects {
         let is_person = matches!(subject["kind"].as_str(), Some("User" | "Group"));
-        if is_person && filled_text(&subject["apiGroup"]).is_none() {
+        if is_person && non_empty_str(&subject["apiGroup"]).is_none() {
             subject["apiGroup"] = json!(GROUP);
         }
     }
@@ -74,7 +74,7 @@ pub(crate) fn binding(object: &Value, causes: &mut Causes) {
     if !kinds.iter().any(|kind| role["kind"] == *kind) {
         causes.not_supported("roleRef.kind", &role["kind"], kinds);
     }
-    if filled_text(&role["name"]).is_none() {
+    if non_empty_str(&role["name"]).is_none() {
         causes.required("roleRef.name", "");
     }
     let subjects = object["subjects"].as_array().into_iter().flatten();
@@ -83,7 +83,7 @@ pub(crate) fn binding(object: &Value, causes: &mut Causes) {
         // In a RoleBinding, a ServiceAccount without a namespace is in the binding's own namespace.
         if subject["kind"] == "ServiceAccount"
             && object["kind"] != "RoleBinding"
-            && filled_text(&subject["namespace"]).is_none()
+            && non_empty_str(&subject["namespace"]).is_none()
         {
             causes.required(format!("subjects[{at}].namespace"), "");
         }
@@ -91,7 +91,7 @@ pub(crate) fn binding(object: &Value, causes: &mut Causes) {
 }
 
 fn check_subject(subject: &Value, path: &str, causes: &mut Causes) {
-    let name = filled_text(&subject["name"]);
+    let name = non_empty_str(&subject["name"]);
     if name.is_none() {
         causes.required(format!("{path}.name"), "");
     }
@@ -100,7 +100,7 @@ fn check_subject(subject: &Value, path: &str, causes: &mut Causes) {
             if let Some(complaint) = name.and_then(names::dns_subdomain) {
                 causes.invalid(format!("{path}.name"), &subject["name"], &complaint);
             }
-            if filled_text(&subject["apiGroup"]).is_some() {
+            if non_empty_str(&subject["apiGroup"]).is_some() {
                 causes.not_supported(format!("{path}.apiGroup"), &subject["apiGroup"], &[""]);
             }
         }

@@ -9,11 +9,11 @@ use serde_json::{Map, Value, json};
 
 use super::container::{port_number, port_number_or_name};
 use super::fields::{each, one_of};
-use super::{Causes, address, at_most, complain, labels};
+use super::{Causes, address, at_most, check_name, labels};
 use crate::resource::defaults::service::{has_health_check, is_externally_accessible};
 use crate::resource::limits::SELECTOR_REQUIREMENTS_MAX;
 use crate::resource::request::names;
-use crate::resource::schema::json::{filled_text, is_filled};
+use crate::resource::schema::json::{non_empty_str, is_non_empty_list};
 
 const PROTOCOLS: [&str; 3] = ["SCTP", "TCP", "UDP"];
 /// The maximum timeout of session affinity, in seconds.
@@ -106,7 +106,7 @@ fn is_headless(spec: &Value) -> bool {
 
 fn external_name(spec: &Value, causes: &mut Causes) {
     for field in ["clusterIPs", "ipFamilies", "ipFamilyPolicy"] {
-        if is_filled(&spec[field]) || filled_text(&spec[field]).is_some() {
+        if is_non_empty_list(&spec[field]) || non_empty_str(&spec[field]).is_some() {
             let detail = "may not be set for ExternalName services";
             causes.forbidden(format!("spec.{field}"), detail);
         }
@@ -115,7 +115,7 @@ fn external_name(spec: &Value, causes: &mut Causes) {
     // A trailing dot marks a fully qualified name.
     match name.strip_suffix('.').unwrap_or(name) {
         "" => causes.required("spec.externalName", ""),
-        name => complain(causes, "spec.externalName", name, names::dns_subdomain),
+        name => check_name(causes, "spec.externalName", name, names::dns_subdomain),
     }
 }
 
@@ -133,7 +133,7 @@ fn addresses(spec: &Value, causes: &mut Causes) {
     }
     let list = spec["clusterIPs"].as_array().map_or(&[][..], Vec::as_slice);
     let first = list.first().unwrap_or(&Value::Null);
-    if filled_text(&spec["clusterIP"]) != filled_text(first) {
+    if non_empty_str(&spec["clusterIP"]) != non_empty_str(first) {
         let detail = "first value must match `clusterIP`";
         causes.invalid("spec.clusterIPs", &spec["clusterIPs"], detail);
     }
@@ -177,11 +177,11 @@ fn ports(spec: &Value, causes: &mut Causes) {
     let (mut names_seen, mut seen, mut on_nodes) =
         (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
     for (path, port) in &ports {
-        match filled_text(&port["name"]) {
+        match non_empty_str(&port["name"]) {
             None if !is_one => causes.required(format!("{path}.name"), ""),
             None => {}
             Some(name) => {
-                complain(causes, format!("{path}.name"), name, names::dns_label);
+                check_name(causes, format!("{path}.name"), name, names::dns_label);
                 if !names_seen.insert(name) {
                     causes.duplicate(format!("{path}.name"), &json!(name));
                 }
@@ -193,9 +193,9 @@ fn ports(spec: &Value, causes: &mut Causes) {
         port_number(&port["port"], &format!("{path}.port"), causes);
         one_of(port, path, "protocol", &PROTOCOLS, causes);
         port_number_or_name(&port["targetPort"], &format!("{path}.targetPort"), causes);
-        if let Some(protocol) = filled_text(&port["appProtocol"]) {
+        if let Some(protocol) = non_empty_str(&port["appProtocol"]) {
             let path = format!("{path}.appProtocol");
-            complain(causes, path, protocol, names::qualified);
+            check_name(causes, path, protocol, names::qualified);
         }
         let key = |number: &Value| (port["protocol"].to_string(), number.as_i64());
         if !seen.insert(key(&port["port"])) {
@@ -268,7 +268,7 @@ fn balancer(object: &Value, causes: &mut Causes) {
         }
     }
     if let Some(class) = spec["loadBalancerClass"].as_str() {
-        complain(causes, "spec.loadBalancerClass", class, names::qualified);
+        check_name(causes, "spec.loadBalancerClass", class, names::qualified);
     }
     for (path, range) in each(spec, "spec", "loadBalancerSourceRanges") {
         // Spaces around a range are allowed, because this field used to be a list in an annotation.
@@ -277,11 +277,11 @@ fn balancer(object: &Value, causes: &mut Causes) {
     }
     let status = &object["status"]["loadBalancer"];
     for (path, ingress) in each(status, "status.loadBalancer", "ingress") {
-        if filled_text(&ingress["ip"]).is_some() {
+        if non_empty_str(&ingress["ip"]).is_some() {
             address::ip(&ingress["ip"], &format!("{path}.ip"), causes);
         }
-        if let Some(name) = filled_text(&ingress["hostname"]) {
-            complain(
+        if let Some(name) = non_empty_str(&ingress["hostname"]) {
+            check_name(
                 causes,
                 format!("{path}.hostname"),
                 name,

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use super::{Causes, address};
-use crate::resource::schema::json::filled_text;
+use crate::resource::schema::json::non_empty_str;
 
 /// `networking.k8s.io/v1 ServiceCIDR`: one range, or one of each family.
 pub(crate) fn service_cidr(object: &Value, causes: &mut Causes) {
@@ -48,7 +48,7 @@ pub(crate) fn ip_address(object: &Value, causes: &mut Causes) {
         return;
     }
     for field in ["resource", "name"] {
-        if filled_text(&parent[field]).is_none() {
+        if non_empty_str(&parent[field]).is_none() {
             causes.required(format!("spec.parentRef.{field}"), "");
         }
     }

@@ -7,7 +7,7 @@ use super::fields::{each, one_of};
 use crate::resource::cache::storage::{
     ENFORCED, FOLLOW, LOCAL_PATH, NODE_LOST, RECREATE_EMPTY, SIZE, WAIT,
 };
-use crate::resource::schema::json::{filled_text, remove};
+use crate::resource::schema::json::{non_empty_str, remove};
 use crate::resource::schema::quantity::Quantity;
 
 const ACCESS_MODES: [&str; 4] = [
@@ -68,7 +68,7 @@ pub(crate) fn volume(object: &Value, causes: &mut Causes) {
             continue;
         }
         let field = format!("spec.{kind}.path");
-        match filled_text(&source["path"]) {
+        match non_empty_str(&source["path"]) {
             None => causes.required(field, ""),
             Some(path) if path.split('/').any(|part| part == "..") => {
                 causes.invalid(field, &source["path"], "must not contain '..'");
@@ -85,7 +85,7 @@ pub(crate) fn volume(object: &Value, causes: &mut Causes) {
     ] {
         let source = &spec[kind];
         for field in fields {
-            if !source.is_null() && filled_text(&source[field]).is_none() {
+            if !source.is_null() && non_empty_str(&source[field]).is_none() {
                 causes.required(format!("spec.{kind}.{field}"), "");
             }
         }
@@ -150,7 +150,7 @@ pub(crate) fn claim_update(new: &Value, current: &Value, causes: &mut Causes) {
     let (new, current) = (&new["spec"], &current["spec"]);
     let mut as_before = new.clone();
     for field in ["volumeName", "storageClassName"] {
-        if filled_text(&current[field]).is_none() && current[field] != "" {
+        if non_empty_str(&current[field]).is_none() && current[field] != "" {
             remove(&mut as_before, field);
         }
     }
@@ -177,7 +177,7 @@ pub(crate) fn claim_update(new: &Value, current: &Value, causes: &mut Causes) {
 
 /// `storage.k8s.io/v1 StorageClass`.
 pub(crate) fn class(object: &Value, causes: &mut Causes) {
-    if filled_text(&object["provisioner"]).is_none() {
+    if non_empty_str(&object["provisioner"]).is_none() {
         causes.required("provisioner", "");
     }
     if object["provisioner"] == LOCAL_PATH {
@@ -230,7 +230,7 @@ pub(crate) fn class_update(new: &Value, current: &Value, causes: &mut Causes) {
 pub(crate) fn attachment(object: &Value, causes: &mut Causes) {
     let spec = &object["spec"];
     for field in ["attacher", "nodeName"] {
-        if filled_text(&spec[field]).is_none() {
+        if non_empty_str(&spec[field]).is_none() {
             causes.required(format!("spec.{field}"), "");
         }
     }

@@ -4,7 +4,7 @@
 use serde_json::Value;
 
 use super::Causes;
-use super::container::no_long_path;
+use super::container::check_path_length;
 use super::fields::{each, one_of};
 
 /// The maximum file mode. It catches the decimal number 600, where the author meant the octal 0600.
@@ -49,7 +49,7 @@ pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
         }
         let path = format!("{path}.hostPath");
         one_of(&volume["hostPath"], &path, "type", &HOST_PATH_TYPES, causes);
-        no_long_path(&volume["hostPath"], &path, "path", causes);
+        check_path_length(&volume["hostPath"], &path, "path", causes);
     }
 }
 

@@ -10,7 +10,7 @@ use super::container::port_number;
 use super::fields::{each, one_of};
 use crate::resource::outside::decode_base64;
 use crate::resource::request::names;
-use crate::resource::schema::json::{filled_text, is_filled};
+use crate::resource::schema::json::{non_empty_str, is_non_empty_list};
 use crate::resource::selector::Labels;
 use crate::resource::webhook::conditions::{self, AUTHORIZER};
 
@@ -51,7 +51,7 @@ fn hook(hook: &Value, path: &str, causes: &mut Causes) {
     let versions = &hook["admissionReviewVersions"];
     let at = format!("{path}.admissionReviewVersions");
     let known = |version: &Value| version == "v1" || version == "v1beta1";
-    if !is_filled(versions) {
+    if !is_non_empty_list(versions) {
         causes.required(at, "must specify one of v1, v1beta1");
     } else if !versions.as_array().into_iter().flatten().any(known) {
         let detail = "must include at least one of v1, v1beta1";
@@ -76,7 +76,7 @@ fn hook(hook: &Value, path: &str, causes: &mut Causes) {
 
 /// Validates a name like `pods.example.com`.
 fn qualified(name: &Value, path: &str, causes: &mut Causes) {
-    let Some(text) = filled_text(name) else {
+    let Some(text) = non_empty_str(name) else {
         return causes.required(path, "");
     };
     if let Some(complaint) = names::dns_subdomain(text) {
@@ -125,7 +125,7 @@ fn rule(rule: &Value, path: &str, causes: &mut Causes) {
             let at = format!("{at}[{index}]");
             if field == "operations" && !OPERATIONS.iter().any(|one| item == one) {
                 causes.not_supported(at, item, &OPERATIONS);
-            } else if field != "apiGroups" && filled_text(item).is_none() {
+            } else if field != "apiGroups" && non_empty_str(item).is_none() {
                 causes.required(at, "");
             }
         }
@@ -146,11 +146,11 @@ pub(in crate::resource) fn client_config(config: &Value, path: &str, causes: &mu
     }
     if service.is_object() {
         for field in ["name", "namespace"] {
-            if filled_text(&service[field]).is_none() {
+            if non_empty_str(&service[field]).is_none() {
                 causes.required(format!("{path}.service.{field}"), "");
             }
         }
-        if let Some(place) = filled_text(&service["path"])
+        if let Some(place) = non_empty_str(&service["path"])
             && (!place.starts_with('/') || place.contains("//") || place.contains(['?', '#', ' ']))
         {
             let detail = "must be a path that begins with a '/'";

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::fields::{each, one_of};
 use super::pod;
-use super::{Causes, annotations, complain, labels, non_negative};
+use super::{Causes, annotations, check_name, labels, non_negative};
 use crate::resource::cache::templates::HASH_LABEL;
 use crate::resource::request::names;
 use crate::resource::selector::Labels;
@@ -13,7 +13,7 @@ use crate::resource::selector::Labels;
 pub(crate) fn deployment(object: &Value, causes: &mut Causes) {
     let spec = &object["spec"];
     let selector = replicas_selector_template(spec, "deployment", causes);
-    if selector.is_some_and(|selector| selector.names(HASH_LABEL)) {
+    if selector.is_some_and(|selector| selector.has_requirement_on(HASH_LABEL)) {
         // Kubernetes accepts this, and then creates endless ReplicaSets and pods.
         let detail = format!(
             "may not select by the label {HASH_LABEL}: each ReplicaSet of a Deployment gets its own value of it"
@@ -121,7 +121,7 @@ pub(crate) fn stateful_set(object: &Value, causes: &mut Causes) {
         if name.is_empty() {
             causes.required(format!("{path}.metadata.name"), "");
         } else {
-            complain(
+            check_name(
                 causes,
                 format!("{path}.metadata.name"),
                 name,

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::resource::cel::{self, CompileError, Program, Val};
 use crate::resource::rbac::Authorizer;
 use crate::resource::request::names;
-use crate::resource::schema::json::filled_text;
+use crate::resource::schema::json::non_empty_str;
 use crate::resource::validate::Causes;
 
 /// The maximum number of conditions of one webhook or policy, as in Kubernetes.
@@ -124,7 +124,7 @@ pub(crate) fn check(conditions: &Value, path: &str, more: &[&str], causes: &mut 
 /// Validates the expression in a field. It may read the variables of conditions, and those in `more`.
 pub(crate) fn expression(of: &Value, path: &str, field: &str, more: &[&str], causes: &mut Causes) {
     let path = format!("{path}.{field}");
-    let Some(text) = filled_text(&of[field]) else {
+    let Some(text) = non_empty_str(&of[field]) else {
         return causes.required(path, "");
     };
     if let Err(why) = compile(text, more) {

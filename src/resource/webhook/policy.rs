@@ -14,7 +14,7 @@ use super::matching::{Matching, Target};
 use super::remembered::Remembered;
 use crate::resource::cel::{self, Program, Text, Val};
 use crate::resource::rbac::Authorizer;
-use crate::resource::schema::json::filled_text;
+use crate::resource::schema::json::non_empty_str;
 use crate::store::View;
 
 /// How many steps one policy may take for one write: about 0.1 s.
@@ -144,7 +144,7 @@ fn text(value: &Value) -> String {
 
 /// Parses the expression in a field. Validation has already rejected expressions that cannot be parsed.
 fn program(of: &Value, field: &str) -> Option<Program> {
-    Program::parse_alone(filled_text(&of[field])?).ok()
+    Program::parse_alone(non_empty_str(&of[field])?).ok()
 }
 
 impl Policy {
@@ -286,7 +286,7 @@ impl Violation {
 
 impl Validation {
     fn read(rule: &Value) -> Option<Self> {
-        let own = |field: &str| filled_text(&rule[field]).map(str::to_owned);
+        let own = |field: &str| non_empty_str(&rule[field]).map(str::to_owned);
         Some(Self {
             program: program(rule, "expression")?,
             text: text(&rule["expression"]),

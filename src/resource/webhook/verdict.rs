@@ -5,7 +5,7 @@ use serde_json::Value;
 use super::Hook;
 use crate::resource::outside::{Answer, decode_base64};
 use crate::resource::request::Status;
-use crate::resource::schema::json::filled_text;
+use crate::resource::schema::json::non_empty_str;
 
 /// What a webhook has decided.
 #[derive(Debug, PartialEq)]
@@ -66,7 +66,7 @@ impl Verdict {
         if !allowed {
             return Ok(Self::Denied(denial(&hook.name, &response["status"])));
         }
-        let patch = match filled_text(&response["patch"]) {
+        let patch = match non_empty_str(&response["patch"]) {
             None => None,
             Some(_) if response["patchType"] != "JSONPatch" => {
                 return Err("response.patchType must be JSONPatch".to_owned());
@@ -92,8 +92,8 @@ fn denial(name: &str, result: &Value) -> Status {
         .as_u64()
         .and_then(|code| code.try_into().ok());
     let code = code.filter(|code| (400..600).contains(code)).unwrap_or(400);
-    let reason = filled_text(&result["reason"]);
-    let why = filled_text(&result["message"]).or(reason);
+    let reason = non_empty_str(&result["reason"]);
+    let why = non_empty_str(&result["message"]).or(reason);
     let denied = format!("admission webhook {name:?} denied the request");
     let message = match why {
         Some(why) => format!("{denied}: {why}"),

@@ -15,7 +15,7 @@ use crate::actors::api::admission::Admission;
 use crate::actors::protocol::errors::stopping;
 use crate::actors::protocol::messages::{SUBMIT_REQUESTS_MAX, Submit};
 use crate::actors::raft::cluster_view::ClusterView;
-use crate::resource::plan::concern;
+use crate::resource::plan::may_need_webhooks;
 use crate::resource::{Reply, Request, Status};
 use crate::store::View;
 
@@ -91,7 +91,7 @@ impl Admitting {
 }
 
 fn concerns(view: &View, request: &Request) -> bool {
-    request.subresource.is_none() && concern(view, request)
+    request.subresource.is_none() && may_need_webhooks(view, request)
 }
 
 impl ControllerHost {

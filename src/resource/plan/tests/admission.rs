@@ -3,20 +3,20 @@
 
 use super::*;
 
-fn cpu(name: &str, request: &str) -> Value {
+fn pod_with_cpu(name: &str, request: &str) -> Value {
     let mut pod = pod(name);
     pod["spec"]["containers"][0]["resources"] = json!({"requests": {"cpu": request}});
     pod
 }
 
-fn quota(cluster: &mut Cluster, name: &str, spec: Value) {
+fn create_quota(cluster: &mut Cluster, name: &str, spec: Value) {
     cluster.create(
         "resourcequotas",
         json!({"metadata": {"name": name}, "spec": spec}),
     );
 }
 
-fn used(cluster: &Cluster, name: &str) -> Value {
+fn quota_usage(cluster: &Cluster, name: &str) -> Value {
     cluster.get("resourcequotas", name).unwrap()["status"]["used"].clone()
 }
 
@@ -39,15 +39,15 @@ fn limitrange_defaults() {
         "limitranges",
         json!({"metadata": {"name": "l"}, "spec": {"limits": [item]}}),
     );
-    let made = cluster.create("pods", pod("plain"));
-    let resources = &made["spec"]["containers"][0]["resources"];
+    let created = cluster.create("pods", pod("plain"));
+    let resources = &created["spec"]["containers"][0]["resources"];
     assert_eq!(
         *resources,
         json!({"requests": {"cpu": "100m"}, "limits": {"cpu": "300m"}})
     );
-    assert_eq!(made["status"]["qosClass"], "Burstable");
+    assert_eq!(created["status"]["qosClass"], "Burstable");
     assert_eq!(
-        refusal(&mut cluster, "pods", cpu("small", "10m")),
+        refusal(&mut cluster, "pods", pod_with_cpu("small", "10m")),
         "pods \"small\" is forbidden: minimum cpu usage per Container is 50m, but request is 10m"
     );
     let mut large = pod("large");
@@ -59,25 +59,25 @@ fn limitrange_defaults() {
     );
     let lower = json!({"spec": {"limits": [{"type": "Container", "min": {"cpu": "5m"}}]}});
     cluster.send(&merge("limitranges", "l", lower)).unwrap();
-    cluster.create("pods", cpu("small", "10m"));
+    cluster.create("pods", pod_with_cpu("small", "10m"));
 }
 
 #[test]
-fn a_pod_must_fit() {
+fn a_pod_must_fit_into_the_quota() {
     let mut cluster = Cluster::new();
-    cluster.create("pods", cpu("before", "100m"));
-    quota(
+    cluster.create("pods", pod_with_cpu("before", "100m"));
+    create_quota(
         &mut cluster,
         "q",
         json!({"hard": {"pods": "3", "requests.cpu": "1"}}),
     );
-    cluster.create("pods", cpu("a", "500m"));
+    cluster.create("pods", pod_with_cpu("a", "500m"));
     assert_eq!(
-        used(&cluster, "q"),
+        quota_usage(&cluster, "q"),
         json!({"pods": "2", "requests.cpu": "600m"})
     );
     assert_eq!(
-        refusal(&mut cluster, "pods", cpu("b", "500m")),
+        refusal(&mut cluster, "pods", pod_with_cpu("b", "500m")),
         "pods \"b\" is forbidden: exceeded quota: q, requested: requests.cpu=500m, used: requests.cpu=600m, limited: \
          requests.cpu=1"
     );
@@ -85,18 +85,18 @@ fn a_pod_must_fit() {
         refusal(&mut cluster, "pods", pod("c")),
         "pods \"c\" is forbidden: failed quota: q: must specify requests.cpu for: c"
     );
-    let mut request = post("pods", cpu("dry", "400m"));
+    let mut request = post("pods", pod_with_cpu("dry", "400m"));
     request.options.dry_run = true;
     cluster.send(&request).unwrap();
-    cluster.create("pods", cpu("d", "400m"));
-    let why = refusal(&mut cluster, "pods", cpu("e", "0"));
+    cluster.create("pods", pod_with_cpu("d", "400m"));
+    let why = refusal(&mut cluster, "pods", pod_with_cpu("e", "0"));
     assert!(
         why.ends_with("requested: pods=1, used: pods=3, limited: pods=3"),
         "{why}"
     );
-    let more = json!({"spec": {"containers": [{"name": "c", "image": "i:1", "resources": {"requests": {"cpu": "9"}}}]}});
+    let patch = json!({"spec": {"containers": [{"name": "c", "image": "i:1", "resources": {"requests": {"cpu": "9"}}}]}});
     assert_eq!(
-        cluster.send(&merge("pods", "d", more)).unwrap_err().code,
+        cluster.send(&merge("pods", "d", patch)).unwrap_err().code,
         422
     );
 }
@@ -105,22 +105,22 @@ fn a_pod_must_fit() {
 fn a_service_counts_by_its_type() {
     let mut cluster = Cluster::new();
     let hard = json!({"services": "2", "services.nodeports": "1", "services.loadbalancers": "0"});
-    quota(&mut cluster, "q", json!({ "hard": hard }));
+    create_quota(&mut cluster, "q", json!({ "hard": hard }));
     let service = |name: &str, kind: &str| json!({"metadata": {"name": name}, "spec": {"type": kind, "ports": [{"port": 80}]}});
     cluster.create("services", service("a", "NodePort"));
     cluster.create("services", service("b", "ClusterIP"));
     let expected =
         json!({"services": "2", "services.nodeports": "1", "services.loadbalancers": "0"});
-    assert_eq!(used(&cluster, "q"), expected);
+    assert_eq!(quota_usage(&cluster, "q"), expected);
     let change = merge("services", "b", json!({"spec": {"type": "NodePort"}}));
     let why = cluster.send(&change).unwrap_err().message;
     assert!(
         why.contains("requested: services.nodeports=1, used: services.nodeports=1"),
         "{why}"
     );
-    let rename = merge("services", "b", json!({"metadata": {"labels": {"a": "b"}}}));
-    cluster.send(&rename).unwrap();
-    assert_eq!(used(&cluster, "q"), expected);
+    let relabel = merge("services", "b", json!({"metadata": {"labels": {"a": "b"}}}));
+    cluster.send(&relabel).unwrap();
+    assert_eq!(quota_usage(&cluster, "q"), expected);
 }
 
 #[test]
@@ -128,7 +128,7 @@ fn objects_count_by_their_kind() {
     let mut cluster = Cluster::new();
     let hard = json!({"configmaps": "1", "secrets": "1", "count/replicasets.apps": "1", "replicationcontrollers": "1",
         "requests.storage": "10", "persistentvolumeclaims": "1"});
-    quota(&mut cluster, "q", json!({ "hard": hard }));
+    create_quota(&mut cluster, "q", json!({ "hard": hard }));
     for plural in [
         "configmaps",
         "secrets",
@@ -139,7 +139,7 @@ fn objects_count_by_their_kind() {
         let object = |name: &str| match plural {
             "replicasets" | "replicationcontrollers" => workloads::object(plural, name),
             _ if is_storage(plural) => {
-                let mut claim = storage(plural);
+                let mut claim = storage_object(plural);
                 claim["metadata"] = json!({"name": name});
                 claim
             }
@@ -152,7 +152,7 @@ fn objects_count_by_their_kind() {
             "{why}"
         );
     }
-    assert_eq!(used(&cluster, "q")["requests.storage"], "1");
+    assert_eq!(quota_usage(&cluster, "q")["requests.storage"], "1");
 }
 
 #[test]
@@ -165,19 +165,19 @@ fn quota_scope_besteffort_and_quota_scope_terminating() {
         "NotTerminating",
     ] {
         let spec = json!({"hard": {"pods": "5"}, "scopes": [scope]});
-        quota(&mut cluster, &scope.to_lowercase(), spec);
+        create_quota(&mut cluster, &scope.to_lowercase(), spec);
     }
     cluster.create("pods", pod("plain"));
-    let mut ends = cpu("ends", "1");
-    ends["spec"]["activeDeadlineSeconds"] = json!(60);
-    cluster.create("pods", ends);
+    let mut terminating = pod_with_cpu("ends", "1");
+    terminating["spec"]["activeDeadlineSeconds"] = json!(60);
+    cluster.create("pods", terminating);
     for name in [
         "besteffort",
         "notbesteffort",
         "terminating",
         "notterminating",
     ] {
-        assert_eq!(used(&cluster, name), json!({"pods": "1"}), "{name}");
+        assert_eq!(quota_usage(&cluster, name), json!({"pods": "1"}), "{name}");
     }
 }
 
@@ -187,7 +187,7 @@ fn quota_scope_besteffort_and_quota_scope_terminating() {
 fn two_writes_cannot_both_use_the_rest_of_a_quota() {
     let mut cluster = Cluster::new();
     let early = cluster.plan(&post("pods", pod("early"))).unwrap();
-    quota(&mut cluster, "q", json!({"hard": {"pods": "1"}}));
+    create_quota(&mut cluster, "q", json!({"hard": {"pods": "1"}}));
     assert!(matches!(cluster.commit(&early), Outcome::Conflict { .. }));
     let plans = ["a", "b"].map(|name| cluster.plan(&post("pods", pod(name))).unwrap());
     assert!(matches!(
@@ -202,8 +202,8 @@ fn two_writes_cannot_both_use_the_rest_of_a_quota() {
     let early = cluster
         .plan(&post("configmaps", json!({"metadata": {"name": "m"}})))
         .unwrap();
-    let more = json!({"spec": {"hard": {"configmaps": "1"}}});
-    cluster.send(&merge("resourcequotas", "q", more)).unwrap();
+    let patch = json!({"spec": {"hard": {"configmaps": "1"}}});
+    cluster.send(&merge("resourcequotas", "q", patch)).unwrap();
     assert!(matches!(cluster.commit(&early), Outcome::Conflict { .. }));
 }
 
@@ -215,7 +215,7 @@ fn only_writes_that_a_quota_counts_are_serialized() {
         super::super::charged_namespace(&cluster.store.view(), request).map(str::to_owned)
     };
     assert_eq!(charged(&cluster, &pods), None);
-    quota(&mut cluster, "q", json!({"hard": {"requests.cpu": "1"}}));
+    create_quota(&mut cluster, "q", json!({"hard": {"requests.cpu": "1"}}));
     assert_eq!(charged(&cluster, &pods).as_deref(), Some("default"));
     assert_eq!(charged(&cluster, &maps), None);
     assert_eq!(charged(&cluster, &merge("pods", "a", json!({}))), None);
@@ -246,13 +246,13 @@ fn a_pod_cannot_get_the_clouds_metadata_service_after_it_was_admitted() {
 #[test]
 fn a_privileged_pod_needs_a_namespace_that_allows_it() {
     let mut cluster = Cluster::new();
-    let mut owner = pod("owner");
-    owner["spec"]["hostPID"] = json!(true);
-    cluster.create("pods", owner.clone());
+    let mut host_pod = pod("owner");
+    host_pod["spec"]["hostPID"] = json!(true);
+    cluster.create("pods", host_pod.clone());
     cluster.pod_security = PodSecurity::Baseline;
-    owner["metadata"]["name"] = json!("second");
+    host_pod["metadata"]["name"] = json!("second");
     assert_eq!(
-        refusal(&mut cluster, "pods", owner.clone()),
+        refusal(&mut cluster, "pods", host_pod.clone()),
         "pods \"second\" is forbidden: violates PodSecurity \"baseline:latest\": host namespaces (hostPID=true); to allow \
          it: kubectl label --overwrite namespace default pod-security.kubernetes.io/enforce=privileged"
     );
@@ -268,7 +268,7 @@ fn a_privileged_pod_needs_a_namespace_that_allows_it() {
     let reply = cluster.send(&merge("deployments", "d", json!({"spec": {"replicas": 2}})));
     assert!(
         reply.unwrap().warnings.is_empty(),
-        "the template is as it was"
+        "an unchanged template gives no warning"
     );
     let label = |level: &str| {
         let labels = json!({"pod-security.kubernetes.io/enforce": level});
@@ -279,7 +279,7 @@ fn a_privileged_pod_needs_a_namespace_that_allows_it() {
         )
     };
     cluster.send(&label("privileged")).unwrap();
-    cluster.create("pods", owner);
+    cluster.create("pods", host_pod);
     let warnings = cluster.send(&label("restricted")).unwrap().warnings;
     assert!(
         warnings[0].starts_with("existing pods in namespace \"default\" violate"),

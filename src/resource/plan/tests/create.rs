@@ -4,7 +4,7 @@ use super::*;
 use crate::resource::kinds::registry::{Kind, kinds};
 
 #[test]
-fn an_object_is_stamped_defaulted_and_answered_as_stored() {
+fn a_created_object_gets_metadata_and_defaults_and_is_returned_as_stored() {
     let mut cluster = Cluster::new();
     let sent = json!({
         "metadata": {"name": "web", "creationTimestamp": null, "managedFields": [{"manager": "x"}], "generation": 9},
@@ -75,7 +75,7 @@ fn a_generated_name_is_drawn_until_it_is_free() {
 }
 
 /// Checks that each object is refused with this code and message, and that nothing is stored.
-fn refused(cluster: &mut Cluster, table: &[(&str, Value, u16, &str)]) {
+fn assert_refused(cluster: &mut Cluster, table: &[(&str, Value, u16, &str)]) {
     for (plural, object, code, message) in table {
         let mut request = post(plural, object.clone());
         request.options.field_validation = "Strict".to_owned();
@@ -124,7 +124,7 @@ fn malformed_object_is_400() {
         ("pods", unknown, 400, strict),
         ("pods", wrong, 400, "cannot unmarshal string into"),
     ];
-    refused(&mut Cluster::new(), &table);
+    assert_refused(&mut Cluster::new(), &table);
 }
 
 #[test]
@@ -161,7 +161,7 @@ fn invalid_object_is_422_and_a_taken_name_409() {
             "Pod \"p\" is invalid: spec.containers: Required value",
         ),
     ];
-    refused(&mut cluster, &table);
+    assert_refused(&mut cluster, &table);
 }
 
 #[test]
@@ -197,24 +197,24 @@ fn unsupported_field_is_warned_of_on_create_update_and_patch() {
         pod["spec"]["containers"][0]["volumeDevices"] = devices;
         pod
     };
-    let of = |path: &str| vec![format!("{path}: not served by Kagero yet; ignored")];
-    let told = of("spec.containers[0].volumeDevices");
+    let warning_for = |path: &str| vec![format!("{path}: not served by Kagero yet; ignored")];
+    let expected = warning_for("spec.containers[0].volumeDevices");
     let mut cluster = Cluster::new();
     assert_eq!(
         cluster
             .send(&post("pods", with_device("a")))
             .unwrap()
             .warnings,
-        told
+        expected
     );
     let reply = cluster.send(&put("pods", "p", with_device("b"))).unwrap();
-    assert_eq!(reply.warnings, told);
+    assert_eq!(reply.warnings, expected);
     cluster.create("deployments", deployment("d"));
     let patch = json!({"spec": {"template": {"spec": {"securityContext": {"windowsOptions": {"hostProcess": true}}}}}});
     let reply = cluster.send(&merge("deployments", "d", patch)).unwrap();
     assert_eq!(
         reply.warnings,
-        of("spec.template.spec.securityContext.windowsOptions")
+        warning_for("spec.template.spec.securityContext.windowsOptions")
     );
     let strict = json!({"securityContext": {"supplementalGroupsPolicy": "Strict"}});
     let patch = json!({"spec": {"template": {"spec": strict}}});
@@ -230,9 +230,9 @@ fn unsupported_field_is_warned_of_on_create_update_and_patch() {
 #[test]
 fn a_pod_runs_as_an_account_that_exists() {
     let mut cluster = Cluster::new();
-    let mut of_robot = pod("p");
-    of_robot["spec"]["serviceAccountName"] = json!("robot");
-    let refused = cluster.send(&post("pods", of_robot.clone())).unwrap_err();
+    let mut robot_pod = pod("p");
+    robot_pod["spec"]["serviceAccountName"] = json!("robot");
+    let refused = cluster.send(&post("pods", robot_pod.clone())).unwrap_err();
     assert_eq!(refused.code, 403);
     assert_eq!(
         refused.message,
@@ -248,7 +248,7 @@ fn a_pod_runs_as_an_account_that_exists() {
         ]
     );
     cluster.create("serviceaccounts", json!({"metadata": {"name": "robot"}}));
-    cluster.create("pods", of_robot);
+    cluster.create("pods", robot_pod);
 }
 
 #[test]
@@ -279,11 +279,11 @@ fn the_namespace_must_exist_until_the_commit() {
         (404, "namespaces \"gone\" not found")
     );
 
-    let made = cluster.create("namespaces", json!({"metadata": {"name": "gone"}}));
-    assert_eq!(made["spec"], json!({"finalizers": ["kubernetes"]}));
-    assert_eq!(made["status"], json!({"phase": "Active"}));
+    let created = cluster.create("namespaces", json!({"metadata": {"name": "gone"}}));
+    assert_eq!(created["spec"], json!({"finalizers": ["kubernetes"]}));
+    assert_eq!(created["status"], json!({"phase": "Active"}));
     assert_eq!(
-        made["metadata"]["labels"],
+        created["metadata"]["labels"],
         json!({"kubernetes.io/metadata.name": "gone"})
     );
 
@@ -293,7 +293,7 @@ fn the_namespace_must_exist_until_the_commit() {
         .unwrap();
     assert!(
         matches!(cluster.commit(&planned), Outcome::Conflict { .. }),
-        "it began to go in between"
+        "the namespace began to terminate before the commit"
     );
     assert!(planned.retry_on_conflict);
     let status = cluster.send(&request).expect_err("terminating");
@@ -322,15 +322,15 @@ fn a_pod_starts_pending_and_a_node_keeps_its_status() {
     let mut cluster = Cluster::new();
     let mut object = pod("p");
     object["status"] = json!({"phase": "Running"});
-    let made = cluster.create("pods", object);
+    let created = cluster.create("pods", object);
     assert_eq!(
-        made["status"],
+        created["status"],
         json!({"phase": "Pending", "qosClass": "BestEffort"})
     );
-    assert_eq!(made["spec"]["serviceAccountName"], "default");
+    assert_eq!(created["spec"]["serviceAccountName"], "default");
     let node = json!({"metadata": {"name": "n"}, "status": {"allocatable": {"cpu": "2"}}});
-    let made = cluster.create("nodes", node);
-    assert_eq!(made["status"]["allocatable"]["cpu"], "2");
+    let created = cluster.create("nodes", node);
+    assert_eq!(created["status"]["allocatable"]["cpu"], "2");
 }
 
 #[test]
@@ -375,14 +375,14 @@ fn paths_and_verbs_that_are_not_served_are_refused() {
         404
     );
     let log = put("pods", "p/log", object.clone());
-    assert_eq!(cluster.send(&log).expect_err("only read").code, 405);
-    let mut nowhere = post("pods", object.clone());
-    nowhere.namespace = None;
-    assert_eq!(cluster.send(&nowhere).expect_err("no namespace").code, 400);
-    let mut somewhere = post("nodes", object);
-    somewhere.namespace = Some("default".to_owned());
+    assert_eq!(cluster.send(&log).expect_err("the log is read-only").code, 405);
+    let mut without_namespace = post("pods", object.clone());
+    without_namespace.namespace = None;
+    assert_eq!(cluster.send(&without_namespace).expect_err("no namespace").code, 400);
+    let mut with_namespace = post("nodes", object);
+    with_namespace.namespace = Some("default".to_owned());
     assert_eq!(
-        cluster.send(&somewhere).expect_err("not namespaced").code,
+        cluster.send(&with_namespace).expect_err("not namespaced").code,
         400
     );
 }
@@ -409,18 +409,18 @@ fn objects_of_kubectl_create_pass_strict_validation() {
         .lines()
         .filter(|line| !line.is_empty() && !line.starts_with('#'));
     let lines: Vec<&str> = lines.collect();
-    let mut taken = std::collections::BTreeSet::new();
+    let mut accepted = std::collections::BTreeSet::new();
     for recorded in lines.chunks_exact(3) {
         let object: Value = serde_json::from_str(recorded[2]).unwrap();
         let text = |field: &str| object[field].as_str().unwrap_or_default();
         let (api_version, name) = (text("apiVersion"), text("kind"));
-        let is = |row: &&Kind| row.kind == name && row.api_version() == api_version;
-        let Some(kind) = kinds().iter().find(is) else {
+        let is_its_kind = |row: &&Kind| row.kind == name && row.api_version() == api_version;
+        let Some(kind) = kinds().iter().find(is_its_kind) else {
             continue;
         };
         let mut request = post(kind.plural, object.clone());
         request.options.field_validation = "Strict".to_owned();
-        let mut body = crate::resource::schema::protobuf::decode(&bytes_of(recorded[1])).unwrap();
+        let mut body = crate::resource::schema::protobuf::decode(&decode_hex(recorded[1])).unwrap();
         // One fixture has a negative number to test the decoder. No API server would accept it.
         if let Some(groups) = body.pointer_mut("/spec/securityContext/supplementalGroups") {
             *groups = json!([1_000]);
@@ -440,7 +440,7 @@ fn objects_of_kubectl_create_pass_strict_validation() {
             recorded[0],
             reply.warnings
         );
-        taken.insert(kind.plural);
+        accepted.insert(kind.plural);
         if kind.kind == "ResourceQuota" {
             // The quota would reject some of the other fixtures.
             let name = object["metadata"]["name"].as_str().unwrap();
@@ -455,12 +455,12 @@ fn objects_of_kubectl_create_pass_strict_validation() {
         "serviceaccounts",
     ];
     assert!(
-        served.iter().all(|plural| taken.contains(plural)),
-        "{taken:?}"
+        served.iter().all(|plural| accepted.contains(plural)),
+        "{accepted:?}"
     );
 }
 
-fn bytes_of(hex: &str) -> Vec<u8> {
+fn decode_hex(hex: &str) -> Vec<u8> {
     let pair = |at: usize| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
     (0..hex.len()).step_by(2).map(pair).collect()
 }

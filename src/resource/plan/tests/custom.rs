@@ -31,7 +31,7 @@ fn thing(spec: Value) -> Request {
     request
 }
 
-fn refused(schema: &Value) -> Status {
+fn refusal(schema: &Value) -> Status {
     let request = post("customresourcedefinitions", definition(schema));
     Cluster::new().send(&request).unwrap_err()
 }
@@ -64,13 +64,13 @@ fn a_hostile_schema_is_refused() {
             "items": {"type": "object", "properties": properties},
         }}})
     };
-    assert_eq!(refused(&list(17, "")).code, 422);
-    assert_eq!(refused(&list(2, &"x".repeat(600))).code, 422);
+    assert_eq!(refusal(&list(17, "")).code, 422);
+    assert_eq!(refusal(&list(2, &"x".repeat(600))).code, 422);
     Cluster::new().create("customresourcedefinitions", definition(&list(16, "x")));
-    let mut shown = definition(&json!({"type": "object"}));
+    let mut with_columns = definition(&json!({"type": "object"}));
     let column = json!({"name": "A", "type": "string", "jsonPath": ".a"});
-    shown["spec"]["versions"][0]["additionalPrinterColumns"] = vec![column; 65].into();
-    let request = post("customresourcedefinitions", shown);
+    with_columns["spec"]["versions"][0]["additionalPrinterColumns"] = vec![column; 65].into();
+    let request = post("customresourcedefinitions", with_columns);
     assert_eq!(Cluster::new().send(&request).unwrap_err().code, 422);
 }
 
@@ -91,21 +91,21 @@ fn unknown_keywords_of_a_schema_are_reported_up_to_a_limit() {
 fn long_requests_are_never_planned_on_the_raft_thread() {
     let mut cluster = Cluster::new();
     let schema = json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true});
-    let defined = post("customresourcedefinitions", definition(&schema));
-    cluster.send(&defined).unwrap();
-    let mut by_somebody = post("configmaps", json!({"metadata": {"name": "m"}}));
-    by_somebody.groups = vec!["system:authenticated".into()];
-    let mut applied = merge("configmaps", "m", json!({}));
-    applied.groups.clone_from(&by_somebody.groups);
-    let level = merge("namespaces", "default", json!({}));
+    let create_definition = post("customresourcedefinitions", definition(&schema));
+    cluster.send(&create_definition).unwrap();
+    let mut client_create = post("configmaps", json!({"metadata": {"name": "m"}}));
+    client_create.groups = vec!["system:authenticated".into()];
+    let mut client_patch = merge("configmaps", "m", json!({}));
+    client_patch.groups.clone_from(&client_create.groups);
+    let namespace_patch = merge("namespaces", "default", json!({}));
     let view = cluster.store.view();
-    for request in [&thing(json!({})), &defined, &applied, &level] {
+    for request in [&thing(json!({})), &create_definition, &client_patch, &namespace_patch] {
         assert!(
             work_bytes(&view, request) >= COLLECTION_WORK_BYTES,
             "{request:?}"
         );
     }
-    assert!(work_bytes(&view, &by_somebody) < 1_000);
+    assert!(work_bytes(&view, &client_create) < 1_000);
 }
 
 #[test]
@@ -157,10 +157,10 @@ fn a_policy_for_definitions_does_not_block_their_removal() {
     let binding = json!({"metadata": {"name": "p"}, "spec": spec});
     cluster.create("validatingadmissionpolicybindings", binding);
 
-    let free = json!({"metadata": {"finalizers": null}});
-    let mut free = merge("customresourcedefinitions", "things.example.com", free);
-    assert_eq!(cluster.send(&free).unwrap_err().code, 422);
-    free.user = "system:kagero:controllers".to_owned();
-    free.options.heard = Some(Arc::new(Answers::new(cluster.now, 1)));
-    assert_eq!(cluster.send(&free).unwrap().code, 200);
+    let remove_finalizers = json!({"metadata": {"finalizers": null}});
+    let mut remove_finalizers = merge("customresourcedefinitions", "things.example.com", remove_finalizers);
+    assert_eq!(cluster.send(&remove_finalizers).unwrap_err().code, 422);
+    remove_finalizers.user = "system:kagero:controllers".to_owned();
+    remove_finalizers.options.heard = Some(Arc::new(Answers::new(cluster.now, 1)));
+    assert_eq!(cluster.send(&remove_finalizers).unwrap().code, 200);
 }

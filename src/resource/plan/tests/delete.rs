@@ -4,11 +4,11 @@ use super::*;
 
 impl Cluster {
     /// A bound pod with a grace period of 30 s.
-    fn bound(&mut self, name: &str) -> Value {
-        self.bound_as(name, pod(name))
+    fn create_bound(&mut self, name: &str) -> Value {
+        self.create_bound_from(name, pod(name))
     }
 
-    fn bound_as(&mut self, name: &str, pod: Value) -> Value {
+    fn create_bound_from(&mut self, name: &str, pod: Value) -> Value {
         self.create("pods", pod);
         let target = json!({"target": {"kind": "Node", "name": "n1"}});
         let binding = request(
@@ -24,11 +24,11 @@ impl Cluster {
 #[test]
 fn an_ordinary_object_is_removed_at_once() {
     let mut cluster = Cluster::new();
-    let made = cluster.create("configmaps", json!({"metadata": {"name": "c"}}));
+    let created = cluster.create("configmaps", json!({"metadata": {"name": "c"}}));
     let reply = cluster.send(&delete("configmaps", "c", json!({}))).unwrap();
     assert_eq!(reply.code, 200);
     assert_eq!(body(&reply)["status"], "Success");
-    assert_eq!(body(&reply)["details"]["uid"], made["metadata"]["uid"]);
+    assert_eq!(body(&reply)["details"]["uid"], created["metadata"]["uid"]);
     assert_eq!(cluster.get("configmaps", "c"), None);
     assert_eq!(
         cluster
@@ -42,14 +42,14 @@ fn an_ordinary_object_is_removed_at_once() {
 #[test]
 fn a_bound_pod_gets_its_grace_period() {
     let mut cluster = Cluster::new();
-    let made = cluster.bound("p");
+    let created = cluster.create_bound("p");
     let marked = body(&cluster.send(&delete("pods", "p", json!({}))).unwrap());
     assert_eq!(
         marked["metadata"]["deletionTimestamp"],
         "2026-01-02T03:04:35Z"
     );
     assert_eq!(marked["metadata"]["deletionGracePeriodSeconds"], 30);
-    assert_eq!(marked["metadata"]["uid"], made["metadata"]["uid"]);
+    assert_eq!(marked["metadata"]["uid"], created["metadata"]["uid"]);
     assert_eq!(Some(&marked), cluster.get("pods", "p").as_ref());
 
     let again = cluster.plan(&delete("pods", "p", json!({}))).unwrap();
@@ -60,7 +60,7 @@ fn a_bound_pod_gets_its_grace_period() {
     let longer = cluster
         .plan(&delete("pods", "p", json!({"gracePeriodSeconds": 60})))
         .unwrap();
-    assert!(longer.transactions.is_empty(), "no one can prolong it");
+    assert!(longer.transactions.is_empty(), "a grace period cannot be extended");
     let sooner = body(
         &cluster
             .send(&delete("pods", "p", json!({"gracePeriodSeconds": 5})))
@@ -78,7 +78,7 @@ fn a_bound_pod_gets_its_grace_period() {
     assert_eq!(
         body(&reply)["kind"],
         "Pod",
-        "the answer is the pod that went"
+        "the reply is the deleted pod"
     );
     assert_eq!(cluster.get("pods", "p"), None);
 }
@@ -90,7 +90,7 @@ fn a_pod_that_is_not_running_is_removed_at_once() {
     cluster.send(&delete("pods", "unbound", json!({}))).unwrap();
     assert_eq!(cluster.get("pods", "unbound"), None);
     for phase in ["Succeeded", "Failed"] {
-        cluster.bound("over");
+        cluster.create_bound("over");
         cluster
             .send(&merge(
                 "pods",
@@ -105,19 +105,19 @@ fn a_pod_that_is_not_running_is_removed_at_once() {
 
 #[test]
 fn a_unique_pod_that_wants_no_grace_still_waits_for_its_node_unless_it_is_forced() {
-    for (owner, left) in [("StatefulSet", Some(1)), ("ReplicaSet", None)] {
+    for (owner, expected_grace) in [("StatefulSet", Some(1)), ("ReplicaSet", None)] {
         let mut cluster = Cluster::new();
         let mut db = pod("db-0");
         db["spec"]["terminationGracePeriodSeconds"] = json!(0);
         db["metadata"]["ownerReferences"] = json!([{
             "apiVersion": "apps/v1", "kind": owner, "name": "db", "uid": "u", "controller": true,
         }]);
-        cluster.bound_as("db-0", db);
+        cluster.create_bound_from("db-0", db);
         cluster.send(&delete("pods", "db-0", json!({}))).unwrap();
-        let there = cluster.get("pods", "db-0");
-        let grace = there.map(|pod| pod["metadata"]["deletionGracePeriodSeconds"].clone());
-        assert_eq!(grace, left.map(Value::from), "{owner}");
-        if left.is_some() {
+        let stored = cluster.get("pods", "db-0");
+        let grace = stored.map(|pod| pod["metadata"]["deletionGracePeriodSeconds"].clone());
+        assert_eq!(grace, expected_grace.map(Value::from), "{owner}");
+        if expected_grace.is_some() {
             let forced = delete("pods", "db-0", json!({"gracePeriodSeconds": 0}));
             cluster.send(&forced).unwrap();
             assert_eq!(cluster.get("pods", "db-0"), None);
@@ -128,7 +128,7 @@ fn a_unique_pod_that_wants_no_grace_still_waits_for_its_node_unless_it_is_forced
 #[test]
 fn a_negative_grace_is_one_second() {
     let mut cluster = Cluster::new();
-    cluster.bound("p");
+    cluster.create_bound("p");
     let marked = body(
         &cluster
             .send(&delete("pods", "p", json!({"gracePeriodSeconds": -5})))
@@ -140,7 +140,7 @@ fn a_negative_grace_is_one_second() {
 #[test]
 fn a_finalizer_keeps_the_object_after_the_grace_period() {
     let mut cluster = Cluster::new();
-    cluster.bound("p");
+    cluster.create_bound("p");
     cluster
         .send(&merge(
             "pods",
@@ -170,7 +170,7 @@ fn a_finalizer_keeps_the_object_after_the_grace_period() {
 #[test]
 fn removing_a_finalizer_does_not_end_the_grace_period() {
     let mut cluster = Cluster::new();
-    cluster.bound("p");
+    cluster.create_bound("p");
     cluster
         .send(&merge(
             "pods",
@@ -188,7 +188,7 @@ fn removing_a_finalizer_does_not_end_the_grace_period() {
         .unwrap();
     assert!(
         cluster.get("pods", "p").is_some(),
-        "the node has not stopped it yet"
+        "the node has not stopped the pod yet"
     );
 }
 
@@ -218,7 +218,7 @@ fn propagation_is_a_finalizer() {
             .unwrap();
         assert!(
             plain.transactions.is_empty(),
-            "without a policy the one in force stays"
+            "a request without a policy keeps the current policy"
         );
         cluster
             .send(&delete(
@@ -240,17 +240,17 @@ fn propagation_is_a_finalizer() {
 #[test]
 fn preconditions_are_conflicts() {
     let mut cluster = Cluster::new();
-    let made = cluster.create("configmaps", json!({"metadata": {"name": "c"}}));
-    for given in [json!({"uid": "another"}), json!({"resourceVersion": "1"})] {
-        let status = cluster.send(&delete("configmaps", "c", json!({"preconditions": given})));
-        let status = status.expect_err("not this one");
+    let created = cluster.create("configmaps", json!({"metadata": {"name": "c"}}));
+    for preconditions in [json!({"uid": "another"}), json!({"resourceVersion": "1"})] {
+        let status = cluster.send(&delete("configmaps", "c", json!({"preconditions": preconditions})));
+        let status = status.expect_err("the precondition does not match");
         assert!(
             status.code == 409 && status.message.contains("Precondition failed"),
             "{status}"
         );
     }
-    let right = json!({"uid": made["metadata"]["uid"], "resourceVersion": made["metadata"]["resourceVersion"]});
-    let request = delete("configmaps", "c", json!({"preconditions": right}));
+    let matching = json!({"uid": created["metadata"]["uid"], "resourceVersion": created["metadata"]["resourceVersion"]});
+    let request = delete("configmaps", "c", json!({"preconditions": matching}));
     assert!(!cluster.plan(&request).unwrap().retry_on_conflict);
     cluster.send(&request).unwrap();
 }
@@ -276,14 +276,14 @@ fn a_namespace_is_removed_when_it_is_finalized() {
     assert_eq!(cluster.get("namespaces", "n"), None);
     let status = cluster
         .send(&delete("namespaces", "default", json!({})))
-        .expect_err("immortal");
+        .expect_err("default cannot be deleted");
     assert_eq!(
         status.message,
         "namespaces \"default\" is forbidden: this namespace may not be deleted"
     );
 }
 
-fn collection(plural: &str, label_selector: &str, field_selector: &str) -> Request {
+fn delete_collection(plural: &str, label_selector: &str, field_selector: &str) -> Request {
     let verb = Verb::DeleteCollection {
         label_selector: label_selector.to_owned(),
         field_selector: field_selector.to_owned(),
@@ -296,9 +296,9 @@ fn collection(plural: &str, label_selector: &str, field_selector: &str) -> Reque
 fn a_collection_is_deleted_only_if_each_object_is_as_expected() {
     let mut cluster = Cluster::new();
     cluster.create("configmaps", json!({"metadata": {"name": "a"}}));
-    let mut request = collection("configmaps", "", "");
+    let mut request = delete_collection("configmaps", "", "");
     let Verb::DeleteCollection { deletion, .. } = &mut request.verb else {
-        unreachable!("made as one")
+        unreachable!("the request is a DeleteCollection")
     };
     deletion.precondition.uid = Some("another".into());
     assert_eq!(cluster.plan(&request).unwrap_err().code, 409);
@@ -310,7 +310,7 @@ fn a_collection_planned_again_keeps_newer_objects() {
     let named = |name: &str| json!({"metadata": {"name": name}});
     cluster.create("configmaps", named("old"));
     cluster.create("configmaps", named("anew"));
-    let began = cluster.revision();
+    let start_revision = cluster.revision();
     cluster
         .send(&delete("configmaps", "anew", json!({})))
         .unwrap();
@@ -320,11 +320,11 @@ fn a_collection_planned_again_keeps_newer_objects() {
         entropy: &mut cluster.entropy,
         pod_security: cluster.pod_security,
     };
-    let everything = collection("configmaps", "", "");
-    let again = plan_again(&cluster.store.view(), &everything, &mut stamp, began).unwrap();
+    let everything = delete_collection("configmaps", "", "");
+    let again = plan_again(&cluster.store.view(), &everything, &mut stamp, start_revision).unwrap();
     cluster.commit(&again);
-    let left = ["old", "anew"].map(|name| cluster.get("configmaps", name).is_some());
-    assert_eq!(left, [false, true]);
+    let exists = ["old", "anew"].map(|name| cluster.get("configmaps", name).is_some());
+    assert_eq!(exists, [false, true]);
 }
 
 #[test]
@@ -338,32 +338,32 @@ fn a_collection_is_deleted_by_selector_with_one_revision_per_object() {
     }
     let before = cluster.revision();
     let reply = cluster
-        .send(&collection("configmaps", "app=x", "metadata.name!=b"))
+        .send(&delete_collection("configmaps", "app=x", "metadata.name!=b"))
         .unwrap();
     assert_eq!(body(&reply)["status"], "Success");
     assert_eq!(cluster.revision(), before + 1);
-    let left = ["a", "b", "c"].map(|name| cluster.get("configmaps", name).is_some());
-    assert_eq!(left, [false, true, true]);
-    cluster.send(&collection("configmaps", "", "")).unwrap();
+    let exists = ["a", "b", "c"].map(|name| cluster.get("configmaps", name).is_some());
+    assert_eq!(exists, [false, true, true]);
+    cluster.send(&delete_collection("configmaps", "", "")).unwrap();
     assert!(cluster.get("configmaps", "b").is_none() && cluster.get("configmaps", "c").is_none());
     assert_eq!(cluster.revision(), before + 3);
     assert!(
         cluster
-            .plan(&collection("configmaps", "", ""))
+            .plan(&delete_collection("configmaps", "", ""))
             .unwrap()
             .transactions
             .is_empty()
     );
     assert_eq!(
         cluster
-            .send(&collection("configmaps", "a b", ""))
-            .expect_err("no selector")
+            .send(&delete_collection("configmaps", "a b", ""))
+            .expect_err("the selector is invalid")
             .code,
         400
     );
     assert_eq!(
         cluster
-            .send(&collection("namespaces", "", ""))
+            .send(&delete_collection("namespaces", "", ""))
             .expect_err("not served")
             .code,
         405
@@ -373,9 +373,9 @@ fn a_collection_is_deleted_by_selector_with_one_revision_per_object() {
 #[test]
 fn a_collection_of_pods_gets_its_grace_period() {
     let mut cluster = Cluster::new();
-    cluster.bound("bound");
+    cluster.create_bound("bound");
     cluster.create("pods", pod("unbound"));
-    cluster.send(&collection("pods", "", "")).unwrap();
+    cluster.send(&delete_collection("pods", "", "")).unwrap();
     assert_eq!(cluster.get("pods", "unbound"), None);
     let bound = cluster.get("pods", "bound").unwrap();
     assert_eq!(bound["metadata"]["deletionGracePeriodSeconds"], 30);
@@ -392,13 +392,13 @@ fn a_collection_has_a_size_limit() {
     }
     assert_eq!(
         cluster
-            .send(&collection("configmaps", "", ""))
+            .send(&delete_collection("configmaps", "", ""))
             .expect_err("too many")
             .code,
         413
     );
     cluster
-        .send(&collection("configmaps", "", "metadata.name!=c7"))
+        .send(&delete_collection("configmaps", "", "metadata.name!=c7"))
         .unwrap();
     assert!(cluster.get("configmaps", "c7").is_some());
 }

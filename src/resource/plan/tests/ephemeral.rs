@@ -7,9 +7,9 @@ use super::{Cluster, PatchType, Verb, body, merge, pod, post, request};
 #[test]
 fn containers_are_only_added_and_only_by_the_subresource() {
     let mut cluster = Cluster::new();
-    let mut early = pod("early");
-    early["spec"]["ephemeralContainers"] = json!([{"name": "d", "image": "i:1"}]);
-    assert_eq!(cluster.send(&post("pods", early)).unwrap_err().code, 422);
+    let mut created_with_debugger = pod("early");
+    created_with_debugger["spec"]["ephemeralContainers"] = json!([{"name": "d", "image": "i:1"}]);
+    assert_eq!(cluster.send(&post("pods", created_with_debugger)).unwrap_err().code, 422);
     cluster.create("pods", pod("p"));
     let add = |container: serde_json::Value| {
         let patch = json!({"spec": {"ephemeralContainers": [container]}});
@@ -25,14 +25,14 @@ fn containers_are_only_added_and_only_by_the_subresource() {
             json!({"name": "d2", "image": "i:1", "targetContainerName": "c"}),
         ))
         .unwrap();
-    let all = cluster.get("pods", "p").unwrap();
-    let all = all["spec"]["ephemeralContainers"]
+    let stored = cluster.get("pods", "p").unwrap();
+    let stored = stored["spec"]["ephemeralContainers"]
         .as_array()
         .unwrap()
         .clone();
-    let mut names: Vec<_> = all
+    let mut names: Vec<_> = stored
         .iter()
-        .map(|one| one["name"].as_str().unwrap())
+        .map(|container| container["name"].as_str().unwrap())
         .collect();
     names.sort_unstable();
     assert_eq!(names, ["d1", "d2"]);
@@ -43,12 +43,12 @@ fn containers_are_only_added_and_only_by_the_subresource() {
     ] {
         assert_eq!(cluster.send(&add(refused)).unwrap_err().code, 422);
     }
-    let gone = merge(
+    let removal = merge(
         "pods",
         "p/ephemeralcontainers",
         json!({"spec": {"ephemeralContainers": null}}),
     );
-    assert_eq!(cluster.send(&gone).unwrap_err().code, 422);
+    assert_eq!(cluster.send(&removal).unwrap_err().code, 422);
 }
 
 /// `kubectl debug --profile=sysadmin` would otherwise be a way around a namespace's level.

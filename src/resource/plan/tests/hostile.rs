@@ -31,17 +31,17 @@ fn odd_value() -> impl Strategy<Value = Value> {
 }
 
 /// The JSON pointers of all values inside a value.
-fn places(value: &Value, at: &str, found: &mut Vec<String>) {
-    found.push(at.to_owned());
+fn collect_pointers(value: &Value, at: &str, pointers: &mut Vec<String>) {
+    pointers.push(at.to_owned());
     match value {
         Value::Object(members) => {
             for (key, value) in members {
-                places(value, &format!("{at}/{}", key.replace('/', "~1")), found);
+                collect_pointers(value, &format!("{at}/{}", key.replace('/', "~1")), pointers);
             }
         }
         Value::Array(items) => {
             for (index, value) in items.iter().enumerate() {
-                places(value, &format!("{at}/{index}"), found);
+                collect_pointers(value, &format!("{at}/{index}"), pointers);
             }
         }
         _ => {}
@@ -49,7 +49,7 @@ fn places(value: &Value, at: &str, found: &mut Vec<String>) {
 }
 
 /// An object of each kind that uses as many fields with rules as possible.
-fn rich(plural: &str) -> Value {
+fn rich_object(plural: &str) -> Value {
     let mut pod = pod("x");
     pod["spec"]["containers"][0] = json!({
         "name": "c", "image": "i", "args": ["a"], "env": [{"name": "A", "value": "b"}],
@@ -97,12 +97,12 @@ fn rich(plural: &str) -> Value {
         "configmaps" => json!({"data": {"a": "b"}, "binaryData": {"c": "eA=="}, "immutable": true}),
         "nodes" => json!({"spec": {"taints": [{"key": "k", "effect": "NoSchedule"}]},
             "status": {"capacity": {"cpu": "1"}, "conditions": [{"type": "Ready", "status": "True"}]}}),
-        _ if is_storage(plural) => storage(plural),
+        _ if is_storage(plural) => storage_object(plural),
         "events" => json!({"involvedObject": {"namespace": "default"}, "type": "Normal"}),
         "leases" => {
             json!({"spec": {"leaseDurationSeconds": 1, "renewTime": "2026-01-01T00:00:00.000000Z"}})
         }
-        _ => idle_object(plural).unwrap_or_else(|| json!({"spec": {"finalizers": ["kubernetes"]}})),
+        _ => passive_object(plural).unwrap_or_else(|| json!({"spec": {"finalizers": ["kubernetes"]}})),
     };
     object["metadata"] = meta;
     object
@@ -117,8 +117,8 @@ fn every_kind_and_subresource_has_a_schema() {
             kind.kind
         );
         // Options come in the query, not as an object.
-        let sent = |sub: &&registry::Subresource| !sub.kind.ends_with("Options");
-        for sub in kind.subresources.iter().filter(sent) {
+        let has_body = |sub: &&registry::Subresource| !sub.kind.ends_with("Options");
+        for sub in kind.subresources.iter().filter(has_body) {
             let group = if sub.group.is_empty() {
                 String::new()
             } else {
@@ -140,30 +140,30 @@ proptest! {
     #[test]
     fn every_odd_object_gets_an_answer(
         kind in 0..registry::kinds().len(),
-        place in any::<prop::sample::Index>(),
+        pointer in any::<prop::sample::Index>(),
         odd in odd_value(),
         validation in prop::sample::select(vec!["", "Ignore", "Strict"]),
     ) {
         let plural = registry::kinds()[kind].plural;
         let mut cluster = Cluster::new();
-        let sound = rich(plural);
-        let mut found = Vec::new();
-        places(&sound, "", &mut found);
-        let mut strange = sound.clone();
-        let place: &String = place.get(&found);
-        *strange.pointer_mut(place).unwrap() = odd.clone();
-        let mut requests = vec![post(plural, strange.clone()), post(plural, sound)];
-        requests.push(put(plural, "x", strange.clone()));
-        requests.push(merge(plural, "x", strange.clone()));
-        let operations = json!([{"op": "replace", "path": place, "value": odd}]);
+        let valid = rich_object(plural);
+        let mut pointers = Vec::new();
+        collect_pointers(&valid, "", &mut pointers);
+        let mut corrupted = valid.clone();
+        let pointer: &String = pointer.get(&pointers);
+        *corrupted.pointer_mut(pointer).unwrap() = odd.clone();
+        let mut requests = vec![post(plural, corrupted.clone()), post(plural, valid)];
+        requests.push(put(plural, "x", corrupted.clone()));
+        requests.push(merge(plural, "x", corrupted.clone()));
+        let operations = json!([{"op": "replace", "path": pointer, "value": odd}]);
         requests.push(request(plural, Some("x"), Verb::Patch(PatchType::Json, operations)));
-        requests.push(request(plural, Some("x"), Verb::Patch(PatchType::StrategicMerge, strange.clone())));
+        requests.push(request(plural, Some("x"), Verb::Patch(PatchType::StrategicMerge, corrupted.clone())));
         for sub in registry::kinds()[kind].subresources {
             let path = format!("x/{}", sub.name);
-            requests.push(merge(plural, &path, strange.clone()));
-            requests.push(request(plural, Some(&path), Verb::Create(strange.clone())));
+            requests.push(merge(plural, &path, corrupted.clone()));
+            requests.push(request(plural, Some(&path), Verb::Create(corrupted.clone())));
         }
-        requests.push(delete(plural, "x", strange));
+        requests.push(delete(plural, "x", corrupted));
         for mut request in requests {
             request.options.field_validation = validation.to_owned();
             let _ = cluster.send(&request);
@@ -177,7 +177,7 @@ proptest! {
 }
 
 #[test]
-fn policies_that_each_write_reads_are_few_and_short() {
+fn admission_policies_have_a_common_size_limit() {
     let mut cluster = Cluster::new();
     // Ten rules of a hundred kilobytes, nearly all of it spaces.
     let rule = format!("{}true", " ".repeat(99_000));
@@ -198,7 +198,7 @@ fn policies_that_each_write_reads_are_few_and_short() {
 }
 
 #[test]
-fn a_namespace_full_of_quotas_makes_each_write_there_long() {
+fn many_quotas_raise_the_work_estimate_of_a_write() {
     let mut cluster = Cluster::new();
     let map = post("configmaps", json!({"metadata": {"name": "a"}}));
     let work = |cluster: &Cluster| work_bytes(&cluster.store.view(), &map);

@@ -21,7 +21,7 @@ fn with_name(plural: &str, name: &str) -> Value {
         "ipaddresses" => json!({"spec": {"parentRef": {"resource": "services", "name": "x"}}}),
         "servicecidrs" => json!({"spec": {"cidrs": ["10.0.0.0/24"]}}),
         "endpointslices" => json!({"addressType": "IPv4", "endpoints": []}),
-        _ if is_storage(plural) => storage(plural),
+        _ if is_storage(plural) => storage_object(plural),
         "clusterrolebindings" | "rolebindings" => {
             json!({"roleRef": {"kind": "ClusterRole", "name": "x"}})
         }
@@ -35,22 +35,22 @@ fn with_name(plural: &str, name: &str) -> Value {
         "ingressclasses" => json!({"spec": {"controller": "example.com/x"}}),
         "mutatingadmissionpolicies" => {
             let mutation = json!({"patchType": "JSONPatch", "jsonPatch": {"expression": "[]"}});
-            json!({"spec": {"matchConstraints": pods_created(), "mutations": [mutation]}})
+            json!({"spec": {"matchConstraints": match_pod_creations(), "mutations": [mutation]}})
         }
         "validatingadmissionpolicies" => {
-            json!({"spec": {"matchConstraints": pods_created(), "validations": [{"expression": "true"}]}})
+            json!({"spec": {"matchConstraints": match_pod_creations(), "validations": [{"expression": "true"}]}})
         }
         "mutatingadmissionpolicybindings" => json!({"spec": {"policyName": "x"}}),
         "validatingadmissionpolicybindings" => {
             json!({"spec": {"policyName": "x", "validationActions": ["Deny"]}})
         }
-        _ => idle_object(plural).unwrap_or_else(|| json!({})),
+        _ => passive_object(plural).unwrap_or_else(|| json!({})),
     };
     object["metadata"] = json!({ "name": name });
     object
 }
 
-fn pods_created() -> Value {
+fn match_pod_creations() -> Value {
     let rule = json!({"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["pods"]});
     json!({"resourceRules": [rule]})
 }
@@ -101,14 +101,14 @@ fn every_kind_takes_the_names_that_kubernetes_takes() {
     for kind in stored.filter(|kind| !named_by_spec.contains(&kind.kind)) {
         let plural = kind.plural;
         let (good, bad) = rules.get(plural).unwrap_or(&&subdomain);
-        takes(&mut cluster, plural, good, bad);
+        check_names(&mut cluster, plural, good, bad);
     }
 }
 
-fn takes(cluster: &mut Cluster, plural: &str, good: &[&str], bad: &[&str]) {
+fn check_names(cluster: &mut Cluster, plural: &str, good: &[&str], bad: &[&str]) {
     for name in good {
-        let made = cluster.create(plural, with_name(plural, name));
-        assert_eq!(made["metadata"]["name"], *name);
+        let created = cluster.create(plural, with_name(plural, name));
+        assert_eq!(created["metadata"]["name"], *name);
     }
     for name in bad {
         let status = cluster.send(&post(plural, with_name(plural, name)));
@@ -125,8 +125,8 @@ fn a_long_generate_name_is_cut_and_no_name_is_taken_twice() {
     let mut names = std::collections::BTreeSet::new();
     for _ in 0..50 {
         let sent = json!({"metadata": {"generateName": base}});
-        let made = cluster.create("configmaps", sent);
-        let name = made["metadata"]["name"].as_str().unwrap().to_owned();
+        let created = cluster.create("configmaps", sent);
+        let name = created["metadata"]["name"].as_str().unwrap().to_owned();
         assert_eq!(name.len(), 63);
         assert!(names.insert(name));
     }

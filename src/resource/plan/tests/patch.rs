@@ -2,8 +2,8 @@
 
 use super::*;
 
-fn patch(plural: &str, path: &str, how: PatchType, body: Value) -> Request {
-    request(plural, Some(path), Verb::Patch(how, body))
+fn patch(plural: &str, path: &str, patch_type: PatchType, body: Value) -> Request {
+    request(plural, Some(path), Verb::Patch(patch_type, body))
 }
 
 #[test]
@@ -50,8 +50,8 @@ fn every_served_format_changes_the_object() {
 #[test]
 fn a_revision_in_a_patch_is_a_condition() {
     let mut cluster = Cluster::new();
-    let made = cluster.create("configmaps", json!({"metadata": {"name": "c"}}));
-    let revision = made["metadata"]["resourceVersion"].clone();
+    let created = cluster.create("configmaps", json!({"metadata": {"name": "c"}}));
+    let revision = created["metadata"]["resourceVersion"].clone();
     let conditional = merge(
         "configmaps",
         "c",
@@ -60,15 +60,15 @@ fn a_revision_in_a_patch_is_a_condition() {
     assert!(!cluster.plan(&conditional).unwrap().retry_on_conflict);
     cluster.send(&conditional).unwrap();
     assert_eq!(cluster.send(&conditional).expect_err("stale").code, 409);
-    let free = merge("configmaps", "c", json!({"data": {"a": "2"}}));
-    assert!(cluster.plan(&free).unwrap().retry_on_conflict);
+    let unconditional = merge("configmaps", "c", json!({"data": {"a": "2"}}));
+    assert!(cluster.plan(&unconditional).unwrap().retry_on_conflict);
     let tested = json!([{"op": "test", "path": "/metadata/resourceVersion", "value": "1"}]);
     let tested = patch("configmaps", "c", PatchType::Json, tested);
     assert_eq!(cluster.send(&tested).expect_err("the test fails").code, 422);
 }
 
 #[test]
-fn the_result_keeps_the_rules() {
+fn a_patched_object_is_validated() {
     let mut cluster = Cluster::new();
     cluster.create("deployments", deployment("web"));
     let cases = [
@@ -87,7 +87,7 @@ fn the_result_keeps_the_rules() {
     for (body, validation, code) in cases {
         let mut request = merge("deployments", "web", body.clone());
         request.options.field_validation = validation.to_owned();
-        let status = cluster.send(&request).expect_err("against the rules");
+        let status = cluster.send(&request).expect_err("the patched object is invalid");
         assert_eq!(status.code, code, "{body}: {status}");
     }
     assert_eq!(
@@ -138,7 +138,7 @@ fn server_side_apply_needs_a_manager_and_creates_what_is_absent() {
 }
 
 #[test]
-fn plain_texts_of_a_secret_can_be_patched_in() {
+fn string_data_of_a_secret_can_be_patched_in() {
     let mut cluster = Cluster::new();
     cluster.create(
         "secrets",
@@ -189,7 +189,7 @@ fn a_strategic_merge_patch_cannot_change_the_kind() {
     let mut cluster = Cluster::new();
     cluster.create("deployments", deployment("web"));
     let wrong = json!({"apiVersion": "apps/v1", "kind": "Deployment", "spec": {"replicas": 3}});
-    let scale = |how| patch("deployments", "web/scale", how, wrong.clone());
+    let scale = |patch_type| patch("deployments", "web/scale", patch_type, wrong.clone());
     let new = body(&cluster.send(&scale(PatchType::StrategicMerge)).unwrap());
     assert_eq!(
         (&new["kind"], &new["spec"]["replicas"]),
@@ -197,7 +197,7 @@ fn a_strategic_merge_patch_cannot_change_the_kind() {
     );
     assert!(
         cluster.send(&scale(PatchType::Merge)).is_err(),
-        "no other patch"
+        "a merge patch with the wrong kind is refused"
     );
     let config = json!({"metadata": {"name": "c"}});
     cluster.create("configmaps", config);

@@ -8,7 +8,7 @@ fn node(name: &str, cidr: &str) -> Value {
     json!({"metadata": {"name": name, "annotations": {(CONTACT): contact}}})
 }
 
-fn own(request: Request) -> Request {
+fn as_registrar(request: Request) -> Request {
     Request {
         user: REGISTRAR.to_owned(),
         ..request
@@ -17,7 +17,7 @@ fn own(request: Request) -> Request {
 
 /// Registers a new node; returns its range.
 fn register(cluster: &mut Cluster, name: &str, cidr: &str) -> Value {
-    cluster.send(&own(post("nodes", node(name, cidr)))).unwrap();
+    cluster.send(&as_registrar(post("nodes", node(name, cidr)))).unwrap();
     range(cluster, name)
 }
 
@@ -35,8 +35,8 @@ fn each_node_has_a_range_of_its_own() {
     assert_eq!(register(&mut cluster, "a", cidr), "10.42.0.0/24");
     assert_eq!(register(&mut cluster, "b", cidr), "10.42.1.0/24");
     let again = merge("nodes", "a", node("a", "10.50.0.0/16"));
-    cluster.send(&own(again)).unwrap();
-    assert_eq!(range(&cluster, "a"), "10.42.0.0/24", "it is kept");
+    cluster.send(&as_registrar(again)).unwrap();
+    assert_eq!(range(&cluster, "a"), "10.42.0.0/24", "a keeps its range");
 }
 
 #[test]
@@ -48,15 +48,15 @@ fn a_node_has_a_range_in_each_family_while_both_have_room() {
     let both = cluster.get("nodes", "b").unwrap()["spec"]["podCIDRs"].clone();
     assert_eq!(both, json!(["fd00:42:0:1::/64", "10.42.1.0/24"]));
     assert_eq!(register(&mut cluster, "c", cidr), Value::Null);
-    let alone = register(&mut cluster, "d", "fd00:42::/56");
-    assert_eq!(alone, "fd00:42:0:2::/64");
+    let single_family = register(&mut cluster, "d", "fd00:42::/56");
+    assert_eq!(single_family, "fd00:42:0:2::/64");
 }
 
 #[test]
 fn one_of_two_simultaneous_plans_is_made_again() {
     let mut cluster = Cluster::new();
     let plans = ["a", "b"].map(|name| {
-        let created = own(post("nodes", node(name, "10.42.0.0/16")));
+        let created = as_registrar(post("nodes", node(name, "10.42.0.0/16")));
         cluster.plan(&created).unwrap()
     });
     assert!(plans.iter().all(|plan| plan.retry_on_conflict));
@@ -87,14 +87,14 @@ fn a_deleted_nodes_range_is_given_to_others_last() {
     assert_eq!(
         register(&mut cluster, "n5", cidr),
         "10.42.5.0/24",
-        "it returns"
+        "a returning node gets its old range"
     );
     assert_eq!(register(&mut cluster, "n7", cidr), "10.42.7.0/24");
     assert_eq!(register(&mut cluster, "n8", cidr), "10.42.4.0/24");
     assert_eq!(
         register(&mut cluster, "n4", cidr),
         Value::Null,
-        "none is left"
+        "no range is free"
     );
 }
 
@@ -106,7 +106,7 @@ fn workers_leave_the_last_ranges_to_members() {
     for number in 0..32 {
         let name = format!("w{number}");
         let worker = json!({"metadata": {"name": name, "annotations": {(CONTACT): contact}}});
-        cluster.send(&own(post("nodes", worker))).unwrap();
+        cluster.send(&as_registrar(post("nodes", worker))).unwrap();
     }
     assert_eq!(range(&cluster, "w30"), "10.42.30.0/24");
     assert_eq!(range(&cluster, "w31"), Value::Null);
@@ -120,15 +120,15 @@ fn a_node_keeps_the_range_that_its_pods_have() {
     let mut register = |name: &str, gateway: &str| {
         let contact = json!({"podCidr": "10.42.0.0/16", "podGateway": gateway}).to_string();
         let node = json!({"metadata": {"name": name, "annotations": {(CONTACT): contact}}});
-        cluster.send(&own(post("nodes", node))).unwrap();
+        cluster.send(&as_registrar(post("nodes", node))).unwrap();
         range(&cluster, name)
     };
     assert_eq!(register("a", "10.42.7.1"), "10.42.7.0/24");
-    assert_eq!(register("b", "10.42.7.1"), "10.42.0.0/24", "it is taken");
+    assert_eq!(register("b", "10.42.7.1"), "10.42.0.0/24", "a has that range");
     assert_eq!(
         register("c", "10.88.7.1"),
         "10.42.1.0/24",
-        "of another cluster"
+        "a gateway outside the cluster's range is ignored"
     );
 }
 
@@ -138,8 +138,8 @@ fn clients_cannot_change_a_range() {
     let spec = json!({"podCIDR": "10.42.0.0/24", "podCIDRs": ["10.42.0.0/24"]});
     let by_hand = json!({"metadata": {"name": "hand"}, "spec": spec});
     let created = cluster.send(&post("nodes", by_hand));
-    let kept = "spec.podCIDR: only the control plane writes this; it stays as it was";
-    assert_eq!(created.unwrap().warnings, [kept]);
+    let warning = "spec.podCIDR: only the control plane writes this; it stays as it was";
+    assert_eq!(created.unwrap().warnings, [warning]);
     assert_eq!(range(&cluster, "hand"), Value::Null);
 
     register(&mut cluster, "a", "10.42.0.0/16");
@@ -148,7 +148,7 @@ fn clients_cannot_change_a_range() {
         assert_eq!(range(&cluster, "a"), "10.42.0.0/24");
         reply.unwrap().warnings
     };
-    assert_eq!(change(json!({"podCIDR": "10.9.0.0/24"})), [kept]);
+    assert_eq!(change(json!({"podCIDR": "10.9.0.0/24"})), [warning]);
     assert_eq!(
         change(json!({"podCIDR": null, "unschedulable": true})),
         [""; 0]

@@ -11,26 +11,26 @@ fn only_the_control_plane_sets_the_process_annotations_of_a_node() {
         let annotations = json!({INCARNATION: id, CONTACT: "{}", "a": id});
         json!({"metadata": {"name": "n1", "annotations": annotations}})
     };
-    let own =
+    let stored_annotations =
         |cluster: &Cluster| cluster.get("nodes", "n1").unwrap()["metadata"]["annotations"].clone();
     // The Node is restored from a backup before its machine is back.
     let restored = cluster.send(&post("nodes", node("01"))).unwrap();
     assert_eq!(restored.warnings.len(), 2);
-    assert_eq!(own(&cluster), json!({"a": "01"}));
-    let mut registers = put("nodes", "n1", node("02"));
-    registers.user = REGISTRAR.to_owned();
-    assert!(cluster.send(&registers).unwrap().warnings.is_empty());
-    let registered = own(&cluster);
+    assert_eq!(stored_annotations(&cluster), json!({"a": "01"}));
+    let mut registration = put("nodes", "n1", node("02"));
+    registration.user = REGISTRAR.to_owned();
+    assert!(cluster.send(&registration).unwrap().warnings.is_empty());
+    let registered = stored_annotations(&cluster);
     assert_eq!(registered[INCARNATION], "02");
     let replaced = cluster.send(&put("nodes", "n1", node("03"))).unwrap();
     assert!(replaced.warnings[0].contains(INCARNATION), "{replaced:?}");
     assert_eq!(
-        own(&cluster),
+        stored_annotations(&cluster),
         json!({INCARNATION: "02", CONTACT: "{}", "a": "03"})
     );
     let removal = json!({"metadata": {"annotations": null}});
     cluster.send(&merge("nodes", "n1", removal)).unwrap();
-    assert_eq!(own(&cluster), json!({INCARNATION: "02", CONTACT: "{}"}));
+    assert_eq!(stored_annotations(&cluster), json!({INCARNATION: "02", CONTACT: "{}"}));
 }
 
 /// A client must not be able to keep a node out of the cluster by changing its Node object.
@@ -54,8 +54,8 @@ fn nothing_that_a_client_stores_keeps_a_node_from_registering() {
         ))
         .unwrap();
     let more = json!({"metadata": {"labels": {"kubernetes.io/hostname": "n1"}}});
-    let mut registers = merge("nodes", "n1", more);
-    assert_eq!(cluster.send(&registers).unwrap_err().code, 422);
-    registers.user = REGISTRAR.to_owned();
-    cluster.send(&registers).unwrap();
+    let mut registration = merge("nodes", "n1", more);
+    assert_eq!(cluster.send(&registration).unwrap_err().code, 422);
+    registration.user = REGISTRAR.to_owned();
+    cluster.send(&registration).unwrap();
 }

@@ -10,7 +10,7 @@ fn resize(container: &Value) -> crate::resource::Request {
     request("pods", Some("p/resize"), verb)
 }
 
-fn with(requests: &Value, limits: &Value) -> Value {
+fn container_with(requests: &Value, limits: &Value) -> Value {
     json!({"name": "c", "resources": {"requests": requests, "limits": limits}})
 }
 
@@ -21,7 +21,7 @@ fn only_cpu_and_memory_change_and_never_the_class() {
     burstable["spec"]["containers"][0]["resources"] =
         json!({"requests": {"cpu": "1"}, "limits": {"cpu": "2", "example.com/gpu": "1"}});
     cluster.create("pods", burstable);
-    let mut more = with(&json!({"cpu": "1500m"}), &json!({"memory": "1Gi"}));
+    let mut more = container_with(&json!({"cpu": "1500m"}), &json!({"memory": "1Gi"}));
     more["image"] = json!("other:1");
     let resized = body(&cluster.send(&resize(&more)).unwrap());
     let container = &resized["spec"]["containers"][0];
@@ -30,13 +30,13 @@ fn only_cpu_and_memory_change_and_never_the_class() {
     assert_eq!(container["resources"]["limits"]["memory"], "1Gi");
     assert_ne!(
         container["image"], "other:1",
-        "that is another request's business"
+        "a resize does not change the image"
     );
     let refused = [
-        with(&json!({}), &json!({"cpu": null})),
-        with(&json!({}), &json!({"example.com/gpu": "2"})),
-        with(&json!({"cpu": "3"}), &json!({})),
-        with(&json!({"cpu": "2", "memory": "1Gi"}), &json!({})),
+        container_with(&json!({}), &json!({"cpu": null})),
+        container_with(&json!({}), &json!({"example.com/gpu": "2"})),
+        container_with(&json!({"cpu": "3"}), &json!({})),
+        container_with(&json!({"cpu": "2", "memory": "1Gi"}), &json!({})),
         json!({"name": "another", "image": "i:1"}),
     ];
     for container in refused {
@@ -55,9 +55,9 @@ fn an_increase_counts_against_the_quota() {
         "resourcequotas",
         json!({"metadata": {"name": "q"}, "spec": {"hard": {"requests.cpu": "2"}}}),
     );
-    let to = |cpu: &str| resize(&with(&json!({ "cpu": cpu }), &json!({})));
-    assert_eq!(cluster.send(&to("3")).unwrap_err().code, 403);
-    cluster.send(&to("2")).unwrap();
+    let resize_to = |cpu: &str| resize(&container_with(&json!({ "cpu": cpu }), &json!({})));
+    assert_eq!(cluster.send(&resize_to("3")).unwrap_err().code, 403);
+    cluster.send(&resize_to("2")).unwrap();
     let quota = cluster.get("resourcequotas", "q").unwrap();
     assert_eq!(quota["status"]["used"]["requests.cpu"], "2");
 }

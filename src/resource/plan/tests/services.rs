@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::resource::plan::allocation::{ADDRESSES, NODE_PORTS, allocated_keys, port_key};
 
-const RANGE: &str = "servicecidrs";
+const SERVICE_CIDRS: &str = "servicecidrs";
 
 fn service(name: &str, spec: Value) -> Value {
     let mut object = json!({"metadata": {"name": name}, "spec": {"ports": [{"port": 80}]}});
@@ -15,7 +15,7 @@ fn service(name: &str, spec: Value) -> Value {
     object
 }
 
-fn refused(cluster: &mut Cluster, object: Value) -> String {
+fn refusal(cluster: &mut Cluster, object: Value) -> String {
     let status = cluster.send(&post("services", object)).unwrap_err();
     assert_eq!(status.code, 422, "{status}");
     status.message
@@ -24,28 +24,28 @@ fn refused(cluster: &mut Cluster, object: Value) -> String {
 #[test]
 fn a_service_gets_an_address_and_releases_it_on_deletion() {
     let mut cluster = Cluster::new();
-    let made = cluster.create("services", service("a", json!({})));
-    let address = made["spec"]["clusterIP"].as_str().unwrap().to_owned();
+    let created = cluster.create("services", service("a", json!({})));
+    let address = created["spec"]["clusterIP"].as_str().unwrap().to_owned();
     assert!(address.starts_with("10.43."), "{address}");
-    assert_eq!(made["spec"]["clusterIPs"], json!([address]));
-    assert_eq!(made["spec"]["ipFamilies"], json!(["IPv4"]));
-    assert_eq!(made["spec"]["ipFamilyPolicy"], "SingleStack");
+    assert_eq!(created["spec"]["clusterIPs"], json!([address]));
+    assert_eq!(created["spec"]["ipFamilies"], json!(["IPv4"]));
+    assert_eq!(created["spec"]["ipFamilyPolicy"], "SingleStack");
     let claim = cluster.get("ipaddresses", &address).unwrap();
     assert_eq!(claim["spec"]["parentRef"]["name"], "a");
-    let wanted = service("b", json!({"clusterIP": address}));
-    let why = refused(&mut cluster, wanted.clone());
+    let conflicting = service("b", json!({"clusterIP": address}));
+    let why = refusal(&mut cluster, conflicting.clone());
     assert!(
         why.contains("spec.clusterIPs") && why.contains("provided IP is already allocated"),
         "{why}"
     );
-    let own = cluster.send(&delete("ipaddresses", &address, json!({})));
-    assert_eq!(own.unwrap_err().code, 403, "the Service still has it");
+    let deletion = cluster.send(&delete("ipaddresses", &address, json!({})));
+    assert_eq!(deletion.unwrap_err().code, 403, "the address is in use");
     cluster.send(&delete("services", "a", json!({}))).unwrap();
     assert!(cluster.get("ipaddresses", &address).is_none());
-    let made = cluster.create("services", wanted);
-    assert_eq!(made["spec"]["clusterIP"], json!(address));
+    let created = cluster.create("services", conflicting);
+    assert_eq!(created["spec"]["clusterIP"], json!(address));
     let outside = service("c", json!({"clusterIP": "10.44.0.1"}));
-    assert!(refused(&mut cluster, outside).contains("not in a range"));
+    assert!(refusal(&mut cluster, outside).contains("not in a range"));
 }
 
 #[test]
@@ -53,63 +53,63 @@ fn node_ports_are_allocated_requested_and_released() {
     let mut cluster = Cluster::new();
     let dns = json!({"type": "NodePort", "ports": [
         {"name": "u", "port": 53, "protocol": "UDP"}, {"name": "t", "port": 53}, {"name": "m", "port": 9153}]});
-    let made = cluster.create("services", service("dns", dns.clone()));
-    let ports = &made["spec"]["ports"];
+    let created = cluster.create("services", service("dns", dns.clone()));
+    let ports = &created["spec"]["ports"];
     let port = ports[0]["nodePort"].as_i64().unwrap();
     assert!((30_000..32_768).contains(&port));
-    assert_eq!(ports[1]["nodePort"], port, "one for both protocols");
+    assert_eq!(ports[1]["nodePort"], port, "TCP and UDP share a port");
     assert_ne!(ports[2]["nodePort"], port);
-    let wanted = service(
+    let conflicting = service(
         "b",
         json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": port}]}),
     );
-    let why = refused(&mut cluster, wanted.clone());
+    let why = refusal(&mut cluster, conflicting.clone());
     let expected = format!(
         "spec.ports[0].nodePort: Invalid value: {port}: provided port is already allocated"
     );
     assert!(why.contains(&expected), "{why}");
     let low = json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": 80}]});
-    assert!(refused(&mut cluster, service("b", low)).contains("valid ports is 30000-32767"));
+    assert!(refusal(&mut cluster, service("b", low)).contains("valid ports is 30000-32767"));
     // The same manifest again changes nothing.
     let again = cluster.send(&put("services", "dns", service("dns", dns)));
-    assert_eq!(body(&again.unwrap()), made);
+    assert_eq!(body(&again.unwrap()), created);
     let change = merge("services", "dns", json!({"spec": {"type": "ClusterIP"}}));
     let changed = body(&cluster.send(&change).unwrap());
     assert_eq!(changed["spec"]["ports"][0].get("nodePort"), None);
-    assert_eq!(changed["spec"]["clusterIP"], made["spec"]["clusterIP"]);
-    cluster.create("services", wanted);
+    assert_eq!(changed["spec"]["clusterIP"], created["spec"]["clusterIP"]);
+    cluster.create("services", conflicting);
 }
 
 #[test]
 fn a_change_of_type_releases_and_allocates() {
     let mut cluster = Cluster::new();
-    let made = cluster.create("services", service("a", json!({"type": "NodePort"})));
-    let address = made["spec"]["clusterIP"].as_str().unwrap();
+    let created = cluster.create("services", service("a", json!({"type": "NodePort"})));
+    let address = created["spec"]["clusterIP"].as_str().unwrap();
     let change = json!({"spec": {"type": "ExternalName", "externalName": "db.example"}});
-    let named = body(&cluster.send(&merge("services", "a", change)).unwrap());
+    let external = body(&cluster.send(&merge("services", "a", change)).unwrap());
     for field in ["clusterIP", "clusterIPs", "ipFamilies"] {
-        assert_eq!(named["spec"].get(field), None, "{field}");
+        assert_eq!(external["spec"].get(field), None, "{field}");
     }
     assert!(cluster.get("ipaddresses", address).is_none());
     let keys = |cluster: &Cluster| cluster.store.view().range(NODE_PORTS).count();
     assert_eq!(keys(&cluster), 0);
     let change = json!({"spec": {"type": "NodePort", "externalName": null}});
-    let back = body(&cluster.send(&merge("services", "a", change)).unwrap());
-    assert!(back["spec"]["clusterIP"].is_string());
-    assert!(back["spec"]["ports"][0]["nodePort"].is_i64());
+    let restored = body(&cluster.send(&merge("services", "a", change)).unwrap());
+    assert!(restored["spec"]["clusterIP"].is_string());
+    assert!(restored["spec"]["ports"][0]["nodePort"].is_i64());
     assert_eq!(keys(&cluster), 1);
 }
 
 #[test]
-fn a_balancer_s_health_check_has_a_port() {
+fn a_load_balancer_gets_a_health_check_port() {
     let mut cluster = Cluster::new();
     let spec = json!({"type": "LoadBalancer", "externalTrafficPolicy": "Local", "allocateLoadBalancerNodePorts": false});
-    let made = cluster.create("services", service("a", spec));
-    let check = made["spec"]["healthCheckNodePort"].as_i64().unwrap();
-    assert_eq!(made["spec"]["ports"][0].get("nodePort"), None);
+    let created = cluster.create("services", service("a", spec));
+    let check = created["spec"]["healthCheckNodePort"].as_i64().unwrap();
+    assert_eq!(created["spec"]["ports"][0].get("nodePort"), None);
     assert!(cluster.store.view().get(&port_key(check)).is_some());
-    let open = json!({"spec": {"externalTrafficPolicy": "Cluster"}});
-    let changed = body(&cluster.send(&merge("services", "a", open)).unwrap());
+    let to_cluster_policy = json!({"spec": {"externalTrafficPolicy": "Cluster"}});
+    let changed = body(&cluster.send(&merge("services", "a", to_cluster_policy)).unwrap());
     assert_eq!(changed["spec"].get("healthCheckNodePort"), None);
     assert!(cluster.store.view().get(&port_key(check)).is_none());
 }
@@ -118,16 +118,16 @@ fn a_balancer_s_health_check_has_a_port() {
 fn two_families_need_two_ranges() {
     let mut cluster = Cluster::new();
     let both = json!({"ipFamilyPolicy": "RequireDualStack"});
-    let why = refused(&mut cluster, service("a", both.clone()));
+    let why = refusal(&mut cluster, service("a", both.clone()));
     assert!(
         why.contains("not configured for dual-stack services"),
         "{why}"
     );
     let ranges = json!({"metadata": {"name": "kubernetes"}, "spec": {"cidrs": ["10.50.0.0/24", "fd00::/112"]}});
-    cluster.create(RANGE, ranges);
-    let made = cluster.create("services", service("a", both));
-    assert_eq!(made["spec"]["ipFamilies"], json!(["IPv4", "IPv6"]));
-    let addresses = made["spec"]["clusterIPs"].as_array().unwrap();
+    cluster.create(SERVICE_CIDRS, ranges);
+    let created = cluster.create("services", service("a", both));
+    assert_eq!(created["spec"]["ipFamilies"], json!(["IPv4", "IPv6"]));
+    let addresses = created["spec"]["clusterIPs"].as_array().unwrap();
     assert!(addresses[0].as_str().unwrap().starts_with("10.50.0."));
     assert!(addresses[1].as_str().unwrap().starts_with("fd00::"));
     let second = addresses[1].as_str().unwrap();
@@ -142,15 +142,15 @@ fn two_families_need_two_ranges() {
 #[test]
 fn one_of_two_simultaneous_creations_is_planned_again() {
     let mut cluster = Cluster::new();
-    let wanted = |name| post("services", service(name, json!({"clusterIP": "10.43.0.7"})));
+    let create = |name| post("services", service(name, json!({"clusterIP": "10.43.0.7"})));
     let (first, second) = (
-        cluster.plan(&wanted("a")).unwrap(),
-        cluster.plan(&wanted("b")).unwrap(),
+        cluster.plan(&create("a")).unwrap(),
+        cluster.plan(&create("b")).unwrap(),
     );
     assert!(matches!(cluster.commit(&first), Outcome::Committed { .. }));
     assert!(matches!(cluster.commit(&second), Outcome::Conflict { .. }));
     assert!(second.retry_on_conflict);
-    assert!(cluster.send(&wanted("b")).is_err());
+    assert!(cluster.send(&create("b")).is_err());
 }
 
 /// One client's action on one of a few Services.
@@ -167,13 +167,13 @@ proptest! {
     fn no_two_services_share_an_address(actions in prop::collection::vec(prop::collection::vec(action(), 1..4), 1..20)) {
         let mut cluster = Cluster::new();
         let range = json!({"metadata": {"name": "kubernetes"}, "spec": {"cidrs": ["10.50.0.0/29"]}});
-        cluster.create(RANGE, range);
-        for together in actions {
-            let requests = together.into_iter().map(|(what, who, number)| {
-                let name = format!("s{who}");
+        cluster.create(SERVICE_CIDRS, range);
+        for concurrent in actions {
+            let requests = concurrent.into_iter().map(|(operation, index, number)| {
+                let name = format!("s{index}");
                 let address = format!("10.50.0.{number}");
                 let port = 30_000 + i64::from(number);
-                match what {
+                match operation {
                     0 => post("services", service(&name, json!({}))),
                     1 => post("services", service(&name, json!({"clusterIP": address}))),
                     2 => merge("services", &name, json!({"spec": {"type": "ExternalName", "externalName": "a.b"}})),

@@ -3,10 +3,10 @@
 use super::*;
 
 #[test]
-fn the_status_alone_changes() {
+fn a_status_write_changes_only_the_status() {
     let mut cluster = Cluster::new();
-    let made = cluster.create("deployments", deployment("web"));
-    let mut sent = made.clone();
+    let created = cluster.create("deployments", deployment("web"));
+    let mut sent = created.clone();
     sent["spec"]["replicas"] = json!(9);
     sent["metadata"]["labels"] = json!({"a": "b"});
     sent["status"] = json!({"replicas": 1, "observedGeneration": 1});
@@ -19,7 +19,7 @@ fn the_status_alone_changes() {
         new["status"],
         json!({"replicas": 1, "observedGeneration": 1})
     );
-    assert_eq!(new["spec"], made["spec"]);
+    assert_eq!(new["spec"], created["spec"]);
     assert_eq!(new["metadata"]["generation"], 1);
     assert!(new["metadata"].get("labels").is_none());
     let patch = merge(
@@ -34,27 +34,27 @@ fn the_status_alone_changes() {
     );
     assert!(
         cluster.plan(&patch).unwrap().transactions.is_empty(),
-        "the same again"
+        "repeating the patch writes nothing"
     );
 }
 
 #[test]
-fn an_emptied_status_is_as_that_of_a_new_object() {
+fn an_emptied_status_equals_that_of_a_new_object() {
     let mut cluster = Cluster::new();
     let job = json!({"spec": {"template": {"spec": {"restartPolicy": "Never", "containers": [{"name": "a", "image": "i"}]}}}});
     let job =
         json!({"metadata": {"name": "c"}, "spec": {"schedule": "0 0 1 1 *", "jobTemplate": job}});
-    let made = cluster.create("cronjobs", job);
+    let created = cluster.create("cronjobs", job);
     let mut change = |status: Value| {
         let change = merge("cronjobs", "c/status", json!({ "status": status }));
         body(&cluster.send(&change).unwrap())["status"].take()
     };
-    assert!(change(json!({"lastScheduleTime": "2026-01-01T00:00:00Z"})) != made["status"]);
-    assert_eq!(change(Value::Null), made["status"]);
+    assert!(change(json!({"lastScheduleTime": "2026-01-01T00:00:00Z"})) != created["status"]);
+    assert_eq!(change(Value::Null), created["status"]);
 }
 
 #[test]
-fn a_client_gives_no_pod_an_address_that_only_the_node_may_reach() {
+fn a_client_cannot_set_a_node_local_pod_address() {
     let mut cluster = Cluster::new();
     cluster.create("pods", pod("p"));
     let change = |status: Value| merge("pods", "p/status", json!({ "status": status }));
@@ -94,14 +94,14 @@ fn a_status_for_another_incarnation_is_refused() {
 #[test]
 fn scale_reads_and_writes_replicas() {
     let mut cluster = Cluster::new();
-    let made = cluster.create("deployments", deployment("web"));
+    let created = cluster.create("deployments", deployment("web"));
     let kind = crate::resource::kinds::registry::find("apps", "v1", "deployments").unwrap();
-    let scale = crate::resource::scale_of(kind, &made);
+    let scale = crate::resource::scale_of(kind, &created);
     assert_eq!(scale["spec"]["replicas"], 1);
     assert_eq!(scale["status"]["selector"], "app=web");
     assert_eq!(
         scale["metadata"]["resourceVersion"],
-        made["metadata"]["resourceVersion"]
+        created["metadata"]["resourceVersion"]
     );
 
     let mut sent = scale;
@@ -177,7 +177,7 @@ fn a_pod_is_bound_once() {
     );
     let status = cluster
         .send(&binding(json!({"name": "n2"})))
-        .expect_err("bound");
+        .expect_err("the pod is already bound");
     assert_eq!(status.code, 409);
     assert!(
         status
@@ -196,7 +196,7 @@ fn a_terminating_pod_is_not_bound() {
     cluster.send(&delete("pods", "p", json!({}))).unwrap();
     let status = cluster
         .send(&binding(json!({"name": "n1"})))
-        .expect_err("going");
+        .expect_err("the pod is being deleted");
     assert!(
         status.code == 409 && status.message.contains("is being deleted"),
         "{status}"

@@ -6,7 +6,7 @@ use crate::resource::plan::{OBJECT_BYTES_MAX, STATUS_RESERVE_BYTES};
 #[test]
 fn a_spec_change_increases_the_generation_and_keeps_the_rest() {
     let mut cluster = Cluster::new();
-    let made = cluster.create("deployments", deployment("web"));
+    let created = cluster.create("deployments", deployment("web"));
     let mut sent = deployment("web");
     sent["metadata"]["labels"] = json!({"a": "b"});
     sent["metadata"]["creationTimestamp"] = json!("2001-01-01T00:00:00Z");
@@ -17,7 +17,7 @@ fn a_spec_change_increases_the_generation_and_keeps_the_rest() {
     assert_eq!(reply.code, 200);
     assert_eq!(new["metadata"]["generation"], 2);
     for field in ["uid", "creationTimestamp"] {
-        assert_eq!(new["metadata"][field], made["metadata"][field], "{field}");
+        assert_eq!(new["metadata"][field], created["metadata"][field], "{field}");
     }
     assert_eq!(new["spec"]["replicas"], 3);
     assert_eq!(new["status"], json!({}));
@@ -49,13 +49,13 @@ fn annotations_of_a_deployment_count_like_its_spec() {
 #[test]
 fn an_unchanged_object_keeps_its_revision() {
     let mut cluster = Cluster::new();
-    let made = cluster.create("deployments", deployment("web"));
+    let created = cluster.create("deployments", deployment("web"));
     cluster.create("configmaps", json!({"metadata": {"name": "other"}}));
     let before = cluster.revision();
-    for sent in [made.clone(), deployment("web")] {
+    for sent in [created.clone(), deployment("web")] {
         let request = put("deployments", "web", sent);
         assert!(cluster.plan(&request).unwrap().transactions.is_empty());
-        assert_eq!(body(&cluster.send(&request).unwrap()), made);
+        assert_eq!(body(&cluster.send(&request).unwrap()), created);
     }
     assert_eq!(cluster.revision(), before);
 }
@@ -63,8 +63,8 @@ fn an_unchanged_object_keeps_its_revision() {
 #[test]
 fn an_outdated_revision_or_another_uid_is_a_conflict() {
     let mut cluster = Cluster::new();
-    let made = cluster.create("configmaps", json!({"metadata": {"name": "c"}}));
-    let mut newer = made.clone();
+    let created = cluster.create("configmaps", json!({"metadata": {"name": "c"}}));
+    let mut newer = created.clone();
     newer["data"] = json!({"a": "1"});
     let request = put("configmaps", "c", newer.clone());
     assert!(
@@ -84,7 +84,7 @@ fn an_outdated_revision_or_another_uid_is_a_conflict() {
     let request = put("configmaps", "c", newer.clone());
     assert!(
         cluster.plan(&request).unwrap().retry_on_conflict,
-        "it named none"
+        "the client named no revision"
     );
     cluster.send(&request).unwrap();
     newer["metadata"]["uid"] = json!("another");
@@ -99,7 +99,7 @@ fn an_outdated_revision_or_another_uid_is_a_conflict() {
     assert_eq!(
         cluster
             .send(&put("configmaps", "c", newer))
-            .expect_err("no number")
+            .expect_err("the revision is not a number")
             .code,
         422
     );
@@ -129,26 +129,26 @@ fn update_of_an_absent_or_renamed_object_is_refused() {
 #[test]
 fn changed_immutable_field_is_named() {
     let mut cluster = Cluster::new();
-    let mut made = cluster.create("deployments", deployment("web"));
-    made["spec"]["selector"] = json!({"matchLabels": {"app": "api"}});
-    made["spec"]["template"]["metadata"]["labels"] = json!({"app": "api"});
+    let mut created = cluster.create("deployments", deployment("web"));
+    created["spec"]["selector"] = json!({"matchLabels": {"app": "api"}});
+    created["spec"]["template"]["metadata"]["labels"] = json!({"app": "api"});
     let status = cluster
-        .send(&put("deployments", "web", made))
-        .expect_err("selector");
+        .send(&put("deployments", "web", created))
+        .expect_err("the selector is immutable");
     assert_eq!(status.code, 422);
     assert_eq!(
         status.to_json()["details"]["causes"][0]["field"],
         "spec.selector"
     );
 
-    let mut made = cluster.create("pods", pod("p"));
-    made["spec"]["containers"][0]["image"] = json!("i:2");
-    let made = body(&cluster.send(&put("pods", "p", made)).unwrap());
-    let mut moved = made;
+    let mut created = cluster.create("pods", pod("p"));
+    created["spec"]["containers"][0]["image"] = json!("i:2");
+    let created = body(&cluster.send(&put("pods", "p", created)).unwrap());
+    let mut moved = created;
     moved["spec"]["nodeName"] = json!("n1");
     let status = cluster
         .send(&put("pods", "p", moved))
-        .expect_err("not by an update");
+        .expect_err("an update cannot set nodeName");
     assert!(
         status
             .message
@@ -162,23 +162,23 @@ fn removing_the_last_finalizer_removes_the_object() {
     let mut cluster = Cluster::new();
     let object = json!({"metadata": {"name": "c", "finalizers": ["example.com/a"]}});
     cluster.create("configmaps", object);
-    let held = body(&cluster.send(&delete("configmaps", "c", json!({}))).unwrap());
+    let terminating = body(&cluster.send(&delete("configmaps", "c", json!({}))).unwrap());
     assert_eq!(
-        held["metadata"]["deletionTimestamp"],
+        terminating["metadata"]["deletionTimestamp"],
         "2026-01-02T03:04:05Z"
     );
-    let mut more = held.clone();
-    more["metadata"]["finalizers"] = json!(["example.com/a", "example.com/b"]);
+    let mut with_new_finalizer = terminating.clone();
+    with_new_finalizer["metadata"]["finalizers"] = json!(["example.com/a", "example.com/b"]);
     let status = cluster
-        .send(&put("configmaps", "c", more))
-        .expect_err("no new ones");
+        .send(&put("configmaps", "c", with_new_finalizer))
+        .expect_err("no finalizer can be added");
     assert!(
         status.message.contains("no new finalizers can be added"),
         "{status}"
     );
-    let mut freed = held;
-    freed["metadata"]["finalizers"] = json!([]);
-    let reply = cluster.send(&put("configmaps", "c", freed)).unwrap();
+    let mut without_finalizers = terminating;
+    without_finalizers["metadata"]["finalizers"] = json!([]);
+    let reply = cluster.send(&put("configmaps", "c", without_finalizers)).unwrap();
     assert_eq!(reply.code, 200);
     assert_eq!(cluster.get("configmaps", "c"), None);
 }
@@ -186,11 +186,11 @@ fn removing_the_last_finalizer_removes_the_object() {
 #[test]
 fn a_dry_run_returns_the_current_revision() {
     let mut cluster = Cluster::new();
-    let mut made = cluster.create("configmaps", json!({"metadata": {"name": "c"}}));
-    made["data"] = json!({"a": "b"});
-    let mut request = put("configmaps", "c", made.clone());
+    let mut created = cluster.create("configmaps", json!({"metadata": {"name": "c"}}));
+    created["data"] = json!({"a": "b"});
+    let mut request = put("configmaps", "c", created.clone());
     request.options.dry_run = true;
-    assert_eq!(body(&cluster.send(&request).unwrap()), made);
+    assert_eq!(body(&cluster.send(&request).unwrap()), created);
     assert!(
         cluster
             .get("configmaps", "c")

@@ -29,9 +29,9 @@ pub(super) fn object(plural: &str, name: &str) -> Value {
 }
 
 /// Checks that `/status` can be read, updated and patched.
-fn status_is_written(plural: &str) {
+fn check_status(plural: &str) {
     let mut cluster = Cluster::new();
-    let mut made = cluster.create(plural, object(plural, "x"));
+    let mut created = cluster.create(plural, object(plural, "x"));
     let condition = |kind: &str| {
         json!([{"type": kind, "status": "True", "lastTransitionTime": "2026-01-01T00:00:00Z",
         "reason": "R", "message": "M"}])
@@ -46,9 +46,9 @@ fn status_is_written(plural: &str) {
     // A budget's counts are required.
     let counts = json!({"currentHealthy": 0, "desiredHealthy": 0, "disruptionsAllowed": 0, "expectedPods": 0,
         "currentNumberScheduled": 0, "desiredNumberScheduled": 0, "numberMisscheduled": 0, "numberReady": 0, "replicas": 0});
-    made["status"] = counts.clone();
-    json_patch::merge(&mut made["status"], &status("A"));
-    let mut request = put(plural, "x/status", made);
+    created["status"] = counts.clone();
+    json_patch::merge(&mut created["status"], &status("A"));
+    let mut request = put(plural, "x/status", created);
     request.options.field_validation = "Ignore".into();
     let updated = body(&cluster.send(&request).unwrap());
     let patch = merge(plural, "x/status", json!({ "status": status("B") }));
@@ -62,12 +62,12 @@ fn status_is_written(plural: &str) {
 }
 
 /// Checks that `/scale` shows one replica, and that an update or patch of it changes `spec.replicas`.
-fn scales(plural: &str) {
+fn check_scale(plural: &str) {
     let mut cluster = Cluster::new();
-    let made = cluster.create(plural, object(plural, "x"));
-    let place = place(plural);
-    let kind = crate::resource::kinds::registry::find(&place.group, "v1", plural).unwrap();
-    let mut scale = crate::resource::scale_of(kind, &made);
+    let created = cluster.create(plural, object(plural, "x"));
+    let resource = resource_name(plural);
+    let kind = crate::resource::kinds::registry::find(&resource.group, "v1", plural).unwrap();
+    let mut scale = crate::resource::scale_of(kind, &created);
     assert_eq!(scale["spec"]["replicas"], 1);
     assert_eq!(scale["status"]["selector"], "app=x");
     scale["spec"]["replicas"] = json!(2);
@@ -79,7 +79,7 @@ fn scales(plural: &str) {
 }
 
 /// Patches a label onto an object, and checks that deletecollection removes only the object with that label.
-fn is_deleted_by_label(plural: &str) {
+fn check_delete_by_label(plural: &str) {
     let mut cluster = Cluster::new();
     cluster.create(plural, object(plural, "x"));
     let mut other = object(plural, "y");
@@ -112,32 +112,32 @@ macro_rules! conformance {
 }
 
 conformance! {
-    cronjob_api: status_is_written("cronjobs");
-    daemonset_list_delete: is_deleted_by_label("daemonsets");
-    daemonset_status: status_is_written("daemonsets");
-    job_lifecycle: is_deleted_by_label("jobs");
-    job_status: status_is_written("jobs");
-    pdb_list_delete: is_deleted_by_label("poddisruptionbudgets");
-    pdb_status_write: status_is_written("poddisruptionbudgets");
-    rc_lifecycle: is_deleted_by_label("replicationcontrollers");
-    rc_scale: scales("replicationcontrollers");
-    replicaset_list_delete: is_deleted_by_label("replicasets");
-    replicaset_scale: scales("replicasets");
-    replicaset_status: status_is_written("replicasets");
-    statefulset_list_delete: is_deleted_by_label("statefulsets");
-    statefulset_scale: scales("statefulsets");
-    statefulset_status: status_is_written("statefulsets");
-    deployment_scale: scales("deployments");
-    deployment_status: status_is_written("deployments");
+    cronjob_api: check_status("cronjobs");
+    daemonset_list_delete: check_delete_by_label("daemonsets");
+    daemonset_status: check_status("daemonsets");
+    job_lifecycle: check_delete_by_label("jobs");
+    job_status: check_status("jobs");
+    pdb_list_delete: check_delete_by_label("poddisruptionbudgets");
+    pdb_status_write: check_status("poddisruptionbudgets");
+    rc_lifecycle: check_delete_by_label("replicationcontrollers");
+    rc_scale: check_scale("replicationcontrollers");
+    replicaset_list_delete: check_delete_by_label("replicasets");
+    replicaset_scale: check_scale("replicasets");
+    replicaset_status: check_status("replicasets");
+    statefulset_list_delete: check_delete_by_label("statefulsets");
+    statefulset_scale: check_scale("statefulsets");
+    statefulset_status: check_status("statefulsets");
+    deployment_scale: check_scale("deployments");
+    deployment_status: check_status("deployments");
 }
 
 #[test]
 fn pdb_crud() {
     let mut cluster = Cluster::new();
     let plural = "poddisruptionbudgets";
-    let mut made = cluster.create(plural, object(plural, "x"));
-    made["spec"]["minAvailable"] = json!("2%");
-    cluster.send(&put(plural, "x", made)).unwrap();
+    let mut created = cluster.create(plural, object(plural, "x"));
+    created["spec"]["minAvailable"] = json!("2%");
+    cluster.send(&put(plural, "x", created)).unwrap();
     assert_eq!(
         cluster.get(plural, "x").unwrap()["spec"]["minAvailable"],
         "2%"
@@ -160,8 +160,8 @@ fn a_job_leaves_its_pods_unless_told_otherwise() {
     ] {
         cluster.create(plural, object(plural, "x"));
         cluster.send(&delete(plural, "x", json!({}))).unwrap();
-        let left = cluster.get(plural, "x");
-        let finalizers = left.map(|left| left["metadata"]["finalizers"].clone());
+        let remaining = cluster.get(plural, "x");
+        let finalizers = remaining.map(|remaining| remaining["metadata"]["finalizers"].clone());
         assert_eq!(finalizers, orphans.then(|| json!(["orphan"])), "{plural}");
     }
 }

@@ -2,7 +2,7 @@
 
 use super::Fields;
 
-const OF_POLICY: &str = "apiVersion kind metadata spec";
+const POLICY_FIELDS: &str = "apiVersion kind metadata spec";
 
 /// Sorted by name, for binary search.
 pub(super) static TYPES: &[Fields] = &[
@@ -15,8 +15,8 @@ pub(super) static TYPES: &[Fields] = &[
         "excludeResourceRules matchPolicy namespaceSelector objectSelector resourceRules",
         &[],
     ),
-    ("MutatingAdmissionPolicy", OF_POLICY, &[]),
-    ("MutatingAdmissionPolicyBinding", OF_POLICY, &[]),
+    ("MutatingAdmissionPolicy", POLICY_FIELDS, &[]),
+    ("MutatingAdmissionPolicyBinding", POLICY_FIELDS, &[]),
     (
         "MutatingAdmissionPolicyBindingSpec",
         "matchResources paramRef policyName",
@@ -56,8 +56,8 @@ pub(super) static TYPES: &[Fields] = &[
         &[],
     ),
     ("ServiceReference", "name namespace path port", &[]),
-    ("ValidatingAdmissionPolicy", OF_POLICY, &[super::STATUS]),
-    ("ValidatingAdmissionPolicyBinding", OF_POLICY, &[]),
+    ("ValidatingAdmissionPolicy", POLICY_FIELDS, &[super::STATUS]),
+    ("ValidatingAdmissionPolicyBinding", POLICY_FIELDS, &[]),
     (
         "ValidatingAdmissionPolicyBindingSpec",
         "matchResources paramRef policyName validationActions",

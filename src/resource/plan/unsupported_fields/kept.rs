@@ -1,12 +1,12 @@
 //! The part of the table for certificates and flow control, and for kinds that Kagero only stores for other programs.
 
-use super::Use::Informs;
+use super::Handling::Info;
 use super::{Fields, Row, STATUS};
 
 /// A client that creates such an object gets a warning that Kagero does not act on it (`Rules::no_effect_reason`).
 const SPEC: Row = (
     "spec",
-    Informs("its author is told that nothing acts on it"),
+    Info("its author is told that nothing acts on it"),
 );
 
 /// Sorted by name, for binary search.
@@ -17,7 +17,7 @@ pub(super) static TYPES: &[Fields] = &[
         "caBundle group groupPriorityMinimum insecureSkipTLSVerify version versionPriority",
         &[(
             "service",
-            Informs("requests go there; but its type has the short name of another"),
+            Info("requests go there; but its type has the short name of another"),
         )],
     ),
     (
@@ -30,7 +30,7 @@ pub(super) static TYPES: &[Fields] = &[
         "expirationSeconds request signerName usages",
         &[(
             "extra groups uid username",
-            Informs("the server's own, whatever a client says"),
+            Info("set by the server"),
         )],
     ),
     ("ClusterTrustBundle", "apiVersion kind metadata spec", &[]),
@@ -58,7 +58,7 @@ pub(super) static TYPES: &[Fields] = &[
         "distinguisherMethod matchingPrecedence priorityLevelConfiguration",
         &[(
             "rules",
-            Informs("all of it is served; but its type Subject has the short name of another"),
+            Info("all of it is served; but its type Subject has the short name of another"),
         )],
     ),
     ("LimitResponse", "queuing type", &[]),
@@ -76,7 +76,7 @@ pub(super) static TYPES: &[Fields] = &[
     (
         "PodCertificateRequest",
         "apiVersion kind metadata",
-        &[("spec", Informs("its signer acts on it")), STATUS],
+        &[("spec", Info("its signer acts on it")), STATUS],
     ),
     ("PodTemplate", "apiVersion kind metadata template", &[]),
     (
@@ -110,7 +110,7 @@ pub(super) static TYPES: &[Fields] = &[
         "apiVersion kind metadata",
         &[(
             "driverName parameters",
-            Informs("its author is told that nothing acts on it"),
+            Info("its author is told that nothing acts on it"),
         )],
     ),
 ];

@@ -1,7 +1,7 @@
 //! The part of the table for ResourceQuotas, LimitRanges and autoscalers.
 
-use super::Use::{Informs, Warned};
-use super::When::Filled;
+use super::Handling::{Info, Warned};
+use super::When::NonEmpty;
 use super::{Fields, STATUS};
 
 /// Sorted by name, for binary search.
@@ -17,7 +17,7 @@ pub(super) static TYPES: &[Fields] = &[
     (
         "HPAScalingRules",
         "policies selectPolicy stabilizationWindowSeconds",
-        &[("tolerance", Warned(Filled))],
+        &[("tolerance", Warned(NonEmpty))],
     ),
     (
         "HorizontalPodAutoscaler",
@@ -46,7 +46,7 @@ pub(super) static TYPES: &[Fields] = &[
     (
         "MetricTarget",
         "averageUtilization averageValue value",
-        &[("type", Informs("the other fields tell it"))],
+        &[("type", Info("follows from the other fields"))],
     ),
     ("ObjectMetricSource", "describedObject metric target", &[]),
     ("PodsMetricSource", "metric target", &[]),

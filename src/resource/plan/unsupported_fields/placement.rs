@@ -1,28 +1,28 @@
 //! The part of the table for the fields that control scheduling.
 
 use super::Fields;
-use super::Use::Informs;
+use super::Handling::Info;
 
 /// Sorted by name, for binary search.
 pub(super) static TYPES: &[Fields] = &[
     ("Affinity", "nodeAffinity podAffinity podAntiAffinity", &[]),
-    ("NodeAffinity", WHEN_SCHEDULED, &[]),
+    ("NodeAffinity", AFFINITY_FIELDS, &[]),
     ("NodeSelector", "nodeSelectorTerms", &[]),
     ("NodeSelectorRequirement", "key operator values", &[]),
     ("NodeSelectorTerm", "matchExpressions matchFields", &[]),
-    ("PodAffinity", WHEN_SCHEDULED, &[]),
+    ("PodAffinity", AFFINITY_FIELDS, &[]),
     (
         "PodAffinityTerm",
         "labelSelector matchLabelKeys mismatchLabelKeys namespaceSelector namespaces topologyKey",
         &[],
     ),
-    ("PodAntiAffinity", WHEN_SCHEDULED, &[]),
+    ("PodAntiAffinity", AFFINITY_FIELDS, &[]),
     ("PodSchedulingGate", "name", &[]),
     ("PreferredSchedulingTerm", "preference weight", &[]),
     (
         "PriorityClass",
         "apiVersion globalDefault kind metadata preemptionPolicy value",
-        &[("description", Informs("for people"))],
+        &[("description", Info("for people"))],
     ),
     (
         "Toleration",
@@ -38,4 +38,4 @@ pub(super) static TYPES: &[Fields] = &[
     ("WeightedPodAffinityTerm", "podAffinityTerm weight", &[]),
 ];
 
-const WHEN_SCHEDULED: &str = "preferredDuringSchedulingIgnoredDuringExecution requiredDuringSchedulingIgnoredDuringExecution";
+const AFFINITY_FIELDS: &str = "preferredDuringSchedulingIgnoredDuringExecution requiredDuringSchedulingIgnoredDuringExecution";

@@ -17,17 +17,17 @@ fn warnings(kind: &Kind, object: &Value, before: Option<&Value>) -> Vec<String> 
     warnings
 }
 
-fn of_pod(spec: Value) -> Vec<String> {
+fn pod_warnings(spec: Value) -> Vec<String> {
     let kind = find("", "v1", "pods").unwrap();
     let mut object = json!({"spec": spec});
     (kind.rules.default)(&mut object);
     warnings(kind, &object, None)
 }
 
-fn of_container(mut container: Value) -> Vec<String> {
+fn container_warnings(mut container: Value) -> Vec<String> {
     container["name"] = json!("c");
     container["image"] = json!("i");
-    of_pod(json!({"containers": [container]}))
+    pod_warnings(json!({"containers": [container]}))
 }
 
 #[test]
@@ -48,16 +48,16 @@ fn an_unsupported_field_is_named_by_its_path() {
         ),
     ];
     for (container, expected) in cases {
-        let told = of_container(container);
-        assert_eq!(told.first().map(String::as_str), Some(expected));
+        let actual = container_warnings(container);
+        assert_eq!(actual.first().map(String::as_str), Some(expected));
     }
-    let told = of_pod(json!({
+    let actual = pod_warnings(json!({
         "volumes": [
             {"name": "a", "emptyDir": {"medium": "HugePages"}},
             {"name": "b", "iscsi": {"iqn": "s", "lun": 1, "targetPortal": "p"}},
                     ],
     }));
-    let paths: Vec<&str> = told.iter().map(|t| t.split(": ").next().unwrap()).collect();
+    let paths: Vec<&str> = actual.iter().map(|t| t.split(": ").next().unwrap()).collect();
     assert_eq!(
         paths,
         ["spec.volumes[0].emptyDir.medium", "spec.volumes[1].iscsi",]
@@ -66,15 +66,15 @@ fn an_unsupported_field_is_named_by_its_path() {
 
 #[test]
 fn served_fields_and_defaults_cause_no_warning() {
-    let silent = [
+    let supported = [
         json!({"securityContext": {"allowPrivilegeEscalation": true, "seccompProfile": {"type": "RuntimeDefault"}}}),
         json!({"securityContext": {"runAsNonRoot": true, "runAsUser": 7}}),
         json!({"resources": {"limits": {"cpu": "1", "memory": "1Gi", "ephemeral-storage": "1Gi"}}, "stdinOnce": false}),
         json!({"resizePolicy": [{"resourceName": "cpu", "restartPolicy": "NotRequired"}]}),
         json!({"volumeMounts": [{"name": "v", "mountPath": "/v", "mountPropagation": "None"}]}),
     ];
-    for container in silent {
-        assert_eq!(of_container(container.clone()), [""; 0], "{container}");
+    for container in supported {
+        assert_eq!(container_warnings(container.clone()), [""; 0], "{container}");
     }
     let spec = json!({
         "containers": [{"name": "c", "image": "i"}],
@@ -83,28 +83,28 @@ fn served_fields_and_defaults_cause_no_warning() {
         "affinity": {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {}}},
         "volumes": [{"name": "e", "emptyDir": {"medium": "Memory", "sizeLimit": "1Gi"}}, {"name": "h", "hostPath": {"path": "/"}}],
     });
-    assert_eq!(of_pod(spec), [""; 0]);
+    assert_eq!(pod_warnings(spec), [""; 0]);
 }
 
 #[test]
 fn templates_are_checked_only_when_they_change() {
-    let probed = |image: &str| {
+    let with_device = |image: &str| {
         let container = json!({"name": "c", "image": image, "volumeDevices": [{"name": "v"}]});
         json!({"spec": {"replicas": 1, "template": {"spec": {"containers": [container]}}}})
     };
     for plural in ["deployments", "replicasets"] {
         let kind = find("apps", "v1", plural).unwrap();
-        let told = warnings(kind, &probed("a"), None);
+        let actual = warnings(kind, &with_device("a"), None);
         let expected =
             "spec.template.spec.containers[0].volumeDevices: not served by Kagero yet; ignored";
-        assert_eq!(told, [expected]);
-        assert_eq!(warnings(kind, &probed("b"), Some(&probed("a"))), [expected]);
-        let mut scaled = probed("a");
+        assert_eq!(actual, [expected]);
+        assert_eq!(warnings(kind, &with_device("b"), Some(&with_device("a"))), [expected]);
+        let mut scaled = with_device("a");
         scaled["spec"]["replicas"] = json!(2);
-        assert_eq!(warnings(kind, &scaled, Some(&probed("a"))), [""; 0]);
+        assert_eq!(warnings(kind, &scaled, Some(&with_device("a"))), [""; 0]);
     }
     let maps = find("", "v1", "configmaps").unwrap();
-    assert!(warnings(maps, &probed("a"), None).is_empty());
+    assert!(warnings(maps, &with_device("a"), None).is_empty());
 }
 
 /// The types that requests contain: those of the kinds and their subresources, and the options of a deletion.
@@ -114,8 +114,8 @@ fn roots() -> Vec<&'static Type> {
     for kind in kinds().iter().filter(|kind| kind.translation().is_none()) {
         roots.push(schema::root(&kind.api_version(), kind.kind).unwrap());
         // Options come in the query, not as an object.
-        let sent = |sub: &&Subresource| !sub.kind.ends_with("Options");
-        for sub in kind.subresources.iter().filter(sent) {
+        let has_body = |sub: &&Subresource| !sub.kind.ends_with("Options");
+        for sub in kind.subresources.iter().filter(has_body) {
             let group = if sub.group.is_empty() { "" } else { "/" };
             let version = format!("{}{group}{}", sub.group, sub.version);
             roots.push(schema::root(&version, sub.kind).unwrap());
@@ -125,39 +125,39 @@ fn roots() -> Vec<&'static Type> {
 }
 
 /// The errors in the table's row for a type.
-fn faults(ty: &Type, served: &str, rows: &[Row]) -> Vec<String> {
+fn table_errors(ty: &Type, served: &str, rows: &[Row]) -> Vec<String> {
     let name = ty.short_name();
     let served: Vec<&str> = served.split_whitespace().collect();
     let others: Vec<&str> = rows
         .iter()
         .flat_map(|(names, _)| names.split(' '))
         .collect();
-    let mut faults = Vec::new();
+    let mut errors = Vec::new();
     for field in ty.fields().iter().map(|field| field.name) {
         match (served.contains(&field), others.contains(&field)) {
-            (false, false) => faults.push(format!("{name}.{field} is ignored in silence")),
-            (true, true) => faults.push(format!("{name}.{field} is served and is not")),
+            (false, false) => errors.push(format!("{name}.{field} is not in the table")),
+            (true, true) => errors.push(format!("{name}.{field} is listed twice")),
             _ => {}
         }
     }
     for field in served.iter().chain(&others) {
         let step = field.split('.').next().unwrap();
         if ty.field(step).is_none() {
-            faults.push(format!("{name} has no {field}"));
+            errors.push(format!("{name} has no {field}"));
         }
         if step != *field && !served.contains(&step) {
-            faults.push(format!(
+            errors.push(format!(
                 "{name}.{step} is not served, so say nothing of {field}"
             ));
         }
     }
-    faults
+    errors
 }
 
 #[test]
 fn every_field_of_every_kind_is_supported_or_reported() {
     let mut todo = roots();
-    let (mut seen, mut wrong) = (BTreeMap::new(), Vec::new());
+    let (mut seen, mut errors) = (BTreeMap::new(), Vec::new());
     while let Some(ty) = todo.pop() {
         let name = ty.short_name();
         if let Some(other) = seen.insert(name, ty) {
@@ -167,11 +167,11 @@ fn every_field_of_every_kind_is_supported_or_reported() {
             continue;
         }
         let (served, rows) = fields(ty);
-        wrong.extend(faults(ty, served, rows));
+        errors.extend(table_errors(ty, served, rows));
         let served = served.split_whitespace().filter_map(|name| ty.field(name));
         todo.extend(served.filter_map(|field| field.shape.object()));
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(errors.is_empty(), "{}", errors.join("\n"));
     for types in TYPES {
         for (name, ..) in types {
             assert!(seen.contains_key(name), "no request carries a {name}");
@@ -183,20 +183,20 @@ fn every_field_of_every_kind_is_supported_or_reported() {
 #[test]
 fn a_field_that_the_table_lacks_is_found() {
     let ty = schema::find("api.core.v1.Capabilities").unwrap();
-    let warned: &[Row] = &[("drop", Use::Warned(When::Filled))];
+    let warned: &[Row] = &[("drop", Handling::Warned(When::NonEmpty))];
     assert_eq!(
-        faults(ty, "add", &[]),
-        ["Capabilities.drop is ignored in silence"]
+        table_errors(ty, "add", &[]),
+        ["Capabilities.drop is not in the table"]
     );
     assert_eq!(
-        faults(ty, "add drop", warned),
-        ["Capabilities.drop is served and is not"]
+        table_errors(ty, "add drop", warned),
+        ["Capabilities.drop is listed twice"]
     );
     assert_eq!(
-        faults(ty, "add drop more", &[]),
+        table_errors(ty, "add drop more", &[]),
         ["Capabilities has no more"]
     );
-    assert_eq!(faults(ty, "add", warned), [""; 0]);
+    assert_eq!(table_errors(ty, "add", warned), [""; 0]);
 }
 
 #[test]
@@ -233,29 +233,29 @@ fn field_that_is_unsafe_to_ignore_is_refused_by_its_path() {
         );
         let mut causes = Causes::default();
         check(kind, &object, Some(&object), &mut causes);
-        assert!(causes.is_empty(), "it was taken before: {causes}");
+        assert!(causes.is_empty(), "an unchanged field is accepted: {causes}");
     }
 }
 
 #[test]
 fn other_kinds_are_checked_too() {
-    let told = |plural: &str, object: Value| {
+    let warnings_for = |plural: &str, object: Value| {
         let kind = kinds().iter().find(|kind| kind.plural == plural).unwrap();
         warnings(kind, &object, None)
     };
     let account =
         json!({"imagePullSecrets": [{"name": "s"}], "automountServiceAccountToken": false});
-    assert_eq!(told("serviceaccounts", account), Vec::<String>::new());
+    assert_eq!(warnings_for("serviceaccounts", account), Vec::<String>::new());
     let profile =
         |kind: &str| json!({"spec": {"securityContext": {"appArmorProfile": {"type": kind}}}});
-    assert_eq!(told("pods", profile("Unconfined")), [""; 0]);
-    assert_eq!(told("pods", profile("RuntimeDefault")), [""; 0]);
+    assert_eq!(warnings_for("pods", profile("Unconfined")), [""; 0]);
+    assert_eq!(warnings_for("pods", profile("RuntimeDefault")), [""; 0]);
 }
 
 #[test]
 fn the_number_of_warnings_is_limited() {
     let containers = vec![json!({"volumeDevices": [{}]}); 50_000];
-    assert_eq!(of_pod(json!({ "containers": containers })).len(), 100);
+    assert_eq!(pod_warnings(json!({ "containers": containers })).len(), 100);
 }
 
 #[test]

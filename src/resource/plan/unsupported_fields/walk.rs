@@ -5,9 +5,9 @@ use std::sync::LazyLock;
 
 use serde_json::Value;
 
-use super::{Fields, Row, TYPES, Use, When};
+use super::{Fields, Row, TYPES, Handling, When};
 use crate::resource::kinds::registry;
-use crate::resource::schema::json::filled_text;
+use crate::resource::schema::json::non_empty_str;
 use crate::resource::schema::{self, Shape, Type};
 use crate::resource::validate::Causes;
 use crate::resource::validate::pod_warnings;
@@ -15,31 +15,31 @@ use crate::resource::validate::pod_warnings;
 /// The maximum number of warnings for one object. The reply holds even fewer, and a client that has fixed a hundred can
 /// send the object again.
 const WARNINGS_MAX: usize = 100;
-const IGNORED: &str = "not served by Kagero yet; ignored";
-const STUCK: &str = "not served by Kagero yet; the pod will not start";
+const IGNORED_WARNING: &str = "not served by Kagero yet; ignored";
+const BLOCKS_POD_WARNING: &str = "not served by Kagero yet; the pod will not start";
 
 /// The types that can contain an unsupported field. Other types need no check, and most objects use few of these.
 static CHECKED_TYPES: LazyLock<BTreeSet<&str>> = LazyLock::new(|| {
-    let tells = |row: &Row| !matches!(row.1, Use::Informs(_));
-    let first = TYPES
+    let is_reported = |row: &Row| !matches!(row.1, Handling::Info(_));
+    let with_reported_fields = TYPES
         .into_iter()
         .flatten()
-        .filter(|(_, _, rows)| rows.iter().any(tells));
-    let mut checked: BTreeSet<&str> = first.map(|(name, ..)| *name).collect();
+        .filter(|(_, _, rows)| rows.iter().any(is_reported));
+    let mut checked: BTreeSet<&str> = with_reported_fields.map(|(name, ..)| *name).collect();
     checked.insert(POD_SPEC);
     loop {
-        let before = checked.len();
+        let previous_count = checked.len();
         for ty in schema::types() {
             let (served, _) = fields(ty);
-            let holds = |name: &str| {
+            let has_checked_type = |name: &str| {
                 let object = ty.field(name).and_then(|field| field.shape.object());
                 object.is_some_and(|object| checked.contains(object.short_name()))
             };
-            if served.split(' ').any(holds) {
+            if served.split(' ').any(has_checked_type) {
                 checked.insert(ty.short_name());
             }
         }
-        if checked.len() == before {
+        if checked.len() == previous_count {
             return checked;
         }
     }
@@ -50,11 +50,11 @@ const POD_SPEC: &str = "PodSpec";
 /// type.
 pub(super) fn fields(ty: &Type) -> (&'static str, &'static [Row]) {
     let name = ty.short_name();
-    let mut found = TYPES.into_iter().filter_map(|types| {
-        let at = types.binary_search_by(|(of, ..): &Fields| (*of).cmp(name));
-        types.get(at.ok()?)
+    let mut entries = TYPES.into_iter().filter_map(|types| {
+        let index = types.binary_search_by(|(type_name, ..): &Fields| (*type_name).cmp(name));
+        types.get(index.ok()?)
     });
-    found
+    entries
         .next()
         .map_or(("", &[]), |(_, served, rows)| (served, rows))
 }
@@ -76,16 +76,16 @@ pub(in crate::resource) fn check(
         return Vec::new();
     };
     let mut warnings = (kind.rules.warn)(object, before);
-    let idle = kind.rules.no_effect_reason.filter(|_| before.is_none());
-    warnings.extend(idle.map(|why| format!("{}: {why}", kind.kind)));
+    let no_effect_reason = kind.rules.no_effect_reason.filter(|_| before.is_none());
+    warnings.extend(no_effect_reason.map(|why| format!("{}: {why}", kind.kind)));
     if !CHECKED_TYPES.contains(ty.short_name()) {
         return warnings;
     }
-    let is_as_before = |pointer: &str| {
+    let is_unchanged = |pointer: &str| {
         before.is_some_and(|before| before.pointer(pointer) == object.pointer(pointer))
     };
     let mut walk = Walk {
-        skips_pod: kind.rules.pod_spec.is_some_and(is_as_before),
+        should_skip_pod_spec: kind.rules.pod_spec.is_some_and(is_unchanged),
         warnings,
         causes,
     };
@@ -93,30 +93,30 @@ pub(in crate::resource) fn check(
         .iter()
         .filter(|(key, value)| before.is_none_or(|before| before[key.as_str()] != **value));
     let changed: Vec<&str> = changed.map(|(key, _)| key.as_str()).collect();
-    walk.object(object, ty, "", &|field| changed.contains(&field));
+    walk.check_object(object, ty, "", &|field| changed.contains(&field));
     walk.warnings
 }
 
 struct Walk<'a> {
     /// Whether to skip the `PodSpec`, because it has not changed.
-    skips_pod: bool,
+    should_skip_pod_spec: bool,
     warnings: Vec<String>,
     causes: &'a mut Causes,
 }
 
 impl Walk<'_> {
-    /// Checks the fields of an object for which `wanted` is true.
-    fn object(&mut self, object: &Value, ty: &Type, path: &str, wanted: &dyn Fn(&str) -> bool) {
+    /// Checks the fields of an object for which `should_check` is true.
+    fn check_object(&mut self, object: &Value, ty: &Type, path: &str, should_check: &dyn Fn(&str) -> bool) {
         let name = ty.short_name();
-        if !CHECKED_TYPES.contains(name) || (name == POD_SPEC && self.skips_pod) {
+        if !CHECKED_TYPES.contains(name) || (name == POD_SPEC && self.should_skip_pod_spec) {
             return;
         }
         let (served, rows) = fields(ty);
-        for (names, answer) in rows {
-            for name in names.split(' ').filter(|name| wanted(name)) {
+        for (names, handling) in rows {
+            for name in names.split(' ').filter(|name| should_check(name)) {
                 let value = name.split('.').fold(object, |value, step| &value[step]);
-                if answer.asks(value) {
-                    self.report_field(*answer, &join(path, name));
+                if handling.is_triggered_by(value) {
+                    self.report_field(*handling, &join_path(path, name));
                 }
             }
         }
@@ -133,7 +133,7 @@ impl Walk<'_> {
                 }
             }
         }
-        for name in served.split(' ').filter(|name| wanted(name)) {
+        for name in served.split(' ').filter(|name| should_check(name)) {
             let Some(field) = ty.field(name) else {
                 continue;
             };
@@ -141,23 +141,23 @@ impl Walk<'_> {
             let Some(ty) = field.shape.object().filter(|_| !value.is_null()) else {
                 continue;
             };
-            let path = join(path, name);
+            let path = join_path(path, name);
             if let (Shape::List(_), Some(items)) = (field.shape, value.as_array()) {
                 for (at, item) in items.iter().enumerate() {
-                    self.object(item, ty, &format!("{path}[{at}]"), &|_| true);
+                    self.check_object(item, ty, &format!("{path}[{at}]"), &|_| true);
                 }
             } else if value.is_object() {
-                self.object(value, ty, &path, &|_| true);
+                self.check_object(value, ty, &path, &|_| true);
             }
         }
     }
 
-    fn report_field(&mut self, answer: Use, path: &str) {
-        match answer {
-            Use::Informs(_) => {}
-            Use::Warned(_) => self.warn(format!("{path}: {IGNORED}")),
-            Use::Stuck(_) => self.warn(format!("{path}: {STUCK}")),
-            Use::Refused(_, why) => {
+    fn report_field(&mut self, handling: Handling, path: &str) {
+        match handling {
+            Handling::Info(_) => {}
+            Handling::Warned(_) => self.warn(format!("{path}: {IGNORED_WARNING}")),
+            Handling::BlocksPod(_) => self.warn(format!("{path}: {BLOCKS_POD_WARNING}")),
+            Handling::Refused(_, why) => {
                 let detail = format!("not served by Kagero yet, and not ignored: {why}");
                 self.causes.forbidden(path, &detail);
             }
@@ -171,19 +171,19 @@ impl Walk<'_> {
     }
 }
 
-fn join(path: &str, name: &str) -> String {
+fn join_path(path: &str, name: &str) -> String {
     if path.is_empty() {
         return name.to_owned();
     }
     format!("{path}.{name}")
 }
 
-impl Use {
+impl Handling {
     /// Whether this value asks for something that is not supported.
-    fn asks(self, value: &Value) -> bool {
+    fn is_triggered_by(self, value: &Value) -> bool {
         match self {
-            Self::Informs(_) => false,
-            Self::Warned(when) | Self::Stuck(when) | Self::Refused(when, _) => when.holds(value),
+            Self::Info(_) => false,
+            Self::Warned(when) | Self::BlocksPod(when) | Self::Refused(when, _) => when.holds(value),
         }
     }
 }
@@ -191,7 +191,7 @@ impl Use {
 impl When {
     fn holds(self, value: &Value) -> bool {
         match self {
-            Self::Filled => match value {
+            Self::NonEmpty => match value {
                 Value::Null | Value::Bool(false) => false,
                 Value::String(text) => !text.is_empty(),
                 Value::Array(items) => !items.is_empty(),
@@ -199,7 +199,7 @@ impl When {
                 Value::Bool(true) | Value::Number(_) => true,
             },
             Self::Is(texts) => texts.iter().any(|text| value == text),
-            Self::IsNot(texts) => filled_text(value).is_some_and(|text| !texts.contains(&text)),
+            Self::IsNot(texts) => non_empty_str(value).is_some_and(|text| !texts.contains(&text)),
         }
     }
 }

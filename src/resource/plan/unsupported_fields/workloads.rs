@@ -1,7 +1,7 @@
 //! The part of the table for workloads, the objects that create pods.
 
-use super::Use::Warned;
-use super::When::Filled;
+use super::Handling::Warned;
+use super::When::NonEmpty;
 use super::{Fields, STATUS};
 
 /// Sorted by name, for binary search.
@@ -84,7 +84,7 @@ pub(super) static TYPES: &[Fields] = &[
     (
         "RollingUpdateStatefulSetStrategy",
         "partition",
-        &[("maxUnavailable", Warned(Filled))],
+        &[("maxUnavailable", Warned(NonEmpty))],
     ),
     ("StatefulSet", "apiVersion kind metadata spec", &[STATUS]),
     ("StatefulSetOrdinals", "start", &[]),

@@ -175,27 +175,27 @@ impl<'a> Scalar<'a> {
     pub(super) fn varint(&self) -> Result<u64, DecodeError> {
         match self.wire {
             Wire::Varint(value) => Ok(value),
-            _ => Err(self.wrong()),
+            _ => Err(self.wrong_type_error()),
         }
     }
 
     /// A double that JSON can represent.
     pub(super) fn double(&self) -> Result<Value, DecodeError> {
         let Wire::Fixed64(bits) = self.wire else {
-            return Err(self.wrong());
+            return Err(self.wrong_type_error());
         };
-        let number = Number::from_f64(f64::from_bits(bits)).ok_or_else(|| self.wrong())?;
+        let number = Number::from_f64(f64::from_bits(bits)).ok_or_else(|| self.wrong_type_error())?;
         Ok(Value::Number(number))
     }
 
     pub(super) fn message(&self) -> Result<Reader<'a>, DecodeError> {
         match &self.wire {
             Wire::Message(reader) => Ok(reader.clone()),
-            _ => Err(self.wrong()),
+            _ => Err(self.wrong_type_error()),
         }
     }
 
-    fn wrong(&self) -> DecodeError {
+    fn wrong_type_error(&self) -> DecodeError {
         DecodeError::Malformed {
             offset: self.offset,
             reason: "a value of another type than the field's",
