@@ -138,7 +138,7 @@ fn parse_millis(
 }
 
 fn format_millis(millis: u64) -> String {
-    Quantity::thousandths(millis).decimal()
+    Quantity::from_millis(millis).decimal()
 }
 
 /// A metric with a value for each pod.

@@ -10,7 +10,7 @@ use super::container::port_number;
 use super::fields::{each, one_of};
 use crate::resource::outside::decode_base64;
 use crate::resource::request::names;
-use crate::resource::schema::json::{filled_text, is_filled};
+use crate::resource::schema::json::{non_empty_str, is_non_empty_list};
 use crate::resource::selector::Labels;
 use crate::resource::webhook::conditions::{self, AUTHORIZER};
 
@@ -51,7 +51,7 @@ fn check_hook(hook: &Value, path: &str, causes: &mut Causes) {
     let versions = &hook["admissionReviewVersions"];
     let field_path = format!("{path}.admissionReviewVersions");
     let is_supported = |version: &Value| version == "v1" || version == "v1beta1";
-    if !is_filled(versions) {
+    if !is_non_empty_list(versions) {
         causes.required(field_path, "must specify one of v1, v1beta1");
     } else if !versions.as_array().into_iter().flatten().any(is_supported) {
         let detail = "must include at least one of v1, v1beta1";
@@ -76,7 +76,7 @@ fn check_hook(hook: &Value, path: &str, causes: &mut Causes) {
 
 /// Validates a name like `pods.example.com`.
 fn check_name(name: &Value, path: &str, causes: &mut Causes) {
-    let Some(text) = filled_text(name) else {
+    let Some(text) = non_empty_str(name) else {
         return causes.required(path, "");
     };
     if let Some(complaint) = names::dns_subdomain(text) {
@@ -125,7 +125,7 @@ fn check_rule(rule: &Value, path: &str, causes: &mut Causes) {
             let field_path = format!("{field_path}[{index}]");
             if field == "operations" && !OPERATIONS.iter().any(|operation| item == operation) {
                 causes.not_supported(field_path, item, &OPERATIONS);
-            } else if field != "apiGroups" && filled_text(item).is_none() {
+            } else if field != "apiGroups" && non_empty_str(item).is_none() {
                 causes.required(field_path, "");
             }
         }
@@ -146,11 +146,11 @@ pub(in crate::resource) fn client_config(config: &Value, path: &str, causes: &mu
     }
     if service.is_object() {
         for field in ["name", "namespace"] {
-            if filled_text(&service[field]).is_none() {
+            if non_empty_str(&service[field]).is_none() {
                 causes.required(format!("{path}.service.{field}"), "");
             }
         }
-        if let Some(url_path) = filled_text(&service["path"])
+        if let Some(url_path) = non_empty_str(&service["path"])
             && (!url_path.starts_with('/') || url_path.contains("//") || url_path.contains(['?', '#', ' ']))
         {
             let detail = "must be a path that begins with a '/'";
