@@ -109,7 +109,7 @@ pub(super) fn record<B: MessageBody>(
         response.headers_mut().insert(AUDIT_ID_HEADER, id);
     }
     let is_anonymous =
-        response.request().extensions().get::<Identity>() == Some(&Identity::anybody());
+        response.request().extensions().get::<Identity>() == Some(&Identity::anonymous());
     if code == 401 || is_anonymous {
         audit.write_of_stranger(line, context.now());
     } else {

@@ -115,7 +115,7 @@ impl Context {
     pub(super) async fn acquire_permits(&self, needs: &WriteNeeds) -> Result<WritePermits<'_>, Status> {
         // These writes have limits of their own. A seat held while waiting for those permits would be wasted.
         let seat = if needs.deletes_collection || needs.has_large_body {
-            needs.flow.leave();
+            needs.flow.release_seat();
             None
         } else {
             needs.flow.take_seat().await?

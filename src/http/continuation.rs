@@ -17,7 +17,7 @@ use crate::resource::limits::CONTINUE_BYTES_MAX;
 use crate::store::{Revision, View};
 
 /// How long a view is kept after it was last used (kubectl reads 500 objects per page).
-const HELD: Duration = Duration::from_secs(60);
+const VIEW_TTL: Duration = Duration::from_secs(60);
 /// The most views that are kept at once.
 const VIEWS_MAX: usize = 8;
 /// The most memory that old values in the views may take, in bytes. If all objects are rewritten, each view would soon
@@ -68,7 +68,7 @@ impl Token {
 }
 
 struct StoredView {
-    until: Duration,
+    expires_at: Duration,
     view: View,
 }
 
@@ -78,14 +78,14 @@ pub(super) struct Views(RefCell<VecDeque<StoredView>>);
 
 impl Views {
     /// Stores a view, or delays its expiry.
-    pub(super) fn keep(&self, view: &View, now: Duration) {
+    pub(super) fn insert(&self, view: &View, now: Duration) {
         let mut views = self.0.borrow_mut();
-        views.retain(|kept| kept.until > now && kept.view.revision() != view.revision());
+        views.retain(|stored| stored.expires_at > now && stored.view.revision() != view.revision());
         if views.len() == VIEWS_MAX {
             views.pop_front();
         }
         views.push_back(StoredView {
-            until: now + HELD,
+            expires_at: now + VIEW_TTL,
             view: view.clone(),
         });
     }
@@ -93,9 +93,9 @@ impl Views {
     /// The view of exactly this revision, if it is still kept. Drops expired views.
     pub(super) fn find(&self, revision: Revision, now: Duration) -> Option<View> {
         let mut views = self.0.borrow_mut();
-        views.retain(|kept| kept.until > now);
-        let found = views.iter().find(|kept| kept.view.revision() == revision);
-        found.map(|kept| kept.view.clone())
+        views.retain(|stored| stored.expires_at > now);
+        let found = views.iter().find(|stored| stored.view.revision() == revision);
+        found.map(|stored| stored.view.clone())
     }
 
     /// Whether no view is kept.
@@ -106,8 +106,8 @@ impl Views {
     /// Drops expired views, so that an idle server does not hold old states for ever, and views that hold too many
     /// values that are no longer in the newest state.
     pub(super) fn expire(&self, newest: &View, now: Duration) {
-        let keeps = |kept: &StoredView| newest.bytes_gone_since(&kept.view) <= OLD_BYTES_MAX;
-        (self.0.borrow_mut()).retain(|kept| kept.until > now && keeps(kept));
+        let is_within_limit = |stored: &StoredView| newest.bytes_gone_since(&stored.view) <= OLD_BYTES_MAX;
+        (self.0.borrow_mut()).retain(|stored| stored.expires_at > now && is_within_limit(stored));
     }
 }
 
@@ -149,20 +149,20 @@ mod tests {
             store.view()
         };
         let (views, now) = (Views::default(), Duration::ZERO);
-        views.keep(&put(1), now);
-        let most = OLD_BYTES_MAX >> 20;
-        for sequence in 2..=most + 1 {
+        views.insert(&put(1), now);
+        let rewrites_max = OLD_BYTES_MAX >> 20;
+        for sequence in 2..=rewrites_max + 1 {
             views.expire(&put(sequence), now);
             assert!(!views.is_empty(), "{sequence}");
         }
-        views.expire(&put(most + 2), now);
+        views.expire(&put(rewrites_max + 2), now);
         assert!(views.is_empty());
     }
 
     #[test]
     fn views_expire() {
         let views = Views::default();
-        views.keep(&View::default(), Duration::from_secs(1));
+        views.insert(&View::default(), Duration::from_secs(1));
         assert!(views.find(0, Duration::from_secs(60)).is_some());
         assert!(views.find(1, Duration::from_secs(60)).is_none());
         assert!(views.find(0, Duration::from_secs(61)).is_none());

@@ -14,7 +14,7 @@ use crate::resource::Status;
 use crate::resource::custom::Resource;
 use crate::resource::kinds::registry::AnyKind;
 
-/// The most objects in one request to the webhook, and roughly the most bytes.
+/// The limits of one request to the webhook. The limit in bytes is approximate.
 const OBJECTS_MAX: usize = 500;
 const BYTES_MAX: usize = 1 << 20;
 
@@ -34,45 +34,45 @@ pub(super) async fn convert(
     if !resource.has_converter() {
         return Ok(());
     }
-    let (mut some, mut bytes) = (Vec::new(), 0);
+    let (mut batch, mut bytes) = (Vec::new(), 0);
     for value in values {
         bytes += value.len();
-        some.push(value);
-        if bytes >= BYTES_MAX || some.len() == OBJECTS_MAX {
-            ask(context, flow, resource, std::mem::take(&mut some), bytes).await?;
+        batch.push(value);
+        if bytes >= BYTES_MAX || batch.len() == OBJECTS_MAX {
+            convert_batch(context, flow, resource, std::mem::take(&mut batch), bytes).await?;
             bytes = 0;
         }
     }
-    ask(context, flow, resource, some, bytes).await
+    convert_batch(context, flow, resource, batch, bytes).await
 }
 
-async fn ask(
+async fn convert_batch(
     context: &Context,
     flow: &Flow,
     resource: &Resource,
     values: Vec<Bytes>,
     bytes: usize,
 ) -> Result<(), Status> {
-    let (workers, own) = (&context.state.workers, resource.clone());
-    let foreign = move || {
+    let (workers, owned_resource) = (&context.state.workers, resource.clone());
+    let decode_unconverted = move || {
         let objects = values.iter();
         let objects = objects.filter_map(|value| serde_json::from_slice::<Value>(value).ok());
-        let objects = objects.filter(|object| own.is_foreign(object));
+        let objects = objects.filter(|object| owned_resource.is_foreign(object));
         objects.collect::<Vec<_>>()
     };
-    let objects = workers.run(bytes, foreign).await?;
+    let objects = workers.run(bytes, decode_unconverted).await?;
     if objects.is_empty() {
         return Ok(());
     }
     let id = context.state.entropy.clone().next_u64();
     let uid = uuid::Uuid::from_u64_pair(id, id).to_string();
-    let Some(question) = resource.question(&objects, None, (id, &uid)) else {
+    let Some(review) = resource.question(&objects, None, (id, &uid)) else {
         return Ok(());
     };
     let view = context.view(Consistency::AtLeast(0)).await?;
-    let answer = context.state.admission.webhooks().ask(&view, &question);
-    let (answer, own) = (flow.without_seat(Box::pin(answer)).await?, resource.clone());
-    let remember = move || own.remember(&objects, &uid, &answer);
-    let remembered = workers.run(bytes, remember).await?;
-    remembered.map_err(Status::internal)
+    let response = context.state.admission.webhooks().ask(&view, &review);
+    let (response, owned_resource) = (flow.without_seat(Box::pin(response)).await?, resource.clone());
+    let cache_response = move || owned_resource.remember(&objects, &uid, &response);
+    let cached = workers.run(bytes, cache_response).await?;
+    cached.map_err(Status::internal)
 }

@@ -15,17 +15,17 @@ static COMPRESSED: &[u8] = include_bytes!("descriptions.zz");
 pub(super) fn add(document: &mut Value) {
     let mut text = String::new();
     let unpacked = ZlibDecoder::new(COMPRESSED).read_to_string(&mut text);
-    unpacked.expect("the text is a part of the program, and a test reads it");
-    let mut ty = "";
+    unpacked.expect("the embedded descriptions are valid zlib, which a test checks");
+    let mut type_name = "";
     for line in text.lines() {
         let Some((name, description)) = line.split_once('\t') else {
             continue;
         };
         let field = name.strip_prefix(' ');
         if field.is_none() {
-            ty = name;
+            type_name = name;
         }
-        let schema = document["components"]["schemas"].get_mut(format!("io.k8s.{ty}"));
+        let schema = document["components"]["schemas"].get_mut(format!("io.k8s.{type_name}"));
         let schema = match (schema, field) {
             (Some(schema), Some(field)) => schema["properties"].get_mut(field),
             (schema, _) => schema,
@@ -34,11 +34,11 @@ pub(super) fn add(document: &mut Value) {
             && let Ok(Value::String(description)) = serde_json::from_str(description)
         {
             // If Kagero only stores a kind and does not act on it, a note about that comes first.
-            let whole = match schema.get("description").and_then(Value::as_str) {
-                Some(first) => format!("{first}\n\n{description}"),
+            let full_text = match schema.get("description").and_then(Value::as_str) {
+                Some(note) => format!("{note}\n\n{description}"),
                 None => description,
             };
-            schema.insert("description".into(), whole.into());
+            schema.insert("description".into(), full_text.into());
         }
     }
 }
@@ -51,31 +51,31 @@ mod tests {
 
     #[test]
     fn every_field_is_described() {
-        let (mut described, mut others) = (0, Vec::new());
+        let (mut field_count, mut undescribed) = (0, Vec::new());
         for root in schema::roots() {
             let path = match root.group {
                 "" => format!("api/{}", root.version),
                 group => format!("apis/{group}/{}", root.version),
             };
-            let Some(document) = documents::make(&path) else {
+            let Some(document) = documents::build(&path) else {
                 continue; // reviews that have no path of their own
             };
             let document: Value = serde_json::from_slice(&document).unwrap();
             let schema =
                 &document["components"]["schemas"][format!("io.k8s.{}", root.id.get().name)];
             for (name, field) in schema["properties"].as_object().into_iter().flatten() {
-                let words = field["description"].as_str().unwrap_or_default();
-                if words.is_empty() {
-                    others.push(format!("{}.{name}", root.kind));
+                let description = field["description"].as_str().unwrap_or_default();
+                if description.is_empty() {
+                    undescribed.push(format!("{}.{name}", root.kind));
                 }
-                described += 1;
+                field_count += 1;
             }
         }
-        assert!(described > 200, "{described}");
+        assert!(field_count > 200, "{field_count}");
         assert_eq!(
-            others,
+            undescribed,
             ["CertificateSigningRequest.metadata"],
-            "Kubernetes does not, either"
+            "only fields that Kubernetes leaves undescribed may lack a description"
         );
     }
 }

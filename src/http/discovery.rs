@@ -55,35 +55,35 @@ pub(super) async fn core(request: HttpRequest, context: web::Data<Context>) -> H
 
 /// `/apis`.
 pub(super) async fn groups(request: HttpRequest, context: web::Data<Context>) -> HttpResponse {
-    let answer = all_groups(&request, &context).await;
+    let answer = list_groups(&request, &context).await;
     answer.unwrap_or_else(|status| answer::failure(&status))
 }
 
-async fn all_groups(
+async fn list_groups(
     request: &HttpRequest,
     context: &web::Data<Context>,
 ) -> Result<HttpResponse, Status> {
     let accepted = accept::discovery(header(request.headers(), ACCEPT))?;
     let view = context.definitions().await?;
     let servers = Extension::all(&view, None);
-    let (form, others) = match accepted {
+    let (format, extension_groups) = match accepted {
         Discovery::Legacy => ("list", extensions::groups(&servers)),
         Discovery::Aggregated(version) => {
-            let others = extension::aggregated(context, &view, &servers).await;
-            (version, others)
+            let extension_groups = extension::aggregated(context, &view, &servers).await;
+            (version, extension_groups)
         }
     };
-    let make = move |custom: &[Resource], others: Vec<Value>| {
+    let build = move |custom: &[Resource], extension_groups: Vec<Value>| {
         let (mut list, field) = match accepted {
             Discovery::Legacy => (discovery::api_group_list(custom), "groups"),
             Discovery::Aggregated(version) => (groups_aggregated(false, custom, version), "items"),
         };
         if let Value::Array(groups) = &mut list[field] {
-            extensions::merge(groups, others);
+            extensions::merge(groups, extension_groups);
         }
         list.to_string().into_bytes()
     };
-    let body = context.cached_response(view, form, others, make).await?;
+    let body = context.cached_response(view, format, extension_groups, build).await?;
     Ok(response(accepted, body))
 }
 
@@ -117,59 +117,59 @@ pub(super) async fn group(
     };
     let servers = view.as_ref();
     let servers = servers.map(|view| Extension::all(view, Some(group)));
-    let others = extensions::groups(&servers.unwrap_or_default());
+    let extension_groups = extensions::groups(&servers.unwrap_or_default());
     let (group, version) = (group.to_owned(), version.map(str::to_owned));
     let bytes = view.as_ref();
     let bytes = bytes.map_or(0, |view| custom::work_bytes(view, Some(&group)));
-    let make = move || {
+    let build = move || {
         let custom = view.map(|view| custom::all(&view, Some(&group)));
         let custom = custom.unwrap_or_default();
-        let found = if let Some(version) = version {
+        let document = if let Some(version) = version {
             discovery::api_resource_list(&group, &version, &custom)
         } else {
             let mut groups = Vec::from_iter(discovery::api_group(&group, &custom));
-            extensions::merge(&mut groups, others);
+            extensions::merge(&mut groups, extension_groups);
             groups.pop().map(|mut group| {
                 group["kind"] = "APIGroup".into();
                 group["apiVersion"] = "v1".into();
                 group
             })
         };
-        found.map(|found| found.to_string())
+        document.map(|document| document.to_string())
     };
-    let found = context.state.workers.run(bytes, make).await?;
-    let found = found.ok_or_else(|| Status::unknown_resource(requested.trim_start_matches('/')))?;
+    let document = context.state.workers.run(bytes, build).await?;
+    let document = document.ok_or_else(|| Status::unknown_resource(requested.trim_start_matches('/')))?;
     if method != Method::GET {
         return Err(Status::method_not_allowed());
     }
-    Ok(answer::json(found))
+    Ok(answer::json(document))
 }
 
 impl Context {
-    /// Returns the response that `make` builds from all custom resources and from `others`, the groups of extension API
+    /// Returns the response that `build` creates from all custom resources and from the groups of extension API
     /// servers. There may be thousands of definitions with a hundred megabytes. So the response is built on another
-    /// thread, for one client at a time, and is cached until a definition or `others` changes.
+    /// thread, for one client at a time, and is cached until a definition or `extension_groups` changes.
     pub(super) async fn cached_response(
         &self,
         view: View,
-        form: &'static str,
-        others: Vec<Value>,
-        make: impl FnOnce(&[Resource], Vec<Value>) -> Vec<u8> + Send + 'static,
+        format: &'static str,
+        extension_groups: Vec<Value>,
+        build: impl FnOnce(&[Resource], Vec<Value>) -> Vec<u8> + Send + 'static,
     ) -> Result<Bytes, Status> {
         let stamp = custom::stamp(&view);
         let mut cache = self.custom_discovery.0.lock().await;
-        let known = cache.take().filter(|(known, _)| *known == stamp);
-        let (_, forms) = cache.insert(known.unwrap_or_else(|| (stamp, BTreeMap::new())));
-        if let Some((known, body)) = forms.get(form)
-            && *known == others
+        let cached = cache.take().filter(|(cached, _)| *cached == stamp);
+        let (_, responses) = cache.insert(cached.unwrap_or_else(|| (stamp, BTreeMap::new())));
+        if let Some((cached, body)) = responses.get(format)
+            && *cached == extension_groups
         {
             return Ok(body.clone());
         }
         let bytes = custom::work_bytes(&view, None).max(LONG_BYTES_MIN);
-        let known = others.clone();
-        let make = move || make(&custom::all(&view, None), others);
-        let body: Bytes = self.state.workers.run(bytes, make).await?.into();
-        forms.insert(form, (known, body.clone()));
+        let cached = extension_groups.clone();
+        let build = move || build(&custom::all(&view, None), extension_groups);
+        let body: Bytes = self.state.workers.run(bytes, build).await?.into();
+        responses.insert(format, (cached, body.clone()));
         Ok(body)
     }
 }

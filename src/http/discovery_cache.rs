@@ -11,10 +11,10 @@ use crate::store::Revision;
 
 /// The responses that list all custom resources. They are valid until a definition changes.
 #[derive(Default)]
-pub(super) struct CustomDiscovery(pub(super) Mutex<Option<(Stamp, Forms)>>);
+pub(super) struct CustomDiscovery(pub(super) Mutex<Option<(Stamp, ResponsesByFormat)>>);
 
 /// For each response format: the groups of extension API servers that the response includes, and its body.
-type Forms = BTreeMap<&'static str, (Vec<Value>, Bytes)>;
+type ResponsesByFormat = BTreeMap<&'static str, (Vec<Value>, Bytes)>;
 
 /// Changes whenever a definition changes: see [`crate::resource::custom::stamp`].
 type Stamp = (usize, Revision);
@@ -28,7 +28,7 @@ pub(super) struct ServerResources {
     /// The revision of the last change of its APIService.
     pub(super) changed: Revision,
     /// When the list must be fetched again.
-    pub(super) until: Instant,
+    pub(super) expires_at: Instant,
     pub(super) resources: Vec<Value>,
     /// Whether the last fetch succeeded.
     pub(super) is_current: bool,

@@ -15,7 +15,7 @@ use crate::resource::kinds::registry;
 #[derive(Default)]
 pub(super) struct Documents {
     index: OnceCell<Index>,
-    made: RefCell<BTreeMap<String, Bytes>>,
+    cache: RefCell<BTreeMap<String, Bytes>>,
 }
 
 /// The list of documents.
@@ -31,51 +31,51 @@ impl Documents {
     /// once.
     pub(super) fn index(&self) -> &Index {
         self.index.get_or_init(|| {
-            let value = openapi::index(&served());
+            let value = openapi::index(&served_kinds());
             let paths = value["paths"].as_object().into_iter().flatten();
-            let hash = |(path, entry): (&String, &Value)| {
-                let address = entry["serverRelativeURL"].as_str()?;
-                Some((path.clone(), address.rsplit('=').next()?.to_owned()))
+            let path_and_hash = |(path, entry): (&String, &Value)| {
+                let url = entry["serverRelativeURL"].as_str()?;
+                Some((path.clone(), url.rsplit('=').next()?.to_owned()))
             };
             Index {
-                hashes: paths.filter_map(hash).collect(),
+                hashes: paths.filter_map(path_and_hash).collect(),
                 body: Bytes::from(value.to_string()),
             }
         })
     }
 
     /// Returns a cached document.
-    pub(super) fn made(&self, path: &str) -> Option<Bytes> {
-        self.made.borrow().get(path).cloned()
+    pub(super) fn get(&self, path: &str) -> Option<Bytes> {
+        self.cache.borrow().get(path).cloned()
     }
 
     /// Caches a document, unless another request has already done so. Returns the cached document.
-    pub(super) fn keep(&self, path: &str, document: Vec<u8>) -> Bytes {
-        let mut made = self.made.borrow_mut();
-        let kept = made.entry(path.to_owned());
-        kept.or_insert_with(|| document.into()).clone()
+    pub(super) fn insert(&self, path: &str, document: Vec<u8>) -> Bytes {
+        let mut cache = self.cache.borrow_mut();
+        let entry = cache.entry(path.to_owned());
+        entry.or_insert_with(|| document.into()).clone()
     }
 }
 
-/// Makes the document at a path, as JSON. It takes some ten milliseconds.
-pub(super) fn make(path: &str) -> Option<Vec<u8>> {
+/// Builds the document at a path, as JSON. It takes some ten milliseconds.
+pub(super) fn build(path: &str) -> Option<Vec<u8>> {
     let (group, version) = match path.split('/').collect::<Vec<_>>()[..] {
         ["api", version] => ("", version),
         ["apis", group, version] if !group.is_empty() => (group, version),
         _ => return None,
     };
-    let mut document = openapi::document(&served(), group, version)?;
+    let mut document = openapi::document(&served_kinds(), group, version)?;
     descriptions::add(&mut document);
     Some(document.to_string().into_bytes())
 }
 
 /// The registered kinds in the form that `openapi` needs.
-pub(super) fn served() -> Vec<Served<'static>> {
-    let served = |kind: &'static registry::Kind| Served {
+pub(super) fn served_kinds() -> Vec<Served<'static>> {
+    let to_served = |kind: &'static registry::Kind| Served {
         no_effect_reason: kind.no_effect_reason(),
         ..Served::of(kind)
     };
-    registry::kinds().iter().map(served).collect()
+    registry::kinds().iter().map(to_served).collect()
 }
 
 #[cfg(test)]
@@ -83,15 +83,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_document_of_the_list_can_be_made() {
+    fn each_document_in_the_index_can_be_built() {
         let documents = Documents::default();
         let paths: Vec<&String> = documents.index().hashes.keys().collect();
         assert!(paths.contains(&&"api/v1".to_owned()), "{paths:?}");
         for path in paths {
-            assert!(make(path).is_some(), "{path}");
+            assert!(build(path).is_some(), "{path}");
         }
         for path in ["apis//v1", "api/v1/", "api/v2", "api", "", "apis/apps"] {
-            assert!(make(path).is_none(), "{path}");
+            assert!(build(path).is_none(), "{path}");
         }
     }
 }

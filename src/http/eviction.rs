@@ -46,7 +46,7 @@ async fn try_evict(
     }
     let incarnation = incarnation(context, &node).await?;
     let since = context.wall();
-    let eviction = TerminationNotice {
+    let notice = TerminationNotice {
         incarnation,
         since,
         deadline: since + Duration::from_millis(in_ms),
@@ -55,7 +55,7 @@ async fn try_evict(
     let write = Request {
         user: user.name,
         groups: user.groups,
-        ..announce(&node, Some(&eviction))
+        ..announce(&node, Some(&notice))
     };
     context
         .submit(write, WritePermits::default(), &WriteNeeds::default())
@@ -67,9 +67,9 @@ async fn try_evict(
     );
     Ok(Evicted {
         node,
-        incarnation: eviction.incarnation,
-        since: eviction.since.to_string(),
-        deadline: eviction.deadline.to_string(),
+        incarnation: notice.incarnation,
+        since: notice.since.to_string(),
+        deadline: notice.deadline.to_string(),
     })
 }
 
@@ -77,8 +77,8 @@ async fn try_evict(
 /// new process.
 async fn incarnation(context: &Context, name: &str) -> Result<String, Status> {
     let view = context.view(Consistency::Linearizable).await?;
-    let missing = || Status::new(404, "NotFound", format!("nodes {name:?} not found"));
-    let record = view.get(&format!("nodes//{name}")).ok_or_else(missing)?;
+    let not_found = || Status::new(404, "NotFound", format!("nodes {name:?} not found"));
+    let record = view.get(&format!("nodes//{name}")).ok_or_else(not_found)?;
     let node: Node = serde_json::from_slice(&record.value)
         .map_err(|error| Status::internal(format!("node {name:?} cannot be read: {error}")))?;
     let (incarnation, _) = registered(&node).ok_or_else(|| {

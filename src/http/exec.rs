@@ -25,7 +25,7 @@ use super::logs;
 use super::metrics::Label;
 use super::query::Query;
 use super::read;
-use super::upgrade::{HEARTBEAT, LINGER, UpgradeRequest, required};
+use super::upgrade::{HEARTBEAT_INTERVAL, CLOSE_TIMEOUT, UpgradeRequest, upgrade_required};
 use super::websocket::{Incoming, Reader, Writer};
 use crate::actors::api::ports::open;
 use crate::actors::protocol::messages::Consistency;
@@ -48,13 +48,13 @@ const STDIN: u8 = 0;
 const STDOUT: u8 = 1;
 const STDERR: u8 = 2;
 const STATUS: u8 = 3;
-const SIZE: u8 = 4;
+const RESIZE: u8 = 4;
 /// Closes the channel that the next byte names (v5).
 const CLOSE: u8 = 255;
 
 /// How long a command may keep reading its input after its client has disconnected. Ansible, for example, sends a file
 /// to `tar` and closes the connection at once. Kubernetes lets such a command run forever.
-const FINISH: Duration = Duration::from_secs(60);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// The most pings that wait for a pong. More are dropped, because one pong is enough.
 const PINGS_MAX: usize = 4;
 /// The longest message about the terminal's size, in bytes.
@@ -62,14 +62,14 @@ const SIZE_BYTES_MAX: usize = 256;
 
 /// Answers `GET …/pods/<name>/exec` and `…/attach`, and POST, which older clients use.
 pub(super) async fn connect(call: Call) -> Result<HttpResponse, Status> {
-    let pod = pod(&call).await?;
+    let pod = read_pod(&call).await?;
     let container = logs::container(&pod, call.query.text("container"))?;
     let target = target(&call, container)?;
     let open = open(&pod, target)?;
-    let wanted = UpgradeRequest::of(&call.headers).ok_or_else(required)?;
-    let protocol = match wanted {
-        UpgradeRequest::WebSocket { .. } => wanted.choose(&PROTOCOLS)?,
-        UpgradeRequest::Spdy { .. } => wanted.choose(&[by_spdy::PROTOCOL])?,
+    let upgrade_request = UpgradeRequest::of(&call.headers).ok_or_else(upgrade_required)?;
+    let protocol = match upgrade_request {
+        UpgradeRequest::WebSocket { .. } => upgrade_request.choose(&PROTOCOLS)?,
+        UpgradeRequest::Spdy { .. } => upgrade_request.choose(&[by_spdy::PROTOCOL])?,
     };
     let options = options(&call.query, &open.target);
     let kind = match open.target {
@@ -80,30 +80,30 @@ pub(super) async fn connect(call: Call) -> Result<HttpResponse, Status> {
     // With SPDY, clients open one stream for errors and one for each of these flags.
     let flags = ["stdin", "stdout", "stderr", "tty"].map(|name| call.query.flag(name));
     let [_, _, stderr, tty] = flags;
-    let wanted_streams =
+    let stream_count =
         1 + flags.iter().filter(|flag| **flag).count() - usize::from(stderr && tty);
-    let is_spdy = matches!(wanted, UpgradeRequest::Spdy { .. });
-    let held = call.context.answers.hold_stream()?;
+    let is_spdy = matches!(upgrade_request, UpgradeRequest::Spdy { .. });
+    let reservation = call.context.answers.hold_stream()?;
     let guard = call.context.metrics.stream(Label {
         verb: "CONNECT",
         ..call.label
     });
     let streams = call.context.state.streams.clone();
-    Ok(call.upgrade.accept(&wanted, protocol, async move |stream| {
-        let _guards = (held, guard);
-        let served = if is_spdy {
-            by_spdy::serve_session(stream, wanted_streams, &streams, open).await
+    Ok(call.upgrade.accept(&upgrade_request, protocol, async move |stream| {
+        let _guards = (reservation, guard);
+        let result = if is_spdy {
+            by_spdy::serve_session(stream, stream_count, &streams, open).await
         } else {
             serve_session(stream, protocol, &streams, open).await
         };
-        if let Err(error) = served {
+        if let Err(error) = result {
             tracing::debug!(%error, "a client of a container disconnected");
         }
     }))
 }
 
 /// The pod that a request names.
-pub(super) async fn pod(call: &Call) -> Result<Value, Status> {
+pub(super) async fn read_pod(call: &Call) -> Result<Value, Status> {
     let view = call.context.view(Consistency::Linearizable).await?;
     let record = read::find(&view, &call.path)?;
     read::decode(call, record).await
@@ -153,36 +153,36 @@ async fn serve_session(
 ) -> io::Result<()> {
     let (read, write) = tokio::io::split(stream);
     let (mut reader, mut writer) = (Reader::new(read), Writer::new(write));
-    let reads = reads(&open.target);
+    let has_input = has_piped_stdin(&open.target);
     // Clients wait for a first message, which shows that the connection is open.
     writer.send_on(STDOUT, b"").await?;
-    let outcome = match connect_to(streams, open).await {
+    let outcome = match open_stream(streams, open).await {
         Ok(Exec {
             stdin,
             size,
             mut output,
         }) => {
-            let (pings, asked) = mpsc::channel(PINGS_MAX);
+            let (pings, pending_pings) = mpsc::channel(PINGS_MAX);
             let client = Client { stdin, size, pings };
-            let mut listening = pin!(client.listen(&mut reader));
+            let mut forwarding = pin!(client.forward_input(&mut reader));
             tokio::select! {
                 biased;
-                ended = send_output(&mut writer, &mut output, asked) => match ended {
-                    Ok(ended) => status(&ended),
+                result = send_output(&mut writer, &mut output, pending_pings) => match result {
+                    Ok(result) => exit_status(&result),
                     Err(error) => {
-                        if reads {
-                            finish(output, listening).await;
+                        if has_input {
+                            drain_input(output, forwarding).await;
                         }
                         return Err(error);
                     }
                 },
-                left = &mut listening => {
+                result = &mut forwarding => {
                     // The client may be gone already.
                     let _ = writer.close().await;
-                    if reads {
-                        finish(output, ready(())).await;
+                    if has_input {
+                        drain_input(output, ready(())).await;
                     }
-                    return left;
+                    return result;
                 }
             }
         }
@@ -199,16 +199,16 @@ async fn serve_session(
     writer.close().await?;
     let closed = async { while let Ok(Some(_)) = reader.next().await {} };
     // If the client does not close the connection in time, the server closes it.
-    let _ = timeout(LINGER, closed).await;
+    let _ = timeout(CLOSE_TIMEOUT, closed).await;
     Ok(())
 }
 
-async fn connect_to(streams: &Recipient<OpenStream>, open: OpenStream) -> Result<Exec, Status> {
+async fn open_stream(streams: &Recipient<OpenStream>, open: OpenStream) -> Result<Exec, Status> {
     ask(streams, open).await?
 }
 
 /// Whether the target is a command with standard input, but without a terminal.
-fn reads(target: &StreamTarget) -> bool {
+fn has_piped_stdin(target: &StreamTarget) -> bool {
     let StreamTarget::Exec {
         stdin, terminal, ..
     } = target
@@ -218,23 +218,23 @@ fn reads(target: &StreamTarget) -> bool {
     *stdin && !terminal
 }
 
-/// Lets a command read the input that its client sent before disconnecting. `listening` forwards that input. The
+/// Lets a command read the input that its client sent before disconnecting. `forwarding` delivers that input. The
 /// command's output is discarded.
-async fn finish(mut output: mpsc::Receiver<ExecOutput>, listening: impl Future) {
+async fn drain_input(mut output: mpsc::Receiver<ExecOutput>, forwarding: impl Future) {
     let ended =
         async { while !matches!(output.recv().await, None | Some(ExecOutput::Ended(_))) {} };
-    let _ = timeout(FINISH, select(pin!(ended), pin!(endless(listening)))).await;
+    let _ = timeout(DRAIN_TIMEOUT, select(pin!(ended), pin!(run_then_hang(forwarding)))).await;
 }
 
 /// Runs `work`, and then waits forever.
-async fn endless(work: impl Future) {
+async fn run_then_hang(work: impl Future) {
     work.await;
     pending::<()>().await;
 }
 
 /// Converts the result of a command to a Kubernetes `Status`.
-fn status(ended: &Result<i32, ExecError>) -> Value {
-    match ended {
+fn exit_status(result: &Result<i32, ExecError>) -> Value {
+    match result {
         Ok(0) => json!({"metadata": {}, "status": "Success"}),
         Ok(code) => json!({
             "metadata": {},
@@ -253,7 +253,7 @@ async fn send_output<W: tokio::io::AsyncWrite + Unpin>(
     output: &mut mpsc::Receiver<ExecOutput>,
     mut pings: mpsc::Receiver<Bytes>,
 ) -> io::Result<Result<i32, ExecError>> {
-    let mut heartbeat = interval(HEARTBEAT);
+    let mut heartbeat = interval(HEARTBEAT_INTERVAL);
     heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
@@ -286,7 +286,7 @@ struct Size {
 
 impl Client {
     /// Forwards the client's messages until it disconnects.
-    async fn listen<R: tokio::io::AsyncRead + Unpin>(
+    async fn forward_input<R: tokio::io::AsyncRead + Unpin>(
         mut self,
         reader: &mut Reader<R>,
     ) -> io::Result<()> {
@@ -312,7 +312,7 @@ impl Client {
             }
             match *channel.get_or_insert_with(|| bytes.get_u8()) {
                 STDIN if !bytes.is_empty() => self.write(bytes).await,
-                SIZE if size.len() + bytes.len() <= SIZE_BYTES_MAX => {
+                RESIZE if size.len() + bytes.len() <= SIZE_BYTES_MAX => {
                     size.extend(bytes);
                     if ends {
                         self.resize(&size);
@@ -422,17 +422,17 @@ mod tests {
 
     /// Ansible's `k8s_cp` behaves like this.
     #[actix::test]
-    async fn a_command_reads_what_its_client_sent_before_it_left() {
+    async fn a_command_reads_the_input_sent_before_its_client_disconnected() {
         let (inputs, mut received) = mpsc::channel(1);
         let (mut client, connection) = client(inputs, 1 << 10).await;
         client.write_all(&[0x88, 0x80, 0, 0, 0, 0]).await.unwrap();
         assert_eq!(received.recv().await.as_deref(), Some(&b"abab"[..]));
         connection.await.unwrap().unwrap();
-        let mut answers = Vec::new();
-        client.read_to_end(&mut answers).await.unwrap();
+        let mut received_frames = Vec::new();
+        client.read_to_end(&mut received_frames).await.unwrap();
         assert!(
-            answers.ends_with(&[0x88, 2, 3, 232]),
-            "a regular end: {answers:?}"
+            received_frames.ends_with(&[0x88, 2, 3, 232]),
+            "the last frame must be a normal close: {received_frames:?}"
         );
     }
 
@@ -441,7 +441,7 @@ mod tests {
         let (inputs, mut received) = mpsc::channel(1);
         // The buffer is smaller than the command's output, so some output is still unsent when the client leaves.
         let (mut client, connection) = client(inputs, 16).await;
-        client.read_u8().await.unwrap(); // it is connected
+        client.read_u8().await.unwrap(); // the first byte shows that the session has started
         drop(client);
         assert_eq!(received.recv().await.as_deref(), Some(&b"abab"[..]));
         assert!(connection.await.unwrap().is_err());

@@ -39,9 +39,9 @@ use crate::resource::rbac::User;
 use crate::store::View;
 
 /// How long a server may take to start its response. This is Kubernetes' timeout for a request.
-const HEAD_MAX: Duration = Duration::from_secs(60);
+const HEAD_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long an answer that is not a watch may last.
-const ANSWER_MAX: Duration = Duration::from_secs(300);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(300);
 /// Prefixes of the headers that identify the user or may contain a token (`Sec-WebSocket-Protocol`). They are removed
 /// from the client's request, because only this node may identify the user. `_` is matched like `-`, because some
 /// servers treat them as equal.
@@ -53,7 +53,7 @@ const IDENTITY_HEADERS: [&str; 4] = [
 ];
 
 /// Forwards a request and returns the server's response. Services are looked up in the view.
-pub(super) async fn pass_on(
+pub(super) async fn forward(
     context: web::Data<Context>,
     identity: Identity,
     request: &HttpRequest,
@@ -67,17 +67,17 @@ pub(super) async fn pass_on(
     context
         .enter(&identity, request, &info.access())
         .await?
-        .leave();
+        .release_seat();
     let label = Label {
         verb: info.label(request.method()),
         resource: "extensions",
     };
     request.extensions_mut().insert(label);
     let call = context.calls.begin(&extension.name)?;
-    let target = proxy::Target::whole(uri);
-    let mut sent = proxy::request(request.headers(), request.method(), &target, body.bytes())?;
-    remove_identity_headers(sent.headers_mut());
-    let failed = |why: &str| {
+    let target = proxy::Target::unprefixed(uri);
+    let mut outgoing = proxy::request(request.headers(), request.method(), &target, body.bytes())?;
+    remove_identity_headers(outgoing.headers_mut());
+    let unavailable = |why: &str| {
         let (namespace, name) = &extension.service;
         let server = format!("the API server behind Service {namespace}/{name}");
         Status::unavailable(format!(
@@ -85,35 +85,35 @@ pub(super) async fn pass_on(
             extension.name
         ))
     };
-    let sending = send(&context, &view, &extension, &identity.user, sent);
-    let answer = match tokio::time::timeout(HEAD_MAX, sending).await {
-        Ok(answer) => answer.map_err(|error| failed(&error.to_string()))?,
-        Err(_) => return Err(failed(&format!("it took {} s", HEAD_MAX.as_secs()))),
+    let sending = send(&context, &view, &extension, &identity.user, outgoing);
+    let upstream = match tokio::time::timeout(HEAD_TIMEOUT, sending).await {
+        Ok(upstream) => upstream.map_err(|error| unavailable(&error.to_string()))?,
+        Err(_) => return Err(unavailable(&format!("it took {} s", HEAD_TIMEOUT.as_secs()))),
     };
-    if let Some(why) = rejection(answer.status()) {
-        return Err(failed(why));
+    if let Some(why) = rejection_reason(upstream.status()) {
+        return Err(unavailable(why));
     }
     let limit = request.extensions().get::<WriteLimit>().cloned();
     // A watch may be idle for hours.
-    let patience = limit.filter(|_| info.lasts()).map(|limit| limit.lift());
-    let guards = (call, context.metrics.stream(label), patience);
-    let response = proxy::response(answer, &target, guards).await;
-    let response = response.map_err(|error| failed(&error.to_string()))?;
+    let lifted_limit = limit.filter(|_| info.is_long_running()).map(|limit| limit.lift());
+    let guards = (call, context.metrics.stream(label), lifted_limit);
+    let response = proxy::response(upstream, &target, guards).await;
+    let response = response.map_err(|error| unavailable(&error.to_string()))?;
     let loss = Box::pin(async move {
         let access = info.access();
-        let lost = rights::until_lost(&context, &identity, &access);
-        if info.lasts() {
+        let lost = rights::until_permission_lost(&context, &identity, &access);
+        if info.is_long_running() {
             lost.await;
         } else {
             // The response ends at the timeout, or when the user loses the permission.
-            let _ = tokio::time::timeout(ANSWER_MAX, lost).await;
+            let _ = tokio::time::timeout(RESPONSE_TIMEOUT, lost).await;
         }
     });
     Ok(response.map_body(|_, body| WhileAllowed { body, loss }.boxed()))
 }
 
 /// The reason why a response with this code must not be forwarded to the client, if there is one.
-fn rejection(code: StatusCode) -> Option<&'static str> {
+fn rejection_reason(code: StatusCode) -> Option<&'static str> {
     if code.is_redirection() && code != StatusCode::NOT_MODIFIED {
         return Some("it redirects clients, which could lead them and their credentials anywhere");
     }
@@ -126,11 +126,11 @@ fn rejection(code: StatusCode) -> Option<&'static str> {
 
 /// Removes the headers that identify a user or carry credentials for this node.
 fn remove_identity_headers(headers: &mut HeaderMap) {
-    let is_about_users = |name: &&HeaderName| {
+    let is_identity_header = |name: &&HeaderName| {
         let name = name.as_str().replace('_', "-");
-        IDENTITY_HEADERS.iter().any(|start| name.starts_with(start))
+        IDENTITY_HEADERS.iter().any(|prefix| name.starts_with(prefix))
     };
-    let names: Vec<_> = headers.keys().filter(is_about_users).cloned().collect();
+    let names: Vec<_> = headers.keys().filter(is_identity_header).cloned().collect();
     for name in names {
         headers.remove(name);
     }
@@ -146,9 +146,9 @@ async fn send(
 ) -> io::Result<hyper::Response<Incoming>> {
     set_request_headers(request.headers_mut(), extension, user)?;
     let state = &context.state;
-    let own = state.signer.front_proxy_certificate(context.wall().into(), &state.entropy)?;
-    let servers = state.admission.webhooks();
-    let stream = connect(servers, view, extension, own.as_deref()).await?;
+    let certificate = state.signer.front_proxy_certificate(context.wall().into(), &state.entropy)?;
+    let webhooks = state.admission.webhooks();
+    let stream = connect(webhooks, view, extension, certificate.as_deref()).await?;
     proxy::send(stream, request).await
 }
 

@@ -9,9 +9,9 @@ use crate::resource::Status;
 
 /// The most open requests and watches to all extension servers together. Each may buffer about 200 KiB that its client
 /// has not read: 50 MiB in total.
-const ALL_MAX: usize = 256;
+const TOTAL_CALLS_MAX: usize = 256;
 /// The most open requests to one server, so that a server that hangs does not block the others.
-const EACH_MAX: usize = 128;
+const SERVER_CALLS_MAX: usize = 128;
 
 /// The number of open requests to each server, by the name of its APIService.
 #[derive(Clone, Default)]
@@ -19,7 +19,7 @@ pub(super) struct Calls(Rc<RefCell<BTreeMap<String, usize>>>);
 
 /// Counts one open request until it is dropped.
 pub(super) struct Call {
-    all: Calls,
+    calls: Calls,
     server: String,
 }
 
@@ -27,14 +27,14 @@ impl Calls {
     /// Counts a new request. Fails if a limit is reached.
     pub(super) fn begin(&self, server: &str) -> Result<Call, Status> {
         let mut calls = self.0.borrow_mut();
-        let own = calls.get(server).copied().unwrap_or(0);
-        if own >= EACH_MAX || calls.values().sum::<usize>() >= ALL_MAX {
+        let count = calls.get(server).copied().unwrap_or(0);
+        if count >= SERVER_CALLS_MAX || calls.values().sum::<usize>() >= TOTAL_CALLS_MAX {
             let why = format!("{server}: too many requests of this node wait for its API server");
             return Err(Status::too_many_requests(why, 1));
         }
-        calls.insert(server.to_owned(), own + 1);
+        calls.insert(server.to_owned(), count + 1);
         Ok(Call {
-            all: self.clone(),
+            calls: self.clone(),
             server: server.to_owned(),
         })
     }
@@ -42,9 +42,9 @@ impl Calls {
 
 impl Drop for Call {
     fn drop(&mut self) {
-        let mut calls = self.all.0.borrow_mut();
+        let mut calls = self.calls.0.borrow_mut();
         match calls.get_mut(&self.server) {
-            Some(own @ 2..) => *own -= 1,
+            Some(count @ 2..) => *count -= 1,
             _ => {
                 calls.remove(&self.server);
             }
@@ -64,10 +64,10 @@ mod tests {
             begun.collect::<Vec<_>>()
         };
         let (hung, others) = (begin("hung"), begin("other"));
-        assert_eq!([hung.len(), others.len()], [EACH_MAX; 2]);
+        assert_eq!([hung.len(), others.len()], [SERVER_CALLS_MAX; 2]);
         assert_eq!(calls.begin("hung").err().unwrap().code, 429);
         let (third, fourth) = (begin("third"), begin("fourth"));
-        assert_eq!(third.len() + fourth.len() + 2 * EACH_MAX, ALL_MAX);
+        assert_eq!(third.len() + fourth.len() + 2 * SERVER_CALLS_MAX, TOTAL_CALLS_MAX);
         assert!(calls.begin("fifth").is_err());
         drop((hung, others, third, fourth));
         assert!(calls.0.borrow().is_empty());

@@ -64,7 +64,7 @@ struct Class {
 pub(super) struct Seat(Class, Ticket);
 
 impl Flows {
-    /// No request is limited until [`Self::read`] has been called.
+    /// No request is limited until [`Self::reload`] has been called.
     pub(super) fn new(refused: IntCounterVec) -> Rc<Self> {
         // So that a dashboard shows 0, and not "no data".
         refused
@@ -79,7 +79,7 @@ impl Flows {
     }
 
     /// Loads the FlowSchemas and priority levels from a view.
-    pub(super) fn read(&self, view: &View) {
+    pub(super) fn reload(&self, view: &View) {
         let [schemas, levels] = flow::stored_objects(view);
         self.schemas.replace(Schemas::new(&schemas, &levels));
         wake(self.seats.borrow_mut().configure(&levels));
@@ -118,49 +118,49 @@ impl Flow {
     /// Returns the seat that the request holds, or waits for a new one.
     pub(super) async fn take_seat(&self) -> Result<Option<Seat>, Status> {
         match (self.seat.take(), &self.class) {
-            (None, Some(class)) => class.wait().await,
+            (None, Some(class)) => class.wait_for_seat().await,
             (seat, _) => Ok(seat),
         }
     }
 
     /// Frees the seat.
-    pub(super) fn leave(&self) {
+    pub(super) fn release_seat(&self) {
         self.seat.set(None);
     }
 
-    /// Releases the seat, waits for `slow`, and then waits for a new seat.
-    pub(super) async fn without_seat<T>(&self, slow: impl Future<Output = T>) -> Result<T, Status> {
-        self.leave();
-        let result = slow.await;
+    /// Releases the seat, waits for `future`, and then waits for a new seat.
+    pub(super) async fn without_seat<T>(&self, future: impl Future<Output = T>) -> Result<T, Status> {
+        self.release_seat();
+        let result = future.await;
         self.seat.set(self.take_seat().await?);
         Ok(result)
     }
 }
 
 impl Class {
-    async fn wait(&self) -> Result<Option<Seat>, Status> {
-        let mut woken = None;
+    async fn wait_for_seat(&self) -> Result<Option<Seat>, Status> {
+        let mut wakeup = None;
         let waker = || {
             let (sender, receiver) = oneshot::channel();
-            woken = Some(receiver);
+            wakeup = Some(receiver);
             sender
         };
-        let place = self
+        let ticket = self
             .flows
             .seats
             .borrow_mut()
             .enter(&self.schema.level, self.flow, waker);
-        let place = place.map_err(|refusal| match refusal {
+        let ticket = ticket.map_err(|refusal| match refusal {
             Refusal::NoSeat => self.refuse("concurrency-limit"),
             Refusal::QueueFull => self.refuse("queue-full"),
         })?;
-        let seat = place.map(|place| Seat(self.clone(), place));
-        let Some(woken) = woken else {
+        let seat = ticket.map(|ticket| Seat(self.clone(), ticket));
+        let Some(wakeup) = wakeup else {
             return Ok(seat);
         };
-        let room = self.flows.queued_bytes.try_acquire_many(self.bytes);
-        let _room = room.map_err(|_| self.refuse("queue-full"))?;
-        if tokio::time::timeout(QUEUE_TIMEOUT, woken).await.is_err() {
+        let permit = self.flows.queued_bytes.try_acquire_many(self.bytes);
+        let _permit = permit.map_err(|_| self.refuse("queue-full"))?;
+        if tokio::time::timeout(QUEUE_TIMEOUT, wakeup).await.is_err() {
             return Err(self.refuse("time-out"));
         }
         Ok(seat)
@@ -183,13 +183,13 @@ impl Class {
 
 impl Drop for Seat {
     fn drop(&mut self) {
-        let Self(class, place) = self;
+        let Self(class, ticket) = self;
         wake(
             class
                 .flows
                 .seats
                 .borrow_mut()
-                .leave(&class.schema.level, *place),
+                .leave(&class.schema.level, *ticket),
         );
     }
 }

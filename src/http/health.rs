@@ -26,9 +26,9 @@ pub(super) async fn ready(
 /// The result of the checks, in the format of Kubernetes: `ok`, or one line for each check if one failed or with
 /// `?verbose`.
 fn report(request: &actix_web::HttpRequest, checks: &[(&str, Result<(), String>)]) -> HttpResponse {
-    let failed = checks.iter().any(|(_, outcome)| outcome.is_err());
+    let has_failure = checks.iter().any(|(_, outcome)| outcome.is_err());
     let verbose = Query::parse(request.query_string()).is_ok_and(|query| query.flag("verbose"));
-    if !failed && !verbose {
+    if !has_failure && !verbose {
         return answer::text("ok");
     }
     let line = |(name, outcome): &(&str, Result<(), String>)| match outcome {
@@ -37,7 +37,7 @@ fn report(request: &actix_web::HttpRequest, checks: &[(&str, Result<(), String>)
     };
     let lines: String = checks.iter().map(line).collect();
     let path = request.path().trim_matches('/');
-    if failed {
+    if has_failure {
         return HttpResponse::InternalServerError()
             .content_type("text/plain; charset=utf-8")
             .body(format!("{lines}{path} check failed\n"));
@@ -58,8 +58,8 @@ pub(super) async fn metrics(context: web::Data<Context>) -> HttpResponse {
 
 /// `/kagero/v1/status`: the cluster's status according to its leader.
 pub(super) async fn cluster(context: web::Data<Context>) -> HttpResponse {
-    let described = ask(&context.state.cluster, DescribeCluster).await;
-    match described.and_then(|described| described) {
+    let result = ask(&context.state.cluster, DescribeCluster).await;
+    match result.and_then(|result| result) {
         Ok(status) => HttpResponse::Ok().json(status),
         Err(status) => answer::failure(&status),
     }

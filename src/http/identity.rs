@@ -26,7 +26,7 @@ use crate::resource::{Status, limits};
 /// The user name of a client without credentials.
 const ANONYMOUS: &str = "system:anonymous";
 /// The prefix of the headers that carry the extra data of an impersonated user.
-const EXTRA: &str = "impersonate-extra-";
+const EXTRA_HEADER_PREFIX: &str = "impersonate-extra-";
 
 /// The authenticated user of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,40 +52,40 @@ impl std::fmt::Debug for AccountToken {
 }
 
 impl AccountToken {
-    /// Whether the token was signed by one of these keys. `proved` caches the keys of the last successful check,
+    /// Whether the token was signed by one of these keys. `verified_keys` caches the keys of the last successful check,
     /// because thousands of watches repeat this check.
-    pub(super) fn fits(
+    pub(super) fn is_signed_by(
         &self,
         keys: Option<Rc<TokenKeys>>,
-        proved: &mut Option<Rc<TokenKeys>>,
+        verified_keys: &mut Option<Rc<TokenKeys>>,
     ) -> bool {
-        *proved = keys.filter(|keys| {
-            let is_known = proved.as_ref().is_some_and(|known| Rc::ptr_eq(known, keys));
+        *verified_keys = keys.filter(|keys| {
+            let is_known = verified_keys.as_ref().is_some_and(|known| Rc::ptr_eq(known, keys));
             is_known || keys.claims(&self.0).is_some()
         });
-        proved.is_some()
+        verified_keys.is_some()
     }
 }
 
 impl Identity {
     /// Authenticates a request: by the client's certificate, otherwise by its token, otherwise as the anonymous user.
-    pub(super) async fn prove(context: &Context, request: &ServiceRequest) -> Result<Self, Status> {
+    pub(super) async fn authenticate(context: &Context, request: &ServiceRequest) -> Result<Self, Status> {
         let certificate = request.extensions().get::<Rc<Certificate>>().cloned();
         if context.state.signer.is_worker() {
             // Once this worker has found its cluster, another node serves its clients.
-            return Err(Self::unknown("this node has not found its cluster yet"));
+            return Err(Self::unauthorized("this node has not found its cluster yet"));
         }
         if context.state.signer.keys().is_none() {
-            not_from_a_web_page(request.headers())?;
+            reject_cross_site_request(request.headers())?;
             let user = User::new("system:admin", &[MASTERS, AUTHENTICATED]);
             return Ok(Self::new(user, None));
         }
         let mut claims = None;
         let user = if let Some(certificate) = certificate {
             if let Some(problem) = &certificate.problem {
-                return Err(Self::unknown(problem));
+                return Err(Self::unauthorized(problem));
             }
-            check_name(&certificate.user)?;
+            check_not_reserved(&certificate.user)?;
             let mut groups = certificate.groups.clone();
             groups.push(AUTHENTICATED.to_owned());
             User {
@@ -93,14 +93,14 @@ impl Identity {
                 groups,
                 ..User::default()
             }
-        } else if let Some(token) = bearer(request.headers()) {
-            let found = context.bearer(token, &[]).await;
-            let (user, _, token_claims) = found.map_err(|why| Self::unknown(&why))?;
+        } else if let Some(token) = bearer_token(request.headers()) {
+            let result = context.authenticate_token(token, &[]).await;
+            let (user, _, token_claims) = result.map_err(|why| Self::unauthorized(&why))?;
             claims = token_claims.map(Box::new);
             user
         } else {
             let why = "send a client certificate or a bearer token of this cluster";
-            return Err(Self::unknown(why));
+            return Err(Self::unauthorized(why));
         };
         let policy = match context.policy().await {
             Ok(policy) => policy,
@@ -111,9 +111,9 @@ impl Identity {
         };
         if policy.is_revoked(&user.name) {
             let why = "this user was revoked: ask an administrator for another name";
-            return Err(Self::unknown(why));
+            return Err(Self::unauthorized(why));
         }
-        let token = bearer(request.headers()).filter(|_| claims.is_some());
+        let token = bearer_token(request.headers()).filter(|_| claims.is_some());
         Ok(Self {
             token: token.map(|text| AccountToken(text.to_owned())),
             ..Self::new(user, claims)
@@ -130,18 +130,18 @@ impl Identity {
     }
 
     /// The identity of all clients in a cluster without a secret, where clients cannot authenticate.
-    pub(super) fn anybody() -> Self {
+    pub(super) fn anonymous() -> Self {
         Self::new(User::new(ANONYMOUS, &[UNAUTHENTICATED]), None)
     }
 
     /// The identity that `rights` has stored in the request.
     pub(super) fn of(request: &HttpRequest) -> Result<Self, Status> {
-        let known = request.extensions().get::<Self>().cloned();
-        known.ok_or_else(|| Status::internal("nobody asked who sent this request"))
+        let identity = request.extensions().get::<Self>().cloned();
+        identity.ok_or_else(|| Status::internal("nobody asked who sent this request"))
     }
 
     /// 401, for a client that must authenticate.
-    fn unknown(why: &str) -> Status {
+    fn unauthorized(why: &str) -> Status {
         Status::new(401, "Unauthorized", format!("Unauthorized: {why}"))
     }
 }
@@ -150,12 +150,12 @@ impl Identity {
 /// but a browser on the same machine can reach them. A page that a developer opens could otherwise create a pod that
 /// takes over the machine. Browsers name the page in `Origin`. If a page's own host name resolves to loopback (DNS
 /// rebinding), that name appears in `Host`.
-fn not_from_a_web_page(headers: &HeaderMap) -> Result<(), Status> {
+fn reject_cross_site_request(headers: &HeaderMap) -> Result<(), Status> {
     let text = |name| headers.get(name).map(|value| value.to_str().unwrap_or("?"));
-    let host = text(HOST).filter(|host| !is_local_host(name_of(host)));
+    let host = text(HOST).filter(|host| !is_local_host(strip_port(host)));
     let origin = text(ORIGIN).filter(|origin| {
         let host = origin.split_once("://").map(|(_, host)| host);
-        !host.is_some_and(|host| is_loopback(name_of(host)))
+        !host.is_some_and(|host| is_loopback(strip_port(host)))
     });
     let Some(page) = host.or(origin) else {
         return Ok(());
@@ -168,7 +168,7 @@ fn not_from_a_web_page(headers: &HeaderMap) -> Result<(), Status> {
 }
 
 /// A host without its port.
-fn name_of(host: &str) -> &str {
+fn strip_port(host: &str) -> &str {
     match host.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
         _ => host,
@@ -184,36 +184,36 @@ fn is_loopback(name: &str) -> bool {
 
 /// Whether a host is an IP address, or a name that cannot be registered on the internet.
 fn is_local_host(name: &str) -> bool {
-    let own = [".localhost", ".svc", ".cluster.local"];
+    let suffixes = [".localhost", ".svc", ".cluster.local"];
     name.starts_with('[')
         || name.parse::<Ipv4Addr>().is_ok()
         || !name.contains('.')
-        || own.iter().any(|end| name.ends_with(end))
+        || suffixes.iter().any(|suffix| name.ends_with(suffix))
 }
 
 /// The token that a client sent.
-fn bearer(headers: &HeaderMap) -> Option<&str> {
+fn bearer_token(headers: &HeaderMap) -> Option<&str> {
     let (scheme, token) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
     let is_bearer = scheme.eq_ignore_ascii_case("bearer");
     Some(token.trim()).filter(|token| is_bearer && !token.is_empty())
 }
 
 /// The user named by the impersonation headers, if there are any.
-pub(super) fn impersonated(headers: &HeaderMap) -> Result<Option<User>, Status> {
-    let all = |name: &str| {
+pub(super) fn impersonated_user(headers: &HeaderMap) -> Result<Option<User>, Status> {
+    let header_values = |name: &str| {
         let values = headers.get_all(name).map(|value| {
             let text = value.to_str().map(str::to_owned);
             text.map_err(|_| Status::bad_request(format!("{name}: must be printable ASCII")))
         });
         values.collect::<Result<Vec<_>, _>>()
     };
-    let name = all("impersonate-user")?.into_iter().next();
-    let mut groups = all("impersonate-group")?;
-    let uid = all("impersonate-uid")?.into_iter().next();
+    let name = header_values("impersonate-user")?.into_iter().next();
+    let mut groups = header_values("impersonate-group")?;
+    let uid = header_values("impersonate-uid")?.into_iter().next();
     let mut extra = BTreeMap::new();
     for header in headers.keys() {
-        if let Some(key) = header.as_str().strip_prefix(EXTRA) {
-            extra.insert(decoded(key)?, all(header.as_str())?);
+        if let Some(key) = header.as_str().strip_prefix(EXTRA_HEADER_PREFIX) {
+            extra.insert(decode_extra_key(key)?, header_values(header.as_str())?);
         }
     }
     let Some(name) = name.filter(|name| !name.is_empty()) else {
@@ -223,19 +223,19 @@ pub(super) fn impersonated(headers: &HeaderMap) -> Result<Option<User>, Status> 
         let why = "Impersonate-Group, -Uid and -Extra need an Impersonate-User";
         return Err(Status::bad_request(why));
     };
-    check_name(&name)?;
+    check_not_reserved(&name)?;
     if let Some((namespace, account)) = service_account(&name)
         && groups.is_empty()
     {
         groups = User::service_account(namespace, account).groups;
     }
-    let known = if name == ANONYMOUS {
+    let implicit_group = if name == ANONYMOUS {
         UNAUTHENTICATED
     } else {
         AUTHENTICATED
     };
-    if !groups.iter().any(|group| group == known) {
-        groups.push(known.to_owned());
+    if !groups.iter().any(|group| group == implicit_group) {
+        groups.push(implicit_group.to_owned());
     }
     Ok(Some(User {
         name,
@@ -246,16 +246,16 @@ pub(super) fn impersonated(headers: &HeaderMap) -> Result<Option<User>, Status> 
 }
 
 /// Decodes the key of extra data. Header names allow few characters, so clients percent-encode the others.
-fn decoded(key: &str) -> Result<String, Status> {
-    let plain = key.replace('+', "%2b").replace('&', "%26");
-    let query = web::Query::<Vec<(String, String)>>::from_query(&plain);
+fn decode_extra_key(key: &str) -> Result<String, Status> {
+    let escaped = key.replace('+', "%2b").replace('&', "%26");
+    let query = web::Query::<Vec<(String, String)>>::from_query(&escaped);
     let pair = query.ok().and_then(|pairs| pairs.into_inner().pop());
     let key = pair.map(|(key, _)| key.to_lowercase());
-    key.ok_or_else(|| Status::bad_request(format!("{EXTRA}{}: not a key", limits::truncated(&plain))))
+    key.ok_or_else(|| Status::bad_request(format!("{EXTRA_HEADER_PREFIX}{}: not a key", limits::truncated(&escaped))))
 }
 
 /// Refuses the user names of Kagero's own components, which may do more than any client.
-fn check_name(name: &str) -> Result<(), Status> {
+fn check_not_reserved(name: &str) -> Result<(), Status> {
     if name.starts_with(OWN_USERS) {
         let name = limits::truncated(name);
         let why = format!("{name:?} is a part of the control plane, and no client can be it");
@@ -270,7 +270,7 @@ fn service_account(user: &str) -> Option<(&str, &str)> {
 }
 
 /// The permissions that are needed to impersonate this user.
-pub(super) fn impersonations(user: &User) -> Vec<Access<'_>> {
+pub(super) fn impersonation_permissions(user: &User) -> Vec<Access<'_>> {
     const GROUP: &str = "authentication.k8s.io";
     let verb = "impersonate";
     let mut needed = vec![match service_account(&user.name) {
@@ -278,12 +278,12 @@ pub(super) fn impersonations(user: &User) -> Vec<Access<'_>> {
         None => Access::to(verb, "", "users", "").named(&user.name),
     }];
     // These two groups are added automatically, and need no permission.
-    let given = |group: &&String| ![AUTHENTICATED, UNAUTHENTICATED].contains(&group.as_str());
-    let own =
+    let is_explicit = |group: &&String| ![AUTHENTICATED, UNAUTHENTICATED].contains(&group.as_str());
+    let account_groups =
         service_account(&user.name).map(|(namespace, name)| User::service_account(namespace, name));
-    let own = own.map(|own| own.groups).unwrap_or_default();
-    for group in user.groups.iter().filter(given) {
-        if !own.contains(group) {
+    let account_groups = account_groups.map(|account| account.groups).unwrap_or_default();
+    for group in user.groups.iter().filter(is_explicit) {
+        if !account_groups.contains(group) {
             needed.push(Access::to(verb, "", "groups", "").named(group));
         }
     }
@@ -313,12 +313,12 @@ mod tests {
 
     #[test]
     fn web_pages_cannot_reach_a_cluster_without_a_secret() {
-        let refused = |pairs: &[(HeaderName, &str)]| {
+        let is_refused = |pairs: &[(HeaderName, &str)]| {
             let mut headers = HeaderMap::new();
             for (name, value) in pairs {
                 headers.insert(name.clone(), HeaderValue::from_str(value).unwrap());
             }
-            not_from_a_web_page(&headers).is_err()
+            reject_cross_site_request(&headers).is_err()
         };
         for host in [
             "127.0.0.1:6443",
@@ -327,9 +327,9 @@ mod tests {
             "node-1:6443",
             "kubernetes.default.svc",
         ] {
-            assert!(!refused(&[(HOST, host)]), "{host}");
+            assert!(!is_refused(&[(HOST, host)]), "{host}");
         }
-        assert!(refused(&[(HOST, "rebound.example.com:6443")]));
+        assert!(is_refused(&[(HOST, "rebound.example.com:6443")]));
         for (origin, expected) in [
             ("http://localhost:8001", false),
             ("http://127.0.0.1:8001", false),
@@ -339,7 +339,7 @@ mod tests {
             ("null", true),
         ] {
             let headers = [(HOST, "127.0.0.1:6443"), (ORIGIN, origin)];
-            assert_eq!(refused(&headers), expected, "{origin}");
+            assert_eq!(is_refused(&headers), expected, "{origin}");
         }
     }
 
@@ -350,9 +350,9 @@ mod tests {
             let secret = kagero_trust::ClusterSecret::parse(lines).unwrap();
             Rc::new(TokenKeys::new(&secret))
         };
-        let (token, mut proved) = (AccountToken(keys(&old).sign(b"{}")), None);
-        assert!(token.fits(Some(keys(&old)), &mut proved));
-        assert!(token.fits(Some(keys(&format!("{new}\n{old}"))), &mut proved));
-        assert!(!token.fits(Some(keys(&new)), &mut proved));
+        let (token, mut verified_keys) = (AccountToken(keys(&old).sign(b"{}")), None);
+        assert!(token.is_signed_by(Some(keys(&old)), &mut verified_keys));
+        assert!(token.is_signed_by(Some(keys(&format!("{new}\n{old}"))), &mut verified_keys));
+        assert!(!token.is_signed_by(Some(keys(&new)), &mut verified_keys));
     }
 }

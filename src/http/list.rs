@@ -35,7 +35,7 @@ use crate::store::{Revision, View};
 const COUNT_RECORDS_MAX: usize = 1_000;
 
 /// Kubernetes' message for a continue token whose revision is gone.
-const TOO_OLD: &str = "The provided continue parameter is too old to display a consistent list result. You can start \
+const CONTINUE_EXPIRED_MESSAGE: &str = "The provided continue parameter is too old to display a consistent list result. You can start \
     a new list without the continue parameter, or use the continue token in this response to retrieve the remainder of \
     the results. Continuing with the provided token results in an inconsistent list - objects that were created, \
     modified, or deleted between the time the first chunk was returned and now may show up in the list.";
@@ -46,7 +46,7 @@ pub(super) async fn list(call: &Call) -> Result<HttpResponse, Status> {
     let renderer = Renderer::new(&call.path.kind, form, &call.query)?;
     let selection = Arc::new(Selection::new(&call.path, &call.query)?);
     let limit = call.query.number("limit")?.filter(|limit| *limit > 0);
-    let (view, start) = match start(call, &selection).await? {
+    let (view, start) = match find_start(call, &selection).await? {
         Start::At(view, key) => (view, key),
         Start::Expired(response) => return Ok(response),
     };
@@ -55,16 +55,16 @@ pub(super) async fn list(call: &Call) -> Result<HttpResponse, Status> {
     });
     let page = select(call, &view, &selection, start, limit).await?;
     if page.next.is_some() {
-        call.context.views.keep(&view, call.context.now());
+        call.context.views.insert(&view, call.context.now());
     }
-    let (head, tail) = renderer.frame(&page.metadata(view.revision()));
+    let (head, tail) = renderer.list_envelope(&page.metadata(view.revision()));
     let writer = Writer {
         context: call.context.clone(),
         renderer,
         items: page.items.into_iter(),
-        started: false,
+        has_items: false,
         tail: Some(tail),
-        _held: page.held,
+        _reservation: page.reservation,
         limit: None,
     };
     respond(call, writer, head).await
@@ -78,8 +78,8 @@ enum Start {
 }
 
 /// Finds the view to list from, and the key to start at.
-async fn start(call: &Call, selection: &Selection) -> Result<Start, Status> {
-    let exact = exact(call)?;
+async fn find_start(call: &Call, selection: &Selection) -> Result<Start, Status> {
+    let exact = exact_revision(call)?;
     let token = call.query.text("continue");
     if token.is_empty() {
         let view = call.view(read::consistency(&call.query)?).await?;
@@ -103,14 +103,14 @@ async fn start(call: &Call, selection: &Selection) -> Result<Start, Status> {
     if let Some(view) = view {
         return Ok(Start::At(view, token.start));
     }
-    let status = Status::expired(TOO_OLD);
+    let status = Status::expired(CONTINUE_EXPIRED_MESSAGE);
     let mut body = status.to_json();
     body["metadata"]["continue"] = Token::new(0, token.start).encode().into();
     Ok(Start::Expired(answer::failure_with(&status, body)))
 }
 
 /// The revision that `resourceVersionMatch=Exact` requires.
-fn exact(call: &Call) -> Result<Option<Revision>, Status> {
+fn exact_revision(call: &Call) -> Result<Option<Revision>, Status> {
     let version_match = call.query.text("resourceVersionMatch");
     let revision = read::revision(&call.query)?;
     match (version_match, revision) {
@@ -147,8 +147,8 @@ type Item = (Revision, Bytes);
 /// A page of a list.
 struct Page {
     items: Vec<Item>,
-    /// Counts the items until the client has read them.
-    held: Reservation,
+    /// Reserves memory for the items until the client has read them.
+    reservation: Reservation,
     /// The first key of the next page.
     next: Option<String>,
     /// How many records follow after this page; `None` if there are too many to count.
@@ -178,33 +178,33 @@ async fn select(
 ) -> Result<Page, Status> {
     let mut items = Vec::new();
     let context = &call.context;
-    let mut held = context.answers.hold(0)?;
+    let mut reservation = context.answers.hold(0)?;
     loop {
-        let (records, bytes) = selection.step(view, &start, selection.decodes());
+        let (records, bytes) = selection.batch_size(view, &start, selection.needs_decoding());
         let values = view.range_from(selection.range(), &start).take(records);
         let values = values.map(|(_, record)| record.value.clone());
         convert(context, &call.flow, selection.kind(), values).await?;
-        let (wanted_max, view_then) = (limit - items.len(), view.clone());
-        let selection_then = selection.clone();
-        let scan = move || scan(&view_then, &selection_then, &start, (records, wanted_max));
+        let (items_max, owned_view) = (limit - items.len(), view.clone());
+        let owned_selection = selection.clone();
+        let scan = move || scan(&owned_view, &owned_selection, &start, (records, items_max));
         let scanned = context.state.workers.run(bytes, scan).await?;
-        held.grow(scanned.items.len())?;
+        reservation.grow(scanned.items.len())?;
         items.extend(scanned.items);
         let Some(next) = scanned.next else {
             let (next, remaining) = (None, None);
             return Ok(Page {
                 items,
-                held,
+                reservation,
                 next,
                 remaining,
             });
         };
         if scanned.is_full {
-            let everything = selection.is_everything();
-            let remaining = everything.then(|| count(view, selection.range(), &next));
+            let is_unfiltered = selection.is_everything();
+            let remaining = is_unfiltered.then(|| count_remaining(view, selection.range(), &next));
             return Ok(Page {
                 items,
-                held,
+                reservation,
                 remaining: remaining.flatten(),
                 next: Some(next),
             });
@@ -223,25 +223,25 @@ struct Scanned {
     is_full: bool,
 }
 
-/// Checks up to `records` records from `start` on, and returns up to `wanted_max` matching ones.
+/// Checks up to `records` records from `start` on, and returns up to `items_max` matching ones.
 fn scan(
     view: &View,
     selection: &Selection,
     start: &str,
-    (records, wanted_max): (usize, usize),
+    (records, items_max): (usize, usize),
 ) -> Scanned {
     let mut items = Vec::new();
-    for (looked_at, (key, record)) in view.range_from(selection.range(), start).enumerate() {
-        let selected = looked_at < records && selection.matches(key, record);
-        let is_full = selected && items.len() == wanted_max;
-        if is_full || looked_at == records {
+    for (index, (key, record)) in view.range_from(selection.range(), start).enumerate() {
+        let is_selected = index < records && selection.matches(key, record);
+        let is_full = is_selected && items.len() == items_max;
+        if is_full || index == records {
             return Scanned {
                 items,
                 next: Some(key.to_owned()),
                 is_full,
             };
         }
-        if selected {
+        if is_selected {
             items.push((record.mod_revision, record.value.clone()));
         }
     }
@@ -252,7 +252,7 @@ fn scan(
     }
 }
 
-fn count(view: &View, range: &str, start: &str) -> Option<usize> {
+fn count_remaining(view: &View, range: &str, start: &str) -> Option<usize> {
     let counted = view
         .range_from(range, start)
         .take(COUNT_RECORDS_MAX)
@@ -265,18 +265,18 @@ struct Writer {
     context: web::Data<Context>,
     renderer: Renderer,
     items: vec::IntoIter<Item>,
-    started: bool,
+    has_items: bool,
     /// The end of the list's JSON; `None` once it was written.
     tail: Option<&'static str>,
-    /// Counts the items until the client has read them.
-    _held: Reservation,
+    /// Reserves memory for the items until the client has read them.
+    _reservation: Reservation,
     /// The connection's time limit; `None` until the first chunk is complete.
     limit: Option<WriteLimitGuard>,
 }
 
 impl Writer {
     /// The next chunk; `None` after the last one.
-    async fn chunk(&mut self, mut out: Text) -> Result<Option<Pieces>, Status> {
+    async fn next_chunk(&mut self, mut out: Text) -> Result<Option<Pieces>, Status> {
         let Some(tail) = self.tail else {
             return Ok(None);
         };
@@ -288,16 +288,16 @@ impl Writer {
                 break;
             }
             let (renderer, now) = (self.renderer.clone(), self.context.wall());
-            let started = std::mem::replace(&mut self.started, true);
-            let render = move || renderer.items(out, &items, started, now);
-            let work = if self.renderer.decodes() { bytes } else { 0 };
-            out = self.context.state.workers.run(work, render).await?;
+            let has_items = std::mem::replace(&mut self.has_items, true);
+            let render = move || renderer.put_items(out, &items, has_items, now);
+            let work_bytes = if self.renderer.needs_decoding() { bytes } else { 0 };
+            out = self.context.state.workers.run(work_bytes, render).await?;
         }
         out.finish(&self.context.answers).map(Some)
     }
 
     /// The next piece of this chunk or of the next one; `None` after the last one.
-    async fn piece(&mut self, chunk: &mut Pieces) -> Result<Option<Bytes>, Status> {
+    async fn next_piece(&mut self, chunk: &mut Pieces) -> Result<Option<Bytes>, Status> {
         loop {
             if let Some(piece) = chunk.next() {
                 if let Some(limit) = &self.limit {
@@ -306,7 +306,7 @@ impl Writer {
                 return Ok(Some(piece));
             }
             tokio::task::yield_now().await;
-            match self.chunk(Text::of_chunk()).await? {
+            match self.next_chunk(Text::with_chunk_capacity()).await? {
                 Some(next) => *chunk = next,
                 None => return Ok(None),
             }
@@ -330,13 +330,13 @@ impl Writer {
 async fn respond(call: &Call, mut writer: Writer, head: String) -> Result<HttpResponse, Status> {
     let mut text = Text::default();
     text.put(head.as_bytes());
-    let first = writer.chunk(text).await?.unwrap_or_default();
+    let first = writer.next_chunk(text).await?.unwrap_or_default();
     if writer.tail.is_none() {
         return Ok(answer::in_pieces(first));
     }
     writer.limit = Some(call.limit.set(Instant::now() + READ_TIMEOUT));
     let pieces = stream::unfold((first, writer), |(mut chunk, mut writer)| async move {
-        let piece = writer.piece(&mut chunk).await.transpose()?;
+        let piece = writer.next_piece(&mut chunk).await.transpose()?;
         Some((piece.map_err(ErrorInternalServerError), (chunk, writer)))
     });
     Ok(HttpResponse::Ok()

@@ -79,23 +79,23 @@ impl LoginRules {
         if claims["iss"] != *self.issuer {
             return Err("this token was made by somebody else".to_owned());
         }
-        if !texts(&claims["aud"]).contains(&&*self.client) {
+        if !string_list(&claims["aud"]).contains(&&*self.client) {
             return Err(format!(
                 "this token is not for the client {:?}",
                 self.client
             ));
         }
         let time = |claim: &str| claims[claim].as_f64().map(|seconds| seconds as i64);
-        let end = time("exp").ok_or("this token has no end")?;
-        if now > end.saturating_add(LEEWAY_SECONDS) {
+        let expires_at = time("exp").ok_or("this token has no end")?;
+        if now > expires_at.saturating_add(LEEWAY_SECONDS) {
             return Err("this token has ended: log in again".to_owned());
         }
-        if time("nbf").is_some_and(|begin| now < begin.saturating_sub(LEEWAY_SECONDS)) {
+        if time("nbf").is_some_and(|not_before| now < not_before.saturating_sub(LEEWAY_SECONDS)) {
             return Err("this token begins in the future: compare the clocks".to_owned());
         }
-        for (claim, wanted) in &self.required {
-            if claims[claim] != **wanted {
-                return Err(format!("this token does not say {claim}={wanted}"));
+        for (claim, expected) in &self.required {
+            if claims[claim] != **expected {
+                return Err(format!("this token does not say {claim}={expected}"));
             }
         }
         let name = claims[&self.user_claim]
@@ -103,7 +103,7 @@ impl LoginRules {
             .filter(|name| !name.is_empty());
         let name = name.ok_or_else(|| format!("this token has no {:?}", self.user_claim))?;
         // Otherwise users who can choose their own address could impersonate other users.
-        if self.user_claim == "email" && claims.get("email_verified").is_some_and(|is| *is != true)
+        if self.user_claim == "email" && claims.get("email_verified").is_some_and(|verified| *verified != true)
         {
             return Err("the provider has not checked this e-mail address".to_owned());
         }
@@ -116,7 +116,7 @@ impl LoginRules {
         let groups = self
             .groups_claim
             .as_ref()
-            .map(|claim| texts(&claims[claim]));
+            .map(|claim| string_list(&claims[claim]));
         let groups = groups.into_iter().flatten();
         let groups = groups.map(|group| format!("{}{group}", self.groups_prefix));
         let groups = groups.filter(|group| !is_reserved(group));
@@ -131,11 +131,11 @@ impl LoginRules {
 fn is_reserved(name: &str) -> bool {
     RESERVED_PREFIXES
         .iter()
-        .any(|start| name.starts_with(start))
+        .any(|prefix| name.starts_with(prefix))
 }
 
 /// Reads a claim that is a string or an array of strings.
-fn texts(value: &Value) -> Vec<&str> {
+fn string_list(value: &Value) -> Vec<&str> {
     match value {
         Value::Array(values) => values.iter().filter_map(Value::as_str).collect(),
         one => one.as_str().into_iter().collect(),
@@ -175,15 +175,15 @@ mod tests {
             user.groups,
             ["oidc:dev", "oidc:system:masters", AUTHENTICATED]
         );
-        let mut bare = rules();
-        bare.groups_prefix.clear();
-        let mut one = claims();
-        one["groups"] = json!("dev");
+        let mut unprefixed_rules = rules();
+        unprefixed_rules.groups_prefix.clear();
+        let mut single_group_claims = claims();
+        single_group_claims["groups"] = json!("dev");
         assert_eq!(
-            bare.user(&claims(), 900).unwrap().groups,
+            unprefixed_rules.user(&claims(), 900).unwrap().groups,
             ["dev", AUTHENTICATED]
         );
-        assert_eq!(bare.user(&one, 900).unwrap().groups, ["dev", AUTHENTICATED]);
+        assert_eq!(unprefixed_rules.user(&single_group_claims, 900).unwrap().groups, ["dev", AUTHENTICATED]);
     }
 
     #[test]
@@ -201,8 +201,8 @@ mod tests {
         ] {
             let mut claims = claims();
             claims[claim] = value;
-            let refused = rules().user(&claims, 900).unwrap_err();
-            assert!(refused.contains(reason), "{claim}: {refused}");
+            let error = rules().user(&claims, 900).unwrap_err();
+            assert!(error.contains(reason), "{claim}: {error}");
         }
     }
 }

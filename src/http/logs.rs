@@ -36,11 +36,11 @@ pub(super) async fn logs(call: Call) -> Result<HttpResponse, Status> {
         return Ok(super::answer::text(Bytes::new()));
     };
     check_started(&pod, &container, options.previous)?;
-    let wanted = UpgradeRequest::of(&call.headers);
-    let wanted = wanted.filter(|wanted| matches!(wanted, UpgradeRequest::WebSocket { .. }));
-    let protocol = wanted
+    let upgrade = UpgradeRequest::of(&call.headers);
+    let upgrade = upgrade.filter(|request| matches!(request, UpgradeRequest::WebSocket { .. }));
+    let protocol = upgrade
         .as_ref()
-        .map(|wanted| wanted.choose(&by_websocket::PROTOCOLS));
+        .map(|request| request.choose(&by_websocket::PROTOCOLS));
     let protocol = protocol.transpose()?;
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let open = OpenLog {
@@ -52,19 +52,19 @@ pub(super) async fn logs(call: Call) -> Result<HttpResponse, Status> {
         options,
     };
     let log = ask(&call.context.state.logs, open).await??;
-    let (slot, end) = call.context.logs.enter(call.from);
-    let is_cut_off = end.handle();
+    let (slot, registration) = call.context.logs.enter(call.from);
+    let abort_handle = registration.handle();
     let (sender, receiver) = mpsc::channel(1);
-    tokio::task::spawn_local(Abortable::new(pass_on(log, sender, slot), end));
+    tokio::task::spawn_local(Abortable::new(forward_log(log, sender, slot), registration));
     let guard = call.context.metrics.stream(Label {
         verb: "CONNECT",
         ..call.label
     });
-    if let Some((wanted, protocol)) = wanted.zip(protocol) {
-        return Ok(call.upgrade.accept(&wanted, protocol, async move |stream| {
+    if let Some((upgrade, protocol)) = upgrade.zip(protocol) {
+        return Ok(call.upgrade.accept(&upgrade, protocol, async move |stream| {
             let _guard = guard;
-            let is_cut_off = || is_cut_off.is_aborted();
-            if let Err(error) = by_websocket::send(stream, protocol, receiver, is_cut_off).await {
+            let is_aborted = || abort_handle.is_aborted();
+            if let Err(error) = by_websocket::send(stream, protocol, receiver, is_aborted).await {
                 tracing::debug!(%error, "a reader of a log disconnected");
             }
         }));
@@ -72,12 +72,12 @@ pub(super) async fn logs(call: Call) -> Result<HttpResponse, Status> {
     // The client may pause for hours.
     let guards = (guard, call.limit.lift());
     let pieces = stream::unfold((receiver, guards), move |(mut log, guards)| {
-        let is_cut_off = is_cut_off.clone();
+        let abort_handle = abort_handle.clone();
         async move {
             let piece = match log.recv().await {
                 Some(piece) => piece,
                 // The client must not mistake this for the end of the log.
-                None if is_cut_off.is_aborted() => {
+                None if abort_handle.is_aborted() => {
                     Err(Status::too_many_requests("other logs are read now", 1))
                 }
                 None => return None,
@@ -92,7 +92,7 @@ pub(super) async fn logs(call: Call) -> Result<HttpResponse, Status> {
 
 /// Forwards a log until it ends, its reader disconnects, or this task is aborted in favour of another reader. The
 /// buffered data is then freed, even if the reader never reads it.
-async fn pass_on(mut log: LogStream, reader: mpsc::Sender<LogPiece>, slot: ConnectionSlot) {
+async fn forward_log(mut log: LogStream, reader: mpsc::Sender<LogPiece>, slot: ConnectionSlot) {
     loop {
         let piece = tokio::select! {
             biased;
@@ -114,7 +114,7 @@ fn options(query: &Query, now: jiff::Timestamp) -> Result<LogOptions, Status> {
         previous: query.flag("previous"),
         timestamps: query.flag("timestamps"),
         tail_lines: query.number("tailLines")?,
-        since_seconds: since(query, now)?,
+        since_seconds: parse_since(query, now)?,
         limit_bytes: query.number("limitBytes")?,
     };
     for (name, value) in [
@@ -130,7 +130,7 @@ fn options(query: &Query, now: jiff::Timestamp) -> Result<LogOptions, Status> {
 }
 
 /// The value of `sinceSeconds`, or `sinceTime` converted to seconds before now, rounded up so that no line is missing.
-fn since(query: &Query, now: jiff::Timestamp) -> Result<Option<u64>, Status> {
+fn parse_since(query: &Query, now: jiff::Timestamp) -> Result<Option<u64>, Status> {
     let time = query.text("sinceTime");
     if time.is_empty() {
         return query.number("sinceSeconds");
@@ -147,37 +147,37 @@ fn since(query: &Query, now: jiff::Timestamp) -> Result<Option<u64>, Status> {
     Ok(Some(u64::try_from(seconds).unwrap_or(0) + 1))
 }
 
-fn names(pod: &Value, list: &str) -> Vec<String> {
+fn container_names(pod: &Value, list: &str) -> Vec<String> {
     let containers = pod["spec"][list].as_array().map_or(&[][..], Vec::as_slice);
     let names = containers.iter().filter_map(|c| c["name"].as_str());
     names.map(str::to_owned).collect()
 }
 
 /// The requested container, or the only one if none is requested.
-pub(super) fn container(pod: &Value, asked: &str) -> Result<String, Status> {
+pub(super) fn container(pod: &Value, requested: &str) -> Result<String, Status> {
     let name = pod["metadata"]["name"].as_str().unwrap_or_default();
-    let containers = names(pod, "containers");
-    let init = names(pod, "initContainers");
-    let debugging = names(pod, "ephemeralContainers");
-    if !asked.is_empty() {
-        let mut all = containers.iter().chain(&init).chain(&debugging);
-        if all.any(|name| name == asked) {
-            return Ok(asked.to_owned());
+    let containers = container_names(pod, "containers");
+    let init = container_names(pod, "initContainers");
+    let ephemeral = container_names(pod, "ephemeralContainers");
+    if !requested.is_empty() {
+        let mut all = containers.iter().chain(&init).chain(&ephemeral);
+        if all.any(|name| name == requested) {
+            return Ok(requested.to_owned());
         }
-        let asked = truncated(asked);
-        let message = format!("container {asked} is not valid for pod {name}");
+        let requested = truncated(requested);
+        let message = format!("container {requested} is not valid for pod {name}");
         return Err(Status::bad_request(message));
     }
     if let [only] = containers.as_slice() {
         return Ok(only.clone());
     }
     let containers = containers.join(" ");
-    let or_init = match init.join(" ") {
+    let init_hint = match init.join(" ") {
         init if init.is_empty() => init,
         init => format!(" or one of the init containers: [{init}]"),
     };
     Err(Status::bad_request(format!(
-        "a container name must be specified for pod {name}, choose one of: [{containers}]{or_init}"
+        "a container name must be specified for pod {name}, choose one of: [{containers}]{init_hint}"
     )))
 }
 
@@ -276,22 +276,22 @@ mod tests {
 
     #[test]
     fn waiting_container_has_no_log() {
-        let with = |status: Value| {
+        let with_status = |status: Value| {
             let mut pod = pod(&["a"], &[]);
             pod["status"]["containerStatuses"] = json!([status]);
             pod
         };
         let waiting =
-            with(json!({"name": "a", "state": {"waiting": {"reason": "ContainerCreating"}}}));
+            with_status(json!({"name": "a", "state": {"waiting": {"reason": "ContainerCreating"}}}));
         let error = check_started(&waiting, "a", false).unwrap_err();
         assert_eq!(
             error.message,
             r#"container "a" in pod "p" is waiting to start: ContainerCreating"#
         );
-        let running = with(json!({"name": "a", "state": {"running": {}}}));
+        let running = with_status(json!({"name": "a", "state": {"running": {}}}));
         assert!(check_started(&running, "a", false).is_ok());
         assert!(check_started(&running, "a", true).is_err());
-        let crashed = with(
+        let crashed = with_status(
             json!({"name": "a", "state": {"waiting": {"reason": "CrashLoopBackOff"}},
             "lastState": {"terminated": {"exitCode": 1}}}),
         );

@@ -64,9 +64,9 @@ impl Metrics {
             &["verb", "resource"],
         );
         Self {
-            requests: registered(registry, requests),
-            durations: registered(registry, durations),
-            long_running: registered(registry, long_running),
+            requests: register(registry, requests),
+            durations: register(registry, durations),
+            long_running: register(registry, long_running),
         }
     }
 
@@ -80,14 +80,14 @@ impl Metrics {
     }
 
     /// Counts and measures a request.
-    pub(super) fn count(&self, label: Label, code: u16, took: Duration) {
+    pub(super) fn count(&self, label: Label, code: u16, elapsed: Duration) {
         self.requests
             .with_label_values(&[label.verb, label.resource, &code.to_string()])
             .inc();
         if !matches!(label.verb, "WATCH" | "CONNECT") {
             self.durations
                 .with_label_values(&[label.verb, label.resource])
-                .observe(took.as_secs_f64());
+                .observe(elapsed.as_secs_f64());
         }
     }
 }
@@ -99,17 +99,17 @@ pub(super) fn refused_flows(registry: &Registry) -> IntCounterVec {
         name,
         "API requests that got no seat of their priority level.",
     );
-    registered(
+    register(
         registry,
         IntCounterVec::new(options, &["priority_level", "reason"]),
     )
 }
 
-fn registered<C: Collector + Clone + 'static>(
+fn register<C: Collector + Clone + 'static>(
     registry: &Registry,
-    made: prometheus::Result<C>,
+    collector: prometheus::Result<C>,
 ) -> C {
-    let collector = made.expect("names and labels are constants that Prometheus allows");
+    let collector = collector.expect("names and labels are constants that Prometheus allows");
     if let Err(error) = registry.register(Box::new(collector.clone())) {
         tracing::warn!(%error, "cannot register a request metric");
     }
@@ -121,7 +121,7 @@ pub(super) struct StreamGuard(prometheus::IntGauge);
 
 impl StreamGuard {
     /// How many other streams of the same verb and resource are open.
-    pub(super) fn others(&self) -> u32 {
+    pub(super) fn other_count(&self) -> u32 {
         u32::try_from(self.0.get() - 1).unwrap_or_default()
     }
 }

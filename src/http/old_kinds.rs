@@ -23,9 +23,9 @@ pub(super) async fn bind(mut call: Call, body: CompleteBody) -> Result<HttpRespo
         let binding = body::object(&call, &body, &mut None).await?.value;
         binding["metadata"]["name"].as_str().map(str::to_owned)
     };
-    let missing = || Status::bad_request("metadata.name: Required value: the name of the pod");
+    let name_required = || Status::bad_request("metadata.name: Required value: the name of the pod");
     let pods = registry::find("", "v1", "pods").expect("the registry has pods");
-    call.path.name = Some(name.ok_or_else(missing)?);
+    call.path.name = Some(name.ok_or_else(name_required)?);
     call.path.kind = AnyKind::BuiltIn(pods);
     call.path.subresource = Some("binding".to_owned());
     write::write(call, Verb::Create, body).await
@@ -48,7 +48,7 @@ pub(super) async fn components(call: &Call) -> Result<HttpResponse, Status> {
         if !COMPONENTS.contains(&name) {
             return Err(Status::not_found(&kind, name));
         }
-        renderer.alone(&mut out, &codec::encode(&component(name)), 0, now, true);
+        renderer.put_single(&mut out, &codec::encode(&component(name)), 0, now, true);
     } else {
         let selector = Selector::parse(
             &kind,
@@ -58,11 +58,11 @@ pub(super) async fn components(call: &Call) -> Result<HttpResponse, Status> {
         let selected = COMPONENTS
             .into_iter()
             .map(component)
-            .filter(|one| selector.matches(one));
-        let items: Vec<_> = selected.map(|one| (0, codec::encode(&one))).collect();
-        let (head, tail) = renderer.frame(&json!({}));
+            .filter(|item| selector.matches(item));
+        let items: Vec<_> = selected.map(|item| (0, codec::encode(&item))).collect();
+        let (head, tail) = renderer.list_envelope(&json!({}));
         out.put(head.as_bytes());
-        out = renderer.items(out, &items, false, now);
+        out = renderer.put_items(out, &items, false, now);
         out.put(tail.as_bytes());
     }
     Ok(answer::in_pieces(out.finish(&call.context.answers)?))

@@ -23,14 +23,14 @@ use crate::resource::discovery::openapi;
 
 /// `/openapi/v2`, in JSON or, for Go's clients, in protobuf.
 pub(super) async fn v2(request: HttpRequest, context: web::Data<Context>) -> HttpResponse {
-    answer_v2(&request, &context)
+    respond_v2(&request, &context)
         .await
         .unwrap_or_else(|status| answer::failure(&status))
 }
 
-async fn answer_v2(request: &HttpRequest, context: &Context) -> Result<HttpResponse, Status> {
+async fn respond_v2(request: &HttpRequest, context: &Context) -> Result<HttpResponse, Status> {
     let is_protobuf = accept::openapi_protobuf(header(request.headers(), ACCEPT))?;
-    let (form, content_type) = if is_protobuf {
+    let (format, content_type) = if is_protobuf {
         (
             "openapi v2 in protobuf",
             "application/com.github.proto-openapi.spec.v2.v1.0+protobuf",
@@ -38,53 +38,53 @@ async fn answer_v2(request: &HttpRequest, context: &Context) -> Result<HttpRespo
     } else {
         ("openapi v2", "application/json")
     };
-    let served = documents::served();
-    let make = move |custom: &[Resource], _| openapi::v2::hashed_document(&served, custom, is_protobuf);
+    let served = documents::served_kinds();
+    let build = move |custom: &[Resource], _| openapi::v2::hashed_document(&served, custom, is_protobuf);
     let view = context.definitions().await?;
     let mut hash = context
-        .cached_response(view, form, Vec::new(), make)
+        .cached_response(view, format, Vec::new(), build)
         .await?;
     let body = hash.split_off(openapi::v2::HASH_BYTES);
     let hash = String::from_utf8_lossy(&hash);
-    let tag = quoted(&hash);
+    let etag = quoted(&hash);
     if is_cached_by_client(request, &hash) {
-        return Ok(not_modified(tag));
+        return Ok(not_modified(etag));
     }
     Ok(HttpResponse::Ok()
-        .insert_header((ETAG, tag))
+        .insert_header((ETAG, etag))
         .content_type(content_type)
         .body(body))
 }
 
-fn not_modified(tag: String) -> HttpResponse {
+fn not_modified(etag: String) -> HttpResponse {
     HttpResponse::NotModified()
-        .insert_header((ETAG, tag))
+        .insert_header((ETAG, etag))
         .finish()
 }
 
 /// `/openapi/v3`: the URL of each group version's document. It contains the document's hash, so clients can cache it.
 pub(super) async fn index(context: web::Data<Context>) -> HttpResponse {
     let built_in = context.documents.index().body.clone();
-    let make = move |custom: &[Resource], others: Vec<Value>| {
+    let build = move |custom: &[Resource], extension_paths: Vec<Value>| {
         let mut index: Value = serde_json::from_slice(&built_in).unwrap_or_default();
         for (path, document) in openapi::custom::paths(custom) {
             index["paths"][path] = document;
         }
-        for path in others.iter().filter_map(Value::as_str) {
+        for path in extension_paths.iter().filter_map(Value::as_str) {
             index["paths"][path] = json!({"serverRelativeURL": format!("/openapi/v3/{path}")});
         }
         index.to_string().into_bytes()
     };
-    let whole = async {
+    let response = async {
         let view = context.definitions().await?;
         let servers = Extension::all(&view, None);
         let paths = servers
             .iter()
-            .map(|one| format!("apis/{}", one.group_version()));
+            .map(|server| format!("apis/{}", server.group_version()));
         let paths = paths.map(Value::from).collect();
-        context.cached_response(view, "openapi", paths, make).await
+        context.cached_response(view, "openapi", paths, build).await
     };
-    match whole.await {
+    match response.await {
         Ok(index) => answer::json(index),
         Err(status) => answer::failure(&status),
     }
@@ -137,14 +137,14 @@ async fn built_in_document(
     path: &str,
     hash: String,
 ) -> Result<(Bytes, String), Status> {
-    if let Some(document) = context.documents.made(path) {
+    if let Some(document) = context.documents.get(path) {
         return Ok((document, hash));
     }
     let unknown = Status::unknown_resource(&format!("/openapi/v3/{path}"));
     let owned_path = path.to_owned();
-    let describe = move || documents::make(&owned_path);
-    let made = context.state.workers.run(LONG_BYTES_MIN, describe).await?;
-    Ok((context.documents.keep(path, made.ok_or(unknown)?), hash))
+    let build = move || documents::build(&owned_path);
+    let document = context.state.workers.run(LONG_BYTES_MIN, build).await?;
+    Ok((context.documents.insert(path, document.ok_or(unknown)?), hash))
 }
 
 /// The document of the extension API server that serves this group and version, if there is one.
@@ -160,7 +160,7 @@ async fn extension_document(
         Err(status) => return Some(Err(status)),
     };
     let body = CompleteBody::default();
-    Some(extension::pass_on(context.clone(), identity, request, body, (view, server)).await)
+    Some(extension::forward(context.clone(), identity, request, body, (view, server)).await)
 }
 
 /// The document of a group and version of custom resources. It is not cached, because it may have megabytes and clients
@@ -171,18 +171,18 @@ async fn custom_document(context: &Context, path: &str) -> Result<(Bytes, String
         return Err(unknown());
     };
     let view = context.definitions().await?;
-    let work = custom::work_bytes(&view, Some(group));
+    let work_bytes = custom::work_bytes(&view, Some(group));
     let (group, version) = (group.to_owned(), version.to_owned());
-    let describe = move || {
+    let build = move || {
         let mut resources = custom::all(&view, Some(&group));
         resources.retain(|resource| resource.row().version == version);
         let paths = openapi::custom::paths(&resources);
         let url = paths.values().next()?["serverRelativeURL"].as_str()?;
         let hash = url.rsplit('=').next()?.to_owned();
-        let made = openapi::custom::document_of(&resources, &group, &version)?;
-        Some((made.to_string(), hash))
+        let document = openapi::custom::document_of(&resources, &group, &version)?;
+        Some((document.to_string(), hash))
     };
-    let made = context.state.workers.run(work, describe).await?;
-    let (body, hash) = made.ok_or_else(unknown)?;
+    let document = context.state.workers.run(work_bytes, build).await?;
+    let (body, hash) = document.ok_or_else(unknown)?;
     Ok((body.into(), hash))
 }

@@ -14,39 +14,39 @@ use crate::store::{Revision, View};
 /// The cached RBAC policy and flow control configuration.
 pub(super) struct PolicyCache {
     /// The newest policy, and the view that it was built from.
-    known: RefCell<Option<(View, Rc<Policy>)>>,
+    cached: RefCell<Option<(View, Rc<Policy>)>>,
     /// Updated from the same views, so that their changes are scanned only once.
     pub(super) flows: Rc<Flows>,
 }
 
 impl PolicyCache {
     pub(super) fn new(flows: Rc<Flows>) -> Self {
-        let known = RefCell::default();
-        Self { known, flows }
+        let cached = RefCell::default();
+        Self { cached, flows }
     }
 
     /// The revision of the cached view, or 0.
     pub(super) fn revision(&self) -> Revision {
-        self.known
+        self.cached
             .borrow()
             .as_ref()
             .map_or(0, |(view, _)| view.revision())
     }
 
-    /// Whether a view is cached. If so, [`Self::at`] must be called regularly to release the old view's memory.
-    pub(super) fn is_known(&self) -> bool {
-        self.known.borrow().is_some()
+    /// Whether a view is cached. If so, [`Self::update_to`] must be called regularly to release the old view's memory.
+    pub(super) fn has_view(&self) -> bool {
+        self.cached.borrow().is_some()
     }
 
     /// Updates the cache to a view, and returns the policy.
-    pub(super) fn at(&self, view: View) -> Rc<Policy> {
-        let mut known = self.known.borrow_mut();
-        let mut has_new_flows = known.is_none();
-        let policy = match known.take() {
+    pub(super) fn update_to(&self, view: View) -> Rc<Policy> {
+        let mut cached = self.cached.borrow_mut();
+        let mut has_new_flows = cached.is_none();
+        let policy = match cached.take() {
             None => Rc::new(Policy::of(&view)),
-            Some((seen, policy)) if seen.revision() == view.revision() => policy,
-            Some((seen, mut policy)) => {
-                for (key, record) in view.changes_since(&seen) {
+            Some((old_view, policy)) if old_view.revision() == view.revision() => policy,
+            Some((old_view, mut policy)) => {
+                for (key, record) in view.changes_since(&old_view) {
                     let kind = key.split('/').next().unwrap_or_default();
                     has_new_flows |= kind.ends_with(flow::GROUP);
                     if kind.ends_with(GROUP) || key == REVOKED {
@@ -57,9 +57,9 @@ impl PolicyCache {
             }
         };
         if has_new_flows {
-            self.flows.read(&view);
+            self.flows.reload(&view);
         }
-        *known = Some((view, policy.clone()));
+        *cached = Some((view, policy.clone()));
         policy
     }
 }

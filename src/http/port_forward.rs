@@ -18,10 +18,10 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use super::call::Call;
 use super::context::ask;
-use super::exec::pod;
+use super::exec::read_pod;
 use super::metrics::Label;
 use super::query::Query;
-use super::upgrade::{HEARTBEAT, UpgradeRequest, required};
+use super::upgrade::{HEARTBEAT_INTERVAL, UpgradeRequest, upgrade_required};
 use super::websocket::{self, Incoming};
 use crate::actors::api::ports::open;
 use crate::actors::protocol::streams::{OpenStream, StreamTarget};
@@ -43,7 +43,7 @@ const TUNNEL_PIECE_BYTES_MAX: usize = 16 << 10;
 
 /// Answers `GET …/pods/<name>/portforward`, and POST, which older clients use.
 pub(super) async fn connect(call: Call) -> Result<HttpResponse, Status> {
-    let pod = pod(&call).await?;
+    let pod = read_pod(&call).await?;
     let open = open(&pod, StreamTarget::Port(0))?;
     if pod["status"]["phase"] != "Running" {
         let (name, phase) = (&open.pod, &pod["status"]["phase"]);
@@ -52,10 +52,10 @@ pub(super) async fn connect(call: Call) -> Result<HttpResponse, Status> {
         );
         return Err(Status::bad_request(message));
     }
-    let wanted = UpgradeRequest::of(&call.headers).ok_or_else(required)?;
-    let protocol = match wanted {
-        UpgradeRequest::WebSocket { .. } => wanted.choose(&[SPDY_IN_WEBSOCKET, CHANNELS])?,
-        UpgradeRequest::Spdy { .. } => wanted.choose(&[SPDY])?,
+    let upgrade_request = UpgradeRequest::of(&call.headers).ok_or_else(upgrade_required)?;
+    let protocol = match upgrade_request {
+        UpgradeRequest::WebSocket { .. } => upgrade_request.choose(&[SPDY_IN_WEBSOCKET, CHANNELS])?,
+        UpgradeRequest::Spdy { .. } => upgrade_request.choose(&[SPDY])?,
     };
     let ports = match protocol {
         CHANNELS => ports(&call.query)?,
@@ -63,7 +63,7 @@ pub(super) async fn connect(call: Call) -> Result<HttpResponse, Status> {
     };
     let options = json!({"ports": ports});
     call.permit("PodPortForwardOptions", options).await?;
-    let held = call.context.answers.hold_stream()?;
+    let reservation = call.context.answers.hold_stream()?;
     let guard = call.context.metrics.stream(Label {
         verb: "CONNECT",
         ..call.label
@@ -72,14 +72,14 @@ pub(super) async fn connect(call: Call) -> Result<HttpResponse, Status> {
         streams: call.context.state.streams.clone(),
         open,
     };
-    Ok(call.upgrade.accept(&wanted, protocol, async move |stream| {
-        let _guards = (held, guard);
-        let ended = match protocol {
+    Ok(call.upgrade.accept(&upgrade_request, protocol, async move |stream| {
+        let _guards = (reservation, guard);
+        let result = match protocol {
             CHANNELS => by_channels::serve(stream, &pod, ports).await,
-            SPDY_IN_WEBSOCKET => in_tunnel(stream, &pod).await,
+            SPDY_IN_WEBSOCKET => serve_spdy_tunnel(stream, &pod).await,
             _ => by_spdy::serve(stream, &pod).await,
         };
-        if let Err(error) = ended {
+        if let Err(error) = result {
             tracing::debug!(%error, "a client of a pod's port disconnected");
         }
     }))
@@ -87,12 +87,12 @@ pub(super) async fn connect(call: Call) -> Result<HttpResponse, Status> {
 
 /// The ports of a query: `ports=80&ports=81,82`.
 fn ports(query: &Query) -> Result<Vec<u16>, Status> {
-    let words = query.all("ports").flat_map(|words| words.split(','));
-    let port = |word: &str| {
-        let port = word.parse::<u16>().ok().filter(|port| *port > 0);
-        port.ok_or_else(|| Status::bad_request(format!("unable to parse {word:?} as a port")))
+    let values = query.all("ports").flat_map(|values| values.split(','));
+    let port = |value: &str| {
+        let port = value.parse::<u16>().ok().filter(|port| *port > 0);
+        port.ok_or_else(|| Status::bad_request(format!("unable to parse {value:?} as a port")))
     };
-    let ports = words.map(port).collect::<Result<Vec<_>, _>>()?;
+    let ports = values.map(port).collect::<Result<Vec<_>, _>>()?;
     match ports.len() {
         0 => Err(Status::bad_request("query parameter \"ports\" is required")),
         1..=PORTS_MAX => Ok(ports),
@@ -116,14 +116,14 @@ enum PortEvent {
 
 impl Pod {
     /// Connects to a port, and carries data in both directions until the pod has sent everything.
-    async fn carry(
+    async fn forward_port(
         self,
         port: u16,
         mut input: mpsc::Receiver<Bytes>,
         mut emit: impl AsyncFnMut(PortEvent),
     ) {
         let (pod, uid) = (self.open.pod.clone(), self.open.uid.clone());
-        let failed =
+        let error_message =
             |why: &str| format!("error forwarding port {port} to pod {pod}, uid {uid}: {why}");
         let open = OpenStream {
             target: StreamTarget::Port(port),
@@ -136,9 +136,9 @@ impl Pod {
             stdin, mut output, ..
         } = match connected {
             Ok(connected) => connected,
-            Err(status) => return emit(PortEvent::Ended(Some(failed(&status.message)))).await,
+            Err(status) => return emit(PortEvent::Ended(Some(error_message(&status.message)))).await,
         };
-        let feed = async {
+        let forward_input = async {
             if let Some(stdin) = stdin {
                 while let Some(bytes) = input.recv().await {
                     if stdin.send(bytes).await.is_err() {
@@ -149,12 +149,12 @@ impl Pod {
             // The pod may still send data after the client has finished sending.
             std::future::pending::<()>().await;
         };
-        let forward = async {
+        let forward_output = async {
             loop {
                 match output.recv().await {
                     Some(ExecOutput::Stdout(bytes)) => emit(PortEvent::Data(bytes)).await,
                     Some(ExecOutput::Ended(Err(error))) => {
-                        return emit(PortEvent::Ended(Some(failed(&error.to_string())))).await;
+                        return emit(PortEvent::Ended(Some(error_message(&error.to_string())))).await;
                     }
                     Some(ExecOutput::Ended(Ok(_))) | None => {
                         return emit(PortEvent::Ended(None)).await;
@@ -165,19 +165,19 @@ impl Pod {
         };
         tokio::select! {
             biased;
-            () = forward => {}
-            () = feed => {}
+            () = forward_output => {}
+            () = forward_input => {}
         }
     }
 }
 
 /// Carries SPDY frames inside of WebSocket messages.
-async fn in_tunnel(stream: BoxStream, pod: &Pod) -> io::Result<()> {
-    let (near, far) = tokio::io::duplex(TUNNEL_BYTES_MAX);
+async fn serve_spdy_tunnel(stream: BoxStream, pod: &Pod) -> io::Result<()> {
+    let (tunnel_end, spdy_end) = tokio::io::duplex(TUNNEL_BYTES_MAX);
     let (read, write) = tokio::io::split(stream);
-    let (mut from_spdy, mut to_spdy) = tokio::io::split(near);
-    let (pings, mut asked) = mpsc::channel(PIECES_MAX);
-    let listen = async {
+    let (mut from_spdy, mut to_spdy) = tokio::io::split(tunnel_end);
+    let (pings, mut pending_pings) = mpsc::channel(PIECES_MAX);
+    let forward_input = async {
         let mut reader = websocket::Reader::new(read);
         while let Some(incoming) = reader.next().await? {
             match incoming {
@@ -188,15 +188,15 @@ async fn in_tunnel(stream: BoxStream, pod: &Pod) -> io::Result<()> {
         }
         Ok::<_, io::Error>(())
     };
-    let forward = async {
+    let forward_output = async {
         let mut writer = websocket::Writer::new(write);
         let mut bytes = vec![0; TUNNEL_PIECE_BYTES_MAX];
-        let mut heartbeat = interval(HEARTBEAT);
+        let mut heartbeat = interval(HEARTBEAT_INTERVAL);
         heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
                 biased;
-                Some(ping) = asked.recv() => writer.pong(&ping).await?,
+                Some(ping) = pending_pings.recv() => writer.pong(&ping).await?,
                 _ = heartbeat.tick() => writer.pong(b"").await?,
                 read = from_spdy.read(&mut bytes) => match read? {
                     0 => return writer.close().await,
@@ -207,9 +207,9 @@ async fn in_tunnel(stream: BoxStream, pod: &Pod) -> io::Result<()> {
     };
     tokio::select! {
         biased;
-        left = listen => left,
-        result = forward => result,
-        served = by_spdy::serve(Box::new(far), pod) => served,
+        result = forward_input => result,
+        result = forward_output => result,
+        result = by_spdy::serve(Box::new(spdy_end), pod) => result,
     }
 }
 
@@ -219,10 +219,10 @@ mod tests {
 
     #[test]
     fn ports_are_numbers_with_commas_or_repeated() {
-        let of = |text: &str| ports(&Query::parse(text).unwrap());
-        assert_eq!(of("ports=80&ports=81,82").unwrap(), [80, 81, 82]);
+        let parse = |text: &str| ports(&Query::parse(text).unwrap());
+        assert_eq!(parse("ports=80&ports=81,82").unwrap(), [80, 81, 82]);
         for bad in ["", "ports=", "ports=0", "ports=x", "ports=70000"] {
-            assert_eq!(of(bad).unwrap_err().code, 400, "{bad}");
+            assert_eq!(parse(bad).unwrap_err().code, 400, "{bad}");
         }
     }
 }

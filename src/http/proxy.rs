@@ -29,7 +29,7 @@ use crate::actors::protocol::messages::Consistency;
 use crate::resource::Status;
 
 /// How long the program in the pod may take to answer. Long polls are usually shorter.
-const ANSWER_MAX: Duration = Duration::from_secs(300);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(300);
 /// The most bytes of a response that are buffered for the client. Also the limit for the response head.
 const BUFFER_BYTES_MAX: usize = 64 << 10;
 /// Headers that are not forwarded: hop-by-hop headers (RFC 9110, 7.6.1), and the client's credentials for this API.
@@ -70,7 +70,7 @@ impl Target {
     }
 
     /// Uses the whole path, without removing a prefix. Extension API servers expect this.
-    pub(super) fn whole(uri: &Uri) -> Self {
+    pub(super) fn unprefixed(uri: &Uri) -> Self {
         Self {
             prefix: String::new(),
             rest: Some(uri.path().to_owned()),
@@ -88,7 +88,7 @@ impl Target {
 }
 
 /// Forwards a request with any method. `uri` is the URI as the client sent it.
-pub(super) async fn pass_on(
+pub(super) async fn forward(
     call: Call,
     method: &Method,
     uri: &Uri,
@@ -98,8 +98,8 @@ pub(super) async fn pass_on(
     if target.rest.is_none() && [Method::GET, Method::HEAD].contains(method) {
         // Without a slash at the end, the page's relative links would lead to the wrong place.
         let location = format!("{}{}", target.prefix, target.path_and_query());
-        let mut answer = HttpResponse::MovedPermanently();
-        return Ok(answer.insert_header((header::LOCATION, location)).finish());
+        let mut redirect = HttpResponse::MovedPermanently();
+        return Ok(redirect.insert_header((header::LOCATION, location)).finish());
     }
     let view = call.context.view(Consistency::Linearizable).await?;
     let server = Server::find(
@@ -113,7 +113,7 @@ pub(super) async fn pass_on(
     };
     call.permit(kind, json!({"path": target.path_and_query()}))
         .await?;
-    let held = call.context.answers.hold_stream()?;
+    let reservation = call.context.answers.hold_stream()?;
     let unreachable =
         |why: String| Status::unavailable(format!("error trying to reach service: {why}"));
     let opened = ask(&call.context.state.streams, server.open.clone()).await?;
@@ -127,17 +127,17 @@ pub(super) async fn pass_on(
             send(stream, request).await
         }
     };
-    let sent = tokio::time::timeout(ANSWER_MAX, sending).await;
-    let answer =
-        sent.map_err(|_| Status::timeout(format!("no answer within {} s", ANSWER_MAX.as_secs())))?;
-    let answer = answer.map_err(|error| unreachable(error.to_string()))?;
+    let result = tokio::time::timeout(RESPONSE_TIMEOUT, sending).await;
+    let upstream_response =
+        result.map_err(|_| Status::timeout(format!("no answer within {} s", RESPONSE_TIMEOUT.as_secs())))?;
+    let upstream_response = upstream_response.map_err(|error| unreachable(error.to_string()))?;
     let guard = call.context.metrics.stream(Label {
         verb: "CONNECT",
         ..call.label
     });
     // The response may have any size and may pause for any time.
-    let guards = (held, guard, call.limit.lift());
-    let response = response(answer, &target, guards).await;
+    let guards = (reservation, guard, call.limit.lift());
+    let response = response(upstream_response, &target, guards).await;
     response.map_err(|error| unreachable(error.to_string()))
 }
 
@@ -172,26 +172,26 @@ pub(super) async fn send<S>(
 where
     S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin + 'static,
 {
-    let mut protocol = hyper::client::conn::http1::Builder::new();
-    let protocol = protocol.max_buf_size(BUFFER_BYTES_MAX);
-    let shaken = protocol.handshake(TokioIo::new(stream)).await;
-    let (mut sender, connection) = shaken.map_err(std::io::Error::other)?;
+    let mut builder = hyper::client::conn::http1::Builder::new();
+    let builder = builder.max_buf_size(BUFFER_BYTES_MAX);
+    let handshake = builder.handshake(TokioIo::new(stream)).await;
+    let (mut sender, connection) = handshake.map_err(std::io::Error::other)?;
     tokio::task::spawn_local(async move {
         if let Err(error) = connection.await {
             tracing::debug!(%error, "a connection to a pod broke off");
         }
     });
-    let answer = sender.send_request(request).await;
-    answer.map_err(std::io::Error::other)
+    let upstream_response = sender.send_request(request).await;
+    upstream_response.map_err(std::io::Error::other)
 }
 
 /// Converts the pod's response to the one that the client receives. Links in pages are rewritten to use this proxy.
 pub(super) async fn response<G: 'static>(
-    answer: hyper::Response<Incoming>,
+    upstream_response: hyper::Response<Incoming>,
     target: &Target,
     guards: G,
 ) -> hyper::Result<HttpResponse> {
-    let (head, mut body) = answer.into_parts();
+    let (head, mut body) = upstream_response.into_parts();
     let code = StatusCode::from_u16(head.status.as_u16()).unwrap_or(StatusCode::BAD_GATEWAY);
     let mut response = HttpResponseBuilder::new(code);
     for (name, value) in &head.headers {
@@ -202,20 +202,20 @@ pub(super) async fn response<G: 'static>(
         };
         if name == header::LOCATION {
             let location = value.to_str().unwrap_or_default();
-            response.append_header((name, links::through(location, &target.prefix)));
+            response.append_header((name, links::rewrite_link(location, &target.prefix)));
         } else if !NOT_FORWARDED.contains(&name) {
             response.append_header((name, value));
         }
     }
-    let kind = head.headers.get(hyper::header::CONTENT_TYPE);
-    let is_page = kind.is_some_and(|kind| kind.as_bytes().starts_with(b"text/html"));
-    let mut begin = Vec::new();
-    if is_page {
-        let (page, is_whole) = links::read(&mut body).await?;
-        if is_whole {
-            return Ok(response.body(links::change(&page, &target.prefix)));
+    let content_type = head.headers.get(hyper::header::CONTENT_TYPE);
+    let is_html = content_type.is_some_and(|value| value.as_bytes().starts_with(b"text/html"));
+    let mut buffered = Vec::new();
+    if is_html {
+        let (page, is_complete) = links::read_page(&mut body).await?;
+        if is_complete {
+            return Ok(response.body(links::rewrite_page(&page, &target.prefix)));
         }
-        begin.push(Ok(page));
+        buffered.push(Ok(page));
     }
     let rest = stream::unfold((body, guards), |(mut body, guards)| async move {
         loop {
@@ -229,7 +229,7 @@ pub(super) async fn response<G: 'static>(
             }
         }
     });
-    Ok(response.streaming(stream::iter(begin).chain(rest)))
+    Ok(response.streaming(stream::iter(buffered).chain(rest)))
 }
 
 #[cfg(test)]
@@ -239,7 +239,7 @@ mod tests {
     #[test]
     fn the_path_for_the_pod_is_unchanged() {
         let prefix = "/api/v1/namespaces/a/pods/https:b:443/proxy";
-        for (rest, asked) in [
+        for (rest, expected) in [
             ("", "/"),
             ("/", "/"),
             ("/x//y/?a=b&c", "/x//y/?a=b&c"),
@@ -248,7 +248,7 @@ mod tests {
             let target = Target::of(&format!("{prefix}{rest}").parse().unwrap());
             assert_eq!(
                 (target.prefix.as_str(), target.path_and_query().as_str()),
-                (prefix, asked)
+                (prefix, expected)
             );
             assert_eq!(target.rest.is_some(), rest.starts_with('/'));
         }

@@ -21,7 +21,7 @@ impl Query {
         if text.len() > QUERY_BYTES_MAX {
             return Err(Status::bad_request(format!(
                 "query: Too long: may have at most {QUERY_BYTES_MAX} bytes; the longest parameter is {:?}",
-                longest(text)
+                longest_parameter(text)
             )));
         }
         let pairs = web::Query::<Vec<(String, String)>>::from_query(text)
@@ -72,15 +72,15 @@ impl Query {
 
     /// A number of at least 0; `None` if absent or empty.
     pub(super) fn number(&self, name: &str) -> Result<Option<u64>, Status> {
-        self.parsed(name, "a number of at least 0")
+        self.parse_number(name, "a number of at least 0")
     }
 
     /// A number that may be negative; `None` if absent or empty.
     pub(super) fn signed(&self, name: &str) -> Result<Option<i64>, Status> {
-        self.parsed(name, "a number")
+        self.parse_number(name, "a number")
     }
 
-    fn parsed<T: std::str::FromStr>(
+    fn parse_number<T: std::str::FromStr>(
         &self,
         name: &str,
         expected: &str,
@@ -144,7 +144,7 @@ impl Query {
 }
 
 /// The name of the longest parameter, for the error if a query is too long.
-fn longest(text: &str) -> String {
+fn longest_parameter(text: &str) -> String {
     let pairs = text.split('&');
     let longest = pairs.max_by_key(|pair| pair.len()).unwrap_or_default();
     truncated(longest.split('=').next().unwrap_or_default())
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn only_known_options_pass() {
+    fn invalid_write_options_are_refused() {
         let options = |text: &str| {
             Query::parse(text)
                 .unwrap()

@@ -28,15 +28,15 @@ pub(super) async fn get(call: &Call) -> Result<HttpResponse, Status> {
     }
     let renderer = Renderer::new(&call.path.kind, form, &call.query)?;
     let (value, revision) = (record.value.clone(), record.mod_revision);
-    let work = if renderer.decodes() { value.len() } else { 0 };
-    let (columns, now) = (form == Form::Table, call.context.wall());
+    let work_bytes = if renderer.needs_decoding() { value.len() } else { 0 };
+    let (has_columns, now) = (form == Form::Table, call.context.wall());
     let render = move || {
         let mut out = Text::default();
-        renderer.alone(&mut out, &value, revision, now, columns);
+        renderer.put_single(&mut out, &value, revision, now, has_columns);
         out.put(b"\n");
         out
     };
-    let out = call.context.state.workers.run(work, render).await?;
+    let out = call.context.state.workers.run(work_bytes, render).await?;
     Ok(answer::in_pieces(out.finish(&call.context.answers)?))
 }
 

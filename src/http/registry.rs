@@ -33,34 +33,34 @@ use crate::resource::Status;
 /// users are not limited.
 const UNTRUSTED_MAX: usize = 16;
 /// Pause after a failed accept, so that the loop does not spin.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-const DIGEST: &str = "docker-content-digest";
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
+const DIGEST_HEADER: &str = "docker-content-digest";
 
 /// The head of an answer, and its body.
-type Answer = (Builder, Pieces);
+type ResponseParts = (Builder, Pieces);
 type Body = StreamBody<LocalBoxStream<'static, Result<Frame<Bytes>, Status>>>;
 
 /// Accepts connections for ever.
 pub async fn serve_registry(mut listener: Box<dyn Listener>, registry: Rc<Registry>) {
-    let strangers = Arc::new(Semaphore::new(UNTRUSTED_MAX));
+    let untrusted_slots = Arc::new(Semaphore::new(UNTRUSTED_MAX));
     loop {
         let (Ok((stream, from)), Ok(to)) = (listener.accept().await, listener.local_addr()) else {
-            tokio::time::sleep(ACCEPT_PAUSE).await;
+            tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
             continue;
         };
         let client = LocalClient::of(from.address, to).await;
-        let is_stranger = client == LocalClient::Stranger;
-        let permit = is_stranger.then(|| strangers.clone().try_acquire_owned());
+        let is_untrusted = client == LocalClient::Stranger;
+        let permit = is_untrusted.then(|| untrusted_slots.clone().try_acquire_owned());
         let Ok(permit) = permit.transpose() else {
             continue;
         };
         let registry = Rc::clone(&registry);
         let service = service_fn(move |request| respond(Rc::clone(&registry), client, request));
         tokio::task::spawn_local(async move {
-            let _place = permit;
+            let _permit = permit;
             let mut server = http1::Builder::new();
             // Setting a timer makes hyper close a connection that sends no request for 30 s.
-            server.timer(TokioTimer::new()).keep_alive(!is_stranger);
+            server.timer(TokioTimer::new()).keep_alive(!is_untrusted);
             if let Err(error) = server.serve_connection(TokioIo::new(stream), service).await {
                 tracing::debug!(%error, "a connection to the registry broke");
             }
@@ -73,7 +73,7 @@ async fn respond(
     client: LocalClient,
     request: Request<Incoming>,
 ) -> Result<Response<Body>, Infallible> {
-    let answer = match refusal(client, registry.is_worker, &request) {
+    let answer = match refusal_reason(client, registry.is_worker, &request) {
         Some(why) => Err(Status::new(403, "Forbidden", why.to_owned())),
         None => route(&registry, request).await,
     };
@@ -84,7 +84,7 @@ async fn respond(
             _ => "UNKNOWN",
         };
         let errors = json!({"errors": [{"code": code, "message": status.message}]});
-        whole(
+        with_body(
             head(status.code).header(CONTENT_TYPE, "application/json"),
             errors.to_string(),
         )
@@ -94,7 +94,7 @@ async fn respond(
 }
 
 /// Why a request is not allowed.
-fn refusal<B>(client: LocalClient, is_worker: bool, request: &Request<B>) -> Option<&'static str> {
+fn refusal_reason<B>(client: LocalClient, is_worker: bool, request: &Request<B>) -> Option<&'static str> {
     let headers = request.headers();
     let host = headers
         .get(HOST)
@@ -105,37 +105,37 @@ fn refusal<B>(client: LocalClient, is_worker: bool, request: &Request<B>) -> Opt
     let is_direct = matches!(host, "localhost" | "127.0.0.1" | "[::1]")
         && !headers.contains_key(ORIGIN)
         && !headers.contains_key("x-forwarded-for");
-    let pushes = !request.method().is_safe();
+    let is_push = !request.method().is_safe();
     if client == LocalClient::Stranger {
         Some(
             "only root and the node's own user may use this registry: use sudo, or log in as root for a tunnel",
         )
-    } else if !is_direct || (pushes && client == LocalClient::ThisProcess) {
+    } else if !is_direct || (is_push && client == LocalClient::ThisProcess) {
         Some(
             "this registry cannot be used through a proxy or a browser: connect to localhost on the node",
         )
-    } else if pushes && is_worker {
+    } else if is_push && is_worker {
         Some("this node joined with --token: push to a node that has the cluster's --secret")
     } else {
         None
     }
 }
 
-async fn route(registry: &Rc<Registry>, request: Request<Incoming>) -> Result<Answer, Status> {
+async fn route(registry: &Rc<Registry>, request: Request<Incoming>) -> Result<ResponseParts, Status> {
     let (method, uri) = (request.method().clone(), request.uri().clone());
-    let unknown = || {
+    let not_served = || {
         missing(format!(
             "{method} {} is not served: this registry only pushes and pulls",
             uri.path()
         ))
     };
-    let path = uri.path().strip_prefix("/v2/").ok_or_else(unknown)?;
+    let path = uri.path().strip_prefix("/v2/").ok_or_else(not_served)?;
     if path.is_empty() {
-        return Ok(whole(head(200), "{}"));
+        return Ok(with_body(head(200), "{}"));
     }
-    let (folder, last) = path.rsplit_once('/').ok_or_else(unknown)?;
+    let (folder, last) = path.rsplit_once('/').ok_or_else(not_served)?;
     match (
-        folder.rsplit_once('/').ok_or_else(unknown)?,
+        folder.rsplit_once('/').ok_or_else(not_served)?,
         method.as_str(),
     ) {
         ((repository, "manifests"), "GET" | "HEAD") => {
@@ -154,21 +154,21 @@ async fn route(registry: &Rc<Registry>, request: Request<Incoming>) -> Result<An
             };
             let head = head(200).header(CONTENT_TYPE, "application/octet-stream");
             Ok((
-                head.header(DIGEST, digest.as_str())
+                head.header(DIGEST_HEADER, digest.as_str())
                     .header(CONTENT_LENGTH, size),
                 pieces,
             ))
         }
         ((blobs, "uploads"), "POST" | "PATCH" | "PUT" | "DELETE") => {
-            let repository = blobs.strip_suffix("/blobs").ok_or_else(unknown)?;
+            let repository = blobs.strip_suffix("/blobs").ok_or_else(not_served)?;
             reference(repository, "latest")?;
             let id = match method {
                 Method::POST => registry.begin().await?,
-                _ => last.parse().map_err(|_| unknown())?,
+                _ => last.parse().map_err(|_| not_served())?,
             };
             upload(registry, repository, id, request).await
         }
-        _ => Err(unknown()),
+        _ => Err(not_served()),
     }
 }
 
@@ -177,14 +177,14 @@ async fn upload(
     repository: &str,
     id: u64,
     request: Request<Incoming>,
-) -> Result<Answer, Status> {
+) -> Result<ResponseParts, Status> {
     if request.method() == Method::DELETE {
         registry.cancel(id).await?;
-        return Ok(whole(head(204), ""));
+        return Ok(with_body(head(204), ""));
     }
     let query = request.uri().query().unwrap_or_default();
-    let sent = url::form_urlencoded::parse(query.as_bytes()).find(|(key, _)| key == "digest");
-    let digest = sent.map(|(_, text)| digest(&text)).transpose()?;
+    let digest_parameter = url::form_urlencoded::parse(query.as_bytes()).find(|(key, _)| key == "digest");
+    let digest = digest_parameter.map(|(_, text)| digest(&text)).transpose()?;
     let pieces = request
         .into_body()
         .into_data_stream()
@@ -199,10 +199,10 @@ async fn upload(
         .header(LOCATION, format!("/v2/{repository}/blobs/uploads/{id}"))
         .header("docker-upload-uuid", id)
         .header(RANGE, format!("0-{}", size.saturating_sub(1)));
-    Ok(whole(head, ""))
+    Ok(with_body(head, ""))
 }
 
-async fn get_manifest(registry: &Rc<Registry>, name: Reference) -> Result<Answer, Status> {
+async fn get_manifest(registry: &Rc<Registry>, name: Reference) -> Result<ResponseParts, Status> {
     const OCI_IMAGE: &str = "application/vnd.oci.image.manifest.v1+json";
     const OCI_INDEX: &str = "application/vnd.oci.image.index.v1+json";
     const DOCKER: [&str; 2] = [
@@ -227,14 +227,14 @@ async fn get_manifest(registry: &Rc<Registry>, name: Reference) -> Result<Answer
     };
     let kind = DOCKER.into_iter().find(|kind| parsed["mediaType"] == *kind);
     let head = head(200).header(CONTENT_TYPE, kind.unwrap_or(oci));
-    Ok(whole(head.header(DIGEST, digest.as_str()), text))
+    Ok(with_body(head.header(DIGEST_HEADER, digest.as_str()), text))
 }
 
 async fn put_manifest(
     registry: &Rc<Registry>,
     name: Reference,
     body: Incoming,
-) -> Result<Answer, Status> {
+) -> Result<ResponseParts, Status> {
     let text = Limited::new(body, MANIFEST_BYTES_MAX).collect().await;
     let text = text
         .map_err(|error| {
@@ -259,8 +259,8 @@ async fn put_manifest(
 
 /// Checks a repository with a tag or a digest.
 fn reference(repository: &str, version: &str) -> Result<Reference, Status> {
-    let sign = if version.contains(':') { '@' } else { ':' };
-    let name = format!("localhost/{repository}{sign}{version}");
+    let separator = if version.contains(':') { '@' } else { ':' };
+    let name = format!("localhost/{repository}{separator}{version}");
     name.parse()
         .map_err(|error| invalid(&format!("{name}: {error}")))
 }
@@ -269,9 +269,9 @@ fn digest(text: &str) -> Result<Digest, Status> {
     text.parse::<Digest>().map_err(|error| invalid(&error))
 }
 
-fn created(repository: &str, folder: &str, digest: &Digest) -> Answer {
+fn created(repository: &str, folder: &str, digest: &Digest) -> ResponseParts {
     let head = head(201).header(LOCATION, format!("/v2/{repository}/{folder}/{digest}"));
-    whole(head.header(DIGEST, digest.as_str()), "")
+    with_body(head.header(DIGEST_HEADER, digest.as_str()), "")
 }
 
 fn head(code: u16) -> Builder {
@@ -280,7 +280,7 @@ fn head(code: u16) -> Builder {
         .header("docker-distribution-api-version", "registry/2.0")
 }
 
-fn whole(head: Builder, body: impl Into<Bytes>) -> Answer {
+fn with_body(head: Builder, body: impl Into<Bytes>) -> ResponseParts {
     let body = body.into();
     (head.header(CONTENT_LENGTH, body.len()), once(body))
 }
@@ -307,7 +307,7 @@ mod tests {
             let request = Request::builder().method(method).header(HOST, host);
             let request = request.header(header, "a").body(()).unwrap();
             assert_eq!(
-                refusal(client, false, &request).is_none(),
+                refusal_reason(client, false, &request).is_none(),
                 is_allowed,
                 "{client:?} {request:?}"
             );

@@ -24,10 +24,10 @@ pub(super) struct Renderer {
 impl Renderer {
     /// A renderer for a form, with the query's `includeObject`.
     pub(super) fn new(kind: &AnyKind, form: Form, query: &Query) -> Result<Self, Status> {
-        let asked = query.text("includeObject");
-        let include = IncludeObject::parse(asked).ok_or_else(|| {
+        let requested = query.text("includeObject");
+        let include = IncludeObject::parse(requested).ok_or_else(|| {
             Status::bad_request(format!(
-                "includeObject: Unsupported value: {asked:?}: supported values: \"Metadata\", \
+                "includeObject: Unsupported value: {requested:?}: supported values: \"Metadata\", \
                  \"None\", \"Object\""
             ))
         })?;
@@ -39,33 +39,33 @@ impl Renderer {
     }
 
     /// Whether objects must be decoded, which takes about 100 times as long as copying them.
-    pub(super) fn decodes(&self) -> bool {
-        let is_stored = match &self.kind {
+    pub(super) fn needs_decoding(&self) -> bool {
+        let is_served_as_stored = match &self.kind {
             AnyKind::BuiltIn(kind) => kind.translation().is_none(),
             AnyKind::Custom(_) => false,
         };
-        self.form != Form::Object || !is_stored
+        self.form != Form::Object || !is_served_as_stored
     }
 
-    /// Appends items of a list, each with its revision. `started` says whether other items come before them.
-    pub(super) fn items(
+    /// Appends items of a list, each with its revision. `has_items` says whether other items come before them.
+    pub(super) fn put_items(
         &self,
         mut out: Text,
         items: &[(Revision, Bytes)],
-        mut started: bool,
+        mut has_items: bool,
         now: jiff::Timestamp,
     ) -> Text {
         for (revision, value) in items {
-            if std::mem::replace(&mut started, true) {
+            if std::mem::replace(&mut has_items, true) {
                 out.put(b",");
             }
-            self.item(&mut out, value, *revision, now);
+            self.put_item(&mut out, value, *revision, now);
         }
         out
     }
 
     /// Appends one item of a list: an object or a row.
-    pub(super) fn item(
+    pub(super) fn put_item(
         &self,
         out: &mut Text,
         value: &Bytes,
@@ -88,25 +88,25 @@ impl Renderer {
         }
     }
 
-    /// Appends a single object; as a Table, it has one row. `columns` says whether the Table has column definitions: in
+    /// Appends a single object; as a Table, it has one row. `has_columns` says whether the Table has column definitions: in
     /// a watch only the first one does.
-    pub(super) fn alone(
+    pub(super) fn put_single(
         &self,
         out: &mut Text,
         value: &Bytes,
         revision: Revision,
         now: jiff::Timestamp,
-        columns: bool,
+        has_columns: bool,
     ) {
         if self.form != Form::Table {
-            return self.item(out, value, revision, now);
+            return self.put_item(out, value, revision, now);
         }
         let row = self.row(value, revision, now);
-        out.put_json(&self.table(&[row], revision, columns));
+        out.put_json(&self.table(&[row], revision, has_columns));
     }
 
     /// Appends the object of a bookmark, which has little more than a revision.
-    pub(super) fn bookmark(&self, out: &mut Text, revision: Revision, annotations: Value) {
+    pub(super) fn put_bookmark(&self, out: &mut Text, revision: Revision, annotations: Value) {
         if self.form == Form::Table {
             return out.put_json(&self.table(&[], revision, false));
         }
@@ -125,7 +125,7 @@ impl Renderer {
     }
 
     /// The JSON before and after the items of a list with this metadata.
-    pub(super) fn frame(&self, metadata: &Value) -> (String, &'static str) {
+    pub(super) fn list_envelope(&self, metadata: &Value) -> (String, &'static str) {
         let row = self.kind.row();
         let (kind, api_version, items) = match self.form {
             Form::Object => (row.list_kind(), row.api_version(), "\"items\":[".to_owned()),

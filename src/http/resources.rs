@@ -33,9 +33,9 @@ pub(super) async fn handle(
     context: web::Data<Context>,
 ) -> HttpResponse {
     let unanswered = Unanswered::new(&context, &request);
-    let answer = read_and_dispatch(&request, payload, context.clone()).await;
+    let response = read_and_dispatch(&request, payload, context.clone()).await;
     unanswered.answered();
-    answer.unwrap_or_else(|status| answer::failure(&status))
+    response.unwrap_or_else(|status| answer::failure(&status))
 }
 
 /// Reads the body before anything can fail, because a connection can only be used again if the request was read to its
@@ -57,18 +57,18 @@ async fn dispatch(
 ) -> Result<HttpResponse, Status> {
     let identity = Identity::of(request)?;
     let path = request.match_info().as_str();
-    let watched = route::watched(path);
-    let path = watched.as_deref().unwrap_or(path);
+    let path_without_watch = route::strip_watch_segment(path);
+    let path = path_without_watch.as_deref().unwrap_or(path);
     let view = if route::is_built_in(path) {
         None
     } else {
         Some(context.definitions().await?)
     };
     if let Some(found) = find_extension(path, view.as_ref())? {
-        return extension::pass_on(context, identity, request, body, found).await;
+        return extension::forward(context, identity, request, body, found).await;
     }
-    let mut parsed = match route::parse(path, view.as_ref())? {
-        Route::ResourcePath(parsed) => parsed,
+    let mut resource_path = match route::parse(path, view.as_ref())? {
+        Route::ResourcePath(resource_path) => resource_path,
         Route::Group(group) => {
             context.check_path(&identity, request, path).await?;
             return discovery::group(&context, request.method(), view, group, None).await;
@@ -78,32 +78,32 @@ async fn dispatch(
             let (method, version) = (request.method(), Some(version));
             return discovery::group(&context, method, view, group, version).await;
         }
-        Route::Usage(asked) => return usage::get(&context, &identity, request, asked).await,
+        Route::Usage(target) => return usage::get(&context, &identity, request, target).await,
     };
-    let mut query = match parsed.subresource.as_deref() {
+    let mut query = match resource_path.subresource.as_deref() {
         // The query belongs to the program in the pod.
         Some("proxy") => Query::default(),
         _ => Query::parse(request.query_string())?,
     };
-    if watched.is_some() {
-        watch_by_path(request, &mut parsed, &mut query)?;
+    if path_without_watch.is_some() {
+        watch_by_path(request, &mut resource_path, &mut query)?;
     }
-    let verb = Verb::of(request.method(), &parsed, &query)?;
+    let verb = Verb::of(request.method(), &resource_path, &query)?;
     let label = Label {
         verb: verb.label(request.method()),
-        resource: match &parsed.kind {
+        resource: match &resource_path.kind {
             AnyKind::BuiltIn(kind) => kind.plural,
             AnyKind::Custom(_) => "customresources",
         },
     };
     request.extensions_mut().insert(label);
-    verb.check(&parsed)?;
-    let access = rights::access(verb, &parsed, query.text("fieldSelector"));
+    verb.check(&resource_path)?;
+    let access = rights::access(verb, &resource_path, query.text("fieldSelector"));
     let flow = context.enter(&identity, request, &access).await?;
-    prepare(&context, &parsed.kind).await?;
+    load_schema(&context, &resource_path.kind).await?;
     let call = Call {
         context,
-        path: parsed,
+        path: resource_path,
         query,
         headers: request.headers().clone(),
         from: request
@@ -121,17 +121,17 @@ async fn dispatch(
 /// Converts a deprecated `/watch/` path to the equivalent request with `?watch=true`.
 fn watch_by_path(
     request: &HttpRequest,
-    parsed: &mut ResourcePath,
+    resource_path: &mut ResourcePath,
     query: &mut Query,
 ) -> Result<(), Status> {
-    if parsed.subresource.is_some() {
+    if resource_path.subresource.is_some() {
         return Err(Status::unknown_resource(request.path()));
     }
     if request.method() != Method::GET {
         return Err(Status::method_not_allowed());
     }
     query.set("watch", "true".to_owned());
-    if let Some(name) = parsed.name.take() {
+    if let Some(name) = resource_path.name.take() {
         query.set("fieldSelector", format!("metadata.name={name}"));
     }
     Ok(())
@@ -145,15 +145,15 @@ fn find_extension(path: &str, view: Option<&View>) -> Result<Option<(View, Exten
 }
 
 /// Parses a custom resource's schema on another thread, unless it is already cached.
-async fn prepare(context: &Context, kind: &AnyKind) -> Result<(), Status> {
+async fn load_schema(context: &Context, kind: &AnyKind) -> Result<(), Status> {
     if let AnyKind::Custom(resource) = kind
         && !resource.is_ready()
     {
         let resource = resource.clone();
-        let read = move || {
+        let parse_schema = move || {
             resource.schema();
         };
-        context.state.workers.run(LONG_BYTES_MIN, read).await?;
+        context.state.workers.run(LONG_BYTES_MIN, parse_schema).await?;
     }
     Ok(())
 }
@@ -165,22 +165,22 @@ async fn serve(
     request: &HttpRequest,
     body: CompleteBody,
 ) -> Result<HttpResponse, Status> {
-    let lasts = match call.path.subresource.as_deref() {
-        Some(part) => ["attach", "exec", "log", "portforward", "proxy"].contains(&part),
+    let is_long_running = match call.path.subresource.as_deref() {
+        Some(subresource) => ["attach", "exec", "log", "portforward", "proxy"].contains(&subresource),
         None => matches!(verb, Verb::Watch),
     };
-    if !lasts {
+    if !is_long_running {
         return respond(call, verb, request, body).await;
     }
     if verb != Verb::Watch {
         // Release the seat, because the request waits for a pod.
-        call.flow.leave();
+        call.flow.release_seat();
     }
-    let (loss, upgrade) = (rights::loss(&call, verb), call.upgrade.clone());
-    let answer = respond(call, verb, request, body).await?;
-    Ok(match upgrade.until(loss) {
-        None => answer,
-        Some(loss) => answer.map_body(|_, body| WhileAllowed { body, loss }.boxed()),
+    let (loss, upgrade) = (rights::permission_loss(&call, verb), call.upgrade.clone());
+    let response = respond(call, verb, request, body).await?;
+    Ok(match upgrade.end_with(loss) {
+        None => response,
+        Some(loss) => response.map_body(|_, body| WhileAllowed { body, loss }.boxed()),
     })
 }
 
@@ -194,14 +194,14 @@ async fn respond(
         return match call.path.kind.row().plural {
             "bindings" => Box::pin(old_kinds::bind(call, body)).await,
             "componentstatuses" => old_kinds::components(&call).await,
-            _ => reviews::answer(&call, &body).await,
+            _ => reviews::review(&call, &body).await,
         };
     }
     match call.path.subresource.as_deref() {
         Some("exec" | "attach") => return exec::connect(call).await,
         Some("portforward") => return port_forward::connect(call).await,
-        Some("proxy") => return pass_on(call, request, body).await,
-        Some("token") => return tokens::make(&call, &body).await,
+        Some("proxy") => return forward_to_pod(call, request, body).await,
+        Some("token") => return tokens::issue(&call, &body).await,
         _ => {}
     }
     match verb {
@@ -216,12 +216,12 @@ async fn respond(
 }
 
 /// Forwards a request to a server in a pod, with the path that the client sent.
-async fn pass_on(
+async fn forward_to_pod(
     call: Call,
     request: &HttpRequest,
     body: CompleteBody,
 ) -> Result<HttpResponse, Status> {
-    let asked = request.extensions().get::<OriginalUri>().cloned();
-    let uri = asked.map_or_else(|| request.uri().clone(), |OriginalUri(uri)| uri);
-    proxy::pass_on(call, request.method(), &uri, body).await
+    let original = request.extensions().get::<OriginalUri>().cloned();
+    let uri = original.map_or_else(|| request.uri().clone(), |OriginalUri(uri)| uri);
+    proxy::forward(call, request.method(), &uri, body).await
 }

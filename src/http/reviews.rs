@@ -15,10 +15,10 @@ use crate::resource::Status;
 use crate::resource::rbac::{Access, MASTERS, Policy, Rule, Target, User};
 
 /// Answers the POST of a review with the same object and its status.
-pub(super) async fn answer(call: &Call, body: &CompleteBody) -> Result<HttpResponse, Status> {
+pub(super) async fn review(call: &Call, body: &CompleteBody) -> Result<HttpResponse, Status> {
     accept::json(call.accept())?;
-    let mut held = None;
-    let mut review = body::object(call, body, &mut held).await?.value;
+    let mut reservation = None;
+    let mut review = body::object(call, body, &mut reservation).await?.value;
     let kind = call.path.kind.row();
     review["apiVersion"] = kind.api_version().into();
     review["kind"] = kind.kind.into();
@@ -37,28 +37,28 @@ pub(super) async fn answer(call: &Call, body: &CompleteBody) -> Result<HttpRespo
             rules(&policy, user, namespace)
         }
         "SelfSubjectAccessReview" => {
-            let spec: SelfSubjectAccessReviewSpec = read(spec)?;
+            let spec: SelfSubjectAccessReviewSpec = parse_spec(spec)?;
             let paths = spec.non_resource_attributes.as_ref();
-            decide(&policy, user, spec.resource_attributes.as_ref(), paths)?
+            review_access(&policy, user, spec.resource_attributes.as_ref(), paths)?
         }
-        _ => about_others(&policy, spec, call.path.namespace.as_deref())?,
+        _ => review_subject_access(&policy, spec, call.path.namespace.as_deref())?,
     };
     Ok(HttpResponse::build(StatusCode::CREATED)
         .content_type("application/json")
         .body(review.to_string()))
 }
 
-fn read<T: DeserializeOwned>(spec: &Value) -> Result<T, Status> {
+fn parse_spec<T: DeserializeOwned>(spec: &Value) -> Result<T, Status> {
     T::deserialize(spec).map_err(|error| Status::bad_request(format!("spec: {error}")))
 }
 
 /// `SubjectAccessReview`, or in a namespace `LocalSubjectAccessReview`.
-fn about_others(
+fn review_subject_access(
     policy: &Policy,
     spec: &Value,
     path_namespace: Option<&str>,
 ) -> Result<Value, Status> {
-    let spec: SubjectAccessReviewSpec = read(spec)?;
+    let spec: SubjectAccessReviewSpec = parse_spec(spec)?;
     let user = User {
         name: spec.user.unwrap_or_default(),
         uid: spec.uid.unwrap_or_default(),
@@ -71,22 +71,22 @@ fn about_others(
     }
     let resource = spec.resource_attributes;
     if let Some(path_namespace) = path_namespace {
-        let asked = resource
+        let namespace = resource
             .as_ref()
-            .and_then(|asked| asked.namespace.as_deref());
-        if asked != Some(path_namespace) {
+            .and_then(|attributes| attributes.namespace.as_deref());
+        if namespace != Some(path_namespace) {
             let why = format!(
                 "spec.resourceAttributes.namespace: Invalid value: {:?}: must match metadata.namespace {path_namespace:?}",
-                asked.unwrap_or_default()
+                namespace.unwrap_or_default()
             );
             return Err(Status::bad_request(why));
         }
     }
     let paths = spec.non_resource_attributes;
-    decide(policy, &user, resource.as_ref(), paths.as_ref())
+    review_access(policy, &user, resource.as_ref(), paths.as_ref())
 }
 
-fn decide(
+fn review_access(
     policy: &Policy,
     user: &User,
     resource: Option<&ResourceAttributes>,
@@ -96,19 +96,19 @@ fn decide(
         text.map(String::as_str).unwrap_or_default()
     }
     let access = match (resource, path) {
-        (Some(asked), None) => Access {
-            verb: text(asked.verb.as_ref()),
+        (Some(attributes), None) => Access {
+            verb: text(attributes.verb.as_ref()),
             target: Target::Resource {
-                group: text(asked.group.as_ref()),
-                resource: text(asked.resource.as_ref()),
-                subresource: text(asked.subresource.as_ref()),
-                namespace: text(asked.namespace.as_ref()),
-                name: text(asked.name.as_ref()),
+                group: text(attributes.group.as_ref()),
+                resource: text(attributes.resource.as_ref()),
+                subresource: text(attributes.subresource.as_ref()),
+                namespace: text(attributes.namespace.as_ref()),
+                name: text(attributes.name.as_ref()),
             },
         },
-        (None, Some(asked)) => Access {
-            verb: text(asked.verb.as_ref()),
-            target: Target::Path(text(asked.path.as_ref())),
+        (None, Some(attributes)) => Access {
+            verb: text(attributes.verb.as_ref()),
+            target: Target::Path(text(attributes.path.as_ref())),
         },
         _ => {
             let why = "spec: exactly one of nonResourceAttributes or resourceAttributes must be specified";

@@ -30,10 +30,10 @@ use crate::resource::Status;
 use crate::resource::rbac::{Access, Policy, Target};
 
 /// Paths that need no authentication, so that load balancers can find a healthy node and clients the server's version.
-const PUBLIC: [&str; 4] = ["/healthz", "/livez", "/readyz", "/version"];
+const PUBLIC_PATHS: [&str; 4] = ["/healthz", "/livez", "/readyz", "/version"];
 
 /// How often the permissions of an open watch, log, command or forwarded port are checked again.
-const LOOK: Duration = Duration::from_secs(4);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(4);
 
 impl Context {
     /// The newest policy that this node knows.
@@ -42,7 +42,7 @@ impl Context {
             Some(view) => view,
             None => self.view(Consistency::AtLeast(0)).await?,
         };
-        Ok(self.rights.at(view))
+        Ok(self.rights.update_to(view))
     }
 
     /// Answers 403 unless the client may do this.
@@ -62,7 +62,7 @@ impl Context {
     }
 
     /// Whether a client still has a permission, and its identity is still valid.
-    async fn keeps(&self, identity: &Identity, access: &Access<'_>) -> bool {
+    async fn is_still_allowed(&self, identity: &Identity, access: &Access<'_>) -> bool {
         let Ok(view) = self.view(Consistency::AtLeast(0)).await else {
             return identity.user.is_master();
         };
@@ -71,11 +71,11 @@ impl Context {
         {
             return false;
         }
-        let policy = self.rights.at(view);
+        let policy = self.rights.update_to(view);
         let user = &identity.user;
         if let Some(sender) = identity.sender.as_deref() {
-            let needed = identity::impersonations(user);
-            if !sender.is_master() && !needed.iter().all(|one| policy.allows(sender, one)) {
+            let needed = identity::impersonation_permissions(user);
+            if !sender.is_master() && !needed.iter().all(|permission| policy.allows(sender, permission)) {
                 return false;
             }
         }
@@ -120,23 +120,23 @@ pub(super) async fn admit(
     next: Next<BoxBody>,
 ) -> Result<ServiceResponse<BoxBody>, Error> {
     let is_trusted = context.state.signer.keys().is_none() || has_certificate(&request);
-    let (mut answer, is_unknown) = match identify(&context, &request).await {
+    let (mut response, is_unauthenticated) = match identify(&context, &request).await {
         Ok(identity) => {
-            let is_unknown = identity == Identity::anybody();
+            let is_unauthenticated = identity == Identity::anonymous();
             request.extensions_mut().insert(identity);
-            (next.call(request).await?, is_unknown)
+            (next.call(request).await?, is_unauthenticated)
         }
         Err(status) => (
             request.into_response(answer::failure(&status)),
             status.code == 401,
         ),
     };
-    if is_unknown && !is_trusted {
+    if is_unauthenticated && !is_trusted {
         // Otherwise an unauthenticated client could pipeline thousands of requests and delay other clients.
         let close = HeaderValue::from_static("close");
-        answer.headers_mut().insert(CONNECTION, close);
+        response.headers_mut().insert(CONNECTION, close);
     }
-    Ok(answer)
+    Ok(response)
 }
 
 /// Whether the client has shown a certificate of this cluster.
@@ -148,12 +148,12 @@ fn has_certificate(request: &ServiceRequest) -> bool {
 
 async fn identify(context: &Context, request: &ServiceRequest) -> Result<Identity, Status> {
     let path = request.path();
-    if PUBLIC.contains(&path) {
-        return Ok(Identity::anybody());
+    if PUBLIC_PATHS.contains(&path) {
+        return Ok(Identity::anonymous());
     }
-    let mut identity = Identity::prove(context, request).await?;
-    if let Some(user) = identity::impersonated(request.headers())? {
-        for access in identity::impersonations(&user) {
+    let mut identity = Identity::authenticate(context, request).await?;
+    if let Some(user) = identity::impersonated_user(request.headers())? {
+        for access in identity::impersonation_permissions(&user) {
             context.check(&identity, &access).await?;
         }
         let sender = std::mem::replace(&mut identity.user, user);
@@ -168,29 +168,29 @@ async fn identify(context: &Context, request: &ServiceRequest) -> Result<Identit
 }
 
 /// Completes when the client loses the permission for its request, or is revoked.
-pub(super) fn loss(call: &Call, verb: Verb) -> LocalBoxFuture<'static, ()> {
+pub(super) fn permission_loss(call: &Call, verb: Verb) -> LocalBoxFuture<'static, ()> {
     let (context, identity, path) = (
         call.context.clone(),
         call.identity.clone(),
         call.path.clone(),
     );
-    let fields = call.query.text("fieldSelector").to_owned();
+    let field_selector = call.query.text("fieldSelector").to_owned();
     Box::pin(async move {
-        let access = access(verb, &path, &fields);
-        until_lost(&context, &identity, &access).await;
+        let access = access(verb, &path, &field_selector);
+        until_permission_lost(&context, &identity, &access).await;
     })
 }
 
 /// Completes when the client loses this permission, or when the secret that signed its token is retired.
-pub(super) async fn until_lost(context: &Context, identity: &Identity, access: &Access<'_>) {
-    let mut proved = None;
-    while context.keeps(identity, access).await {
+pub(super) async fn until_permission_lost(context: &Context, identity: &Identity, access: &Access<'_>) {
+    let mut verified_keys = None;
+    while context.is_still_allowed(identity, access).await {
         if let Some(token) = &identity.token
-            && !token.fits(context.state.signer.keys(), &mut proved)
+            && !token.is_signed_by(context.state.signer.keys(), &mut verified_keys)
         {
             return;
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(RECHECK_INTERVAL).await;
     }
 }
 
@@ -218,8 +218,8 @@ impl MessageBody for WhileAllowed {
     }
 }
 
-/// The access that a request for a resource needs, as roles describe it. `fields` is its field selector.
-pub(super) fn access<'a>(verb: Verb, path: &'a ResourcePath, fields: &'a str) -> Access<'a> {
+/// The access that a request for a resource needs, as roles describe it.
+pub(super) fn access<'a>(verb: Verb, path: &'a ResourcePath, field_selector: &'a str) -> Access<'a> {
     let subresource = path.subresource.as_deref().unwrap_or_default();
     let verb = match (verb, subresource) {
         // With WebSocket these requests are GETs, but the right to read must not be enough to run commands.
@@ -228,21 +228,21 @@ pub(super) fn access<'a>(verb: Verb, path: &'a ResourcePath, fields: &'a str) ->
     };
     let name = match verb {
         // A client that may read only one object may also list and watch that one.
-        Verb::List | Verb::Watch => selection::required_name(fields),
+        Verb::List | Verb::Watch => selection::required_name(field_selector),
         _ => path.name.as_deref(),
     };
     let name = name.unwrap_or_default();
     // A Namespace belongs to itself, so that a RoleBinding in it is enough to read it.
     let kind = path.kind.row();
     let is_namespace = kind.group.is_empty() && kind.plural == "namespaces";
-    let own = path.name.as_deref().filter(|_| is_namespace);
+    let own_namespace = path.name.as_deref().filter(|_| is_namespace);
     Access {
         verb: verb.name(),
         target: Target::Resource {
             group: kind.group,
             resource: kind.plural,
             subresource,
-            namespace: own.or(path.namespace.as_deref()).unwrap_or_default(),
+            namespace: own_namespace.or(path.namespace.as_deref()).unwrap_or_default(),
             name,
         },
     }

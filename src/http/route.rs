@@ -69,14 +69,14 @@ pub(super) fn is_built_in(path: &str) -> bool {
 /// If a path has the deprecated form `/api/v1/watch/…`, returns it without `watch/`; the request then means
 /// `?watch=true`. Ruby's `kubeclient` still uses such paths, and so do programs built on it, such as Fluentd's
 /// Kubernetes filter.
-pub(super) fn watched(path: &str) -> Option<String> {
+pub(super) fn strip_watch_segment(path: &str) -> Option<String> {
     let mut parts = segments(path);
-    let at = match parts[..] {
+    let index = match parts[..] {
         ["api", _, "watch", _, ..] => 2,
         ["apis", _, _, "watch", _, ..] => 3,
         _ => return None,
     };
-    parts.remove(at);
+    parts.remove(index);
     Some(format!("/{}", parts.join("/")))
 }
 
@@ -89,8 +89,8 @@ pub(super) fn parse<'a>(path: &'a str, view: Option<&View>) -> Result<Route<'a>,
         ["api", version] => Ok(Route::Version("", version)),
         ["apis", group, version] => Ok(Route::Version(group, version)),
         ["apis", measured::GROUP, measured::VERSION, ref rest @ ..] => {
-            let asked = usage::route(rest).map(Route::Usage);
-            asked.ok_or_else(|| Status::unknown_resource(path))
+            let route = usage::route(rest).map(Route::Usage);
+            route.ok_or_else(|| Status::unknown_resource(path))
         }
         ["api", version, ref rest @ ..] => {
             resource_path("", version, rest, None).map(Route::ResourcePath)
@@ -127,26 +127,26 @@ fn resource_path(
         }
         [] => return Err(Status::unknown_resource(&format!("{group}/{version}"))),
     };
-    let found = match view {
+    let any_kind = match view {
         Some(view) => AnyKind::find(view, group, version, plural),
         None => find_served(group, version, plural).map(AnyKind::BuiltIn),
     };
-    let found = found.ok_or_else(|| Status::not_served(group, plural, subresource))?;
-    let kind = found.row();
-    let misplaced = match namespace {
+    let any_kind = any_kind.ok_or_else(|| Status::not_served(group, plural, subresource))?;
+    let kind = any_kind.row();
+    let has_wrong_scope = match namespace {
         Some(_) => !kind.namespaced,
         None => kind.namespaced && name.is_some(),
     };
-    let unknown_part = subresource.is_some_and(|part| kind.subresource(part).is_none());
-    let empty = namespace == Some("") || name == Some("");
-    if unknown_part {
+    let has_unknown_subresource = subresource.is_some_and(|part| kind.subresource(part).is_none());
+    let has_empty_segment = namespace == Some("") || name == Some("");
+    if has_unknown_subresource {
         return Err(Status::not_served(group, plural, subresource));
     }
-    if misplaced || empty {
+    if has_wrong_scope || has_empty_segment {
         return Err(Status::unknown_resource(&format!("{plural} at this path")));
     }
     Ok(ResourcePath {
-        kind: found,
+        kind: any_kind,
         namespace: namespace.map(str::to_owned),
         name: name.map(str::to_owned),
         subresource: subresource.map(str::to_owned),
@@ -158,7 +158,7 @@ mod tests {
     use super::*;
 
     /// Formats a path as `prefix namespace name subresource`, with "-" for missing parts.
-    fn placed(path: &str) -> String {
+    fn summarize(path: &str) -> String {
         let Ok(Route::ResourcePath(resource_path)) = parse(path, None) else {
             return "nowhere".to_owned();
         };
@@ -192,12 +192,12 @@ mod tests {
             ("/api/v1/nodes/n/status", "nodes - n status"),
         ];
         for (path, expected) in cases {
-            assert_eq!(placed(path), expected, "{path}");
+            assert_eq!(summarize(path), expected, "{path}");
         }
     }
 
     #[test]
-    fn the_wrong_scope_kind_or_part_is_not_found() {
+    fn a_wrong_scope_kind_or_subresource_is_not_found() {
         let paths = [
             "/api/v1/pods/b",
             "/api/v1/namespaces/a/nodes",
@@ -215,15 +215,15 @@ mod tests {
     }
 
     #[test]
-    fn old_paths_of_watches_are_understood() {
-        let of = |path| watched(path).unwrap_or_default();
-        assert_eq!(of("/api/v1/watch/nodes"), "/api/v1/nodes");
+    fn the_deprecated_watch_segment_is_stripped() {
+        let strip = |path| strip_watch_segment(path).unwrap_or_default();
+        assert_eq!(strip("/api/v1/watch/nodes"), "/api/v1/nodes");
         assert_eq!(
-            of("/apis/apps/v1/watch/namespaces/a/deployments/b"),
+            strip("/apis/apps/v1/watch/namespaces/a/deployments/b"),
             "/apis/apps/v1/namespaces/a/deployments/b"
         );
-        assert_eq!(of("/api/v1/namespaces/watch/pods"), "");
-        assert_eq!(of("/api/v1/watch"), "");
+        assert_eq!(strip("/api/v1/namespaces/watch/pods"), "");
+        assert_eq!(strip("/api/v1/watch"), "");
     }
 
     #[test]

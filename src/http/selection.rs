@@ -15,16 +15,16 @@ use crate::store::{Record, View};
 /// thousands of watches would each store it and compare it with each change.
 const NAME_BYTES_MAX: usize = 253;
 /// How many records are checked before other tasks run.
-const STEP_RECORDS: usize = 256;
+const BATCH_RECORDS: usize = 256;
 /// How many bytes are decoded before other requests continue: about 1 ms. A single record may be longer.
-const STEP_BYTES: usize = 128 << 10;
+const BATCH_BYTES: usize = 128 << 10;
 
 /// The selected part of a collection.
 pub(super) struct Selection {
     /// The prefix of the keys.
     pub(super) prefix: String,
     /// The only possible key, if the selector names an object.
-    only: Option<String>,
+    single_key: Option<String>,
     kind: AnyKind,
     /// `None` if the key alone decides.
     selector: Option<Selector>,
@@ -33,26 +33,26 @@ pub(super) struct Selection {
 impl Selection {
     /// The part of a collection that a query selects.
     pub(super) fn new(path: &ResourcePath, query: &Query) -> Result<Self, Status> {
-        let fields = query.text("fieldSelector");
+        let field_selector = query.text("fieldSelector");
         let kind = path.kind.row();
-        let selector = Selector::parse(&kind, query.text("labelSelector"), fields)?;
+        let selector = Selector::parse(&kind, query.text("labelSelector"), field_selector)?;
         let namespace = path.namespace.as_deref();
-        let key_names_object = !kind.namespaced || namespace.is_some();
-        let only = required_name(fields)
-            .filter(|_| key_names_object)
+        let is_name_unique = !kind.namespaced || namespace.is_some();
+        let single_key = required_name(field_selector)
+            .filter(|_| is_name_unique)
             .map(|name| kind.key(namespace, name));
-        let key_decides =
-            only.is_some() && !fields.contains(',') && query.text("labelSelector").is_empty();
+        let is_key_enough =
+            single_key.is_some() && !field_selector.contains(',') && query.text("labelSelector").is_empty();
         Ok(Self {
             prefix: kind.key_prefix(namespace),
-            only,
+            single_key,
             kind: path.kind.clone(),
-            selector: (!selector.is_everything() && !key_decides).then_some(selector),
+            selector: (!selector.is_everything() && !is_key_enough).then_some(selector),
         })
     }
 
     /// Refuses a selector that is too long for a watch, which stores it and applies it to each change.
-    pub(super) fn check_watched(&self) -> Result<(), Status> {
+    pub(super) fn check_watch_limits(&self) -> Result<(), Status> {
         let values = self.selector.as_ref().map_or(0, Selector::values);
         if values > SELECTOR_VALUES_MAX {
             return Err(Status::bad_request(format!(
@@ -69,35 +69,35 @@ impl Selection {
 
     /// The prefix of the keys to read.
     pub(super) fn range(&self) -> &str {
-        self.only.as_deref().unwrap_or(&self.prefix)
+        self.single_key.as_deref().unwrap_or(&self.prefix)
     }
 
     /// Whether all keys of the range are selected.
     pub(super) fn is_everything(&self) -> bool {
-        self.only.is_none() && self.selector.is_none()
+        self.single_key.is_none() && self.selector.is_none()
     }
 
     /// Whether values must be decoded to select them.
-    pub(super) fn decodes(&self) -> bool {
+    pub(super) fn needs_decoding(&self) -> bool {
         self.selector.is_some()
     }
 
-    /// How many records to process in one step from a key on, and their total length if their values are `used`.
-    pub(super) fn step(&self, view: &View, start: &str, used: bool) -> (usize, usize) {
+    /// The size of the next batch from a key on: the number of records, and their bytes (0 unless `should_count_bytes`).
+    pub(super) fn batch_size(&self, view: &View, start: &str, should_count_bytes: bool) -> (usize, usize) {
         let (mut records, mut bytes) = (0, 0);
         for (_, record) in view.range_from(self.range(), start) {
-            if records == STEP_RECORDS || bytes >= STEP_BYTES {
+            if records == BATCH_RECORDS || bytes >= BATCH_BYTES {
                 break;
             }
             records += 1;
-            bytes += if used { record.value.len() } else { 0 };
+            bytes += if should_count_bytes { record.value.len() } else { 0 };
         }
         (records, bytes)
     }
 
     /// Whether a record is selected.
     pub(super) fn matches(&self, key: &str, record: &Record) -> bool {
-        if self.only.as_deref().is_some_and(|only| only != key) {
+        if self.single_key.as_deref().is_some_and(|single_key| single_key != key) {
             return false;
         }
         let matches = |selector: &Selector| {
@@ -112,8 +112,8 @@ impl Selection {
 }
 
 /// The name that a field selector requires.
-pub(super) fn required_name(fields: &str) -> Option<&str> {
-    fields.split(',').find_map(|term| {
+pub(super) fn required_name(field_selector: &str) -> Option<&str> {
+    field_selector.split(',').find_map(|term| {
         let name = term.trim().strip_prefix("metadata.name=")?;
         let name = name.strip_prefix('=').unwrap_or(name);
         let may_exist = (1..=NAME_BYTES_MAX).contains(&name.len()) && !name.contains(['\\', '/']);

@@ -45,9 +45,9 @@ const CONNECTIONS_MAX: usize = 4_096;
 const UNAUTHENTICATED_MAX: usize = 1_024;
 /// Timeout for the next request's head after an answer. Go's clients close idle connections after 90 s, and the server
 /// must not close them first.
-const KEEP_ALIVE: Duration = Duration::from_secs(120);
+const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Delay after a failed accept (too many open files), to avoid a busy loop.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// How often expired views, and views and answers that hold too much memory, are dropped.
 const EXPIRE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -68,7 +68,7 @@ pub fn connections_max(open_files: Option<u64>) -> usize {
 /// Serves the API until dropped. Must run inside a `LocalSet` (any actix system, or a simulated host).
 pub async fn serve(mut listener: Box<dyn Listener>, state: State) {
     let connections = Connections::new(state.connections_max);
-    let strangers = Crowd::new(UNAUTHENTICATED_MAX);
+    let unauthenticated = Crowd::new(UNAUTHENTICATED_MAX);
     let turns = Turns::new(state.clock.clone());
     let context = web::Data::new(Context::new(state));
     let factory = map_config(application(context.clone()), |()| AppConfig::default());
@@ -88,13 +88,13 @@ pub async fn serve(mut listener: Box<dyn Listener>, state: State) {
             }
             accepted = listener.accept() => match accepted {
                 Ok((stream, peer)) => {
-                    let (slot, end) = connections.enter(peer.address.ip());
+                    let (slot, abort_registration) = connections.enter(peer.address.ip());
                     let (application, turn) = (application.clone(), turns.enter());
                     let address = peer.address;
-                    let place = needs_token(&context, &peer).then(|| strangers.enter(address.ip(), end.handle()));
-                    let served = serve_requests(application, stream, peer, (slot, place), heads.clone(), turn);
+                    let unauthenticated_slot = needs_token(&context, &peer).then(|| unauthenticated.enter(address.ip(), abort_registration.handle()));
+                    let serving = serve_requests(application, stream, peer, (slot, unauthenticated_slot), heads.clone(), turn);
                     tasks.spawn_local(async move {
-                        if Abortable::new(served, end).await.is_err() {
+                        if Abortable::new(serving, abort_registration).await.is_err() {
                             // The reason was logged in `connections.rs`.
                             tracing::debug!(%address, "this node closed the connection");
                         }
@@ -102,12 +102,12 @@ pub async fn serve(mut listener: Box<dyn Listener>, state: State) {
                 }
                 Err(error) => {
                     tracing::warn!(%error, "cannot accept connections");
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                    tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 }
             },
             () = &mut expire => {
                 expire.set(timers::sleep(EXPIRE_INTERVAL));
-                if context.rights.is_known()
+                if context.rights.has_view()
                     || !context.views.is_empty()
                     || connections.is_any_stalled()
                 {
@@ -117,7 +117,7 @@ pub async fn serve(mut listener: Box<dyn Listener>, state: State) {
                         let newest = context.view(Consistency::AtLeast(0)).await.unwrap_or_default();
                         context.views.expire(&newest, context.now());
                         connections.close_outdated(&newest);
-                        context.rights.at(newest);
+                        context.rights.update_to(newest);
                     });
                 }
             }
@@ -127,47 +127,47 @@ pub async fn serve(mut listener: Box<dyn Listener>, state: State) {
 
 /// Whether a client has no valid certificate, and so must authenticate with a token.
 fn needs_token(context: &Context, peer: &Remote) -> bool {
-    let shown = peer.certificate.as_deref();
-    context.state.signer.keys().is_some() && shown.is_none_or(|shown| shown.problem.is_some())
+    let presented = peer.certificate.as_deref();
+    context.state.signer.keys().is_some() && presented.is_none_or(|presented| presented.problem.is_some())
 }
 
 /// Whether a response proves that the client is authenticated. An unauthenticated client gets an error, or its
 /// connection is closed (`rights.rs`).
-fn proves_authentication<B>(answer: &Response<B>) -> bool {
-    let next = answer.headers().get(header::CONNECTION);
-    answer.status().as_u16() < 300 && next.is_none_or(|next| next != "close")
+fn proves_authentication<B>(response: &Response<B>) -> bool {
+    let connection = response.headers().get(header::CONNECTION);
+    response.status().as_u16() < 300 && connection.is_none_or(|connection| connection != "close")
 }
 
-/// Answers the requests of one connection, one after the other. `place` counts the connection as unauthenticated until
+/// Answers the requests of one connection, one after the other. `unauthenticated_slot` is held until
 /// a request succeeds.
 async fn serve_requests(
     application: Rc<impl Application>,
     stream: BoxStream,
     peer: Remote,
-    (slot, place): (ConnectionSlot, Option<Place>),
+    (slot, unauthenticated_slot): (ConnectionSlot, Option<Place>),
     heads: Heads,
     turn: Turn,
 ) {
     let (activity, address) = (slot.activity(), peer.address);
     let stream = Connection::new(stream, activity.clone(), heads.begin());
     let (limit, upgrade) = (stream.limit(), Upgrade::default());
-    let place = Cell::new(place);
+    let unauthenticated_slot = Cell::new(unauthenticated_slot);
     let service = service_fn(|request| {
         let in_progress = activity.begin();
-        let (application, activity, peer, place) = (&application, &activity, &peer, &place);
+        let (application, activity, peer, unauthenticated_slot) = (&application, &activity, &peer, &unauthenticated_slot);
         let shared = (limit.clone(), upgrade.clone());
         async move {
             activity.yield_between_requests().await;
             let answer = adapter::answer(&**application, request, peer, shared, in_progress).await;
             if proves_authentication(&answer) {
-                place.set(None);
+                unauthenticated_slot.set(None);
             }
             Ok::<_, Infallible>(answer)
         }
     });
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
-        .header_read_timeout(KEEP_ALIVE)
+        .header_read_timeout(KEEP_ALIVE_TIMEOUT)
         .max_header_size(HEAD_BYTES_MAX)
         .max_buf_size(HEAD_BYTES_MAX)
         .serve_connection(TokioIo::new(stream), service);
@@ -175,9 +175,9 @@ async fn serve_requests(
         let parts = connection.without_shutdown().await?;
         let mut stream = parts.io.into_inner();
         match upgrade.take() {
-            Some(next) => {
+            Some(on_upgrade) => {
                 let _in_progress = activity.begin();
-                next(stream.into_inner(parts.read_buf)).await;
+                on_upgrade(stream.into_inner(parts.read_buf)).await;
             }
             // An error means that the client has gone already.
             None => drop(stream.shutdown().await),
@@ -201,12 +201,12 @@ mod tests {
 
     #[test]
     fn only_a_successful_response_proves_authentication() {
-        let frees = |code: u16, next: &str| {
+        let is_proof = |code: u16, next: &str| {
             let answer = Response::builder().status(code);
             proves_authentication(&answer.header(header::CONNECTION, next).body(()).unwrap())
         };
-        assert!(frees(200, "keep-alive") && frees(101, "Upgrade"));
-        assert!(!frees(200, "close"), "/healthz");
-        assert!(!frees(400, "keep-alive"), "a malformed path");
+        assert!(is_proof(200, "keep-alive") && is_proof(101, "Upgrade"));
+        assert!(!is_proof(200, "close"), "a public path such as /healthz proves nothing");
+        assert!(!is_proof(400, "keep-alive"), "an error response proves nothing");
     }
 }

@@ -28,16 +28,16 @@ const FIN: u8 = 1;
 /// The status of a RST_STREAM frame: `REFUSED_STREAM`.
 const REFUSED: u32 = 3;
 
-/// The zlib dictionary for headers (SPDY draft 3, 2.6.10.1). `WORDS` are stored with a length prefix, `MORE_WORDS`
-/// without.
-const WORDS: &str = "options head post put delete trace accept accept-charset accept-encoding accept-language \
+/// The zlib dictionary for headers (SPDY draft 3, 2.6.10.1). `DICTIONARY_WORDS` are stored with a length prefix,
+/// `DICTIONARY_TAIL` without.
+const DICTIONARY_WORDS: &str = "options head post put delete trace accept accept-charset accept-encoding accept-language \
     accept-ranges age allow authorization cache-control connection content-base content-encoding content-language \
     content-length content-location content-md5 content-range content-type date etag expect expires from host if-match \
     if-modified-since if-none-match if-range if-unmodified-since last-modified location max-forwards pragma \
     proxy-authenticate proxy-authorization range referer retry-after server te trailer transfer-encoding upgrade \
     user-agent vary via warning www-authenticate method get status 200_OK version HTTP/1.1 url public set-cookie \
     keep-alive origin";
-const MORE_WORDS: &str = "10010120120220520630030230330430530630740240540640740840941041141241341441541641750250450520\
+const DICTIONARY_TAIL: &str = "10010120120220520630030230330430530630740240540640740840941041141241341441541641750250450520\
     3 Non-Authoritative Information204 No Content301 Moved Permanently400 Bad Request401 Unauthorized403 Forbidden404 \
     Not Found500 Internal Server Error501 Not Implemented503 Service UnavailableJan Feb Mar Apr May Jun Jul Aug Sept \
     Oct Nov Dec 00:00:00 Mon, Tue, Wed, Thu, Fri, Sat, Sun, GMTchunked,text/html,image/png,image/jpg,image/gif,\
@@ -46,12 +46,12 @@ const MORE_WORDS: &str = "100101201202205206300302303304305306307402405406407408
 
 static DICTIONARY: LazyLock<Vec<u8>> = LazyLock::new(|| {
     let mut all = Vec::new();
-    for word in WORDS.split_ascii_whitespace() {
+    for word in DICTIONARY_WORDS.split_ascii_whitespace() {
         let word = word.replace('_', " ");
         all.extend((word.len() as u32).to_be_bytes());
         all.extend(word.into_bytes());
     }
-    all.extend(MORE_WORDS.as_bytes());
+    all.extend(DICTIONARY_TAIL.as_bytes());
     all
 });
 
@@ -75,7 +75,7 @@ pub(super) enum Frame {
     /// A ping, which must be echoed.
     Ping(u32),
     /// The client closes the connection.
-    Goodbye,
+    GoAway,
 }
 
 fn invalid(message: impl Into<String>) -> io::Error {
@@ -104,8 +104,8 @@ impl<R: AsyncRead + Unpin> Reader<R> {
     /// The next frame; `None` if the client has left. Cancel-safe.
     pub(super) async fn next(&mut self) -> io::Result<Option<Frame>> {
         loop {
-            match self.take()? {
-                Some(Frame::Goodbye) => return Ok(None),
+            match self.parse_frame()? {
+                Some(Frame::GoAway) => return Ok(None),
                 Some(frame) => return Ok(Some(frame)),
                 None => {}
             }
@@ -117,15 +117,15 @@ impl<R: AsyncRead + Unpin> Reader<R> {
     }
 
     /// Takes a frame that has arrived.
-    fn take(&mut self) -> io::Result<Option<Frame>> {
+    fn parse_frame(&mut self) -> io::Result<Option<Frame>> {
         loop {
-            if let Some((stream, left, is_last)) = self.data {
-                let here = left.min(self.buffer.len()).min(PIECE_BYTES_MAX);
-                if here == 0 && left > 0 {
+            if let Some((stream, remaining, is_last)) = self.data {
+                let available = remaining.min(self.buffer.len()).min(PIECE_BYTES_MAX);
+                if available == 0 && remaining > 0 {
                     return Ok(None);
                 }
-                self.data = (here < left).then_some((stream, left - here, is_last));
-                let (bytes, ends) = (self.buffer.split_to(here).freeze(), is_last && here == left);
+                self.data = (available < remaining).then_some((stream, remaining - available, is_last));
+                let (bytes, ends) = (self.buffer.split_to(available).freeze(), is_last && available == remaining);
                 return Ok(Some(Frame::Data {
                     stream,
                     bytes,
@@ -150,16 +150,16 @@ impl<R: AsyncRead + Unpin> Reader<R> {
             }
             self.buffer.advance(8);
             let payload = self.buffer.split_to(length).freeze();
-            let frame = self.control(first as u16, payload)?;
+            let frame = self.parse_control(first as u16, payload)?;
             if frame.is_some() {
                 return Ok(frame);
             }
         }
     }
 
-    fn control(&mut self, kind: u16, mut payload: Bytes) -> io::Result<Option<Frame>> {
-        let least = if kind == SYN_STREAM { 10 } else { 4 };
-        if matches!(kind, SYN_STREAM | RST_STREAM | PING) && payload.len() < least {
+    fn parse_control(&mut self, kind: u16, mut payload: Bytes) -> io::Result<Option<Frame>> {
+        let length_min = if kind == SYN_STREAM { 10 } else { 4 };
+        if matches!(kind, SYN_STREAM | RST_STREAM | PING) && payload.len() < length_min {
             return Err(invalid("a frame of SPDY/3 is too short"));
         }
         Ok(match kind {
@@ -173,7 +173,7 @@ impl<R: AsyncRead + Unpin> Reader<R> {
                 stream: payload.get_u32(),
             }),
             PING => Some(Frame::Ping(payload.get_u32())),
-            GOAWAY => Some(Frame::Goodbye),
+            GOAWAY => Some(Frame::GoAway),
             // Settings, windows and further headers change nothing here.
             _ => None,
         })
@@ -181,13 +181,13 @@ impl<R: AsyncRead + Unpin> Reader<R> {
 
     /// The headers of all frames form one zlib stream, and each frame carries the next part of it.
     fn read_headers(&mut self, compressed: &[u8]) -> io::Result<BTreeMap<String, String>> {
-        let mut plain = Vec::with_capacity(HEADERS_BYTES_MAX);
-        let begun = self.headers.total_in();
+        let mut uncompressed = Vec::with_capacity(HEADERS_BYTES_MAX);
+        let offset_before = self.headers.total_in();
         loop {
-            let rest = &compressed[(self.headers.total_in() - begun) as usize..];
+            let rest = &compressed[(self.headers.total_in() - offset_before) as usize..];
             let read = self
                 .headers
-                .decompress_vec(rest, &mut plain, FlushDecompress::Sync);
+                .decompress_vec(rest, &mut uncompressed, FlushDecompress::Sync);
             match read {
                 Ok(Progress::Ok | Progress::BufError | Progress::StreamEnd) => break,
                 Err(error) if error.needs_dictionary().is_some() => {
@@ -197,19 +197,19 @@ impl<R: AsyncRead + Unpin> Reader<R> {
                 Err(error) => return Err(invalid(error.to_string())),
             }
         }
-        let mut plain = Bytes::from(plain);
-        let count = plain.try_get_u32().map_err(io::Error::other)?;
+        let mut uncompressed = Bytes::from(uncompressed);
+        let count = uncompressed.try_get_u32().map_err(io::Error::other)?;
         let mut headers = BTreeMap::new();
         for _ in 0..count {
-            let name = text(&mut plain)?.to_lowercase();
-            let value = text(&mut plain)?;
+            let name = read_string(&mut uncompressed)?.to_lowercase();
+            let value = read_string(&mut uncompressed)?;
             headers.insert(name, value);
         }
         Ok(headers)
     }
 }
 
-fn text(bytes: &mut Bytes) -> io::Result<String> {
+fn read_string(bytes: &mut Bytes) -> io::Result<String> {
     let length = bytes.try_get_u32().map_err(io::Error::other)? as usize;
     if length > bytes.len() {
         return Err(invalid("a header of SPDY/3 is cut"));
@@ -231,7 +231,7 @@ impl<W: AsyncWrite + Unpin> Writer<W> {
         }
     }
 
-    async fn control(&mut self, kind: u16, payload: &[u8]) -> io::Result<()> {
+    async fn send_control(&mut self, kind: u16, payload: &[u8]) -> io::Result<()> {
         let mut frame = BytesMut::with_capacity(8 + payload.len());
         frame.put_u16(VERSION);
         frame.put_u16(kind);
@@ -250,18 +250,18 @@ impl<W: AsyncWrite + Unpin> Writer<W> {
         // "No headers", as a block that is not compressed, and an empty one, which flushes (RFC 1951, 3.2.4).
         payload.extend([0, 4, 0, !4, !0, 0, 0, 0, 0]);
         payload.extend([0, 0, 0, !0, !0]);
-        self.control(SYN_REPLY, &payload).await
+        self.send_control(SYN_REPLY, &payload).await
     }
 
     /// Refuses a stream.
     pub(super) async fn refuse(&mut self, stream: u32) -> io::Result<()> {
         let payload = [stream.to_be_bytes(), REFUSED.to_be_bytes()].concat();
-        self.control(RST_STREAM, &payload).await
+        self.send_control(RST_STREAM, &payload).await
     }
 
     /// Answers a ping.
     pub(super) async fn pong(&mut self, id: u32) -> io::Result<()> {
-        self.control(PING, &id.to_be_bytes()).await
+        self.send_control(PING, &id.to_be_bytes()).await
     }
 
     /// Sends data on a stream. `ends` marks the last data of the stream.
@@ -284,14 +284,14 @@ mod tests {
 
     /// A SYN_STREAM frame, compressed as kubectl does.
     fn open(zlib: &mut Compress, stream: u32, headers: &[(&str, &str)]) -> Vec<u8> {
-        let mut plain = (headers.len() as u32).to_be_bytes().to_vec();
+        let mut uncompressed = (headers.len() as u32).to_be_bytes().to_vec();
         for text in headers.iter().flat_map(|(name, value)| [name, value]) {
-            plain.extend((text.len() as u32).to_be_bytes());
-            plain.extend(text.as_bytes());
+            uncompressed.extend((text.len() as u32).to_be_bytes());
+            uncompressed.extend(text.as_bytes());
         }
         let mut payload = [stream.to_be_bytes().to_vec(), vec![0; 6]].concat();
         payload.reserve(1_024);
-        zlib.compress_vec(&plain, &mut payload, FlushCompress::Sync)
+        zlib.compress_vec(&uncompressed, &mut payload, FlushCompress::Sync)
             .unwrap();
         let head = [0x80, 3, 0, 1, 0, 0, 0, payload.len() as u8];
         [head.to_vec(), payload].concat()
@@ -316,15 +316,15 @@ mod tests {
             vec![0x80, 3, 0, 7, 0, 0, 0, 8, 0, 0, 0, 3, 0, 0, 0, 0],
         ]
         .concat();
-        for part in [1, 1 << 10] {
-            let (mut near, far) = tokio::io::duplex(part);
+        for buffer_bytes in [1, 1 << 10] {
+            let (mut client, server) = tokio::io::duplex(buffer_bytes);
             let sent = sent.clone();
-            tokio::task::spawn_local(async move { near.write_all(&sent).await });
-            let mut reader = Reader::new(far);
+            tokio::task::spawn_local(async move { client.write_all(&sent).await });
+            let mut reader = Reader::new(server);
             let mut next = async || reader.next().await.unwrap();
             for (id, kind) in [(1, "error"), (3, "data")] {
                 let Some(Frame::Open { stream, headers }) = next().await else {
-                    panic!("no stream")
+                    panic!("expected a frame that opens a stream")
                 };
                 assert_eq!(
                     (stream, &*headers["port"], &*headers["streamtype"]),
@@ -356,17 +356,17 @@ mod tests {
         writer.reply(1).await.unwrap();
         writer.reply(3).await.unwrap();
         let mut zlib = Decompress::new(true);
-        let mut left = &written[..];
+        let mut remaining = &written[..];
         for stream in [1, 3] {
-            assert_eq!(left[..4], [0x80, 3, 0, 2]);
-            let length = left[7] as usize;
-            assert_eq!(left[8..12], [0, 0, 0, stream]);
-            let mut plain = Vec::with_capacity(64);
-            zlib.decompress_vec(&left[12..8 + length], &mut plain, FlushDecompress::Sync)
+            assert_eq!(remaining[..4], [0x80, 3, 0, 2]);
+            let length = remaining[7] as usize;
+            assert_eq!(remaining[8..12], [0, 0, 0, stream]);
+            let mut uncompressed = Vec::with_capacity(64);
+            zlib.decompress_vec(&remaining[12..8 + length], &mut uncompressed, FlushDecompress::Sync)
                 .unwrap();
-            assert_eq!(plain, [0; 4]);
-            left = &left[8 + length..];
+            assert_eq!(uncompressed, [0; 4]);
+            remaining = &remaining[8 + length..];
         }
-        assert!(left.is_empty());
+        assert!(remaining.is_empty());
     }
 }

@@ -31,59 +31,59 @@ const _: () = assert!(
 pub(super) struct Text {
     parts: Vec<Part>,
     /// What was written after `parts`.
-    own: Vec<u8>,
+    buffer: Vec<u8>,
     /// The total length of `parts`.
     bytes: usize,
 }
 
 enum Part {
-    Own(Vec<u8>),
+    Owned(Vec<u8>),
     Shared(Bytes),
 }
 
 impl Text {
     /// An empty text with the capacity of one chunk.
-    pub(super) fn of_chunk() -> Self {
+    pub(super) fn with_chunk_capacity() -> Self {
         Self {
-            own: Vec::with_capacity(CHUNK_BYTES),
+            buffer: Vec::with_capacity(CHUNK_BYTES),
             ..Self::default()
         }
     }
 
     /// Its length in bytes.
     pub(super) fn len(&self) -> usize {
-        self.bytes + self.own.len()
+        self.bytes + self.buffer.len()
     }
 
     /// Appends some text.
     pub(super) fn put(&mut self, text: &[u8]) {
-        self.own.extend_from_slice(text);
+        self.buffer.extend_from_slice(text);
     }
 
     /// Appends a JSON value.
     pub(super) fn put_json(&mut self, value: &Value) {
-        serde_json::to_writer(&mut self.own, value).expect("a JSON value always has a JSON form");
+        serde_json::to_writer(&mut self.buffer, value).expect("a JSON value always has a JSON form");
     }
 
     /// Appends a stored object with its resourceVersion.
     pub(super) fn put_object(&mut self, value: &Bytes, revision: Revision) {
         if value.len() < SHARED_BYTES_MIN {
-            return codec::write_with_revision(&mut self.own, value, revision);
+            return codec::write_with_revision(&mut self.buffer, value, revision);
         }
-        let rest = codec::write_start(&mut self.own, value, revision);
-        let mut own = std::mem::take(&mut self.own);
-        own.shrink_to_fit();
-        self.bytes += own.len() + value.len() - rest;
-        self.parts.push(Part::Own(own));
-        self.parts.push(Part::Shared(value.slice(rest..)));
+        let offset = codec::write_start(&mut self.buffer, value, revision);
+        let mut buffer = std::mem::take(&mut self.buffer);
+        buffer.shrink_to_fit();
+        self.bytes += buffer.len() + value.len() - offset;
+        self.parts.push(Part::Owned(buffer));
+        self.parts.push(Part::Shared(value.slice(offset..)));
     }
 
     /// Completes the text. Fails if too many texts wait to be read by clients.
     pub(super) fn finish(mut self, answers: &Answers) -> Result<Pieces, Status> {
-        let own = std::mem::take(&mut self.own);
-        let parts = self.parts.into_iter().chain([Part::Own(own)]);
+        let buffer = std::mem::take(&mut self.buffer);
+        let parts = self.parts.into_iter().chain([Part::Owned(buffer)]);
         let pieces = parts.map(|part| match part {
-            Part::Own(text) => answers.keep(text),
+            Part::Owned(text) => answers.keep(text),
             Part::Shared(value) => Ok(value),
         });
         let mut pieces = pieces.collect::<Result<VecDeque<Bytes>, _>>()?;
@@ -138,9 +138,9 @@ mod tests {
             text.put(b",");
             text.put_json(&json!(1));
             text.put(b"]");
-            let all = text.len();
+            let length = text.len();
             let pieces = text.finish(&Answers::default()).unwrap();
-            assert_eq!(pieces.len(), all);
+            assert_eq!(pieces.len(), length);
             let pieces: Vec<Bytes> = pieces.collect();
             assert!(pieces.iter().all(|piece| piece.len() <= PIECE_BYTES_MAX));
             let stored = value.as_ptr_range();

@@ -24,24 +24,24 @@ use crate::resource::rbac::User;
 use crate::resource::request::time;
 
 /// The path of the public keys, relative to the issuer's URL.
-const KEYS: &str = "/openid/v1/jwks";
+const JWKS_PATH: &str = "/openid/v1/jwks";
 
 impl Context {
-    /// Authenticates a bearer token. Returns the user, the audiences that are in both the token and `wanted`, and the
+    /// Authenticates a bearer token. Returns the user, the audiences that are both requested and in the token, and the
     /// claims if it is a ServiceAccount's token.
     ///
     /// # Errors
     /// Returns the reason why the token is refused, as a sentence without a full stop.
-    pub(super) async fn bearer(
+    pub(super) async fn authenticate_token(
         &self,
         token: &str,
-        wanted: &[String],
+        requested_audiences: &[String],
     ) -> Result<(User, Vec<String>, Option<Claims>), String> {
         if let Some(login) = &self.state.login
             && let Some(user) = login.user(token, self.wall().as_second()).await
         {
             // Such a token is only valid for this API.
-            let audiences = common_audiences(&[ISSUER.to_owned()], wanted);
+            let audiences = common_audiences(&[ISSUER.to_owned()], requested_audiences);
             if audiences.is_empty() {
                 return Err("this token is for somebody else".to_owned());
             }
@@ -50,7 +50,7 @@ impl Context {
         let claims = self.state.signer.keys().and_then(|keys| keys.claims(token));
         let claims = claims.and_then(|claims| serde_json::from_slice::<Claims>(&claims).ok());
         let claims = claims.ok_or("this token is not of this cluster")?;
-        let audiences = claims.audiences(wanted);
+        let audiences = claims.audiences(requested_audiences);
         if audiences.is_empty() {
             return Err("this token is for somebody else".to_owned());
         }
@@ -68,11 +68,11 @@ impl Context {
 }
 
 /// Answers a `TokenRequest`.
-pub(super) async fn make(call: &Call, body: &CompleteBody) -> Result<HttpResponse, Status> {
+pub(super) async fn issue(call: &Call, body: &CompleteBody) -> Result<HttpResponse, Status> {
     accept::form(call.accept())?;
     let keys = call.context.token_keys()?;
-    let mut held = None;
-    let mut request = body::object(call, body, &mut held).await?.value;
+    let mut reservation = None;
+    let mut request = body::object(call, body, &mut reservation).await?.value;
     let spec: Option<TokenRequestSpec> = Deserialize::deserialize(&request["spec"])
         .map_err(|error| Status::bad_request(format!("spec: {error}")))?;
     let spec = spec.unwrap_or_default();
@@ -80,9 +80,9 @@ pub(super) async fn make(call: &Call, body: &CompleteBody) -> Result<HttpRespons
     let wanted = Wanted {
         audiences: spec.audiences,
         seconds,
-        bound: spec.bound_object_ref.map(|to| {
+        bound: spec.bound_object_ref.map(|object| {
             let text = |text: Option<String>| text.unwrap_or_default();
-            (text(to.kind), text(to.name), text(to.uid))
+            (text(object.kind), text(object.name), text(object.uid))
         }),
     };
     let namespace = call.path.namespace.as_deref().unwrap_or_default();
@@ -92,14 +92,14 @@ pub(super) async fn make(call: &Call, body: &CompleteBody) -> Result<HttpRespons
     let now = call.context.wall();
     let claims = Claims::new(&view, (namespace, account), wanted, now, &mut entropy)?;
     let text = serde_json::to_vec(&claims).expect("claims serialise into memory");
-    let end = Timestamp::from_second(claims.exp).unwrap_or(Timestamp::MAX);
+    let expires_at = Timestamp::from_second(claims.exp).unwrap_or(Timestamp::MAX);
     request["apiVersion"] = "authentication.k8s.io/v1".into();
     request["kind"] = "TokenRequest".into();
     request["metadata"] =
         json!({"name": account, "namespace": namespace, "creationTimestamp": time::text(now)});
     request["spec"]["expirationSeconds"] = seconds.into();
     request["spec"]["audiences"] = json!(claims.all_audiences());
-    request["status"] = json!({"token": keys.sign(&text), "expirationTimestamp": time::text(end)});
+    request["status"] = json!({"token": keys.sign(&text), "expirationTimestamp": time::text(expires_at)});
     Ok(HttpResponse::build(StatusCode::CREATED)
         .content_type("application/json")
         .body(request.to_string()))
@@ -115,8 +115,8 @@ pub(super) async fn review(context: &Context, spec: &Value) -> Result<Value, Sta
             "token is required for TokenReview in authentication",
         ));
     }
-    let wanted = spec.audiences.unwrap_or_default();
-    Ok(match context.bearer(&token, &wanted).await {
+    let requested_audiences = spec.audiences.unwrap_or_default();
+    Ok(match context.authenticate_token(&token, &requested_audiences).await {
         Ok((user, audiences, _)) => {
             json!({"authenticated": true, "user": user_info(&user), "audiences": audiences})
         }
@@ -129,7 +129,7 @@ pub(super) async fn discovery(context: web::Data<Context>) -> HttpResponse {
     match context.token_keys() {
         Ok(_) => answer::value(&json!({
             "issuer": ISSUER,
-            "jwks_uri": format!("{ISSUER}{KEYS}"),
+            "jwks_uri": format!("{ISSUER}{JWKS_PATH}"),
             "response_types_supported": ["id_token"],
             "subject_types_supported": ["public"],
             "id_token_signing_alg_values_supported": ["ES256"],

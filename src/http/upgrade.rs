@@ -21,20 +21,20 @@ use crate::resource::Status;
 
 /// How often the server sends a keep-alive to the client. While a command reads no input, the client's pings are not
 /// read and not answered, and kubectl would give up after 60 s.
-pub(super) const HEARTBEAT: Duration = Duration::from_secs(15);
+pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
 /// How long a client may take to close its side.
-pub(super) const LINGER: Duration = Duration::from_secs(5);
+pub(super) const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The constant that is hashed with the client's key in the WebSocket handshake (RFC 6455, 1.3).
 const WEBSOCKET_GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 /// The header in which older clients of Kubernetes offer their protocols for SPDY.
 const STREAM_PROTOCOL: &str = "X-Stream-Protocol-Version";
 
-type Next = Box<dyn FnOnce(BoxStream) -> LocalBoxFuture<'static, ()>>;
+type OnUpgrade = Box<dyn FnOnce(BoxStream) -> LocalBoxFuture<'static, ()>>;
 
 /// The function that takes over a connection after the current request. Shared by a connection and its handlers.
 #[derive(Clone, Default)]
-pub(super) struct Upgrade(Rc<RefCell<Option<Next>>>);
+pub(super) struct Upgrade(Rc<RefCell<Option<OnUpgrade>>>);
 
 /// The protocol that a client wants.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,7 +51,7 @@ pub(super) enum UpgradeRequest {
 impl UpgradeRequest {
     /// Reads a request's headers; `None` if it does not ask for another protocol.
     pub(super) fn of(headers: &HeaderMap) -> Option<Self> {
-        let list = |name: header::HeaderName| {
+        let header_tokens = |name: header::HeaderName| {
             let values = headers
                 .get_all(name)
                 .filter_map(|value| value.to_str().ok());
@@ -59,47 +59,47 @@ impl UpgradeRequest {
             let words = words.map(|word| word.trim().to_owned());
             words.filter(|word| !word.is_empty()).collect::<Vec<_>>()
         };
-        let wants = |name: header::HeaderName, word: &str| {
-            let mut words = list(name).into_iter();
+        let has_token = |name: header::HeaderName, word: &str| {
+            let mut words = header_tokens(name).into_iter();
             words.any(|other| other.eq_ignore_ascii_case(word))
         };
-        if !wants(header::CONNECTION, "upgrade") {
+        if !has_token(header::CONNECTION, "upgrade") {
             return None;
         }
-        if wants(header::UPGRADE, "SPDY/3.1") {
+        if has_token(header::UPGRADE, "SPDY/3.1") {
             let name = header::HeaderName::from_bytes(STREAM_PROTOCOL.as_bytes()).ok()?;
             return Some(Self::Spdy {
-                offered: list(name),
+                offered: header_tokens(name),
             });
         }
         let key = headers.get(header::SEC_WEBSOCKET_KEY);
         let key = key.and_then(|key| key.to_str().ok()).unwrap_or_default();
-        if !wants(header::UPGRADE, "websocket") || key.is_empty() {
+        if !has_token(header::UPGRADE, "websocket") || key.is_empty() {
             return None;
         }
-        let proof = digest(
+        let accept_hash = digest(
             &SHA1_FOR_LEGACY_USE_ONLY,
             format!("{key}{WEBSOCKET_GUID}").as_bytes(),
         );
         Some(Self::WebSocket {
-            offered: list(header::SEC_WEBSOCKET_PROTOCOL),
-            accept: STANDARD.encode(proof),
+            offered: header_tokens(header::SEC_WEBSOCKET_PROTOCOL),
+            accept: STANDARD.encode(accept_hash),
         })
     }
 
-    /// The first offered protocol that is also in `known`. A client that offers none gets the last one.
-    pub(super) fn choose<'a>(&self, known: &[&'a str]) -> Result<&'a str, Status> {
+    /// The first offered protocol that is also in `supported`. A client that offers none gets the last one.
+    pub(super) fn choose<'a>(&self, supported: &[&'a str]) -> Result<&'a str, Status> {
         let (Self::WebSocket { offered, .. } | Self::Spdy { offered }) = self;
         if offered.is_empty() {
-            return Ok(known.last().copied().unwrap_or_default());
+            return Ok(supported.last().copied().unwrap_or_default());
         }
         let mut chosen = offered
             .iter()
-            .filter_map(|offer| known.iter().find(|name| *name == offer));
+            .filter_map(|offer| supported.iter().find(|name| *name == offer));
         chosen.next().copied().ok_or_else(|| {
-            let (offered, known) = (offered.join(", "), known.join(", "));
+            let (offered, supported) = (offered.join(", "), supported.join(", "));
             Status::bad_request(format!(
-                "unable to upgrade: unable to negotiate protocol: client supports [{offered}], server accepts [{known}]"
+                "unable to upgrade: unable to negotiate protocol: client supports [{offered}], server accepts [{supported}]"
             ))
         })
     }
@@ -112,46 +112,46 @@ impl UpgradeRequest {
 }
 
 impl Upgrade {
-    /// Builds the response that switches to `protocol`. `next` receives the connection afterwards.
+    /// Builds the response that switches to `protocol`. `on_upgrade` receives the connection afterwards.
     pub(super) fn accept<F: Future<Output = ()> + 'static>(
         &self,
-        wanted: &UpgradeRequest,
+        request: &UpgradeRequest,
         protocol: &str,
-        next: impl FnOnce(BoxStream) -> F + 'static,
+        on_upgrade: impl FnOnce(BoxStream) -> F + 'static,
     ) -> HttpResponse {
         self.0
-            .replace(Some(Box::new(move |stream| Box::pin(next(stream)))));
-        let mut answer = HttpResponse::build(StatusCode::SWITCHING_PROTOCOLS);
-        answer.insert_header((header::CONNECTION, "Upgrade"));
-        match wanted {
+            .replace(Some(Box::new(move |stream| Box::pin(on_upgrade(stream)))));
+        let mut response = HttpResponse::build(StatusCode::SWITCHING_PROTOCOLS);
+        response.insert_header((header::CONNECTION, "Upgrade"));
+        match request {
             UpgradeRequest::WebSocket { accept, .. } => {
-                answer.insert_header((header::UPGRADE, "websocket"));
-                answer.insert_header((header::SEC_WEBSOCKET_ACCEPT, accept.as_str()));
-                if wanted.has_offered(protocol) {
-                    answer.insert_header((header::SEC_WEBSOCKET_PROTOCOL, protocol));
+                response.insert_header((header::UPGRADE, "websocket"));
+                response.insert_header((header::SEC_WEBSOCKET_ACCEPT, accept.as_str()));
+                if request.has_offered(protocol) {
+                    response.insert_header((header::SEC_WEBSOCKET_PROTOCOL, protocol));
                 }
             }
             UpgradeRequest::Spdy { .. } => {
-                answer.insert_header((header::UPGRADE, "SPDY/3.1"));
-                answer.insert_header((STREAM_PROTOCOL, protocol));
+                response.insert_header((header::UPGRADE, "SPDY/3.1"));
+                response.insert_header((STREAM_PROTOCOL, protocol));
             }
         }
-        answer.finish()
+        response.finish()
     }
 
     /// If a handler has accepted an upgrade, makes the upgraded connection end when `end` completes. Otherwise returns
     /// `end`.
-    pub(super) fn until(
+    pub(super) fn end_with(
         &self,
         end: LocalBoxFuture<'static, ()>,
     ) -> Option<LocalBoxFuture<'static, ()>> {
-        let Some(next) = self.0.take() else {
+        let Some(on_upgrade) = self.0.take() else {
             return Some(end);
         };
         let limited = move |stream| -> LocalBoxFuture<'static, ()> {
             Box::pin(async move {
                 tokio::select! {
-                    () = next(stream) => {}
+                    () = on_upgrade(stream) => {}
                     () = end => {}
                 }
             })
@@ -161,13 +161,13 @@ impl Upgrade {
     }
 
     /// Takes the function that will use the connection, if a handler has accepted an upgrade.
-    pub(super) fn take(&self) -> Option<Next> {
+    pub(super) fn take(&self) -> Option<OnUpgrade> {
         self.0.take()
     }
 }
 
 /// The error for a request that needs an upgrade but did not ask for one.
-pub(super) fn required() -> Status {
+pub(super) fn upgrade_required() -> Status {
     Status::bad_request("Upgrade request required")
 }
 
@@ -186,19 +186,19 @@ mod tests {
 
     #[test]
     fn a_key_is_answered_as_in_the_rfc() {
-        let asked = headers(&[
+        let request_headers = headers(&[
             ("Connection", "keep-alive, Upgrade"),
             ("Upgrade", "websocket"),
             ("Sec-WebSocket-Key", "dGhlIHNhbXBsZSBub25jZQ=="),
             ("Sec-WebSocket-Protocol", "v9.x, v4.x"),
         ]);
-        let wanted = UpgradeRequest::of(&asked).unwrap();
-        let UpgradeRequest::WebSocket { accept, .. } = &wanted else {
-            panic!("{wanted:?}")
+        let request = UpgradeRequest::of(&request_headers).unwrap();
+        let UpgradeRequest::WebSocket { accept, .. } = &request else {
+            panic!("{request:?}")
         };
         assert_eq!(accept, "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=");
-        assert_eq!(wanted.choose(&["v5.x", "v4.x", "x"]).unwrap(), "v4.x");
-        assert_eq!(wanted.choose(&["v5.x"]).unwrap_err().code, 400);
+        assert_eq!(request.choose(&["v5.x", "v4.x", "x"]).unwrap(), "v4.x");
+        assert_eq!(request.choose(&["v5.x"]).unwrap_err().code, 400);
         assert_eq!(
             UpgradeRequest::of(&headers(&[("Upgrade", "websocket")])),
             None
@@ -207,8 +207,8 @@ mod tests {
 
     #[test]
     fn a_client_without_a_protocol_gets_the_oldest() {
-        let asked = headers(&[("Connection", "upgrade"), ("Upgrade", "SPDY/3.1")]);
-        let wanted = UpgradeRequest::of(&asked).unwrap();
-        assert_eq!(wanted.choose(&["v2", "v1"]).unwrap(), "v1");
+        let request_headers = headers(&[("Connection", "upgrade"), ("Upgrade", "SPDY/3.1")]);
+        let request = UpgradeRequest::of(&request_headers).unwrap();
+        assert_eq!(request.choose(&["v2", "v1"]).unwrap(), "v1");
     }
 }

@@ -92,9 +92,9 @@ pub(super) async fn get(
     context: &web::Data<Context>,
     identity: &Identity,
     request: &HttpRequest,
-    asked: UsageTarget,
+    target: UsageTarget,
 ) -> Result<HttpResponse, Status> {
-    let _flow = context.enter(identity, request, &asked.access()).await?;
+    let _flow = context.enter(identity, request, &target.access()).await?;
     let query = Query::parse(request.query_string())?;
     if request.method() != Method::GET || query.flag("watch") {
         return Err(Status::method_not_allowed());
@@ -107,11 +107,11 @@ pub(super) async fn get(
     let labels = labels.map_err(|why| Status::bad_request(format!("labelSelector: {why}")))?;
     let usage = ask(&context.state.usage, MeasureCluster).await??;
     let view = context.view(Consistency::AtLeast(0)).await?;
-    let work = match &asked {
+    let work_bytes = match &target {
         UsageTarget::Pods(_, None) => view.value_bytes() as usize,
         _ => 0,
     };
-    let find = move || match asked {
+    let build = move || match target {
         UsageTarget::Nodes(name) => nodes(&view, &usage, name.as_deref(), &labels),
         UsageTarget::Pods(namespace, name) => pods(
             &view,
@@ -121,14 +121,14 @@ pub(super) async fn get(
             &labels,
         ),
     };
-    let found = context.state.workers.run(work, find).await??;
+    let found = context.state.workers.run(work_bytes, build).await??;
     Ok(answer::value(&found))
 }
 
 /// The objects under a key, or under the keys that start with it.
-fn objects(view: &View, key: &str, is_one: bool, labels: &Labels) -> Vec<Object> {
-    let records = view.range(key).take(if is_one { 1 } else { usize::MAX });
-    let records = records.filter(|(found, _)| !is_one || *found == key);
+fn objects(view: &View, key: &str, is_exact_key: bool, labels: &Labels) -> Vec<Object> {
+    let records = view.range(key).take(if is_exact_key { 1 } else { usize::MAX });
+    let records = records.filter(|(found, _)| !is_exact_key || *found == key);
     let objects = records.filter_map(|(_, record)| serde_json::from_slice(&record.value).ok());
     objects
         .filter(|object: &Object| labels.matches(object.metadata.labels.as_ref()))
@@ -146,17 +146,17 @@ fn nodes(
     let items = nodes.filter_map(|node| {
         let usage = usage.get(&node.metadata.name)?;
         let mut item = item("NodeMetrics", &node.metadata, usage);
-        let of_pods = || {
+        let sum_of_pods = || {
             let containers = usage.pods.values().flat_map(BTreeMap::values);
             containers.fold(Used::default(), |sum, used| Used {
                 cpu_nanos: sum.cpu_nanos + used.cpu_nanos,
                 memory_bytes: sum.memory_bytes + used.memory_bytes,
             })
         };
-        item["usage"] = amounts(usage.machine.unwrap_or_else(of_pods));
+        item["usage"] = usage_json(usage.machine.unwrap_or_else(sum_of_pods));
         Some(item)
     });
-    answer_with("NodeMetrics", name, items.collect())
+    object_or_list("NodeMetrics", name, items.collect())
 }
 
 fn pods(
@@ -175,16 +175,16 @@ fn pods(
         let usage = usage.get(pod.spec.node_name.as_deref()?)?;
         let containers = usage.pods.get(pod.metadata.uid.as_deref()?)?.iter();
         let containers =
-            containers.map(|(name, used)| json!({"name": name, "usage": amounts(*used)}));
+            containers.map(|(name, used)| json!({"name": name, "usage": usage_json(*used)}));
         let mut item = item("PodMetrics", &pod.metadata, usage);
         item["containers"] = containers.collect();
         Some(item)
     });
-    answer_with("PodMetrics", name, items.collect())
+    object_or_list("PodMetrics", name, items.collect())
 }
 
 /// One object, or a list of all.
-fn answer_with(kind: &str, name: Option<&str>, items: Vec<Value>) -> Result<Value, Status> {
+fn object_or_list(kind: &str, name: Option<&str>, items: Vec<Value>) -> Result<Value, Status> {
     let Some(name) = name else {
         return Ok(
             json!({"kind": format!("{kind}List"), "apiVersion": API_VERSION, "metadata": {}, "items": items}),
@@ -197,24 +197,24 @@ fn answer_with(kind: &str, name: Option<&str>, items: Vec<Value>) -> Result<Valu
 }
 
 fn item(kind: &str, metadata: &Metadata, usage: &NodeUsage) -> Value {
-    let at = Timestamp::from_millisecond(usage.at_ms).unwrap_or_default();
-    let mut own = json!({"name": metadata.name, "creationTimestamp": time::text(at)});
+    let measured_at = Timestamp::from_millisecond(usage.at_ms).unwrap_or_default();
+    let mut item_metadata = json!({"name": metadata.name, "creationTimestamp": time::text(measured_at)});
     if let Some(namespace) = &metadata.namespace {
-        own["namespace"] = json!(namespace);
+        item_metadata["namespace"] = json!(namespace);
     }
     if let Some(labels) = &metadata.labels {
-        own["labels"] = json!(labels);
+        item_metadata["labels"] = json!(labels);
     }
     json!({
         "kind": kind,
         "apiVersion": API_VERSION,
-        "metadata": own,
-        "timestamp": time::text(at),
+        "metadata": item_metadata,
+        "timestamp": time::text(measured_at),
         "window": format!("{}s", usage.window_ms.div_ceil(1_000)),
     })
 }
 
-fn amounts(used: Used) -> Value {
+fn usage_json(used: Used) -> Value {
     json!({
         "cpu": Quantity::of_nanos(used.cpu_nanos.into()).decimal(),
         "memory": Quantity::whole(used.memory_bytes).bytes(),

@@ -47,7 +47,7 @@ const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
 /// How long after the watch's end a client may take to read what was sent before.
 const END_GRACE: Duration = Duration::from_secs(5);
 /// The most changes that are sent in one piece with the bookmark that follows them.
-const MARKED_EVENTS_MAX: usize = 16;
+const EVENTS_BEFORE_BOOKMARK_MAX: usize = 16;
 /// After a watch has sent all changes, it pauses this long for each other watch of its resource, and then sends the new
 /// changes together. One write to a socket costs as much as about twenty changes, so without the pause a hundred
 /// watches of a busy resource would use a whole CPU. The first change after an idle period is sent at once.
@@ -62,14 +62,14 @@ pub(super) async fn watch(call: Call) -> Result<HttpResponse, Status> {
     let form = accept::form(call.accept())?;
     let renderer = Renderer::new(&call.path.kind, form, &call.query)?;
     let selection = Arc::new(Selection::new(&call.path, &call.query)?);
-    selection.check_watched()?;
-    let lasts = duration(&call)?;
+    selection.check_watch_limits()?;
+    let timeout = watch_timeout(&call)?;
     let plan = Plan::of(&call)?;
     let view = match plan.read {
         Some(consistency) => Some(call.view(consistency).await?),
         None => None,
     };
-    call.flow.leave();
+    call.flow.release_seat();
     let after = view.as_ref().map_or(plan.after, View::revision);
     let subscribed = call
         .context
@@ -81,40 +81,40 @@ pub(super) async fn watch(call: Call) -> Result<HttpResponse, Status> {
         Err(status) if status.code == 410 => return Ok(answer::json(error_line(&status))),
         Err(status) => return Err(status),
     };
-    let waiting = call.context.answers.hold(subscription.backlog.len())?;
+    let reservation = call.context.answers.hold(subscription.backlog.len())?;
     let now = Instant::now();
     let watcher = Watcher {
-        bookmarks: match (call.query.flag("allowWatchBookmarks"), plan.announce) {
-            (false, _) => Bookmarks::Unwanted,
-            (true, false) => Bookmarks::Wanted,
-            (true, true) => Bookmarks::InitialToo,
+        bookmarks: match (call.query.flag("allowWatchBookmarks"), plan.should_mark_initial_end) {
+            (false, _) => Bookmarks::Disabled,
+            (true, false) => Bookmarks::Periodic,
+            (true, true) => Bookmarks::WithInitialEnd,
         },
         guard: call.context.metrics.stream(call.label),
-        limit: call.limit.set(now + lasts + END_GRACE),
-        initial: view.filter(|_| plan.initial).map(|view| Initial {
+        limit: call.limit.set(now + timeout + END_GRACE),
+        initial: view.filter(|_| plan.should_send_initial).map(|view| Initial {
             start: selection.range().to_owned(),
             view,
         }),
         context: call.context,
-        lines: Lines {
+        encoder: EventEncoder {
             selection,
             renderer,
-            columns: form == Form::Table,
+            has_columns: form == Form::Table,
         },
         after,
         revision: subscription.revision.max(after),
-        waiting: Changes::of(subscription.backlog),
-        held: Some(waiting),
-        sending: Pieces::default(),
+        pending: Changes::of(subscription.backlog),
+        backlog_reservation: Some(reservation),
+        unsent: Pieces::default(),
         events: subscription.events,
         paused_until: now,
         next_bookmark: now + BOOKMARK_INTERVAL,
-        end: now + lasts,
-        ended: false,
+        end: now + timeout,
+        has_ended: false,
     };
     Ok(HttpResponse::Ok()
         .content_type("application/json")
-        .streaming(stream::unfold(watcher, Watcher::step)))
+        .streaming(stream::unfold(watcher, Watcher::next_piece)))
 }
 
 /// Where a watch begins.
@@ -124,9 +124,9 @@ struct Plan {
     /// Without a view, the revision to begin after.
     after: Revision,
     /// Whether the view's objects are sent.
-    initial: bool,
+    should_send_initial: bool,
     /// Whether a bookmark marks the end of the initial objects (`sendInitialEvents`).
-    announce: bool,
+    should_mark_initial_end: bool,
 }
 
 impl Plan {
@@ -144,30 +144,30 @@ impl Plan {
                 "resourceVersionMatch is forbidden for watch unless sendInitialEvents is provided",
             ));
         }
-        let announce = send_initial == Some(true);
-        let from_now = Consistency::Linearizable;
-        let (read, after, initial) = match revision {
-            None => (Some(from_now), 0, send_initial != Some(false)),
+        let should_mark_initial_end = send_initial == Some(true);
+        let latest = Consistency::Linearizable;
+        let (read, after, should_send_initial) = match revision {
+            None => (Some(latest), 0, send_initial != Some(false)),
             Some(0) => (
                 Some(Consistency::AtLeast(0)),
                 0,
                 send_initial != Some(false),
             ),
-            Some(revision) if announce => (Some(Consistency::AtLeast(revision)), 0, true),
+            Some(revision) if should_mark_initial_end => (Some(Consistency::AtLeast(revision)), 0, true),
             Some(revision) => (None, revision, false),
         };
         Ok(Self {
             read,
             after,
-            initial,
-            announce,
+            should_send_initial,
+            should_mark_initial_end,
         })
     }
 }
 
-fn duration(call: &Call) -> Result<Duration, Status> {
-    let asked = call.query.number("timeoutSeconds")?.filter(|s| *s > 0);
-    let seconds = asked.unwrap_or_else(|| {
+fn watch_timeout(call: &Call) -> Result<Duration, Status> {
+    let requested = call.query.number("timeoutSeconds")?.filter(|s| *s > 0);
+    let seconds = requested.unwrap_or_else(|| {
         let mut entropy = call.context.state.entropy.clone();
         entropy.random_range(DEFAULT_SECONDS..=2 * DEFAULT_SECONDS)
     });
@@ -184,34 +184,34 @@ struct Initial {
 /// Which bookmarks the client wants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Bookmarks {
-    Unwanted,
+    Disabled,
     /// One from time to time (`allowWatchBookmarks`).
-    Wanted,
+    Periodic,
     /// In addition, one after the initial objects (`sendInitialEvents`).
-    InitialToo,
+    WithInitialEnd,
 }
 
 /// An open watch.
 ///
-/// Invariant: every selected change in `(after, revision]` was sent, is in `waiting`, or is part of the objects in
+/// Invariant: every selected change in `(after, revision]` was sent, is in `pending`, or is part of the objects in
 /// `initial`.
 struct Watcher {
     context: web::Data<Context>,
-    lines: Lines,
+    encoder: EventEncoder,
     bookmarks: Bookmarks,
     initial: Option<Initial>,
-    waiting: Changes,
-    /// Counts the backlog until the client has read all of it.
-    held: Option<Reservation>,
+    pending: Changes,
+    /// Reserves memory for the backlog until the client has read all of it.
+    backlog_reservation: Option<Reservation>,
     /// The pieces of the last lines that the client has not read yet.
-    sending: Pieces,
+    unsent: Pieces,
     events: Receiver<Arc<Vec<Event>>>,
     after: Revision,
     revision: Revision,
     paused_until: Instant,
     next_bookmark: Instant,
     end: Instant,
-    ended: bool,
+    has_ended: bool,
     guard: StreamGuard,
     limit: WriteLimitGuard,
 }
@@ -260,33 +260,33 @@ impl Changes {
 
 /// Converts changes to lines.
 #[derive(Clone)]
-struct Lines {
+struct EventEncoder {
     selection: Arc<Selection>,
     renderer: Renderer,
     /// Whether the next Table has column definitions.
-    columns: bool,
+    has_columns: bool,
 }
 
-impl Lines {
+impl EventEncoder {
     /// Whether values must be decoded.
-    fn decode(&self) -> bool {
-        self.selection.decodes() || self.renderer.decodes()
+    fn needs_decoding(&self) -> bool {
+        self.selection.needs_decoding() || self.renderer.needs_decoding()
     }
 
     fn put_event(&mut self, out: &mut Text, event: &Event, now: Timestamp) {
         let selected = |record: &&Record| self.selection.matches(&event.key, record);
-        let was = event.previous.as_ref().filter(selected);
-        let is = event.current.as_ref().filter(selected);
-        let (event_type, record) = match (was, is) {
+        let previous = event.previous.as_ref().filter(selected);
+        let current = event.current.as_ref().filter(selected);
+        let (event_type, record) = match (previous, current) {
             (None, None) => return,
             (None, Some(record)) => ("ADDED", record),
             (Some(_), Some(record)) => ("MODIFIED", record),
             // The last state that matched, with the revision at which it changed.
             (Some(record), None) => ("DELETED", record),
         };
-        open(out, event_type);
-        let columns = std::mem::take(&mut self.columns);
-        (self.renderer).alone(out, &record.value, event.revision, now, columns);
+        put_event_start(out, event_type);
+        let has_columns = std::mem::take(&mut self.has_columns);
+        (self.renderer).put_single(out, &record.value, event.revision, now, has_columns);
         out.put(b"}\n");
     }
 }
@@ -295,18 +295,18 @@ type Piece = Result<Bytes, actix_web::Error>;
 
 impl Watcher {
     /// The next piece, and the watcher for the one after it.
-    async fn step(mut self) -> Option<(Piece, Self)> {
+    async fn next_piece(mut self) -> Option<(Piece, Self)> {
         loop {
-            if let Some(piece) = self.sending.next() {
+            if let Some(piece) = self.unsent.next() {
                 self.limit.extend(Some(self.end + END_GRACE));
                 return Some((Ok(piece), self));
             }
-            if self.ended {
+            if self.has_ended {
                 drop((self.guard, self.limit));
                 return None;
             }
-            match self.lines().await {
-                Ok(lines) => self.sending = lines,
+            match self.next_lines().await {
+                Ok(lines) => self.unsent = lines,
                 // The client lists again and opens a new watch.
                 Err(error) => return Some((Err(ErrorInternalServerError(error)), self)),
             }
@@ -315,14 +315,14 @@ impl Watcher {
     }
 
     /// The next lines; may be empty.
-    async fn lines(&mut self) -> Result<Pieces, Status> {
+    async fn next_lines(&mut self) -> Result<Pieces, Status> {
         let mut out = Text::default();
         if self.initial.is_some() {
             self.put_initial(&mut out).await?;
-        } else if self.waiting.is_empty() {
+        } else if self.pending.is_empty() {
             self.wait(&mut out).await?;
         } else {
-            self.put_waiting(&mut out).await?;
+            self.put_pending(&mut out).await?;
         }
         out.finish(&self.context.answers)
     }
@@ -332,26 +332,26 @@ impl Watcher {
         let Some(Initial { view, start }) = self.initial.take() else {
             return Ok(());
         };
-        let selection = self.lines.selection.clone();
-        let (records, bytes) = selection.step(&view, &start, true);
+        let selection = self.encoder.selection.clone();
+        let (records, bytes) = selection.batch_size(&view, &start, true);
         let range = selection.range().to_owned();
-        let (mut present, mut next) = (Vec::with_capacity(records), None);
+        let (mut events, mut next) = (Vec::with_capacity(records), None);
         for (key, record) in view.range_from(&range, &start) {
-            if present.len() == records {
+            if events.len() == records {
                 next = Some(key.to_owned());
                 break;
             }
-            present.push(Event {
+            events.push(Event {
                 revision: record.mod_revision,
                 key: key.into(),
                 previous: None,
                 current: Some(record.clone()),
             });
         }
-        self.put_events(present, bytes, out).await?;
+        self.put_events(events, bytes, out).await?;
         if let Some(start) = next {
             self.initial = Some(Initial { view, start });
-        } else if self.bookmarks == Bookmarks::InitialToo {
+        } else if self.bookmarks == Bookmarks::WithInitialEnd {
             self.put_bookmark(
                 out,
                 view.revision(),
@@ -363,31 +363,31 @@ impl Watcher {
 
     /// Waits for a change, the next bookmark, or the end.
     async fn wait(&mut self, out: &mut Text) -> Result<(), Status> {
-        self.held = None;
+        self.backlog_reservation = None;
         tokio::select! {
             biased;
             () = sleep_until(self.end) => {
-                self.ended = true;
-                return self.mark(out).await;
+                self.has_ended = true;
+                return self.flush_and_bookmark(out).await;
             }
-            () = sleep_until(self.next_bookmark), if self.bookmarks != Bookmarks::Unwanted => return self.mark(out).await,
+            () = sleep_until(self.next_bookmark), if self.bookmarks != Bookmarks::Disabled => return self.flush_and_bookmark(out).await,
             batch = self.events.recv() => match batch {
-                Some(batch) => self.gather(batch).await,
-                None => self.ended = true,
+                Some(batch) => self.collect_batches(batch).await,
+                None => self.has_ended = true,
             }
         }
         Ok(())
     }
 
     /// Takes this batch, pauses, and then takes up to a chunk of the batches that have arrived meanwhile.
-    async fn gather(&mut self, mut batch: Arc<Vec<Event>>) {
+    async fn collect_batches(&mut self, mut batch: Arc<Vec<Event>>) {
         if Instant::now() < self.paused_until {
             sleep_until(self.paused_until).await;
         }
         let mut bytes = 0;
         loop {
             bytes += batch.iter().map(value_bytes).sum::<usize>();
-            self.take(batch);
+            self.enqueue(batch);
             if bytes >= CHUNK_BYTES {
                 return; // a watch that is behind does not pause
             }
@@ -396,23 +396,23 @@ impl Watcher {
             };
             batch = next;
         }
-        let pause = PAUSE_PER_WATCH.saturating_mul(self.guard.others());
+        let pause = PAUSE_PER_WATCH.saturating_mul(self.guard.other_count());
         if pause >= PAUSE_MIN {
             self.paused_until = Instant::now() + pause.min(PAUSE_MAX);
         }
     }
 
-    fn take(&mut self, batch: Arc<Vec<Event>>) {
+    fn enqueue(&mut self, batch: Arc<Vec<Event>>) {
         if let Some(last) = batch.last() {
             self.revision = self.revision.max(last.revision);
         }
-        self.waiting.push(batch);
+        self.pending.push(batch);
     }
 
     /// Adds a bookmark, and before it all changes that came earlier.
-    async fn mark(&mut self, out: &mut Text) -> Result<(), Status> {
+    async fn flush_and_bookmark(&mut self, out: &mut Text) -> Result<(), Status> {
         self.next_bookmark = Instant::now() + BOOKMARK_INTERVAL;
-        if self.bookmarks == Bookmarks::Unwanted {
+        if self.bookmarks == Bookmarks::Disabled {
             return Ok(());
         }
         // A view is only returned after the changes up to it were sent to the channel, so changes that are not in the
@@ -420,25 +420,25 @@ impl Watcher {
         let Ok(view) = self.context.view(Consistency::AtLeast(self.revision)).await else {
             return Ok(());
         };
-        let cut_off = loop {
+        let is_disconnected = loop {
             match self.events.try_recv() {
-                Ok(batch) => self.take(batch),
+                Ok(batch) => self.enqueue(batch),
                 Err(error) => break error == TryRecvError::Disconnected,
             }
         };
-        let is_few = self.waiting.len() <= MARKED_EVENTS_MAX;
-        while is_few && !self.waiting.is_empty() && out.len() < CHUNK_BYTES {
-            self.put_waiting(out).await?;
+        let has_few_pending = self.pending.len() <= EVENTS_BEFORE_BOOKMARK_MAX;
+        while has_few_pending && !self.pending.is_empty() && out.len() < CHUNK_BYTES {
+            self.put_pending(out).await?;
         }
-        if !self.waiting.is_empty() {
+        if !self.pending.is_empty() {
             // First send these changes piece by piece, as the client reads them. Then try the bookmark again.
             self.next_bookmark = Instant::now();
-            self.ended = false;
+            self.has_ended = false;
             return Ok(());
         }
-        if cut_off {
+        if is_disconnected {
             // Changes may be missing, and after a bookmark the client would never ask for them.
-            self.ended = true;
+            self.has_ended = true;
             return Ok(());
         }
         self.revision = self.revision.max(view.revision());
@@ -447,10 +447,10 @@ impl Watcher {
     }
 
     /// Adds some of the waiting changes.
-    async fn put_waiting(&mut self, out: &mut Text) -> Result<(), Status> {
+    async fn put_pending(&mut self, out: &mut Text) -> Result<(), Status> {
         let (mut events, mut bytes) = (Vec::new(), 0);
         while bytes < CHUNK_BYTES
-            && let Some(event) = self.waiting.pop()
+            && let Some(event) = self.pending.pop()
         {
             if event.revision > self.after {
                 bytes += value_bytes(&event);
@@ -471,18 +471,18 @@ impl Watcher {
             .iter()
             .flat_map(|event| event.previous.iter().chain(&event.current));
         let values = records.map(|record| record.value.clone());
-        let kind = self.lines.selection.kind().clone();
+        let kind = self.encoder.selection.kind().clone();
         convert(&self.context, &Flow::default(), &kind, values).await?;
-        let mut lines = self.lines.clone();
+        let mut encoder = self.encoder.clone();
         let (now, mut text) = (self.context.wall(), std::mem::take(out));
-        let work = if lines.decode() { bytes } else { 0 };
-        let print = move || {
+        let work_bytes = if encoder.needs_decoding() { bytes } else { 0 };
+        let render = move || {
             for event in &events {
-                lines.put_event(&mut text, event, now);
+                encoder.put_event(&mut text, event, now);
             }
-            (lines, text)
+            (encoder, text)
         };
-        (self.lines, *out) = self.context.state.workers.run(work, print).await?;
+        (self.encoder, *out) = self.context.state.workers.run(work_bytes, render).await?;
         if let AnyKind::Custom(resource) = kind {
             resource.forget();
         }
@@ -490,8 +490,8 @@ impl Watcher {
     }
 
     fn put_bookmark(&self, out: &mut Text, revision: Revision, annotations: Value) {
-        open(out, "BOOKMARK");
-        self.lines.renderer.bookmark(out, revision, annotations);
+        put_event_start(out, "BOOKMARK");
+        self.encoder.renderer.put_bookmark(out, revision, annotations);
         out.put(b"}\n");
     }
 }
@@ -502,7 +502,7 @@ fn value_bytes(event: &Event) -> usize {
     records.map(|record| record.value.len()).sum()
 }
 
-fn open(out: &mut Text, event_type: &str) {
+fn put_event_start(out: &mut Text, event_type: &str) {
     out.put(b"{\"type\":\"");
     out.put(event_type.as_bytes());
     out.put(b"\",\"object\":");

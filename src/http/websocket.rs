@@ -44,7 +44,7 @@ struct Frame {
     head: u8,
     mask: [u8; 4],
     /// Bytes of the payload that were passed on.
-    done: u64,
+    consumed: u64,
     length: u64,
 }
 
@@ -75,12 +75,12 @@ impl<R: AsyncRead + Unpin> Reader<R> {
     pub(super) async fn next(&mut self) -> io::Result<Option<Incoming>> {
         loop {
             if self.frame.is_none() {
-                self.frame = self.head()?;
+                self.frame = self.parse_head()?;
             }
             if let Some(frame) = self.frame.take() {
                 match frame.head & 0x0f {
                     CONTINUATION | TEXT | BINARY => {
-                        if let Some(piece) = self.piece(frame) {
+                        if let Some(piece) = self.take_piece(frame) {
                             return Ok(Some(piece));
                         }
                     }
@@ -104,7 +104,7 @@ impl<R: AsyncRead + Unpin> Reader<R> {
     }
 
     /// Reads a frame's head, if all of it has arrived.
-    fn head(&mut self) -> io::Result<Option<Frame>> {
+    fn parse_head(&mut self) -> io::Result<Option<Frame>> {
         let [head, length, ..] = self.buffer[..] else {
             return Ok(None);
         };
@@ -133,24 +133,24 @@ impl<R: AsyncRead + Unpin> Reader<R> {
         Ok(Some(Frame {
             head,
             mask,
-            done: 0,
+            consumed: 0,
             length,
         }))
     }
 
     /// Takes the part of a data frame that has arrived. `None` if there is nothing new.
-    fn piece(&mut self, mut frame: Frame) -> Option<Incoming> {
-        let left = frame.length - frame.done;
-        let here = (self.buffer.len().min(PIECE_BYTES_MAX) as u64).min(left);
-        if here == 0 && left > 0 {
+    fn take_piece(&mut self, mut frame: Frame) -> Option<Incoming> {
+        let remaining = frame.length - frame.consumed;
+        let available = (self.buffer.len().min(PIECE_BYTES_MAX) as u64).min(remaining);
+        if available == 0 && remaining > 0 {
             self.frame = Some(frame);
             return None;
         }
-        let bytes = self.unmask(&frame, here as usize);
-        frame.done += here;
-        let ends = here == left && frame.head & FIN != 0;
+        let bytes = self.unmask(&frame, available as usize);
+        frame.consumed += available;
+        let ends = available == remaining && frame.head & FIN != 0;
         let begins = std::mem::replace(&mut self.begins, ends);
-        if here < left {
+        if available < remaining {
             self.frame = Some(frame);
         }
         Some(Incoming::Piece {
@@ -163,7 +163,7 @@ impl<R: AsyncRead + Unpin> Reader<R> {
     fn unmask(&mut self, frame: &Frame, length: usize) -> Bytes {
         let mut bytes = self.buffer.split_to(length);
         for (index, byte) in bytes.iter_mut().enumerate() {
-            *byte ^= frame.mask[(frame.done as usize + index) % 4];
+            *byte ^= frame.mask[(frame.consumed as usize + index) % 4];
         }
         bytes.freeze()
     }
@@ -177,7 +177,7 @@ impl<W: AsyncWrite + Unpin> Writer<W> {
         Self(stream)
     }
 
-    async fn frame(&mut self, kind: u8, parts: [&[u8]; 2]) -> io::Result<()> {
+    async fn send_frame(&mut self, kind: u8, parts: [&[u8]; 2]) -> io::Result<()> {
         let length = parts[0].len() + parts[1].len();
         let mut frame = BytesMut::with_capacity(length + 10);
         frame.put_u8(FIN | kind);
@@ -201,27 +201,27 @@ impl<W: AsyncWrite + Unpin> Writer<W> {
 
     /// Sends a message.
     pub(super) async fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.frame(BINARY, [&[], bytes]).await
+        self.send_frame(BINARY, [&[], bytes]).await
     }
 
     /// Sends a message of text.
-    pub(super) async fn text(&mut self, text: &str) -> io::Result<()> {
-        self.frame(TEXT, [&[], text.as_bytes()]).await
+    pub(super) async fn send_text(&mut self, text: &str) -> io::Result<()> {
+        self.send_frame(TEXT, [&[], text.as_bytes()]).await
     }
 
     /// Sends a message that begins with the number of its channel.
     pub(super) async fn send_on(&mut self, channel: u8, bytes: &[u8]) -> io::Result<()> {
-        self.frame(BINARY, [&[channel], bytes]).await
+        self.send_frame(BINARY, [&[channel], bytes]).await
     }
 
     /// Answers a ping. Also sent without a ping, as a keep-alive.
     pub(super) async fn pong(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.frame(PONG, [&[], bytes]).await
+        self.send_frame(PONG, [&[], bytes]).await
     }
 
     /// Ends the connection in the regular way.
     pub(super) async fn close(&mut self) -> io::Result<()> {
-        self.frame(CLOSE, [&CLOSE_NORMAL.to_be_bytes(), &[]])
+        self.send_frame(CLOSE, [&CLOSE_NORMAL.to_be_bytes(), &[]])
             .await?;
         self.0.shutdown().await
     }
@@ -251,20 +251,20 @@ mod tests {
             payload
                 .iter()
                 .enumerate()
-                .map(|(at, byte)| byte ^ mask[at % 4]),
+                .map(|(index, byte)| byte ^ mask[index % 4]),
         );
         frame
     }
 
-    /// Reads `sent`, delivered in parts of `part` bytes.
-    async fn read(sent: &[u8], part: usize) -> io::Result<Vec<Incoming>> {
-        let (mut near, far) = tokio::io::duplex(part);
+    /// Reads `sent`, delivered in parts of `buffer_bytes` bytes.
+    async fn read(sent: &[u8], buffer_bytes: usize) -> io::Result<Vec<Incoming>> {
+        let (mut client, server) = tokio::io::duplex(buffer_bytes);
         let sending = async move {
             // The reader may have stopped early.
-            let _ = near.write_all(sent).await;
+            let _ = client.write_all(sent).await;
         };
         let reading = async {
-            let (mut reader, mut all) = (Reader::new(far), Vec::new());
+            let (mut reader, mut all) = (Reader::new(server), Vec::new());
             while let Some(incoming) = reader.next().await? {
                 all.push(incoming);
             }
@@ -274,8 +274,8 @@ mod tests {
     }
 
     #[actix::test]
-    async fn messages_come_in_pieces_that_are_never_long() {
-        for (part, length) in [(1, 300), (7, 300), (4_096, 70_000), (1 << 20, 70_000)] {
+    async fn long_messages_are_delivered_in_bounded_pieces() {
+        for (buffer_bytes, length) in [(1, 300), (7, 300), (4_096, 70_000), (1 << 20, 70_000)] {
             let long: Vec<u8> = (0..length).map(|n: u32| n as u8).collect();
             let sent = [
                 frame(TEXT, b"he"),
@@ -287,7 +287,7 @@ mod tests {
             ]
             .concat();
             let mut messages = vec![Vec::new()];
-            for incoming in read(&sent, part).await.unwrap() {
+            for incoming in read(&sent, buffer_bytes).await.unwrap() {
                 match incoming {
                     Incoming::Ping(bytes) => assert_eq!(bytes, "?"),
                     Incoming::Piece {

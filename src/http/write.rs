@@ -28,33 +28,33 @@ pub(super) async fn write(
     let form = accept::form(call.accept())?;
     let mut options = call.query.write_options(call.user_agent())?;
     let context = call.context.clone();
-    let wait = WriteNeeds {
+    let needs = WriteNeeds {
         flow: std::mem::take(&mut call.flow),
         deletes_collection: verb == Verb::DeleteCollection,
         has_large_body: body.len() >= LARGE_BODY_BYTES,
     };
-    let turns = context.acquire_permits(&wait).await?;
+    let permits = context.acquire_permits(&needs).await?;
     // Counts the memory of the decoded body until the answer.
-    let mut held = None;
+    let mut reservation = None;
     let mut warnings = Vec::new();
-    let is_whole = !matches!(verb, Verb::Patch);
-    let mut checked = |document: Document, options: &Options| {
-        warnings = duplicates(&call.path, &document, is_whole, options)?;
+    let is_full_object = !matches!(verb, Verb::Patch);
+    let mut check_document = |document: Document, options: &Options| {
+        warnings = check_duplicates(&call.path, &document, is_full_object, options)?;
         Ok::<_, Status>(document.value)
     };
     let verb = match verb {
         Verb::Create => {
-            let object = body::object(&call, &body, &mut held).await?;
-            resource::Verb::Create(checked(object, &options)?)
+            let object = body::object(&call, &body, &mut reservation).await?;
+            resource::Verb::Create(check_document(object, &options)?)
         }
         Verb::Update => {
-            let object = body::object(&call, &body, &mut held).await?;
-            resource::Verb::Update(checked(object, &options)?)
+            let object = body::object(&call, &body, &mut reservation).await?;
+            resource::Verb::Update(check_document(object, &options)?)
         }
         Verb::Patch => {
-            let (patch_type, document) = body::patch(&call, &body, &mut held).await?;
+            let (patch_type, document) = body::patch(&call, &body, &mut reservation).await?;
             call.query.check_patch(patch_type)?;
-            resource::Verb::Patch(patch_type, checked(document, &options)?)
+            resource::Verb::Patch(patch_type, check_document(document, &options)?)
         }
         Verb::Delete | Verb::DeleteCollection => {
             let deletion = body::deletion(&call, &body).await?;
@@ -63,7 +63,7 @@ pub(super) async fn write(
             options.dry_run |= dry_run;
             match verb {
                 Verb::Delete => resource::Verb::Delete(deletion),
-                _ => whole_collection(&call, deletion)?,
+                _ => delete_collection_verb(&call, deletion)?,
             }
         }
         Verb::Get | Verb::List | Verb::Watch => unreachable!("reads are dispatched elsewhere"),
@@ -71,22 +71,22 @@ pub(super) async fn write(
     let translate = call.path.kind.row().translation();
     let is_audited = context.state.audit.is_some();
     let mut reply = context
-        .submit(request(call, verb, options), turns, &wait)
+        .submit(request(call, verb, options), permits, &needs)
         .await?;
-    reply.body = translated(reply.body, translate);
+    reply.body = translate_body(reply.body, translate);
     if form == Form::Partial {
-        let (workers, whole) = (&context.state.workers, reply.body);
-        reply.body = workers.run(whole.len(), || metadata_only(whole)).await?;
+        let (workers, full_body) = (&context.state.workers, reply.body);
+        reply.body = workers.run(full_body.len(), || metadata_only(full_body)).await?;
     }
-    drop(held);
+    drop(reservation);
     let created = (is_audited && reply.code == 201)
         .then(|| Created::of(&reply.body))
         .flatten();
-    let mut answer = answer::reply(reply, warnings, &context.answers);
+    let mut response = answer::reply(reply, warnings, &context.answers);
     if let Some(created) = created {
-        answer.extensions_mut().insert(created);
+        response.extensions_mut().insert(created);
     }
-    Ok(answer)
+    Ok(response)
 }
 
 /// The write that a client asked for.
@@ -105,7 +105,7 @@ fn request(call: Call, verb: resource::Verb, options: Options) -> Request {
 }
 
 /// Converts a response body from the stored API version to the requested one. A `Status` is left unchanged.
-fn translated(body: Bytes, translate: Option<fn(&mut Value)>) -> Bytes {
+fn translate_body(body: Bytes, translate: Option<fn(&mut Value)>) -> Bytes {
     let Some(translate) = translate else {
         return body;
     };
@@ -128,7 +128,7 @@ fn metadata_only(body: Bytes) -> Bytes {
 }
 
 /// The deletion of all objects that the query selects.
-fn whole_collection(call: &Call, deletion: Deletion) -> Result<resource::Verb, Status> {
+fn delete_collection_verb(call: &Call, deletion: Deletion) -> Result<resource::Verb, Status> {
     if call.query.number("limit")?.is_some_and(|limit| limit > 0) {
         return Err(Status::bad_request(
             "limit: a collection is deleted whole; narrow the selectors, or delete objects by their names",
@@ -143,10 +143,10 @@ fn whole_collection(call: &Call, deletion: Deletion) -> Result<resource::Verb, S
 
 /// Handles duplicate keys according to `fieldValidation`: returns an error, warnings, or nothing. The error also lists
 /// the unknown fields of a whole object, because the request fails before the later check for them.
-fn duplicates(
+fn check_duplicates(
     path: &ResourcePath,
     document: &Document,
-    is_whole: bool,
+    is_full_object: bool,
     options: &Options,
 ) -> Result<Vec<String>, Status> {
     let messages: Vec<String> = document
@@ -159,7 +159,7 @@ fn duplicates(
         "Strict" if !messages.is_empty() => {
             let row = path.kind.row();
             let (kind, version) = (row.kind, row.version);
-            let schema = schema::root(&row.api_version(), kind).filter(|_| is_whole);
+            let schema = schema::root(&row.api_version(), kind).filter(|_| is_full_object);
             let problems = schema.map(|schema| strict::check(&document.value, schema));
             let unknown = problems
                 .into_iter()

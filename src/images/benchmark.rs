@@ -45,18 +45,18 @@ fn compare(image: &str) -> Result<()> {
     let (mut docker, mut ours) = (Vec::new(), Vec::new());
     for round in 1..=ROUNDS {
         run("sync", &[])?;
-        let pulled = measure(&engine()?, || run("docker", &["pull", "--quiet", image]))?;
+        let docker_pull = measure(&docker_pids()?, || run("docker", &["pull", "--quiet", image]))?;
         run("docker", &["image", "rm", image])?;
         run("sync", &[])?;
         let store = TempDir::new_in("/var/tmp")?;
         fs::write("/proc/self/clear_refs", "5")?; // forgets the peak
-        let own = measure(&["self".to_owned()], || pull(image, store.path()))?;
+        let kagero_pull = measure(&["self".to_owned()], || pull(image, store.path()))?;
         println!(
-            "{round}: docker pull {pulled}, kagero-images {own}, {} MB at most",
+            "{round}: docker pull {docker_pull}, kagero-images {kagero_pull}, {} MB at most",
             peak_megabytes()?
         );
-        docker.push(pulled.seconds);
-        ours.push(own.seconds);
+        docker.push(docker_pull.seconds);
+        ours.push(kagero_pull.seconds);
     }
     println!(
         "median: docker pull {:.1} s, kagero-images {:.1} s",
@@ -111,34 +111,34 @@ fn pull(image: &str, store: &Path) -> Result<()> {
 
 struct Measured {
     seconds: f64,
-    processor: f64,
+    cpu_seconds: f64,
 }
 
 impl std::fmt::Display for Measured {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{:.1} s ({:.1} s CPU)", self.seconds, self.processor)
+        write!(f, "{:.1} s ({:.1} s CPU)", self.seconds, self.cpu_seconds)
     }
 }
 
 #[expect(clippy::disallowed_methods, reason = "a benchmark measures real time")]
 fn measure(processes: &[String], work: impl FnOnce() -> Result<()>) -> Result<Measured> {
-    let used = || -> Result<f64> {
+    let cpu_used = || -> Result<f64> {
         processes
             .iter()
-            .map(|process| processor_seconds(process))
+            .map(|process| cpu_seconds_of(process))
             .sum()
     };
-    let (before, began) = (used()?, Instant::now());
+    let (before, started_at) = (cpu_used()?, Instant::now());
     work()?;
-    let passed: Duration = began.elapsed();
+    let elapsed: Duration = started_at.elapsed();
     Ok(Measured {
-        seconds: passed.as_secs_f64(),
-        processor: used()? - before,
+        seconds: elapsed.as_secs_f64(),
+        cpu_seconds: cpu_used()? - before,
     })
 }
 
 /// The processor time of a process, including its threads and its exited children.
-fn processor_seconds(process: &str) -> Result<f64> {
+fn cpu_seconds_of(process: &str) -> Result<f64> {
     let text = fs::read_to_string(format!("/proc/{process}/stat"))?;
     let (_, fields) = text.rsplit_once(") ").ok_or("a malformed stat")?;
     let ticks = fields.split(' ').skip(11).take(4).map(str::parse::<f64>);
@@ -146,12 +146,12 @@ fn processor_seconds(process: &str) -> Result<f64> {
 }
 
 /// Docker's processes that take part in a pull.
-fn engine() -> Result<Vec<String>> {
-    let found = Command::new("pidof")
+fn docker_pids() -> Result<Vec<String>> {
+    let output = Command::new("pidof")
         .args(["dockerd", "containerd"])
         .output()?;
-    let found = String::from_utf8(found.stdout)?;
-    Ok(found.split_whitespace().map(str::to_owned).collect())
+    let output = String::from_utf8(output.stdout)?;
+    Ok(output.split_whitespace().map(str::to_owned).collect())
 }
 
 fn peak_megabytes() -> Result<u64> {

@@ -16,7 +16,7 @@ use crate::manifest::{self, Document};
 /// The percentage of the disk that must stay free. Below it, unused images are removed and soon pods are evicted.
 const FREE_PERCENT_MIN: u64 = 15;
 /// Bytes that are hashed at once.
-const HASHED_BYTES: usize = 256 << 10;
+const HASH_BUFFER_BYTES: usize = 256 << 10;
 
 /// A directory of blobs, and of uploads that will become blobs.
 ///
@@ -48,12 +48,12 @@ impl Blobs {
             .recursive(true)
             .mode(0o700)
             .create(&self.0)?;
-        File::create_new(self.upload(upload)).map(drop)
+        File::create_new(self.upload_path(upload)).map(drop)
     }
 
     /// Adds to an upload, and returns its size.
     pub fn append(&self, upload: u64, piece: &[u8]) -> io::Result<u64> {
-        let mut file = File::options().append(true).open(self.upload(upload))?;
+        let mut file = File::options().append(true).open(self.upload_path(upload))?;
         let disk = rustix::fs::fstatvfs(&file)?;
         let usable = disk.f_blocks.saturating_sub(disk.f_bfree) + disk.f_bavail;
         if disk.f_bavail * 100 < usable * FREE_PERCENT_MIN {
@@ -69,24 +69,24 @@ impl Blobs {
 
     /// Turns an upload into the blob with this digest. Fails with `InvalidData` if the content has a different digest.
     pub fn finish(&self, upload: u64, digest: &Digest) -> io::Result<()> {
-        let mut file = File::open(self.upload(upload))?;
-        let (mut hasher, mut piece) = (Hasher::like(digest), vec![0; HASHED_BYTES]);
+        let mut file = File::open(self.upload_path(upload))?;
+        let (mut hasher, mut piece) = (Hasher::with_algorithm_of(digest), vec![0; HASH_BUFFER_BYTES]);
         while let length @ 1.. = file.read(&mut piece)? {
             hasher.update(&piece[..length]);
         }
-        let found = hasher.finish();
-        if found != *digest {
-            let text = format!("{digest} came as {found}; send it again");
+        let actual = hasher.finish();
+        if actual != *digest {
+            let text = format!("{digest} came as {actual}; send it again");
             return Err(io::Error::new(io::ErrorKind::InvalidData, text));
         }
         file.sync_all()?;
-        fs::rename(self.upload(upload), self.0.join(digest.as_str()))?;
+        fs::rename(self.upload_path(upload), self.0.join(digest.as_str()))?;
         File::open(&self.0)?.sync_all()
     }
 
     /// Removes an upload.
     pub fn cancel(&self, upload: u64) -> io::Result<()> {
-        fs::remove_file(self.upload(upload))
+        fs::remove_file(self.upload_path(upload))
     }
 
     /// The digests of all blobs.
@@ -106,7 +106,7 @@ impl Blobs {
         Ok(())
     }
 
-    fn upload(&self, upload: u64) -> PathBuf {
+    fn upload_path(&self, upload: u64) -> PathBuf {
         self.0.join(format!("upload-{upload}"))
     }
 }
@@ -116,15 +116,15 @@ fn digest_of(entry: &fs::DirEntry) -> Option<Digest> {
 }
 
 /// Returns the digests that a manifest or index refers to: first the manifests, then the other blobs.
-pub fn named_by(name: &str, text: &[u8]) -> Result<(Vec<Digest>, Vec<Digest>), ImageError> {
+pub fn referenced_digests(name: &str, text: &[u8]) -> Result<(Vec<Digest>, Vec<Digest>), ImageError> {
     Ok(match manifest::read(name, text)? {
         Document::Index(index) => (
-            index.manifests.into_iter().map(|one| one.digest).collect(),
+            index.manifests.into_iter().map(|descriptor| descriptor.digest).collect(),
             Vec::new(),
         ),
         Document::Manifest(image) => {
             let all = image.layers.into_iter().chain([image.config]);
-            (Vec::new(), all.map(|one| one.digest).collect())
+            (Vec::new(), all.map(|descriptor| descriptor.digest).collect())
         }
     })
 }
@@ -152,8 +152,8 @@ mod tests {
         blobs
             .sweep(&[old.clone(), new.clone()], year(2100))
             .unwrap();
-        let left = [used, old, new].map(|digest| blobs.list().contains(&digest));
-        assert_eq!(left, [true, false, true]);
+        let is_present = [used, old, new].map(|digest| blobs.list().contains(&digest));
+        assert_eq!(is_present, [true, false, true]);
         assert_eq!(
             blobs.append(2, b"d").unwrap_err().kind(),
             io::ErrorKind::NotFound

@@ -20,9 +20,9 @@ use crate::name::Reference;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Catalog {
     /// By full name, e.g. `docker.io/library/busybox:1.36`.
-    pub names: BTreeMap<String, Named>,
+    pub names: BTreeMap<String, NameTarget>,
     /// By id, the digest of the configuration.
-    pub images: BTreeMap<Digest, Stored>,
+    pub images: BTreeMap<Digest, StoredImage>,
 }
 
 impl Catalog {
@@ -62,17 +62,17 @@ impl Catalog {
     /// Removes an image with its names, and returns the names.
     pub fn remove(&mut self, id: &Digest) -> Vec<String> {
         self.images.remove(id);
-        let (gone, kept) = std::mem::take(&mut self.names)
+        let (removed, kept) = std::mem::take(&mut self.names)
             .into_iter()
             .partition::<BTreeMap<_, _>, _>(|(_, named)| named.id == *id);
         self.names = kept;
-        gone.into_keys().collect()
+        removed.into_keys().collect()
     }
 }
 
 /// The image that a name stands for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Named {
+pub(crate) struct NameTarget {
     pub id: Digest,
     /// The digest that the registry has for this name: that of an index, or of the image's own manifest.
     pub digest: Digest,
@@ -80,7 +80,7 @@ pub(crate) struct Named {
 
 /// One image.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Stored {
+pub(crate) struct StoredImage {
     /// The digest of its manifest.
     pub manifest: Digest,
     /// The digests of the layers, the lowest first.
@@ -138,31 +138,31 @@ impl CatalogFiles {
 
     /// Changes the catalog, and removes the configurations of images that are no longer in it.
     pub fn change<T>(&self, change: impl FnOnce(&mut Catalog) -> io::Result<T>) -> io::Result<T> {
-        let _held = Lock::wait(&self.lock, Kind::Exclusive)?;
+        let _lock = Lock::wait(&self.lock, Kind::Exclusive)?;
         let before = self.read()?;
         let mut after = before.clone();
-        let answer = change(&mut after)?;
+        let result = change(&mut after)?;
         if after != before {
             let text = serde_json::to_vec_pretty(&after)?;
-            replace(&self.catalog, &text)?;
+            replace_atomically(&self.catalog, &text)?;
         }
         for id in before
             .images
             .keys()
             .filter(|id| !after.images.contains_key(id))
         {
-            ignore_missing(fs::remove_file(self.configuration(id)))?;
+            ignore_missing(fs::remove_file(self.configuration_path(id)))?;
         }
-        Ok(answer)
+        Ok(result)
     }
 
     /// Stores an image's configuration. Call it only within [`change`](Self::change), whose lock prevents its removal.
-    pub fn keep(&self, id: &Digest, configuration: &[u8]) -> io::Result<()> {
-        replace(&self.configuration(id), configuration)
+    pub fn write_configuration(&self, id: &Digest, configuration: &[u8]) -> io::Result<()> {
+        replace_atomically(&self.configuration_path(id), configuration)
     }
 
     pub fn read_configuration(&self, id: &Digest) -> io::Result<Vec<u8>> {
-        fs::read(self.configuration(id))
+        fs::read(self.configuration_path(id))
     }
 
     /// Records that an image is used now, as the modification time of its configuration file.
@@ -177,7 +177,7 @@ impl CatalogFiles {
         };
         Ok(utimensat(
             CWD,
-            self.configuration(id),
+            self.configuration_path(id),
             &times,
             AtFlags::empty(),
         )?)
@@ -185,10 +185,10 @@ impl CatalogFiles {
 
     /// When an image was last used.
     pub fn last_use(&self, id: &Digest) -> io::Result<SystemTime> {
-        fs::metadata(self.configuration(id))?.modified()
+        fs::metadata(self.configuration_path(id))?.modified()
     }
 
-    fn configuration(&self, id: &Digest) -> PathBuf {
+    fn configuration_path(&self, id: &Digest) -> PathBuf {
         self.configurations.join(id.hex())
     }
 
@@ -196,14 +196,14 @@ impl CatalogFiles {
     /// The file is not synced, because no container is running after a crash of the machine.
     pub fn add_user(&self, user: &str, id: &Digest) -> io::Result<()> {
         let mut file = File::options();
-        let mut file = file.create(true).append(true).open(self.user(user)?)?;
+        let mut file = file.create(true).append(true).open(self.user_path(user)?)?;
         file.write_all(format!("{}\n", id.as_str()).as_bytes())
     }
 
     /// Removes a user, and records the current time as the last use of its images.
     pub fn remove_user(&self, user: &str) -> io::Result<()> {
-        let path = self.user(user)?;
-        for id in ids(&fs::read_to_string(&path).unwrap_or_default()) {
+        let path = self.user_path(user)?;
+        for id in parse_ids(&fs::read_to_string(&path).unwrap_or_default()) {
             ignore_missing(self.touch(&id))?;
         }
         ignore_missing(fs::remove_file(path))
@@ -218,7 +218,7 @@ impl CatalogFiles {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue, // removed meanwhile
                 text => text?,
             };
-            let used: BTreeSet<Digest> = ids(&text).collect();
+            let used: BTreeSet<Digest> = parse_ids(&text).collect();
             // An empty file is being written now, or was being written when the machine stopped.
             if let (Ok(name), false) = (entry.file_name().into_string(), used.is_empty()) {
                 users.insert(name, used);
@@ -227,7 +227,7 @@ impl CatalogFiles {
         Ok(users)
     }
 
-    fn user(&self, name: &str) -> io::Result<PathBuf> {
+    fn user_path(&self, name: &str) -> io::Result<PathBuf> {
         if name.is_empty() || name.starts_with('.') || name.contains('/') {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidInput,
@@ -239,15 +239,15 @@ impl CatalogFiles {
 }
 
 /// The images in a user's file.
-fn ids(text: &str) -> impl Iterator<Item = Digest> {
+fn parse_ids(text: &str) -> impl Iterator<Item = Digest> {
     text.lines().filter_map(|line| line.parse().ok())
 }
 
 /// Replaces a file atomically: after a crash it has either the old or the new content.
-fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
-    let new = path.with_extension("new");
-    let mut file = File::create(&new)?;
+fn replace_atomically(path: &Path, content: &[u8]) -> io::Result<()> {
+    let temporary = path.with_extension("new");
+    let mut file = File::create(&temporary)?;
     file.write_all(content)?;
     file.sync_all()?;
-    fs::rename(new, path)
+    fs::rename(temporary, path)
 }

@@ -26,14 +26,14 @@ pub(crate) struct Correction<'a> {
     below: &'a [PathBuf],
     layer: PathBuf,
     undescribed: &'a BTreeSet<PathBuf>,
-    wrong: Vec<(PathBuf, Found)>,
+    mismatches: Vec<(PathBuf, FileInfo)>,
 }
 
 /// The file or directory that a stack of layers has at a path.
-struct Found {
+struct FileInfo {
     /// Its path on the disk.
-    at: PathBuf,
-    facts: Metadata,
+    disk_path: PathBuf,
+    metadata: Metadata,
 }
 
 impl<'a> Correction<'a> {
@@ -43,52 +43,52 @@ impl<'a> Correction<'a> {
         layer: PathBuf,
         undescribed: &'a BTreeSet<PathBuf>,
     ) -> io::Result<Option<Self>> {
-        let mut wrong: Vec<(PathBuf, Found)> = Vec::new();
+        let mut mismatches: Vec<(PathBuf, FileInfo)> = Vec::new();
         for path in undescribed {
-            let moves = |(above, found): &(PathBuf, Found)| {
-                found.facts.is_symlink() && path.starts_with(above)
+            let is_symlink_parent = |(parent_path, found): &(PathBuf, FileInfo)| {
+                found.metadata.is_symlink() && path.starts_with(parent_path)
             };
-            if wrong.iter().any(moves) {
+            if mismatches.iter().any(is_symlink_parent) {
                 continue;
             }
             let Some(found) = look_up(below, path)? else {
                 continue;
             };
             // A later entry may have replaced this path or a parent with a link, which could lead to the node's files.
-            let here = look_up(std::slice::from_ref(&layer), path)?.map(|here| here.facts);
-            let Some(here) = here.filter(Metadata::is_dir) else {
+            let in_layer = look_up(std::slice::from_ref(&layer), path)?.map(|in_layer| in_layer.metadata);
+            let Some(in_layer) = in_layer.filter(Metadata::is_dir) else {
                 continue;
             };
-            let owner_and_mode = |facts: &Metadata| (facts.mode(), facts.uid(), facts.gid());
-            if found.facts.is_symlink()
-                || (found.facts.is_dir() && owner_and_mode(&found.facts) != owner_and_mode(&here))
+            let owner_and_mode = |metadata: &Metadata| (metadata.mode(), metadata.uid(), metadata.gid());
+            if found.metadata.is_symlink()
+                || (found.metadata.is_dir() && owner_and_mode(&found.metadata) != owner_and_mode(&in_layer))
             {
-                wrong.push((path.clone(), found));
+                mismatches.push((path.clone(), found));
             }
         }
         let correction = Self {
             below,
             layer,
             undescribed,
-            wrong,
+            mismatches,
         };
-        Ok(Some(correction).filter(|correction| !correction.wrong.is_empty()))
+        Ok(Some(correction).filter(|correction| !correction.mismatches.is_empty()))
     }
 
     /// Writes the correcting layer into an empty directory.
     pub fn write(&self, to: &Path) -> io::Result<()> {
-        self.describe(Path::new(""), to)?;
-        for (path, found) in &self.wrong {
-            if found.facts.is_dir() {
-                self.directory(path, to)?;
+        self.copy_metadata(Path::new(""), to)?;
+        for (path, found) in &self.mismatches {
+            if found.metadata.is_dir() {
+                self.create_directory(path, to)?;
                 continue;
             }
-            self.directory(path.parent().unwrap_or(Path::new("")), to)?;
-            symlink(fs::read_link(&found.at)?, to.join(path))?;
+            self.create_directory(path.parent().unwrap_or(Path::new("")), to)?;
+            symlink(fs::read_link(&found.disk_path)?, to.join(path))?;
             lchown(
                 to.join(path),
-                Some(found.facts.uid()),
-                Some(found.facts.gid()),
+                Some(found.metadata.uid()),
+                Some(found.metadata.gid()),
             )?;
             self.copy_content(path, &resolve(self.below, path)?, to)?;
         }
@@ -96,16 +96,16 @@ impl<'a> Correction<'a> {
     }
 
     /// Creates a directory and its parents, each with the correct metadata.
-    fn directory(&self, path: &Path, to: &Path) -> io::Result<()> {
+    fn create_directory(&self, path: &Path, to: &Path) -> io::Result<()> {
         if path.components().count() > DEPTH_MAX {
             return Err(Errno::NAMETOOLONG.into());
         }
         // Check the parents first, because the kernel follows a link in the middle of a path.
-        if let Some(above) = path.parent() {
-            self.directory(above, to)?;
+        if let Some(parent_path) = path.parent() {
+            self.create_directory(parent_path, to)?;
         }
         match fs::symlink_metadata(to.join(path)) {
-            Ok(facts) if facts.is_dir() => return Ok(()),
+            Ok(metadata) if metadata.is_dir() => return Ok(()),
             // Continuing would follow a link of the image, which may lead anywhere.
             Ok(_) => {
                 return Err(io::Error::new(
@@ -117,20 +117,20 @@ impl<'a> Correction<'a> {
             Err(error) => return Err(error),
         }
         fs::create_dir(to.join(path))?;
-        self.describe(path, to)
+        self.copy_metadata(path, to)
     }
 
     /// Sets a directory's metadata as in the topmost layer that describes it.
-    fn describe(&self, path: &Path, to: &Path) -> io::Result<()> {
-        let here = look_up(std::slice::from_ref(&self.layer), path)?;
-        let is_described = here.is_some() && !self.undescribed.contains(path);
-        let like = if is_described {
-            here
+    fn copy_metadata(&self, path: &Path, to: &Path) -> io::Result<()> {
+        let in_layer = look_up(std::slice::from_ref(&self.layer), path)?;
+        let is_described = in_layer.is_some() && !self.undescribed.contains(path);
+        let template = if is_described {
+            in_layer
         } else {
-            look_up(self.below, path)?.or(here)
+            look_up(self.below, path)?.or(in_layer)
         };
-        let (mode, uid, gid) = match like {
-            Some(Found { facts, .. }) if facts.is_dir() => (facts.mode(), facts.uid(), facts.gid()),
+        let (mode, uid, gid) = match template {
+            Some(FileInfo { metadata, .. }) if metadata.is_dir() => (metadata.mode(), metadata.uid(), metadata.gid()),
             _ => (0o755, 0, 0),
         };
         chown(to.join(path), Some(uid), Some(gid))?;
@@ -139,25 +139,25 @@ impl<'a> Correction<'a> {
 
     /// Copies the content of one of the layer's directories into another directory. Files are hard-linked.
     fn copy_content(&self, from: &Path, target: &Path, to: &Path) -> io::Result<()> {
-        self.directory(target, to)?;
+        self.create_directory(target, to)?;
         for entry in fs::read_dir(self.layer.join(from))? {
             let entry = entry?;
-            let (inner, copy) = (from.join(entry.file_name()), target.join(entry.file_name()));
+            let (source_path, target_path) = (from.join(entry.file_name()), target.join(entry.file_name()));
             if !entry.file_type()?.is_dir() {
-                match fs::hard_link(entry.path(), to.join(copy)) {
+                match fs::hard_link(entry.path(), to.join(target_path)) {
                     Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {} // two links lead here
                     other => other?,
                 }
                 continue;
             }
-            self.copy_content(&inner, &copy, to)?;
-            if !self.undescribed.contains(&inner) {
-                let facts = entry.metadata()?;
-                chown(to.join(&copy), Some(facts.uid()), Some(facts.gid()))?;
-                fs::set_permissions(to.join(&copy), facts.permissions())?;
+            self.copy_content(&source_path, &target_path, to)?;
+            if !self.undescribed.contains(&source_path) {
+                let metadata = entry.metadata()?;
+                chown(to.join(&target_path), Some(metadata.uid()), Some(metadata.gid()))?;
+                fs::set_permissions(to.join(&target_path), metadata.permissions())?;
             }
             if is_opaque(&entry.path())? {
-                setxattr(to.join(&copy), OPAQUE, b"y", XattrFlags::empty())?;
+                setxattr(to.join(&target_path), OPAQUE, b"y", XattrFlags::empty())?;
             }
         }
         Ok(())
@@ -165,33 +165,33 @@ impl<'a> Correction<'a> {
 }
 
 /// Looks up a path in a stack of layers, the lowest first. Returns `None` if a parent in the path is a link.
-fn look_up(stack: &[PathBuf], path: &Path) -> io::Result<Option<Found>> {
+fn look_up(stack: &[PathBuf], path: &Path) -> io::Result<Option<FileInfo>> {
     let mut merged: Vec<PathBuf> = stack.iter().rev().cloned().collect();
     let depth = path.components().count();
     for (level, name) in path.components().enumerate() {
         let mut next = Vec::new();
         for directory in &merged {
-            let at = directory.join(name);
-            let facts = match fs::symlink_metadata(&at) {
+            let disk_path = directory.join(name);
+            let metadata = match fs::symlink_metadata(&disk_path) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-                facts => facts?,
+                metadata => metadata?,
             };
-            if !facts.is_dir() {
-                if facts.is_symlink() && next.is_empty() && level + 1 == depth {
-                    return Ok(Some(Found { at, facts }));
+            if !metadata.is_dir() {
+                if metadata.is_symlink() && next.is_empty() && level + 1 == depth {
+                    return Ok(Some(FileInfo { disk_path, metadata }));
                 }
                 break; // it hides what is below, as a whiteout does
             }
-            let hides = is_opaque(&at)?;
-            next.push(at);
-            if hides {
+            let hides_lower = is_opaque(&disk_path)?;
+            next.push(disk_path);
+            if hides_lower {
                 break;
             }
         }
         merged = next;
     }
     let top = merged.into_iter().next();
-    top.map(|at| fs::symlink_metadata(&at).map(|facts| Found { at, facts }))
+    top.map(|disk_path| fs::symlink_metadata(&disk_path).map(|metadata| FileInfo { disk_path, metadata }))
         .transpose()
 }
 
@@ -212,26 +212,26 @@ fn resolve(stack: &[PathBuf], path: &Path) -> io::Result<PathBuf> {
             .map(|part| part.as_os_str().to_owned())
             .collect()
     };
-    let (mut left, mut done, mut links) = (parts(path), PathBuf::new(), 0);
-    while let Some(part) = left.pop() {
+    let (mut pending, mut resolved, mut links) = (parts(path), PathBuf::new(), 0);
+    while let Some(part) = pending.pop() {
         match Path::new(&part).components().next() {
             Some(Component::ParentDir) => {
-                done.pop();
+                resolved.pop();
             }
-            Some(Component::RootDir) => done.clear(),
-            Some(Component::Normal(name)) => done.push(name),
+            Some(Component::RootDir) => resolved.clear(),
+            Some(Component::Normal(name)) => resolved.push(name),
             _ => {}
         }
-        if let Some(found) = look_up(stack, &done)?.filter(|found| found.facts.is_symlink()) {
+        if let Some(found) = look_up(stack, &resolved)?.filter(|found| found.metadata.is_symlink()) {
             links += 1;
             if links > LINKS_MAX {
                 return Err(Errno::LOOP.into());
             }
-            done.pop();
-            left.extend(parts(&fs::read_link(found.at)?));
+            resolved.pop();
+            pending.extend(parts(&fs::read_link(found.disk_path)?));
         }
     }
-    Ok(done)
+    Ok(resolved)
 }
 
 #[cfg(test)]
@@ -241,8 +241,8 @@ mod tests {
     /// The folders `node` (with `folder/secret`), `below`, `layer` and `to`.
     fn folders(root: &Path) -> [PathBuf; 4] {
         let all = ["node", "below", "layer", "to"].map(|name| root.join(name));
-        for one in &all {
-            fs::create_dir(one).unwrap();
+        for folder in &all {
+            fs::create_dir(folder).unwrap();
         }
         fs::create_dir(all[0].join("folder")).unwrap();
         fs::write(all[0].join("folder/secret"), "").unwrap();

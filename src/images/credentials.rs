@@ -30,7 +30,7 @@ const HUB_KEY: &str = "https://index.docker.io/v1/";
 /// Logins for registries, in the order in which they are tried. The default is none: anonymous.
 #[derive(Clone, Default)]
 pub struct Credentials {
-    known: Vec<(Pattern, Login)>,
+    logins_by_pattern: Vec<(Pattern, Login)>,
     /// The suffix of the helper program's name, by registry. The empty key is for all other registries.
     helpers: BTreeMap<String, String>,
 }
@@ -41,7 +41,7 @@ impl std::fmt::Debug for Credentials {
         write!(
             f,
             "Credentials({} logins, {} helpers)",
-            self.known.len(),
+            self.logins_by_pattern.len(),
             self.helpers.len()
         )
     }
@@ -130,7 +130,7 @@ impl Credentials {
     /// Adds other logins, which are tried after these.
     #[must_use]
     pub fn and(mut self, others: Self) -> Self {
-        self.known.extend(others.known);
+        self.logins_by_pattern.extend(others.logins_by_pattern);
         for (registry, helper) in others.helpers {
             self.helpers.entry(registry).or_insert(helper);
         }
@@ -142,27 +142,27 @@ impl Credentials {
             // Report only the position, because the error's full text may quote a password.
             CredentialsError::Format(format!("line {}, column {}", error.line(), error.column()))
         };
-        let whole: serde_json::Value = serde_json::from_slice(content).map_err(malformed)?;
-        let is_old = !["auths", "credsStore", "credHelpers"]
+        let json: serde_json::Value = serde_json::from_slice(content).map_err(malformed)?;
+        let is_legacy_format = !["auths", "credsStore", "credHelpers"]
             .iter()
-            .any(|key| whole.get(key).is_some());
-        let file = if is_old
-            && whole
+            .any(|key| json.get(key).is_some());
+        let file = if is_legacy_format
+            && json
                 .as_object()
                 .is_some_and(|map| map.values().all(serde_json::Value::is_object))
         {
             File {
-                auths: serde_json::from_value(whole).map_err(malformed)?,
+                auths: serde_json::from_value(json).map_err(malformed)?,
                 creds_store: None,
                 cred_helpers: BTreeMap::new(),
             }
         } else {
-            serde_json::from_value(whole).map_err(malformed)?
+            serde_json::from_value(json).map_err(malformed)?
         };
-        let mut known = Vec::new();
+        let mut logins_by_pattern = Vec::new();
         for (key, auth) in file.auths {
             if let Some(login) = auth.login(&key)? {
-                known.push((Pattern::new(&key), login));
+                logins_by_pattern.push((Pattern::new(&key), login));
             }
         }
         let mut helpers: BTreeMap<_, _> = file
@@ -175,14 +175,14 @@ impl Credentials {
                 .filter(|helper| !helper.is_empty())
                 .map(|helper| (String::new(), helper)),
         );
-        Ok(Self { known, helpers })
+        Ok(Self { logins_by_pattern, helpers })
     }
 
     /// The most specific user name and password for an image, for an engine that accepts only one. Helpers are not run.
     pub fn password(&self, image: &str) -> Option<(String, String)> {
         let image: Reference = image.parse().ok()?;
-        let fitting = self
-            .known
+        let matching = self
+            .logins_by_pattern
             .iter()
             .filter_map(|(pattern, login)| match login {
                 Login::Password { user, password } => pattern
@@ -190,20 +190,20 @@ impl Credentials {
                     .then(|| (pattern.specificity(), (user.clone(), password.clone()))),
                 Login::Identity(_) | Login::Token(_) => None,
             });
-        fitting
+        matching
             .max_by_key(|(specificity, _)| *specificity)
             .map(|(_, login)| login)
     }
 
     /// The logins to try for a repository at a registry, the most specific first.
     pub(crate) async fn logins(&self, registry: &str, repository: &str) -> Vec<Login> {
-        let fitting = self
-            .known
+        let matching = self
+            .logins_by_pattern
             .iter()
             .filter(|(pattern, _)| pattern.matches(registry, repository));
-        let mut fitting: Vec<_> = fitting.collect();
-        fitting.sort_by_key(|(pattern, _)| std::cmp::Reverse(pattern.specificity()));
-        let mut logins: Vec<Login> = fitting
+        let mut matching: Vec<_> = matching.collect();
+        matching.sort_by_key(|(pattern, _)| std::cmp::Reverse(pattern.specificity()));
+        let mut logins: Vec<Login> = matching
             .into_iter()
             .map(|(_, login)| login.clone())
             .collect();
@@ -274,9 +274,9 @@ impl Pattern {
         } else {
             path
         };
-        let hub = matches!(host, "index.docker.io" | "registry-1.docker.io");
+        let is_docker_hub = matches!(host, "index.docker.io" | "registry-1.docker.io");
         Self {
-            host: if hub { DOCKER_HUB } else { host }.to_ascii_lowercase(),
+            host: if is_docker_hub { DOCKER_HUB } else { host }.to_ascii_lowercase(),
             path: path.to_owned(),
         }
     }
@@ -284,20 +284,20 @@ impl Pattern {
     fn matches(&self, registry: &str, repository: &str) -> bool {
         let (host, port) = split_port(&self.host);
         let registry = registry.to_ascii_lowercase();
-        let (wanted_host, wanted_port) = split_port(&registry);
+        let (actual_host, actual_port) = split_port(&registry);
         let labels = |host: &str| host.split('.').map(str::to_owned).collect::<Vec<_>>();
-        let (labels, wanted) = (labels(host), labels(wanted_host));
+        let (labels, actual_labels) = (labels(host), labels(actual_host));
         let path = self.path.as_str();
-        let below = repository
+        let is_under_path = repository
             .strip_prefix(path)
             .is_some_and(|rest| path.is_empty() || rest.is_empty() || rest.starts_with('/'));
-        port == wanted_port
-            && labels.len() == wanted.len()
+        port == actual_port
+            && labels.len() == actual_labels.len()
             && labels
                 .iter()
-                .zip(&wanted)
+                .zip(&actual_labels)
                 .all(|(pattern, label)| label_matches(pattern, label))
-            && below
+            && is_under_path
     }
 
     fn specificity(&self) -> (usize, bool, usize) {
@@ -327,7 +327,7 @@ fn label_matches(pattern: &str, label: &str) -> bool {
 async fn run_helper(helper: &str, registry: &str) -> Result<Option<Login>, String> {
     #[derive(Deserialize)]
     #[serde(rename_all = "PascalCase")]
-    struct Answer {
+    struct HelperOutput {
         username: String,
         secret: String,
     }
@@ -349,32 +349,32 @@ async fn run_helper(helper: &str, registry: &str) -> Result<Option<Login>, Strin
     } else {
         registry
     };
-    let conversation = async {
+    let exchange = async {
         if let Some(mut input) = child.stdin.take() {
             input.write_all(key.as_bytes()).await?;
         }
         child.wait_with_output().await
     };
-    let deadline = Duration::from_secs(HELPER_SECONDS_MAX);
-    let output = tokio::time::timeout(deadline, conversation).await;
+    let timeout = Duration::from_secs(HELPER_SECONDS_MAX);
+    let output = tokio::time::timeout(timeout, exchange).await;
     let output = output.map_err(|_| format!("no answer within {HELPER_SECONDS_MAX} seconds"))?;
     let output = output.map_err(|error| error.to_string())?;
     if !output.status.success() {
-        let printed = String::from_utf8_lossy(&output.stdout);
-        let unknown = printed.contains("credentials not found");
-        return if unknown {
+        let stdout_text = String::from_utf8_lossy(&output.stdout);
+        let is_not_found = stdout_text.contains("credentials not found");
+        return if is_not_found {
             Ok(None)
         } else {
-            Err(printed.trim().chars().take(200).collect())
+            Err(stdout_text.trim().chars().take(200).collect())
         };
     }
-    let answer: Answer =
+    let helper_output: HelperOutput =
         serde_json::from_slice(&output.stdout).map_err(|_| "its answer is malformed".to_owned())?;
-    Ok(Some(match answer.username.as_str() {
-        "<token>" => Login::Identity(answer.secret),
+    Ok(Some(match helper_output.username.as_str() {
+        "<token>" => Login::Identity(helper_output.secret),
         _ => Login::Password {
-            user: answer.username,
-            password: answer.secret,
+            user: helper_output.username,
+            password: helper_output.secret,
         },
     }))
 }

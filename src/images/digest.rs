@@ -50,9 +50,9 @@ impl FromStr for Digest {
 
     fn from_str(text: &str) -> Result<Self, DigestError> {
         let is_hex = |hex: &str| hex.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
-        let good = Self::algorithm(text)
+        let is_valid = Self::algorithm(text)
             .is_some_and(|(kind, hex)| hex.len() == kind.output_len() * 2 && is_hex(hex));
-        good.then(|| Self(text.to_owned())).ok_or_else(|| {
+        is_valid.then(|| Self(text.to_owned())).ok_or_else(|| {
             let start: String = text.chars().take(100).collect();
             DigestError(start)
         })
@@ -95,7 +95,7 @@ impl Hasher {
     }
 
     /// A hasher with the algorithm of this digest, to compare the result with it.
-    pub fn like(digest: &Digest) -> Self {
+    pub fn with_algorithm_of(digest: &Digest) -> Self {
         if digest.as_str().starts_with("sha512") {
             return Self {
                 name: "sha512",
@@ -113,7 +113,7 @@ impl Hasher {
         use fmt::Write;
         let mut text = format!("{}:", self.name);
         for byte in self.context.finish().as_ref() {
-            write!(text, "{byte:02x}").expect("a String takes everything");
+            write!(text, "{byte:02x}").expect("writing to a String cannot fail");
         }
         Digest(text)
     }
@@ -124,12 +124,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn content_has_its_known_digest() {
+    fn digests_match_known_test_vectors() {
         let empty = "sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
         assert_eq!(Digest::of(b"").as_str(), empty);
         let long = format!("sha512:{}", "0".repeat(128)).parse().unwrap();
         assert!(
-            Hasher::like(&long)
+            Hasher::with_algorithm_of(&long)
                 .finish()
                 .as_str()
                 .starts_with("sha512:cf83e1357eefb8bd")
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn text_that_could_lead_out_of_a_directory_is_not_a_digest() {
+    fn malformed_digests_and_path_traversal_are_refused() {
         let short = format!("sha256:{}", "a".repeat(63));
         let upper = format!("sha256:{}", "A".repeat(64));
         let dots = format!("sha256:{}", "../".repeat(22));

@@ -20,62 +20,62 @@ use tar::{Builder, EntryType, Header};
 use crate::layer::{FreeSpace, unpack_plain};
 
 /// zstd's fastest regular level: the archive must leave the machine within seconds.
-const LEVEL: i32 = 1;
+const COMPRESSION_LEVEL: i32 = 1;
 /// Linux's limit for the list of extended attribute names, and for one value.
 const ATTRIBUTE_BYTES_MAX: usize = 64 << 10;
 
 /// Writes an archive of everything in a folder. Nothing may change the folder meanwhile.
 pub fn pack_folder(folder: &Path, to: impl Write) -> io::Result<()> {
-    let mut packing = Packing {
+    let mut packer = Packer {
         folder,
-        archive: Builder::new(zstd::Encoder::new(to, LEVEL)?),
-        linked: BTreeMap::new(),
+        archive: Builder::new(zstd::Encoder::new(to, COMPRESSION_LEVEL)?),
+        hard_links: BTreeMap::new(),
     };
-    let mut waiting = vec![PathBuf::from(".")];
-    while let Some(path) = waiting.pop() {
-        let below = packing.add(&path).map_err(|error| {
+    let mut pending = vec![PathBuf::from(".")];
+    while let Some(path) = pending.pop() {
+        let children = packer.add(&path).map_err(|error| {
             let message = format!("cannot pack {}: {error}", path.display());
             io::Error::new(error.kind(), message)
         })?;
-        waiting.extend(below);
+        pending.extend(children);
     }
-    packing.archive.into_inner()?.finish()?.flush()
+    packer.archive.into_inner()?.finish()?.flush()
 }
 
 /// Unpacks an archive of [`pack_folder`] into an empty folder and syncs it to the disk. Fails if the archive is truncated
 /// or the disk is too small, and the folder is then unusable. Set `may_fill_disk` if the folder has a disk to itself.
 pub fn unpack_folder(from: impl BufRead, to: &Path, may_fill_disk: bool) -> io::Result<()> {
-    let refused = |error: crate::layer::LayerError| io::Error::other(error.to_string());
-    let mut plain = zstd::Decoder::with_buffer(from)?;
+    let to_io_error = |error: crate::layer::LayerError| io::Error::other(error.to_string());
+    let mut decoder = zstd::Decoder::with_buffer(from)?;
     let space = if may_fill_disk {
-        FreeSpace::unwatched()
+        FreeSpace::unlimited()
     } else {
-        FreeSpace::of(to).map_err(refused)?
+        FreeSpace::of(to).map_err(to_io_error)?
     };
-    unpack_plain(&mut plain, to, space, false).map_err(refused)?;
+    unpack_plain(&mut decoder, to, space, false).map_err(to_io_error)?;
     // Read the stream to its end, to detect truncation.
-    io::copy(&mut plain, &mut io::sink())?;
+    io::copy(&mut decoder, &mut io::sink())?;
     rustix::fs::syncfs(File::open(to)?)?;
     Ok(())
 }
 
-struct Packing<'a, W: Write> {
+struct Packer<'a, W: Write> {
     folder: &'a Path,
     archive: Builder<W>,
     /// The first path of each file that has several hard links, by device and inode.
-    linked: BTreeMap<(u64, u64), PathBuf>,
+    hard_links: BTreeMap<(u64, u64), PathBuf>,
 }
 
-impl<W: Write> Packing<'_, W> {
+impl<W: Write> Packer<'_, W> {
     /// Adds one file or directory. Returns the directory's entries.
     fn add(&mut self, path: &Path) -> io::Result<Vec<PathBuf>> {
-        let place = self.folder.join(path);
-        let found = fs::symlink_metadata(&place)?;
-        let kind = found.file_type();
+        let full_path = self.folder.join(path);
+        let metadata = fs::symlink_metadata(&full_path)?;
+        let kind = metadata.file_type();
         if kind.is_dir() {
-            self.describe(&place, &found, None)?;
-            self.add_empty(path, &found, EntryType::Directory)?;
-            let entries = fs::read_dir(&place)?;
+            self.append_pax_header(&full_path, &metadata, None)?;
+            self.add_empty(path, &metadata, EntryType::Directory)?;
+            let entries = fs::read_dir(&full_path)?;
             return entries
                 .map(|entry| Ok(path.join(entry?.file_name())))
                 .collect();
@@ -83,57 +83,57 @@ impl<W: Write> Packing<'_, W> {
         if kind.is_socket() || kind.is_block_device() || kind.is_char_device() {
             return Ok(Vec::new());
         }
-        if found.nlink() > 1 {
-            let inode = (found.dev(), found.ino());
-            if let Some(first) = self.linked.get(&inode).cloned() {
-                self.describe(&place, &found, Some(first.as_os_str()))?;
-                self.add_empty(path, &found, EntryType::Link)?;
+        if metadata.nlink() > 1 {
+            let inode = (metadata.dev(), metadata.ino());
+            if let Some(first) = self.hard_links.get(&inode).cloned() {
+                self.append_pax_header(&full_path, &metadata, Some(first.as_os_str()))?;
+                self.add_empty(path, &metadata, EntryType::Link)?;
                 return Ok(Vec::new());
             }
-            self.linked.insert(inode, path.to_owned());
+            self.hard_links.insert(inode, path.to_owned());
         }
         if kind.is_symlink() {
-            let target = fs::read_link(&place)?;
-            self.describe(&place, &found, Some(target.as_os_str()))?;
-            self.add_empty(path, &found, EntryType::Symlink)?;
+            let target = fs::read_link(&full_path)?;
+            self.append_pax_header(&full_path, &metadata, Some(target.as_os_str()))?;
+            self.add_empty(path, &metadata, EntryType::Symlink)?;
         } else if kind.is_fifo() {
-            self.describe(&place, &found, None)?;
-            self.add_empty(path, &found, EntryType::Fifo)?;
+            self.append_pax_header(&full_path, &metadata, None)?;
+            self.add_empty(path, &metadata, EntryType::Fifo)?;
         } else {
-            let not_a_link = i32::try_from(OFlags::NOFOLLOW.bits()).unwrap_or_default();
+            let no_follow = i32::try_from(OFlags::NOFOLLOW.bits()).unwrap_or_default();
             let mut options = OpenOptions::new();
-            let mut file = options.read(true).custom_flags(not_a_link).open(&place)?;
-            self.describe(&place, &found, None)?;
+            let mut file = options.read(true).custom_flags(no_follow).open(&full_path)?;
+            self.append_pax_header(&full_path, &metadata, None)?;
             self.archive.append_file(path, &mut file)?;
         }
         Ok(Vec::new())
     }
 
-    fn add_empty(&mut self, path: &Path, found: &Metadata, kind: EntryType) -> io::Result<()> {
+    fn add_empty(&mut self, path: &Path, metadata: &Metadata, kind: EntryType) -> io::Result<()> {
         let mut header = Header::new_gnu();
-        header.set_metadata(found);
+        header.set_metadata(metadata);
         header.set_entry_type(kind);
         header.set_size(0);
         self.archive.append_data(&mut header, path, io::empty())
     }
 
     /// Writes the metadata that does not fit in the next entry's header: link target, exact time and attributes.
-    fn describe(
+    fn append_pax_header(
         &mut self,
-        place: &Path,
-        found: &Metadata,
+        full_path: &Path,
+        metadata: &Metadata,
         target: Option<&OsStr>,
     ) -> io::Result<()> {
         let mut records = Vec::new();
         if let Some(target) = target {
             records.push(("linkpath".to_owned(), target.as_bytes().to_vec()));
         }
-        if found.mtime() >= 0 && found.mtime_nsec() != 0 {
-            let time = format!("{}.{:09}", found.mtime(), found.mtime_nsec());
+        if metadata.mtime() >= 0 && metadata.mtime_nsec() != 0 {
+            let time = format!("{}.{:09}", metadata.mtime(), metadata.mtime_nsec());
             records.push(("mtime".to_owned(), time.into_bytes()));
         }
-        if !found.is_symlink() {
-            for (name, value) in attributes(place)? {
+        if !metadata.is_symlink() {
+            for (name, value) in attributes(full_path)? {
                 let name = name.into_string().map_err(|name| {
                     let message =
                         format!("the name of its attribute {} is not UTF-8", name.display());
@@ -148,22 +148,22 @@ impl<W: Write> Packing<'_, W> {
 }
 
 /// The extended attributes of a file. Those of the machine itself, such as SELinux labels, are left out when it is unpacked.
-fn attributes(place: &Path) -> io::Result<Vec<(OsString, Vec<u8>)>> {
+fn attributes(full_path: &Path) -> io::Result<Vec<(OsString, Vec<u8>)>> {
     let mut names = vec![0; ATTRIBUTE_BYTES_MAX];
-    let length = match llistxattr(place, &mut names[..]) {
+    let length = match llistxattr(full_path, &mut names[..]) {
         Ok(0) | Err(Errno::NOTSUP) => return Ok(Vec::new()),
         length => length?,
     };
     names.truncate(length);
     let names = names.split(|byte| *byte == 0);
-    let mut found = Vec::new();
+    let mut attributes = Vec::new();
     for name in names.filter(|name| !name.is_empty()) {
         let mut value = vec![0; ATTRIBUTE_BYTES_MAX];
-        let length = lgetxattr(place, name, &mut value[..])?;
+        let length = lgetxattr(full_path, name, &mut value[..])?;
         value.truncate(length);
-        found.push((OsString::from_vec(name.to_vec()), value));
+        attributes.push((OsString::from_vec(name.to_vec()), value));
     }
-    Ok(found)
+    Ok(attributes)
 }
 
 #[cfg(test)]
@@ -175,14 +175,14 @@ mod tests {
     use super::*;
 
     /// The content and metadata that must survive packing, by path.
-    fn described(folder: &Path) -> BTreeMap<PathBuf, String> {
+    fn snapshot(folder: &Path) -> BTreeMap<PathBuf, String> {
         let mut all = BTreeMap::new();
-        let mut waiting = vec![folder.to_owned()];
-        while let Some(path) = waiting.pop() {
-            let found = fs::symlink_metadata(&path).unwrap();
-            let content = match found.file_type() {
+        let mut pending = vec![folder.to_owned()];
+        while let Some(path) = pending.pop() {
+            let metadata = fs::symlink_metadata(&path).unwrap();
+            let content = match metadata.file_type() {
                 kind if kind.is_dir() => {
-                    waiting.extend(
+                    pending.extend(
                         fs::read_dir(&path)
                             .unwrap()
                             .map(|entry| entry.unwrap().path()),
@@ -193,26 +193,26 @@ mod tests {
                 kind if kind.is_file() => format!("{:?}", fs::read(&path).unwrap()),
                 kind => format!("{kind:?}"),
             };
-            let attributes = if found.is_symlink() {
+            let attributes = if metadata.is_symlink() {
                 Vec::new()
             } else {
                 attributes(&path).unwrap()
             };
-            let links = if found.is_dir() { 0 } else { found.nlink() };
+            let links = if metadata.is_dir() { 0 } else { metadata.nlink() };
             let text = format!(
                 "{:o} {}:{} {}.{} {links} {attributes:?} {content}",
-                found.mode(),
-                found.uid(),
-                found.gid(),
-                found.mtime(),
-                found.mtime_nsec(),
+                metadata.mode(),
+                metadata.uid(),
+                metadata.gid(),
+                metadata.mtime(),
+                metadata.mtime_nsec(),
             );
             all.insert(path.strip_prefix(folder).unwrap().to_owned(), text);
         }
         all
     }
 
-    fn moved(from: &Path, to: &Path) -> io::Result<Vec<u8>> {
+    fn pack_and_unpack(from: &Path, to: &Path) -> io::Result<Vec<u8>> {
         let mut packed = Vec::new();
         pack_folder(from, &mut packed)?;
         fs::create_dir(to)?;
@@ -240,8 +240,8 @@ mod tests {
         fs::set_permissions(from.join("table"), fs::Permissions::from_mode(0o4640)).unwrap();
         chown(from.join("empty"), Some(999), Some(4_000_000_000)).unwrap();
         fs::set_permissions(&from, fs::Permissions::from_mode(0o1770)).unwrap();
-        moved(&from, &to).unwrap();
-        assert_eq!(described(&to), described(&from));
+        pack_and_unpack(&from, &to).unwrap();
+        assert_eq!(snapshot(&to), snapshot(&from));
     }
 
     #[test]
@@ -252,11 +252,11 @@ mod tests {
         let sparse = File::create(from.join("sparse")).unwrap();
         std::os::unix::fs::FileExt::write_all_at(&sparse, b"end", 64 << 20).unwrap();
         mknodat(CWD, from.join("socket"), FileType::Socket, Mode::RUSR, 0).unwrap();
-        let packed = moved(&from, &to).unwrap();
+        let packed = pack_and_unpack(&from, &to).unwrap();
         assert!(packed.len() < 1 << 10, "{} bytes", packed.len());
-        let found = fs::metadata(to.join("sparse")).unwrap();
-        assert_eq!(found.len(), (64 << 20) + 3);
-        assert!(found.blocks() < 1 << 10, "{} blocks", found.blocks());
+        let metadata = fs::metadata(to.join("sparse")).unwrap();
+        assert_eq!(metadata.len(), (64 << 20) + 3);
+        assert!(metadata.blocks() < 1 << 10, "{} blocks", metadata.blocks());
         let content = fs::read(to.join("sparse")).unwrap();
         assert!(content.ends_with(b"\0end"));
         assert!(!to.join("socket").exists());
@@ -268,7 +268,7 @@ mod tests {
         let (from, to) = (dir.path().join("from"), dir.path().join("to"));
         fs::create_dir(&from).unwrap();
         fs::write(from.join("table"), "rows".repeat(1_000)).unwrap();
-        let packed = moved(&from, &to).unwrap();
+        let packed = pack_and_unpack(&from, &to).unwrap();
         for (number, length) in [0, 20, packed.len() - 1].into_iter().enumerate() {
             let to = dir.path().join(number.to_string());
             fs::create_dir(&to).unwrap();
@@ -283,7 +283,7 @@ mod tests {
         let (to, host) = (dir.path().join("to"), dir.path().join("host"));
         fs::create_dir(&to).unwrap();
         fs::create_dir(&host).unwrap();
-        let mut archive = Builder::new(zstd::Encoder::new(Vec::new(), LEVEL).unwrap());
+        let mut archive = Builder::new(zstd::Encoder::new(Vec::new(), COMPRESSION_LEVEL).unwrap());
         let mut add = |path: &str, kind, target: Option<&Path>| {
             let records = [("path", path.as_bytes())];
             let target = target.map(|target| ("linkpath", target.as_os_str().as_bytes()));
@@ -300,10 +300,10 @@ mod tests {
         add("link/file", EntryType::Regular, None);
         add("../host/file", EntryType::Regular, None);
         let packed = archive.into_inner().unwrap().finish().unwrap();
-        let refused = unpack_folder(&packed[..], &to, false)
+        let error = unpack_folder(&packed[..], &to, false)
             .unwrap_err()
             .to_string();
-        assert!(refused.contains("leads out"), "{refused}");
+        assert!(error.contains("leads out"), "{error}");
         assert_eq!(fs::read_dir(&host).unwrap().count(), 0);
     }
 }

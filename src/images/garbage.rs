@@ -18,19 +18,19 @@ use crate::store::{Image, ImageId, ImageStore, StoreError};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// Collection starts when disk usage reaches this percentage.
-    pub high: u8,
+    pub high_percent: u8,
     /// Collection stops when disk usage has fallen to this percentage.
-    pub low: u8,
+    pub low_percent: u8,
     /// An image stays for at least this time after its last use.
-    pub unused: Duration,
+    pub unused_min: Duration,
 }
 
 impl Default for Limits {
     fn default() -> Self {
         Self {
-            high: 85,
-            low: 80,
-            unused: Duration::from_secs(120),
+            high_percent: 85,
+            low_percent: 80,
+            unused_min: Duration::from_secs(120),
         }
     }
 }
@@ -103,16 +103,16 @@ impl ImageStore {
                 let Some(id) = catalog.find(name) else {
                     return Ok(Err(RemoveError::NotFound(name.to_owned())));
                 };
-                let whole_name = name
+                let full_name = name
                     .parse::<Reference>()
                     .map(|name| name.to_string())
                     .unwrap_or_default();
-                let names = catalog
+                let name_count = catalog
                     .names
                     .iter()
                     .filter(|(_, named)| named.id == id)
                     .count();
-                if names > 1 && catalog.names.remove(&whole_name).is_some() {
+                if name_count > 1 && catalog.names.remove(&full_name).is_some() {
                     return Ok(Ok(()));
                 }
                 let users = self
@@ -146,11 +146,11 @@ impl ImageStore {
                 percent: self.percent_used()?,
                 ..Collected::default()
             };
-            if collected.percent < limits.high {
+            if collected.percent < limits.high_percent {
                 return Ok(collected);
             }
-            while collected.percent > limits.low {
-                let Some(names) = self.remove_longest_unused(limits.unused, now)? else {
+            while collected.percent > limits.low_percent {
+                let Some(names) = self.remove_least_recently_used(limits.unused_min, now)? else {
                     collected.is_stuck = true;
                     break;
                 };
@@ -164,9 +164,9 @@ impl ImageStore {
     }
 
     /// Removes the least recently used image and returns its names; `None` if there is nothing to remove.
-    fn remove_longest_unused(
+    fn remove_least_recently_used(
         &self,
-        unused: Duration,
+        unused_min: Duration,
         now: SystemTime,
     ) -> io::Result<Option<Vec<String>>> {
         self.catalog_files.change(|catalog| {
@@ -180,7 +180,7 @@ impl ImageStore {
                 let last_use = self.catalog_files.last_use(id)?;
                 let is_old = now
                     .duration_since(last_use)
-                    .is_ok_and(|since| since >= unused);
+                    .is_ok_and(|age| age >= unused_min);
                 if is_old && oldest.as_ref().is_none_or(|(other, _)| last_use < *other) {
                     oldest = Some((last_use, id.clone()));
                 }
@@ -211,7 +211,7 @@ impl ImageStore {
     fn percent_used(&self) -> io::Result<u8> {
         let disk = statvfs(&self.directory)?;
         let used = disk.f_blocks.saturating_sub(disk.f_bfree);
-        let whole = (used + disk.f_bavail).max(1);
-        Ok((used * 100).div_ceil(whole) as u8)
+        let total = (used + disk.f_bavail).max(1);
+        Ok((used * 100).div_ceil(total) as u8)
     }
 }

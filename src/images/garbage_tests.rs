@@ -37,7 +37,7 @@ async fn pull(store: &ImageStore, name: &str) {
         .unwrap();
 }
 
-fn layers(store: &Path) -> usize {
+fn layer_count(store: &Path) -> usize {
     fs::read_dir(store.join("layers")).unwrap().count()
 }
 
@@ -49,31 +49,31 @@ async fn an_image_is_removed_with_its_last_name_but_shared_layers_stay() {
     for image in ["a:1", "a:2", "b"] {
         pull(&store, &name(image)).await;
     }
-    assert_eq!(layers(directory.path()), 3);
+    assert_eq!(layer_count(directory.path()), 3);
     store
         .acquire(&name("a:1"), "node-container")
         .unwrap()
         .unwrap();
     store.remove(&name("a:1")).unwrap(); // the other name is left
     assert_eq!(store.find(&name("a:1")).unwrap(), None);
-    let refused = store.remove(&name("a:2")).unwrap_err();
+    let error = store.remove(&name("a:2")).unwrap_err();
     assert!(
-        matches!(&refused, RemoveError::InUse { users, .. } if *users == ["node-container"]),
-        "{refused}"
+        matches!(&error, RemoveError::InUse { users, .. } if *users == ["node-container"]),
+        "{error}"
     );
     store.release("node-container").unwrap();
     store.remove(&name("a:2")).unwrap();
     assert_eq!(
-        (layers(directory.path()), store.list().unwrap().len()),
+        (layer_count(directory.path()), store.list().unwrap().len()),
         (2, 1)
     );
     assert!(matches!(
         store.remove(&name("a:2")),
         Err(RemoveError::NotFound(_))
     ));
-    let left = store.find(&name("b")).unwrap().unwrap();
+    let remaining = store.find(&name("b")).unwrap().unwrap();
     assert_eq!(
-        fs::read_to_string(left.layers[0].join("shared")).unwrap(),
+        fs::read_to_string(remaining.layers[0].join("shared")).unwrap(),
         "shared"
     );
 }
@@ -93,9 +93,9 @@ async fn on_a_full_disk_the_least_recently_used_images_are_removed_first() {
         .modified()
         .unwrap();
     let limits = Limits {
-        high: 30,
-        low: 25,
-        unused: Duration::from_secs(60),
+        high_percent: 30,
+        low_percent: 25,
+        unused_min: Duration::from_secs(60),
     };
     let early = store.collect(limits, now).unwrap();
     assert!(
@@ -115,17 +115,17 @@ async fn on_a_full_disk_the_least_recently_used_images_are_removed_first() {
     let all = store
         .collect(
             Limits {
-                high: 0,
-                low: 0,
+                high_percent: 0,
+                low_percent: 0,
                 ..limits
             },
             later,
         )
         .unwrap();
     assert!(all.is_stuck, "{all:?}");
-    let left = store.list().unwrap();
+    let remaining = store.list().unwrap();
     assert_eq!(
-        left.iter()
+        remaining.iter()
             .map(|image| image.names[0].clone())
             .collect::<Vec<_>>(),
         [format!("{}:latest", name("a"))]
@@ -138,8 +138,8 @@ async fn half_written_layers_of_a_crash_are_removed() {
     let store = ImageStore::open(directory.path(), Options::default()).unwrap();
     let name = format!("{}/a", registry.address);
     pull(&store, &name).await;
-    let all = directory.path().join("layers");
-    fs::create_dir_all(all.join("abc.part/fs/half")).unwrap();
+    let layers_directory = directory.path().join("layers");
+    fs::create_dir_all(layers_directory.join("abc.part/fs/half")).unwrap();
     // The machine stopped before this layer was on the disk.
     let image = store.find(&name).unwrap().unwrap();
     let layer = image.layers[1].parent().unwrap();
@@ -148,7 +148,7 @@ async fn half_written_layers_of_a_crash_are_removed() {
     store
         .collect(Limits::default(), SystemTime::UNIX_EPOCH)
         .unwrap();
-    assert_eq!(layers(directory.path()), 1);
+    assert_eq!(layer_count(directory.path()), 1);
     pull(&store, &name).await;
     assert_eq!(store.find(&name).unwrap(), Some(image.clone()));
     store
@@ -156,7 +156,7 @@ async fn half_written_layers_of_a_crash_are_removed() {
         .unwrap();
     assert!(
         !layer.join("unsynced").exists(),
-        "now it is known to be on the disk"
+        "a collection must sync the layer and remove its marker"
     );
 }
 
@@ -190,10 +190,10 @@ async fn a_user_keeps_all_its_images() {
         store.acquire(name, "both").unwrap().unwrap();
     }
     for name in &names {
-        let refused = store.remove(name);
+        let error = store.remove(name);
         assert!(
-            matches!(&refused, Err(RemoveError::InUse { .. })),
-            "{refused:?}"
+            matches!(&error, Err(RemoveError::InUse { .. })),
+            "{error:?}"
         );
     }
     store.release("both").unwrap();

@@ -14,9 +14,9 @@ use crate::ImageError;
 use crate::catalog::Origin;
 use crate::digest::Digest;
 use crate::layer::{self, Archive, Kind};
-use crate::layers::Held;
+use crate::layers::LayerLock;
 use crate::lock::Lock;
-use crate::manifest::{self, Described, Document};
+use crate::manifest::{self, ImageDescription, Document};
 use crate::name::Reference;
 use crate::platform::Platform;
 use crate::specification::Descriptor;
@@ -40,7 +40,7 @@ struct Documents(BTreeMap<PathBuf, Vec<u8>>);
 /// An entry of `manifest.json`, Docker's own list of the images in an archive.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Saved {
+struct DockerManifestEntry {
     config: PathBuf,
     #[serde(default)]
     repo_tags: Option<Vec<String>>,
@@ -50,35 +50,35 @@ impl ImageStore {
     /// Reads an archive to its end and stores its images for this machine's platform, under the names in the archive and
     /// under `name`. Garbage collection never removes imported images. This function blocks.
     pub fn import(&self, archive: impl Read, name: Option<&str>) -> Result<Vec<Image>, ImageError> {
-        let given = name.map(full_name).transpose()?;
-        let mut archive = Archive::new(layer::decode(BufReader::new(archive)).map_err(broken)?);
+        let given_name = name.map(full_name).transpose()?;
+        let mut archive = Archive::new(layer::decode(BufReader::new(archive)).map_err(read_error)?);
         let mut documents = Documents::default();
-        let mut held = Vec::new();
-        while let Some(entry) = archive.next().map_err(broken)? {
+        let mut locks = Vec::new();
+        while let Some(entry) = archive.next().map_err(read_error)? {
             if entry.kind != Kind::File {
                 continue; // `docker save` writes a link for a layer that it has written already
             }
             let mut content = BufReader::new(&mut archive);
-            let start = content.fill_buf().map_err(broken)?;
+            let start = content.fill_buf().map_err(read_error)?;
             if is_document(start) {
                 documents.add(entry.path, content)?;
             } else if is_layer(start) {
-                held.push(self.import_layer(content)?.1);
+                locks.push(self.import_layer(content)?.1);
             }
         }
         let mut images = documents.images(&self.options.platform)?;
         if images.is_empty() {
             return Err(ImageError::Corrupt("the archive holds no image: `docker save` writes one that does, `docker export` none".to_owned()));
         }
-        if let Some(given) = given {
+        if let Some(given_name) = given_name {
             let [(names, _)] = &mut images[..] else {
                 let reason = format!(
-                    "the archive holds {} images, so they cannot all be named {given}",
+                    "the archive holds {} images, so they cannot all be named {given_name}",
                     images.len()
                 );
                 return Err(ImageError::Name(reason));
             };
-            names.push(given);
+            names.push(given_name);
         }
         images
             .iter()
@@ -86,15 +86,15 @@ impl ImageStore {
             .collect()
     }
 
-    fn import_image(&self, names: &[String], image: &Described) -> Result<Image, ImageError> {
-        let mut held = Vec::new();
+    fn import_image(&self, names: &[String], image: &ImageDescription) -> Result<Image, ImageError> {
+        let mut locks = Vec::new();
         for layer in &image.layers {
             match self
                 .layers
-                .wait(layer)
+                .wait_for_lock(layer)
                 .map_err(|error| self.failure(error))?
             {
-                Held::There(lock) => held.push(lock),
+                LayerLock::Present(lock) => locks.push(lock),
                 _ => {
                     return Err(ImageError::Corrupt(format!(
                         "the archive lacks the layer {layer} of its image {}",
@@ -103,7 +103,7 @@ impl ImageStore {
                 }
             }
         }
-        self.keep(names, image, Origin::Archive, held)
+        self.record_image(names, image, Origin::Archive, locks)
     }
 
     /// Stores a tar archive of a root file system as an image with one layer, like `docker import`. `config` has the
@@ -115,36 +115,36 @@ impl ImageStore {
         name: &str,
     ) -> Result<Image, ImageError> {
         let name = full_name(name)?;
-        let content = layer::decode(BufReader::new(archive)).map_err(broken)?;
-        let (layer, held) = self.import_layer(BufReader::new(content))?;
+        let content = layer::decode(BufReader::new(archive)).map_err(read_error)?;
+        let (layer, lock) = self.import_layer(BufReader::new(content))?;
         let architecture = &self.options.platform.architecture;
         let config = json!({"os": "linux", "architecture": architecture, "config": config,
             "rootfs": {"type": "layers", "diff_ids": [layer]}});
         let config = config.to_string().into_bytes();
         let id = Digest::of(&config);
-        let image = Described {
+        let image = ImageDescription {
             digest: id.clone(),
             manifest: id.clone(),
             id,
             config,
             layers: vec![layer],
         };
-        self.keep(&[name], &image, Origin::Archive, vec![held])
+        self.record_image(&[name], &image, Origin::Archive, vec![lock])
     }
 
     /// Unpacks a layer into the store. Returns its digest and a lock that protects it from removal.
     fn import_layer(&self, content: impl BufRead) -> Result<(Digest, Lock), ImageError> {
         let failure = |error| ImageError::from(self.failure(error));
-        let (name, _named) = self.layers.free_name().map_err(failure)?;
+        let (name, _name_lock) = self.layers.reserve_name().map_err(failure)?;
         let part = self.layers.begin(&name).map_err(failure)?;
         let (id, unpacked) = layer::unpack(content, &part.content())?;
-        let lock = match self.layers.wait(&id).map_err(failure)? {
-            Held::There(lock) => return Ok((id, lock)),
-            Held::Missing(lock) => lock,
-            Held::Busy => unreachable!("it was waited for"),
+        let lock = match self.layers.wait_for_lock(&id).map_err(failure)? {
+            LayerLock::Present(lock) => return Ok((id, lock)),
+            LayerLock::Missing(lock) => lock,
+            LayerLock::Busy => unreachable!("`wait_for_lock` returns only when the layer is free"),
         };
         self.layers.commit(part, &id, &unpacked).map_err(failure)?;
-        if !lock.share().map_err(failure)? || !self.layers.has(&id) {
+        if !lock.downgrade().map_err(failure)? || !self.layers.has(&id) {
             return Err(ImageError::Store(
                 "a layer was removed just after it was imported; import the archive again"
                     .to_owned(),
@@ -160,12 +160,12 @@ impl Documents {
         content
             .take(DOCUMENT_BYTES_MAX + 1)
             .read_to_end(&mut text)
-            .map_err(broken)?;
+            .map_err(read_error)?;
         if text.len() as u64 > DOCUMENT_BYTES_MAX {
             return Ok(()); // a list of packages or the like: no manifest is so large
         }
-        let held: usize = self.0.values().map(Vec::len).sum();
-        if (held + text.len()) as u64 > DOCUMENTS_BYTES_MAX {
+        let total_bytes: usize = self.0.values().map(Vec::len).sum();
+        if (total_bytes + text.len()) as u64 > DOCUMENTS_BYTES_MAX {
             return Err(ImageError::Corrupt(
                 "the archive holds too many manifests".to_owned(),
             ));
@@ -175,14 +175,14 @@ impl Documents {
     }
 
     /// The images for a platform, with their names.
-    fn images(&self, here: &Platform) -> Result<Vec<(Vec<String>, Described)>, ImageError> {
+    fn images(&self, platform: &Platform) -> Result<Vec<(Vec<String>, ImageDescription)>, ImageError> {
         if let Some(index) = self.0.get(Path::new("index.json")) {
             let Document::Index(index) = manifest::read("the archive", index)? else {
                 return Err(ImageError::Corrupt(
                     "the archive's index.json is not an index".to_owned(),
                 ));
             };
-            return self.indexed(&index.manifests, here);
+            return self.images_of_index(&index.manifests, platform);
         }
         let Some(saved) = self.0.get(Path::new("manifest.json")) else {
             return Ok(Vec::new());
@@ -190,27 +190,27 @@ impl Documents {
         let malformed = |error| {
             ImageError::Corrupt(format!("the archive's manifest.json is malformed: {error}"))
         };
-        let saved: Vec<Saved> = serde_json::from_slice(saved).map_err(malformed)?;
+        let saved: Vec<DockerManifestEntry> = serde_json::from_slice(saved).map_err(malformed)?;
         saved
             .into_iter()
-            .map(|saved| self.saved(saved, here))
+            .map(|saved| self.docker_image(saved, platform))
             .collect()
     }
 
-    fn saved(&self, saved: Saved, here: &Platform) -> Result<(Vec<String>, Described), ImageError> {
+    fn docker_image(&self, saved: DockerManifestEntry, platform: &Platform) -> Result<(Vec<String>, ImageDescription), ImageError> {
         let names = saved.repo_tags.unwrap_or_default();
         let names: Vec<String> = names
             .iter()
             .map(|name| full_name(name))
             .collect::<Result<_, _>>()?;
-        let shown = names.first().map_or("the archive's image", String::as_str);
+        let display_name = names.first().map_or("the archive's image", String::as_str);
         let missing =
-            || ImageError::Corrupt(format!("the archive lacks the configuration of {shown}"));
+            || ImageError::Corrupt(format!("the archive lacks the configuration of {display_name}"));
         let config = self.0.get(&saved.config).ok_or_else(missing)?.clone();
         let id = Digest::of(&config);
-        let layers = manifest::layers(shown, &config, here)?;
+        let layers = manifest::layers(display_name, &config, platform)?;
         // This archive format has no registry manifests.
-        let image = Described {
+        let image = ImageDescription {
             digest: id.clone(),
             manifest: id.clone(),
             id,
@@ -220,50 +220,50 @@ impl Documents {
         Ok((names, image))
     }
 
-    fn indexed(
+    fn images_of_index(
         &self,
         images: &[Descriptor],
-        here: &Platform,
-    ) -> Result<Vec<(Vec<String>, Described)>, ImageError> {
-        let mut found: Vec<(Vec<String>, Described)> = Vec::new();
-        let mut foreign = None;
+        platform: &Platform,
+    ) -> Result<Vec<(Vec<String>, ImageDescription)>, ImageError> {
+        let mut resolved: Vec<(Vec<String>, ImageDescription)> = Vec::new();
+        let mut platform_error = None;
         for descriptor in images {
             let name = name_of(descriptor);
-            let shown = name.as_deref().unwrap_or("the archive's image");
-            let image = match self.described(shown, descriptor, here) {
+            let display_name = name.as_deref().unwrap_or("the archive's image");
+            let image = match self.resolve_image(display_name, descriptor, platform) {
                 Err(error @ ImageError::NoPlatform(_)) => {
-                    foreign.get_or_insert(error);
+                    platform_error.get_or_insert(error);
                     continue;
                 }
                 image => image?,
             };
-            match found.iter_mut().find(|(_, other)| other.id == image.id) {
+            match resolved.iter_mut().find(|(_, other)| other.id == image.id) {
                 Some((names, _)) => names.extend(name),
-                None => found.push((Vec::from_iter(name), image)),
+                None => resolved.push((Vec::from_iter(name), image)),
             }
         }
-        match foreign {
-            Some(error) if found.is_empty() => Err(error),
-            _ => Ok(found),
+        match platform_error {
+            Some(error) if resolved.is_empty() => Err(error),
+            _ => Ok(resolved),
         }
     }
 
-    fn described(
+    fn resolve_image(
         &self,
         name: &str,
-        named: &Descriptor,
-        here: &Platform,
-    ) -> Result<Described, ImageError> {
-        let digest = named.digest.clone();
+        descriptor: &Descriptor,
+        platform: &Platform,
+    ) -> Result<ImageDescription, ImageError> {
+        let digest = descriptor.digest.clone();
         let mut manifest = digest.clone();
         for _ in 0..=INDEXES_MAX {
             match manifest::read(name, self.blob(name, &manifest)?)? {
-                Document::Index(index) => manifest = here.choose_of(name, &index)?.digest.clone(),
+                Document::Index(index) => manifest = platform.choose_from_index(name, &index)?.digest.clone(),
                 Document::Manifest(document) => {
                     let id = document.config.digest;
                     let config = self.blob(name, &id)?.to_vec();
-                    let layers = manifest::layers(name, &config, here)?;
-                    return Ok(Described {
+                    let layers = manifest::layers(name, &config, platform)?;
+                    return Ok(ImageDescription {
                         digest,
                         manifest,
                         id,
@@ -290,11 +290,11 @@ impl Documents {
 
 /// The full name that an index gives an image, if any.
 fn name_of(descriptor: &Descriptor) -> Option<String> {
-    let notes = &descriptor.annotations;
-    let reference = notes
+    let annotations = &descriptor.annotations;
+    let reference = annotations
         .get(REFERENCE)
         .filter(|text| text.contains([':', '/'])); // a tag alone names nothing
-    let name = notes.get(FULL_NAME).or(reference)?;
+    let name = annotations.get(FULL_NAME).or(reference)?;
     name.parse().ok().map(|name: Reference| name.to_string())
 }
 
@@ -319,6 +319,6 @@ fn is_tar(start: &[u8]) -> bool {
     start.get(257..262) == Some(b"ustar")
 }
 
-fn broken(error: io::Error) -> ImageError {
+fn read_error(error: io::Error) -> ImageError {
     ImageError::Corrupt(format!("the archive cannot be read: {error}"))
 }

@@ -52,10 +52,10 @@ fn output_of_docker_save_is_imported_through_a_pipe() {
 }
 
 /// An OCI layout with this image under this name.
-fn layout(image: &Packed, notes: &serde_json::Value) -> Tar {
+fn layout(image: &Packed, annotations: &serde_json::Value) -> Tar {
     let digest = Digest::of(&image.manifest);
     let index = json!({"schemaVersion": 2, "manifests": [{"mediaType": "application/vnd.oci.image.manifest.v1+json",
-        "digest": digest, "size": image.manifest.len(), "annotations": notes}]});
+        "digest": digest, "size": image.manifest.len(), "annotations": annotations}]});
     let mut tar = Tar::default().file("oci-layout", "{\"imageLayoutVersion\": \"1.0.0\"}");
     for (digest, blob) in image.blobs.iter().chain([(&digest, &image.manifest)]) {
         // A name of 76 bytes, so it fits the header.
@@ -124,11 +124,11 @@ fn an_incomplete_or_invalid_archive_is_refused() {
     packed.blobs.retain(|digest, _| *digest == packed.id);
     let without_layer = layout(&packed, &json!({}));
     let exported = Tar::default().file("bin/sh", "#!");
-    let cut = Tar(without_layer.0[..700].to_vec());
+    let truncated = Tar(without_layer.0[..700].to_vec());
     for (archive, reason) in [
         (&without_layer, "lacks the layer"),
         (&exported, "docker save"),
-        (&cut, "cannot be read"),
+        (&truncated, "cannot be read"),
     ] {
         let (directory, store) = store();
         let error = store.import(&archive.0[..], None).unwrap_err();

@@ -20,12 +20,12 @@ use crate::lock::{Kind, Lock};
 /// A layer's content.
 const CONTENT: &str = "fs";
 /// The file with a layer's size and its undescribed directories, each ended by a zero byte.
-const FACTS: &str = "facts";
+const METADATA: &str = "facts";
 /// This file exists until the layer was synced to the disk. It contains the id of the boot in which the layer was
 /// written.
 const UNSYNCED: &str = "unsynced";
 const PART: &str = ".part";
-const BOOT: &str = "/proc/sys/kernel/random/boot_id";
+const BOOT_ID_PATH: &str = "/proc/sys/kernel/random/boot_id";
 
 #[derive(Clone, Debug)]
 pub(crate) struct Layers {
@@ -34,8 +34,8 @@ pub(crate) struct Layers {
 }
 
 /// The result of locking a layer. The caller may use or write the layer as long as it holds the lock.
-pub(crate) enum Held {
-    There(Lock),
+pub(crate) enum LayerLock {
+    Present(Lock),
     Missing(Lock),
     /// Another process is writing or removing the layer.
     Busy,
@@ -72,53 +72,53 @@ impl Layers {
         layer.join(CONTENT).is_dir() && !is_lost(&layer)
     }
 
-    pub fn facts(&self, id: &Digest) -> io::Result<Unpacked> {
-        read_facts(&self.layers.join(id.hex()).join(FACTS))
+    pub fn metadata(&self, id: &Digest) -> io::Result<Unpacked> {
+        read_metadata(&self.layers.join(id.hex()).join(METADATA))
     }
 
-    pub fn hold(&self, id: &Digest) -> io::Result<Held> {
+    pub fn try_lock(&self, id: &Digest) -> io::Result<LayerLock> {
         let lock = self.lock_file(id.hex());
         if self.has(id) {
-            let held = Lock::try_take(&lock, Kind::Shared)?;
-            return Ok(held
+            let acquired = Lock::try_take(&lock, Kind::Shared)?;
+            return Ok(acquired
                 .filter(|_| self.has(id))
-                .map_or(Held::Busy, Held::There));
+                .map_or(LayerLock::Busy, LayerLock::Present));
         }
-        let held = Lock::try_take(&lock, Kind::Exclusive)?;
-        Ok(held
+        let acquired = Lock::try_take(&lock, Kind::Exclusive)?;
+        Ok(acquired
             .filter(|_| !self.has(id))
-            .map_or(Held::Busy, Held::Missing))
+            .map_or(LayerLock::Busy, LayerLock::Missing))
     }
 
-    /// Like [`hold`](Self::hold), but waits while another process is writing or removing the layer.
-    pub fn wait(&self, id: &Digest) -> io::Result<Held> {
+    /// Like [`try_lock`](Self::try_lock), but waits while another process is writing or removing the layer.
+    pub fn wait_for_lock(&self, id: &Digest) -> io::Result<LayerLock> {
         loop {
-            match self.hold(id)? {
-                Held::Busy => drop(Lock::wait(&self.lock_file(id.hex()), Kind::Shared)?),
-                held => return Ok(held),
+            match self.try_lock(id)? {
+                LayerLock::Busy => drop(Lock::wait(&self.lock_file(id.hex()), Kind::Shared)?),
+                acquired => return Ok(acquired),
             }
         }
     }
 
     /// Returns an unused name, with its lock, for unpacking a layer whose id is not known yet.
-    pub fn free_name(&self) -> io::Result<(String, Lock)> {
-        let mut at = 0_u64;
+    pub fn reserve_name(&self) -> io::Result<(String, Lock)> {
+        let mut index = 0_u64;
         loop {
-            let name = format!("import-{at}");
+            let name = format!("import-{index}");
             if let Some(lock) = Lock::try_take(&self.lock_file(&name), Kind::Exclusive)? {
                 return Ok((name, lock));
             }
-            at += 1;
+            index += 1;
         }
     }
 
-    /// The turn to download a blob from a registry; `None` if another pull has it.
-    pub fn try_download(&self, registry: &str, blob: &Digest) -> io::Result<Option<DownloadTurn>> {
-        let both = Digest::of(format!("{registry} {blob}").as_bytes());
-        let name = format!("pull-{}", both.hex());
+    /// Takes the lock for downloading a blob from a registry; `None` if another pull holds it.
+    pub fn try_lock_download(&self, registry: &str, blob: &Digest) -> io::Result<Option<DownloadLock>> {
+        let key = Digest::of(format!("{registry} {blob}").as_bytes());
+        let name = format!("pull-{}", key.hex());
         let file = self.lock_file(&name);
         let lock = Lock::try_take(&file, Kind::Exclusive)?;
-        Ok(lock.map(|lock| DownloadTurn {
+        Ok(lock.map(|lock| DownloadLock {
             name,
             file,
             _lock: lock,
@@ -137,10 +137,10 @@ impl Layers {
 
     /// Adds an unpacked layer to the store. The layer must be missing, and the caller must hold its exclusive lock.
     pub fn commit(&self, part: Part, id: &Digest, unpacked: &Unpacked) -> io::Result<()> {
-        write_facts(&part.0.join(FACTS), unpacked)?;
-        fs::write(part.0.join(UNSYNCED), fs::read(BOOT)?)?;
+        write_metadata(&part.0.join(METADATA), unpacked)?;
+        fs::write(part.0.join(UNSYNCED), fs::read(BOOT_ID_PATH)?)?;
         let layer = self.layers.join(id.hex());
-        remove_all(&layer)?; // one that a crash has damaged
+        remove_all(&layer)?; // a crash may have left a damaged copy
         fs::rename(&part.0, layer)?;
         std::mem::forget(part);
         Ok(())
@@ -155,36 +155,36 @@ impl Layers {
             .collect();
         let unsynced: Vec<_> = unsynced
             .into_iter()
-            .filter(|mark| mark.exists() && !mark.parent().is_some_and(is_lost))
+            .filter(|marker| marker.exists() && !marker.parent().is_some_and(is_lost))
             .collect();
         if unsynced.is_empty() {
             return Ok(());
         }
         let disk = fs::File::open(&self.layers)?;
         rustix::fs::syncfs(&disk)?;
-        for mark in &unsynced {
-            ignore_missing(fs::remove_file(mark))?;
+        for marker in &unsynced {
+            ignore_missing(fs::remove_file(marker))?;
         }
-        Ok(rustix::fs::syncfs(&disk)?) // or a crash could bring back a mark, and a good layer would be discarded
+        Ok(rustix::fs::syncfs(&disk)?) // or a crash could bring back a marker, and a good layer would be discarded
     }
 
     /// Removes layers that no image needs, and incomplete or lost ones. Skips layers that other processes have locked.
     pub fn sweep(&self, needed: impl Fn() -> io::Result<BTreeSet<Digest>>) -> io::Result<()> {
-        let stays = |name: &str, needed: &BTreeSet<Digest>| {
+        let should_keep = |name: &str, needed: &BTreeSet<Digest>| {
             needed.iter().any(|id| id.hex() == name) && !is_lost(&self.layers.join(name))
         };
         let entries = self.entries()?;
-        let needed_at_first = needed()?;
+        let needed_before = needed()?;
         for name in entries {
             let id = name.strip_suffix(PART).unwrap_or(&name);
             let path = self.layers.join(&name);
-            if stays(&name, &needed_at_first) {
+            if should_keep(&name, &needed_before) {
                 continue;
             }
             let lock = self.lock_file(id);
             // Check again under the lock, because a new image may have started to use the layer meanwhile.
-            if let Some(_held) = Lock::try_take(&lock, Kind::Exclusive)?
-                && !stays(&name, &needed()?)
+            if let Some(_guard) = Lock::try_take(&lock, Kind::Exclusive)?
+                && !should_keep(&name, &needed()?)
             {
                 // Renamed first, so that the layer is gone for all readers at once, however long the removal takes.
                 let part = self.layers.join(format!("{id}{PART}"));
@@ -209,20 +209,20 @@ impl Layers {
 
 /// Keeps other pulls from downloading the same blob from the same registry. A download does not hold the layer's own
 /// lock, because any registry can name any layer and then stall.
-pub(crate) struct DownloadTurn {
+pub(crate) struct DownloadLock {
     name: String,
     file: PathBuf,
     _lock: Lock,
 }
 
-impl DownloadTurn {
+impl DownloadLock {
     /// The name of the part to unpack into.
     pub fn name(&self) -> &str {
         &self.name
     }
 }
 
-impl Drop for DownloadTurn {
+impl Drop for DownloadLock {
     fn drop(&mut self) {
         // A file that stays is empty, and the next download of this blob uses it.
         let _ = fs::remove_file(&self.file);
@@ -249,12 +249,12 @@ impl Drop for Part {
 /// Whether the machine went down before the layer was on the disk.
 fn is_lost(layer: &Path) -> bool {
     match fs::read(layer.join(UNSYNCED)) {
-        Ok(boot) => !fs::read(BOOT).is_ok_and(|now| now == boot),
+        Ok(boot) => !fs::read(BOOT_ID_PATH).is_ok_and(|now| now == boot),
         Err(_) => false,
     }
 }
 
-fn write_facts(path: &Path, unpacked: &Unpacked) -> io::Result<()> {
+fn write_metadata(path: &Path, unpacked: &Unpacked) -> io::Result<()> {
     let mut text = unpacked.bytes.to_string().into_bytes();
     for directory in &unpacked.undescribed {
         text.push(0);
@@ -263,7 +263,7 @@ fn write_facts(path: &Path, unpacked: &Unpacked) -> io::Result<()> {
     fs::write(path, text)
 }
 
-fn read_facts(path: &Path) -> io::Result<Unpacked> {
+fn read_metadata(path: &Path) -> io::Result<Unpacked> {
     let text = fs::read(path)?;
     let mut parts = text.split(|byte| *byte == 0);
     let bytes = parts

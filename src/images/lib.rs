@@ -45,7 +45,7 @@ mod pull_tests;
 #[cfg(test)]
 mod testing;
 
-pub use blobs::{Blobs, named_by};
+pub use blobs::{Blobs, referenced_digests};
 pub use credentials::{Credentials, CredentialsError};
 pub use digest::{Digest, DigestError};
 pub use folder::{pack_folder, unpack_folder};
@@ -53,7 +53,7 @@ pub use garbage::{Collected, Limits, RemoveError};
 pub use name::{NameError, Reference, Version};
 pub use platform::Platform;
 pub use pull::Progress;
-pub use registry::Deadlines;
+pub use registry::Timeouts;
 pub use specification::ImageConfig;
 pub use store::{Image, ImageId, ImageStore, Options, StoreError};
 

@@ -57,7 +57,7 @@ impl Lock {
             }
             // The previous holder may have removed the file. A lock on a removed file protects nothing.
             if std::fs::metadata(path)
-                .is_ok_and(|now| file.metadata().is_ok_and(|ours| ours.ino() == now.ino()))
+                .is_ok_and(|at_path| file.metadata().is_ok_and(|opened| opened.ino() == at_path.ino()))
             {
                 return Ok(Some(Self(file)));
             }
@@ -65,7 +65,7 @@ impl Lock {
     }
 
     /// Downgrades an exclusive lock to a shared one. That is not atomic: returns false if the lock was lost.
-    pub fn share(&self) -> io::Result<bool> {
+    pub fn downgrade(&self) -> io::Result<bool> {
         match flock(&self.0, FlockOperation::NonBlockingLockShared) {
             Err(Errno::WOULDBLOCK) => Ok(false),
             other => other.map(|()| true).map_err(Into::into),

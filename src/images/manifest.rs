@@ -12,7 +12,7 @@ use crate::specification::{Configuration, Index, Manifest, Target};
 const LAYERS_MAX: usize = 250;
 
 /// An image as a registry or an archive describes it.
-pub(crate) struct Described {
+pub(crate) struct ImageDescription {
     /// The digest that the image's names resolve to: that of an index, or of its own manifest.
     pub digest: Digest,
     /// The digest of its own manifest.
@@ -33,7 +33,7 @@ pub(crate) enum Document {
 pub(crate) fn read(name: &str, text: &[u8]) -> Result<Document, ImageError> {
     #[derive(Deserialize)]
     #[serde(rename_all = "camelCase")]
-    struct Either {
+    struct Probe {
         #[serde(default)]
         schema_version: u32,
         #[serde(default)]
@@ -42,14 +42,14 @@ pub(crate) fn read(name: &str, text: &[u8]) -> Result<Document, ImageError> {
     let malformed = |error: serde_json::Error| {
         ImageError::Corrupt(format!("the manifest of {name} is malformed: {error}"))
     };
-    let either: Either = serde_json::from_slice(text).map_err(malformed)?;
-    if either.schema_version != 2 {
-        let schema = either.schema_version;
+    let probe: Probe = serde_json::from_slice(text).map_err(malformed)?;
+    if probe.schema_version != 2 {
+        let schema = probe.schema_version;
         return Err(ImageError::Corrupt(format!(
             "{name} has a manifest of schema {schema}, which is long obsolete: push it anew"
         )));
     }
-    if either.manifests.is_some() {
+    if probe.manifests.is_some() {
         return serde_json::from_slice(text)
             .map(Document::Index)
             .map_err(malformed);
@@ -60,13 +60,13 @@ pub(crate) fn read(name: &str, text: &[u8]) -> Result<Document, ImageError> {
 }
 
 /// Checks that a document has the expected digest.
-pub(crate) fn check(name: &str, text: &[u8], wanted: &Digest) -> Result<(), ImageError> {
-    let mut hasher = Hasher::like(wanted);
+pub(crate) fn check(name: &str, text: &[u8], expected: &Digest) -> Result<(), ImageError> {
+    let mut hasher = Hasher::with_algorithm_of(expected);
     hasher.update(text);
-    let found = hasher.finish();
-    if found != *wanted {
+    let actual = hasher.finish();
+    if actual != *expected {
         return Err(ImageError::Corrupt(format!(
-            "{wanted} of {name} came as {found}; its source is damaged"
+            "{expected} of {name} came as {actual}; its source is damaged"
         )));
     }
     Ok(())
@@ -76,7 +76,7 @@ pub(crate) fn check(name: &str, text: &[u8], wanted: &Digest) -> Result<(), Imag
 pub(crate) fn layers(
     name: &str,
     config: &[u8],
-    here: &Platform,
+    platform: &Platform,
 ) -> Result<Vec<Digest>, ImageError> {
     let corrupt = |what: String| {
         ImageError::Corrupt(format!(
@@ -85,12 +85,12 @@ pub(crate) fn layers(
     };
     let config: Configuration =
         serde_json::from_slice(config).map_err(|error| corrupt(error.to_string()))?;
-    if !here.runs(&config.target) {
+    if !platform.can_run(&config.target) {
         let Target {
             os, architecture, ..
         } = &config.target;
         return Err(ImageError::NoPlatform(format!(
-            "{name} is for {os}/{architecture}, and this machine is {here}"
+            "{name} is for {os}/{architecture}, and this machine is {platform}"
         )));
     }
     let ids = config.rootfs.diff_ids;

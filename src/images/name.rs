@@ -78,16 +78,16 @@ impl FromStr for Reference {
         if path.bytes().any(|b| b.is_ascii_uppercase()) {
             return Err(NameError::Uppercase);
         }
-        let good = is_host_and_port(registry)
+        let is_valid = is_host_and_port(registry)
             && path.len() <= PATH_BYTES_MAX
             && path.split('/').all(is_component)
             && tag.is_none_or(is_tag);
         let digest = digest.map(str::parse).transpose();
-        let (true, Ok(digest)) = (good, digest) else {
+        let (true, Ok(digest)) = (is_valid, digest) else {
             return Err(NameError::Format);
         };
         let tag = || Version::Tag(tag.unwrap_or("latest").to_owned());
-        Ok(Self::normal(
+        Ok(Self::normalize(
             registry,
             path,
             digest.map_or_else(tag, Version::Digest),
@@ -97,15 +97,15 @@ impl FromStr for Reference {
 
 impl Reference {
     /// Normalizes a name. Docker Hub has several host names, and its official images are in `library/`.
-    fn normal(registry: &str, path: &str, version: Version) -> Self {
-        let hub = matches!(
+    fn normalize(registry: &str, path: &str, version: Version) -> Self {
+        let is_docker_hub = matches!(
             registry,
             DOCKER_HUB | "index.docker.io" | "registry-1.docker.io"
         );
-        let official = hub && !path.contains('/');
+        let is_official = is_docker_hub && !path.contains('/');
         Self {
-            registry: if hub { DOCKER_HUB } else { registry }.to_owned(),
-            repository: if official {
+            registry: if is_docker_hub { DOCKER_HUB } else { registry }.to_owned(),
+            repository: if is_official {
                 format!("library/{path}")
             } else {
                 path.to_owned()
@@ -193,7 +193,7 @@ mod tests {
     fn short_names_are_expanded() {
         let by_digest = format!("registry.example:5000/a/b-c:1.0@sha256:{HASH}");
         let without_tag = format!("registry.example:5000/a/b-c@sha256:{HASH}");
-        for (text, whole) in [
+        for (text, full_name) in [
             ("busybox", "docker.io/library/busybox:latest"),
             ("busybox:1.36", "docker.io/library/busybox:1.36"),
             (
@@ -207,11 +207,11 @@ mod tests {
             ("ghcr.io/dock__er/a---b:v1", "ghcr.io/dock__er/a---b:v1"),
             (&by_digest, &without_tag),
         ] {
-            assert_eq!(text.parse::<Reference>().unwrap().to_string(), whole);
+            assert_eq!(text.parse::<Reference>().unwrap().to_string(), full_name);
             assert_eq!(
-                whole.parse::<Reference>().unwrap().to_string(),
-                whole,
-                "it is its own name"
+                full_name.parse::<Reference>().unwrap().to_string(),
+                full_name,
+                "a full name must parse to itself"
             );
         }
     }
@@ -221,12 +221,12 @@ mod tests {
         let short = format!("a@sha256:{}", &HASH[1..]);
         let long = "a".repeat(PATH_BYTES_MAX + 1);
         let tag = format!("a:{}", "t".repeat(TAG_BYTES_MAX + 1));
-        let refused =
+        let assert_refused =
             |text: &str, reason| assert_eq!(text.parse::<Reference>(), Err(reason), "{text:?}");
-        refused("https://registry.example/app:1", NameError::Scheme);
-        refused("BusyBox:1.36", NameError::Uppercase);
-        refused(HASH, NameError::Id);
-        refused(&format!("sha256:{HASH}"), NameError::Id);
+        assert_refused("https://registry.example/app:1", NameError::Scheme);
+        assert_refused("BusyBox:1.36", NameError::Uppercase);
+        assert_refused(HASH, NameError::Id);
+        assert_refused(&format!("sha256:{HASH}"), NameError::Id);
         for text in [
             "",
             " ",
@@ -256,7 +256,7 @@ mod tests {
             &tag,
             &short,
         ] {
-            refused(text, NameError::Format);
+            assert_refused(text, NameError::Format);
         }
     }
 }

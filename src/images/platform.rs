@@ -25,7 +25,7 @@ impl Platform {
             "arm" => ("arm", Some(if cfg!(target_feature = "v7") { 7 } else { 6 })),
             "x86" => ("386", None),
             "powerpc64" if cfg!(target_endian = "little") => ("ppc64le", None),
-            other => (other, None), // riscv64, s390x and loongarch64 are called so in both
+            other => (other, None), // riscv64, s390x and loongarch64 have the same name in Rust and Go
         };
         let architecture = if architecture == "loongarch64" {
             "loong64"
@@ -39,15 +39,15 @@ impl Platform {
     }
 
     /// How well the described image fits: a higher number fits better, none means that it does not run here.
-    fn fits(&self, image: &Target) -> Option<u8> {
+    fn match_score(&self, image: &Target) -> Option<u8> {
         if image.os != "linux" || image.architecture != self.architecture {
             return None;
         }
         if image.variant.is_empty() {
             return Some(self.baseline());
         }
-        let wanted = image.variant.strip_prefix('v')?.parse().ok()?;
-        (wanted <= self.variant?).then_some(wanted)
+        let required = image.variant.strip_prefix('v')?.parse().ok()?;
+        (required <= self.variant?).then_some(required)
     }
 
     /// The default variant, for images that name none.
@@ -64,27 +64,27 @@ impl Platform {
         let mut best: Option<(u8, &Descriptor)> = None;
         for image in offered {
             // Some tools write no platform for the only image of an index.
-            let fits = match &image.platform {
-                Some(platform) => self.fits(platform),
+            let score = match &image.platform {
+                Some(platform) => self.match_score(platform),
                 None => (offered.len() == 1).then_some(0),
             };
-            if let Some(fits) = fits
-                && best.is_none_or(|(other, _)| fits > other)
+            if let Some(score) = score
+                && best.is_none_or(|(other, _)| score > other)
             {
-                best = Some((fits, image));
+                best = Some((score, image));
             }
         }
         best.map(|(_, image)| image)
     }
 
     /// The best image of an index, or an error that lists the available platforms.
-    pub(crate) fn choose_of<'a>(
+    pub(crate) fn choose_from_index<'a>(
         &self,
         name: &str,
         index: &'a Index,
     ) -> Result<&'a Descriptor, ImageError> {
         self.choose(&index.manifests).ok_or_else(|| {
-            let offered = describe(&index.manifests);
+            let offered = platform_names(&index.manifests);
             ImageError::NoPlatform(format!(
                 "{name} has no image for {self}, only for {offered}"
             ))
@@ -92,7 +92,7 @@ impl Platform {
     }
 
     /// Whether an image with this architecture in its configuration can run here. Some tools leave the field empty.
-    pub(crate) fn runs(&self, image: &Target) -> bool {
+    pub(crate) fn can_run(&self, image: &Target) -> bool {
         matches!(image.os.as_str(), "" | "linux")
             && (image.architecture.is_empty() || image.architecture == self.architecture)
     }
@@ -105,8 +105,8 @@ impl fmt::Display for Platform {
 }
 
 /// Lists the platforms of an index for an error message: `linux/arm64, windows/amd64`.
-fn describe(offered: &[Descriptor]) -> String {
-    const NAMED_MAX: usize = 12;
+fn platform_names(offered: &[Descriptor]) -> String {
+    const NAMES_MAX: usize = 12;
     let known = offered.iter().filter_map(|image| image.platform.as_ref());
     let name = |platform: &Target| {
         let Target {
@@ -121,7 +121,7 @@ fn describe(offered: &[Descriptor]) -> String {
         .map(name)
         .filter(|name| name != "unknown/unknown")
         .collect();
-    names.truncate(NAMED_MAX);
+    names.truncate(NAMES_MAX);
     names.join(", ")
 }
 
@@ -154,8 +154,8 @@ mod tests {
     use super::*;
 
     fn index(platforms: &[(&str, &str, &str)]) -> Vec<Descriptor> {
-        let entry = |(at, (os, architecture, variant)): (usize, &(&str, &str, &str))| {
-            let digest = format!("sha256:{at:064}");
+        let entry = |(index_number, (os, architecture, variant)): (usize, &(&str, &str, &str))| {
+            let digest = format!("sha256:{index_number:064}");
             let platform =
                 serde_json::json!({"os": os, "architecture": architecture, "variant": variant});
             let entry = serde_json::json!({"mediaType": "application/vnd.oci.image.manifest.v1+json", "size": 1,
@@ -170,12 +170,12 @@ mod tests {
         variant: Option<u8>,
         platforms: &[(&str, &str, &str)],
     ) -> Option<usize> {
-        let here = Platform {
+        let local = Platform {
             architecture: architecture.to_owned(),
             variant,
         };
         let index = index(platforms);
-        let chosen = here.choose(&index)?;
+        let chosen = local.choose(&index)?;
         index.iter().position(|image| image == chosen)
     }
 
@@ -210,18 +210,18 @@ mod tests {
         ];
         assert_eq!(chosen("amd64", Some(3), &others), None);
         assert_eq!(
-            describe(&index(&others)),
+            platform_names(&index(&others)),
             "windows/amd64, linux/386, linux/arm"
         );
     }
 
     #[test]
     fn this_machine_has_a_platform() {
-        let here = Platform::of_this_machine();
+        let local = Platform::of_this_machine();
         assert!(
-            here.choose(&index(&[("linux", &here.architecture, "")]))
+            local.choose(&index(&[("linux", &local.architecture, "")]))
                 .is_some(),
-            "{here}"
+            "{local}"
         );
     }
 }

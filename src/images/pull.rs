@@ -12,16 +12,16 @@ use crate::catalog::Origin;
 use crate::credentials::Credentials;
 use crate::digest::Digest;
 use crate::layer::{self, FreeSpace};
-use crate::layers::{DownloadTurn, Held};
+use crate::layers::{DownloadLock, LayerLock};
 use crate::lock::Lock;
-use crate::manifest::{self, Described, Document};
+use crate::manifest::{self, ImageDescription, Document};
 use crate::name::{Reference, Version};
 use crate::registry::{Registry, Source, pipe};
 use crate::specification::{Descriptor, Manifest};
 use crate::store::{Image, ImageStore};
 
 /// Layers of one image that are downloaded and unpacked at the same time.
-const LAYERS_AT_ONCE: usize = 3;
+const CONCURRENT_LAYERS_MAX: usize = 3;
 /// How deep indexes may be nested: an index may name further indexes.
 const INDEXES_MAX: usize = 3;
 /// The interval for polling a layer that another pull or node is writing.
@@ -33,7 +33,7 @@ pub struct Progress {
     /// Compressed bytes received so far.
     pub received: u64,
     /// Compressed bytes of the layers that were missing; 0 until the manifest is there.
-    pub wanted: u64,
+    pub total: u64,
 }
 
 impl ImageStore {
@@ -84,75 +84,75 @@ impl ImageStore {
             source,
             &reference.repository,
             logins,
-            self.options.deadlines,
+            self.options.timeouts,
         )?;
         progress.send_replace(Progress::default());
-        if let Some(image) = self.unchanged(&registry, reference).await? {
+        if let Some(image) = self.find_if_unchanged(&registry, reference).await? {
             return Ok(image);
         }
-        let (image, manifest) = self.describe(&registry, reference).await?;
+        let (image, manifest) = self.fetch_description(&registry, reference).await?;
         self.check_free_space(reference, &image, &manifest)?;
-        let held = Mutex::new(Vec::new());
+        let locks = Mutex::new(Vec::new());
         let layers = image.layers.iter().zip(&manifest.layers);
         let layers =
-            layers.map(|(id, layer)| self.ensure_layer(&registry, id, layer, progress, &held));
+            layers.map(|(id, layer)| self.ensure_layer(&registry, id, layer, progress, &locks));
         stream::iter(layers)
-            .buffer_unordered(LAYERS_AT_ONCE)
+            .buffer_unordered(CONCURRENT_LAYERS_MAX)
             .try_collect::<()>()
             .await?;
-        let held = held
+        let locks = locks
             .into_inner()
             .expect("nothing panics while it is locked");
         let (store, name) = (self.clone(), reference.to_string());
-        blocking(move || store.keep(&[name], &image, Origin::Registry, held)).await
+        run_blocking(move || store.record_image(&[name], &image, Origin::Registry, locks)).await
     }
 
     /// Returns the stored image if the name still resolves to it. The registry is always asked, because it may no longer
     /// grant access to the image.
-    async fn unchanged(
+    async fn find_if_unchanged(
         &self,
         registry: &Registry,
         reference: &Reference,
     ) -> Result<Option<Image>, ImageError> {
         let name = reference.to_string();
-        let Some(known) = self.digest_of(&name)? else {
+        let Some(stored_digest) = self.digest_of(&name)? else {
             return Ok(None);
         };
         let version = match &reference.version {
             Version::Tag(tag) => tag,
             Version::Digest(digest) => digest.as_str(),
         };
-        let is_same = registry.digest(version).await == Some(known);
+        let is_same = registry.digest(version).await == Some(stored_digest);
         Ok(if is_same { self.find(&name)? } else { None })
     }
 
     /// Fetches the manifest and the configuration, and verifies their digests.
-    async fn describe(
+    async fn fetch_description(
         &self,
         registry: &Registry,
         reference: &Reference,
-    ) -> Result<(Described, Manifest), ImageError> {
+    ) -> Result<(ImageDescription, Manifest), ImageError> {
         let name = reference.to_string();
-        let (mut version, mut wanted) = match &reference.version {
+        let (mut version, mut expected) = match &reference.version {
             Version::Tag(tag) => (tag.clone(), None),
             Version::Digest(digest) => (digest.to_string(), Some(digest.clone())),
         };
-        let mut first = None;
+        let mut top_digest = None;
         for _ in 0..=INDEXES_MAX {
             let text = registry.manifest(&version).await?;
-            let found = wanted.take().unwrap_or_else(|| Digest::of(&text));
-            manifest::check(&name, &text, &found)?;
-            let first = first.get_or_insert_with(|| found.clone());
+            let manifest_digest = expected.take().unwrap_or_else(|| Digest::of(&text));
+            manifest::check(&name, &text, &manifest_digest)?;
+            let top_digest = top_digest.get_or_insert_with(|| manifest_digest.clone());
             match manifest::read(&name, &text)? {
                 Document::Index(index) => {
                     let image = self
                         .options
                         .platform
-                        .choose_of(&name, &index)?
+                        .choose_from_index(&name, &index)?
                         .digest
                         .clone();
                     version = image.to_string();
-                    wanted = Some(image);
+                    expected = Some(image);
                 }
                 Document::Manifest(manifest) => {
                     let id = manifest.config.digest.clone();
@@ -166,11 +166,11 @@ impl ImageStore {
                         );
                         return Err(ImageError::Corrupt(reason));
                     }
-                    let digest = first.clone();
+                    let digest = top_digest.clone();
                     return Ok((
-                        Described {
+                        ImageDescription {
                             digest,
-                            manifest: found,
+                            manifest: manifest_digest,
                             id,
                             config,
                             layers,
@@ -189,7 +189,7 @@ impl ImageStore {
     fn check_free_space(
         &self,
         reference: &Reference,
-        image: &Described,
+        image: &ImageDescription,
         manifest: &Manifest,
     ) -> Result<(), ImageError> {
         let missing = image
@@ -216,32 +216,32 @@ impl ImageStore {
         id: &Digest,
         layer: &Descriptor,
         progress: &watch::Sender<Progress>,
-        held: &Mutex<Vec<Lock>>,
+        locks: &Mutex<Vec<Lock>>,
     ) -> Result<(), ImageError> {
         loop {
-            let lock = match self.layers.hold(id).map_err(|error| self.failure(error))? {
-                Held::There(lock) => lock,
-                Held::Missing(lock) => {
+            let lock = match self.layers.try_lock(id).map_err(|error| self.failure(error))? {
+                LayerLock::Present(lock) => lock,
+                LayerLock::Missing(lock) => {
                     // Taken under the layer's lock, so that no other download has finished in between.
-                    let turn = self.layers.try_download(&registry.url(), &layer.digest);
+                    let download_lock = self.layers.try_lock_download(&registry.url(), &layer.digest);
                     drop(lock);
-                    let Some(turn) = turn.map_err(|error| self.failure(error))? else {
+                    let Some(download_lock) = download_lock.map_err(|error| self.failure(error))? else {
                         sleep(BUSY_POLL_INTERVAL).await;
                         continue;
                     };
-                    progress.send_modify(|progress| progress.wanted += layer.size);
-                    let lock = self.download(registry, id, layer, progress, turn).await?;
-                    if !lock.share().map_err(|error| self.failure(error))? || !self.layers.has(id) {
+                    progress.send_modify(|progress| progress.total += layer.size);
+                    let lock = self.download(registry, id, layer, progress, download_lock).await?;
+                    if !lock.downgrade().map_err(|error| self.failure(error))? || !self.layers.has(id) {
                         continue; // another process removed the layer meanwhile
                     }
                     lock
                 }
-                Held::Busy => {
+                LayerLock::Busy => {
                     sleep(BUSY_POLL_INTERVAL).await;
                     continue;
                 }
             };
-            held.lock()
+            locks.lock()
                 .expect("nothing panics while it is locked")
                 .push(lock);
             return Ok(());
@@ -254,7 +254,7 @@ impl ImageStore {
         id: &Digest,
         layer: &Descriptor,
         progress: &watch::Sender<Progress>,
-        turn: DownloadTurn,
+        download_lock: DownloadLock,
     ) -> Result<Lock, ImageError> {
         let digest = layer.digest.clone();
         let (download, mut pieces) = pipe(&digest, layer.size);
@@ -262,22 +262,22 @@ impl ImageStore {
         let unpack = move || {
             let part = store
                 .layers
-                .begin(turn.name())
+                .begin(download_lock.name())
                 .map_err(|error| store.failure(error))?;
-            let (found, unpacked) = layer::unpack(&mut pieces, &part.content())?;
-            let brought = pieces.digest();
-            if brought != digest || found != id {
+            let (diff_id, unpacked) = layer::unpack(&mut pieces, &part.content())?;
+            let downloaded_digest = pieces.digest();
+            if downloaded_digest != digest || diff_id != id {
                 let reason = format!(
-                    "layer {digest} came as {brought}, unpacked {found} and not {id}; its source is damaged"
+                    "layer {digest} came as {downloaded_digest}, unpacked {diff_id} and not {id}; its source is damaged"
                 );
                 return Err(ImageError::Corrupt(reason));
             }
-            let held = store.layers.wait(&id);
-            let lock = match held.map_err(|error| store.failure(error))? {
+            let layer_lock = store.layers.wait_for_lock(&id);
+            let lock = match layer_lock.map_err(|error| store.failure(error))? {
                 // A pull from another registry has finished first.
-                Held::There(lock) => return Ok(lock),
-                Held::Missing(lock) => lock,
-                Held::Busy => unreachable!("`wait` returns only when the layer is free"),
+                LayerLock::Present(lock) => return Ok(lock),
+                LayerLock::Missing(lock) => lock,
+                LayerLock::Busy => unreachable!("`wait_for_lock` returns only when the layer is free"),
             };
             store
                 .layers
@@ -285,7 +285,7 @@ impl ImageStore {
                 .map_err(|error| store.failure(error))?;
             Ok(lock)
         };
-        let unpacking = blocking(unpack);
+        let unpacking = run_blocking(unpack);
         let received = |bytes| progress.send_modify(|progress| progress.received += bytes);
         let (downloaded, unpacked) = tokio::join!(registry.download(download, received), unpacking);
         downloaded.and(unpacked)
@@ -293,7 +293,7 @@ impl ImageStore {
 }
 
 /// Runs work that blocks on the processor or the disk on a separate thread.
-async fn blocking<T: Send + 'static>(
+async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, ImageError> + Send + 'static,
 ) -> Result<T, ImageError> {
     #[expect(

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 
 use crate::testing::registry::{Answer, DockerRegistry, Packed, Request, Server};
 use crate::testing::{Mounted, Tar};
-use crate::{Credentials, Deadlines, Digest, Image, ImageError, ImageStore, Options, Progress};
+use crate::{Credentials, Timeouts, Digest, Image, ImageError, ImageStore, Options, Progress};
 
 struct Store {
     store: ImageStore,
@@ -27,16 +27,16 @@ impl Store {
 
     /// A store with timeouts that are short enough for a test.
     fn with(options: Options) -> Self {
-        let deadlines = Deadlines {
+        let timeouts = Timeouts {
             connect: Duration::from_secs(2),
-            answer: Duration::from_secs(2),
-            silence: Duration::from_millis(500),
+            response: Duration::from_secs(2),
+            stall: Duration::from_millis(500),
         };
         let directory = TempDir::new().unwrap();
         let store = ImageStore::open(
             directory.path(),
             Options {
-                deadlines,
+                timeouts,
                 ..options
             },
         )
@@ -54,7 +54,7 @@ impl Store {
             .await
     }
 
-    /// Directories of whole and of unfinished layers.
+    /// The directory names of complete and of unfinished layers.
     fn layers(&self) -> Vec<String> {
         let entries = fs::read_dir(self.directory.path().join("layers")).unwrap();
         entries
@@ -86,7 +86,7 @@ fn noise(length: usize) -> String {
 }
 
 #[tokio::test]
-async fn an_image_of_a_real_registry_is_whole_and_found() {
+async fn an_image_from_a_real_registry_is_complete_and_found_by_every_name() {
     let registry = DockerRegistry::start();
     let content = noise(200_000);
     let below = Tar::default()
@@ -176,8 +176,8 @@ async fn a_download_resumes_after_a_broken_or_stalled_connection() {
         let image = store.pull(&format!("{}/a", server.address)).await.unwrap();
         let content = fs::read_to_string(image.layers[0].join("a")).unwrap();
         assert_eq!(content, noise(100_000), "{behaviour} {ranged}");
-        let asked = server.asked();
-        let from: Vec<usize> = asked
+        let requests = server.asked();
+        let from: Vec<usize> = requests
             .iter()
             .filter(|request| request.headers.contains_key("range"))
             .map(Request::from)
@@ -214,10 +214,10 @@ async fn a_download_without_progress_fails() {
 #[tokio::test]
 async fn wrong_blob_is_refused_and_leaves_nothing() {
     type Corruption = fn(&mut Packed, &Digest);
-    let lies: [(&str, Corruption); 4] = [
+    let corruptions: [(&str, Corruption); 4] = [
         ("another layer", |packed, layer| {
             let mut content = noise(10_000).into_bytes();
-            content.reverse(); // as long when it is compressed
+            content.reverse(); // keeps the compressed length
             let content = String::from_utf8(content).unwrap();
             let other = Packed::new(&[Tar::default().file("a", &content)]);
             let blob = other
@@ -239,7 +239,7 @@ async fn wrong_blob_is_refused_and_leaves_nothing() {
             packed.blobs.insert(packed.id.clone(), b"{}".to_vec());
         }),
     ];
-    for (what, lie) in lies {
+    for (what, corrupt) in corruptions {
         let mut packed = Packed::new(&[Tar::default().file("a", &noise(10_000))]);
         let layer = packed
             .blobs
@@ -247,7 +247,7 @@ async fn wrong_blob_is_refused_and_leaves_nothing() {
             .find(|digest| **digest != packed.id)
             .unwrap()
             .clone();
-        lie(&mut packed, &layer);
+        corrupt(&mut packed, &layer);
         let server = Server::start(move |request| packed.answer(&request.path));
         let store = Store::new();
         let error = store
@@ -274,7 +274,7 @@ async fn a_pull_that_does_not_fit_on_the_disk_says_so_and_leaves_nothing() {
         (pulled, received > 0)
     };
     // The second one is small while it is compressed, so the disk gets full while it is unpacked.
-    for (content, reason, is_begun) in [
+    for (content, reason, should_have_received) in [
         (noise(400_000), "MiB free", false),
         ("a".repeat(400_000), "no room for the image", true),
     ] {
@@ -283,7 +283,7 @@ async fn a_pull_that_does_not_fit_on_the_disk_says_so_and_leaves_nothing() {
             matches!(&pulled, Err(ImageError::DiskFull(text)) if text.contains(reason)),
             "{pulled:?}"
         );
-        assert_eq!(has_received, is_begun, "{reason}");
+        assert_eq!(has_received, should_have_received, "{reason}");
         let layers = fs::read_dir(disk.0.path().join("layers")).unwrap();
         assert_eq!((layers.count(), store.list().unwrap().len()), (0, 0));
     }
@@ -291,7 +291,7 @@ async fn a_pull_that_does_not_fit_on_the_disk_says_so_and_leaves_nothing() {
 }
 
 /// A registry that requires a token, and issues one for a password or an identity token.
-fn guarded() -> Server {
+fn registry_with_auth() -> Server {
     let packed = Packed::new(&[Tar::default().file("a", "a")]);
     let address = std::sync::OnceLock::new();
     let tokens = AtomicUsize::new(0);
@@ -299,14 +299,14 @@ fn guarded() -> Server {
         let host = address.get_or_init(|| request.headers["host"].clone());
         let authorization = request.headers.get("authorization").map(String::as_str);
         if request.path.starts_with("/token") {
-            let known = authorization == Some("Basic bWU6c2VjcmV0")
+            let is_valid_login = authorization == Some("Basic bWU6c2VjcmV0")
                 || request.body.contains("refresh_token=identity");
             assert!(
                 format!("{}{}", request.path, request.body).contains("repository%3Aa%3Apull"),
                 "{request:?}"
             );
             let number = tokens.fetch_add(1, Ordering::Relaxed);
-            let token = json!({"token": if known { format!("good{number}") } else { "anonymous".to_owned() }});
+            let token = json!({"token": if is_valid_login { format!("good{number}") } else { "anonymous".to_owned() }});
             return Answer::new(200, token.to_string().as_bytes());
         }
         // The token for the manifest has expired when the blobs are asked for.
@@ -314,8 +314,8 @@ fn guarded() -> Server {
         if !expired && authorization.is_some_and(|text| text.starts_with("Bearer good")) {
             return packed.answer(&request.path);
         }
-        let demand = format!("Bearer realm=\"http://{host}/token\",service=\"test\"");
-        Answer::new(401, b"{}").header("www-authenticate", &demand)
+        let challenge = format!("Bearer realm=\"http://{host}/token\",service=\"test\"");
+        Answer::new(401, b"{}").header("www-authenticate", &challenge)
     })
 }
 
@@ -329,13 +329,13 @@ async fn a_token_is_fetched_with_valid_credentials() {
         json!({"auth": "bWU6c2VjcmV0"}),
         json!({"identitytoken": "identity"}),
     ] {
-        let server = guarded();
+        let server = registry_with_auth();
         let image = Store::new()
             .pull_as(&format!("{}/a", server.address), &secret(&server, login))
             .await;
         assert_eq!(image.unwrap().layers.len(), 1);
     }
-    let server = guarded();
+    let server = registry_with_auth();
     let name = format!("{}/a", server.address);
     let wrong = secret(&server, json!({"username": "me", "password": "wrong"}));
     for credentials in [wrong, Credentials::default()] {
@@ -349,17 +349,17 @@ async fn a_token_is_fetched_with_valid_credentials() {
 
 #[tokio::test]
 async fn a_host_behind_a_redirect_does_not_get_the_password() {
-    let other = guarded();
+    let other = registry_with_auth();
     let target = format!("http://{}/v2/a/manifests/latest", other.address);
     let registry = Server::start(move |_| Answer::new(307, b"").header("location", &target));
     let secret = json!({"auths": {&registry.address: {"auth": "bWU6c2VjcmV0"}}});
     let login = Credentials::of_secret(secret.to_string().as_bytes()).unwrap();
     let name = format!("{}/a", registry.address);
     Store::new().pull_as(&name, &login).await.unwrap_err();
-    let asked = other.asked();
-    assert!(!asked.is_empty());
+    let requests = other.asked();
+    assert!(!requests.is_empty());
     assert!(
-        asked
+        requests
             .iter()
             .all(|request| !request.headers.contains_key("authorization"))
     );
@@ -390,17 +390,17 @@ async fn mirrors_are_asked_first_and_in_order() {
         "{:?}",
         empty.asked()
     );
-    let asked = server.asked();
+    let requests = server.asked();
     assert!(
-        asked.iter().all(
+        requests.iter().all(
             |request| request.path.starts_with("/v2/hub/library/a/") && request.method == "GET"
         ),
-        "{asked:?}"
+        "{requests:?}"
     );
 }
 
 #[tokio::test]
-async fn an_image_for_another_processor_is_refused_by_its_name() {
+async fn an_image_for_another_architecture_is_refused_and_the_error_names_it() {
     let packed = Packed::for_platform(&[Tar::default().file("a", "a")], "m68k");
     let server = Server::start(move |request| packed.answer(&request.path));
     let error = Store::new()
@@ -460,11 +460,11 @@ async fn a_registry_that_stalls_does_not_block_the_same_layer_of_another() {
 #[tokio::test]
 async fn unchanged_image_is_not_pulled_again() {
     let packed = |content: &str| Packed::new(&[Tar::default().file("a", content)]);
-    let asked = AtomicUsize::new(0);
+    let head_count = AtomicUsize::new(0);
     let server = Server::start(move |request| {
         // From the second HEAD request on, the tag resolves to another image.
         let is_head = request.method == "HEAD";
-        let before = asked.fetch_add(usize::from(is_head), Ordering::Relaxed);
+        let before = head_count.fetch_add(usize::from(is_head), Ordering::Relaxed);
         let image = packed(if before == 0 { "old" } else { "new" });
         let digest = Digest::of(&image.manifest);
         image
@@ -497,13 +497,13 @@ async fn a_layer_does_not_change_directories_that_it_does_not_describe() {
         .file("usr/lib/libc", "c")
         .symlink("lib", "usr/lib");
     let twice = || Tar::default().file("twice", "2");
-    let careless = Tar::default()
+    let without_parents = Tar::default()
         .file("tmp/a", "a")
         .file("lib/module/b", "b")
         .directory("lib/described/")
         .file("lib/described/c", "c");
     let later = Tar::default().file("usr/lib/module/b", "newer");
-    let packed = Packed::new(&[links, twice(), careless, twice(), later]);
+    let packed = Packed::new(&[links, twice(), without_parents, twice(), later]);
     let server = Server::start(move |request| packed.answer(&request.path));
     let image = Store::new();
     let store = image;

@@ -111,12 +111,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn null_and_missing_are_nothing() {
+    fn null_and_missing_fields_are_read_as_empty() {
         let text = r#"{"architecture": "amd64", "config": {"Env": null, "Cmd": ["a"], "Volumes": {"/data": {}}, "Healthcheck": {}},
             "rootfs": {"type": "layers", "diff_ids": null}, "history": []}"#;
-        let read: Configuration = serde_json::from_str(text).unwrap();
+        let parsed: Configuration = serde_json::from_str(text).unwrap();
         assert_eq!(
-            (read.target.architecture.as_str(), read.target.os.as_str()),
+            (parsed.target.architecture.as_str(), parsed.target.os.as_str()),
             ("amd64", "")
         );
         let expected = ImageConfig {
@@ -124,11 +124,11 @@ mod tests {
             volumes: BTreeSet::from(["/data".into()]),
             ..ImageConfig::default()
         };
-        assert_eq!(read.config, expected);
+        assert_eq!(parsed.config, expected);
         assert!(serde_json::from_str::<Configuration>(r#"{"config": null, "rootfs": {}}"#).is_ok());
         assert!(
             serde_json::from_str::<Configuration>("{}").is_err(),
-            "an artifact that is no image"
+            "a document without `rootfs` must be refused"
         );
     }
 }

@@ -6,15 +6,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::ImageError;
-use crate::catalog::{Catalog, CatalogFiles, Named, Origin, Stored};
+use crate::catalog::{Catalog, CatalogFiles, NameTarget, Origin, StoredImage};
 use crate::correction::Correction;
 use crate::digest::Digest;
 use crate::layer::Unpacked;
-use crate::layers::{Held, Layers};
+use crate::layers::{LayerLock, Layers};
 use crate::lock::Lock;
-use crate::manifest::Described;
+use crate::manifest::ImageDescription;
 use crate::platform::Platform;
-use crate::registry::Deadlines;
+use crate::registry::Timeouts;
 use crate::specification::{Configuration, ImageConfig};
 
 /// The digest of an image's configuration. It stays the same wherever the image comes from.
@@ -29,7 +29,7 @@ pub struct Options {
     /// The platform for which images are chosen.
     pub platform: Platform,
     /// Timeouts for requests to a registry.
-    pub deadlines: Deadlines,
+    pub timeouts: Timeouts,
 }
 
 impl Default for Options {
@@ -37,7 +37,7 @@ impl Default for Options {
         Self {
             mirrors: BTreeMap::new(),
             platform: Platform::of_this_machine(),
-            deadlines: Deadlines::default(),
+            timeouts: Timeouts::default(),
         }
     }
 }
@@ -123,16 +123,16 @@ impl ImageStore {
     pub fn list(&self) -> Result<Vec<Image>, StoreError> {
         let list = || {
             let catalog = self.catalog_files.read()?;
-            let whole = catalog
+            let complete = catalog
                 .images
                 .iter()
-                .filter(|(_, image)| self.is_whole(image));
+                .filter(|(_, image)| self.is_complete(image));
             let image = |(id, image)| {
                 self.image(&catalog, id, image)
                     .map(Some)
                     .or_else(absent_if_missing)
             };
-            whole
+            complete
                 .filter_map(|entry| image(entry).transpose())
                 .collect::<io::Result<_>>()
         };
@@ -162,16 +162,16 @@ impl ImageStore {
         &self,
         catalog: &'a Catalog,
         name: &str,
-    ) -> Option<(ImageId, &'a Stored)> {
+    ) -> Option<(ImageId, &'a StoredImage)> {
         let id = catalog.find(name)?;
         let stored = catalog
             .images
             .get(&id)
-            .filter(|image| self.is_whole(image))?;
+            .filter(|image| self.is_complete(image))?;
         Some((id, stored))
     }
 
-    fn is_whole(&self, image: &Stored) -> bool {
+    fn is_complete(&self, image: &StoredImage) -> bool {
         image.layers.iter().all(|layer| self.layers.has(layer))
     }
 
@@ -179,7 +179,7 @@ impl ImageStore {
         &self,
         catalog: &Catalog,
         id: &ImageId,
-        stored: &Stored,
+        stored: &StoredImage,
     ) -> io::Result<Image> {
         let config: Configuration =
             serde_json::from_slice(&self.catalog_files.read_configuration(id)?)?;
@@ -203,86 +203,86 @@ impl ImageStore {
     }
 
     /// Records an image and its names. Its layers must be present and locked. Blocks on disk I/O.
-    pub(crate) fn keep(
+    pub(crate) fn record_image(
         &self,
         names: &[String],
-        image: &Described,
+        image: &ImageDescription,
         origin: Origin,
-        held: Vec<Lock>,
+        locks: Vec<Lock>,
     ) -> Result<Image, ImageError> {
-        let keep = || {
-            let mut held = held; // until the image is recorded, only the locks protect its layers from removal
-            let layers = self.stack(&image.layers, &mut held)?;
+        let record_image = || {
+            let mut locks = locks; // until the image is recorded, only the locks protect its layers from removal
+            let layers = self.mount_stack(&image.layers, &mut locks)?;
             let bytes = layers
                 .iter()
-                .map(|id| self.layers.facts(id).map(|facts| facts.bytes));
+                .map(|id| self.layers.metadata(id).map(|metadata| metadata.bytes));
             let bytes = bytes.sum::<io::Result<u64>>()?;
             if origin == Origin::Archive {
                 self.layers.sync()?; // there may be no other copy
             }
             self.catalog_files.change(|catalog| {
-                self.catalog_files.keep(&image.id, &image.config)?;
-                let mut stored = Stored {
+                self.catalog_files.write_configuration(&image.id, &image.config)?;
+                let mut stored = StoredImage {
                     manifest: image.manifest.clone(),
                     layers,
                     bytes,
                     origin,
                 };
-                if let Some(known) = catalog.images.get(&image.id) {
-                    if known.origin == Origin::Archive {
-                        stored.origin = known.origin; // an imported image must stay exempt from garbage collection
+                if let Some(existing) = catalog.images.get(&image.id) {
+                    if existing.origin == Origin::Archive {
+                        stored.origin = existing.origin; // an imported image must stay exempt from garbage collection
                     }
                     if stored.manifest == image.id {
-                        stored.manifest = known.manifest.clone(); // an archive without manifests knows none
+                        stored.manifest = existing.manifest.clone(); // the archive had no manifest, so keep the known one
                     }
                 }
                 catalog.images.insert(image.id.clone(), stored.clone());
                 for name in names {
-                    let meaning = Named {
+                    let target = NameTarget {
                         id: image.id.clone(),
                         digest: image.digest.clone(),
                     };
-                    catalog.names.insert(name.clone(), meaning);
+                    catalog.names.insert(name.clone(), target);
                 }
                 self.image(catalog, &image.id, &stored)
             })
         };
-        keep().map_err(|error| self.failure(error).into())
+        record_image().map_err(|error| self.failure(error).into())
     }
 
     /// The layers to mount for an image: its own, plus correction layers where needed.
-    fn stack(&self, layers: &[Digest], held: &mut Vec<Lock>) -> io::Result<Vec<Digest>> {
+    fn mount_stack(&self, layers: &[Digest], locks: &mut Vec<Lock>) -> io::Result<Vec<Digest>> {
         let mut stack: Vec<Digest> = Vec::new();
-        for (at, id) in layers.iter().enumerate() {
-            if layers[at + 1..].contains(id) {
+        for (index, id) in layers.iter().enumerate() {
+            if layers[index + 1..].contains(id) {
                 continue; // overlayfs refuses duplicate layers, and the upper copy hides the lower one anyway
             }
             let below: Vec<PathBuf> = stack.iter().map(|id| self.layers.content(id)).collect();
             stack.push(id.clone());
-            let undescribed = self.layers.facts(id)?.undescribed;
+            let undescribed = self.layers.metadata(id)?.undescribed;
             if let Some(correction) =
                 Correction::find(&below, self.layers.content(id), &undescribed)?
             {
-                let texts: Vec<&str> = stack.iter().map(Digest::as_str).collect();
-                let id = Digest::of(format!("correction of {}", texts.join(" ")).as_bytes());
-                held.push(self.correct(&id, &correction)?);
+                let digests: Vec<&str> = stack.iter().map(Digest::as_str).collect();
+                let id = Digest::of(format!("correction of {}", digests.join(" ")).as_bytes());
+                locks.push(self.ensure_correction(&id, &correction)?);
                 stack.push(id);
             }
         }
         Ok(stack)
     }
 
-    fn correct(&self, id: &Digest, correction: &Correction) -> io::Result<Lock> {
+    fn ensure_correction(&self, id: &Digest, correction: &Correction) -> io::Result<Lock> {
         loop {
-            let lock = match self.layers.wait(id)? {
-                Held::There(lock) => return Ok(lock),
-                Held::Missing(lock) => lock,
-                Held::Busy => continue,
+            let lock = match self.layers.wait_for_lock(id)? {
+                LayerLock::Present(lock) => return Ok(lock),
+                LayerLock::Missing(lock) => lock,
+                LayerLock::Busy => continue,
             };
             let part = self.layers.begin(id.hex())?;
             correction.write(&part.content())?;
             self.layers.commit(part, id, &Unpacked::default())?;
-            if lock.share()? && self.layers.has(id) {
+            if lock.downgrade()? && self.layers.has(id) {
                 return Ok(lock);
             }
         }

@@ -16,7 +16,7 @@ use std::time::Duration;
 use actix::{Addr, Recipient};
 use bytes::Bytes;
 use futures::stream::{self, LocalBoxStream, StreamExt, TryStreamExt};
-use kagero_images::{Blobs, Digest, named_by};
+use kagero_images::{Blobs, Digest, referenced_digests};
 use rand::RngCore;
 use tokio::time::Instant;
 
@@ -169,7 +169,7 @@ impl Registry {
     pub async fn name(self: &Rc<Self>, image: String, digest: Digest) -> Result<(), Status> {
         let (mut blobs, mut unread) = (BTreeSet::from([digest.clone()]), vec![digest.clone()]);
         while let Some(next) = unread.pop() {
-            let named = named_by(&image, &self.manifest(&next).await?);
+            let named = referenced_digests(&image, &self.manifest(&next).await?);
             let (manifests, others) = named.map_err(|error| invalid(&error))?;
             unread.extend(
                 manifests

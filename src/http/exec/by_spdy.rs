@@ -13,7 +13,7 @@ use tokio::io::{ReadHalf, WriteHalf};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use super::{Client, LINGER, PINGS_MAX, connect_to, finish, reads, status};
+use super::{Client, CLOSE_TIMEOUT, PINGS_MAX, open_stream, drain_input, has_piped_stdin, exit_status};
 use crate::actors::protocol::streams::OpenStream;
 use crate::env::exec::{Exec, ExecError, ExecOutput};
 use crate::env::network::BoxStream;
@@ -22,7 +22,7 @@ use crate::http::spdy::{Frame, Reader, Writer};
 /// The only protocol with a status that can be parsed; kubectl offers it since 2016.
 pub(super) const PROTOCOL: &str = "v4.channel.k8s.io";
 /// How long a client may take to open its streams (the kubelet's `DefaultStreamCreationTimeout`).
-const STREAMS_WITHIN: Duration = Duration::from_secs(30);
+const STREAM_CREATION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The streams that a client opens, by the header `streamtype`. Streams that the client does not need are absent.
 #[derive(Clone, Copy, Debug, Default)]
@@ -35,24 +35,24 @@ struct Streams {
 }
 
 impl Streams {
-    /// Waits until the client has opened `wanted` streams.
-    async fn opened(
+    /// Waits until the client has opened `stream_count` streams.
+    async fn accept(
         reader: &mut Reader<ReadHalf<BoxStream>>,
         writer: &mut Writer<WriteHalf<BoxStream>>,
-        wanted: usize,
+        stream_count: usize,
     ) -> io::Result<Self> {
-        let mut all = Self::default();
+        let mut streams = Self::default();
         let mut count = 0;
-        while count < wanted {
+        while count < stream_count {
             match reader.next().await? {
                 Some(Frame::Open { stream, headers }) => {
                     let kind = headers.get("streamtype").map(String::as_str);
                     let slot = match kind.unwrap_or_default() {
-                        "error" => &mut all.error,
-                        "stdin" => &mut all.stdin,
-                        "stdout" => &mut all.stdout,
-                        "stderr" => &mut all.stderr,
-                        "resize" => &mut all.resize,
+                        "error" => &mut streams.error,
+                        "stdin" => &mut streams.stdin,
+                        "stdout" => &mut streams.stdout,
+                        "stderr" => &mut streams.stderr,
+                        "resize" => &mut streams.resize,
                         other => {
                             let text = format!("an unknown stream {other:?}");
                             return Err(io::Error::new(io::ErrorKind::InvalidData, text));
@@ -67,7 +67,7 @@ impl Streams {
                 None => return Err(io::ErrorKind::UnexpectedEof.into()),
             }
         }
-        Ok(all)
+        Ok(streams)
     }
 
     fn iter(&self) -> impl Iterator<Item = u32> {
@@ -84,40 +84,40 @@ impl Streams {
 
 pub(super) async fn serve_session(
     stream: BoxStream,
-    wanted: usize,
+    stream_count: usize,
     nodes: &Recipient<OpenStream>,
     open: OpenStream,
 ) -> io::Result<()> {
     let (read, write) = tokio::io::split(stream);
     let (mut reader, mut writer) = (Reader::new(read), Writer::new(write));
-    let opening = Streams::opened(&mut reader, &mut writer, wanted);
-    let streams = timeout(STREAMS_WITHIN, opening).await??;
-    let reads = reads(&open.target);
-    let outcome: Value = match connect_to(nodes, open).await {
+    let opening = Streams::accept(&mut reader, &mut writer, stream_count);
+    let streams = timeout(STREAM_CREATION_TIMEOUT, opening).await??;
+    let has_input = has_piped_stdin(&open.target);
+    let outcome: Value = match open_stream(nodes, open).await {
         Ok(Exec {
             stdin,
             size,
             mut output,
         }) => {
-            let (pings, asked) = mpsc::channel(PINGS_MAX);
+            let (pings, pending_pings) = mpsc::channel(PINGS_MAX);
             let client = Client { stdin, size, pings };
-            let mut listening = pin!(listen(&mut reader, streams, client));
+            let mut forwarding = pin!(forward_input(&mut reader, streams, client));
             tokio::select! {
                 biased;
-                ended = send_output(&mut writer, streams, &mut output, asked) => match ended {
-                    Ok(ended) => status(&ended),
+                result = send_output(&mut writer, streams, &mut output, pending_pings) => match result {
+                    Ok(result) => exit_status(&result),
                     Err(error) => {
-                        if reads {
-                            finish(output, listening).await;
+                        if has_input {
+                            drain_input(output, forwarding).await;
                         }
                         return Err(error);
                     }
                 },
-                left = &mut listening => {
-                    if reads {
-                        finish(output, ready(())).await;
+                result = &mut forwarding => {
+                    if has_input {
+                        drain_input(output, ready(())).await;
                     }
-                    return left;
+                    return result;
                 }
             }
         }
@@ -133,7 +133,7 @@ pub(super) async fn serve_session(
     }
     let closed = async { while let Ok(Some(_)) = reader.next().await {} };
     // If the client does not close the connection in time, the server closes it.
-    let _ = timeout(LINGER, closed).await;
+    let _ = timeout(CLOSE_TIMEOUT, closed).await;
     Ok(())
 }
 
@@ -164,7 +164,7 @@ async fn send_output(
 }
 
 /// Forwards the client's messages until it disconnects.
-async fn listen(
+async fn forward_input(
     reader: &mut Reader<ReadHalf<BoxStream>>,
     streams: Streams,
     mut client: Client,

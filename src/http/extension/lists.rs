@@ -32,7 +32,7 @@ const LIST_BYTES_MAX: usize = 64 << 10;
 /// The most servers whose lists are fetched. For further servers, clients only see the group and version.
 const SERVERS_MAX: usize = 64;
 /// The most servers that are queried concurrently.
-const AT_ONCE_MAX: usize = 16;
+const CONCURRENT_FETCHES_MAX: usize = 16;
 /// The user name for these requests. It is sent with full permissions, which the server may require.
 const USER: &str = "system:kube-aggregator";
 
@@ -46,73 +46,73 @@ pub(in crate::http) async fn aggregated(
         return Vec::new();
     }
     let mut lists = context.extension_discovery.0.lock().await;
-    let asked = &servers[..servers.len().min(SERVERS_MAX)];
-    let began = Instant::now();
-    lists.retain(|name, known| {
-        let is = |one: &Extension| one.name == *name && one.changed == known.changed;
-        asked.iter().any(is)
+    let servers_to_fetch = &servers[..servers.len().min(SERVERS_MAX)];
+    let started_at = Instant::now();
+    lists.retain(|name, cached| {
+        let is_same = |server: &Extension| server.name == *name && server.changed == cached.changed;
+        servers_to_fetch.iter().any(is_same)
     });
-    let is_due = |one: &&Extension| {
+    let is_due = |server: &&Extension| {
         lists
-            .get(&one.name)
-            .is_none_or(|known| known.until <= began)
+            .get(&server.name)
+            .is_none_or(|cached| cached.expires_at <= started_at)
     };
-    let due: Vec<&Extension> = asked.iter().filter(is_due).collect();
+    let due: Vec<&Extension> = servers_to_fetch.iter().filter(is_due).collect();
     let mut results = BTreeMap::new();
-    let answers = stream::iter(&due).map(|one| async move {
-        let resources = ask(context, view, one).await;
-        (&one.name, resources, began.elapsed())
+    let fetches = stream::iter(&due).map(|server| async move {
+        let resources = fetch_resources(context, view, server).await;
+        (&server.name, resources, started_at.elapsed())
     });
-    let answers = answers.buffer_unordered(AT_ONCE_MAX);
-    let collect_results = answers.for_each(|(name, resources, took)| {
-        results.insert(name, (resources, took));
+    let fetches = fetches.buffer_unordered(CONCURRENT_FETCHES_MAX);
+    let collect_results = fetches.for_each(|(name, resources, elapsed)| {
+        results.insert(name, (resources, elapsed));
         std::future::ready(())
     });
     // Servers that have not responded by then count as failed.
     let _ = timeout(FETCH_TIMEOUT, collect_results).await;
-    for one in due {
-        let (resources, took) = results.remove(&one.name).unwrap_or((None, FETCH_TIMEOUT));
+    for server in due {
+        let (resources, elapsed) = results.remove(&server.name).unwrap_or((None, FETCH_TIMEOUT));
         let is_current = resources.is_some();
-        let before = lists.remove(&one.name).map(|known| known.resources);
-        let pause = if is_current {
+        let previous = lists.remove(&server.name).map(|cached| cached.resources);
+        let ttl = if is_current {
             CACHE_TTL
         } else {
-            took * BACKOFF_FACTOR
+            elapsed * BACKOFF_FACTOR
         };
-        let known = ServerResources {
-            changed: one.changed,
-            until: Instant::now() + pause,
-            resources: resources.or(before).unwrap_or_default(),
+        let cached = ServerResources {
+            changed: server.changed,
+            expires_at: Instant::now() + ttl,
+            resources: resources.or(previous).unwrap_or_default(),
             is_current,
         };
-        lists.insert(one.name.clone(), known);
+        lists.insert(server.name.clone(), cached);
     }
-    extensions::aggregated(servers, |one| match lists.get(&one.name) {
-        Some(known) => (known.resources.clone(), known.is_current),
+    extensions::aggregated(servers, |server| match lists.get(&server.name) {
+        Some(cached) => (cached.resources.clone(), cached.is_current),
         None => (Vec::new(), false),
     })
 }
 
 /// Fetches the resources of a server. `None` if it fails or its response is invalid.
-async fn ask(context: &Context, view: &View, server: &Extension) -> Option<Vec<Value>> {
+async fn fetch_resources(context: &Context, view: &View, server: &Extension) -> Option<Vec<Value>> {
     let request = hyper::Request::get(format!("/apis/{}", server.group_version()));
     let request = request.header("accept", "application/json");
     let user = User::new(USER, &[MASTERS]);
-    let answer = send(
+    let response = send(
         context,
         view,
         server,
         &user,
         request.body(Full::default()).ok()?,
     );
-    let answer = answer.await.inspect_err(|error| {
+    let response = response.await.inspect_err(|error| {
         tracing::debug!(server = server.name, %error, "an API server does not say what it has");
     });
-    let answer = answer.ok()?;
-    if answer.status() != StatusCode::OK {
+    let response = response.ok()?;
+    if response.status() != StatusCode::OK {
         return None;
     }
-    let body = Limited::new(answer.into_body(), LIST_BYTES_MAX);
+    let body = Limited::new(response.into_body(), LIST_BYTES_MAX);
     let body = body.collect().await.ok()?.to_bytes();
     // Parsed with the real type, because a client that cannot parse one group may reject all groups.
     let list: APIResourceList = serde_json::from_slice(&body).ok()?;

@@ -28,9 +28,9 @@ impl RequestInfo {
     pub(super) fn of(method: &Method, path: &str, query: &Query) -> Result<Self, Status> {
         let parts: Vec<&str> = path.trim_matches('/').split('/').collect();
         // The extension server might decode remaining escapes, and so see a different path.
-        let is_unclear =
+        let is_ambiguous =
             |part: &&str| part.is_empty() || part.contains('%') || [".", ".."].contains(part);
-        if parts.iter().any(is_unclear) {
+        if parts.iter().any(is_ambiguous) {
             let why = "path: Invalid value: may have no empty parts, and no \".\", \"..\", \"%\" or encoded \"/\"";
             return Err(Status::bad_request(why));
         }
@@ -44,7 +44,7 @@ impl RequestInfo {
                 });
             }
         };
-        let (special, parts) = match parts {
+        let (path_verb, parts) = match parts {
             [verb @ ("watch" | "proxy"), parts @ ..] if !parts.is_empty() => (Some(*verb), parts),
             _ => (None, parts),
         };
@@ -55,15 +55,15 @@ impl RequestInfo {
             ["namespaces", namespace, parts @ ..] if !parts.is_empty() => (*namespace, parts),
             _ => ("", parts),
         };
-        let part = |at: usize| parts.get(at).copied().unwrap_or_default().to_owned();
-        let is_one = parts.len() > 1;
+        let part = |index: usize| parts.get(index).copied().unwrap_or_default().to_owned();
+        let has_name = parts.len() > 1;
         let verb = match *method {
             Method::POST => "create",
             Method::PUT => "update",
             Method::PATCH => "patch",
-            Method::DELETE if is_one => "delete",
+            Method::DELETE if has_name => "delete",
             Method::DELETE => "deletecollection",
-            Method::GET | Method::HEAD if is_one => "get",
+            Method::GET | Method::HEAD if has_name => "get",
             Method::GET | Method::HEAD if query.flag("watch") => "watch",
             Method::GET | Method::HEAD => "list",
             _ => return Err(Status::method_not_allowed()),
@@ -77,7 +77,7 @@ impl RequestInfo {
             _ => part(1),
         };
         Ok(Self {
-            verb: special.unwrap_or(verb).to_owned(),
+            verb: path_verb.unwrap_or(verb).to_owned(),
             path: String::new(),
             group: group.to_owned(),
             resource: part(0),
@@ -107,13 +107,13 @@ impl RequestInfo {
     }
 
     /// Whether this is a long-running request, which has no timeout. Kubernetes exempts the same requests.
-    pub(super) fn lasts(&self) -> bool {
-        const PARTS: [&str; 5] = ["attach", "exec", "log", "portforward", "proxy"];
+    pub(super) fn is_long_running(&self) -> bool {
+        const SUBRESOURCES: [&str; 5] = ["attach", "exec", "log", "portforward", "proxy"];
         ["watch", "proxy"].contains(&self.verb.as_str())
-            || PARTS.contains(&self.subresource.as_str())
+            || SUBRESOURCES.contains(&self.subresource.as_str())
     }
 
-    /// Its verb in metrics.
+    /// The `verb` label of the request's metrics.
     pub(super) fn label(&self, method: &Method) -> &'static str {
         match &*self.verb {
             "watch" => "WATCH",
@@ -127,7 +127,7 @@ impl RequestInfo {
 mod tests {
     use super::*;
 
-    fn read(method: &Method, path: &str) -> Result<String, Status> {
+    fn summarize(method: &Method, path: &str) -> Result<String, Status> {
         let (path, query) = path.split_once('?').unwrap_or((path, ""));
         let query = Query::parse(query).unwrap();
         let info = RequestInfo::of(method, &format!("/apis/g/v1{path}"), &query)?;
@@ -188,18 +188,18 @@ mod tests {
             ),
         ];
         for (method, path, expected) in cases {
-            assert_eq!(read(&method, path).unwrap(), expected, "{path}");
+            assert_eq!(summarize(&method, path).unwrap(), expected, "{path}");
         }
     }
 
     #[test]
-    fn logs_may_be_followed_for_hours() {
-        let lasts = |path: &str| {
+    fn a_log_request_is_long_running() {
+        let is_long_running = |path: &str| {
             let info = RequestInfo::of(&Method::GET, path, &Query::default());
-            info.unwrap().lasts()
+            info.unwrap().is_long_running()
         };
-        assert!(lasts("/apis/g/v1/namespaces/a/frogs/b/log"));
-        assert!(!lasts("/apis/g/v1/namespaces/a/frogs/b"));
+        assert!(is_long_running("/apis/g/v1/namespaces/a/frogs/b/log"));
+        assert!(!is_long_running("/apis/g/v1/namespaces/a/frogs/b"));
     }
 
     #[test]
@@ -210,9 +210,9 @@ mod tests {
             "/frogs/b%2fstatus",
             "/frogs//b",
         ] {
-            assert_eq!(read(&Method::GET, path).unwrap_err().code, 400, "{path}");
+            assert_eq!(summarize(&Method::GET, path).unwrap_err().code, 400, "{path}");
         }
-        let options = read(&Method::OPTIONS, "/frogs").unwrap_err();
+        let options = summarize(&Method::OPTIONS, "/frogs").unwrap_err();
         assert_eq!(options.code, 405);
     }
 }

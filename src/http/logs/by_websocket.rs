@@ -9,24 +9,24 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::LogPiece;
 use crate::env::network::BoxStream;
-use crate::http::upgrade::{HEARTBEAT, LINGER};
+use crate::http::upgrade::{HEARTBEAT_INTERVAL, CLOSE_TIMEOUT};
 use crate::http::websocket::{Incoming, Reader, Writer};
 
 const BASE64: &str = "base64.binary.k8s.io";
 /// The subprotocols. A client that names no subprotocol gets plain bytes.
 pub(super) const PROTOCOLS: [&str; 2] = [BASE64, "binary.k8s.io"];
 
-/// Sends pieces as messages until the log ends or the client disconnects. If `is_cut_off` shows that the log was
+/// Sends pieces as messages until the log ends or the client disconnects. If `is_aborted` shows that the log was
 /// aborted, the connection is dropped without a close frame, so that the client does not mistake this for the end.
 pub(super) async fn send(
     stream: BoxStream,
     protocol: &str,
     mut log: mpsc::Receiver<LogPiece>,
-    is_cut_off: impl Fn() -> bool,
+    is_aborted: impl Fn() -> bool,
 ) -> io::Result<()> {
     let (read, write) = tokio::io::split(stream);
     let (mut reader, mut writer) = (Reader::new(read), Writer::new(write));
-    let mut heartbeat = interval(HEARTBEAT);
+    let mut heartbeat = interval(HEARTBEAT_INTERVAL);
     heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
@@ -38,9 +38,9 @@ pub(super) async fn send(
             },
             _ = heartbeat.tick() => writer.pong(b"").await?,
             piece = log.recv() => match piece {
-                Some(Ok(bytes)) if protocol == BASE64 => writer.text(&STANDARD.encode(bytes)).await?,
+                Some(Ok(bytes)) if protocol == BASE64 => writer.send_text(&STANDARD.encode(bytes)).await?,
                 Some(Ok(bytes)) => writer.send(&bytes).await?,
-                None if !is_cut_off() => break,
+                None if !is_aborted() => break,
                 Some(Err(_)) | None => return Ok(()),
             },
         }
@@ -48,6 +48,6 @@ pub(super) async fn send(
     writer.close().await?;
     let closed = async { while let Ok(Some(_)) = reader.next().await {} };
     // If the client does not close the connection in time, the server closes it.
-    let _ = timeout(LINGER, closed).await;
+    let _ = timeout(CLOSE_TIMEOUT, closed).await;
     Ok(())
 }

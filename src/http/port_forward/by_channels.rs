@@ -11,18 +11,18 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::{PIECES_MAX, Pod, PortEvent};
 use crate::env::network::BoxStream;
-use crate::http::upgrade::{HEARTBEAT, LINGER};
+use crate::http::upgrade::{HEARTBEAT_INTERVAL, CLOSE_TIMEOUT};
 use crate::http::websocket::{Incoming, Reader, Writer};
 
 /// Carries the data of each port on two channels. The first message of a channel is the port's number.
 pub(super) async fn serve(stream: BoxStream, pod: &Pod, ports: Vec<u16>) -> io::Result<()> {
     let (read, write) = tokio::io::split(stream);
     let (out, messages) = mpsc::channel::<(u8, Bytes)>(PIECES_MAX);
-    let (pings, asked) = mpsc::channel(PIECES_MAX);
+    let (pings, pending_pings) = mpsc::channel(PIECES_MAX);
     let mut connections = JoinSet::new();
     let mut inputs = BTreeMap::new();
-    for (number, port) in ports.iter().copied().enumerate() {
-        let channel = 2 * number as u8;
+    for (index, port) in ports.iter().copied().enumerate() {
+        let channel = 2 * index as u8;
         let (sender, input) = mpsc::channel(PIECES_MAX);
         inputs.insert(channel, sender);
         let out = out.clone();
@@ -34,20 +34,20 @@ pub(super) async fn serve(stream: BoxStream, pod: &Pod, ports: Vec<u16>) -> io::
                 PortEvent::Ended(None) => Ok(()),
             };
         };
-        connections.spawn_local(pod.clone().carry(port, input, emit));
+        connections.spawn_local(pod.clone().forward_port(port, input, emit));
     }
     drop(out);
-    let mut listen = std::pin::pin!(listen(read, inputs, pings));
+    let mut forward_input = std::pin::pin!(forward_input(read, inputs, pings));
     tokio::select! {
         biased;
-        left = &mut listen => return left,
-        result = send_output(write, &ports, messages, asked) => result?,
+        result = &mut forward_input => return result,
+        result = send_output(write, &ports, messages, pending_pings) => result?,
     }
     // If the client does not close the connection in time, the server closes it.
-    timeout(LINGER, listen).await.unwrap_or(Ok(()))
+    timeout(CLOSE_TIMEOUT, forward_input).await.unwrap_or(Ok(()))
 }
 
-async fn listen(
+async fn forward_input(
     read: ReadHalf<BoxStream>,
     inputs: BTreeMap<u8, mpsc::Sender<Bytes>>,
     pings: mpsc::Sender<Bytes>,
@@ -85,12 +85,12 @@ async fn send_output(
     mut pings: mpsc::Receiver<Bytes>,
 ) -> io::Result<()> {
     let mut writer = Writer::new(write);
-    for (number, port) in ports.iter().enumerate() {
-        for channel in [2 * number as u8, 2 * number as u8 + 1] {
+    for (index, port) in ports.iter().enumerate() {
+        for channel in [2 * index as u8, 2 * index as u8 + 1] {
             writer.send_on(channel, &port.to_le_bytes()).await?;
         }
     }
-    let mut heartbeat = interval(HEARTBEAT);
+    let mut heartbeat = interval(HEARTBEAT_INTERVAL);
     heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {

@@ -16,21 +16,21 @@ use crate::http::spdy::{self, Frame};
 const CONNECTIONS_MAX: usize = 256;
 
 /// A frame to a client.
-enum Out {
+enum OutgoingFrame {
     Reply(u32),
     Refuse(u32),
     Pong(u32),
     Data(u32, Bytes, bool),
 }
 
-async fn write_spdy(stream: WriteHalf<BoxStream>, mut out: mpsc::Receiver<Out>) -> io::Result<()> {
+async fn write_spdy(stream: WriteHalf<BoxStream>, mut out: mpsc::Receiver<OutgoingFrame>) -> io::Result<()> {
     let mut writer = spdy::Writer::new(stream);
     while let Some(out) = out.recv().await {
         match out {
-            Out::Reply(stream) => writer.reply(stream).await?,
-            Out::Refuse(stream) => writer.refuse(stream).await?,
-            Out::Pong(id) => writer.pong(id).await?,
-            Out::Data(stream, bytes, ends) => writer.data(stream, &bytes, ends).await?,
+            OutgoingFrame::Reply(stream) => writer.reply(stream).await?,
+            OutgoingFrame::Refuse(stream) => writer.refuse(stream).await?,
+            OutgoingFrame::Pong(id) => writer.pong(id).await?,
+            OutgoingFrame::Data(stream, bytes, ends) => writer.data(stream, &bytes, ends).await?,
         }
     }
     Ok(())
@@ -55,15 +55,15 @@ pub(super) async fn serve(stream: BoxStream, pod: &Pod) -> io::Result<()> {
     };
     tokio::select! {
         biased;
-        ended = forwarder.listen(read) => ended,
-        written = write_spdy(write, frames) => written,
+        result = forwarder.forward_input(read) => result,
+        result = write_spdy(write, frames) => result,
     }
 }
 
 /// The streams and connections that one client has opened.
 struct Forwarder<'a> {
     pod: &'a Pod,
-    out: mpsc::Sender<Out>,
+    out: mpsc::Sender<OutgoingFrame>,
     /// Streams that still wait for the other stream of their pair, by the client's id of the connection.
     pairs: BTreeMap<String, Pair>,
     /// Where the data of each stream goes.
@@ -73,14 +73,14 @@ struct Forwarder<'a> {
 }
 
 impl Forwarder<'_> {
-    async fn listen(mut self, stream: ReadHalf<BoxStream>) -> io::Result<()> {
+    async fn forward_input(mut self, stream: ReadHalf<BoxStream>) -> io::Result<()> {
         let mut reader = spdy::Reader::new(stream);
         while let Some(frame) = reader.next().await? {
             while self.connections.try_join_next().is_some() {}
             match frame {
                 Frame::Open { stream, headers } => {
-                    let answer = self.open(stream, &headers);
-                    self.emit(answer).await?;
+                    let reply = self.open(stream, &headers);
+                    self.emit(reply).await?;
                 }
                 Frame::Data {
                     stream,
@@ -96,35 +96,35 @@ impl Forwarder<'_> {
                     }
                 }
                 Frame::Reset { stream } => drop(self.inputs.remove(&stream)),
-                Frame::Ping(id) => self.emit(Out::Pong(id)).await?,
-                Frame::Goodbye => break,
+                Frame::Ping(id) => self.emit(OutgoingFrame::Pong(id)).await?,
+                Frame::GoAway => break,
             }
             self.inputs.retain(|_, input| !input.is_closed());
         }
         Ok(())
     }
 
-    async fn emit(&self, out: Out) -> io::Result<()> {
+    async fn emit(&self, out: OutgoingFrame) -> io::Result<()> {
         let result = self.out.send(out).await;
         result.map_err(|_| io::ErrorKind::BrokenPipe.into())
     }
 
     /// Accepts a new stream, and connects to the pod if it completes a pair. Returns the reply frame.
-    fn open(&mut self, stream: u32, headers: &BTreeMap<String, String>) -> Out {
+    fn open(&mut self, stream: u32, headers: &BTreeMap<String, String>) -> OutgoingFrame {
         let header = |name: &str| headers.get(name).map(String::as_str);
         let port = header("port").and_then(|port| port.parse::<u16>().ok());
-        let has_room = self.connections.len() + self.pairs.len() < CONNECTIONS_MAX;
-        let Some(port) = port.filter(|_| has_room) else {
-            return Out::Refuse(stream);
+        let is_below_limit = self.connections.len() + self.pairs.len() < CONNECTIONS_MAX;
+        let Some(port) = port.filter(|_| is_below_limit) else {
+            return OutgoingFrame::Refuse(stream);
         };
         let is_error = header("streamtype") == Some("error");
         // Very old clients send no id; their streams follow each other.
-        let implied = if is_error {
+        let implied_id = if is_error {
             stream
         } else {
             stream.wrapping_sub(2)
         };
-        let id = header("requestid").map_or_else(|| implied.to_string(), str::to_owned);
+        let id = header("requestid").map_or_else(|| implied_id.to_string(), str::to_owned);
         let mut pair = self.pairs.remove(&id).unwrap_or_default();
         if is_error {
             pair.error = Some(stream);
@@ -140,7 +140,7 @@ impl Forwarder<'_> {
             } => self.connect(port, error, data, input),
             incomplete => drop(self.pairs.insert(id, incomplete)),
         }
-        Out::Reply(stream)
+        OutgoingFrame::Reply(stream)
     }
 
     fn connect(&mut self, port: u16, error: u32, data: u32, input: mpsc::Receiver<Bytes>) {
@@ -148,15 +148,15 @@ impl Forwarder<'_> {
         let emit = async move |event| {
             // An error means that the client has disconnected, which ends all connections.
             let _ = match event {
-                PortEvent::Data(bytes) => out.send(Out::Data(data, bytes, false)).await,
+                PortEvent::Data(bytes) => out.send(OutgoingFrame::Data(data, bytes, false)).await,
                 PortEvent::Ended(why) => {
                     let why = Bytes::from(why.unwrap_or_default());
-                    let _ = out.send(Out::Data(error, why, true)).await;
-                    out.send(Out::Data(data, Bytes::new(), true)).await
+                    let _ = out.send(OutgoingFrame::Data(error, why, true)).await;
+                    out.send(OutgoingFrame::Data(data, Bytes::new(), true)).await
                 }
             };
         };
         self.connections
-            .spawn_local(self.pod.clone().carry(port, input, emit));
+            .spawn_local(self.pod.clone().forward_port(port, input, emit));
     }
 }

@@ -11,7 +11,7 @@ const PAGE_BYTES_MAX: usize = 1 << 20;
 const ATTRIBUTES: [&str; 5] = ["action", "data", "href", "poster", "src"];
 
 /// Reads a page up to the size limit. The flag says whether the page is complete.
-pub(super) async fn read(body: &mut Incoming) -> hyper::Result<(Bytes, bool)> {
+pub(super) async fn read_page(body: &mut Incoming) -> hyper::Result<(Bytes, bool)> {
     let mut page = BytesMut::new();
     while page.len() <= PAGE_BYTES_MAX {
         let Some(frame) = body.frame().await else {
@@ -25,7 +25,7 @@ pub(super) async fn read(body: &mut Incoming) -> hyper::Result<(Bytes, bool)> {
 }
 
 /// Rewrites one link so that it leads through the proxy.
-pub(super) fn through(link: &str, prefix: &str) -> String {
+pub(super) fn rewrite_link(link: &str, prefix: &str) -> String {
     if link.starts_with('/') && !link.starts_with("//") && !link.starts_with(prefix) {
         format!("{prefix}{link}")
     } else {
@@ -34,35 +34,35 @@ pub(super) fn through(link: &str, prefix: &str) -> String {
 }
 
 /// Changes the links of a page that begin with a slash.
-pub(super) fn change(page: &[u8], prefix: &str) -> Bytes {
-    let mut changed = Vec::with_capacity(page.len() + 1_024);
-    let mut done = 0;
-    for at in 2..page.len() {
+pub(super) fn rewrite_page(page: &[u8], prefix: &str) -> Bytes {
+    let mut rewritten = Vec::with_capacity(page.len() + 1_024);
+    let mut copied_until = 0;
+    for index in 2..page.len() {
         let is_link =
-            page[at] == b'/' && matches!(page[at - 1], b'"' | b'\'') && page[at - 2] == b'=';
-        if !is_link || page.get(at + 1) == Some(&b'/') || !is_attribute(&page[..at - 2]) {
+            page[index] == b'/' && matches!(page[index - 1], b'"' | b'\'') && page[index - 2] == b'=';
+        if !is_link || page.get(index + 1) == Some(&b'/') || !ends_with_link_attribute(&page[..index - 2]) {
             continue;
         }
-        if !page[at..].starts_with(prefix.as_bytes()) {
-            changed.extend_from_slice(&page[done..at]);
-            changed.extend_from_slice(prefix.as_bytes());
-            done = at;
+        if !page[index..].starts_with(prefix.as_bytes()) {
+            rewritten.extend_from_slice(&page[copied_until..index]);
+            rewritten.extend_from_slice(prefix.as_bytes());
+            copied_until = index;
         }
     }
-    changed.extend_from_slice(&page[done..]);
-    changed.into()
+    rewritten.extend_from_slice(&page[copied_until..]);
+    rewritten.into()
 }
 
 /// Whether a text ends with the name of an attribute that has a link.
-fn is_attribute(before: &[u8]) -> bool {
+fn ends_with_link_attribute(before: &[u8]) -> bool {
     let name = before.rsplit(|byte| !byte.is_ascii_alphabetic()).next();
     let name = name.unwrap_or_default();
-    let begin = before.len() - name.len();
-    let is_whole = begin > 0 && before[begin - 1].is_ascii_whitespace();
-    is_whole
+    let start = before.len() - name.len();
+    let is_whole_word = start > 0 && before[start - 1].is_ascii_whitespace();
+    is_whole_word
         && ATTRIBUTES
             .iter()
-            .any(|known| name.eq_ignore_ascii_case(known.as_bytes()))
+            .any(|attribute| name.eq_ignore_ascii_case(attribute.as_bytes()))
 }
 
 #[cfg(test)]
@@ -71,7 +71,7 @@ mod tests {
 
     #[test]
     fn only_links_that_start_at_the_root_are_rewritten() {
-        for (page, changed) in [
+        for (page, rewritten) in [
             (r#"<a href="/b">"#, r#"<a href="/p/b">"#),
             ("<img SRC='/b' alt='/c'>", "<img SRC='/p/b' alt='/c'>"),
             (
@@ -85,9 +85,9 @@ mod tests {
             (r#"="/"#, r#"="/"#),
             ("", ""),
         ] {
-            assert_eq!(change(page.as_bytes(), "/p"), changed);
+            assert_eq!(rewrite_page(page.as_bytes(), "/p"), rewritten);
         }
-        assert_eq!(through("/a", "/p"), "/p/a");
-        assert_eq!(through("http://b/a", "/p"), "http://b/a");
+        assert_eq!(rewrite_link("/a", "/p"), "/p/a");
+        assert_eq!(rewrite_link("http://b/a", "/p"), "http://b/a");
     }
 }

@@ -9,7 +9,7 @@ use crate::resource::Status;
 use crate::store::View;
 
 /// The default port, for a pod that declares no ports.
-const HTTP: u16 = 80;
+const DEFAULT_PORT: u16 = 80;
 
 /// An HTTP server in a pod.
 #[derive(Debug)]
@@ -34,8 +34,8 @@ impl<'a> ProxyName<'a> {
             [scheme, name, port] => (scheme, name, port),
             _ => return None,
         };
-        let is_known = ["", "http", "https"].contains(&scheme) && !name.is_empty();
-        is_known.then_some(Self {
+        let is_valid = ["", "http", "https"].contains(&scheme) && !name.is_empty();
+        is_valid.then_some(Self {
             has_tls: scheme == "https",
             name,
             port,
@@ -44,46 +44,46 @@ impl<'a> ProxyName<'a> {
 }
 
 impl Server {
-    /// Finds the named pod, or one of the pods behind a Service. `turn` selects among a Service's pods.
-    pub(super) fn find(view: &View, path: &ResourcePath, turn: usize) -> Result<Self, Status> {
+    /// Finds the named pod, or one of the pods behind a Service. `seed` selects among a Service's pods.
+    pub(super) fn find(view: &View, path: &ResourcePath, seed: usize) -> Result<Self, Status> {
         let text = path.name.as_deref().unwrap_or_default();
         let namespace = path.namespace.as_deref().unwrap_or_default();
-        let wanted = ProxyName::parse(text);
-        let wanted =
-            wanted.ok_or_else(|| Status::bad_request(format!("invalid request {text:?}")))?;
+        let target = ProxyName::parse(text);
+        let target =
+            target.ok_or_else(|| Status::bad_request(format!("invalid request {text:?}")))?;
         let kind = path.kind.row();
         let open = if kind.plural == "services" {
-            match service_endpoint(view, namespace, wanted.name, wanted.port, turn)? {
+            match service_endpoint(view, namespace, target.name, target.port, seed)? {
                 Backend::Pod(open) => open,
                 Backend::Address(_) => {
-                    let why = format!("the endpoints of service {:?} are no pods", wanted.name);
+                    let why = format!("the endpoints of service {:?} are no pods", target.name);
                     return Err(Status::unavailable(why));
                 }
             }
         } else {
-            let pod = find(view, &kind, namespace, wanted.name)?;
-            let port = port_of_pod(&pod, wanted.port)?;
+            let pod = find(view, &kind, namespace, target.name)?;
+            let port = port_of_pod(&pod, target.port)?;
             open(&pod, StreamTarget::Port(port))?
         };
         Ok(Self {
             open,
-            has_tls: wanted.has_tls,
+            has_tls: target.has_tls,
         })
     }
 }
 
-fn port_of_pod(pod: &Value, wanted: &str) -> Result<u16, Status> {
-    if let Ok(port) = wanted.parse() {
+fn port_of_pod(pod: &Value, requested: &str) -> Result<u16, Status> {
+    if let Ok(port) = requested.parse() {
         return Ok(port);
     }
     let containers = items(&pod["spec"]["containers"]).iter();
     let mut ports = containers.flat_map(|container| items(&container["ports"]));
-    let port = ports.find(|port| wanted.is_empty() || port["name"] == wanted);
+    let port = ports.find(|port| requested.is_empty() || port["name"] == requested);
     match port.and_then(|port| number(&port["containerPort"])) {
         Some(port) => Ok(port),
-        None if wanted.is_empty() => Ok(HTTP),
+        None if requested.is_empty() => Ok(DEFAULT_PORT),
         None => Err(Status::bad_request(format!(
-            "the pod has no port {wanted:?}"
+            "the pod has no port {requested:?}"
         ))),
     }
 }

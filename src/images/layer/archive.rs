@@ -10,7 +10,7 @@ use std::io::{self, Read};
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 
-use super::fields::{BLOCK_BYTES, broken, number, until_nul};
+use super::fields::{BLOCK_BYTES, invalid_data, number, until_nul};
 use super::pax::{self, Extended};
 use super::sparse::{self, Segment};
 
@@ -20,7 +20,7 @@ const EXTENDED_BYTES_MAX: u64 = 1 << 20;
 /// A tar archive. Its `Read` implementation returns the content of the current entry.
 pub(crate) struct Archive<R> {
     from: R,
-    content: u64,
+    content_left: u64,
     padding: u64,
 }
 
@@ -67,7 +67,7 @@ impl<R: Read> Archive<R> {
     pub fn new(from: R) -> Self {
         Self {
             from,
-            content: 0,
+            content_left: 0,
             padding: 0,
         }
     }
@@ -76,33 +76,33 @@ impl<R: Read> Archive<R> {
     pub fn next(&mut self) -> io::Result<Option<Entry>> {
         let mut overrides = Overrides::default();
         loop {
-            self.skip()?;
-            let Some(block) = self.header()? else {
+            self.skip_entry()?;
+            let Some(block) = self.read_header()? else {
                 return Ok(None);
             };
             let header = Header(&block);
-            self.begin(header.number(124..136)?)?;
+            self.begin_content(header.number(124..136)?)?;
             match header.kind() {
                 b'L' => overrides.path = Some(until_nul(&self.extended_content()?).to_vec()),
                 b'K' => overrides.link = Some(until_nul(&self.extended_content()?).to_vec()),
                 b'x' => overrides.extended = pax::parse(&self.extended_content()?)?,
                 b'g' => {} // for all entries that follow: in practice a commit's id from `git archive`
-                _ => return self.entry(&header, overrides).map(Some),
+                _ => return self.parse_entry(&header, overrides).map(Some),
             }
         }
     }
 
     /// Content is followed by zeros up to a whole block.
-    fn begin(&mut self, content: u64) -> io::Result<()> {
+    fn begin_content(&mut self, content: u64) -> io::Result<()> {
         let blocks = content.checked_next_multiple_of(BLOCK_BYTES as u64);
-        self.padding = blocks.ok_or_else(|| broken("a size beyond 64 bits"))? - content;
-        self.content = content;
+        self.padding = blocks.ok_or_else(|| invalid_data("a size beyond 64 bits"))? - content;
+        self.content_left = content;
         Ok(())
     }
 
-    fn skip(&mut self) -> io::Result<()> {
-        let rest = self.content + self.padding;
-        (self.content, self.padding) = (0, 0);
+    fn skip_entry(&mut self) -> io::Result<()> {
+        let rest = self.content_left + self.padding;
+        (self.content_left, self.padding) = (0, 0);
         let skipped = io::copy(&mut (&mut self.from).take(rest), &mut io::sink())?;
         if skipped < rest {
             return Err(truncated());
@@ -111,7 +111,7 @@ impl<R: Read> Archive<R> {
     }
 
     /// Reads the next header; `None` at the end. Two zero blocks mark the end, but one block or end of file is accepted.
-    fn header(&mut self) -> io::Result<Option<[u8; BLOCK_BYTES]>> {
+    fn read_header(&mut self) -> io::Result<Option<[u8; BLOCK_BYTES]>> {
         let mut block = [0; BLOCK_BYTES];
         let mut read = 0;
         while read < BLOCK_BYTES {
@@ -125,7 +125,7 @@ impl<R: Read> Archive<R> {
             return Ok(None);
         }
         if !Header(&block).has_valid_checksum() {
-            return Err(broken(
+            return Err(invalid_data(
                 "this is not a tar archive: a header's checksum is wrong",
             ));
         }
@@ -133,10 +133,10 @@ impl<R: Read> Archive<R> {
     }
 
     fn extended_content(&mut self) -> io::Result<Vec<u8>> {
-        if self.content > EXTENDED_BYTES_MAX {
-            return Err(broken(format!(
+        if self.content_left > EXTENDED_BYTES_MAX {
+            return Err(invalid_data(format!(
                 "a name or attribute of {} bytes",
-                self.content
+                self.content_left
             )));
         }
         let mut content = Vec::new();
@@ -144,7 +144,7 @@ impl<R: Read> Archive<R> {
         Ok(content)
     }
 
-    fn entry(&mut self, header: &Header, overrides: Overrides) -> io::Result<Entry> {
+    fn parse_entry(&mut self, header: &Header, overrides: Overrides) -> io::Result<Entry> {
         let Overrides {
             path,
             link,
@@ -164,20 +164,20 @@ impl<R: Read> Archive<R> {
             b'4' => device().map(|(major, minor)| Kind::BlockDevice(major, minor))?,
             b'5' => Kind::Directory,
             b'6' => Kind::Fifo,
-            b'\0' if path.ends_with(b"/") => Kind::Directory, // version 7 has no other way to say it
+            b'\0' if path.ends_with(b"/") => Kind::Directory, // version 7 has no type flag for directories
             b'\0' | b'0' | b'7' | b'S' => {
-                self.begin(extended.size.unwrap_or(self.content))?;
-                self.file(header, extended.sparse)?
+                self.begin_content(extended.size.unwrap_or(self.content_left))?;
+                self.file_kind(header, extended.sparse)?
             }
             other => {
-                return Err(broken(format!(
+                return Err(invalid_data(format!(
                     "an entry of the unknown type {:?}",
                     char::from(other)
                 )));
             }
         };
         if !matches!(kind, Kind::File | Kind::Sparse { .. }) {
-            (self.content, self.padding) = (0, 0); // a size is allowed there, content is not
+            (self.content_left, self.padding) = (0, 0); // such entries may declare a size, but have no content
         }
         Ok(Entry {
             path: bytes_to_path(path),
@@ -193,35 +193,35 @@ impl<R: Read> Archive<R> {
         })
     }
 
-    fn file(&mut self, header: &Header, sparse: pax::Sparse) -> io::Result<Kind> {
+    fn file_kind(&mut self, header: &Header, sparse: pax::Sparse) -> io::Result<Kind> {
         let (size, segments) = if header.kind() == b'S' {
             let size = header.number(483..495)?;
-            (size, sparse::gnu(header.0, &mut self.from)?)
+            (size, sparse::read_gnu(header.0, &mut self.from)?)
         } else {
             match sparse {
                 pax::Sparse::No => return Ok(Kind::File),
-                pax::Sparse::Listed { size, segments } => (size, segments),
-                pax::Sparse::Ahead { size } => (size, sparse::ahead(self)?),
+                pax::Sparse::InHeader { size, segments } => (size, segments),
+                pax::Sparse::InContent { size } => (size, sparse::read_from_content(self)?),
             }
         };
-        sparse::check(size, &segments, self.content)?;
+        sparse::check(size, &segments, self.content_left)?;
         Ok(Kind::Sparse { size, segments })
     }
 }
 
 impl<R: Read> Read for Archive<R> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        let most = usize::try_from(self.content)
+        let length_max = usize::try_from(self.content_left)
             .unwrap_or(usize::MAX)
             .min(into.len());
-        if most == 0 {
+        if length_max == 0 {
             return Ok(0);
         }
-        let read = self.from.read(&mut into[..most])?;
+        let read = self.from.read(&mut into[..length_max])?;
         if read == 0 {
             return Err(truncated());
         }
-        self.content -= read as u64;
+        self.content_left -= read as u64;
         Ok(read)
     }
 }
@@ -260,13 +260,13 @@ impl Header<'_> {
     }
 
     fn number_32(&self, range: std::ops::Range<usize>) -> io::Result<u32> {
-        u32::try_from(self.number(range)?).map_err(|_| broken("a mode or device beyond 32 bits"))
+        u32::try_from(self.number(range)?).map_err(|_| invalid_data("a mode or device beyond 32 bits"))
     }
 
     /// Whether the header's checksum is right: the sum of all bytes, those of the checksum counted as spaces. Old programs
     /// summed signed bytes.
     fn has_valid_checksum(&self) -> bool {
-        let (before, own, after) = (&self.0[..148], &self.0[148..156], &self.0[156..]);
+        let (before, checksum_field, after) = (&self.0[..148], &self.0[148..156], &self.0[156..]);
         let counted = || before.iter().chain(b"        ").chain(after);
         let sum: u64 = counted().map(|byte| u64::from(*byte)).sum();
         let signed = || {
@@ -274,6 +274,6 @@ impl Header<'_> {
                 .map(|byte| i64::from(byte.cast_signed()))
                 .sum::<i64>()
         };
-        number(own).is_ok_and(|stored| stored == sum || i64::try_from(stored) == Ok(signed()))
+        number(checksum_field).is_ok_and(|stored| stored == sum || i64::try_from(stored) == Ok(signed()))
     }
 }

@@ -11,29 +11,29 @@ const ZSTD_WINDOW_LOG_MAX: u32 = 25;
 
 /// The content of a gzip, zstd or plain stream.
 pub(crate) fn decode<'a, R: BufRead + 'a>(mut from: R) -> io::Result<Box<dyn Read + 'a>> {
-    let mut start = [0; 4];
+    let mut magic = [0; 4];
     let mut read = 0;
-    while read < start.len() {
-        match from.read(&mut start[read..])? {
+    while read < magic.len() {
+        match from.read(&mut magic[read..])? {
             0 => break,
             more => read += more,
         }
     }
-    let whole = Cursor::new(start).take(read as u64).chain(from);
-    Ok(match &start {
-        start if start.starts_with(GZIP) => Box::new(flate2::bufread::MultiGzDecoder::new(whole)),
-        start if start.starts_with(ZSTD) => {
-            let mut decoder = zstd::stream::read::Decoder::with_buffer(whole)?;
+    let stream = Cursor::new(magic).take(read as u64).chain(from);
+    Ok(match &magic {
+        magic if magic.starts_with(GZIP) => Box::new(flate2::bufread::MultiGzDecoder::new(stream)),
+        magic if magic.starts_with(ZSTD) => {
+            let mut decoder = zstd::stream::read::Decoder::with_buffer(stream)?;
             decoder.window_log_max(ZSTD_WINDOW_LOG_MAX)?;
             Box::new(decoder)
         }
-        _ => Box::new(whole),
+        _ => Box::new(stream),
     })
 }
 
 /// Whether a stream with this beginning is compressed.
-pub(crate) fn is_compressed(start: &[u8]) -> bool {
-    start.starts_with(GZIP) || start.starts_with(ZSTD)
+pub(crate) fn is_compressed(magic: &[u8]) -> bool {
+    magic.starts_with(GZIP) || magic.starts_with(ZSTD)
 }
 
 #[cfg(test)]
@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_that_wants_too_much_memory_is_refused() {
+    fn a_stream_that_needs_too_much_memory_is_refused() {
         let mut encoder = zstd::stream::write::Encoder::new(Vec::new(), 1).unwrap();
         encoder.window_log(ZSTD_WINDOW_LOG_MAX + 1).unwrap();
         io::copy(&mut io::repeat(7).take(1 << 20), &mut encoder).unwrap();

@@ -4,7 +4,7 @@ use std::io;
 
 pub(super) const BLOCK_BYTES: usize = 512;
 
-pub(super) fn broken(what: impl Into<String>) -> io::Error {
+pub(super) fn invalid_data(what: impl Into<String>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what.into())
 }
 
@@ -15,27 +15,27 @@ pub(super) fn until_nul(bytes: &[u8]) -> &[u8] {
 /// Parses a numeric field: octal digits padded with spaces or zero bytes, or GNU's binary form for large values. An
 /// empty field is 0.
 pub(super) fn number(field: &[u8]) -> io::Result<u64> {
-    let bad = || broken("a number in a header is none");
+    let not_a_number = || invalid_data("a number in a header is none");
     if field[0] & 0x80 != 0 {
         let first = u64::from(field[0] & 0x7f);
-        let join = |so_far: u64, byte: &u8| {
-            let fits = so_far < 1 << 56;
-            fits.then_some(so_far << 8 | u64::from(*byte))
+        let append_byte = |value: u64, byte: &u8| {
+            let fits = value < 1 << 56;
+            fits.then_some(value << 8 | u64::from(*byte))
         };
-        return field[1..].iter().try_fold(first, join).ok_or_else(bad);
+        return field[1..].iter().try_fold(first, append_byte).ok_or_else(not_a_number);
     }
     let text = std::str::from_utf8(until_nul(field))
-        .map_err(|_| bad())?
+        .map_err(|_| not_a_number())?
         .trim();
     if text.is_empty() {
         return Ok(0);
     }
-    u64::from_str_radix(text, 8).map_err(|_| bad())
+    u64::from_str_radix(text, 8).map_err(|_| not_a_number())
 }
 
 pub(super) fn decimal(text: &[u8]) -> io::Result<u64> {
     let number = std::str::from_utf8(text)
         .ok()
         .and_then(|text| text.parse().ok());
-    number.ok_or_else(|| broken("an extended header has a text where a number belongs"))
+    number.ok_or_else(|| invalid_data("an extended header has a text where a number belongs"))
 }

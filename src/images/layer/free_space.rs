@@ -9,18 +9,18 @@ use rustix::fs::{StatVfs, fstatvfs};
 use super::LayerError;
 
 /// A hundredth of the disk's bytes and inodes stays free; this is the divisor.
-const KEPT_FREE: u64 = 100;
+const RESERVE_DIVISOR: u64 = 100;
 /// How much may be written before the free space is read again.
 const UNCHECKED_BYTES_MAX: u64 = 16 << 20;
 /// What a file costs beside its content: an inode and the last, half empty block.
-const FILE_BYTES: u64 = 4 << 10;
+const FILE_OVERHEAD_BYTES: u64 = 4 << 10;
 
 /// The free space of a disk.
 pub(crate) struct FreeSpace {
     /// `None` if nothing has to stay free.
     directory: Option<File>,
     free: u64,
-    unchecked: u64,
+    unchecked_bytes: u64,
 }
 
 impl FreeSpace {
@@ -33,18 +33,18 @@ impl FreeSpace {
         let mut space = Self {
             directory: Some(directory),
             free: 0,
-            unchecked: 0,
+            unchecked_bytes: 0,
         };
         space.check()?;
         Ok(space)
     }
 
     /// Performs no checks, for writers that may fill the disk. A write then fails when the disk is full.
-    pub fn unwatched() -> Self {
+    pub fn unlimited() -> Self {
         Self {
             directory: None,
             free: u64::MAX,
-            unchecked: 0,
+            unchecked_bytes: 0,
         }
     }
 
@@ -54,16 +54,16 @@ impl FreeSpace {
     }
 
     /// Counts a file that is about to be written, or a piece of one.
-    pub fn take(&mut self, bytes: u64) -> Result<(), LayerError> {
-        self.unchecked += bytes + FILE_BYTES;
-        if self.unchecked >= UNCHECKED_BYTES_MAX {
+    pub fn consume(&mut self, bytes: u64) -> Result<(), LayerError> {
+        self.unchecked_bytes += bytes + FILE_OVERHEAD_BYTES;
+        if self.unchecked_bytes >= UNCHECKED_BYTES_MAX {
             self.check()?;
         }
         Ok(())
     }
 
     fn check(&mut self) -> Result<(), LayerError> {
-        self.unchecked = 0;
+        self.unchecked_bytes = 0;
         let Some(directory) = &self.directory else {
             return Ok(());
         };
@@ -72,13 +72,13 @@ impl FreeSpace {
         })?;
         self.free = free(&disk);
         // Some file systems create inodes on demand and report a total of 0.
-        let inodes_left = disk.f_files == 0 || disk.f_favail > disk.f_files / KEPT_FREE;
-        match (self.free, inodes_left) {
+        let has_free_inodes = disk.f_files == 0 || disk.f_favail > disk.f_files / RESERVE_DIVISOR;
+        match (self.free, has_free_inodes) {
             (0, _) => Err(LayerError::Full(format!(
-                "less than 1 in {KEPT_FREE} bytes of the disk is free"
+                "less than 1 in {RESERVE_DIVISOR} bytes of the disk is free"
             ))),
             (_, false) => Err(LayerError::Full(format!(
-                "less than 1 in {KEPT_FREE} of the disk's inodes is free"
+                "less than 1 in {RESERVE_DIVISOR} of the disk's inodes is free"
             ))),
             _ => Ok(()),
         }
@@ -87,6 +87,6 @@ impl FreeSpace {
 
 /// The free bytes, less the part that must stay free.
 fn free(disk: &StatVfs) -> u64 {
-    let blocks = disk.f_bavail.saturating_sub(disk.f_blocks / KEPT_FREE);
+    let blocks = disk.f_bavail.saturating_sub(disk.f_blocks / RESERVE_DIVISOR);
     blocks * disk.f_frsize
 }

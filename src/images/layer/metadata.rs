@@ -13,7 +13,7 @@ use super::archive::Entry;
 
 /// Sets all metadata of a file or directory but its time. The owner is set first, because changing it later would clear
 /// the setuid bit and the capabilities.
-pub(super) fn describe(entry: &Entry, file: impl AsFd) -> rustix::io::Result<()> {
+pub(super) fn set_metadata(entry: &Entry, file: impl AsFd) -> rustix::io::Result<()> {
     let (uid, gid) = owner(entry)?;
     fchown(&file, Some(uid), Some(gid))?;
     fchmod(&file, Mode::from(entry.mode))?;
@@ -45,10 +45,10 @@ fn set_attributes(
 ) -> rustix::io::Result<()> {
     for (name, value) in &entry.attributes {
         let bytes = name.as_bytes();
-        let users_own = bytes.starts_with(b"user.") && !bytes.starts_with(b"user.overlay.");
-        if users_own || bytes.starts_with(b"system.posix_acl_") {
+        let is_user_attribute = bytes.starts_with(b"user.") && !bytes.starts_with(b"user.overlay.");
+        if is_user_attribute || bytes.starts_with(b"system.posix_acl_") {
             match set(name, value) {
-                Err(Errno::NOTSUP) => {} // a tmpfs before Linux 6.6 has none, and programs do without
+                Err(Errno::NOTSUP) => {} // tmpfs lacks these before Linux 6.6, and they are optional
                 other => other?,
             }
         } else if bytes == b"security.capability" {

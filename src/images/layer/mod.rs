@@ -25,7 +25,7 @@ use crate::ImageError;
 use crate::digest::{Digest, Hasher};
 
 /// Layers up to this unpacked size may have any compression ratio. Unpacking this much takes about ten seconds.
-const SHORT_BYTES: u64 = 8 << 30;
+const RATIO_EXEMPT_BYTES: u64 = 8 << 30;
 /// The maximum compression ratio of larger layers. Programs compress about 3:1, but gzip compresses zeros 1000:1.
 /// Without a limit, a small download could keep a thread busy until the disk is full.
 const RATIO_MAX: u64 = 100;
@@ -45,9 +45,9 @@ pub(crate) enum LayerError {
 }
 
 impl LayerError {
-    /// Converts an error of reading the stream. [`Hashed`] reports `StorageFull` if the unpacked layer is larger than
-    /// the free space.
-    fn of_reading(error: &io::Error) -> Self {
+    /// Converts an error of reading the stream. [`HashingReader`] reports `StorageFull` if the unpacked layer is larger
+    /// than the free space.
+    fn from_read_error(error: &io::Error) -> Self {
         match error.kind() {
             io::ErrorKind::StorageFull => Self::Full(error.to_string()),
             _ => Self::Broken(error.to_string()),
@@ -71,53 +71,53 @@ impl From<LayerError> for ImageError {
 /// undescribed directories. Reads the stream to its end.
 pub(crate) fn unpack(mut from: impl BufRead, to: &Path) -> Result<(Digest, Unpacked), LayerError> {
     let space = FreeSpace::of(to)?;
-    let packed_bytes = Cell::new(0);
+    let compressed_bytes = Cell::new(0);
     let (digest, unpacked) = {
-        let counted = Counted {
+        let counted = CountingReader {
             from: &mut from,
-            bytes: &packed_bytes,
+            bytes: &compressed_bytes,
         };
-        let mut plain = Hashed {
-            from: decode::decode(counted).map_err(|error| LayerError::of_reading(&error))?,
+        let mut decompressed = HashingReader {
+            from: decode::decode(counted).map_err(|error| LayerError::from_read_error(&error))?,
             hasher: Hasher::sha256(),
-            left: space.free(),
+            free_bytes_left: space.free(),
             bytes: 0,
-            packed_bytes: &packed_bytes,
-            short_bytes: SHORT_BYTES,
+            compressed_bytes: &compressed_bytes,
+            ratio_exempt_bytes: RATIO_EXEMPT_BYTES,
         };
-        let unpacked = unpack::unpack(&mut plain, to, space, true)?;
+        let unpacked = unpack::unpack(&mut decompressed, to, space, true)?;
         // The archive may be followed by padding, which is part of the hash.
-        io::copy(&mut plain, &mut io::sink()).map_err(|error| LayerError::of_reading(&error))?;
-        (plain.hasher.finish(), unpacked)
+        io::copy(&mut decompressed, &mut io::sink()).map_err(|error| LayerError::from_read_error(&error))?;
+        (decompressed.hasher.finish(), unpacked)
     };
-    io::copy(&mut from, &mut io::sink()).map_err(|error| LayerError::of_reading(&error))?;
+    io::copy(&mut from, &mut io::sink()).map_err(|error| LayerError::from_read_error(&error))?;
     Ok((digest, unpacked))
 }
 
 /// The decompressed stream. Reading fails once it is longer than the disk's free space was at the beginning, because a
 /// few compressed bytes can expand without end.
-struct Hashed<'a, R> {
+struct HashingReader<'a, R> {
     from: R,
     hasher: Hasher,
-    left: u64,
+    free_bytes_left: u64,
     bytes: u64,
-    packed_bytes: &'a Cell<u64>,
-    /// See [`SHORT_BYTES`].
-    short_bytes: u64,
+    compressed_bytes: &'a Cell<u64>,
+    /// See [`RATIO_EXEMPT_BYTES`].
+    ratio_exempt_bytes: u64,
 }
 
-impl<R: Read> Read for Hashed<'_, R> {
+impl<R: Read> Read for HashingReader<'_, R> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let read = self.from.read(into)?;
         self.hasher.update(&into[..read]);
         self.bytes += read as u64;
-        if self.bytes > self.short_bytes && self.bytes / RATIO_MAX > self.packed_bytes.get() {
+        if self.bytes > self.ratio_exempt_bytes && self.bytes / RATIO_MAX > self.compressed_bytes.get() {
             let reason = format!(
-                "it is larger than {SHORT_BYTES} bytes, and more than {RATIO_MAX} times as large as its download"
+                "it is larger than {RATIO_EXEMPT_BYTES} bytes, and more than {RATIO_MAX} times as large as its download"
             );
             return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
         }
-        self.left = self.left.checked_sub(read as u64).ok_or_else(|| {
+        self.free_bytes_left = self.free_bytes_left.checked_sub(read as u64).ok_or_else(|| {
             let reason = "the layer unpacks to more than is free on the disk";
             io::Error::new(io::ErrorKind::StorageFull, reason)
         })?;
@@ -126,12 +126,12 @@ impl<R: Read> Read for Hashed<'_, R> {
 }
 
 /// The compressed stream, with a count of the bytes read.
-struct Counted<'a, R> {
+struct CountingReader<'a, R> {
     from: R,
     bytes: &'a Cell<u64>,
 }
 
-impl<R: BufRead> Read for Counted<'_, R> {
+impl<R: BufRead> Read for CountingReader<'_, R> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let read = self.from.read(into)?;
         self.bytes.set(self.bytes.get() + read as u64);
@@ -139,7 +139,7 @@ impl<R: BufRead> Read for Counted<'_, R> {
     }
 }
 
-impl<R: BufRead> BufRead for Counted<'_, R> {
+impl<R: BufRead> BufRead for CountingReader<'_, R> {
     fn fill_buf(&mut self) -> io::Result<&[u8]> {
         self.from.fill_buf()
     }

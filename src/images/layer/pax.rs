@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::io;
 use std::os::unix::ffi::OsStringExt;
 
-use super::fields::{broken, decimal};
+use super::fields::{invalid_data, decimal};
 use super::sparse::{self, Segment};
 
 /// The values of an extended header, which override those in the next entry's own header.
@@ -27,53 +27,53 @@ pub(super) enum Sparse {
     #[default]
     No,
     /// GNU's format 0.1: in the extended header.
-    Listed { size: u64, segments: Vec<Segment> },
+    InHeader { size: u64, segments: Vec<Segment> },
     /// GNU's format 1.0: at the beginning of the file's content.
-    Ahead { size: u64 },
+    InContent { size: u64 },
 }
 
 pub(super) fn parse(mut records: &[u8]) -> io::Result<Extended> {
-    let mut found = Extended::default();
-    let (mut name, mut size, mut listed, mut ahead) = (None, None, None, false);
+    let mut extended = Extended::default();
+    let (mut name, mut size, mut header_segments, mut is_map_in_content) = (None, None, None, false);
     while !records.is_empty() {
         let (key, value, rest) =
-            record(records).ok_or_else(|| broken("an extended header is malformed"))?;
+            record(records).ok_or_else(|| invalid_data("an extended header is malformed"))?;
         records = rest;
         if value.is_empty() && !key.starts_with(b"SCHILY.xattr.") {
             continue; // an empty value cancels an earlier one, and no earlier ones are kept
         }
         match key {
-            b"path" => found.path = Some(value.to_vec()),
+            b"path" => extended.path = Some(value.to_vec()),
             b"GNU.sparse.name" => name = Some(value.to_vec()),
-            b"linkpath" => found.link = Some(value.to_vec()),
-            b"size" => found.size = Some(decimal(value)?),
-            b"uid" => found.uid = Some(decimal(value)?),
-            b"gid" => found.gid = Some(decimal(value)?),
-            b"mtime" => found.modified = Some(time(value)?),
+            b"linkpath" => extended.link = Some(value.to_vec()),
+            b"size" => extended.size = Some(decimal(value)?),
+            b"uid" => extended.uid = Some(decimal(value)?),
+            b"gid" => extended.gid = Some(decimal(value)?),
+            b"mtime" => extended.modified = Some(time(value)?),
             b"GNU.sparse.size" | b"GNU.sparse.realsize" => size = Some(decimal(value)?),
-            b"GNU.sparse.map" => listed = Some(sparse::parse_segments(value)?),
-            b"GNU.sparse.major" => ahead = value == b"1",
+            b"GNU.sparse.map" => header_segments = Some(sparse::parse_segments(value)?),
+            b"GNU.sparse.major" => is_map_in_content = value == b"1",
             b"GNU.sparse.offset" => {
-                return Err(broken(
+                return Err(invalid_data(
                     "a sparse file in GNU's format 0.0; pack it with a newer tar",
                 ));
             }
             _ => {
                 if let Some(name) = key.strip_prefix(b"SCHILY.xattr.") {
-                    found
+                    extended
                         .attributes
                         .push((OsString::from_vec(name.to_vec()), value.to_vec()));
                 }
             }
         }
     }
-    found.path = name.or(found.path); // for a sparse file, `path` is only a placeholder
-    found.sparse = match (size, listed, ahead) {
-        (Some(size), Some(segments), _) => Sparse::Listed { size, segments },
-        (Some(size), None, true) => Sparse::Ahead { size },
+    extended.path = name.or(extended.path); // for a sparse file, `path` is only a placeholder
+    extended.sparse = match (size, header_segments, is_map_in_content) {
+        (Some(size), Some(segments), _) => Sparse::InHeader { size, segments },
+        (Some(size), None, true) => Sparse::InContent { size },
         _ => Sparse::No,
     };
-    Ok(found)
+    Ok(extended)
 }
 
 /// Key and value of the first record, and what follows it.
@@ -96,7 +96,7 @@ fn time(text: &[u8]) -> io::Result<(i64, u32)> {
         .position(|byte| *byte == b'.')
         .unwrap_or(text.len());
     let seconds =
-        i64::try_from(decimal(&text[..point])?).map_err(|_| broken("a time beyond 63 bits"))?;
+        i64::try_from(decimal(&text[..point])?).map_err(|_| invalid_data("a time beyond 63 bits"))?;
     let mut digits: Vec<u8> = text.iter().skip(point + 1).copied().take(9).collect();
     digits.resize(9, b'0');
     Ok((seconds, decimal(&digits)? as u32))
@@ -123,16 +123,16 @@ mod tests {
     #[test]
     fn values_hold_any_byte() {
         let capability = b"\x01\0\0\x02\x0a\0\0\0=\n1 x=\0\0\0";
-        let found = parse(&header(&[
+        let extended = parse(&header(&[
             ("SCHILY.xattr.security.capability", capability),
             ("path", "ä\nb".as_bytes()),
         ]));
-        let found = found.unwrap();
+        let extended = extended.unwrap();
         assert_eq!(
-            found.attributes,
+            extended.attributes,
             [("security.capability".into(), capability.to_vec())]
         );
-        assert_eq!(found.path.unwrap(), "ä\nb".as_bytes());
+        assert_eq!(extended.path.unwrap(), "ä\nb".as_bytes());
     }
 
     #[test]

@@ -3,7 +3,7 @@
 
 use std::io::{self, Read};
 
-use super::fields::{BLOCK_BYTES, broken, decimal, number};
+use super::fields::{BLOCK_BYTES, invalid_data, decimal, number};
 
 /// The maximum number of segments in one file. A file with more is better packed without holes.
 const SEGMENTS_MAX: usize = 1 << 16;
@@ -19,16 +19,16 @@ pub(crate) struct Segment {
 
 /// Checks that the segments are in order, lie within `size`, and add up to the `content` bytes in the archive.
 pub(super) fn check(size: u64, segments: &[Segment], content: u64) -> io::Result<()> {
-    let (mut end, mut held) = (0_u64, 0_u64);
+    let (mut end, mut total_length) = (0_u64, 0_u64);
     for Segment { offset, length } in segments {
         let next = offset
             .checked_add(*length)
             .filter(|next| *offset >= end && *next <= size);
-        end = next.ok_or_else(|| broken("a sparse file's pieces overlap or lie behind its end"))?;
-        held += length; // at most `size` in sum, since they do not overlap
+        end = next.ok_or_else(|| invalid_data("a sparse file's pieces overlap or lie behind its end"))?;
+        total_length += length; // at most `size` in sum, since they do not overlap
     }
-    if held != content {
-        return Err(broken(
+    if total_length != content {
+        return Err(invalid_data(
             "a sparse file's pieces are not as long as its content",
         ));
     }
@@ -36,9 +36,9 @@ pub(super) fn check(size: u64, segments: &[Segment], content: u64) -> io::Result
 }
 
 /// Reads GNU's own format: four segments in the header, and 21 in each block that follows.
-pub(super) fn gnu(header: &[u8; BLOCK_BYTES], mut from: impl Read) -> io::Result<Vec<Segment>> {
+pub(super) fn read_gnu(header: &[u8; BLOCK_BYTES], mut from: impl Read) -> io::Result<Vec<Segment>> {
     let mut segments = Vec::new();
-    let mut take = |fields: &[u8]| {
+    let mut add_segments = |fields: &[u8]| {
         for field in fields.chunks_exact(24).filter(|field| field[0] != 0) {
             segments.push(Segment {
                 offset: number(&field[..12])?,
@@ -51,13 +51,13 @@ pub(super) fn gnu(header: &[u8; BLOCK_BYTES], mut from: impl Read) -> io::Result
             Ok(())
         }
     };
-    take(&header[386..482])?;
-    let mut more = header[482] != 0;
-    while more {
+    add_segments(&header[386..482])?;
+    let mut has_more = header[482] != 0;
+    while has_more {
         let mut block = [0; BLOCK_BYTES];
         from.read_exact(&mut block)?;
-        take(&block[..504])?;
-        more = block[504] != 0;
+        add_segments(&block[..504])?;
+        has_more = block[504] != 0;
     }
     Ok(segments)
 }
@@ -72,7 +72,7 @@ pub(super) fn parse_segments(text: &[u8]) -> io::Result<Vec<Segment>> {
 }
 
 /// Reads the list from the start of the content: the count, then offsets and lengths, one per line, then padding.
-pub(super) fn ahead(archive: &mut impl Read) -> io::Result<Vec<Segment>> {
+pub(super) fn read_from_content(archive: &mut impl Read) -> io::Result<Vec<Segment>> {
     let mut read = 0;
     let mut line = || {
         let mut digits = Vec::new();
@@ -83,7 +83,7 @@ pub(super) fn ahead(archive: &mut impl Read) -> io::Result<Vec<Segment>> {
             match byte {
                 [b'\n'] => return decimal(&digits),
                 [digit] if digits.len() < LINE_BYTES_MAX => digits.push(digit),
-                _ => return Err(broken("a sparse file's list is malformed")),
+                _ => return Err(invalid_data("a sparse file's list is malformed")),
             }
         }
     };
@@ -92,12 +92,12 @@ pub(super) fn ahead(archive: &mut impl Read) -> io::Result<Vec<Segment>> {
         return Err(too_many());
     }
     let numbers: Vec<u64> = (0..count * 2).map(|_| line()).collect::<io::Result<_>>()?;
-    let mut padding = vec![0; read_to_block(read)];
+    let mut padding = vec![0; padding_after(read)];
     archive.read_exact(&mut padding)?;
     pairs(&numbers)
 }
 
-fn read_to_block(read: usize) -> usize {
+fn padding_after(read: usize) -> usize {
     read.next_multiple_of(BLOCK_BYTES) - read
 }
 
@@ -113,7 +113,7 @@ fn pairs(numbers: &[u64]) -> io::Result<Vec<Segment>> {
 }
 
 fn too_many() -> io::Error {
-    broken(format!(
+    invalid_data(format!(
         "a sparse file of more than {SEGMENTS_MAX} pieces, or of half a piece"
     ))
 }

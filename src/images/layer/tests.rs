@@ -77,11 +77,11 @@ fn every_format_of_gnu_tar_is_unpacked_as_it_was() {
         assert_eq!(digest, Digest::of(&fs::read(&archive).unwrap()));
         assert!(unpacked.undescribed.is_empty(), "{unpacked:?}");
         let after = everything_below(&content);
-        for (path, facts) in &before {
-            let (mut facts, mut found) = (facts.clone(), after[path].clone());
+        for (path, expected) in &before {
+            let (mut expected, mut actual) = (expected.clone(), after[path].clone());
             if !format.contains(&"--xattrs") {
                 // This format has no attributes and no fractions of a second.
-                for text in [&mut facts, &mut found] {
+                for text in [&mut expected, &mut actual] {
                     let words = text.split(' ').map(|word| {
                         let time = word
                             .split_once('.')
@@ -97,7 +97,7 @@ fn every_format_of_gnu_tar_is_unpacked_as_it_was() {
                         .to_owned();
                 }
             }
-            assert_eq!(facts, found, "{format:?}: {}", path.display());
+            assert_eq!(expected, actual, "{format:?}: {}", path.display());
         }
         assert_eq!(before.len(), after.len());
         let blocks = fs::metadata(content.join("sparse")).unwrap().blocks();
@@ -106,7 +106,7 @@ fn every_format_of_gnu_tar_is_unpacked_as_it_was() {
 }
 
 #[test]
-fn nothing_leaves_the_layer() {
+fn no_entry_is_written_outside_the_layer() {
     let to = TempDir::new().unwrap();
     let outside = to.path().join("outside");
     fs::create_dir(&outside).unwrap();
@@ -125,10 +125,10 @@ fn nothing_leaves_the_layer() {
         .symlink("target", &format!("{outside_name}/secret"))
         .file("target", "replaces the link")
         .directory("up/absolute");
-    let refused = archive.unpack(&layer).unwrap_err();
+    let error = archive.unpack(&layer).unwrap_err();
     assert!(
-        matches!(&refused, LayerError::Broken(reason) if reason.contains("leads out")),
-        "{refused:?}"
+        matches!(&error, LayerError::Broken(reason) if reason.contains("leads out")),
+        "{error:?}"
     );
 
     fs::remove_dir_all(&layer).unwrap();
@@ -156,7 +156,7 @@ fn nothing_leaves_the_layer() {
     assert_eq!(
         fs::read_to_string(inside.join("a")).unwrap(),
         "a",
-        "as a container would see it"
+        "an absolute link must resolve inside the layer"
     );
     for links in [
         Tar::default().hard_link("stolen", &format!("{outside_name}/secret")),
@@ -166,18 +166,18 @@ fn nothing_leaves_the_layer() {
         Tar::default().hard_link("stolen", "../outside/secret"),
     ] {
         fs::remove_dir_all(&layer).unwrap();
-        let refused = links.unpack(&layer).unwrap_err();
-        assert!(matches!(refused, LayerError::Broken(_)), "{refused:?}");
+        let error = links.unpack(&layer).unwrap_err();
+        assert!(matches!(error, LayerError::Broken(_)), "{error:?}");
         assert!(!layer.join("stolen").exists());
     }
 }
 
 /// Random archives with few names, so that links, files and directories replace each other. Some links lead out.
 #[test]
-fn no_mixture_of_entries_leaves_the_layer() {
+fn random_archives_write_nothing_outside_the_layer() {
     const ARCHIVES: u64 = 400;
-    let place = TempDir::new().unwrap();
-    let outside = place.path().join("outside");
+    let temporary = TempDir::new().unwrap();
+    let outside = temporary.path().join("outside");
     fs::create_dir(&outside).unwrap();
     fs::write(outside.join("a"), "secret").unwrap();
     let before = everything_below(&outside);
@@ -194,14 +194,14 @@ fn no_mixture_of_entries_leaves_the_layer() {
         ".wh..wh..opq",
         absolute,
     ];
-    let (mut state, mut whole) = (7_u64, 0);
+    let (mut state, mut unpacked_count) = (7_u64, 0);
     let mut next = |below: usize| {
         state = state
             .wrapping_mul(6_364_136_223_846_793_005)
             .wrapping_add(1);
         (state >> 33) as usize % below
     };
-    for at in 0..ARCHIVES {
+    for index in 0..ARCHIVES {
         let mut archive = Tar::default();
         for _ in 0..8 {
             // Paths that lead out of the layer are refused at once, so most paths start inside it.
@@ -219,29 +219,29 @@ fn no_mixture_of_entries_leaves_the_layer() {
                 _ => archive.file(&path, "x"),
             };
         }
-        let layer = place.path().join("layer");
+        let layer = temporary.path().join("layer");
         match archive.unpack(&layer) {
-            Ok(_) => whole += 1,
+            Ok(_) => unpacked_count += 1,
             Err(LayerError::Broken(_)) => {}
-            Err(error) => panic!("archive {at}: {error:?}"),
+            Err(error) => panic!("archive {index}: {error:?}"),
         }
         fs::remove_dir_all(&layer).unwrap();
         assert_eq!(
-            fs::read_dir(place.path()).unwrap().count(),
+            fs::read_dir(temporary.path()).unwrap().count(),
             1,
-            "archive {at}"
+            "archive {index}"
         );
-        assert_eq!(fs::read_dir(&outside).unwrap().count(), 1, "archive {at}");
+        assert_eq!(fs::read_dir(&outside).unwrap().count(), 1, "archive {index}");
     }
     assert_eq!(everything_below(&outside), before);
     assert!(
-        whole > 20,
-        "only {whole} archives could be unpacked: they test too little"
+        unpacked_count > 20,
+        "only {unpacked_count} archives could be unpacked: they test too little"
     );
 }
 
 #[test]
-fn the_later_of_two_entries_counts_and_setuid_stays() {
+fn the_later_of_two_entries_wins_and_setuid_is_kept() {
     let to = TempDir::new().unwrap();
     let unpacked = Tar::default()
         .file("a", "old")
@@ -260,24 +260,24 @@ fn the_later_of_two_entries_counts_and_setuid_stays() {
         "a file now"
     );
     assert_eq!(fs::read_to_string(to.path().join("d/e")).unwrap(), "e");
-    let facts = fs::metadata(to.path().join("a")).unwrap();
+    let metadata = fs::metadata(to.path().join("a")).unwrap();
     assert_eq!(
         (
-            facts.permissions().mode() & 0o7777,
-            facts.uid(),
-            facts.gid()
+            metadata.permissions().mode() & 0o7777,
+            metadata.uid(),
+            metadata.gid()
         ),
         (0o4755, 7, 8)
     );
-    let facts = fs::metadata(to.path().join("d")).unwrap();
+    let metadata = fs::metadata(to.path().join("d")).unwrap();
     assert_eq!(
-        (facts.permissions().mode() & 0o7777, facts.mtime()),
+        (metadata.permissions().mode() & 0o7777, metadata.mtime()),
         (0o1777, 1_000_000_000)
     );
 }
 
 #[test]
-fn whiteouts_hide_what_lies_below_and_nothing_else() {
+fn whiteouts_hide_only_files_of_lower_layers() {
     let to = TempDir::new().unwrap();
     let (below, above) = (to.path().join("1"), to.path().join("2"));
     let lower = [
@@ -324,13 +324,13 @@ fn whiteouts_hide_what_lies_below_and_nothing_else() {
         ]
     );
     for outside in [".wh...", ".wh..", ".wh."] {
-        let refused = Tar::default()
+        let error = Tar::default()
             .directory("a")
             .file(&format!("a/{outside}"), "")
             .unpack(&to.path().join("3"));
         assert!(
-            matches!(refused, Err(LayerError::Broken(_))),
-            "{outside}: {refused:?}"
+            matches!(error, Err(LayerError::Broken(_))),
+            "{outside}: {error:?}"
         );
     }
 }
@@ -351,23 +351,23 @@ fn a_layer_cannot_fill_the_disk() {
         flate2::Compression::fast(),
     ));
     fs::create_dir(to("1")).unwrap();
-    let refused = super::unpack(packed, &to("1")).unwrap_err();
-    assert!(matches!(refused, LayerError::Full(_)), "{refused:?}");
+    let error = super::unpack(packed, &to("1")).unwrap_err();
+    assert!(matches!(error, LayerError::Full(_)), "{error:?}");
     fs::remove_dir_all(to("1")).unwrap();
 
-    let files = (0..3000).fold(Tar::default(), |archive, at| {
-        archive.file(&at.to_string(), "")
+    let files = (0..3000).fold(Tar::default(), |archive, index| {
+        archive.file(&index.to_string(), "")
     });
-    let refused = files.unpack(&to("2")).unwrap_err();
-    assert!(matches!(refused, LayerError::Full(_)), "{refused:?}");
+    let error = files.unpack(&to("2")).unwrap_err();
+    assert!(matches!(error, LayerError::Full(_)), "{error:?}");
     fs::remove_dir_all(to("2")).unwrap();
 
     // The limit holds for the padding after the archive's end, too.
     let archive = Tar::default().file("a", "").0;
     let padding = archive.chain(io::repeat(0).take(1 << 40));
     fs::create_dir(to("3")).unwrap();
-    let refused = super::unpack(io::BufReader::new(padding), &to("3")).unwrap_err();
-    assert!(matches!(refused, LayerError::Full(_)), "{refused:?}");
+    let error = super::unpack(io::BufReader::new(padding), &to("3")).unwrap_err();
+    assert!(matches!(error, LayerError::Full(_)), "{error:?}");
 }
 
 #[test]
@@ -378,14 +378,14 @@ fn no_tree_is_so_deep_that_it_cannot_be_removed() {
     let mut archive = Tar::default()
         .directory(&steps)
         .symlink("0", steps.trim_end_matches('/'));
-    for at in 0..20 {
-        let deeper = format!("{at}/{steps}");
+    for index in 0..20 {
+        let deeper = format!("{index}/{steps}");
         archive = archive
             .directory(&deeper)
-            .symlink(&(at + 1).to_string(), deeper.trim_end_matches('/'));
+            .symlink(&(index + 1).to_string(), deeper.trim_end_matches('/'));
     }
-    let refused = archive.unpack(&to.path().join("1")).unwrap_err();
-    assert!(matches!(refused, LayerError::Broken(_)), "{refused:?}");
+    let error = archive.unpack(&to.path().join("1")).unwrap_err();
+    assert!(matches!(error, LayerError::Broken(_)), "{error:?}");
     fs::remove_dir_all(to.path().join("1")).unwrap();
 }
 
@@ -412,23 +412,23 @@ fn a_link_to_a_directory_of_the_layers_below_is_followed() {
 #[test]
 fn damaged_archive_is_refused() {
     let to = TempDir::new().unwrap();
-    let whole = Tar::default().file("a", &"content".repeat(100)).0;
-    let cut = &whole[..700];
-    let mut changed = whole.clone();
+    let intact = Tar::default().file("a", &"content".repeat(100)).0;
+    let truncated = &intact[..700];
+    let mut changed = intact.clone();
     changed[0] = b'b';
     for (text, reason) in [
-        (cut, "middle"),
+        (truncated, "middle"),
         (&changed, "checksum"),
         (&[b'<'; 600][..], "checksum"),
     ] {
-        let refused = super::unpack(text, to.path()).unwrap_err();
+        let error = super::unpack(text, to.path()).unwrap_err();
         assert!(
-            matches!(&refused, LayerError::Broken(output) if output.contains(reason)),
-            "{refused:?}"
+            matches!(&error, LayerError::Broken(output) if output.contains(reason)),
+            "{error:?}"
         );
     }
     let (_, unpacked) = super::unpack(&b""[..], to.path()).unwrap();
-    assert_eq!(unpacked.bytes, 0, "an empty layer is an archive of nothing");
+    assert_eq!(unpacked.bytes, 0, "an empty stream must unpack as an empty layer");
     assert!(
         fs::symlink_metadata(to.path())
             .unwrap()
@@ -440,24 +440,24 @@ fn damaged_archive_is_refused() {
 
 #[test]
 fn a_decompression_bomb_is_refused() {
-    let read = |content: &[u8], short_bytes: u64| {
+    let read = |content: &[u8], ratio_exempt_bytes: u64| {
         let mut packed = Vec::new();
         let mut encoder = flate2::read::GzEncoder::new(content, flate2::Compression::fast());
         encoder.read_to_end(&mut packed).unwrap();
-        let packed_bytes = Cell::new(0);
-        let counted = Counted {
+        let compressed_bytes = Cell::new(0);
+        let counted = CountingReader {
             from: io::BufReader::with_capacity(100, &*packed),
-            bytes: &packed_bytes,
+            bytes: &compressed_bytes,
         };
-        let mut plain = Hashed {
+        let mut decompressed = HashingReader {
             from: decode(counted).unwrap(),
             hasher: Hasher::sha256(),
-            left: u64::MAX,
+            free_bytes_left: u64::MAX,
             bytes: 0,
-            packed_bytes: &packed_bytes,
-            short_bytes,
+            compressed_bytes: &compressed_bytes,
+            ratio_exempt_bytes,
         };
-        io::copy(&mut plain, &mut io::sink()).map_err(|error| error.kind())
+        io::copy(&mut decompressed, &mut io::sink()).map_err(|error| error.kind())
     };
     let zeros = vec![0; 10 << 20];
     assert_eq!(read(&zeros, 20 << 20), Ok(10 << 20));

@@ -22,7 +22,7 @@ use rustix::io::Errno;
 use super::LayerError;
 use super::archive::{Archive, Entry, Kind};
 use super::free_space::FreeSpace;
-use super::metadata::{describe, owner, set_time, times};
+use super::metadata::{set_metadata, owner, set_time, times};
 use super::sparse::Segment;
 
 /// Overlayfs shows nothing of the layers below in a directory that has this attribute with the value `y`.
@@ -38,7 +38,7 @@ pub(crate) const DEPTH_MAX: usize = 256;
 /// The maximum number of symbolic links followed in one path, as in the kernel.
 const LINKS_MAX: usize = 40;
 /// The maximum total length of the directory paths that are kept in memory.
-const REMEMBERED_BYTES_MAX: usize = 8 << 20;
+const PATH_LIST_BYTES_MAX: usize = 8 << 20;
 
 /// The size and the undescribed directories of an unpacked layer.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -52,7 +52,7 @@ pub(crate) struct Unpacked {
 
 /// An open directory of the layer.
 struct Directory {
-    open: OwnedFd,
+    fd: OwnedFd,
     /// From the layer's root, links resolved.
     path: PathBuf,
 }
@@ -60,9 +60,9 @@ struct Directory {
 struct Layer {
     root: Rc<OwnedFd>,
     /// Where the layer's directory is on the disk.
-    place: PathBuf,
+    root_path: PathBuf,
     /// Caches the previous entry's directory, by its path in the archive. The next entry is usually in the same one.
-    last: Option<(PathBuf, Rc<Directory>)>,
+    last_directory: Option<(PathBuf, Rc<Directory>)>,
     space: FreeSpace,
     /// Whether names like `.wh.a` are whiteouts, which delete files of lower layers. False when unpacking a volume.
     has_whiteouts: bool,
@@ -82,18 +82,18 @@ pub(crate) fn unpack(
     space: FreeSpace,
     has_whiteouts: bool,
 ) -> Result<Unpacked, LayerError> {
-    let top = open(
+    let root_fd = open(
         directory,
         OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC,
         Mode::empty(),
     );
-    let top = top.map_err(|error| refused(directory, error))?;
-    fchmod(&top, Mode::from(0o755)).map_err(|error| refused(directory, error))?;
-    let place = path_of(&top).map_err(|error| refused(directory, error))?;
+    let root_fd = root_fd.map_err(|error| errno_error(directory, error))?;
+    fchmod(&root_fd, Mode::from(0o755)).map_err(|error| errno_error(directory, error))?;
+    let root_path = path_of(&root_fd).map_err(|error| errno_error(directory, error))?;
     let mut layer = Layer {
-        root: Rc::new(top),
-        place,
-        last: None,
+        root: Rc::new(root_fd),
+        root_path,
+        last_directory: None,
         space,
         has_whiteouts,
         buffer: vec![0; BUFFER_BYTES],
@@ -106,54 +106,54 @@ pub(crate) fn unpack(
     let mut archive = Archive::new(archive);
     while let Some(entry) = archive
         .next()
-        .map_err(|error| LayerError::of_reading(&error))?
+        .map_err(|error| LayerError::from_read_error(&error))?
     {
-        layer.space.take(0)?;
-        layer.place(&entry, &mut archive)?;
+        layer.space.consume(0)?;
+        layer.write_entry(&entry, &mut archive)?;
     }
     layer.set_times()?;
     Ok(layer.unpacked)
 }
 
 impl Layer {
-    fn place(&mut self, entry: &Entry, archive: &mut Archive<impl Read>) -> Result<(), LayerError> {
-        let path = beneath(&entry.path)?;
+    fn write_entry(&mut self, entry: &Entry, archive: &mut Archive<impl Read>) -> Result<(), LayerError> {
+        let path = normalize_or_reject(&entry.path)?;
         let Some(name) = path.file_name() else {
-            return self.describe_root(entry);
+            return self.set_root_metadata(entry);
         };
-        let failed = |error| refused(&path, error);
+        let failed = |error| errno_error(&path, error);
         let directory = self
-            .directory(path.parent().unwrap_or(Path::new("")), 0)
+            .ensure_directory(path.parent().unwrap_or(Path::new("")), 0)
             .map_err(failed)?;
-        let parent = &directory.open;
+        let parent = &directory.fd;
         if self.has_whiteouts
             && let Some(deleted) = name.as_bytes().strip_prefix(WHITEOUT)
         {
-            return white_out(parent, name, OsStr::from_bytes(deleted)).map_err(failed);
+            return create_whiteout(parent, name, OsStr::from_bytes(deleted)).map_err(failed);
         }
         match &entry.kind {
             Kind::File => {
                 let file = self.create(parent, name).map_err(failed)?;
                 let size = self.copy(archive, &file, &path, u64::MAX)?;
                 self.unpacked.bytes += size;
-                describe(entry, &file)
+                set_metadata(entry, &file)
                     .and_then(|()| set_time(&file, entry.modified))
                     .map_err(failed)
             }
             Kind::Sparse { size, segments } => {
                 let file = self.create(parent, name).map_err(failed)?;
                 self.copy_segments(archive, &file, &path, *size, segments)?;
-                describe(entry, &file)
+                set_metadata(entry, &file)
                     .and_then(|()| set_time(&file, entry.modified))
                     .map_err(failed)
             }
             Kind::HardLink(to) => self.link(parent, name, &path, to),
             Kind::Directory => self.make_directory(&directory, name, entry).map_err(failed),
-            _ => self.make_other(parent, name, entry).map_err(failed),
+            _ => self.make_special_file(parent, name, entry).map_err(failed),
         }
     }
 
-    fn describe_root(&mut self, entry: &Entry) -> Result<(), LayerError> {
+    fn set_root_metadata(&mut self, entry: &Entry) -> Result<(), LayerError> {
         if entry.kind != Kind::Directory {
             return Err(LayerError::Broken(format!(
                 "{} should be a directory",
@@ -161,55 +161,55 @@ impl Layer {
             )));
         }
         let root = Rc::clone(&self.root);
-        let described = describe(entry, &root);
-        self.described(Path::new(""), entry.modified)
-            .and(described)
-            .map_err(|error| refused(&entry.path, error))
+        let result = set_metadata(entry, &root);
+        self.record_described(Path::new(""), entry.modified)
+            .and(result)
+            .map_err(|error| errno_error(&entry.path, error))
     }
 
     /// Opens a directory, and creates it and its parents if they are missing. `links` counts the links followed so far.
-    fn directory(&mut self, path: &Path, links: usize) -> rustix::io::Result<Rc<Directory>> {
-        if let Some((known, directory)) = &self.last
-            && known == path
+    fn ensure_directory(&mut self, path: &Path, links: usize) -> rustix::io::Result<Rc<Directory>> {
+        if let Some((cached_path, directory)) = &self.last_directory
+            && cached_path == path
         {
             return Ok(Rc::clone(directory));
         }
         let directory = match self.open(path) {
             Err(Errno::NOENT | Errno::NOTDIR) => {
-                let (above, name) = path.parent().zip(path.file_name()).ok_or(Errno::NOENT)?;
-                let above = self.directory(above, links)?;
-                if let Some(target) = link_target(&above.open, name)? {
+                let (parent_directory, name) = path.parent().zip(path.file_name()).ok_or(Errno::NOENT)?;
+                let parent_directory = self.ensure_directory(parent_directory, links)?;
+                if let Some(target) = link_target(&parent_directory.fd, name)? {
                     if links == LINKS_MAX {
                         return Err(Errno::LOOP);
                     }
                     // It leads to a directory that only the layers below have.
-                    let target = inside(&above.path.join(target));
-                    return self.directory(&target, links + 1);
+                    let target = normalize_in_root(&parent_directory.path.join(target));
+                    return self.ensure_directory(&target, links + 1);
                 }
-                self.make_undescribed(&above, name)?;
+                self.make_implicit_directory(&parent_directory, name)?;
                 self.open(path)?
             }
             other => other?,
         };
         let directory = Rc::new(directory);
-        self.last = Some((path.to_owned(), Rc::clone(&directory)));
+        self.last_directory = Some((path.to_owned(), Rc::clone(&directory)));
         Ok(directory)
     }
 
-    fn make_undescribed(&mut self, above: &Directory, name: &OsStr) -> rustix::io::Result<()> {
-        let make = || mkdirat(&above.open, name, Mode::from(0o755));
+    fn make_implicit_directory(&mut self, parent_directory: &Directory, name: &OsStr) -> rustix::io::Result<()> {
+        let make = || mkdirat(&parent_directory.fd, name, Mode::from(0o755));
         match make() {
-            Err(Errno::EXIST) if is_whiteout(&above.open, name)? => {
-                unlinkat(&above.open, name, AtFlags::empty())?;
+            Err(Errno::EXIST) if is_whiteout(&parent_directory.fd, name)? => {
+                unlinkat(&parent_directory.fd, name, AtFlags::empty())?;
                 make()?;
-                make_opaque(&above.open, name)?;
+                make_opaque(&parent_directory.fd, name)?;
             }
             other => other?,
         }
-        chmodat(&above.open, name, Mode::from(0o755), AtFlags::empty())?; // whatever the umask is
-        let path = above.path.join(name);
+        chmodat(&parent_directory.fd, name, Mode::from(0o755), AtFlags::empty())?; // whatever the umask is
+        let path = parent_directory.path.join(name);
         self.undescribed_bytes += path.as_os_str().len();
-        if self.undescribed_bytes > REMEMBERED_BYTES_MAX {
+        if self.undescribed_bytes > PATH_LIST_BYTES_MAX {
             return Err(Errno::TOOBIG);
         }
         self.unpacked.undescribed.insert(path);
@@ -224,15 +224,15 @@ impl Layer {
         };
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let resolve = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS | ResolveFlags::NO_XDEV;
-        let open = openat2(&*self.root, path, flags, Mode::empty(), resolve)?;
-        let path = path_of(&open)?
-            .strip_prefix(&self.place)
+        let fd = openat2(&*self.root, path, flags, Mode::empty(), resolve)?;
+        let path = path_of(&fd)?
+            .strip_prefix(&self.root_path)
             .map_err(|_| Errno::XDEV)?
             .to_owned();
         if path.components().count() > DEPTH_MAX {
             return Err(Errno::NAMETOOLONG);
         }
-        Ok(Directory { open, path })
+        Ok(Directory { fd, path })
     }
 
     fn create(&mut self, parent: &OwnedFd, name: &OsStr) -> rustix::io::Result<File> {
@@ -251,7 +251,7 @@ impl Layer {
 
     /// Removes an existing file, because the later of two entries with the same name wins.
     fn remove(&mut self, parent: &OwnedFd, name: &OsStr) -> rustix::io::Result<()> {
-        self.last = None; // the cached directory may be the one that is removed
+        self.last_directory = None; // the cached directory may be the one that is removed
         if !is_directory(parent, name)? {
             return unlinkat(parent, name, AtFlags::empty());
         }
@@ -275,9 +275,9 @@ impl Layer {
             let read = match from.read(&mut self.buffer) {
                 Ok(0) => return Ok(copied),
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-                other => other.map_err(|error| LayerError::of_reading(&error))?,
+                other => other.map_err(|error| LayerError::from_read_error(&error))?,
             };
-            self.space.take(read as u64)?;
+            self.space.consume(read as u64)?;
             to.write_all(&self.buffer[..read])
                 .map_err(|error| write_error(path, &error))?;
             copied += read as u64;
@@ -314,23 +314,23 @@ impl Layer {
         path: &Path,
         to: &Path,
     ) -> Result<(), LayerError> {
-        let to = beneath(to)?;
+        let to = normalize_or_reject(to)?;
         if to == path {
             return Ok(());
         }
         // The kernel returns EPERM for a hard link to a directory, even to root.
         let failed = |error| match error {
-            Errno::PERM => refused(path, Errno::ISDIR),
-            error => refused(path, error),
+            Errno::PERM => errno_error(path, Errno::ISDIR),
+            error => errno_error(path, error),
         };
-        let Some(old) = to.file_name() else {
+        let Some(target_name) = to.file_name() else {
             return Err(failed(Errno::ISDIR));
         };
         // The target's directory must be there, or the link is broken.
         let directory = self
             .open(to.parent().unwrap_or(Path::new("")))
             .map_err(failed)?;
-        let link = || linkat(&directory.open, old, parent, name, AtFlags::empty());
+        let link = || linkat(&directory.fd, target_name, parent, name, AtFlags::empty());
         match link() {
             Err(Errno::EXIST) => self
                 .remove(parent, name)
@@ -350,11 +350,11 @@ impl Layer {
 
     fn make_directory(
         &mut self,
-        above: &Directory,
+        parent_directory: &Directory,
         name: &OsStr,
         entry: &Entry,
     ) -> rustix::io::Result<()> {
-        let parent = &above.open;
+        let parent = &parent_directory.fd;
         let make = || mkdirat(parent, name, Mode::from(0o755));
         match make() {
             Err(Errno::EXIST) if !is_directory(parent, name)? => {
@@ -368,12 +368,12 @@ impl Layer {
             Err(Errno::EXIST) => {}
             other => other?,
         }
-        describe(entry, &open_directory(parent, name)?)?;
-        self.described(&above.path.join(name), entry.modified)
+        set_metadata(entry, &open_directory(parent, name)?)?;
+        self.record_described(&parent_directory.path.join(name), entry.modified)
     }
 
     /// Records that the archive has its own entry for this directory.
-    fn described(&mut self, path: &Path, modified: (i64, u32)) -> rustix::io::Result<()> {
+    fn record_described(&mut self, path: &Path, modified: (i64, u32)) -> rustix::io::Result<()> {
         if self.unpacked.undescribed.remove(path) {
             self.undescribed_bytes = self
                 .undescribed_bytes
@@ -381,7 +381,7 @@ impl Layer {
         }
         self.modified_bytes += path.as_os_str().len() + size_of::<(PathBuf, (i64, u32))>();
         self.modified.push((path.to_owned(), modified));
-        if self.modified_bytes > REMEMBERED_BYTES_MAX {
+        if self.modified_bytes > PATH_LIST_BYTES_MAX {
             // Sets the times of all directories now, to bound the memory. Directories that get more files later will
             // have a wrong time.
             return self.set_times_of_directories();
@@ -391,7 +391,7 @@ impl Layer {
 
     fn set_times(&mut self) -> Result<(), LayerError> {
         self.set_times_of_directories()
-            .map_err(|error| refused(Path::new("."), error))
+            .map_err(|error| errno_error(Path::new("."), error))
     }
 
     fn set_times_of_directories(&mut self) -> rustix::io::Result<()> {
@@ -400,13 +400,13 @@ impl Layer {
             match self.open(&path) {
                 // A later entry has replaced the directory.
                 Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => {}
-                directory => futimens(&directory?.open, &times(modified))?,
+                directory => futimens(&directory?.fd, &times(modified))?,
             }
         }
         Ok(())
     }
 
-    fn make_other(
+    fn make_special_file(
         &mut self,
         parent: &OwnedFd,
         name: &OsStr,
@@ -446,7 +446,7 @@ impl Layer {
 }
 
 /// Removes `.` and `..` from a link's target. As in a container, `..` at the root stays at the root.
-fn inside(path: &Path) -> PathBuf {
+fn normalize_in_root(path: &Path) -> PathBuf {
     let mut clean = PathBuf::new();
     for part in path.components() {
         match part {
@@ -461,7 +461,7 @@ fn inside(path: &Path) -> PathBuf {
 }
 
 /// An entry's path from the layer's root, without dots.
-fn beneath(path: &Path) -> Result<PathBuf, LayerError> {
+fn normalize_or_reject(path: &Path) -> Result<PathBuf, LayerError> {
     let mut clean = PathBuf::new();
     for part in path.components() {
         match part {
@@ -495,7 +495,7 @@ fn link_target(parent: &OwnedFd, name: &OsStr) -> rustix::io::Result<Option<Path
 }
 
 /// Creates a whiteout. It hides files of the lower layers only, never those of this layer.
-fn white_out(parent: &OwnedFd, name: &OsStr, deleted: &OsStr) -> rustix::io::Result<()> {
+fn create_whiteout(parent: &OwnedFd, name: &OsStr, deleted: &OsStr) -> rustix::io::Result<()> {
     if name.as_bytes() == WHITEOUT_OPAQUE {
         return fsetxattr(parent, OPAQUE, b"y", XattrFlags::empty());
     }
@@ -527,13 +527,13 @@ fn make_opaque(parent: &OwnedFd, name: &OsStr) -> rustix::io::Result<()> {
 }
 
 fn is_directory(parent: &OwnedFd, name: &OsStr) -> rustix::io::Result<bool> {
-    let found = statat(parent, name, AtFlags::SYMLINK_NOFOLLOW)?;
-    Ok(FileType::from_raw_mode(found.st_mode) == FileType::Directory)
+    let stat = statat(parent, name, AtFlags::SYMLINK_NOFOLLOW)?;
+    Ok(FileType::from_raw_mode(stat.st_mode) == FileType::Directory)
 }
 
 fn is_whiteout(parent: &OwnedFd, name: &OsStr) -> rustix::io::Result<bool> {
-    let found = statat(parent, name, AtFlags::SYMLINK_NOFOLLOW)?;
-    Ok(FileType::from_raw_mode(found.st_mode) == FileType::CharacterDevice && found.st_rdev == 0)
+    let stat = statat(parent, name, AtFlags::SYMLINK_NOFOLLOW)?;
+    Ok(FileType::from_raw_mode(stat.st_mode) == FileType::CharacterDevice && stat.st_rdev == 0)
 }
 
 /// A path, quoted and escaped for messages, because the archive may contain any characters.
@@ -541,13 +541,13 @@ fn quoted(path: &Path) -> String {
     format!("{:?}", path.to_string_lossy())
 }
 
-fn refused(path: &Path, error: Errno) -> LayerError {
-    let shown: OsString = if path.as_os_str().is_empty() {
+fn errno_error(path: &Path, error: Errno) -> LayerError {
+    let display_path: OsString = if path.as_os_str().is_empty() {
         "/".into()
     } else {
         path.into()
     };
-    write_error(Path::new(&shown), &error.into())
+    write_error(Path::new(&display_path), &error.into())
 }
 
 /// Distinguishes errors of the disk from those that only a broken or hostile archive can cause.

@@ -21,15 +21,15 @@ const TOKEN_BYTES_MAX: usize = 256 << 10;
 /// The state of the authentication at a registry: the login in use, and the authorization that it gave.
 pub(super) struct Access {
     /// The logins not tried yet, the next one last. `None` means anonymous.
-    left: Vec<Option<Login>>,
+    untried_logins: Vec<Option<Login>>,
     current: Option<Login>,
-    /// Sent with every request. A counter distinguishes a renewed authorization from an old one.
+    /// Sent with every request. `generation` distinguishes a renewed authorization from an old one.
     authorization: Option<HeaderValue>,
-    renewed: u64,
+    generation: u64,
     /// The registry's last challenge. It is kept because a 403 response does not repeat it.
     challenge: Option<Challenge>,
     /// Whether the authorization was accepted before. If so, a refusal means that it has expired.
-    worked: bool,
+    was_accepted: bool,
     refusal: Option<ImageError>,
 }
 
@@ -45,80 +45,80 @@ enum Challenge {
 
 impl Access {
     pub fn new(logins: Vec<Login>) -> Self {
-        let mut left: Vec<_> = std::iter::once(None)
+        let mut untried_logins: Vec<_> = std::iter::once(None)
             .chain(logins.into_iter().rev().map(Some))
             .collect();
-        let current = left.pop().flatten();
+        let current = untried_logins.pop().flatten();
         Self {
-            left,
+            untried_logins,
             current,
             authorization: None,
-            renewed: 0,
+            generation: 0,
             challenge: None,
-            worked: false,
+            was_accepted: false,
             refusal: None,
         }
     }
 
-    /// The current authorization and its number.
+    /// The current authorization and its generation.
     pub fn authorization(&self) -> (Option<HeaderValue>, u64) {
-        (self.authorization.clone(), self.renewed)
+        (self.authorization.clone(), self.generation)
     }
 
-    pub fn succeeded(&mut self, sent: u64) {
-        self.worked |= sent == self.renewed && self.authorization.is_some();
+    pub fn succeeded(&mut self, sent_generation: u64) {
+        self.was_accepted |= sent_generation == self.generation && self.authorization.is_some();
     }
 
-    /// Handles the refusal of authorization number `sent`. On success there is a new authorization to retry with.
+    /// Handles the refusal of the authorization of `sent_generation`. On success there is a new one to retry with.
     pub async fn renew(
         &mut self,
         http: &reqwest::Client,
-        refused: &Response,
-        sent: u64,
+        response: &Response,
+        sent_generation: u64,
         repository: &str,
-        deadline: Duration,
+        timeout: Duration,
     ) -> Result<(), ImageError> {
-        if sent != self.renewed {
+        if sent_generation != self.generation {
             return Ok(()); // another request was refused at the same time
         }
-        self.challenge = challenge(refused).or(self.challenge.take());
+        self.challenge = challenge(response).or(self.challenge.take());
         let challenge = self.challenge.clone();
-        if self.authorization.is_some() && !self.worked {
-            self.next(refused)?;
+        if self.authorization.is_some() && !self.was_accepted {
+            self.next_login(response)?;
         }
-        self.worked = false;
+        self.was_accepted = false;
         loop {
-            let answered = match &challenge {
+            let result = match &challenge {
                 Some(Challenge::Basic) => basic(self.current.as_ref()),
                 Some(Challenge::Bearer { realm, service }) => {
                     let scope = format!("repository:{repository}:pull");
-                    let asked = TokenRequest {
+                    let token_request = TokenRequest {
                         realm,
                         service: service.as_deref(),
                         scope: &scope,
-                        from: refused.url(),
+                        from: response.url(),
                     };
-                    let token = asked.token(http, self.current.as_ref());
-                    match tokio::time::timeout(deadline, token).await {
+                    let token = token_request.token(http, self.current.as_ref());
+                    match tokio::time::timeout(timeout, token).await {
                         Ok(token) => token.map(Some),
                         Err(_) => Err(ImageError::Unavailable(format!(
                             "the token server {realm} did not answer within {} s",
-                            deadline.as_secs_f32()
+                            timeout.as_secs_f32()
                         ))),
                     }
                 }
                 None => Ok(None),
             };
-            match answered {
+            match result {
                 Ok(Some(authorization)) => {
                     self.authorization = Some(authorization);
-                    self.renewed += 1;
+                    self.generation += 1;
                     return Ok(());
                 }
-                Ok(None) => self.next(refused)?,
+                Ok(None) => self.next_login(response)?,
                 Err(error @ ImageError::Unauthorized(_)) => {
                     self.refusal.get_or_insert(error);
-                    self.next(refused)?;
+                    self.next_login(response)?;
                 }
                 Err(error) => return Err(error),
             }
@@ -126,9 +126,9 @@ impl Access {
     }
 
     /// Switches to the next login. Fails if there is none left.
-    fn next(&mut self, refused: &Response) -> Result<(), ImageError> {
-        let Some(next) = self.left.pop() else {
-            let host = refused.url().host_str().unwrap_or_default();
+    fn next_login(&mut self, response: &Response) -> Result<(), ImageError> {
+        let Some(next) = self.untried_logins.pop() else {
+            let host = response.url().host_str().unwrap_or_default();
             let reason = format!(
                 "{host} refuses access, or has no such image: check the name, and give credentials for it (imagePullSecrets, \
                  or `docker login {host}`)"
@@ -144,13 +144,13 @@ impl Access {
 }
 
 /// Bearer is preferred where both are offered.
-fn challenge(refused: &Response) -> Option<Challenge> {
-    let headers = refused.headers().get_all(WWW_AUTHENTICATE).iter();
+fn challenge(response: &Response) -> Option<Challenge> {
+    let headers = response.headers().get_all(WWW_AUTHENTICATE).iter();
     let texts = headers.filter_map(|header| header.to_str().ok());
     let challenges = texts.flat_map(|text| {
         ChallengeParser::new(text)
             .filter_map(Result::ok)
-            .map(|one| read_challenge(&one))
+            .map(|parsed| read_challenge(&parsed))
     });
     let mut challenges: Vec<Challenge> = challenges.flatten().collect();
     let bearer = challenges
@@ -268,7 +268,7 @@ impl TokenRequest<'_> {
                 None => request,
             }
         };
-        let response = request.send().await.map_err(super::unreachable)?;
+        let response = request.send().await.map_err(super::transport_error)?;
         if !response.status().is_success() {
             return Err(failure(response, "a token").await);
         }
@@ -279,12 +279,12 @@ impl TokenRequest<'_> {
                 self.realm
             ))
         })?;
-        let either = if token.token.is_empty() {
+        let value = if token.token.is_empty() {
             token.access_token
         } else {
             token.token
         };
-        header(&format!("Bearer {either}"))
+        header(&format!("Bearer {value}"))
     }
 }
 
@@ -297,13 +297,13 @@ mod tests {
     async fn a_tls_registry_cannot_name_a_token_server_without_tls() {
         let http = Source::origin("a.example").client(Duration::from_secs(1));
         let from: Url = "https://a.example/v2/".parse().unwrap();
-        let asked = TokenRequest {
+        let token_request = TokenRequest {
             realm: "http://127.0.0.1:1/token",
             service: None,
             scope: "repository:a:pull",
             from: &from,
         };
-        let refused = asked.token(&http.unwrap(), None).await.unwrap_err();
-        assert!(refused.to_string().contains("unencrypted"), "{refused}");
+        let error = token_request.token(&http.unwrap(), None).await.unwrap_err();
+        assert!(error.to_string().contains("unencrypted"), "{error}");
     }
 }

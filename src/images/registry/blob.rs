@@ -9,23 +9,23 @@ use reqwest::{Method, Response, StatusCode};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::{RETRY_AFTER, Registry, unreachable};
+use super::{RETRY_DELAY, Registry, transport_error};
 use crate::ImageError;
 use crate::digest::{Digest, Hasher};
 
 /// The maximum number of chunks buffered between download and unpacking. More would use memory without saving time.
 const PIECES_MAX: usize = 4;
-/// The number of bytes that must arrive within `Deadlines::silence`.
+/// The number of bytes that must arrive within `Timeouts::stall`.
 const PROGRESS_BYTES: usize = 16 << 10;
 /// The maximum number of consecutive connections that may break without progress.
-const BREAKS_MAX: u32 = 5;
+const FAILURES_MAX: u32 = 5;
 
 /// The unpacking side: a reader that hashes what it reads.
 pub(crate) struct Pieces {
     from: mpsc::Receiver<Bytes>,
     piece: Bytes,
     hasher: Hasher,
-    left: u64,
+    bytes_left: u64,
 }
 
 /// The downloading side.
@@ -48,8 +48,8 @@ pub(crate) fn pipe(digest: &Digest, size: u64) -> (Download, Pieces) {
     let pieces = Pieces {
         from,
         piece: Bytes::new(),
-        hasher: Hasher::like(digest),
-        left: size,
+        hasher: Hasher::with_algorithm_of(digest),
+        bytes_left: size,
     };
     (download, pieces)
 }
@@ -63,7 +63,7 @@ impl Pieces {
 
 impl BufRead for Pieces {
     fn fill_buf(&mut self) -> io::Result<&[u8]> {
-        while self.piece.is_empty() && self.left > 0 {
+        while self.piece.is_empty() && self.bytes_left > 0 {
             let stopped = || {
                 io::Error::new(
                     io::ErrorKind::ConnectionAborted,
@@ -72,7 +72,7 @@ impl BufRead for Pieces {
             };
             self.piece = self.from.blocking_recv().ok_or_else(stopped)?;
             self.hasher.update(&self.piece);
-            self.left -= self.piece.len() as u64;
+            self.bytes_left -= self.piece.len() as u64;
         }
         Ok(&self.piece)
     }
@@ -93,13 +93,13 @@ impl Read for Pieces {
 }
 
 /// Why a download over one connection stopped.
-enum Break {
+enum Interruption {
     /// The connection failed, and a new one may work.
     Connection(ImageError),
     /// A permanent error: retrying would not help.
-    Final(ImageError),
+    Permanent(ImageError),
     /// The reader has stopped, and reports its own error.
-    Reader,
+    ReaderStopped,
 }
 
 impl Registry {
@@ -107,32 +107,32 @@ impl Registry {
     pub async fn download(
         &self,
         mut blob: Download,
-        received: impl Fn(u64),
+        on_received: impl Fn(u64),
     ) -> Result<(), ImageError> {
-        let mut breaks = 0;
+        let mut failures = 0;
         let reader = blob.to.clone();
         loop {
             let before = blob.received;
-            let ended = tokio::select! {
+            let result = tokio::select! {
                 biased;
-                ended = self.download_once(&mut blob, &received) => ended,
+                result = self.download_once(&mut blob, &on_received) => result,
                 () = reader.closed() => return Ok(()), // also while a registry is silent
             };
-            let error = match ended {
-                Ok(()) | Err(Break::Reader) => return Ok(()),
-                Err(Break::Final(error)) => return Err(error),
-                Err(Break::Connection(error)) => error,
+            let error = match result {
+                Ok(()) | Err(Interruption::ReaderStopped) => return Ok(()),
+                Err(Interruption::Permanent(error)) => return Err(error),
+                Err(Interruption::Connection(error)) => error,
             };
-            breaks = if blob.received > before {
+            failures = if blob.received > before {
                 1
             } else {
-                breaks + 1
+                failures + 1
             };
-            if breaks > BREAKS_MAX {
+            if failures > FAILURES_MAX {
                 return Err(error);
             }
             tracing::debug!(digest = %blob.digest, at = blob.received, %error, "a download goes on over a new connection");
-            sleep(RETRY_AFTER * breaks).await;
+            sleep(RETRY_DELAY * failures).await;
         }
     }
 
@@ -140,51 +140,51 @@ impl Registry {
     async fn download_once(
         &self,
         blob: &mut Download,
-        received: &impl Fn(u64),
-    ) -> Result<(), Break> {
-        let silence = self.deadlines.silence;
-        let silent = || Break::Connection(self.slow("go on with a layer", silence));
+        on_received: &impl Fn(u64),
+    ) -> Result<(), Interruption> {
+        let stall_timeout = self.timeouts.stall;
+        let stalled = || Interruption::Connection(self.timeout_error("go on with a layer", stall_timeout));
         let path = format!("blobs/{}", blob.digest);
-        let mut deadline = Instant::now() + silence.max(self.deadlines.answer);
-        let response = timeout_at(deadline, self.ask(Method::GET, &path, None, blob.received))
+        let mut deadline = Instant::now() + stall_timeout.max(self.timeouts.response);
+        let response = timeout_at(deadline, self.send(Method::GET, &path, None, blob.received))
             .await
-            .map_err(|_| silent())?;
+            .map_err(|_| stalled())?;
         let mut response = response.map_err(|error| match error {
-            ImageError::Unavailable(_) => Break::Connection(error),
-            other => Break::Final(other),
+            ImageError::Unavailable(_) => Interruption::Connection(error),
+            other => Interruption::Permanent(other),
         })?;
-        let mut known = blob.known(&response)?;
-        deadline = Instant::now() + silence;
+        let mut to_skip = blob.bytes_to_skip(&response)?;
+        deadline = Instant::now() + stall_timeout;
         let mut progress = 0;
         while blob.received < blob.size {
             let piece = timeout_at(deadline, response.chunk())
                 .await
-                .map_err(|_| silent())?;
-            let Some(mut piece) = piece.map_err(|error| Break::Connection(unreachable(error)))?
+                .map_err(|_| stalled())?;
+            let Some(mut piece) = piece.map_err(|error| Interruption::Connection(transport_error(error)))?
             else {
                 let reason = format!(
                     "{} ended a layer after {} of {} bytes",
                     self.source, blob.received, blob.size
                 );
-                return Err(Break::Connection(ImageError::Unavailable(reason)));
+                return Err(Interruption::Connection(ImageError::Unavailable(reason)));
             };
             progress += piece.len();
-            let skipped = known.min(piece.len() as u64);
-            known -= skipped;
+            let skipped = to_skip.min(piece.len() as u64);
+            to_skip -= skipped;
             piece.advance(skipped as usize);
             let length = piece.len() as u64;
             if blob.received + length > blob.size {
-                return Err(Break::Final(blob.has(blob.received + length)));
+                return Err(Interruption::Permanent(blob.size_mismatch(blob.received + length)));
             }
-            let waiting = Instant::now();
+            let wait_started_at = Instant::now();
             if length > 0 {
-                blob.to.send(piece).await.map_err(|_| Break::Reader)?;
+                blob.to.send(piece).await.map_err(|_| Interruption::ReaderStopped)?;
             }
-            deadline += waiting.elapsed(); // the disk's fault, not the registry's
+            deadline += wait_started_at.elapsed(); // time spent waiting for the disk does not count as a stall
             blob.received += length;
-            received(length);
+            on_received(length);
             if progress >= PROGRESS_BYTES {
-                (progress, deadline) = (0, Instant::now() + silence);
+                (progress, deadline) = (0, Instant::now() + stall_timeout);
             }
         }
         Ok(())
@@ -193,10 +193,10 @@ impl Registry {
 
 impl Download {
     /// The number of bytes to skip in a response. A server may ignore the `Range` header and send the whole blob again.
-    fn known(&self, response: &Response) -> Result<u64, Break> {
+    fn bytes_to_skip(&self, response: &Response) -> Result<u64, Interruption> {
         if response.status() != StatusCode::PARTIAL_CONTENT {
             return match response.content_length() {
-                Some(length) if length != self.size => Err(Break::Final(self.has(length))),
+                Some(length) if length != self.size => Err(Interruption::Permanent(self.size_mismatch(length))),
                 _ => Ok(self.received),
             };
         }
@@ -214,14 +214,14 @@ impl Download {
         });
         match start {
             Some(start) if start <= self.received => Ok(self.received - start),
-            _ => Err(Break::Final(ImageError::Corrupt(format!(
+            _ => Err(Interruption::Permanent(ImageError::Corrupt(format!(
                 "a registry answers with the wrong part of layer {}",
                 self.digest
             )))),
         }
     }
 
-    fn has(&self, bytes: u64) -> ImageError {
+    fn size_mismatch(&self, bytes: u64) -> ImageError {
         ImageError::Corrupt(format!(
             "layer {} has {bytes} bytes or more, and not the {} that its manifest says",
             self.digest, self.size

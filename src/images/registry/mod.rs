@@ -28,29 +28,29 @@ const DOCUMENT_BYTES_MAX: usize = 4 << 20;
 const FAILURE_BYTES_MAX: usize = 16 << 10;
 const FAILURE_CHARS_MAX: usize = 300;
 /// The number of attempts to fetch a document when the connection breaks or the server fails.
-const DOCUMENT_TRIES: u32 = 3;
-const RETRY_AFTER: Duration = Duration::from_millis(300);
-const MANIFESTS: &str = "application/vnd.oci.image.index.v1+json, application/vnd.oci.image.manifest.v1+json, \
+const DOCUMENT_ATTEMPTS_MAX: u32 = 3;
+const RETRY_DELAY: Duration = Duration::from_millis(300);
+const MANIFEST_MEDIA_TYPES: &str = "application/vnd.oci.image.index.v1+json, application/vnd.oci.image.manifest.v1+json, \
      application/vnd.docker.distribution.manifest.list.v2+json, application/vnd.docker.distribution.manifest.v2+json";
 
 /// Timeouts for requests to a registry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Deadlines {
+pub struct Timeouts {
     /// To accept a connection.
     pub connect: Duration,
     /// For a whole small answer: a manifest, a configuration, a token.
-    pub answer: Duration,
+    pub response: Duration,
     /// For each 16 KiB of a layer. After this timeout the download resumes on a new connection, at most five times in a
     /// row.
-    pub silence: Duration,
+    pub stall: Duration,
 }
 
-impl Default for Deadlines {
+impl Default for Timeouts {
     fn default() -> Self {
         Self {
             connect: Duration::from_secs(10),
-            answer: Duration::from_secs(30),
-            silence: Duration::from_secs(20),
+            response: Duration::from_secs(30),
+            stall: Duration::from_secs(20),
         }
     }
 }
@@ -61,7 +61,7 @@ pub(crate) struct Registry {
     source: Source,
     repository: String,
     access: Mutex<Access>,
-    deadlines: Deadlines,
+    timeouts: Timeouts,
 }
 
 impl Registry {
@@ -69,14 +69,14 @@ impl Registry {
         source: Source,
         repository: &str,
         logins: Vec<Login>,
-        deadlines: Deadlines,
+        timeouts: Timeouts,
     ) -> Result<Self, ImageError> {
         Ok(Self {
-            http: source.client(deadlines.connect)?,
+            http: source.client(timeouts.connect)?,
             repository: source.repository(repository),
             source,
             access: Mutex::new(Access::new(logins)),
-            deadlines,
+            timeouts,
         })
     }
 
@@ -87,7 +87,7 @@ impl Registry {
 
     /// Fetches the raw bytes of a manifest or index, by tag or digest.
     pub async fn manifest(&self, version: &str) -> Result<Vec<u8>, ImageError> {
-        self.document(&format!("manifests/{version}"), Some(MANIFESTS))
+        self.document(&format!("manifests/{version}"), Some(MANIFEST_MEDIA_TYPES))
             .await
     }
 
@@ -97,25 +97,25 @@ impl Registry {
     }
 
     async fn document(&self, path: &str, accept: Option<&str>) -> Result<Vec<u8>, ImageError> {
-        let deadline = self.deadlines.answer;
-        let mut tries = 1;
+        let timeout = self.timeouts.response;
+        let mut attempts = 1;
         loop {
-            let answer = async {
-                let response = self.ask(Method::GET, path, accept, 0).await?;
+            let result = async {
+                let response = self.send(Method::GET, path, accept, 0).await?;
                 body(response, DOCUMENT_BYTES_MAX).await
             };
-            let answer = tokio::time::timeout(deadline, answer).await;
-            let answer = answer.unwrap_or_else(|_| Err(self.slow("answer", deadline)));
-            match answer {
-                Err(ImageError::Unavailable(_)) if tries < DOCUMENT_TRIES => tries += 1,
-                answer => return answer,
+            let result = tokio::time::timeout(timeout, result).await;
+            let result = result.unwrap_or_else(|_| Err(self.timeout_error("answer", timeout)));
+            match result {
+                Err(ImageError::Unavailable(_)) if attempts < DOCUMENT_ATTEMPTS_MAX => attempts += 1,
+                result => return result,
             }
-            tokio::time::sleep(RETRY_AFTER).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 
-    fn slow(&self, what: &str, deadline: Duration) -> ImageError {
-        let seconds = deadline.as_secs_f32();
+    fn timeout_error(&self, what: &str, timeout: Duration) -> ImageError {
+        let seconds = timeout.as_secs_f32();
         ImageError::Unavailable(format!(
             "{} did not {what} within {seconds} s; it is tried again later",
             self.source
@@ -125,24 +125,24 @@ impl Registry {
     /// The registry's current digest for a version, if it reports one. Docker Hub does not count this as a pull.
     pub async fn digest(&self, version: &str) -> Option<Digest> {
         let path = format!("manifests/{version}");
-        let answer = self.ask(Method::HEAD, &path, Some(MANIFESTS), 0);
-        let answer = tokio::time::timeout(self.deadlines.answer, answer).await;
-        let response = answer.ok()?.ok()?;
+        let result = self.send(Method::HEAD, &path, Some(MANIFEST_MEDIA_TYPES), 0);
+        let result = tokio::time::timeout(self.timeouts.response, result).await;
+        let response = result.ok()?.ok()?;
         let digest = response.headers().get("docker-content-digest")?;
         digest.to_str().ok()?.parse().ok()
     }
 
     /// Sends a request with the authorization that the registry requires. A nonzero offset adds a `Range` header.
-    async fn ask(
+    async fn send(
         &self,
         method: Method,
         path: &str,
         accept: Option<&str>,
-        from: u64,
+        offset: u64,
     ) -> Result<Response, ImageError> {
         let url = self.source.url(&self.repository, path);
         loop {
-            let (authorization, sent) = self.access.lock().await.authorization();
+            let (authorization, generation) = self.access.lock().await.authorization();
             let mut request = self.http.request(method.clone(), url.clone());
             if let Some(accept) = accept {
                 request = request.header(ACCEPT, accept);
@@ -150,10 +150,10 @@ impl Registry {
             if let Some(authorization) = authorization {
                 request = request.header(AUTHORIZATION, authorization);
             }
-            if from > 0 {
-                request = request.header(RANGE, format!("bytes={from}-"));
+            if offset > 0 {
+                request = request.header(RANGE, format!("bytes={offset}-"));
             }
-            let response = request.send().await.map_err(unreachable)?;
+            let response = request.send().await.map_err(transport_error)?;
             let mut access = self.access.lock().await;
             // Ignore challenges from a host that the registry redirected to, which could otherwise obtain the password.
             let is_registry =
@@ -164,14 +164,14 @@ impl Registry {
                         .renew(
                             &self.http,
                             &response,
-                            sent,
+                            generation,
                             &self.repository,
-                            self.deadlines.answer,
+                            self.timeouts.response,
                         )
                         .await?;
                 }
                 status if status.is_success() => {
-                    access.succeeded(sent);
+                    access.succeeded(generation);
                     return Ok(response);
                 }
                 _ => return Err(failure(response, &format!("{}/{path}", self.repository)).await),
@@ -183,7 +183,7 @@ impl Registry {
 /// Reads a whole body. Fails if it is larger than `bytes_max`.
 async fn body(mut response: Response, bytes_max: usize) -> Result<Vec<u8>, ImageError> {
     let mut body = Vec::new();
-    while let Some(piece) = response.chunk().await.map_err(unreachable)? {
+    while let Some(piece) = response.chunk().await.map_err(transport_error)? {
         if body.len() + piece.len() > bytes_max {
             let path = response.url().path();
             let reason = format!(
@@ -249,7 +249,7 @@ async fn failure(response: Response, what: &str) -> ImageError {
 
 /// Converts a transport error, adding the causes that reqwest's own message leaves out. Names only the host, because
 /// the rest of a redirect URL may contain a secret.
-fn unreachable(error: reqwest::Error) -> ImageError {
+fn transport_error(error: reqwest::Error) -> ImageError {
     let host = error.url().and_then(Url::host_str).unwrap_or("a registry");
     let mut text = host.to_owned();
     let error = error.without_url();
