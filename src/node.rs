@@ -413,7 +413,7 @@ impl Parts {
         };
         let archive = archive_owner.as_ref().map(|owner| owner.archive.clone());
         let joiner = joiner(env, introduction, rpc_client.clone(), &peer, archive);
-        let (cluster, ended) = (joiner.subscribe(), joiner.ends());
+        let (cluster, ended) = (joiner.subscribe(), joiner.exit_reason());
         let joiner = joiner.start();
         let (info, boot) = (node_info(env, options, contact), options.boot_id.clone());
         let followed = keepers::follow(env, &joiner, &known, &cluster);

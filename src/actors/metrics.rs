@@ -40,20 +40,20 @@ pub struct RaftMetrics {
     bytes: IntGauge,
     history: IntGauge,
     log: IntGauge,
-    room: StateRoom,
+    quota_metrics: QuotaMetrics,
     events: IntCounterVec,
-    counted: Rc<RefCell<Counters>>,
+    last_counters: Rc<RefCell<Counters>>,
     lag: IntGaugeVec,
-    lines: RefCell<BTreeMap<PeerId, IntGauge>>,
+    lag_gauges: RefCell<BTreeMap<PeerId, IntGauge>>,
     last_leader: Cell<Option<(Term, PeerId)>>,
 }
 
 /// Registers a metric; fails if the registry already has one of its name.
 pub(super) fn registered<C: Collector + Clone + 'static>(
     registry: &Registry,
-    made: prometheus::Result<C>,
+    created: prometheus::Result<C>,
 ) -> prometheus::Result<C> {
-    let collector = made?;
+    let collector = created?;
     registry.register(Box::new(collector.clone()))?;
     Ok(collector)
 }
@@ -105,11 +105,11 @@ impl RaftMetrics {
                 "kagero_raft_log_bytes",
                 "Bytes of log entries that this node keeps",
             )?,
-            room: StateRoom::new(registry)?,
+            quota_metrics: QuotaMetrics::new(registry)?,
             events: registered(registry, IntCounterVec::new(events, &["event"]))?,
-            counted: Rc::default(),
+            last_counters: Rc::default(),
             lag: registered(registry, IntGaugeVec::new(lag, &["peer"]))?,
-            lines: RefCell::default(),
+            lag_gauges: RefCell::default(),
             last_leader: Cell::new(None),
         })
     }
@@ -131,14 +131,14 @@ impl RaftMetrics {
 
     /// Adds the increase of the core's counters. They restart from zero when the node moves to another cluster, but
     /// these metrics keep counting.
-    pub(super) fn count(&self, now: &Counters) {
-        let mut before = self.counted.borrow_mut();
+    pub(super) fn add_counters(&self, now: &Counters) {
+        let mut before = self.last_counters.borrow_mut();
         if *before == *now {
             return;
         }
-        for ((event, now), (_, before)) in by_label(now).into_iter().zip(by_label(&before)) {
-            let more = now.checked_sub(before).unwrap_or(now);
-            self.events.with_label_values(&[event]).inc_by(more);
+        for ((event, now), (_, before)) in counts_by_label(now).into_iter().zip(counts_by_label(&before)) {
+            let increase = now.checked_sub(before).unwrap_or(now);
+            self.events.with_label_values(&[event]).inc_by(increase);
         }
         before.clone_from(now);
     }
@@ -151,22 +151,22 @@ impl RaftMetrics {
 
     /// Sets the size of the state, and its quota; 0 without one.
     pub(super) fn set_state_size(&self, view: &View, quota: u64) {
-        self.room.used.set(view.memory_bytes() as i64);
-        self.room.quota.set(quota as i64);
+        self.quota_metrics.used.set(view.memory_bytes() as i64);
+        self.quota_metrics.quota.set(quota as i64);
     }
 
     /// Counts a write that was refused for lack of space or memory.
-    pub(super) fn refuse(&self, refused: &Refused) {
+    pub(super) fn count_refusal(&self, refused: &Refused) {
         match refused {
-            Refused::NoSpace { .. } => self.room.no_space.inc(),
-            Refused::NoMemory { .. } => self.room.no_memory.inc(),
-            Refused::TooManyEvents => self.room.too_many_events.inc(),
+            Refused::NoSpace { .. } => self.quota_metrics.no_space.inc(),
+            Refused::NoMemory { .. } => self.quota_metrics.no_memory.inc(),
+            Refused::TooManyEvents => self.quota_metrics.too_many_events.inc(),
         }
     }
 
     /// Metrics of the state's size.
-    pub fn room(&self) -> StateRoom {
-        self.room.clone()
+    pub fn quota_metrics(&self) -> QuotaMetrics {
+        self.quota_metrics.clone()
     }
 
     /// Highest committed and highest applied index that the node knows.
@@ -177,7 +177,7 @@ impl RaftMetrics {
 
     /// The replica's progress when it was last observed: its epoch, its highest known term, its last applied entry,
     /// and the store's revision.
-    pub fn reached(&self) -> (u64, u64, u64, u64) {
+    pub fn progress(&self) -> (u64, u64, u64, u64) {
         let read = |gauge: &IntGauge| u64::try_from(gauge.get()).unwrap_or_default();
         let (epoch, term) = (read(&self.epoch), read(&self.term));
         (epoch, term, read(&self.applied), read(&self.revision))
@@ -191,13 +191,13 @@ impl RaftMetrics {
 
     /// Events in the node's Raft core so far, by name.
     pub fn events(&self) -> Vec<(&'static str, u64)> {
-        by_label(&self.counted.borrow()).to_vec()
+        counts_by_label(&self.last_counters.borrow()).to_vec()
     }
 
     /// Sets one value per member while this node leads. A member's name is looked up once.
     fn observe_lag(&self, status: &Status) {
-        let mut lines = self.lines.borrow_mut();
-        if !lines.keys().eq(status.progress.keys()) {
+        let mut lag_gauges = self.lag_gauges.borrow_mut();
+        if !lag_gauges.keys().eq(status.progress.keys()) {
             self.lag.reset();
             let contacts = &status.configuration.contacts;
             let name = |id: &PeerId| {
@@ -207,12 +207,12 @@ impl RaftMetrics {
                     .map_or_else(|| id.to_string(), |c| c.name)
             };
             let ids = status.progress.keys();
-            *lines = ids
+            *lag_gauges = ids
                 .map(|id| (*id, self.lag.with_label_values(&[name(id)])))
                 .collect();
         }
-        for (line, progress) in lines.values().zip(status.progress.values()) {
-            line.set(status.last.saturating_sub(progress.matched) as i64);
+        for (gauge, progress) in lag_gauges.values().zip(status.progress.values()) {
+            gauge.set(status.last.saturating_sub(progress.matched) as i64);
         }
     }
 
@@ -228,7 +228,7 @@ impl RaftMetrics {
 
 /// The size of the cluster's state, its quota, and the writes that were refused because of it.
 #[derive(Clone)]
-pub struct StateRoom {
+pub struct QuotaMetrics {
     pub(super) used: IntGauge,
     pub(super) quota: IntGauge,
     /// Writes refused because the state is full.
@@ -246,7 +246,7 @@ pub(super) struct RefusedWrites {
     pub(super) memory: u64,
 }
 
-impl StateRoom {
+impl QuotaMetrics {
     pub(super) fn refused(&self) -> RefusedWrites {
         RefusedWrites {
             space: self.no_space.get(),
@@ -278,7 +278,7 @@ impl StateRoom {
 }
 
 /// The core's counts, by their label in `/metrics`.
-fn by_label(counters: &Counters) -> [(&'static str, u64); 13] {
+fn counts_by_label(counters: &Counters) -> [(&'static str, u64); 13] {
     [
         ("dropped_other_cluster", counters.dropped_cluster),
         ("dropped_other_incarnation", counters.dropped_recipient),
@@ -393,9 +393,9 @@ impl MachineMetrics {
     }
 
     /// Sets the numbers of running and stopped machines, and the figures of the current month.
-    pub(super) fn set(&self, on: usize, off: usize, month: &Ledger) {
-        self.machines.with_label_values(&["true"]).set(on as i64);
-        self.machines.with_label_values(&["false"]).set(off as i64);
+    pub(super) fn set(&self, running: usize, stopped: usize, month: &Ledger) {
+        self.machines.with_label_values(&["true"]).set(running as i64);
+        self.machines.with_label_values(&["false"]).set(stopped as i64);
         self.cost.set(month.cost());
         self.hours.set(month.hours());
         self.evictions.set(month.evictions as f64);
@@ -405,8 +405,8 @@ impl MachineMetrics {
     /// Removes all values, because this node no longer leads.
     pub(super) fn reset(&self) {
         self.machines.reset();
-        for of_month in [&self.cost, &self.hours, &self.evictions, &self.interrupted] {
-            of_month.set(0.0);
+        for gauge in [&self.cost, &self.hours, &self.evictions, &self.interrupted] {
+            gauge.set(0.0);
         }
     }
 }
@@ -501,13 +501,13 @@ mod tests {
             ..Counters::default()
         };
         let elections = || metrics.events.with_label_values(&["election"]).get();
-        metrics.count(&counters);
-        metrics.count(&counters);
+        metrics.add_counters(&counters);
+        metrics.add_counters(&counters);
         assert_eq!(elections(), 2);
         counters.elections = 3;
-        metrics.count(&counters);
+        metrics.add_counters(&counters);
         assert_eq!(elections(), 3);
-        metrics.count(&Counters::default());
+        metrics.add_counters(&Counters::default());
         assert_eq!(elections(), 3, "another cluster begins at zero");
     }
 

@@ -46,13 +46,13 @@ use crate::resource::request::time;
 use crate::store::Revision;
 
 /// A node that does not answer within this time counts as silent. Twice the timeout for dialling.
-const ANSWER_MS_MAX: u64 = 2_000;
+const REPORT_TIMEOUT_MS: u64 = 2_000;
 /// Timeout for a promise and for the beginning of an epoch. A promise stops a Raft peer, and the beginning copies a
 /// store: a machine that swaps may need some seconds.
-const DONE_MS_MAX: u64 = 15_000;
+const STEP_TIMEOUT_MS: u64 = 15_000;
 /// Timeout for reading the archive's claims, and for making one; a slower store is out of order. Twice this, twice the
 /// timeout above and all rounds of questions are less than the 60 s for which the CLI waits.
-const ARCHIVE_MS_MAX: u64 = 8_000;
+const ARCHIVE_TIMEOUT_MS: u64 = 8_000;
 /// The maximum number of query rounds. Each round queries the members named in the previous round's reports. Members
 /// named after the last round are ignored.
 const ROUNDS_MAX: usize = 4;
@@ -98,19 +98,19 @@ pub struct Dependencies {
 
 /// The actor.
 pub struct RecoveryCoordinator {
-    around: Dependencies,
+    deps: Dependencies,
     /// Whether a confirmed recovery is being carried out.
     busy: bool,
-    unattended: AutoRecovery,
+    auto: AutoRecovery,
 }
 
 impl RecoveryCoordinator {
     /// An idle actor.
-    pub fn new(around: Dependencies) -> Self {
+    pub fn new(deps: Dependencies) -> Self {
         Self {
-            around,
+            deps,
             busy: false,
-            unattended: AutoRecovery::default(),
+            auto: AutoRecovery::default(),
         }
     }
 }
@@ -119,8 +119,8 @@ impl Actor for RecoveryCoordinator {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        if self.around.unattended {
-            self.attend(ctx);
+        if self.deps.unattended {
+            self.start_auto_recovery(ctx);
         }
     }
 }
@@ -129,9 +129,9 @@ impl Handler<GetRecoveryReport> for RecoveryCoordinator {
     type Result = ResponseFuture<Result<RecoveryReport, Status>>;
 
     fn handle(&mut self, _: GetRecoveryReport, _: &mut Self::Context) -> Self::Result {
-        let (around, busy) = (self.around.clone(), self.busy);
+        let (deps, busy) = (self.deps.clone(), self.busy);
         Box::pin(async move {
-            let own = around.own_report().await?;
+            let own = deps.own_report().await?;
             let recovers = busy;
             Ok(RecoveryReport { recovers, ..own })
         })
@@ -143,12 +143,12 @@ impl Handler<Recover> for RecoveryCoordinator {
 
     fn handle(&mut self, recover: Recover, _: &mut Self::Context) -> Self::Result {
         if self.busy {
-            let under_way = conflict("this node already coordinates a recovery");
-            return Box::pin(async { Err(under_way) }.into_actor(self));
+            let error = conflict("this node already coordinates a recovery");
+            return Box::pin(async { Err(error) }.into_actor(self));
         }
         let confirmed = recover.confirm.is_some();
         self.busy = confirmed;
-        let recovery = self.around.clone().recover(recover);
+        let recovery = self.deps.clone().recover(recover);
         Box::pin(recovery.into_actor(self).map(move |result, recoverer, _| {
             recoverer.busy &= !confirmed;
             result
@@ -185,13 +185,13 @@ impl RecoveryAnswers {
         let silent = self
             .contacts
             .iter()
-            .filter(|(id, contact)| !self.answers(&id.to_string(), &contact.name));
+            .filter(|(id, contact)| !self.has_answered(&id.to_string(), &contact.name));
         silent.map(|(id, contact)| (*id, contact.clone().into()))
     }
 
     /// Whether an incarnation has answered. `id` is its id as text. The name must match too, because a worker can
     /// report any id, but only its own name.
-    fn answers(&self, id: &str, name: &str) -> bool {
+    fn has_answered(&self, id: &str, name: &str) -> bool {
         let mut reports = self.reports.values();
         reports.any(|report| report.id.to_string() == id && report.process.name == name)
     }
@@ -199,36 +199,36 @@ impl RecoveryAnswers {
 
 impl Dependencies {
     /// Makes a plan, and carries it out if it is the one that was confirmed.
-    async fn recover(mut self, asked: Recover) -> Result<Recovery, Status> {
-        let known_nodes = if asked.unattended {
+    async fn recover(mut self, request: Recover) -> Result<Recovery, Status> {
+        let known_nodes = if request.unattended {
             self.known_nodes().await?
         } else {
             BTreeMap::new()
         };
-        let heard = self
-            .inquire(known_nodes.values().map(|node| node.address.clone()))
+        let answers = self
+            .collect_reports(known_nodes.values().map(|node| node.address.clone()))
             .await?;
-        let gone = cloud::gone_members(&*self.cloud, heard.silent()).await;
+        let gone = cloud::gone_members(&*self.cloud, answers.silent()).await;
         let silent = known_nodes
             .into_iter()
-            .filter(|(id, node)| !heard.answers(id, &node.name));
-        self.must_be_gone(silent.collect(), &heard).await?;
-        let processes = heard.contacts.iter();
+            .filter(|(id, node)| !answers.has_answered(id, &node.name));
+        self.ensure_dead(silent.collect(), &answers).await?;
+        let processes = answers.contacts.iter();
         let processes = processes
             .map(|(id, contact)| (*id, process(contact)))
             .collect();
-        let plan = plan_recovery(self.id, &heard.reports, &processes, &gone, &asked.dead);
+        let plan = plan_recovery(self.id, &answers.reports, &processes, &gone, &request.dead);
         let mut plan = plan.map_err(|refused| conflict(refused.to_string()))?;
-        self.look_for_claims(&mut plan).await?;
+        self.choose_epoch(&mut plan).await?;
         let confirm = plan.token();
-        let Some(agreed) = asked.confirm else {
+        let Some(confirmed_token) = request.confirm else {
             return Ok(Recovery {
                 record: recovery_record::describe(&plan, &self.contact.name),
                 confirm,
                 revision: None,
             });
         };
-        if agreed != confirm {
+        if confirmed_token != confirm {
             return Err(conflict(
                 "the plan has changed since it was confirmed: look at the new plan",
             ));
@@ -251,13 +251,13 @@ impl Dependencies {
     }
 
     /// If there is an archive: checks that no other cluster continued from this one, and finds the epoch to claim.
-    async fn look_for_claims(&self, plan: &mut RecoveryPlan) -> Result<(), Status> {
+    async fn choose_epoch(&self, plan: &mut RecoveryPlan) -> Result<(), Status> {
         let Some(archive_owner) = &self.archive_owner else {
             return Ok(());
         };
-        let looked = archive_owner.next_recovery(plan);
-        let bound = Duration::from_millis(ARCHIVE_MS_MAX);
-        plan.epoch = timeout(bound, looked).await.map_err(slow)??;
+        let epoch = archive_owner.next_recovery(plan);
+        let limit = Duration::from_millis(ARCHIVE_TIMEOUT_MS);
+        plan.epoch = timeout(limit, epoch).await.map_err(archive_timeout)??;
         Ok(())
     }
 
@@ -267,7 +267,7 @@ impl Dependencies {
             return Ok(());
         };
         let winner = &plan.members[&plan.winner].process;
-        let wanted = Claim {
+        let claim = Claim {
             cluster: plan.from.id,
             epoch: plan.epoch,
             purpose: Purpose::Recovery,
@@ -278,9 +278,9 @@ impl Dependencies {
             seeds: self.seeds.iter().cloned().collect(),
             time: time::text(self.clock.wall()),
         };
-        let bound = Duration::from_millis(ARCHIVE_MS_MAX);
-        let claimed = timeout(bound, archive_owner.claim_recovery(&wanted)).await;
-        claimed.map_err(slow)?.map_err(|error| match error {
+        let limit = Duration::from_millis(ARCHIVE_TIMEOUT_MS);
+        let claimed = timeout(limit, archive_owner.claim_recovery(&claim)).await;
+        claimed.map_err(archive_timeout)?.map_err(|error| match error {
             NotOwner::Archive(error) => {
                 Status::unavailable(format!("no recovery was started: {error}"))
             }
@@ -294,7 +294,7 @@ impl Dependencies {
             .send(GetRaftSummary)
             .await
             .map_err(|_| stopping())?;
-        let speaker = self
+        let leader = self
             .leader_session
             .send(GetCurrentLeader)
             .await
@@ -302,7 +302,7 @@ impl Dependencies {
         // A leader contacts non-voting nodes and removed members only through their sessions, not through Raft.
         let summary = summary.map(|summary| RaftSummary {
             hears_leader: summary.hears_leader
-                || speaker.is_some_and(|speaker| speaker.cluster.id == summary.cluster.id),
+                || leader.is_some_and(|leader| leader.cluster.id == summary.cluster.id),
             ..summary
         });
         Ok(RecoveryReport {
@@ -316,27 +316,27 @@ impl Dependencies {
 
     /// Collects reports from the members, the members that those name, the seeds, some of the other known nodes, and
     /// the addresses in `more`.
-    async fn inquire(&self, more: impl Iterator<Item = String>) -> Result<RecoveryAnswers, Status> {
-        let mut inquiry = RecoveryAnswers::default();
+    async fn collect_reports(&self, more: impl Iterator<Item = String>) -> Result<RecoveryAnswers, Status> {
+        let mut collected = RecoveryAnswers::default();
         let own = self.contact.address.clone();
-        let mut next = inquiry.add_report(own.clone(), self.own_report().await?);
+        let mut next = collected.add_report(own.clone(), self.own_report().await?);
         next.extend(self.seeds.iter().cloned());
         next.extend(self.witnesses()?);
         next.extend(more);
         let mut asked = BTreeSet::from([own]);
         for _ in 0..ROUNDS_MAX {
             next.retain(|address| asked.insert(address.clone()));
-            let questions = next.iter().map(|address| self.ask(address));
-            let answers = join_all(questions).await;
+            let requests = next.iter().map(|address| self.get_report(address));
+            let answers = join_all(requests).await;
             let addresses = std::mem::take(&mut next);
             for (address, report) in addresses.into_iter().zip(answers) {
                 // This node answered at another of its own addresses: that is not a second report.
                 if let Some(report) = report.filter(|report| report.id != self.id) {
-                    next.extend(inquiry.add_report(address, report));
+                    next.extend(collected.add_report(address, report));
                 }
             }
         }
-        Ok(inquiry)
+        Ok(collected)
     }
 
     /// Nodes that may be in contact with a leader even if no known member is. Nodes marked as ready come first.
@@ -355,9 +355,9 @@ impl Dependencies {
         Ok(addresses.take(WITNESSES_MAX).collect())
     }
 
-    async fn ask(&self, address: &str) -> Option<RecoveryReport> {
+    async fn get_report(&self, address: &str) -> Option<RecoveryReport> {
         match self
-            .call(address, Call::GetRecoveryReport, ANSWER_MS_MAX)
+            .call(address, Call::GetRecoveryReport, REPORT_TIMEOUT_MS)
             .await
         {
             Ok(Answer::Testified(report)) => Some(report),
@@ -372,13 +372,13 @@ impl Dependencies {
         }
     }
 
-    async fn call(&self, address: &str, call: Call, ms_max: u64) -> Result<Answer, RpcError> {
-        let question = client::RpcRequest {
+    async fn call(&self, address: &str, call: Call, timeout_ms: u64) -> Result<Answer, RpcError> {
+        let request = client::RpcRequest {
             address: address.to_owned(),
             call,
-            deadline: Instant::now() + Duration::from_millis(ms_max),
+            deadline: Instant::now() + Duration::from_millis(timeout_ms),
         };
-        let answer = self.rpc_client.send(question).await;
+        let answer = self.rpc_client.send(request).await;
         answer.unwrap_or_else(|_| Err(RpcError::Refused(stopping())))
     }
 
@@ -393,9 +393,9 @@ impl Dependencies {
             },
             to: Some(id),
         };
-        let asked = plan.survivors().map(async |(id, member, _)| {
+        let requests = plan.survivors().map(async |(id, member, _)| {
             let promised = self
-                .promised(id, &member.process.address, promise(id))
+                .get_promise(id, &member.process.address, promise(id))
                 .await;
             promised.map(|position| (id, position)).map_err(|status| {
                 let name = &member.process.name;
@@ -405,28 +405,28 @@ impl Dependencies {
                 ))
             })
         });
-        let promised: Result<BTreeMap<_, _>, _> = join_all(asked).await.into_iter().collect();
+        let promised: Result<BTreeMap<_, _>, _> = join_all(requests).await.into_iter().collect();
         let promised = promised?;
-        let winners = promised[&plan.winner];
-        if promised.values().any(|position| *position > winners) {
+        let winner_position = promised[&plan.winner];
+        if promised.values().any(|position| *position > winner_position) {
             return Err(conflict(
                 "a log grew while the survivors were asked; no recovery was started, try again",
             ));
         }
-        Ok(winners)
+        Ok(winner_position)
     }
 
-    async fn promised(
+    async fn get_promise(
         &self,
         id: PeerId,
         address: &str,
         promise: MakePromise,
     ) -> Result<Position, Status> {
         if id == self.id {
-            return promise_here(&self.peer, &self.leader_session, promise).await;
+            return promise_locally(&self.peer, &self.leader_session, promise).await;
         }
         match self
-            .call(address, Call::Promise(promise), DONE_MS_MAX)
+            .call(address, Call::Promise(promise), STEP_TIMEOUT_MS)
             .await
         {
             Ok(Answer::Promised(position)) => Ok(position),
@@ -456,11 +456,11 @@ impl Dependencies {
             record: operations,
         };
         if plan.winner == self.id {
-            return begin_here(&self.peer, &self.leader_session, &self.joiner, begin).await;
+            return begin_locally(&self.peer, &self.leader_session, &self.joiner, begin).await;
         }
         let process = &plan.members[&plan.winner].process;
         match self
-            .call(&process.address, Call::Begin(begin), DONE_MS_MAX)
+            .call(&process.address, Call::Begin(begin), STEP_TIMEOUT_MS)
             .await
         {
             Ok(Answer::Begun(revision)) => Ok(revision),
@@ -482,7 +482,7 @@ impl Dependencies {
 }
 
 /// Makes a promise on this node for any coordinator, unless a leader of the cluster has a session with this node.
-pub(super) async fn promise_here(
+pub(super) async fn promise_locally(
     peer: &Addr<RaftPeer>,
     leader_session: &Addr<LeaderSession>,
     promise: MakePromise,
@@ -497,17 +497,17 @@ async fn ensure_no_leader(
     leader_session: &Addr<LeaderSession>,
     cluster: u64,
 ) -> Result<(), Status> {
-    let speaker = leader_session
+    let leader = leader_session
         .send(GetCurrentLeader)
         .await
         .map_err(|_| stopping())?;
-    let lives = speaker.is_some_and(|speaker| speaker.cluster.id == cluster);
+    let has_leader = leader.is_some_and(|leader| leader.cluster.id == cluster);
     let refused = || conflict(PromiseRefused::LeaderLives.to_string());
-    if lives { Err(refused()) } else { Ok(()) }
+    if has_leader { Err(refused()) } else { Ok(()) }
 }
 
 /// Begins an epoch on this node for any coordinator, no matter how long ago the coordinator collected the promises.
-pub(super) async fn begin_here(
+pub(super) async fn begin_locally(
     peer: &Addr<RaftPeer>,
     leader_session: &Addr<LeaderSession>,
     joiner: &Addr<Joiner>,
@@ -528,8 +528,8 @@ fn conflict(message: impl Into<String>) -> Status {
 
 /// The error for an object store that is too slow. The claim may have been created anyway; the next attempt will see
 /// it.
-fn slow(_: Elapsed) -> Status {
-    let seconds = Duration::from_millis(ARCHIVE_MS_MAX).as_secs();
+fn archive_timeout(_: Elapsed) -> Status {
+    let seconds = Duration::from_millis(ARCHIVE_TIMEOUT_MS).as_secs();
     Status::unavailable(format!(
         "no recovery was started: the object store of the snapshots takes more than {seconds} s; try again"
     ))
@@ -562,7 +562,7 @@ mod tests {
 
     #[test]
     fn a_node_does_not_answer_for_another_one() {
-        let (mut heard, worker) = (RecoveryAnswers::default(), contact(4));
+        let (mut answers, worker) = (RecoveryAnswers::default(), contact(4));
         let report = RecoveryReport {
             id: PeerId(1),
             process: process(&worker),
@@ -570,8 +570,8 @@ mod tests {
             recovers: false,
             summary: None,
         };
-        heard.add_report(worker.address.clone(), report);
-        assert!(heard.answers(&PeerId(1).to_string(), &worker.name));
-        assert!(!heard.answers(&PeerId(1).to_string(), &contact(1).name));
+        answers.add_report(worker.address.clone(), report);
+        assert!(answers.has_answered(&PeerId(1).to_string(), &worker.name));
+        assert!(!answers.has_answered(&PeerId(1).to_string(), &contact(1).name));
     }
 }

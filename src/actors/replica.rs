@@ -28,12 +28,12 @@ use crate::resource::ObjectKey;
 use crate::resource::cache::split_key;
 use crate::store::{Record, Revision, View};
 
-/// Time between two looks at a state that changes all the time. So thousands of writes a second cost a reader hardly more
+/// The delay after a change before the state is read. So thousands of writes a second cost a reader hardly more
 /// than a hundred.
-const PAUSE: Duration = Duration::from_millis(10);
+const DEBOUNCE_DELAY: Duration = Duration::from_millis(10);
 /// The maximum number and total size of the objects decoded between two yields. That takes a few milliseconds.
-const PIECE: usize = 100;
-const PIECE_BYTES: usize = 128 << 10;
+const BATCH_OBJECTS_MAX: usize = 100;
+const BATCH_BYTES_MAX: usize = 128 << 10;
 
 impl News {
     /// The changed keys with their records; `None` if all of the state is new to the reader.
@@ -43,7 +43,7 @@ impl News {
 
     /// Returns the same state as an update in which every object is new.
     #[must_use]
-    pub fn whole(&self) -> Self {
+    pub fn as_full_update(&self) -> Self {
         Self {
             view: self.view.clone(),
             changes: None,
@@ -171,7 +171,7 @@ impl Replica {
                 None => self.seen = None,
             }
             self.changed().await?;
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(DEBOUNCE_DELAY).await;
         }
     }
 }
@@ -198,7 +198,7 @@ impl<T: DeserializeOwned> Objects<T> {
     /// Applies an update. Returns the keys of the objects that were added, changed or deleted.
     pub fn update(&mut self, news: &News) -> BTreeSet<ObjectKey> {
         let prefix = format!("{}/", self.prefix);
-        let found = self.find(news, &prefix).into_iter();
+        let found = self.changed_records(news, &prefix).into_iter();
         found
             .filter_map(|(key, record)| self.set(key, record))
             .collect()
@@ -206,15 +206,15 @@ impl<T: DeserializeOwned> Objects<T> {
 
     /// Like [`Self::update`], but yields to other tasks regularly. Use it for kinds that users can write, which may have
     /// thousands of objects, or large ones.
-    pub async fn update_in_turns(&mut self, news: &News) -> BTreeSet<ObjectKey> {
+    pub async fn update_yielding(&mut self, news: &News) -> BTreeSet<ObjectKey> {
         let mut changed = BTreeSet::new();
         let prefix = format!("{}/", self.prefix);
-        let (mut number, mut bytes) = (0, 0);
-        for (key, record) in self.find(news, &prefix) {
-            number += 1;
+        let (mut count, mut bytes) = (0, 0);
+        for (key, record) in self.changed_records(news, &prefix) {
+            count += 1;
             bytes += record.map_or(0, |record| record.value.len());
-            if number == PIECE || bytes >= PIECE_BYTES {
-                (number, bytes) = (0, 0);
+            if count == BATCH_OBJECTS_MAX || bytes >= BATCH_BYTES_MAX {
+                (count, bytes) = (0, 0);
                 tokio::task::yield_now().await;
             }
             changed.extend(self.set(key, record));
@@ -223,7 +223,7 @@ impl<T: DeserializeOwned> Objects<T> {
     }
 
     /// The records that may differ from the known objects, in order.
-    fn find<'a>(&self, news: &'a News, prefix: &'a str) -> BTreeMap<ObjectKey, Option<&'a Record>> {
+    fn changed_records<'a>(&self, news: &'a News, prefix: &'a str) -> BTreeMap<ObjectKey, Option<&'a Record>> {
         let Some(changes) = &news.changes else {
             let known = self.objects.keys().map(|key| (key.clone(), None));
             let found = news.view.range(prefix);
@@ -326,7 +326,7 @@ mod tests {
         }
     }
 
-    fn texts(changed: &[&str], colours: &[&str]) -> (Vec<String>, Vec<String>) {
+    fn expected(changed: &[&str], colours: &[&str]) -> (Vec<String>, Vec<String>) {
         let owned = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect();
         (owned(changed), owned(colours))
     }
@@ -336,7 +336,7 @@ mod tests {
         let register = |id| {
             let Verb::Create(node) = registration::register(None, PeerId(id), &contact(1)).verb
             else {
-                panic!("it is new");
+                panic!("expected a create request");
             };
             node.to_string()
         };
@@ -366,21 +366,21 @@ mod tests {
         node.publish();
         assert_eq!(
             node.read().await,
-            texts(&["a/one", "a/two"], &["red", "blue"])
+            expected(&["a/one", "a/two"], &["red", "blue"])
         );
         node.write("pods/a/one", Some("{}"));
         node.publish();
-        assert_eq!(node.read().await, texts(&[], &["red", "blue"]));
+        assert_eq!(node.read().await, expected(&[], &["red", "blue"]));
         node.write("things.example/a/two", Some(r#"{"colour": "grey"}"#));
         node.write("things.example/a/one", None);
         node.publish();
-        assert_eq!(node.read().await, texts(&["a/one", "a/two"], &["grey"]));
+        assert_eq!(node.read().await, expected(&["a/one", "a/two"], &["grey"]));
         node.write("things.example/a/two", Some("nonsense"));
         node.publish();
         assert_eq!(
             node.read().await,
-            texts(&[], &["grey"]),
-            "the last readable one"
+            expected(&[], &["grey"]),
+            "an unreadable object keeps its last value"
         );
     }
 
@@ -394,15 +394,15 @@ mod tests {
         node.known.send_replace(None);
         let waiting = tokio::time::timeout(Duration::from_secs(60), node.replica.next()).await;
         assert!(waiting.is_err(), "there is nothing to read");
-        assert_eq!(node.things.iter().count(), 2, "and nothing is forgotten");
+        assert_eq!(node.things.iter().count(), 2, "the decoded objects are kept");
         assert!(
             node.replica.seen.is_none(),
-            "but the state is not kept in memory"
+            "the old state is not kept in memory"
         );
         node.write("things.example/a/one", None);
         let snapshot = node.store.snapshot().encode();
         node.store = Store::restore(&snapshot).unwrap();
         node.publish();
-        assert_eq!(node.read().await, texts(&["a/one"], &["blue"]));
+        assert_eq!(node.read().await, expected(&["a/one"], &["blue"]));
     }
 }

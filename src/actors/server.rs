@@ -19,8 +19,8 @@ use super::api::store_service::{
 use super::api::streams::serve_stream;
 use super::follow::serve_follower;
 use super::membership::admission::Admit;
-use super::membership::formation::VETO;
-use super::membership::joiner::{Form, FormRefused, GetPart, Joiner, Part};
+use super::membership::formation::VETO_CODE;
+use super::membership::joiner::{Form, FormRefused, GetJoinState, Joiner, JoinState};
 use super::membership::voters::Membership;
 use super::membership::workers::WorkerDesk;
 use super::protocol::client::{RpcClient, RpcError, RpcRequest};
@@ -48,11 +48,11 @@ use crate::raft::{ClusterId, PeerId};
 use crate::resource::Status;
 
 /// Timeout of a join request that this node forwards to the leader.
-const FORWARD_JOIN_MS_MAX: u64 = 4_000;
+const FORWARD_JOIN_TIMEOUT_MS: u64 = 4_000;
 /// The timeout for the outcome of a commit. The node that sent it does not wait longer than this.
-const COMMIT_MS_MAX: u64 = 10_000;
+const COMMIT_TIMEOUT_MS: u64 = 10_000;
 /// Pause after a failed accept, so that the loop does not spin. File descriptors may be used up.
-const ACCEPT_PAUSE_MS: u64 = 100;
+const ACCEPT_DELAY_MS: u64 = 100;
 
 /// The maximum number of open connections: three from each of 5,000 nodes, plus a reserve. Others wait to be accepted.
 const CONNECTIONS_MAX: usize = 16_384;
@@ -164,15 +164,15 @@ pub async fn serve(mut listener: Box<dyn Listener>, peer_router: PeerRouter) {
             }
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a peer's connection");
-                tokio::time::sleep(Duration::from_millis(ACCEPT_PAUSE_MS)).await;
+                tokio::time::sleep(Duration::from_millis(ACCEPT_DELAY_MS)).await;
             }
         }
     }
 }
 
 /// Whether a new connection is accepted while `free` connection slots are left.
-fn has_slot(speaker: &Speaker, free: usize) -> bool {
-    *speaker == Speaker::Member || free >= CONNECTIONS_RESERVED
+fn has_slot(speaker: &Speaker, free_slots: usize) -> bool {
+    *speaker == Speaker::Member || free_slots >= CONNECTIONS_RESERVED
 }
 
 /// Logs why a connection ended. Disconnects are normal, but invalid data indicates another version or a foreign client.
@@ -192,7 +192,7 @@ async fn answer_once(
     speaker: &Speaker,
 ) {
     if let Some(Ok(FromDialler::Call { id, call })) = inbox.next().await {
-        let answer = match call.needs() {
+        let answer = match call.required_role() {
             Role::Stranger => peer_router.answer(call, speaker).await,
             Role::Worker | Role::Member => Err(not_allowed(speaker)),
         };
@@ -209,16 +209,16 @@ async fn serve_connection(
 ) {
     let outbox = Rc::new(outbox);
     let calls = Arc::new(Semaphore::new(CALLS_MAX));
-    let (given_up, mut has_warned) = (Rc::new(Notify::new()), false);
+    let (closed, mut has_warned) = (Rc::new(Notify::new()), false);
     let (leader_session, mut session_id) = (peer_router.leader_session.clone(), None);
     loop {
         let frame = tokio::select! {
             biased;
-            () = given_up.notified() => break,
+            () = closed.notified() => break,
             frame = inbox.next() => frame,
         };
         match frame {
-            Some(Ok(frame)) if role < frame.needs() => {
+            Some(Ok(frame)) if role < frame.required_role() => {
                 let Some(id) = refused_call(&frame, address, &mut has_warned) else {
                     break;
                 };
@@ -226,8 +226,8 @@ async fn serve_connection(
             }
             // Wait until the Raft peer has accepted the envelopes. This slows down a sender that is too fast.
             Some(Ok(FromDialler::Raft(envelopes))) => {
-                let taken = peer_router.peer.send(EnvelopesReceived(envelopes));
-                if taken.await.is_err() {
+                let sent = peer_router.peer.send(EnvelopesReceived(envelopes));
+                if sent.await.is_err() {
                     break;
                 }
             }
@@ -242,8 +242,8 @@ async fn serve_connection(
             }
             Some(Ok(FromDialler::Link(open @ ToNode::Open { .. }))) if session_id.is_none() => {
                 let (answers, queued) = mpsc::channel(ANSWERS_MAX);
-                tokio::task::spawn_local(send_to_leader(queued, outbox.clone(), given_up.clone()));
-                if let Some(opened) = opened(open, answers) {
+                tokio::task::spawn_local(send_to_leader(queued, outbox.clone(), closed.clone()));
+                if let Some(opened) = session_opened(open, answers) {
                     session_id = leader_session.send(opened).await.ok();
                 }
             }
@@ -296,7 +296,7 @@ fn weight(call: &Call, role: Role) -> u32 {
 }
 
 /// Converts the leader's first message into [`SessionOpened`]. Returns `None` for any other message.
-fn opened(message: ToNode, answers: mpsc::Sender<ToLeader>) -> Option<SessionOpened> {
+fn session_opened(message: ToNode, answers: mpsc::Sender<ToLeader>) -> Option<SessionOpened> {
     let ToNode::Open {
         cluster,
         term,
@@ -332,7 +332,7 @@ async fn reply(outbox: &Outbox<FromListener>, id: u64, answer: Result<Answer, St
 async fn send_to_leader(
     mut queued: mpsc::Receiver<ToLeader>,
     outbox: Rc<Outbox<FromListener>>,
-    given_up: Rc<Notify>,
+    closed: Rc<Notify>,
 ) {
     while let Some(reply_frame) = queued.recv().await {
         if let Err(error) = outbox
@@ -343,7 +343,7 @@ async fn send_to_leader(
             break;
         }
     }
-    given_up.notify_one();
+    closed.notify_one();
 }
 
 fn stopping(_: MailboxError) -> Status {
@@ -351,30 +351,30 @@ fn stopping(_: MailboxError) -> Status {
 }
 
 fn not_allowed(speaker: &Speaker) -> Status {
-    let why = match speaker {
-        Speaker::Worker(own) => format!(
+    let reason = match speaker {
+        Speaker::Worker(worker) => format!(
             "the node {:?} or its token {:?} was revoked, its certificate has ended, or it asked for what only nodes with the \
              cluster's secret may have",
-            own.node, own.token
+            worker.node, worker.token
         ),
         _ => "only nodes of this cluster may ask this".to_owned(),
     };
-    Status::new(403, "Forbidden", why)
+    Status::new(403, "Forbidden", reason)
 }
 
-fn not_formed(refused: FormRefused) -> Status {
+fn form_error(refused: FormRefused) -> Status {
     let (code, reason) = match refused {
-        FormRefused::Elsewhere(_) => (VETO, "Conflict"),
-        FormRefused::Otherwise(_) => (403, "Forbidden"),
+        FormRefused::ClusterExists(_) => (VETO_CODE, "Conflict"),
+        FormRefused::Invalid(_) => (403, "Forbidden"),
     };
     Status::new(code, reason, refused.to_string())
 }
 
 impl PeerRouter {
     async fn answer(mut self, call: Call, speaker: &Speaker) -> Result<Answer, Status> {
-        self.desk.until_turn(speaker).await;
+        self.desk.wait_for_turn(speaker).await;
         match call {
-            Call::GetCertificate(request) => self.desk.certify(speaker, &request),
+            Call::GetCertificate(request) => self.desk.issue_certificate(speaker, &request),
             Call::GetTokens(pod) => self.desk.tokens(speaker, &pod),
             Call::GetPodCertificate(wish) => {
                 let submit = self.store_service.recipient();
@@ -392,7 +392,7 @@ impl PeerRouter {
                     configuration,
                 };
                 let formed = self.joiner.send(form).await.map_err(stopping)?;
-                formed.map(|()| Answer::Formed).map_err(not_formed)
+                formed.map(|()| Answer::Formed).map_err(form_error)
             }
             Call::Join {
                 id,
@@ -400,7 +400,7 @@ impl PeerRouter {
                 again,
                 forward,
             } => {
-                let contact = WorkerDesk::introduce(speaker, contact, &self.contact)?;
+                let contact = WorkerDesk::trusted_contact(speaker, contact, &self.contact)?;
                 let admit = Admit { id, contact, again };
                 self.join(admit, forward).await.map(Answer::Joined)
             }
@@ -428,12 +428,12 @@ impl PeerRouter {
             }
             Call::Promise(promise) => {
                 let promised =
-                    recovery::promise_here(&self.peer, &self.leader_session, promise).await;
+                    recovery::promise_locally(&self.peer, &self.leader_session, promise).await;
                 promised.map(Answer::Promised)
             }
             Call::Begin(begin) => {
                 let revision =
-                    recovery::begin_here(&self.peer, &self.leader_session, &self.joiner, begin)
+                    recovery::begin_locally(&self.peer, &self.leader_session, &self.joiner, begin)
                         .await;
                 revision.map(Answer::Begun)
             }
@@ -442,7 +442,7 @@ impl PeerRouter {
 
     async fn commit(&self, commit: Commit) -> Result<Answer, Status> {
         // A former leader may learn the outcomes much later than its successor. Time out, so the caller can ask that.
-        let limit = Duration::from_millis(COMMIT_MS_MAX);
+        let limit = Duration::from_millis(COMMIT_TIMEOUT_MS);
         let outcomes = timeout(limit, self.peer.send(Propose::from(commit))).await;
         let outcomes = outcomes.ok().and_then(Result::ok);
         outcomes
@@ -451,11 +451,11 @@ impl PeerRouter {
     }
 
     async fn identity(&self) -> Result<Identity, Status> {
-        let Part {
+        let JoinState {
             cluster,
             called,
             bootstraps,
-        } = self.joiner.send(GetPart).await.map_err(stopping)?;
+        } = self.joiner.send(GetJoinState).await.map_err(stopping)?;
         let known = self
             .store_service
             .send(GetClusterView)
@@ -470,21 +470,21 @@ impl PeerRouter {
             .unzip();
         let leader = leader.map(|contact| contact.address);
         // Nodes without a vote and removed members know the leader only from their session.
-        let speaker = self
+        let session = self
             .leader_session
             .send(GetCurrentLeader)
             .await
             .map_err(stopping)?;
-        let speaker = speaker.filter(|speaker| !speaker.address.is_empty());
-        let leads = known.as_ref().filter(|known| known.soft_state.leads);
-        let members = leads.map(|known| &known.soft_state.configuration.contacts);
+        let session = session.filter(|session| !session.address.is_empty());
+        let leader_view = known.as_ref().filter(|known| known.soft_state.leads);
+        let members = leader_view.map(|known| &known.soft_state.configuration.contacts);
         Ok(Identity {
             id: self.id,
             contact: self.contact.clone(),
             cluster,
             called,
             bootstraps,
-            leader: leader.or(speaker.map(|speaker| speaker.address)),
+            leader: leader.or(session.map(|session| session.address)),
             members: members.into_iter().flatten().map(|(id, _)| *id).collect(),
             apis,
             replicas,
@@ -505,7 +505,7 @@ impl PeerRouter {
             .leader
             .filter(|leader| *leader != self.contact.address);
         let address = leader.ok_or_else(errors::no_leader)?;
-        let deadline = Instant::now() + Duration::from_millis(FORWARD_JOIN_MS_MAX);
+        let deadline = Instant::now() + Duration::from_millis(FORWARD_JOIN_TIMEOUT_MS);
         let call = Call::Join {
             id,
             contact,

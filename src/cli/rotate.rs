@@ -20,7 +20,7 @@ use super::access::{Access, Credentials};
 use super::secret_source::{SecretSource, SecretStore};
 use super::status::items;
 use super::{edges, tell};
-use crate::actors::protocol::client::RENEWED_AFTER;
+use crate::actors::protocol::client::RECONNECT_INTERVAL;
 use crate::actors::protocol::dial::dial_any;
 use crate::actors::protocol::registration::registered;
 use crate::actors::protocol::wire::{Call, Contact, FromDialler};
@@ -123,7 +123,7 @@ impl RotateArgs {
                 );
             }
             // All nodes have the new secret. Wait until no write uses a connection from before that.
-            sleep(2 * RENEWED_AFTER).await;
+            sleep(2 * RECONNECT_INTERVAL).await;
             store.write(&first_line(&text)).await?;
             tell(format_args!("{store} has only the new secret now."));
         } else if let Some(fresh) = fresh {

@@ -330,7 +330,7 @@ impl RunArgs {
         let runtime = Rc::clone(&env.runtime);
         let mut node = node::start(env, options).await?;
         if let Some(worker) = worker {
-            worker.stay(node.replicas.clone());
+            worker.spawn_renewal(node.replicas.clone());
         }
         tokio::task::spawn_local(keep_tidy());
         info!(peer = %node.peer_address, api = %node.api_address, "listening");

@@ -24,7 +24,7 @@ use kagero_images::{Digest, Reference, Version};
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
-use crate::actors::registry::{MANIFEST_BYTES_MAX, Pieces, Registry, invalid, missing};
+use crate::actors::registry::{MANIFEST_BYTES_MAX, Pieces, Registry, invalid, not_found};
 use crate::env::local_client::LocalClient;
 use crate::env::network::Listener;
 use crate::resource::Status;
@@ -124,7 +124,7 @@ fn refusal<B>(client: LocalClient, is_worker: bool, request: &Request<B>) -> Opt
 async fn route(registry: &Rc<Registry>, request: Request<Incoming>) -> Result<Answer, Status> {
     let (method, uri) = (request.method().clone(), request.uri().clone());
     let unknown = || {
-        missing(format!(
+        not_found(format!(
             "{method} {} is not served: this registry only pushes and pulls",
             uri.path()
         ))
@@ -163,7 +163,7 @@ async fn route(registry: &Rc<Registry>, request: Request<Incoming>) -> Result<An
             let repository = blobs.strip_suffix("/blobs").ok_or_else(unknown)?;
             reference(repository, "latest")?;
             let id = match method {
-                Method::POST => registry.begin().await?,
+                Method::POST => registry.begin_upload().await?,
                 _ => last.parse().map_err(|_| unknown())?,
             };
             upload(registry, repository, id, request).await
@@ -179,7 +179,7 @@ async fn upload(
     request: Request<Incoming>,
 ) -> Result<Answer, Status> {
     if request.method() == Method::DELETE {
-        registry.cancel(id).await?;
+        registry.cancel_upload(id).await?;
         return Ok(whole(head(204), ""));
     }
     let query = request.uri().query().unwrap_or_default();

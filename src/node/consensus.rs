@@ -100,7 +100,7 @@ impl Consensus {
                 LeaderMember::of(&membership),
                 LeaderMember::of(&informer),
                 keepers::manifests(env, options, &submit, &peer),
-                keepers::alarm(env, &submit, figures.room()),
+                keepers::alarm(env, &submit, figures.quota_metrics()),
             ];
             let keepers = archive_owner.clone().map(|archive_owner| {
                 keepers::snapshots(env, options, &submit, archive_owner, (kept, status_sender))
@@ -116,8 +116,8 @@ impl Consensus {
             made = Some((store_service, membership, archive_owner, keep, outside));
             let config = options.consensus.clone();
             RaftPeer::new(id, config, clock, entropy, neighbours, figures.clone())
-                .keeping(options.history)
-                .within(env.machine.clone(), options.process_memory_bytes)
+                .with_history(options.history)
+                .with_memory_limit(env.machine.clone(), options.process_memory_bytes)
         });
         let (store_service, membership, archive_owner, keep, outside) = made.expect("it ran");
         Ok(Self {

@@ -21,7 +21,7 @@ use crate::actors::leader::manifests::{self, Manifests};
 use crate::actors::leader::state_alarm::StateAlarm;
 use crate::actors::membership::joiner::Joiner;
 use crate::actors::membership::voters::Membership;
-use crate::actors::metrics::{MachineMetrics, StateRoom};
+use crate::actors::metrics::{MachineMetrics, QuotaMetrics};
 use crate::actors::policies::PolicyKeeper;
 use crate::actors::protocol::client::RpcClient;
 use crate::actors::protocol::messages::{SnapshotStatus, Submit};
@@ -80,7 +80,7 @@ pub(super) fn manifests(
 }
 
 /// Starts the actor that warns when the state is full.
-pub(super) fn alarm(env: &Env, submit: &Recipient<Submit>, room: StateRoom) -> LeaderMember {
+pub(super) fn alarm(env: &Env, submit: &Recipient<Submit>, room: QuotaMetrics) -> LeaderMember {
     let (clock, entropy) = (env.clock.clone(), env.entropy.clone());
     LeaderMember::of(&StateAlarm::new(submit.clone(), clock, entropy, room).start())
 }

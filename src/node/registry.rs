@@ -61,7 +61,7 @@ pub(super) async fn start(
             Err(error) => return Err(cannot_listen("--registry-port", &address)(error)),
         }
     }
-    spawn_local(Rc::clone(&registry).keep_copies());
-    spawn_local(registry.keep_tidy());
+    spawn_local(Rc::clone(&registry).run_replication());
+    spawn_local(registry.run_garbage_collection());
     Ok(desk)
 }

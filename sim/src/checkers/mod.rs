@@ -187,7 +187,7 @@ impl Checks {
         self.leaders.observe(known)?;
         self.ends.observe(known);
         self.revisions.observe(node, known)?;
-        let (epoch, term, applied, revision) = process.figures.reached();
+        let (epoch, term, applied, revision) = process.figures.progress();
         let mut applied_history = world.applied_history();
         applied_history.reach(Reach {
             epoch,

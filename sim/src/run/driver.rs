@@ -127,7 +127,7 @@ async fn host(world: World, name: String, entropy: Entropy) -> turmoil::Result {
     let worker = secure(&world, &mut env, &options).await?;
     let node = node::start(env, options).await?;
     if let Some(worker) = worker {
-        worker.stay(node.replicas.clone());
+        worker.spawn_renewal(node.replicas.clone());
     }
     let process = Process {
         known: node.known.clone(),

@@ -4,7 +4,7 @@ use crate::actors::archive;
 use crate::actors::epoch::recovery_record;
 use crate::actors::protocol::messages::{ClusterStatus, MemberStatus, StateQuotaStatus};
 use crate::actors::protocol::wire::Contact;
-use crate::actors::raft::state_quota::Smallest;
+use crate::actors::raft::state_quota::SmallestQuota;
 use crate::raft::{ClusterId, PeerId, Status};
 use crate::store::View;
 
@@ -37,7 +37,7 @@ pub(super) fn describe_members(
         recovery: recovery_record::find(view, cluster.epoch),
         restore: archive::restore_record::find(view, cluster.epoch).map(Box::new),
         snapshots: None,
-        room: Smallest::of(&status.configuration.contacts).map(|smallest| {
+        room: SmallestQuota::of(&status.configuration.contacts).map(|smallest| {
             Box::new(StateQuotaStatus {
                 used_bytes: view.memory_bytes(),
                 quota_bytes: smallest.quota,

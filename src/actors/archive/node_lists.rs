@@ -16,7 +16,7 @@ use super::snapshots::SnapshotMetrics;
 use super::{Listed, NodeList, listed_nodes};
 use crate::actors::protocol::messages::{Applied, BecameLeader, LostLeadership};
 use crate::actors::protocol::registration::registered;
-use crate::actors::raft::peer::archive::{TakeSnapshot, Taken};
+use crate::actors::raft::peer::archive::{TakeSnapshot, LeaderSnapshot};
 use crate::store::{Event, Record};
 
 /// Shortest time between two writes, so that many nodes that join at once cost one or two writes. Each write comes
@@ -109,7 +109,7 @@ async fn write(
     let Ok(Some(taken)) = archive_owner.peer.send(TakeSnapshot).await else {
         return Ok(None);
     };
-    let Taken {
+    let LeaderSnapshot {
         cluster,
         index,
         term,

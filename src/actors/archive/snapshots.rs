@@ -20,7 +20,7 @@ use crate::actors::metrics::registered;
 use crate::actors::protocol::messages::{
     Applied, BecameLeader, LostLeadership, SnapshotStatus, Submit,
 };
-use crate::actors::raft::peer::archive::{TakeSnapshot, Taken};
+use crate::actors::raft::peer::archive::{TakeSnapshot, LeaderSnapshot};
 use crate::actors::raft::peer::snapshot::encode;
 use crate::control::{EventSource, Level, event};
 use crate::env::clock::Clock;
@@ -287,7 +287,7 @@ impl Saving {
         let Ok(Some(taken)) = self.archive_owner.peer.send(TakeSnapshot).await else {
             return Ok(Outcome::NotLeader);
         };
-        let Taken {
+        let LeaderSnapshot {
             cluster,
             index,
             term,

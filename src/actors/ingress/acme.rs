@@ -158,7 +158,7 @@ impl Certifier {
             match timeout(LOOK, replica.next()).await {
                 Ok(None) => return,
                 Ok(Some(news)) => {
-                    self.ingresses.update_in_turns(&news).await;
+                    self.ingresses.update_yielding(&news).await;
                     self.classes.update(&news);
                     newest = Some(news.view);
                 }

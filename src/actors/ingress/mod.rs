@@ -220,10 +220,10 @@ impl IngressServer {
 
     /// Applies the changes of the state. Returns whether they affect the proxy.
     async fn take(&mut self, news: &News) -> bool {
-        let mut concerns = !self.ingresses.update_in_turns(news).await.is_empty();
+        let mut concerns = !self.ingresses.update_yielding(news).await.is_empty();
         concerns |= !self.classes.update(news).is_empty();
-        let mut services = self.services.update_in_turns(news).await;
-        for key in self.slices.update_in_turns(news).await {
+        let mut services = self.services.update_yielding(news).await;
+        for key in self.slices.update_yielding(news).await {
             let slice = self.slices.get(&key);
             let service = slice.and_then(|slice| routes::service_of(slice));
             services.extend(self.slices_of.assign(&key, service));

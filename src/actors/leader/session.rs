@@ -33,7 +33,7 @@ use crate::env::frames::Backoff;
 use crate::env::network::{Network, Speaker};
 use crate::raft::{ClusterId, PeerId, Term};
 use crate::resource::{ObjectKey, Reply, Request, Status, limits};
-use frames::{PART_BYTES, in_parts, send_frames};
+use frames::{PART_BYTES, split_into_frames, send_frames};
 use guard::Guard;
 use listening::listen;
 use notifications::{NodeReplied, SessionReady};
@@ -55,18 +55,18 @@ mod tests;
 pub(crate) const POLL_MS: u64 = 2_000;
 /// A node that is silent for this long is NotReady.
 pub(super) const SILENCE_NOT_READY_MS: u64 = 10_000;
-/// If polls are not answered for this long, the connection is of no use (the node may take another one for the newest).
-/// It is replaced before the node counts as silent.
-const UNANSWERED_MS: u64 = 4 * POLL_MS;
+/// If polls are not answered for this long, the connection is useless (the node may be using another one).
+/// The connection is replaced before the node counts as silent.
+const POLL_TIMEOUT_MS: u64 = 4 * POLL_MS;
 /// How often silence is checked.
-const LOOK_MS: u64 = 500;
+const CHECK_INTERVAL_MS: u64 = 500;
 /// Pause before reports that could not be written are tried again.
-const RETRY_MS: u64 = 500;
+const RETRY_DELAY_MS: u64 = 500;
 /// Longest pause between two attempts to dial, because a node that comes back must receive its pods soon.
-const REST_MS_MAX: u64 = 1_000;
+const DIAL_DELAY_MS_MAX: u64 = 1_000;
 
 /// The maximum number of pods that a node may report from an earlier epoch. Far more than any node runs.
-const HELD_MAX: usize = 10_000;
+const HELD_PODS_MAX: usize = 10_000;
 
 /// The maximum number of messages queued for the node. An assignment with all its frames is one message. If the queue
 /// is full, it is cheaper to reconnect and send everything again.
@@ -146,10 +146,10 @@ pub(super) struct NodeSession {
     actors: SessionActors,
     /// The open connection. Dropping this sender closes it, and then the session dials again.
     outbox: Option<mpsc::Sender<Vec<ToNode>>>,
-    opened: Instant,
+    opened_at: Instant,
     backoff: Backoff,
     /// The full set was sent on the open connection, so changes may follow.
-    complete: bool,
+    has_full_set: bool,
     last_heard: Instant,
     ready: Readiness,
     /// The status that was last written from the node's own description.
@@ -161,16 +161,16 @@ pub(super) struct NodeSession {
     reports: BTreeMap<String, PodReport>,
     /// The Node's status to write, if any.
     status: Option<Value>,
-    writing: bool,
+    is_writing: bool,
     /// Checks the node's messages, if it is a worker.
     guard: Option<Guard>,
     /// The pods that the node reported as held, before the session was open.
     held: Vec<HeldPod>,
     /// Rate-limits the Events about pods.
-    notes: EventFilter,
+    event_filter: EventFilter,
     /// When the node's machine will be terminated, as this session last wrote it.
     notice: Option<Timestamp>,
-    announcing: Option<SpawnHandle>,
+    notice_task: Option<SpawnHandle>,
 }
 
 /// The node has sent a message.
@@ -203,9 +203,9 @@ impl NodeSession {
             target,
             actors,
             outbox: None,
-            opened: Instant::now(),
+            opened_at: Instant::now(),
             backoff: Backoff::default(),
-            complete: false,
+            has_full_set: false,
             last_heard: Instant::now(),
             last_status: None,
             clock: ClockWatch::default(),
@@ -213,11 +213,11 @@ impl NodeSession {
             pods: PodMeter::default(),
             reports: BTreeMap::new(),
             status: None,
-            writing: false,
+            is_writing: false,
             guard: None,
             held: Vec::new(),
-            notes: EventFilter::default(),
-            announcing: None,
+            event_filter: EventFilter::default(),
+            notice_task: None,
         }
     }
 
@@ -240,10 +240,10 @@ impl NodeSession {
     ) {
         match result {
             Ok(((outbox, inbox), speaker)) => {
-                self.guard = Guard::against(&speaker, &self.target, &*self.actors.network);
+                self.guard = Guard::for_worker(&speaker, &self.target, &*self.actors.network);
                 let (sender, receiver) = mpsc::channel(MESSAGES_MAX);
                 tokio::task::spawn_local(send_frames(receiver, outbox, self.target.name.clone()));
-                (self.outbox, self.opened) = (Some(sender), Instant::now());
+                (self.outbox, self.opened_at) = (Some(sender), Instant::now());
                 self.send(ToNode::Open {
                     cluster: self.target.cluster,
                     term: self.target.term,
@@ -263,12 +263,12 @@ impl NodeSession {
 
     fn reconnect_later(&mut self, ctx: &mut Context<Self>) {
         self.outbox = None;
-        self.complete = false;
+        self.has_full_set = false;
         self.held.clear();
         let delay = self
             .backoff
             .wait(&mut self.actors.entropy)
-            .min(Duration::from_millis(REST_MS_MAX));
+            .min(Duration::from_millis(DIAL_DELAY_MS_MAX));
         ctx.run_later(delay, Self::dial);
     }
 
@@ -286,9 +286,9 @@ impl NodeSession {
     }
 
     /// Marks the node as not ready if it has been silent for too long. Before that, tries another connection.
-    fn look(&mut self, ctx: &mut Context<Self>) {
-        let unanswered = Duration::from_millis(UNANSWERED_MS);
-        if self.outbox.is_some() && self.last_heard.max(self.opened).elapsed() >= unanswered {
+    fn check_silence(&mut self, ctx: &mut Context<Self>) {
+        let timeout = Duration::from_millis(POLL_TIMEOUT_MS);
+        if self.outbox.is_some() && self.last_heard.max(self.opened_at).elapsed() >= timeout {
             tracing::info!(
                 node = self.target.name,
                 "polls are not answered; reconnecting"
@@ -327,21 +327,21 @@ impl NodeSession {
 
     /// Writes the pending status and reports, one batch at a time, so that an older report never overtakes a newer one.
     fn write(&mut self, ctx: &mut Context<Self>) {
-        if self.writing || (self.reports.is_empty() && self.status.is_none()) {
+        if self.is_writing || (self.reports.is_empty() && self.status.is_none()) {
             return;
         }
-        self.writing = true;
+        self.is_writing = true;
         let status = self.status.take();
-        let node = status.clone();
-        let node = node.map(|status| patch_status(&self.target.name, status));
-        let mut requests: Vec<Request> = node.into_iter().collect();
+        let node_patch = status.clone();
+        let node_patch = node_patch.map(|status| patch_status(&self.target.name, status));
+        let mut requests: Vec<Request> = node_patch.into_iter().collect();
         let (mut reports, mut bytes) = (Vec::new(), 0);
         while requests.len() < SUBMIT_REQUESTS_MAX && (reports.is_empty() || bytes < PART_BYTES) {
             let Some((_, report)) = self.reports.pop_first() else {
                 break;
             };
             bytes += report.status.len();
-            match request(&report) {
+            match report_request(&report) {
                 Ok(request) => {
                     requests.push(request);
                     reports.push(report);
@@ -365,7 +365,7 @@ impl NodeSession {
 }
 
 /// The write for a report.
-fn request(report: &PodReport) -> Result<Request, serde_json::Error> {
+fn report_request(report: &PodReport) -> Result<Request, serde_json::Error> {
     let key = ObjectKey::new(report.namespace.as_str(), report.name.as_str());
     if report.gone {
         return Ok(remove_pod(&key, &report.uid));
@@ -379,7 +379,7 @@ const TOO_LARGE: &str = "RequestEntityTooLarge";
 
 /// Whether a rejected write should be retried. It should not if the object was deleted or replaced, or if the write is
 /// invalid or too large.
-fn worth_retrying(status: &Status) -> bool {
+fn is_retryable(status: &Status) -> bool {
     !matches!(
         status.reason.as_str(),
         "NotFound" | "Conflict" | "Invalid" | "BadRequest" | "Forbidden" | TOO_LARGE
@@ -387,7 +387,7 @@ fn worth_retrying(status: &Status) -> bool {
 }
 
 /// Whether a refusal means that the write itself was wrong. A pod that is gone, or a lost race, is normal.
-fn is_fault(status: &Status) -> bool {
+fn is_invalid_write(status: &Status) -> bool {
     matches!(
         status.reason.as_str(),
         "Invalid" | "BadRequest" | "Forbidden"
@@ -399,7 +399,7 @@ impl Actor for NodeSession {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         self.dial(ctx);
-        every(ctx, Duration::from_millis(LOOK_MS), Self::look);
+        every(ctx, Duration::from_millis(CHECK_INTERVAL_MS), Self::check_silence);
         ctx.run_interval(Duration::from_millis(POLL_MS), |session, _| {
             session.send(ToNode::Poll);
         });
@@ -447,17 +447,17 @@ impl Handler<Received> for NodeSession {
             });
         }
         match message {
-            ToLeader::Holds(pods) if self.held.len() + pods.len() > HELD_MAX => {
+            ToLeader::Holds(pods) if self.held.len() + pods.len() > HELD_PODS_MAX => {
                 tracing::error!(
                     node = self.target.name,
-                    "a node holds more than {HELD_MAX} pods"
+                    "a node holds more than {HELD_PODS_MAX} pods"
                 );
                 self.outbox = None;
             }
             ToLeader::Holds(pods) => self.held.extend(pods),
             ToLeader::Opened(description) => {
                 self.backoff.reset();
-                self.describe(&description, ctx);
+                self.store_description(&description, ctx);
                 let (name, id) = (self.target.name.clone(), self.target.id);
                 let held = std::mem::take(&mut self.held);
                 self.actors.ready.do_send(SessionReady { name, id, held });
@@ -468,10 +468,10 @@ impl Handler<Received> for NodeSession {
                 let at_ms = self.actors.clock.wall().as_millisecond();
                 if let Some(usage) = self.pods.measure(&description, at_ms) {
                     let node = self.target.name.clone();
-                    let all = &self.actors.metrics.usage;
-                    all.send_modify(|all| drop(all.insert(node, Arc::new(usage))));
+                    let nodes = &self.actors.metrics.usage;
+                    nodes.send_modify(|nodes| drop(nodes.insert(node, Arc::new(usage))));
                 }
-                self.describe(&description, ctx);
+                self.store_description(&description, ctx);
             }
             ToLeader::Reports(reports) => {
                 self.reports.extend(
@@ -502,15 +502,15 @@ impl Handler<Assign> for NodeSession {
         }: Assign,
         _: &mut Self::Context,
     ) {
-        self.complete = self.outbox.is_some() && (self.complete || full);
-        if self.complete {
+        self.has_full_set = self.outbox.is_some() && (self.has_full_set || full);
+        if self.has_full_set {
             if let Some(guard) = &mut self.guard {
-                guard.send(full, &mut upsert, &remove);
+                guard.record_sent(full, &mut upsert, &remove);
                 let changed = if full { &[][..] } else { &upsert[..] };
                 self.outbox
                     .take_if(|outbox| guard.is_behind(MESSAGES_MAX - outbox.capacity(), changed));
             }
-            self.send_all(in_parts(full, maps, upsert, remove));
+            self.send_all(split_into_frames(full, maps, upsert, remove));
             if poll {
                 self.send(ToNode::Poll);
             }
@@ -522,7 +522,7 @@ impl Handler<Acknowledge> for NodeSession {
     type Result = ();
 
     fn handle(&mut self, Acknowledge { number, start }: Acknowledge, _: &mut Self::Context) {
-        if self.complete {
+        if self.has_full_set {
             self.send(ToNode::Lease { number, start });
         }
     }
@@ -540,17 +540,17 @@ impl Handler<Written> for NodeSession {
         }: Written,
         ctx: &mut Self::Context,
     ) {
-        self.writing = false;
+        self.is_writing = false;
         let mut replies = replies.into_iter();
-        let mut failed = false;
+        let mut should_retry = false;
         if let (Some(status), Some(Err(refused))) =
             (&status, status.is_some().then(|| replies.next()).flatten())
         {
             tracing::warn!(node = self.target.name, %refused, "cannot write a node's status");
             // Whatever the result of this attempt is, the node's next description is written again.
             self.last_status = None;
-            if worth_retrying(&refused) {
-                failed = true;
+            if is_retryable(&refused) {
+                should_retry = true;
                 self.status.get_or_insert_with(|| status.clone());
             }
         }
@@ -558,19 +558,19 @@ impl Handler<Written> for NodeSession {
             let Err(refused) = reply else { continue };
             if refused.reason == TOO_LARGE {
                 tracing::warn!(pod = report.name, %refused, "a pod has no room for its status, which is not written: give it a smaller definition");
-            } else if is_fault(&refused) {
+            } else if is_invalid_write(&refused) {
                 tracing::warn!(pod = report.name, %refused, "a pod's report is refused and dropped");
             } else {
                 tracing::debug!(pod = report.name, %refused, "cannot write a pod's report");
             }
-            if worth_retrying(&refused) {
-                failed = true;
+            if is_retryable(&refused) {
+                should_retry = true;
                 self.reports.entry(report.uid.clone()).or_insert(report);
             }
         }
         self.compare_with_store();
-        if failed {
-            ctx.run_later(Duration::from_millis(RETRY_MS), Self::write);
+        if should_retry {
+            ctx.run_later(Duration::from_millis(RETRY_DELAY_MS), Self::write);
         } else {
             self.write(ctx);
         }

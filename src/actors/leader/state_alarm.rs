@@ -9,35 +9,35 @@ use std::time::Duration;
 use actix::prelude::*;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use crate::actors::metrics::{RefusedWrites, StateRoom};
+use crate::actors::metrics::{RefusedWrites, QuotaMetrics};
 use crate::actors::periodic::every;
 use crate::actors::protocol::messages::{
     Applied, BecameLeader, LostLeadership, STATE_FULL_PERCENT, Submit,
 };
-use crate::actors::raft::state_quota::ABOUT;
+use crate::actors::raft::state_quota::ALARM_NAMESPACE;
 use crate::control::{EventSource, Level, event};
 use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
 
 /// How often the leader checks.
-const LOOK: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The alarm begins at [`STATE_FULL_PERCENT`] of the quota, or with the first write that is refused. It ends when the
-/// state takes less than this percentage of the quota, and no write was refused for [`QUIET`].
-const ENDS_PERCENT: u64 = 90;
-/// See [`ENDS_PERCENT`]. This also limits the alarm's Events, to two in this time.
-const QUIET: Duration = Duration::from_secs(30);
+/// state takes less than this percentage of the quota, and no write was refused for [`CLEAR_DELAY`].
+const CLEAR_PERCENT: u64 = 90;
+/// See [`CLEAR_PERCENT`]. This also limits the alarm's Events, to two in this time.
+const CLEAR_DELAY: Duration = Duration::from_secs(30);
 
 /// The actor. Invariant: `timer` is set exactly while this node leads.
 pub struct StateAlarm {
     submit: Recipient<Submit>,
     clock: Rc<dyn Clock>,
     entropy: Entropy,
-    room: StateRoom,
+    quota_metrics: QuotaMetrics,
     timer: Option<SpawnHandle>,
     /// The refused writes, as of the last check.
     refused: RefusedWrites,
     /// While the alarm is on: the last time at which the state was too full, on the node's clock.
-    full: Option<Duration>,
+    last_full_at: Option<Duration>,
 }
 
 impl StateAlarm {
@@ -46,49 +46,49 @@ impl StateAlarm {
         submit: Recipient<Submit>,
         clock: Rc<dyn Clock>,
         entropy: Entropy,
-        room: StateRoom,
+        quota_metrics: QuotaMetrics,
     ) -> Self {
         Self {
             submit,
             clock,
             entropy,
-            room,
+            quota_metrics,
             timer: None,
             refused: RefusedWrites::default(),
-            full: None,
+            last_full_at: None,
         }
     }
 
-    fn look(&mut self, _: &mut Context<Self>) {
+    fn check(&mut self, _: &mut Context<Self>) {
         let now = self.clock.now();
-        let (used, quota) = (self.room.used.get() as u64, self.room.quota.get() as u64);
-        let before = std::mem::replace(&mut self.refused, self.room.refused());
-        let above = |percent: u64| quota > 0 && used * 100 >= quota * percent;
-        let takes = format!(
+        let (used, quota) = (self.quota_metrics.used.get() as u64, self.quota_metrics.quota.get() as u64);
+        let before = std::mem::replace(&mut self.refused, self.quota_metrics.refused());
+        let is_above = |percent: u64| quota > 0 && used * 100 >= quota * percent;
+        let usage_text = format!(
             "the cluster's state takes {} of {} MiB",
             used >> 20,
             quota >> 20
         );
-        let is_full = self.refused != before || above(STATE_FULL_PERCENT);
-        match self.full {
+        let is_full = self.refused != before || is_above(STATE_FULL_PERCENT);
+        match self.last_full_at {
             None if is_full => {
-                self.full = Some(now);
-                let why = if self.refused.memory > before.memory {
+                self.last_full_at = Some(now);
+                let cause = if self.refused.memory > before.memory {
                     "the leader's process has nearly used up its memory"
                 } else {
-                    &takes
+                    &usage_text
                 };
                 let message = format!(
-                    "{why}: writes that make the state larger are refused. Delete objects that nobody needs, or give the \
+                    "{cause}: writes that make the state larger are refused. Delete objects that nobody needs, or give the \
                      nodes more memory or a larger --state-quota"
                 );
                 tracing::error!("{message}");
                 self.write_event(Level::Warning, "StateFull", &message);
             }
-            Some(_) if is_full || above(ENDS_PERCENT) => self.full = Some(now),
-            Some(since) if now.saturating_sub(since) >= QUIET => {
-                self.full = None;
-                let message = format!("{takes}: there is room again");
+            Some(_) if is_full || is_above(CLEAR_PERCENT) => self.last_full_at = Some(now),
+            Some(since) if now.saturating_sub(since) >= CLEAR_DELAY => {
+                self.last_full_at = None;
+                let message = format!("{usage_text}: there is room again");
                 tracing::info!("{message}");
                 self.write_event(Level::Normal, "StateHasRoom", &message);
             }
@@ -99,7 +99,7 @@ impl StateAlarm {
     /// Writes an Event, which `kubectl get events -A` shows.
     fn write_event(&mut self, level: Level, reason: &str, message: &str) {
         let meta = ObjectMeta {
-            name: Some(ABOUT.to_owned()),
+            name: Some(ALARM_NAMESPACE.to_owned()),
             ..ObjectMeta::default()
         };
         let source = EventSource {
@@ -122,9 +122,9 @@ impl Handler<BecameLeader> for StateAlarm {
     type Result = ();
 
     fn handle(&mut self, _: BecameLeader, ctx: &mut Self::Context) {
-        self.refused = self.room.refused();
-        self.full = None;
-        let timer = self.timer.replace(every(ctx, LOOK, Self::look));
+        self.refused = self.quota_metrics.refused();
+        self.last_full_at = None;
+        let timer = self.timer.replace(every(ctx, CHECK_INTERVAL, Self::check));
         assert!(timer.is_none(), "a node begins to lead once");
     }
 }
@@ -172,12 +172,12 @@ mod tests {
         fn handle(&mut self, Submit(requests): Submit, _: &mut Self::Context) -> Self::Result {
             for request in requests {
                 let Verb::Create(event) = request.verb else {
-                    panic!("an Event is created");
+                    panic!("expected a request that creates an Event");
                 };
                 let name = event["metadata"]["name"].as_str().unwrap();
                 assert!(
                     name.starts_with("kube-system."),
-                    "the quota knows it by that"
+                    "the quota recognises the alarm's Events by this prefix"
                 );
                 assert_eq!(event["metadata"]["namespace"], "default");
                 let reason = event.get("reason").and_then(Value::as_str);
@@ -187,7 +187,7 @@ mod tests {
         }
     }
 
-    async fn pass(seconds: u64) {
+    async fn advance_seconds(seconds: u64) {
         for _ in 0..seconds {
             advance(Duration::from_secs(1)).await;
             sleep(Duration::from_millis(1)).await;
@@ -198,32 +198,32 @@ mod tests {
     async fn alarm_begins_and_ends_with_one_event_each() {
         tokio::time::pause();
         let (sender, mut reasons) = mpsc::unbounded_channel();
-        let room = RaftMetrics::new(&Registry::new()).unwrap().room();
+        let quota_metrics = RaftMetrics::new(&Registry::new()).unwrap().quota_metrics();
         let writer = Writer(sender).start().recipient();
         let clock = Rc::new(SystemClock::new());
-        let alarm = StateAlarm::new(writer, clock, Entropy::from_seed(1), room.clone()).start();
+        let alarm = StateAlarm::new(writer, clock, Entropy::from_seed(1), quota_metrics.clone()).start();
         let (term, view) = (1, View::default());
-        room.quota.set(100 << 20);
-        room.used.set(94 << 20);
+        quota_metrics.quota.set(100 << 20);
+        quota_metrics.used.set(94 << 20);
         alarm.send(BecameLeader { term, view }).await.unwrap();
-        pass(5).await;
-        assert!(reasons.try_recv().is_err(), "there is room");
-        room.no_space.inc();
-        pass(5).await;
+        advance_seconds(5).await;
+        assert!(reasons.try_recv().is_err(), "no alarm below 95 %");
+        quota_metrics.no_space.inc();
+        advance_seconds(5).await;
         assert_eq!(reasons.try_recv().unwrap(), "StateFull");
-        room.used.set(91 << 20);
-        pass(60).await;
-        assert!(reasons.try_recv().is_err(), "not below 90 % yet");
-        room.used.set(89 << 20);
-        pass(20).await;
-        room.no_space.inc();
-        pass(20).await;
-        assert!(reasons.try_recv().is_err(), "a write was refused meanwhile");
-        pass(20).await;
+        quota_metrics.used.set(91 << 20);
+        advance_seconds(60).await;
+        assert!(reasons.try_recv().is_err(), "the alarm stays on above 90 %");
+        quota_metrics.used.set(89 << 20);
+        advance_seconds(20).await;
+        quota_metrics.no_space.inc();
+        advance_seconds(20).await;
+        assert!(reasons.try_recv().is_err(), "a refused write keeps the alarm on");
+        advance_seconds(20).await;
         assert_eq!(reasons.try_recv().unwrap(), "StateHasRoom");
         alarm.send(LostLeadership).await.unwrap();
-        room.no_space.inc();
-        pass(5).await;
-        assert!(reasons.try_recv().is_err(), "another leads");
+        quota_metrics.no_space.inc();
+        advance_seconds(5).await;
+        assert!(reasons.try_recv().is_err(), "only the leader raises the alarm");
     }
 }

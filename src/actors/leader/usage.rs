@@ -11,7 +11,7 @@ use crate::resource::cache::usage::{NodeUsage, Used};
 /// The window over which CPU usage is averaged. It is the same as in Kubernetes' metrics-server.
 const WINDOW: Duration = Duration::from_secs(15);
 /// The minimum time between two samples. Each sample takes a few kilobytes.
-const MARK_INTERVAL: Duration = Duration::from_secs(5);
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A sample of the cumulative CPU time of a node and its containers, in nanoseconds.
 struct Sample {
@@ -49,8 +49,8 @@ impl PodMeter {
             let uid = pod.uid.clone();
             let mut containers = BTreeMap::new();
             for (name, used) in &pod.containers {
-                let before = |sample: &Sample| sample.pods.get(&uid)?.get(name).copied();
-                if let Some(cpu_nanos) = self.rate(now, used.cpu_nanos, before) {
+                let sampled_nanos = |sample: &Sample| sample.pods.get(&uid)?.get(name).copied();
+                if let Some(cpu_nanos) = self.cpu_rate(now, used.cpu_nanos, sampled_nanos) {
                     let memory_bytes = used.memory_bytes;
                     containers.insert(
                         name.clone(),
@@ -66,36 +66,36 @@ impl PodMeter {
             }
         }
         usage.machine = description.machine.and_then(|used| {
-            let cpu_nanos = self.rate(now, used.cpu_nanos, |sample| sample.machine)?;
+            let cpu_nanos = self.cpu_rate(now, used.cpu_nanos, |sample| sample.machine)?;
             let memory_bytes = used.memory_bytes;
             Some(Used {
                 cpu_nanos,
                 memory_bytes,
             })
         });
-        self.sample(now, description);
+        self.record_sample(now, description);
         Some(usage)
     }
 
     /// CPU time per second since the oldest sample with a value. A restarted container counts from zero again.
-    fn rate(
+    fn cpu_rate(
         &self,
         now: Instant,
         nanos: u64,
-        before: impl Fn(&Sample) -> Option<u64>,
+        sampled_nanos: impl Fn(&Sample) -> Option<u64>,
     ) -> Option<u64> {
         self.samples.iter().find_map(|sample| {
-            let used = nanos.checked_sub(before(sample)?)?;
+            let used = nanos.checked_sub(sampled_nanos(sample)?)?;
             let seconds = (now - sample.at).as_secs_f64();
             (seconds > 0.0).then(|| (used as f64 / seconds) as u64)
         })
     }
 
-    fn sample(&mut self, now: Instant, description: &NodeDescription) {
+    fn record_sample(&mut self, now: Instant, description: &NodeDescription) {
         if self
             .samples
             .back()
-            .is_some_and(|last| now - last.at < MARK_INTERVAL)
+            .is_some_and(|last| now - last.at < SAMPLE_INTERVAL)
         {
             return;
         }
@@ -170,11 +170,11 @@ mod tests {
         assert_eq!(usage.pods["u"]["c"].cpu_nanos, 0);
         tokio::time::advance(Duration::from_secs(2)).await;
         let restarted = meter.measure(&description(10, "c"), 0).unwrap();
-        assert!(restarted.pods.is_empty(), "it counts from zero again");
-        let silent = NodeDescription {
+        assert!(restarted.pods.is_empty(), "a restarted container has no rate yet");
+        let unmeasured = NodeDescription {
             usage_missing: true,
             ..description(used, "c")
         };
-        assert_eq!(meter.measure(&silent, 0), None);
+        assert_eq!(meter.measure(&unmeasured, 0), None);
     }
 }

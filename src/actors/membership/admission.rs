@@ -71,7 +71,7 @@ impl Holder {
         let name = &request.contact.name;
         if request.again && occupant != Some(request.id) {
             if occupant.is_none() && self.is_at_address_of(request) {
-                return Err(self.undecided(request));
+                return Err(self.undecided_error(request));
             }
             return Err(superseded(format!(
                 "node name {name:?} was taken over by a later process, {} at {address}: this one is superseded",
@@ -79,23 +79,23 @@ impl Holder {
             )));
         }
         if self.is_on_machine_of(request) {
-            let shares = self.is_at_address_of(request);
-            let answers = occupant.map_or(self.recent_contact, |occupant| occupant == self.id);
-            if shares && request.contact.token.is_some() && occupant != Some(request.id) {
+            let has_same_address = self.is_at_address_of(request);
+            let holder_responds = occupant.map_or(self.recent_contact, |occupant| occupant == self.id);
+            if has_same_address && request.contact.token.is_some() && occupant != Some(request.id) {
                 return Err(match occupant {
-                    Some(_) => self.refuse(request, "process of this machine"),
-                    None => self.undecided(request),
+                    Some(_) => self.name_taken_error(request, "process of this machine"),
+                    None => self.undecided_error(request),
                 });
             }
-            let lives = self.leads || (!shares && answers);
-            return if lives {
-                Err(self.refuse(request, "process of this machine"))
+            let is_alive = self.leads || (!has_same_address && holder_responds);
+            return if is_alive {
+                Err(self.name_taken_error(request, "process of this machine"))
             } else {
                 Ok(())
             };
         }
         if self.recent_contact || occupant == Some(self.id) {
-            return Err(self.refuse(request, "machine"));
+            return Err(self.name_taken_error(request, "machine"));
         }
         Ok(())
     }
@@ -109,7 +109,7 @@ impl Holder {
     }
 
     /// The error if the requesting process has the holder's address, but neither of the two responded there.
-    fn undecided(&self, request: &Admit) -> Status {
+    fn undecided_error(&self, request: &Admit) -> Status {
         let reason = format!(
             "no process answers at {}, the address of node {:?}: cannot decide which process has the name",
             self.contact.address, request.contact.name
@@ -117,10 +117,10 @@ impl Holder {
         Status::new(503, "ServiceUnavailable", reason)
     }
 
-    fn refuse(&self, request: &Admit, other: &str) -> Status {
+    fn name_taken_error(&self, request: &Admit, holder_kind: &str) -> Status {
         let (name, address) = (&request.contact.name, &self.contact.address);
         let reason = format!(
-            "node name {name:?} is held by another live {other}, {} at {address}; choose another --name",
+            "node name {name:?} is held by another live {holder_kind}, {} at {address}; choose another --name",
             self.id
         );
         Status::new(403, "Forbidden", reason)
@@ -185,24 +185,24 @@ mod tests {
         occupant: None,
     };
     /// A new process on the holder's machine, at another address, while the holder is silent.
-    const BESIDE: Case = Case {
+    const OTHER_ADDRESS: Case = Case {
         same_address: false,
         recent_contact: false,
         ..RESTART
     };
-    const ELSEWHERE: Case = Case {
+    const OTHER_MACHINE: Case = Case {
         same_machine: false,
         recent_contact: true,
-        ..BESIDE
+        ..OTHER_ADDRESS
     };
     /// A process that was admitted before.
-    const BACK: Case = Case {
+    const RETURNING: Case = Case {
         again: true,
         ..RESTART
     };
 
     /// Returns the case in which process `id` responds at the holder's address.
-    fn answers(case: Case, id: PeerId) -> Case {
+    fn with_occupant(case: Case, id: PeerId) -> Case {
         let occupant = Some(id);
         Case { occupant, ..case }
     }
@@ -215,28 +215,28 @@ mod tests {
         };
         let silent = Case {
             recent_contact: false,
-            ..ELSEWHERE
+            ..OTHER_MACHINE
         };
         let slow = Case {
             recent_contact: true,
-            ..BESIDE
+            ..OTHER_ADDRESS
         };
         let cases = [
-            ("a restart in place asks nobody", RESTART, (0, false)),
-            ("the leader's name is its own", leader, (403, false)),
-            ("a restart at another address", BESIDE, (0, true)),
-            ("a second process", answers(BESIDE, HOLDER), (403, true)),
-            ("a second one beside a slow one", slow, (403, true)),
+            ("a restart in place needs no probe", RESTART, (0, false)),
+            ("the holder is the leader", leader, (403, false)),
+            ("a restart at another address", OTHER_ADDRESS, (0, true)),
+            ("the holder responds", with_occupant(OTHER_ADDRESS, HOLDER), (403, true)),
+            ("the holder was heard recently", slow, (403, true)),
             (
-                "a third in its place",
-                answers(BESIDE, PeerId(3)),
+                "a third process has the holder's address",
+                with_occupant(OTHER_ADDRESS, PeerId(3)),
                 (0, true),
             ),
-            ("another machine", ELSEWHERE, (403, false)),
-            ("a machine in its place", silent, (0, false)),
+            ("another machine", OTHER_MACHINE, (403, false)),
+            ("another machine, and the holder is silent", silent, (0, false)),
         ];
-        for (other, case, expected) in cases {
-            assert_eq!(verdict(case), expected, "{other}");
+        for (name, case, expected) in cases {
+            assert_eq!(verdict(case), expected, "{name}");
         }
     }
 
@@ -247,39 +247,39 @@ mod tests {
             worker: true,
             ..RESTART
         };
-        let beside = Case {
+        let other_address = Case {
             worker: true,
             recent_contact: true,
-            ..BESIDE
+            ..OTHER_ADDRESS
         };
         let not_ready = Case {
             worker: true,
             recent_contact: false,
-            ..ELSEWHERE
+            ..OTHER_MACHINE
         };
         let cases = [
-            ("a restart in place", answers(worker, NEWCOMER), (0, true)),
+            ("a restart in place", with_occupant(worker, NEWCOMER), (0, true)),
             ("the holder is gone", not_ready, (0, true)),
             (
-                "it runs, not ready",
-                answers(not_ready, HOLDER),
+                "the holder is not ready but responds",
+                with_occupant(not_ready, HOLDER),
                 (403, true),
             ),
             (
-                "the holder lives there",
-                answers(worker, HOLDER),
+                "the holder responds at the shared address",
+                with_occupant(worker, HOLDER),
                 (403, true),
             ),
-            ("or another one", answers(worker, PeerId(3)), (403, true)),
+            ("a third process responds", with_occupant(worker, PeerId(3)), (403, true)),
             ("nobody answers there", worker, (503, true)),
             (
-                "at an address of its own",
-                answers(beside, HOLDER),
+                "the new worker has another address",
+                with_occupant(other_address, HOLDER),
                 (403, true),
             ),
         ];
-        for (other, case, expected) in cases {
-            assert_eq!(verdict(case), expected, "{other}");
+        for (name, case, expected) in cases {
+            assert_eq!(verdict(case), expected, "{name}");
         }
     }
 
@@ -287,21 +287,21 @@ mod tests {
     fn returning_node_whose_name_was_taken_over_is_superseded() {
         let elsewhere = Case {
             again: true,
-            ..ELSEWHERE
+            ..OTHER_MACHINE
         };
         let moved = Case {
             again: true,
-            ..BESIDE
+            ..OTHER_ADDRESS
         };
         let cases = [
-            ("the holder lives", answers(BACK, HOLDER), (410, true)),
-            ("nobody answers where it lives", BACK, (503, true)),
-            ("the later one is elsewhere, and died", moved, (410, true)),
+            ("the holder lives", with_occupant(RETURNING, HOLDER), (410, true)),
+            ("nobody answers at the shared address", RETURNING, (503, true)),
+            ("the holder had another address", moved, (410, true)),
             ("on another machine", elsewhere, (410, false)),
-            ("it lives in its place", answers(BACK, NEWCOMER), (0, true)),
+            ("the returning process responds", with_occupant(RETURNING, NEWCOMER), (0, true)),
         ];
-        for (other, case, expected) in cases {
-            assert_eq!(verdict(case), expected, "{other}");
+        for (name, case, expected) in cases {
+            assert_eq!(verdict(case), expected, "{name}");
         }
     }
 }

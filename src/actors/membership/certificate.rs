@@ -21,9 +21,9 @@ use crate::env::tls::{Secured, WorkerPass};
 /// How long a member may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause before the members are asked again, after none of them has answered.
-const AGAIN: Duration = Duration::from_secs(1);
+const JOIN_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The delay before a failed renewal is retried. The old certificate is still valid for many hours.
-const RENEW_AGAIN: Duration = Duration::from_secs(60);
+const RENEW_RETRY_DELAY: Duration = Duration::from_secs(60);
 
 /// What a worker needs to renew its certificate.
 pub struct Worker {
@@ -68,21 +68,21 @@ impl Worker {
             entropy,
             renew_after: Duration::ZERO,
         };
-        let mut complaint = String::new();
+        let mut last_reason = String::new();
         loop {
             let seeds = worker.seeds.clone();
             match worker.renew(&seeds).await {
                 Ok(()) => break,
-                Err(NoCertificate::Refused(reason)) => {
+                Err(CertificateError::Refused(reason)) => {
                     return Err(JoinError::Refused(reason));
                 }
-                Err(NoCertificate::ForNow(reason)) if reason != complaint => {
+                Err(CertificateError::Temporary(reason)) if reason != last_reason => {
                     warn!(reason, "no member gives this node a certificate yet");
-                    complaint = reason;
+                    last_reason = reason;
                 }
-                Err(NoCertificate::ForNow(_)) => {}
+                Err(CertificateError::Temporary(_)) => {}
             }
-            sleep(AGAIN).await;
+            sleep(JOIN_RETRY_DELAY).await;
         }
         info!("joins as a worker, without the cluster's secret");
         env.network = worker.network.clone();
@@ -90,9 +90,9 @@ impl Worker {
     }
 
     /// Asks these members until one issues a certificate, and installs it.
-    async fn renew(&mut self, members: &[String]) -> Result<(), NoCertificate> {
+    async fn renew(&mut self, members: &[String]) -> Result<(), CertificateError> {
         let key = OwnKey::new(self.entropy.bytes());
-        let mut last = NoCertificate::ForNow("no member is known".to_owned());
+        let mut last_error = CertificateError::Temporary("no member is known".to_owned());
         for address in members {
             let request = CertificateRequest {
                 token: self.token.text.clone(),
@@ -101,14 +101,14 @@ impl Worker {
             };
             match get_certificate(&*self.network, address, request).await {
                 Ok(issued) => return self.install(key, issued),
-                Err(refused @ NoCertificate::Refused(_)) => return Err(refused),
-                Err(error) => last = error,
+                Err(refused @ CertificateError::Refused(_)) => return Err(refused),
+                Err(error) => last_error = error,
             }
         }
-        Err(last)
+        Err(last_error)
     }
 
-    fn install(&mut self, key: OwnKey, issued: IssuedCertificate) -> Result<(), NoCertificate> {
+    fn install(&mut self, key: OwnKey, issued: IssuedCertificate) -> Result<(), CertificateError> {
         let pass = WorkerPass {
             own: Some(Pair {
                 chain: issued.chain.iter().map(|der| der.to_vec()).collect(),
@@ -117,13 +117,13 @@ impl Worker {
             authorities: issued.authorities.iter().map(|der| der.to_vec()).collect(),
         };
         let renewed = self.network.renew(&pass);
-        renewed.map_err(|error| NoCertificate::ForNow(error.to_string()))?;
+        renewed.map_err(|error| CertificateError::Temporary(error.to_string()))?;
         self.renew_after = Duration::from_secs(issued.renew_after_seconds);
         Ok(())
     }
 
     /// Renews the certificate until the node stops.
-    pub fn stay(mut self, replicas: Recipient<FindReplicas>) {
+    pub fn spawn_renewal(mut self, replicas: Recipient<FindReplicas>) {
         tokio::task::spawn_local(async move {
             loop {
                 sleep(self.renew_after).await;
@@ -132,7 +132,7 @@ impl Worker {
                 members.extend(self.seeds.iter().cloned());
                 if let Err(reason) = self.renew(&members).await {
                     warn!(%reason, "this node's certificate was not renewed");
-                    self.renew_after = RENEW_AGAIN;
+                    self.renew_after = RENEW_RETRY_DELAY;
                 }
             }
         });
@@ -141,13 +141,13 @@ impl Worker {
 
 /// Why a member issued no certificate.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NoCertificate {
+pub enum CertificateError {
     /// The token was rejected permanently.
     #[error("{0}")]
     Refused(String),
     /// A temporary failure. A retry with this member or another one may succeed.
     #[error("{0}")]
-    ForNow(String),
+    Temporary(String),
 }
 
 /// Requests a certificate from the member at this address.
@@ -155,14 +155,14 @@ pub async fn get_certificate(
     network: &dyn Network,
     address: &str,
     request: CertificateRequest,
-) -> Result<IssuedCertificate, NoCertificate> {
-    let for_now = |reason: String| NoCertificate::ForNow(format!("{address}: {reason}"));
+) -> Result<IssuedCertificate, CertificateError> {
+    let temporary = |reason: String| CertificateError::Temporary(format!("{address}: {reason}"));
     let request_task = async {
         let dialled = dial(network, address, None).await;
-        let (outbox, mut inbox) = dialled.map_err(|error| for_now(error.to_string()))?;
+        let (outbox, mut inbox) = dialled.map_err(|error| temporary(error.to_string()))?;
         let call = Call::GetCertificate(Box::new(request));
         let sent = outbox.send(&FromDialler::Call { id: 1, call });
-        sent.map_err(|error| for_now(error.to_string()))?;
+        sent.map_err(|error| temporary(error.to_string()))?;
         match inbox.next().await {
             Some(Ok(FromListener::Answer {
                 answer: Ok(Answer::Certificate(issued)),
@@ -171,17 +171,17 @@ pub async fn get_certificate(
             Some(Ok(FromListener::Answer {
                 answer: Err(status),
                 ..
-            })) if status.code == 403 => Err(NoCertificate::Refused(status.message)),
+            })) if status.code == 403 => Err(CertificateError::Refused(status.message)),
             Some(Ok(FromListener::Answer {
                 answer: Err(status),
                 ..
-            })) => Err(for_now(status.message)),
-            Some(Err(error)) => Err(for_now(error.to_string())),
-            Some(Ok(_)) | None => Err(for_now("it gave no answer".to_owned())),
+            })) => Err(temporary(status.message)),
+            Some(Err(error)) => Err(temporary(error.to_string())),
+            Some(Ok(_)) | None => Err(temporary("it gave no answer".to_owned())),
         }
     };
-    let late = |_| Err(for_now("it did not answer in time".to_owned()));
+    let timed_out = |_| Err(temporary("it did not answer in time".to_owned()));
     timeout(ANSWER_TIMEOUT, request_task)
         .await
-        .unwrap_or_else(late)
+        .unwrap_or_else(timed_out)
 }

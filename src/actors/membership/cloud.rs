@@ -18,20 +18,20 @@ use crate::env::cloud::Cloud;
 use crate::raft::{PeerId, Status};
 
 /// Timeout for the cloud's answer. Its API takes tenths of a second, and callers wait for it.
-const ANSWER_MS_MAX: u64 = 2_000;
+const QUERY_TIMEOUT_MS: u64 = 2_000;
 /// The silence after which the leader asks the cloud: two election timeouts, so that one lost packet causes no request.
-const SILENT_MS: u64 = 1_000;
-/// Pause between two questions. Clouds throttle clients that ask some thousand times an hour.
-const AGAIN_MS: u64 = 2_000;
+const SILENCE_MS_MIN: u64 = 1_000;
+/// Minimum time between two queries. Clouds throttle clients that ask some thousand times an hour.
+const QUERY_INTERVAL_MS: u64 = 2_000;
 
 /// Asks about all these members at once; returns those whose instance is gone.
 pub(crate) async fn gone_members<Id: Ord + Display>(
     cloud: &dyn Cloud,
     silent: impl IntoIterator<Item = (Id, Listed)>,
 ) -> BTreeSet<Id> {
-    let asked = silent.into_iter().map(async |(id, contact)| {
+    let queries = silent.into_iter().map(async |(id, contact)| {
         let instance_status = cloud.instance_status(&contact.machine_id, &contact.boot_id);
-        match timeout(Duration::from_millis(ANSWER_MS_MAX), instance_status).await {
+        match timeout(Duration::from_millis(QUERY_TIMEOUT_MS), instance_status).await {
             Ok(Ok(instance_status)) => {
                 tracing::info!(node = contact.name, %id, ?instance_status, "the cloud answered with a member's instance status");
                 instance_status.is_dead().then_some(id)
@@ -46,7 +46,7 @@ pub(crate) async fn gone_members<Id: Ord + Display>(
             }
         }
     });
-    join_all(asked).await.into_iter().flatten().collect()
+    join_all(queries).await.into_iter().flatten().collect()
 }
 
 /// The instance statuses that the leader has received from the cloud.
@@ -55,7 +55,7 @@ pub(super) struct InstanceStatuses {
     /// Members whose instance is gone.
     gone: BTreeSet<PeerId>,
     /// When the cloud was last asked.
-    asked: Option<Instant>,
+    last_query: Option<Instant>,
 }
 
 impl InstanceStatuses {
@@ -64,7 +64,7 @@ impl InstanceStatuses {
         Self {
             cloud,
             gone: BTreeSet::new(),
-            asked: None,
+            last_query: None,
         }
     }
 
@@ -84,24 +84,24 @@ impl InstanceStatuses {
     }
 
     /// Returns the request to send to the cloud now, if any. It covers the silent members not yet known to be gone.
-    pub(super) fn question(
+    pub(super) fn next_query(
         &mut self,
         status: &Status,
     ) -> Option<impl Future<Output = BTreeSet<PeerId>> + use<>> {
-        let silent = |id: &PeerId| {
+        let is_silent = |id: &PeerId| {
             let progress = status.progress.get(id);
-            progress.is_some_and(|progress| progress.silent >= Duration::from_millis(SILENT_MS))
+            progress.is_some_and(|progress| progress.silent >= Duration::from_millis(SILENCE_MS_MIN))
         };
         let contacts = status.configuration.contacts.iter();
         let unknown: Vec<(PeerId, Listed)> = contacts
-            .filter(|(id, _)| silent(id) && !self.is_gone(**id))
+            .filter(|(id, _)| is_silent(id) && !self.is_gone(**id))
             .filter_map(|(id, bytes)| Some((*id, Contact::decode(bytes).ok()?.into())))
             .collect();
-        let again = Duration::from_millis(AGAIN_MS);
-        if unknown.is_empty() || self.asked.is_some_and(|at| at.elapsed() < again) {
+        let interval = Duration::from_millis(QUERY_INTERVAL_MS);
+        if unknown.is_empty() || self.last_query.is_some_and(|at| at.elapsed() < interval) {
             return None;
         }
-        self.asked = Some(Instant::now());
+        self.last_query = Some(Instant::now());
         let cloud = Rc::clone(&self.cloud);
         Some(async move { gone_members(&*cloud, unknown).await })
     }

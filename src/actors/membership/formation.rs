@@ -13,7 +13,7 @@ use crate::actors::protocol::wire::{Answer, Call, Contact, Identity};
 use crate::raft::{ClusterId, Configuration, PeerId};
 
 /// A seed that has not answered within this time counts as silent in this round.
-const ANSWER_MS_MAX: u64 = 1_000;
+const REQUEST_TIMEOUT_MS: u64 = 1_000;
 
 /// How long empty seeds wait before they bootstrap a cluster. They may all have restarted, while their cluster is still
 /// alive on other nodes. Its leader connects to a returning node within 2 s (1 s for dialling and a 1 s pause, see
@@ -27,17 +27,17 @@ pub(super) struct BootstrapDelay {
 }
 
 impl BootstrapDelay {
-    /// Whether the node must still wait. `about_to` says whether it is ready to bootstrap a cluster.
-    pub(super) fn lasts(&mut self, about_to: bool) -> bool {
+    /// Whether the node must still wait. `is_ready` says whether it is ready to bootstrap a cluster.
+    pub(super) fn must_wait(&mut self, is_ready: bool) -> bool {
         let since = self.since.take().unwrap_or_else(Instant::now);
-        self.since = about_to.then_some(since);
-        about_to && since.elapsed() < Duration::from_millis(BOOTSTRAP_DELAY_MS)
+        self.since = is_ready.then_some(since);
+        is_ready && since.elapsed() < Duration::from_millis(BOOTSTRAP_DELAY_MS)
     }
 }
 
 /// Asks a seed for its identity; `None` if it does not answer.
 pub(super) async fn ask_identity(rpc_client: &Addr<RpcClient>, address: &str) -> Option<Identity> {
-    let deadline = Instant::now() + Duration::from_millis(ANSWER_MS_MAX);
+    let deadline = Instant::now() + Duration::from_millis(REQUEST_TIMEOUT_MS);
     let request = RpcRequest {
         address: address.to_owned(),
         call: Call::Who,
@@ -59,7 +59,7 @@ pub(super) async fn ask_identity(rpc_client: &Addr<RpcClient>, address: &str) ->
 
 /// The seeds' answers to a new cluster.
 #[derive(Debug, Default)]
-pub(super) struct Formed {
+pub(super) struct FormReplies {
     /// Seeds that belong to the new cluster.
     pub(super) accepted: Vec<PeerId>,
     /// Whether a seed knows of a living cluster.
@@ -67,7 +67,7 @@ pub(super) struct Formed {
 }
 
 /// Status code with which a seed refuses a new cluster because one exists already.
-pub(crate) const VETO: u16 = 409;
+pub(crate) const VETO_CODE: u16 = 409;
 
 /// Asks these nodes to belong to a new cluster.
 pub(super) async fn ask_to_form(
@@ -75,27 +75,27 @@ pub(super) async fn ask_to_form(
     others: BTreeMap<PeerId, String>,
     cluster: ClusterId,
     configuration: Configuration,
-) -> Formed {
-    let asked = others.into_iter().map(async |(id, address)| {
+) -> FormReplies {
+    let requests = others.into_iter().map(async |(id, address)| {
         let request = RpcRequest {
             address,
             call: Call::Form {
                 cluster,
                 configuration: configuration.clone(),
             },
-            deadline: Instant::now() + Duration::from_millis(ANSWER_MS_MAX),
+            deadline: Instant::now() + Duration::from_millis(REQUEST_TIMEOUT_MS),
         };
         (id, rpc_client.send(request).await)
     });
-    let mut formed = Formed::default();
-    for (id, answer) in futures::future::join_all(asked).await {
+    let mut replies = FormReplies::default();
+    for (id, answer) in futures::future::join_all(requests).await {
         match answer {
-            Ok(Ok(Answer::Formed)) => formed.accepted.push(id),
-            Ok(Err(RpcError::Refused(status))) => formed.vetoed |= status.code == VETO,
+            Ok(Ok(Answer::Formed)) => replies.accepted.push(id),
+            Ok(Err(RpcError::Refused(status))) => replies.vetoed |= status.code == VETO_CODE,
             _ => {}
         }
     }
-    formed
+    replies
 }
 
 /// A configuration with all seeds. Sorted by name, the first that may vote are voters; the rest are learners.
@@ -118,12 +118,12 @@ pub(super) fn first_configuration(
 }
 
 /// Whether all seeds have answered.
-pub(super) fn have_answered(seeds: &[String], identities: &BTreeMap<String, Identity>) -> bool {
-    silent(seeds, identities).next().is_none()
+pub(super) fn all_have_answered(seeds: &[String], identities: &BTreeMap<String, Identity>) -> bool {
+    silent_seeds(seeds, identities).next().is_none()
 }
 
 /// The seeds that did not answer.
-pub(super) fn silent<'a>(
+pub(super) fn silent_seeds<'a>(
     seeds: &'a [String],
     identities: &BTreeMap<String, Identity>,
 ) -> impl Iterator<Item = &'a str> {
@@ -133,13 +133,13 @@ pub(super) fn silent<'a>(
 
 /// Returns an error text if the seed addresses do not belong to distinct nodes.
 pub(super) fn seed_conflict(identities: &BTreeMap<String, Identity>) -> Option<String> {
-    shared_name(identities).or_else(|| shared_process(identities))
+    duplicate_name(identities).or_else(|| duplicate_process(identities))
 }
 
 /// Returns an error text if one process responds at two seed addresses. A certificate contains no address, so an
 /// attacker on the network could redirect a node's requests back to the node itself. The node would then find all seeds
 /// empty, and replace the running cluster with a snapshot.
-fn shared_process(identities: &BTreeMap<String, Identity>) -> Option<String> {
+fn duplicate_process(identities: &BTreeMap<String, Identity>) -> Option<String> {
     let mut seen: BTreeMap<PeerId, &str> = BTreeMap::new();
     identities.iter().find_map(|(address, identity)| {
         let other = seen.insert(identity.id, address)?;
@@ -153,11 +153,11 @@ fn shared_process(identities: &BTreeMap<String, Identity>) -> Option<String> {
 
 /// Returns an error text if two seeds have the same name. Only one of them could be a node, and the cluster would treat
 /// one as a restart of the other.
-fn shared_name(identities: &BTreeMap<String, Identity>) -> Option<String> {
-    let mut named: BTreeMap<&str, &Identity> = BTreeMap::new();
+fn duplicate_name(identities: &BTreeMap<String, Identity>) -> Option<String> {
+    let mut by_name: BTreeMap<&str, &Identity> = BTreeMap::new();
     identities.values().find_map(|identity| {
         let Contact { name, address, .. } = &identity.contact;
-        let first = *named.entry(name).or_insert(identity);
+        let first = *by_name.entry(name).or_insert(identity);
         (first.id != identity.id).then(|| {
             let other = &first.contact.address;
             format!("the processes at {other} and {address} have one node name, {name:?}: each needs its own --name")

@@ -12,7 +12,7 @@ use actix::prelude::*;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::formation::{BootstrapDelay, ask_identity, have_answered, seed_conflict, silent};
+use super::formation::{BootstrapDelay, ask_identity, all_have_answered, seed_conflict, silent_seeds};
 use crate::actors::protocol::client::RpcClient;
 use crate::actors::protocol::wire::{Contact, Identity};
 use crate::actors::raft::peer::StartRaft;
@@ -32,18 +32,18 @@ mod survivors;
 mod tests;
 
 /// `--init` waits this long for seeds that do not answer, because one of them may know a cluster.
-const INIT_WAIT_MS: u64 = 5_000;
+const INIT_TIMEOUT_MS: u64 = 5_000;
 /// `--init` waits this long for other seeds that are bootstrapping a cluster. They make or abandon their claim in less
 /// time (`archive.rs`). The limit is needed because a seed that waits for a dead seed may wait forever.
-const INIT_YIELDS_MS: u64 = 60_000;
+const INIT_YIELD_MS: u64 = 60_000;
 /// Pause between two rounds of asking the seeds.
-const ROUND_MS: u64 = 250;
+const ROUND_INTERVAL_MS: u64 = 250;
 /// How long a cluster counts as alive after its leader tried to reach an earlier process of this node. A leader retries
 /// at least every 2 s, and a new leader tries as soon as it is elected. The value is three times the silence after
 /// which a node is not ready.
-const CALL_LASTS_MS: u64 = 30_000;
+const LEADER_CONTACT_TTL_MS: u64 = 30_000;
 /// A node that had no session with a leader for this long asks for admission again.
-const UNLINKED_MS_MAX: u64 = 5_000;
+const REJOIN_DELAY_MS: u64 = 5_000;
 
 /// A session with the leader at this peer address ("" if unknown) has opened. `None` means that the session closed.
 #[derive(Message, Clone)]
@@ -78,20 +78,20 @@ pub struct Form {
 pub enum FormRefused {
     /// A cluster exists already, so no other one may be bootstrapped.
     #[error("{0}")]
-    Elsewhere(String),
+    ClusterExists(String),
     /// The request is wrong, or this seed takes part in another attempt.
     #[error("{0}")]
-    Otherwise(&'static str),
+    Invalid(&'static str),
 }
 
-/// Asks for this node's [`Part`] in a cluster.
+/// Asks for this node's [`JoinState`].
 #[derive(Message)]
-#[rtype(result = "Part")]
-pub struct GetPart;
+#[rtype(result = "JoinState")]
+pub struct GetJoinState;
 
 /// A consistent snapshot of this node's cluster membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Part {
+pub struct JoinState {
     /// Its cluster.
     pub cluster: Option<ClusterId>,
     /// It has no cluster, and a leader recently tried to reach an earlier incarnation of it.
@@ -127,9 +127,9 @@ pub struct Joiner {
     /// Whether a leader has admitted this incarnation.
     registered: bool,
     /// When the last session with a leader closed; `None` while one is open.
-    unlinked_since: Option<Instant>,
+    disconnected_at: Option<Instant>,
     /// The leader that opened the last session.
-    linked_by: Option<String>,
+    last_leader: Option<String>,
     busy: bool,
     /// The new cluster that this node is bootstrapping or has accepted. It is kept across attempts, because some seeds
     /// may have accepted it already. An accepted cluster is kept until a leader connects.
@@ -137,11 +137,11 @@ pub struct Joiner {
     started: Instant,
     bootstrap_delay: BootstrapDelay,
     /// The leader that tried to reach an earlier incarnation of this node, and the time of its last attempt.
-    missed_by: Option<(String, Instant)>,
+    leader_contact: Option<(String, Instant)>,
     /// Attempts to join so far. Each asks another seed.
     attempts: usize,
     /// Why this process must end, if it must.
-    ended: watch::Sender<Option<String>>,
+    exit_reason: watch::Sender<Option<String>>,
     /// The last logged reason why this node is in no cluster.
     last_reason: String,
     /// The archive, if there is one.
@@ -152,7 +152,7 @@ pub struct Joiner {
 
 /// What to do after a round of requests to the seeds.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Next {
+enum Action {
     /// Ask for admission at this address.
     Join(String),
     /// `--init`: bootstrap a cluster of this node alone.
@@ -172,7 +172,7 @@ enum Next {
 /// A round of requests to the seeds has ended.
 #[derive(Message)]
 #[rtype(result = "()")]
-struct Asked {
+struct RoundEnded {
     /// The seeds that answered, by the address that was asked.
     identities: BTreeMap<String, Identity>,
 }
@@ -194,15 +194,15 @@ impl Joiner {
             entropy,
             cluster: watch::Sender::new(None),
             registered: false,
-            unlinked_since: Some(Instant::now()),
-            linked_by: None,
+            disconnected_at: Some(Instant::now()),
+            last_leader: None,
             busy: false,
             bootstrap: None,
             started: Instant::now(),
             bootstrap_delay: BootstrapDelay::default(),
-            missed_by: None,
+            leader_contact: None,
             attempts: 0,
-            ended: watch::Sender::new(None),
+            exit_reason: watch::Sender::new(None),
             last_reason: String::new(),
             restoring: None,
             gateway: watch::channel(None).1,
@@ -222,8 +222,8 @@ impl Joiner {
 
     /// Returns a channel that receives the reason if this process must exit. Some states can only be left by starting a
     /// new incarnation. Exiting is safe, because any Kagero process may end at any time.
-    pub fn ends(&self) -> watch::Receiver<Option<String>> {
-        self.ended.subscribe()
+    pub fn exit_reason(&self) -> watch::Receiver<Option<String>> {
+        self.exit_reason.subscribe()
     }
 
     fn may_belong_to(&self, cluster: ClusterId) -> bool {
@@ -236,10 +236,10 @@ impl Joiner {
     }
 
     /// The leader that tried to reach an earlier incarnation of this node, as long as its cluster may still be alive.
-    fn called_by(&self) -> Option<&str> {
-        let lasts = Duration::from_millis(CALL_LASTS_MS);
-        let (leader, at) = self.missed_by.as_ref()?;
-        (at.elapsed() < lasts).then_some(leader)
+    fn calling_leader(&self) -> Option<&str> {
+        let ttl = Duration::from_millis(LEADER_CONTACT_TTL_MS);
+        let (leader, at) = self.leader_contact.as_ref()?;
+        (at.elapsed() < ttl).then_some(leader)
     }
 
     /// Whether a log message differs from the previous one. A node may retry four times per second for days, and must
@@ -264,7 +264,7 @@ impl Joiner {
     /// Logs which seeds this node waits for before a cluster can be bootstrapped.
     fn log_missing_seeds(&mut self, identities: &BTreeMap<String, Identity>) {
         let founders: Vec<_> = self.other_bootstrappers(identities).collect();
-        let silent: Vec<_> = silent(&self.introduction.seeds, identities).collect();
+        let silent: Vec<_> = silent_seeds(&self.introduction.seeds, identities).collect();
         let (founders, silent) = (founders.join(", "), silent.join(", "));
         if founders.len() + silent.len() > 0
             && self.is_new_message(&format!("{founders}; {silent}"))
@@ -276,22 +276,22 @@ impl Joiner {
     /// Starts a round now and then periodically. While the leader has a session with this node, a round does nothing,
     /// so the period is longer.
     fn repeat_rounds(&mut self, ctx: &mut Context<Self>) {
-        self.round(ctx);
-        let period = if self.registered && self.unlinked_since.is_none() {
+        self.start_round(ctx);
+        let period = if self.registered && self.disconnected_at.is_none() {
             timers::GRID
         } else {
-            Duration::from_millis(ROUND_MS)
+            Duration::from_millis(ROUND_INTERVAL_MS)
         };
         ctx.run_later(timers::delay(period), Self::repeat_rounds);
     }
 
     /// Asks the seeds, unless a round is under way or a leader knows this node.
-    fn round(&mut self, ctx: &mut Context<Self>) {
-        let limit = Duration::from_millis(UNLINKED_MS_MAX);
-        let forgotten = self
-            .unlinked_since
+    fn start_round(&mut self, ctx: &mut Context<Self>) {
+        let limit = Duration::from_millis(REJOIN_DELAY_MS);
+        let should_rejoin = self
+            .disconnected_at
             .is_some_and(|since| since.elapsed() >= limit);
-        if self.busy || (self.registered && !forgotten) {
+        if self.busy || (self.registered && !should_rejoin) {
             return;
         }
         self.busy = true;
@@ -300,21 +300,21 @@ impl Joiner {
             self.introduction.seeds.clone(),
             ctx.address(),
         );
-        let called_by = self.called_by().filter(|by| !by.is_empty());
-        seeds.extend(called_by.map(str::to_owned));
+        let calling_leader = self.calling_leader().filter(|by| !by.is_empty());
+        seeds.extend(calling_leader.map(str::to_owned));
         seeds.sort();
         seeds.dedup();
         let requests = async move {
-            let questions = seeds
+            let queries = seeds
                 .iter()
                 .map(|address| ask_identity(&rpc_client, address));
-            let answers = futures::future::join_all(questions).await;
+            let answers = futures::future::join_all(queries).await;
             let identities = seeds
                 .iter()
                 .cloned()
                 .zip(answers)
                 .filter_map(|(seed, identity)| Some((seed, identity?)));
-            me.do_send(Asked {
+            me.do_send(RoundEnded {
                 identities: identities.collect(),
             });
         };
@@ -322,47 +322,47 @@ impl Joiner {
     }
 
     /// Decides what to do after the seeds' answers.
-    fn next(&self, identities: &BTreeMap<String, Identity>) -> Next {
+    fn next_action(&self, identities: &BTreeMap<String, Identity>) -> Action {
         let own = self.introduction.id;
         let cluster_of = |identity: &Identity| identity.cluster.map(|cluster| cluster.id);
         if let Some(cluster) = self.cluster() {
             // Ask the leader of this node's cluster, which may be this node itself. Never join another cluster.
-            let ours = |identity: &Identity| {
+            let is_ours = |identity: &Identity| {
                 identity.id != own && cluster_of(identity) == Some(cluster.id)
             };
-            return Next::Join(
-                self.seed_to_join(identities, ours)
-                    .unwrap_or_else(|| self.last_resort()),
+            return Action::Join(
+                self.seed_to_join(identities, is_ours)
+                    .unwrap_or_else(|| self.fallback_address()),
             );
         }
         let attempt = self.bootstrap.as_ref().map(|(cluster, _)| cluster.id);
-        let alien =
+        let is_foreign =
             |identity: &Identity| cluster_of(identity).is_some() && cluster_of(identity) != attempt;
-        if let Some(address) = self.seed_to_join(identities, alien) {
-            return Next::Join(address);
+        if let Some(address) = self.seed_to_join(identities, is_foreign) {
+            return Action::Join(address);
         }
         // If a leader tries to reach one of these nodes, its cluster is still alive on nodes that are not seeds.
-        if self.called_by().is_some() || identities.values().any(|identity| identity.called) {
-            return Next::Wait;
+        if self.calling_leader().is_some() || identities.values().any(|identity| identity.called) {
+            return Action::Wait;
         }
-        let all_answered = have_answered(&self.introduction.seeds, identities);
+        let all_answered = all_have_answered(&self.introduction.seeds, identities);
         let all_empty = identities
             .values()
             .all(|identity| identity.cluster.is_none());
         // A node may start its claimed epoch long after others saw the claim, if the object store responded slowly.
-        let others = self.other_bootstrappers(identities).next().is_some();
-        let yield_limit = Duration::from_millis(INIT_YIELDS_MS);
-        let yields = !self.introduction.init || self.started.elapsed() < yield_limit;
-        if others && yields && self.bootstrap.is_none() {
-            return Next::Wait;
+        let has_rival = self.other_bootstrappers(identities).next().is_some();
+        let yield_limit = Duration::from_millis(INIT_YIELD_MS);
+        let should_yield = !self.introduction.init || self.started.elapsed() < yield_limit;
+        if has_rival && should_yield && self.bootstrap.is_none() {
+            return Action::Wait;
         }
         if self.introduction.init {
-            let waited = self.started.elapsed() >= Duration::from_millis(INIT_WAIT_MS);
-            let decided = all_answered || waited;
+            let timed_out = self.started.elapsed() >= Duration::from_millis(INIT_TIMEOUT_MS);
+            let decided = all_answered || timed_out;
             return if decided {
-                Next::BootstrapAlone
+                Action::BootstrapAlone
             } else {
-                Next::Wait
+                Action::Wait
             };
         }
         // `identities` is in order of address, so all seeds agree on which one bootstraps. A node that cannot vote
@@ -378,13 +378,13 @@ impl Joiner {
         };
         match (&self.bootstrap, seed_conflict(identities)) {
             (Some(attempt), _) if !(all_answered && all_empty && replaced(attempt)) => {
-                Next::Bootstrap
+                Action::Bootstrap
             }
-            (Some(_), _) if others => Next::Yield,
-            (_, Some(refused)) => Next::Refuse(refused),
-            (Some(_), None) => Next::RestartBootstrap,
-            (None, None) if bootstraps && all_answered && all_empty => Next::Bootstrap,
-            (None, None) => Next::Wait,
+            (Some(_), _) if has_rival => Action::Yield,
+            (_, Some(refused)) => Action::Refuse(refused),
+            (Some(_), None) => Action::RestartBootstrap,
+            (None, None) if bootstraps && all_answered && all_empty => Action::Bootstrap,
+            (None, None) => Action::Wait,
         }
     }
 
@@ -393,27 +393,27 @@ impl Joiner {
     fn seed_to_join(
         &self,
         identities: &BTreeMap<String, Identity>,
-        wanted: impl Fn(&Identity) -> bool,
+        is_wanted: impl Fn(&Identity) -> bool,
     ) -> Option<String> {
-        let mut wanted: Vec<_> = identities
+        let mut matching: Vec<_> = identities
             .iter()
-            .filter(|(_, identity)| wanted(identity))
+            .filter(|(_, identity)| is_wanted(identity))
             .collect();
         let epoch = |identity: &Identity| identity.cluster.map(|cluster| cluster.epoch);
-        let latest = wanted.iter().map(|(_, identity)| epoch(identity)).max();
-        wanted.retain(|(_, identity)| Some(epoch(identity)) == latest);
-        let knowing = wanted
+        let latest = matching.iter().map(|(_, identity)| epoch(identity)).max();
+        matching.retain(|(_, identity)| Some(epoch(identity)) == latest);
+        let with_leader = matching
             .iter()
             .filter(|(_, identity)| identity.leader.is_some());
-        let knowing: Vec<_> = knowing.copied().collect();
-        let asked = if knowing.is_empty() { wanted } else { knowing };
-        let turn = self.attempts.checked_rem(asked.len())?;
-        Some(asked[turn].0.clone())
+        let with_leader: Vec<_> = with_leader.copied().collect();
+        let candidates = if with_leader.is_empty() { matching } else { with_leader };
+        let index = self.attempts.checked_rem(candidates.len())?;
+        Some(candidates[index].0.clone())
     }
 
     /// The address to ask if no node of this node's cluster responds. A node that cannot vote never leads, so it asks
     /// its seeds. If it is a revoked worker, they respond only with the reason for the rejection.
-    fn last_resort(&self) -> String {
+    fn fallback_address(&self) -> String {
         let own = &self.introduction.contact;
         let others = self.introduction.seeds.iter();
         let others: Vec<_> = others.filter(|seed| **seed != own.address).collect();
@@ -424,7 +424,7 @@ impl Joiner {
     }
 
     /// Gives up an attempt to bootstrap that no seed has accepted, because there is another cluster.
-    fn yield_attempt(&mut self, identities: &BTreeMap<String, Identity>) {
+    fn abandon_attempt(&mut self, identities: &BTreeMap<String, Identity>) {
         let accepted = |(cluster, _): &(ClusterId, Configuration)| {
             let mut seeds = identities.values();
             seeds.any(|identity| identity.cluster.is_some_and(|own| own.id == cluster.id))
@@ -434,7 +434,7 @@ impl Joiner {
         }
     }
 
-    fn take_part(&mut self, cluster: ClusterId, bootstrap: Option<Configuration>) {
+    fn enter_cluster(&mut self, cluster: ClusterId, bootstrap: Option<Configuration>) {
         assert!(
             self.may_belong_to(cluster),
             "an incarnation belongs to one cluster for ever"
@@ -444,26 +444,26 @@ impl Joiner {
         self.start_raft(StartRaft { cluster, bootstrap });
     }
 
-    fn start_raft(&self, part: StartRaft) {
-        let (taken, ended) = (self.peer.send(part), self.ended.clone());
+    fn start_raft(&self, message: StartRaft) {
+        let (accepted, exit_reason) = (self.peer.send(message), self.exit_reason.clone());
         tokio::task::spawn_local(async move {
             // No answer means that the node is stopping.
-            if taken.await == Ok(false) {
+            if accepted.await == Ok(false) {
                 let reason = "it promised a later epoch than its cluster's";
-                end(&ended, format!("{reason}: it must be started again"));
+                request_exit(&exit_reason, format!("{reason}: it must be started again"));
             }
         });
     }
 }
 
 /// Makes this process exit. Its supervisor then starts a new one.
-fn end(ended: &watch::Sender<Option<String>>, reason: String) {
-    let is_new = |ended: &mut Option<String>| {
-        let first = ended.is_none();
-        ended.get_or_insert_with(|| reason.clone());
+fn request_exit(exit_reason: &watch::Sender<Option<String>>, reason: String) {
+    let is_new = |exit_reason: &mut Option<String>| {
+        let first = exit_reason.is_none();
+        exit_reason.get_or_insert_with(|| reason.clone());
         first
     };
-    if ended.send_if_modified(is_new) {
+    if exit_reason.send_if_modified(is_new) {
         tracing::error!(reason, "this process must end");
     }
 }
@@ -476,44 +476,44 @@ impl Actor for Joiner {
     }
 }
 
-impl Handler<Asked> for Joiner {
+impl Handler<RoundEnded> for Joiner {
     type Result = ();
 
-    fn handle(&mut self, Asked { identities }: Asked, ctx: &mut Self::Context) {
+    fn handle(&mut self, RoundEnded { identities }: RoundEnded, ctx: &mut Self::Context) {
         if self.cluster().is_some() {
-            self.spread(&identities, ctx);
+            self.forward_bootstrap(&identities, ctx);
         }
-        let next = self.next(&identities);
-        let begins = next == Next::Bootstrap && self.bootstrap.is_none();
-        if self.bootstrap_delay.lasts(begins) {
+        let next = self.next_action(&identities);
+        let begins = next == Action::Bootstrap && self.bootstrap.is_none();
+        if self.bootstrap_delay.must_wait(begins) {
             self.busy = false;
             return;
         }
         match next {
-            Next::Join(address) => {
-                self.yield_attempt(&identities);
+            Action::Join(address) => {
+                self.abandon_attempt(&identities);
                 let to = identities
                     .get(&address)
                     .and_then(|identity| identity.cluster);
                 self.join(address, to, ctx);
             }
-            Next::RestartBootstrap => {
+            Action::RestartBootstrap => {
                 self.bootstrap = None;
-                self.begin(Some(&identities), ctx);
+                self.begin_bootstrap(Some(&identities), ctx);
             }
-            Next::Yield => {
+            Action::Yield => {
                 self.bootstrap = None;
                 self.busy = false;
             }
-            Next::Bootstrap => self.begin(Some(&identities), ctx),
-            Next::BootstrapAlone => self.begin(None, ctx),
-            Next::Refuse(refused) => {
+            Action::Bootstrap => self.begin_bootstrap(Some(&identities), ctx),
+            Action::BootstrapAlone => self.begin_bootstrap(None, ctx),
+            Action::Refuse(refused) => {
                 self.busy = false;
                 if self.is_new_message(&refused) {
                     tracing::error!(reason = refused, "no cluster is formed");
                 }
             }
-            Next::Wait => {
+            Action::Wait => {
                 self.busy = false;
                 self.log_missing_seeds(&identities);
             }
@@ -535,12 +535,12 @@ impl Handler<Form> for Joiner {
         match self.cluster() {
             Some(own) if own == cluster => Ok(()),
             Some(own) => {
-                let elsewhere = format!("this node belongs to cluster {:016x}", own.id);
-                Err(FormRefused::Elsewhere(elsewhere))
+                let reason = format!("this node belongs to cluster {:016x}", own.id);
+                Err(FormRefused::ClusterExists(reason))
             }
             None if !configuration.contacts.contains_key(&self.introduction.id) => {
-                let other = "the configuration names another incarnation of this node";
-                Err(FormRefused::Otherwise(other))
+                let reason = "the configuration names another incarnation of this node";
+                Err(FormRefused::Invalid(reason))
             }
             None if self
                 .bootstrap
@@ -550,16 +550,16 @@ impl Handler<Form> for Joiner {
                 tracing::warn!(
                     "two seeds try to bootstrap a cluster each: give all nodes the same seeds"
                 );
-                let other = "this node is bootstrapping another cluster";
-                Err(FormRefused::Otherwise(other))
+                let reason = "this node is bootstrapping another cluster";
+                Err(FormRefused::Invalid(reason))
             }
-            None if self.called_by().is_some() => {
-                let called = "a leader called for an earlier process of this node".to_owned();
-                Err(FormRefused::Elsewhere(called))
+            None if self.calling_leader().is_some() => {
+                let reason = "a leader called for an earlier process of this node".to_owned();
+                Err(FormRefused::ClusterExists(reason))
             }
             None => {
                 self.bootstrap = Some((cluster, configuration.clone()));
-                self.take_part(cluster, Some(configuration));
+                self.enter_cluster(cluster, Some(configuration));
                 Ok(())
             }
         }
@@ -573,7 +573,7 @@ impl Handler<Adopt> for Joiner {
         match self.cluster() {
             Some(own) if own.precedes(cluster) => {
                 self.bootstrap = None;
-                self.take_part(cluster, None);
+                self.enter_cluster(cluster, None);
             }
             // A recovery may have failed after this node had promised to leave this epoch, so it must take part again.
             Some(own) if own == cluster => self.start_raft(StartRaft {
@@ -590,8 +590,8 @@ impl Handler<SessionChanged> for Joiner {
 
     fn handle(&mut self, SessionChanged(leader): SessionChanged, _: &mut Self::Context) {
         self.bootstrap = self.bootstrap.take().filter(|_| leader.is_none());
-        self.unlinked_since = leader.is_none().then(Instant::now);
-        self.linked_by = leader.or(self.linked_by.take());
+        self.disconnected_at = leader.is_none().then(Instant::now);
+        self.last_leader = leader.or(self.last_leader.take());
     }
 }
 
@@ -604,20 +604,20 @@ impl Handler<FoundByLeader> for Joiner {
                 leader,
                 "a leader called for an earlier process of this node"
             );
-            self.missed_by = Some((leader, Instant::now()));
+            self.leader_contact = Some((leader, Instant::now()));
         }
     }
 }
 
-impl Handler<GetPart> for Joiner {
-    type Result = MessageResult<GetPart>;
+impl Handler<GetJoinState> for Joiner {
+    type Result = MessageResult<GetJoinState>;
 
-    fn handle(&mut self, _: GetPart, _: &mut Self::Context) -> Self::Result {
+    fn handle(&mut self, _: GetJoinState, _: &mut Self::Context) -> Self::Result {
         let cluster = self.cluster();
-        let claims = self.restoring.as_ref().is_some_and(Restoring::claims);
-        MessageResult(Part {
+        let claims = self.restoring.as_ref().is_some_and(Restoring::is_claiming);
+        MessageResult(JoinState {
             cluster,
-            called: cluster.is_none() && self.called_by().is_some(),
+            called: cluster.is_none() && self.calling_leader().is_some(),
             bootstraps: cluster.is_none() && (claims || self.bootstrap.is_some()),
         })
     }

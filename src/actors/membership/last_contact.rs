@@ -34,9 +34,9 @@ impl LastContact {
 
     /// Sets the present members, and forgets the contacts of those that were removed.
     pub(super) fn on_members(&mut self, members: impl Iterator<Item = PeerId>) {
-        let before = std::mem::replace(&mut self.members, members.collect());
-        for left_out in before.difference(&self.members) {
-            self.heard_at.remove(left_out);
+        let previous = std::mem::replace(&mut self.members, members.collect());
+        for removed in previous.difference(&self.members) {
+            self.heard_at.remove(removed);
         }
     }
 
@@ -58,39 +58,39 @@ mod tests {
 
     #[test]
     fn removed_peer_counts_as_silent_until_it_responds() {
-        let (mut last_contact, began) = (LastContact::default(), Instant::now());
-        let at = |ms| began + Duration::from_millis(ms);
-        let (stays, goes) = (PeerId(1), PeerId(2));
+        let (mut last_contact, start) = (LastContact::default(), Instant::now());
+        let at = |ms| start + Duration::from_millis(ms);
+        let (kept, removed) = (PeerId(1), PeerId(2));
         assert_eq!(
-            last_contact.silence(goes, at(0)),
+            last_contact.silence(removed, at(0)),
             Duration::MAX,
-            "never heard"
+            "the node has never responded"
         );
-        last_contact.on_members([stays, goes].into_iter());
-        for id in [stays, goes] {
+        last_contact.on_members([kept, removed].into_iter());
+        for id in [kept, removed] {
             last_contact.on_response(id, at(0));
             assert_eq!(
                 last_contact.silence(id, at(700)),
                 Duration::from_millis(700)
             );
         }
-        last_contact.on_members([stays].into_iter());
+        last_contact.on_members([kept].into_iter());
         assert_eq!(
-            last_contact.silence(stays, at(700)),
+            last_contact.silence(kept, at(700)),
             Duration::from_millis(700)
         );
-        assert_eq!(last_contact.silence(goes, at(700)), Duration::MAX);
-        last_contact.on_response(goes, at(900));
-        last_contact.on_members([stays].into_iter());
+        assert_eq!(last_contact.silence(removed, at(700)), Duration::MAX);
+        last_contact.on_response(removed, at(900));
+        last_contact.on_members([kept].into_iter());
         assert_eq!(
-            last_contact.silence(goes, at(1_000)),
+            last_contact.silence(removed, at(1_000)),
             Duration::from_millis(100)
         );
-        last_contact.retain(|id| id == stays);
+        last_contact.retain(|id| id == kept);
         assert_eq!(
-            last_contact.silence(goes, at(1_000)),
+            last_contact.silence(removed, at(1_000)),
             Duration::MAX,
-            "forgotten"
+            "`retain` removed the node"
         );
     }
 }

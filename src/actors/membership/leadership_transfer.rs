@@ -16,7 +16,7 @@ use crate::raft::{Candidate, PeerId, Status};
 const SILENT_MS_MAX: u64 = 500;
 /// Pause between two attempts. During an attempt nothing can be written, so attempts take a quarter of the time at
 /// most.
-const AGAIN_MS: u64 = 2_000;
+const RETRY_DELAY_MS: u64 = 2_000;
 
 /// Whether this node is about to go away.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -42,7 +42,7 @@ pub struct Leave(pub Leaving);
 #[derive(Debug, Default)]
 pub(super) struct ShutdownTransfer {
     leaving: Leaving,
-    tried: Option<Instant>,
+    last_attempt: Option<Instant>,
 }
 
 impl ShutdownTransfer {
@@ -58,23 +58,23 @@ impl ShutdownTransfer {
             return;
         }
         self.leaving = leaving;
-        self.tried = self.tried.filter(|_| leaving != Leaving::Now);
+        self.last_attempt = self.last_attempt.filter(|_| leaving != Leaving::Now);
     }
 
     /// Called when this node becomes leader again. The last transfer succeeded, so the next one need not wait.
     pub(super) fn on_leadership(&mut self) {
-        self.tried = None;
+        self.last_attempt = None;
     }
 
     /// Whether the last attempt was so recent that the next must wait.
     pub(super) fn must_wait(&self) -> bool {
-        let again = Duration::from_millis(AGAIN_MS);
-        self.tried.is_some_and(|at| at.elapsed() < again)
+        let delay = Duration::from_millis(RETRY_DELAY_MS);
+        self.last_attempt.is_some_and(|at| at.elapsed() < delay)
     }
 
     /// Records that an attempt starts now.
     pub(super) fn on_attempt(&mut self) {
-        self.tried = Some(Instant::now());
+        self.last_attempt = Some(Instant::now());
         if self.leaving == Leaving::AtRisk {
             self.leaving = Leaving::No;
         }
@@ -89,16 +89,16 @@ pub(super) fn successor(
     candidates: &BTreeMap<PeerId, Candidate>,
     leaving: Leaving,
 ) -> Option<PeerId> {
-    let evicting = |peer: &PeerId| candidates.get(peer).is_none_or(|c| c.evicting);
-    let dead = |peer: &PeerId| candidates.get(peer).is_some_and(|c| c.proven_dead);
+    let is_evicting = |peer: &PeerId| candidates.get(peer).is_none_or(|c| c.evicting);
+    let is_dead = |peer: &PeerId| candidates.get(peer).is_some_and(|c| c.proven_dead);
     let voters = status.configuration.voters.iter().copied();
     voters
-        .filter(|peer| *peer != status.id && !dead(peer))
-        .filter(|peer| leaving == Leaving::Now || !evicting(peer))
+        .filter(|peer| *peer != status.id && !is_dead(peer))
+        .filter(|peer| leaving == Leaving::Now || !is_evicting(peer))
         .filter_map(|peer| Some((peer, status.progress.get(&peer)?)))
         .filter(|(_, progress)| progress.silent < Duration::from_millis(SILENT_MS_MAX))
         .filter(|(_, progress)| !progress.gone)
-        .min_by_key(|(peer, progress)| (evicting(peer), Reverse(progress.matched), *peer))
+        .min_by_key(|(peer, progress)| (is_evicting(peer), Reverse(progress.matched), *peer))
         .map(|(peer, _)| peer)
 }
 
@@ -108,7 +108,7 @@ mod tests {
     use crate::raft::{Configuration, PeerProgress, Role};
 
     /// Peer 1 leads. Each voter has a matched index, a silence in milliseconds, and perhaps a termination notice.
-    fn chosen(voters: &[(u64, u64, u64, bool)], leaving: Leaving) -> Option<u64> {
+    fn successor_of(voters: &[(u64, u64, u64, bool)], leaving: Leaving) -> Option<u64> {
         let progress = |matched, silent| PeerProgress {
             matched,
             silent: Duration::from_millis(silent),
@@ -116,7 +116,7 @@ mod tests {
             caught_up: true,
             snapshot: None,
         };
-        let known = |evicting| Candidate {
+        let candidate = |evicting| Candidate {
             evicting,
             ..Candidate::default()
         };
@@ -140,9 +140,9 @@ mod tests {
         };
         let mut candidates: BTreeMap<PeerId, Candidate> = voters
             .iter()
-            .map(|(id, _, _, evicting)| (PeerId(*id), known(*evicting)))
+            .map(|(id, _, _, evicting)| (PeerId(*id), candidate(*evicting)))
             .collect();
-        candidates.insert(PeerId(1), known(true));
+        candidates.insert(PeerId(1), candidate(true));
         successor(&status, &candidates, leaving).map(|peer| peer.0)
     }
 
@@ -154,14 +154,14 @@ mod tests {
         assert!(!shutdown.must_wait());
         shutdown.on_attempt();
         shutdown.on_leave(Leaving::Announced);
-        assert!(shutdown.must_wait(), "nothing new was said");
+        assert!(shutdown.must_wait(), "a repeated notice does not end the delay");
         shutdown.on_leave(Leaving::Now);
         assert!(!shutdown.must_wait());
         shutdown.on_attempt();
         shutdown.on_leave(Leaving::Now);
         shutdown.on_leave(Leaving::No);
         assert!(shutdown.must_wait() && shutdown.leaving() == Leaving::Now);
-        tokio::time::advance(Duration::from_millis(AGAIN_MS)).await;
+        tokio::time::advance(Duration::from_millis(RETRY_DELAY_MS)).await;
         assert!(!shutdown.must_wait());
         shutdown.on_attempt();
         shutdown.on_leadership();
@@ -195,7 +195,7 @@ mod tests {
             (vec![(2, 9, 0, true), (3, 8, 0, false)], Now, Some(3)),
             (vec![], Now, None),
         ] {
-            assert_eq!(chosen(&voters, leaving), expected, "{voters:?} {leaving:?}");
+            assert_eq!(successor_of(&voters, leaving), expected, "{voters:?} {leaving:?}");
         }
     }
 }

@@ -9,7 +9,7 @@ use k8s_openapi::ByteString;
 use kagero_trust::CertificateRequest;
 use serde_json::{Value, json};
 
-use super::workers::{WorkerDesk, holds_its_name};
+use super::workers::{WorkerDesk, owns_node_name};
 use crate::actors::protocol::errors;
 use crate::actors::protocol::messages::Submit;
 use crate::actors::protocol::workers::PodCertificateWish;
@@ -50,17 +50,17 @@ impl WorkerDesk {
     }
 }
 
-fn read(view: &View, key: &str) -> Option<Value> {
+fn read_object(view: &View, key: &str) -> Option<Value> {
     serde_json::from_slice(&view.get(key)?.value).ok()
 }
 
 /// Returns the stored pod and its certificate source, if the pod is on the requesting node and has not ended.
-fn own_source(
+fn authorized_source(
     view: &View,
     speaker: &Speaker,
     wish: &PodCertificateWish,
 ) -> Option<(Value, Source)> {
-    let pod = read(
+    let pod = read_object(
         view,
         &format!("pods/{}/{}", wish.pod.namespace, wish.pod.name),
     );
@@ -68,7 +68,7 @@ fn own_source(
     let node = pod["spec"]["nodeName"].as_str()?;
     let is_its_node = match speaker {
         Speaker::Member => true,
-        Speaker::Worker(own) => own.node == node && holds_its_name(view, own),
+        Speaker::Worker(worker) => worker.node == node && owns_node_name(view, worker),
         Speaker::Stranger => false,
     };
     let has_ended = matches!(
@@ -85,8 +85,8 @@ fn decide(
     speaker: &Speaker,
     wish: &PodCertificateWish,
 ) -> Result<(Verdict, Option<Request>), Status> {
-    let missing = || Status::new(404, "NotFound", "no such pod with that source on this node");
-    let (pod, source) = own_source(view, speaker, wish).ok_or_else(missing)?;
+    let not_found = || Status::new(404, "NotFound", "no such pod with that source on this node");
+    let (pod, source) = authorized_source(view, speaker, wish).ok_or_else(not_found)?;
     let namespace = &wish.pod.namespace;
     if wish.stub.len() > STUB_BYTES_MAX {
         return Err(Status::bad_request("the PKCS #10 request is too large"));
@@ -95,7 +95,7 @@ fn decide(
         ResourceName::new(GROUP, "v1", PLURAL),
         source.request_name(&pod),
     );
-    let stored = read(view, &format!("{PLURAL}.{GROUP}/{namespace}/{name}"));
+    let stored = read_object(view, &format!("{PLURAL}.{GROUP}/{namespace}/{name}"));
     if let Some(stored) = &stored {
         if stored["spec"]["podUID"] != wish.pod.uid {
             let reason = format!("PodCertificateRequest {name:?} is another pod's");
@@ -123,11 +123,11 @@ fn decide(
         return Ok((Verdict::Pending, Some(delete)));
     }
     let node = pod["spec"]["nodeName"].as_str().unwrap_or_default();
-    let node = read(view, &format!("nodes//{node}")).ok_or_else(missing)?;
+    let node = read_object(view, &format!("nodes//{node}")).ok_or_else(not_found)?;
     let account = pod["spec"]["serviceAccountName"]
         .as_str()
         .unwrap_or("default");
-    let Some(account) = read(view, &format!("serviceaccounts/{namespace}/{account}")) else {
+    let Some(account) = read_object(view, &format!("serviceaccounts/{namespace}/{account}")) else {
         let reason = format!("serviceaccount {account:?} not found");
         return Ok((Verdict::Refused(reason), None));
     };

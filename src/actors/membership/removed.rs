@@ -23,25 +23,25 @@ const ROUNDS_MAX: usize = 3;
 pub(crate) async fn is_removed(known: ClusterView, rpc_client: Addr<RpcClient>) -> bool {
     let soft_state = &known.soft_state;
     // A later epoch counts too: it began without this node.
-    let ours = |cluster| cluster == soft_state.cluster || soft_state.cluster.precedes(cluster);
-    let mut next: BTreeSet<String> = known.contacts().map(|contact| contact.address).collect();
+    let is_ours = |cluster| cluster == soft_state.cluster || soft_state.cluster.precedes(cluster);
+    let mut addresses: BTreeSet<String> = known.contacts().map(|contact| contact.address).collect();
     let mut asked = BTreeSet::new();
     for _ in 0..ROUNDS_MAX {
-        next.retain(|address| asked.insert(address.clone()));
-        let questions = next
+        addresses.retain(|address| asked.insert(address.clone()));
+        let requests = addresses
             .iter()
             .map(|address| ask_identity(&rpc_client, address));
-        let answers = futures::future::join_all(questions).await;
-        let ours = |identity: &Identity| identity.cluster.is_some_and(ours);
-        let answers: Vec<_> = answers.into_iter().flatten().filter(ours).collect();
-        let names = |identity: &Identity| !identity.members.is_empty();
+        let answers = futures::future::join_all(requests).await;
+        let is_ours = |identity: &Identity| identity.cluster.is_some_and(is_ours);
+        let answers: Vec<_> = answers.into_iter().flatten().filter(is_ours).collect();
+        let lists_members = |identity: &Identity| !identity.members.is_empty();
         if answers
             .iter()
-            .any(|identity| names(identity) && !identity.members.contains(&soft_state.id))
+            .any(|identity| lists_members(identity) && !identity.members.contains(&soft_state.id))
         {
             return true;
         }
-        next = answers
+        addresses = answers
             .into_iter()
             .filter_map(|identity| identity.leader)
             .collect();

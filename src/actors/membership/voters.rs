@@ -18,7 +18,7 @@ use super::cloud::InstanceStatuses;
 use super::formation::ask_identity;
 use super::last_contact::{LastContact, NodeContact};
 use super::leadership_transfer::{Leave, Leaving, ShutdownTransfer, successor};
-use super::workers::{may_have_id, may_have_key, may_have_name, reject_member_name};
+use super::workers::{check_unique_id, check_unique_key, check_worker_name, reject_member_name};
 use crate::actors::protocol::client::RpcClient;
 use crate::actors::protocol::errors::{not_leader, stopping};
 use crate::actors::protocol::messages::{Applied, BecameLeader, LostLeadership, Submit};
@@ -40,12 +40,12 @@ mod token_limit;
 
 /// How often the leader checks whether the membership should change: well under the second after which a caught-up
 /// learner may be promoted.
-const LOOK_MS: u64 = 200;
+const CHECK_INTERVAL_MS: u64 = 200;
 /// After this time without a write and without a lagging member, the leader checks only every [`timers::GRID`].
-const SETTLED_AFTER: Duration = Duration::from_secs(3);
+const FAST_CHECK_PERIOD: Duration = Duration::from_secs(3);
 /// A node that was heard within this time keeps its name. A process on another machine must wait or choose another
 /// name.
-const NAME_HELD_MS: u64 = 10_000;
+const NAME_TIMEOUT_MS: u64 = 10_000;
 /// Node label that holds the failure domain.
 const ZONE: &str = "topology.kubernetes.io/zone";
 
@@ -82,12 +82,12 @@ pub struct Membership {
     token_limit: TokenLimit,
     /// Whether a check or a change is under way.
     busy: bool,
-    /// Whether to check again as soon as it ends.
-    urgent: bool,
+    /// Whether to check again as soon as the current check or change ends.
+    should_recheck: bool,
     /// Fires at the next periodic check.
     timer: Option<SpawnHandle>,
-    /// Until this time, checks are [`LOOK_MS`] apart.
-    unsettled_until: Instant,
+    /// Until this time, checks are [`CHECK_INTERVAL_MS`] apart.
+    fast_checks_until: Instant,
     /// Tracks a shutdown that this process announced itself. Announcements from elsewhere are in its Node object.
     shutdown: ShutdownTransfer,
     cloud: InstanceStatuses,
@@ -114,9 +114,9 @@ impl Membership {
             nodes: KnownNodes::default(),
             token_limit: TokenLimit::default(),
             busy: false,
-            urgent: false,
+            should_recheck: false,
             timer: None,
-            unsettled_until: Instant::now(),
+            fast_checks_until: Instant::now(),
             shutdown: ShutdownTransfer::default(),
             cloud: InstanceStatuses::new(cloud),
             last_contact: LastContact::default(),
@@ -169,20 +169,20 @@ impl Membership {
 
     /// Checks the membership as soon as possible.
     fn check_soon(&mut self, ctx: &mut Context<Self>) {
-        self.urgent = self.busy;
-        self.look(ctx);
+        self.should_recheck = self.busy;
+        self.start_check(ctx);
     }
 
-    /// Called when a check or change has ended. Starts the next check if one is urgent.
+    /// Called when a check or change has ended. Starts the next check if one was requested meanwhile.
     fn finish_check(&mut self, ctx: &mut Context<Self>) {
         self.busy = false;
-        if std::mem::take(&mut self.urgent) {
-            self.look(ctx);
+        if std::mem::take(&mut self.should_recheck) {
+            self.start_check(ctx);
         }
     }
 
     /// Whether the events announce the end of this incarnation's machine.
-    fn announces_own_end(&self, events: &[Event]) -> bool {
+    fn has_own_termination_notice(&self, events: &[Event]) -> bool {
         let nodes = events.iter().filter(|e| e.key.starts_with("nodes/"));
         let mut nodes = nodes.filter_map(|event| event.current.as_ref());
         nodes.any(|record| {
@@ -216,22 +216,22 @@ impl Membership {
     /// Asks the cloud about silent members. Nothing waits for the answer.
     fn ask_cloud(&mut self, status: &raft::Status, ctx: &mut Context<Self>) {
         let me = ctx.address();
-        if let Some(question) = self.cloud.question(status) {
-            let request = async move { me.do_send(InstancesGone(question.await)) };
+        if let Some(query) = self.cloud.next_query(status) {
+            let request = async move { me.do_send(InstancesGone(query.await)) };
             ctx.spawn(request.into_actor(self));
         }
     }
 
     /// Sets the timer for the next periodic check.
     fn set_timer(&mut self, ctx: &mut Context<Self>) {
-        let period = if Instant::now() < self.unsettled_until {
-            Duration::from_millis(LOOK_MS)
+        let period = if Instant::now() < self.fast_checks_until {
+            Duration::from_millis(CHECK_INTERVAL_MS)
         } else {
             timers::GRID
         };
         let timer = ctx.run_later(timers::delay(period), |membership, ctx| {
             membership.timer = None;
-            membership.look(ctx);
+            membership.start_check(ctx);
             membership.set_timer(ctx);
         });
         if let Some(earlier) = self.timer.replace(timer) {
@@ -239,15 +239,15 @@ impl Membership {
         }
     }
 
-    /// Checks often from now on, for [`SETTLED_AFTER`].
-    fn unsettle(&mut self, ctx: &mut Context<Self>) {
+    /// Checks often from now on, for [`FAST_CHECK_PERIOD`].
+    fn speed_up_checks(&mut self, ctx: &mut Context<Self>) {
         let now = Instant::now();
-        if std::mem::replace(&mut self.unsettled_until, now + SETTLED_AFTER) <= now {
+        if std::mem::replace(&mut self.fast_checks_until, now + FAST_CHECK_PERIOD) <= now {
             self.set_timer(ctx);
         }
     }
 
-    fn look(&mut self, ctx: &mut Context<Self>) {
+    fn start_check(&mut self, ctx: &mut Context<Self>) {
         if self.view.is_none() || self.busy {
             return;
         }
@@ -289,7 +289,7 @@ impl Handler<BecameLeader> for Membership {
 
     fn handle(&mut self, BecameLeader { view, .. }: BecameLeader, ctx: &mut Self::Context) {
         self.view = Some(view);
-        self.unsettle(ctx);
+        self.speed_up_checks(ctx);
         self.nodes = KnownNodes::default();
         self.last_contact = LastContact::default();
         self.busy = false;
@@ -305,8 +305,8 @@ impl Handler<Applied> for Membership {
 
     fn handle(&mut self, Applied { view, events }: Applied, ctx: &mut Self::Context) {
         self.view = Some(view);
-        self.unsettle(ctx);
-        if self.announces_own_end(&events) {
+        self.speed_up_checks(ctx);
+        if self.has_own_termination_notice(&events) {
             self.check_soon(ctx);
         }
     }
@@ -347,12 +347,12 @@ impl Handler<StatusRead> for Membership {
             return self.finish_check(ctx);
         };
         if !self.nodes.refresh(view) {
-            self.urgent = true;
+            self.should_recheck = true;
             return self.finish_check(ctx);
         }
         self.last_contact.on_members(status.configuration.members());
         if status.progress.values().any(|member| !member.caught_up) {
-            self.unsettle(ctx);
+            self.speed_up_checks(ctx);
         }
         let candidates = self.candidates(&status);
         self.cloud.retain(|id| candidates.contains_key(&id));
@@ -409,7 +409,7 @@ impl Handler<Admit> for Membership {
             return Box::pin(async { Err(not_leader()) });
         };
         let nodes = &mut self.nodes;
-        let reservation = self.token_limit.reserve(nodes, &view, &asking.contact);
+        let reservation = self.token_limit.reserve(nodes, &view, &request.contact);
         let (peer, submit) = (self.peer.clone(), self.submit.clone());
         let rpc_client = self.rpc_client.clone();
         Box::pin(async move {
@@ -428,12 +428,12 @@ impl Handler<Admit> for Membership {
                 view
             };
             if request.contact.token.is_some() {
-                may_have_name(&view, &request.contact.name)?;
+                check_worker_name(&view, &request.contact.name)?;
                 reject_member_name(&status.configuration, &request.contact.name)?;
-                may_have_id(&view, &request.contact.name, request.id)?;
-                may_have_key(&view, &request.contact)?;
+                check_unique_id(&view, &request.contact.name, request.id)?;
+                check_unique_key(&view, &request.contact)?;
             }
-            let existing = existing(&view, &request.contact.name);
+            let existing = stored_node(&view, &request.contact.name);
             if let Some((node, _)) = &existing
                 && let Some((id, contact)) = registered(node)
             {
@@ -446,9 +446,9 @@ impl Handler<Admit> for Membership {
                     recent_contact: is_alive(&status, id, node),
                     leads: id == status.id,
                 };
-                let asked = holder.needs_probe(&request);
-                let asked = asked.then(|| ask_identity(&rpc_client, &holder.contact.address));
-                let occupant = OptionFuture::from(asked).await.flatten();
+                let probe = holder.needs_probe(&request);
+                let probe = probe.then(|| ask_identity(&rpc_client, &holder.contact.address));
+                let occupant = OptionFuture::from(probe).await.flatten();
                 holder.check_takeover(&request, occupant.map(|identity| identity.id))?;
             }
             let Admit { id, contact, .. } = request;
@@ -468,7 +468,7 @@ impl Handler<Admit> for Membership {
 }
 
 /// The Node with this name, and its revision. A Node that cannot be read counts as unregistered.
-fn existing(view: &View, name: &str) -> Option<(Node, Revision)> {
+fn stored_node(view: &View, name: &str) -> Option<(Node, Revision)> {
     let record = view.get(&format!("nodes//{name}"))?;
     let node = serde_json::from_slice(&record.value).unwrap_or_default();
     Some((node, record.mod_revision))
@@ -476,9 +476,9 @@ fn existing(view: &View, name: &str) -> Option<(Node, Revision)> {
 
 /// Whether a node responded recently. Raft tracks that for members, and the Ready condition for other nodes.
 fn is_alive(status: &raft::Status, id: PeerId, node: &Node) -> bool {
-    let held = Duration::from_millis(NAME_HELD_MS);
+    let timeout = Duration::from_millis(NAME_TIMEOUT_MS);
     match status.progress.get(&id) {
-        Some(progress) => progress.silent < held,
+        Some(progress) => progress.silent < timeout,
         None => id == status.id || is_ready(node),
     }
 }

@@ -39,8 +39,8 @@ const RENEW_AFTER_SECONDS: u64 = 600;
 const STRANGER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The size limit of a worker's contact. Every node has a copy, and Nodes are exempt from the state's quota.
 const CONTACT_BYTES_MAX: usize = 16 << 10;
-/// How often it is checked whether the other end of an open connection was revoked.
-const LOOK: Duration = Duration::from_secs(1);
+/// How often an open connection is checked for a revocation of its worker.
+const ROLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Serves workers.
 #[derive(Clone)]
@@ -56,7 +56,7 @@ pub struct WorkerDesk {
     /// The state, which contains the list of revocations.
     pub known: watch::Receiver<Option<ClusterView>>,
     /// A cache of the revocations in [`Self::known`]. Thousands of connections check them every second.
-    pub revoked: LastRevoked,
+    pub revoked: RevocationCache,
     /// Keeps workers' calls from overloading this node.
     pub queue: CallQueue,
 }
@@ -75,13 +75,13 @@ impl Default for CallQueue {
 impl CallQueue {
     /// Waits until this call may begin.
     pub async fn wait(&self) {
-        let _first = self.0.acquire().await;
+        let _permit = self.0.acquire().await;
         tokio::task::yield_now().await;
     }
 }
 
 /// The list of revocations, and the revision of its last change.
-pub type LastRevoked = Rc<RefCell<(Revision, Rc<Revoked>)>>;
+pub type RevocationCache = Rc<RefCell<(Revision, Rc<Revoked>)>>;
 
 fn forbidden(reason: impl Into<String>) -> Status {
     Status::new(403, "Forbidden", reason)
@@ -89,7 +89,7 @@ fn forbidden(reason: impl Into<String>) -> Status {
 
 /// Rejects a worker that wants the name of a node with the cluster's secret, whatever its token allows. The worker
 /// would get that node's pods and their tokens, and could make a voter count as dead.
-pub(super) fn may_have_name(view: &View, name: &str) -> Result<(), Status> {
+pub(super) fn check_worker_name(view: &View, name: &str) -> Result<(), Status> {
     let holder = view.get(&format!("nodes//{name}"));
     let holder = holder.and_then(|record| registration::node(&record.value));
     if holder.is_some_and(|(_, _, contact)| contact.token.is_none()) {
@@ -101,7 +101,7 @@ pub(super) fn may_have_name(view: &View, name: &str) -> Result<(), Status> {
     Ok(())
 }
 
-/// Like [`may_have_name`], for members that have no Node because it was deleted or the cluster has just formed. Such a
+/// Like [`check_worker_name`], for members whose Node was deleted or is not written yet. Such a
 /// member would consider itself superseded and exit.
 pub(super) fn reject_member_name(members: &Configuration, name: &str) -> Result<(), Status> {
     let contacts = members.contacts.values();
@@ -115,7 +115,7 @@ pub(super) fn reject_member_name(members: &Configuration, name: &str) -> Result<
 }
 
 /// Rejects a worker that uses another node's incarnation id. The leader would confuse the two nodes' heartbeats.
-pub(super) fn may_have_id(view: &View, name: &str, id: PeerId) -> Result<(), Status> {
+pub(super) fn check_unique_id(view: &View, name: &str, id: PeerId) -> Result<(), Status> {
     let text = id.to_string();
     let finder = memmem::Finder::new(&text);
     let nodes = view.range("nodes/").map(|(_, record)| &record.value);
@@ -128,16 +128,16 @@ pub(super) fn may_have_id(view: &View, name: &str, id: PeerId) -> Result<(), Sta
 }
 
 /// Rejects invalid label values. A repeated registration is not validated, and no client could cordon such a Node.
-fn may_have_labels(labels: &BTreeMap<String, String>) -> Result<(), Status> {
-    let complaint = labels.values().find_map(|value| names::label_value(value));
-    complaint.map_or(Ok(()), |reason| {
+fn check_labels(labels: &BTreeMap<String, String>) -> Result<(), Status> {
+    let error = labels.values().find_map(|value| names::label_value(value));
+    error.map_or(Ok(()), |reason| {
         Err(forbidden(format!("--node-labels: {reason}")))
     })
 }
 
 /// Rejects a worker that uses another worker's WireGuard key, which would cut off the other worker's pods. A member's
 /// key needs no check, because the member keeps it anyway.
-pub(super) fn may_have_key(view: &View, contact: &Contact) -> Result<(), Status> {
+pub(super) fn check_unique_key(view: &View, contact: &Contact) -> Result<(), Status> {
     let Some(key) = &contact.pod_network.public_key else {
         return Ok(());
     };
@@ -161,7 +161,7 @@ pub(super) fn may_have_key(view: &View, contact: &Contact) -> Result<(), Status>
 
 /// Whether this certificate belongs to the process that joined under its name. With a stolen token, other processes can
 /// get certificates for that name too.
-pub(super) fn holds_its_name(view: &View, worker: &WorkerCertificate) -> bool {
+pub(super) fn owns_node_name(view: &View, worker: &WorkerCertificate) -> bool {
     let holder = view.get(&format!("nodes//{}", worker.node));
     let holder = holder.and_then(|record| registration::node(&record.value));
     holder.is_some_and(|(_, _, contact)| {
@@ -181,13 +181,13 @@ fn issuers(secret: &ClusterSecret, token: &str) -> JoinTokens {
 }
 
 /// What a token allows, if a node may join with it now.
-fn unexpired(allowed: Option<Allowed>, now: SystemTime) -> Result<Allowed, Status> {
+fn check_token(allowed: Option<Allowed>, now: SystemTime) -> Result<Allowed, Status> {
     let allowed = allowed.ok_or_else(|| {
         forbidden("this token is not of this cluster's secret: make a new one with `kagero token`")
     })?;
     let since = now.duration_since(SystemTime::UNIX_EPOCH);
-    let is_over = |ends: u64| since.is_ok_and(|now| now.as_secs() > ends);
-    if allowed.ends.is_some_and(is_over) {
+    let has_expired = |ends: u64| since.is_ok_and(|now| now.as_secs() > ends);
+    if allowed.ends.is_some_and(has_expired) {
         let token = &allowed.token;
         return Err(forbidden(format!(
             "the time of the token {token:?} is over: make a new one with `kagero token`"
@@ -205,10 +205,10 @@ impl WorkerDesk {
 
     /// Returns the revocations in a state.
     fn revoked(&self, view: &View) -> Rc<Revoked> {
-        let changed = view.get(REVOKED).map_or(0, |record| record.mod_revision);
+        let revision = view.get(REVOKED).map_or(0, |record| record.mod_revision);
         let mut last = self.revoked.borrow_mut();
-        if last.0 != changed {
-            *last = (changed, Rc::new(Revoked::of(view)));
+        if last.0 != revision {
+            *last = (revision, Rc::new(Revoked::of(view)));
         }
         last.1.clone()
     }
@@ -219,11 +219,11 @@ impl WorkerDesk {
         let Speaker::Worker(worker) = speaker else {
             return speaker.into();
         };
-        let known = self.view().is_ok_and(|view| {
+        let is_allowed = self.view().is_ok_and(|view| {
             let revoked = self.revoked(&view);
             !revoked.nodes.contains(&worker.node) && !revoked.tokens.contains(&worker.token)
         });
-        if known && worker.is_valid(self.clock.wall().into()) {
+        if is_allowed && worker.is_valid(self.clock.wall().into()) {
             Role::Worker
         } else {
             Role::Stranger
@@ -236,7 +236,7 @@ impl WorkerDesk {
             Role::Member => std::future::pending().await,
             Role::Worker => {
                 while self.role(speaker) == role {
-                    timers::sleep(LOOK).await;
+                    timers::sleep(ROLE_CHECK_INTERVAL).await;
                 }
             }
             Role::Stranger => tokio::time::sleep(STRANGER_TIMEOUT).await,
@@ -244,14 +244,14 @@ impl WorkerDesk {
     }
 
     /// Waits until a call from `speaker` may start. Calls from members never wait.
-    pub async fn until_turn(&self, speaker: &Speaker) {
+    pub async fn wait_for_turn(&self, speaker: &Speaker) {
         if *speaker != Speaker::Member {
             self.queue.wait().await;
         }
     }
 
     /// Gives a worker a certificate for its token.
-    pub fn certify(
+    pub fn issue_certificate(
         &self,
         speaker: &Speaker,
         request: &CertificateRequest,
@@ -267,12 +267,12 @@ impl WorkerDesk {
         };
         // A node that has joined may stay, even after its token has expired or the secret was replaced. A certificate
         // without a Node is not enough, because no operator would see that it exists.
-        let joined = own.filter(|own| self.view().is_ok_and(|view| holds_its_name(&view, own)));
+        let joined = own.filter(|own| self.view().is_ok_and(|view| owns_node_name(&view, own)));
         let (tokens, allowed) = if let Some(own) = joined {
             (JoinTokens::new(&secret), Allowed::from(own))
         } else {
             let tokens = issuers(&secret, &request.token);
-            let allowed = unexpired(tokens.read(&request.token), now)?;
+            let allowed = check_token(tokens.read(&request.token), now)?;
             (tokens, allowed)
         };
         let process = own.map(|own| own.process.as_str());
@@ -280,8 +280,8 @@ impl WorkerDesk {
         let process = process.filter(|process| !process.is_empty());
         let token = &allowed.token;
         let view = self.view()?;
-        may_have_name(&view, node)?;
-        may_have_labels(&request.wish.labels)?;
+        check_worker_name(&view, node)?;
+        check_labels(&request.wish.labels)?;
         let revoked = self.revoked(&view);
         if revoked.tokens.contains(token) {
             return Err(forbidden(format!(
@@ -312,7 +312,7 @@ impl WorkerDesk {
     /// Returns the contact with which a node joins. A worker gets the labels that its certificate allows, and no vote.
     /// Its pod addresses come from this member's range (`own`). Otherwise the worker could name any range, and the
     /// other nodes would route all packets for that range to it.
-    pub fn introduce(
+    pub fn trusted_contact(
         speaker: &Speaker,
         contact: Contact,
         own: &Contact,
@@ -344,23 +344,23 @@ impl WorkerDesk {
     /// Makes the tokens of a pod for its node.
     pub fn tokens(&mut self, speaker: &Speaker, name: &PodName) -> Result<Answer, Status> {
         let view = self.view()?;
-        let missing = || Status::new(404, "NotFound", "no such pod on this node");
+        let not_found = || Status::new(404, "NotFound", "no such pod on this node");
         let record = view.get(&format!("pods/{}/{}", name.namespace, name.name));
         let pod = record.and_then(|record| serde_json::from_slice::<Pod>(&record.value).ok());
         let pod = pod.filter(|pod| pod.metadata.uid.as_ref() == Some(&name.uid));
-        let pod = pod.ok_or_else(missing)?;
+        let pod = pod.ok_or_else(not_found)?;
         if let Speaker::Worker(own) = speaker
-            && !(pods::node_name(&pod) == Some(&own.node) && holds_its_name(&view, own))
+            && !(pods::node_name(&pod) == Some(&own.node) && owns_node_name(&view, own))
         {
-            return Err(missing());
+            return Err(not_found());
         }
         if self.signer.keys().is_none() {
             // Without a cluster secret there are no tokens, so the node need not wait for them.
             return Ok(Answer::Tokens(BTreeMap::new()));
         }
-        let tokens = PodTokens::of(&pod).ok_or_else(missing)?;
+        let tokens = PodTokens::of(&pod).ok_or_else(not_found)?;
         let claims = tokens.claims(&view, self.clock.wall(), &mut self.entropy);
-        let signed = self.signer.sign(claims.ok_or_else(missing)?);
+        let signed = self.signer.sign(claims.ok_or_else(not_found)?);
         Ok(Answer::Tokens(signed.unwrap_or_default()))
     }
 }
@@ -390,7 +390,7 @@ mod tests {
             let Verb::Create(node) =
                 registration::register(None, PeerId(number.into()), &contact).verb
             else {
-                panic!("it is new");
+                panic!("expected a create request");
             };
             let key = format!("nodes//{}", contact.name);
             write(&mut state, &key, Some(&node.to_string()));
@@ -401,28 +401,28 @@ mod tests {
     #[test]
     fn a_worker_never_gets_another_workers_key() {
         let view = two_nodes();
-        assert!(may_have_key(&view, &with_key(4, 4)).is_ok(), "it restarts");
-        assert!(may_have_key(&view, &with_key(5, 5)).is_ok());
-        assert!(may_have_key(&view, &with_key(5, 1)).is_ok(), "beside n1");
-        let refused = may_have_key(&view, &with_key(5, 4)).unwrap_err();
+        assert!(check_unique_key(&view, &with_key(4, 4)).is_ok(), "a worker may reuse its own key");
+        assert!(check_unique_key(&view, &with_key(5, 5)).is_ok());
+        assert!(check_unique_key(&view, &with_key(5, 1)).is_ok(), "a member's key is not checked");
+        let refused = check_unique_key(&view, &with_key(5, 4)).unwrap_err();
         assert!(refused.message.contains("kubectl delete node n4"));
     }
 
     #[test]
     fn a_worker_never_gets_a_members_name() {
         let view = two_nodes();
-        assert!(may_have_name(&view, "n4").is_ok(), "it may restart");
-        assert!(may_have_name(&view, "n5").is_ok(), "nobody has it");
-        let refused = may_have_name(&view, "n1").unwrap_err();
+        assert!(check_worker_name(&view, "n4").is_ok(), "a worker may reuse its own name");
+        assert!(check_worker_name(&view, "n5").is_ok(), "the name is unused");
+        let refused = check_worker_name(&view, "n1").unwrap_err();
         assert!(refused.message.contains("kubectl delete node n1"));
     }
 
     #[test]
     fn a_worker_never_gets_another_nodes_incarnation() {
         let view = two_nodes();
-        assert!(may_have_id(&view, "n4", PeerId(4)).is_ok(), "it asks again");
-        assert!(may_have_id(&view, "n5", PeerId(5)).is_ok());
-        assert!(may_have_id(&view, "n5", PeerId(1)).is_err());
+        assert!(check_unique_id(&view, "n4", PeerId(4)).is_ok(), "a worker may reuse its own id");
+        assert!(check_unique_id(&view, "n5", PeerId(5)).is_ok());
+        assert!(check_unique_id(&view, "n5", PeerId(1)).is_err());
     }
 
     #[test]
@@ -443,15 +443,15 @@ mod tests {
 
     #[actix::test]
     async fn other_tasks_have_their_turn_between_many_calls() {
-        let (queue, begun) = (CallQueue::default(), Rc::new(std::cell::Cell::new(0)));
+        let (queue, started) = (CallQueue::default(), Rc::new(std::cell::Cell::new(0)));
         for _ in 0..1_000 {
-            let (queue, begun) = (queue.clone(), begun.clone());
+            let (queue, started) = (queue.clone(), started.clone());
             tokio::task::spawn_local(async move {
                 queue.wait().await;
-                begun.set(begun.get() + 1);
+                started.set(started.get() + 1);
             });
         }
-        let other = tokio::task::spawn_local(async move { begun.get() });
+        let other = tokio::task::spawn_local(async move { started.get() });
         assert!(other.await.unwrap() < 100);
     }
 
@@ -472,7 +472,7 @@ mod tests {
     #[test]
     fn a_worker_chooses_no_invalid_label() {
         let zone = |value: &str| BTreeMap::from([("zone".to_owned(), value.to_owned())]);
-        assert!(may_have_labels(&zone("a")).is_ok());
-        assert!(may_have_labels(&zone("a b")).is_err());
+        assert!(check_labels(&zone("a")).is_ok());
+        assert!(check_labels(&zone("a b")).is_err());
     }
 }

@@ -30,7 +30,7 @@ pub struct PolicyKeeper {
     policies: Objects<NetworkPolicy>,
     nodes: Objects<Node>,
     /// The nodes on this machine, including this one.
-    here: BTreeSet<String>,
+    local_nodes: BTreeSet<String>,
     /// `None` while the cluster has no policy.
     peers: Option<PolicyPeers>,
     sent: Option<PodPolicies>,
@@ -43,7 +43,7 @@ struct PolicyPeers {
     pods: Objects<Pod>,
     namespaces: Objects<Namespace>,
     /// The pods for which the rules were last computed. Most changes of a pod do not matter here.
-    judged: BTreeMap<ObjectKey, Arc<Pod>>,
+    evaluated_pods: BTreeMap<ObjectKey, Arc<Pod>>,
 }
 
 impl PolicyPeers {
@@ -51,22 +51,22 @@ impl PolicyPeers {
         Self {
             pods: Objects::new("pods"),
             namespaces: Objects::new("namespaces"),
-            judged: BTreeMap::new(),
+            evaluated_pods: BTreeMap::new(),
         }
     }
 
     /// Applies the changes of the state. Returns true if the rules may change.
     async fn update(&mut self, news: &News) -> bool {
-        let mut matters = !self.namespaces.update_in_turns(news).await.is_empty();
-        for key in self.pods.update_in_turns(news).await {
-            let now = self.pods.get(&key).cloned();
-            let before = match &now {
-                Some(now) => self.judged.insert(key, now.clone()),
-                None => self.judged.remove(&key),
+        let mut has_changed = !self.namespaces.update_yielding(news).await.is_empty();
+        for key in self.pods.update_yielding(news).await {
+            let current = self.pods.get(&key).cloned();
+            let previous = match &current {
+                Some(current) => self.evaluated_pods.insert(key, current.clone()),
+                None => self.evaluated_pods.remove(&key),
             };
-            matters |= before != now;
+            has_changed |= previous != current;
         }
-        matters
+        has_changed
     }
 }
 
@@ -79,7 +79,7 @@ impl PolicyKeeper {
         workers: Workers,
     ) -> Self {
         Self {
-            here: [node.clone()].into(),
+            local_nodes: [node.clone()].into(),
             node,
             replica,
             data_plane,
@@ -95,42 +95,42 @@ impl PolicyKeeper {
     /// Works until the node stops.
     pub async fn run(mut self) {
         while let Some(news) = self.replica.next().await {
-            let mut matters = !self.policies.update_in_turns(&news).await.is_empty();
+            let mut has_changed = !self.policies.update_yielding(&news).await.is_empty();
             if !self.nodes.update(&news).is_empty() {
-                let here = neighbours(&self.nodes, &self.node);
-                matters |= here != self.here;
-                self.here = here;
+                let local_nodes = neighbours(&self.nodes, &self.node);
+                has_changed |= local_nodes != self.local_nodes;
+                self.local_nodes = local_nodes;
             }
             if self.policies.iter().next().is_none() {
                 self.peers = None;
             } else if let Some(peers) = &mut self.peers {
-                matters |= peers.update(&news).await;
+                has_changed |= peers.update(&news).await;
             } else {
                 let mut peers = PolicyPeers::new();
-                peers.update(&news.whole()).await;
+                peers.update(&news.as_full_update()).await;
                 self.peers = Some(peers);
-                matters = true;
+                has_changed = true;
             }
-            if matters || !self.has_sent {
+            if has_changed || !self.has_sent {
                 self.update_data_plane().await;
             }
         }
     }
 
     async fn update_data_plane(&mut self) {
-        fn all<T: DeserializeOwned>(objects: &Objects<T>) -> pod_policies::All<T> {
-            let all = objects.iter();
-            all.map(|(key, object)| (key.clone(), object.clone()))
+        fn snapshot<T: DeserializeOwned>(objects: &Objects<T>) -> pod_policies::ObjectList<T> {
+            let entries = objects.iter();
+            entries.map(|(key, object)| (key.clone(), object.clone()))
                 .collect()
         }
         let wanted = match &self.peers {
             None => None,
             Some(peers) => {
                 let cluster = Cluster {
-                    policies: all(&self.policies),
-                    pods: all(&peers.pods),
-                    namespaces: all(&peers.namespaces),
-                    nodes: self.here.clone(),
+                    policies: snapshot(&self.policies),
+                    pods: snapshot(&peers.pods),
+                    namespaces: snapshot(&peers.namespaces),
+                    nodes: self.local_nodes.clone(),
                 };
                 // Do not compute this on the node's only thread, because a single policy may have thousands of
                 // selectors.
@@ -139,7 +139,7 @@ impl PolicyKeeper {
                     .run(LONG_BYTES_MIN, move || pod_policies(&cluster))
                     .await
                 {
-                    Ok(judged) => Some(judged),
+                    Ok(rules) => Some(rules),
                     Err(error) => {
                         tracing::error!(%error, "NetworkPolicies cannot be evaluated; the earlier rules stay");
                         return;

@@ -79,13 +79,13 @@ impl Pod {
     /// The pod's addresses; none if the pod has ended or uses its node's network.
     fn addresses(&self) -> impl Iterator<Item = IpAddr> {
         let ended = matches!(self.status.phase.as_deref(), Some("Succeeded" | "Failed"));
-        let has_own = !ended && self.spec.host_network != Some(true);
+        let has_own_address = !ended && self.spec.host_network != Some(true);
         let first = self.status.ip.as_ref();
-        let listed = self.status.ips.iter().flatten().map(|one| &one.ip);
+        let listed = self.status.ips.iter().flatten().map(|entry| &entry.ip);
         let all = first
             .into_iter()
-            .chain(listed.filter(move |one| Some(*one) != first));
-        all.filter(move |_| has_own)
+            .chain(listed.filter(move |entry| Some(*entry) != first));
+        all.filter(move |_| has_own_address)
             .filter_map(|text| text.parse().ok())
     }
 
@@ -93,22 +93,22 @@ impl Pod {
     fn port(&self, name: &str, protocol: &str) -> Option<u16> {
         let ports = self.spec.containers.iter();
         let mut ports = ports.flat_map(|container| container.ports.iter().flatten());
-        let is_meant = |port: &&ContainerPort| {
+        let is_match = |port: &&ContainerPort| {
             port.name.as_deref() == Some(name)
                 && port.protocol.as_deref().unwrap_or("TCP") == protocol
         };
-        ports.find(is_meant).map(|port| port.number)
+        ports.find(is_match).map(|port| port.number)
     }
 }
 
 /// Objects of one kind.
-pub(super) type All<T> = Vec<(ObjectKey, Arc<T>)>;
+pub(super) type ObjectList<T> = Vec<(ObjectKey, Arc<T>)>;
 
 /// The part of the cluster's state that policies depend on.
 pub(super) struct Cluster {
-    pub(super) policies: All<NetworkPolicy>,
-    pub(super) pods: All<Pod>,
-    pub(super) namespaces: All<Namespace>,
+    pub(super) policies: ObjectList<NetworkPolicy>,
+    pub(super) pods: ObjectList<Pod>,
+    pub(super) namespaces: ObjectList<Namespace>,
     /// The names of the nodes on this machine.
     pub(super) nodes: BTreeSet<String>,
 }
@@ -120,13 +120,13 @@ const ADDRESSES_MAX: usize = 4_000_000;
 
 /// Sets of addresses. Equal sets are stored once, because a thousand policies may have the same selector.
 #[derive(Default)]
-struct Sets {
+struct AddressSets {
     known: BTreeSet<Arc<BTreeSet<IpAddr>>>,
     addresses: usize,
 }
 
-impl Sets {
-    fn share(&mut self, set: BTreeSet<IpAddr>) -> Arc<BTreeSet<IpAddr>> {
+impl AddressSets {
+    fn intern(&mut self, set: BTreeSet<IpAddr>) -> Arc<BTreeSet<IpAddr>> {
         if let Some(known) = self.known.get(&set) {
             return known.clone();
         }
@@ -160,68 +160,68 @@ enum Peer {
 
 /// The allowed connections of each pod of this machine.
 pub(super) fn pod_policies(cluster: &Cluster) -> PodPolicies {
-    let here = cluster.pods.iter().filter(|(_, pod)| {
+    let local_pods = cluster.pods.iter().filter(|(_, pod)| {
         let node = pod.spec.node_name.as_ref();
         node.is_some_and(|node| cluster.nodes.contains(node))
     });
-    let here: Vec<_> = here
+    let local_pods: Vec<_> = local_pods
         .flat_map(|(key, pod)| pod.addresses().map(move |address| (key, pod, address)))
         .collect();
-    let mut judged: PodPolicies = here
+    let mut result: PodPolicies = local_pods
         .iter()
         .map(|(.., address)| (*address, PodPolicy::default()))
         .collect();
-    let mut sets = Sets::default();
+    let mut sets = AddressSets::default();
     // The kernel's rules so far, by address and by whether they are for egress.
     let mut counts = BTreeMap::<(IpAddr, bool), usize>::new();
     for (key, policy) in &cluster.policies {
         let Some(spec) = &policy.spec else { continue };
-        let chosen = spec.pod_selector.as_ref().map(Labels::of);
+        let selector = spec.pod_selector.as_ref().map(Labels::of);
         // Validation rejects invalid selectors. If one is stored anyway, it selects all pods, which fails closed.
-        let chosen = chosen.and_then(Result::ok);
-        let limited = here.iter().filter(|(pod, facts, _)| {
-            let labels = facts.metadata.labels.as_ref();
+        let selector = selector.and_then(Result::ok);
+        let selected = local_pods.iter().filter(|(pod, details, _)| {
+            let labels = details.metadata.labels.as_ref();
             pod.namespace == key.namespace
-                && chosen.as_ref().is_none_or(|chosen| chosen.matches(labels))
+                && selector.as_ref().is_none_or(|selector| selector.matches(labels))
         });
-        let limited: Vec<_> = limited.collect();
-        if limited.is_empty() {
+        let selected: Vec<_> = selected.collect();
+        if selected.is_empty() {
             continue;
         }
         let namespace = key.namespace.as_str();
         for direction in spec.policy_types.iter().flatten() {
             let is_egress = direction == "Egress";
-            for (.., address) in &limited {
-                side(&mut judged, *address, is_egress);
+            for (.., address) in &selected {
+                isolate(&mut result, *address, is_egress);
             }
             let ingress = spec.ingress.iter().flatten().filter(|_| !is_egress);
             let ingress = ingress.map(|rule| (&rule.from, &rule.ports));
             let egress = spec.egress.iter().flatten().filter(|_| is_egress);
             for (peers, ports) in ingress.chain(egress.map(|rule| (&rule.to, &rule.ports))) {
                 let rule = cluster.rule(namespace, peers.as_deref(), ports.as_deref(), &mut sets);
-                let named = is_egress.then(|| rule.by_name(&mut sets));
-                for (_, pod, address) in &limited {
+                let named = is_egress.then(|| rule.named_ports(&mut sets));
+                for (_, pod, address) in &selected {
                     let target: Option<&Pod> = if is_egress { None } else { Some(pod) };
-                    let more = rule.allowed(target).chain(named.iter().flatten().cloned());
+                    let additions = rule.allowed(target).chain(named.iter().flatten().cloned());
                     let count = counts.entry((*address, is_egress)).or_default();
-                    allow(side(&mut judged, *address, is_egress), count, more);
+                    allow(isolate(&mut result, *address, is_egress), count, additions);
                 }
             }
         }
     }
-    let pods = here
+    let pods = local_pods
         .iter()
         .map(|(key, _, address)| (key.namespace.as_str(), *address));
-    cut_off_greedy(&mut judged, pods);
-    judged
+    cut_off_over_limit(&mut result, pods);
+    result
 }
 
 /// The maximum number of kernel rules for one namespace's pods on a machine. All rules are written in one batch, which
 /// holds about 35,000. If that overflowed, the policies of all namespaces would stop being updated.
 const RULES_MAX: usize = 5_000;
 
-/// How many rules of the kernel it needs.
-fn rules_of(allowed: &Allowed) -> usize {
+/// The number of kernel rules that one allowed connection needs.
+fn rule_count(allowed: &Allowed) -> usize {
     let parts = match &allowed.peers {
         Peers::Block { except, .. } => except.len() + 1,
         Peers::All | Peers::Pods(_) => 1,
@@ -230,8 +230,8 @@ fn rules_of(allowed: &Allowed) -> usize {
 }
 
 /// Isolates a pod in one direction. Returns what is allowed there.
-fn side(judged: &mut PodPolicies, address: IpAddr, is_egress: bool) -> &mut BTreeSet<Allowed> {
-    let policy = judged.entry(address).or_default();
+fn isolate(result: &mut PodPolicies, address: IpAddr, is_egress: bool) -> &mut BTreeSet<Allowed> {
+    let policy = result.entry(address).or_default();
     if is_egress {
         policy.egress.get_or_insert_default()
     } else {
@@ -241,41 +241,41 @@ fn side(judged: &mut PodPolicies, address: IpAddr, is_egress: bool) -> &mut BTre
 
 /// Adds to a pod's allowed connections, and counts their `rules`. Stops beyond [`RULES_MAX`]: the pod will be cut off
 /// anyway, and all peers at all ports of one policy could take gigabytes.
-fn allow(all: &mut BTreeSet<Allowed>, rules: &mut usize, more: impl Iterator<Item = Allowed>) {
-    for allowed in more {
+fn allow(allowed_set: &mut BTreeSet<Allowed>, rules: &mut usize, additions: impl Iterator<Item = Allowed>) {
+    for allowed in additions {
         if *rules > RULES_MAX {
             return;
         }
-        let needed = rules_of(&allowed);
-        if all.insert(allowed) {
+        let needed = rule_count(&allowed);
+        if allowed_set.insert(allowed) {
             *rules += needed;
         }
     }
 }
 
 /// Blocks all connections in one direction for the pods whose namespace has used up its rules.
-fn cut_off_greedy<'a>(judged: &mut PodPolicies, pods: impl Iterator<Item = (&'a str, IpAddr)>) {
+fn cut_off_over_limit<'a>(result: &mut PodPolicies, pods: impl Iterator<Item = (&'a str, IpAddr)>) {
     let mut used = BTreeMap::<&str, usize>::new();
     // Pods with the same permissions share their rules.
     let mut counted = BTreeSet::<(&str, bool, BTreeSet<Allowed>)>::new();
     for (namespace, address) in pods {
-        let Some(policy) = judged.get_mut(&address) else {
+        let Some(policy) = result.get_mut(&address) else {
             continue;
         };
-        for (is_egress, all) in [(false, &mut policy.ingress), (true, &mut policy.egress)] {
-            let Some(all) = all else { continue };
-            let chain = (namespace, is_egress, all.clone());
+        for (is_egress, allowed_set) in [(false, &mut policy.ingress), (true, &mut policy.egress)] {
+            let Some(allowed_set) = allowed_set else { continue };
+            let chain = (namespace, is_egress, allowed_set.clone());
             if counted.contains(&chain) {
                 continue;
             }
-            let rules: usize = all.iter().map(rules_of).sum();
-            let before = used.entry(namespace).or_default();
-            if *before + rules <= RULES_MAX {
-                *before += rules;
+            let rules: usize = allowed_set.iter().map(rule_count).sum();
+            let used_rules = used.entry(namespace).or_default();
+            if *used_rules + rules <= RULES_MAX {
+                *used_rules += rules;
                 counted.insert(chain);
             } else {
                 tracing::error!(namespace, %address, "a pod is cut off: its namespace's NetworkPolicies need more than {RULES_MAX} rules");
-                all.clear();
+                allowed_set.clear();
             }
         }
     }
@@ -288,13 +288,13 @@ impl Cluster {
         namespace: &str,
         peers: Option<&[NetworkPolicyPeer]>,
         ports: Option<&[NetworkPolicyPort]>,
-        sets: &mut Sets,
+        sets: &mut AddressSets,
     ) -> Rule {
         let (mut pods, mut addresses) = (BTreeMap::new(), BTreeSet::new());
         for peer in peers.unwrap_or_default() {
-            addresses.insert(match self.find(namespace, peer) {
+            addresses.insert(match self.resolve_peer(namespace, peer) {
                 Peer::Pods(found) => {
-                    let set = sets.share(found.iter().map(|(address, _)| *address).collect());
+                    let set = sets.intern(found.iter().map(|(address, _)| *address).collect());
                     pods.extend(found);
                     Peers::Pods(set)
                 }
@@ -312,7 +312,7 @@ impl Cluster {
     }
 
     /// The pods or addresses that a peer of a policy selects.
-    fn find(&self, namespace: &str, peer: &NetworkPolicyPeer) -> Peer {
+    fn resolve_peer(&self, namespace: &str, peer: &NetworkPolicyPeer) -> Peer {
         if let Some(block) = &peer.ip_block {
             let except = block.except.iter().flatten();
             return Peer::Block(match block.cidr.parse() {
@@ -324,22 +324,22 @@ impl Cluster {
                 Err(_) => Peers::Pods(Arc::default()),
             });
         }
-        let chosen = |selector: &Option<LabelSelector>| selector.as_ref().map(Labels::of);
-        let namespaces = chosen(&peer.namespace_selector).map(|chosen| {
-            let matches = |(_, one): &&(ObjectKey, Arc<Namespace>)| {
-                let labels = one.metadata.labels.as_ref();
-                chosen.as_ref().is_ok_and(|chosen| chosen.matches(labels))
+        let parse = |selector: &Option<LabelSelector>| selector.as_ref().map(Labels::of);
+        let namespaces = parse(&peer.namespace_selector).map(|parsed| {
+            let matches = |(_, candidate): &&(ObjectKey, Arc<Namespace>)| {
+                let labels = candidate.metadata.labels.as_ref();
+                parsed.as_ref().is_ok_and(|selector| selector.matches(labels))
             };
             let found = self.namespaces.iter().filter(matches);
             found.map(|(key, _)| key.name.as_str()).collect()
         });
         let namespaces: BTreeSet<&str> = namespaces.unwrap_or_else(|| [namespace].into());
-        let pods = chosen(&peer.pod_selector);
+        let pods = parse(&peer.pod_selector);
         let matches = |(key, pod): &&(ObjectKey, Arc<Pod>)| {
             let labels = pod.metadata.labels.as_ref();
-            let fits =
-                |chosen: &Result<Labels, _>| chosen.as_ref().is_ok_and(|one| one.matches(labels));
-            namespaces.contains(key.namespace.as_str()) && pods.as_ref().is_none_or(fits)
+            let is_selected =
+                |parsed: &Result<Labels, _>| parsed.as_ref().is_ok_and(|selector| selector.matches(labels));
+            namespaces.contains(key.namespace.as_str()) && pods.as_ref().is_none_or(is_selected)
         };
         let found = self.pods.iter().filter(matches);
         Peer::Pods(
@@ -367,7 +367,7 @@ impl Rule {
     }
 
     /// The named ports to which a pod may connect. A name is looked up in each peer, so it may have another number in each.
-    fn by_name(&self, sets: &mut Sets) -> Vec<Allowed> {
+    fn named_ports(&self, sets: &mut AddressSets) -> Vec<Allowed> {
         let mut by_name: BTreeMap<Ports, BTreeSet<IpAddr>> = BTreeMap::new();
         let names = self
             .ports
@@ -381,7 +381,7 @@ impl Rule {
             }
         }
         let all = by_name.into_iter().map(|(ports, pods)| Allowed {
-            peers: Peers::Pods(sets.share(pods)),
+            peers: Peers::Pods(sets.intern(pods)),
             ports: [ports].into(),
         });
         all.collect()
@@ -464,8 +464,8 @@ mod tests {
             let block = |third: u16| json!({"ipBlock": {"cidr": format!("10.9.{third}.0/24")}});
             let from: Vec<Value> = (0..count).map(block).collect();
             let spec = json!({"podSelector": {}, "policyTypes": ["Ingress"], "ingress": [{"from": from, "ports": ports}]});
-            let judged = policies_of(spec);
-            [2, 3, 4].map(|last| judged[&address(last)].ingress.as_ref().map(BTreeSet::len))
+            let result = policies_of(spec);
+            [2, 3, 4].map(|last| result[&address(last)].ingress.as_ref().map(BTreeSet::len))
         };
         assert_eq!(allowed(70), [Some(70), Some(70), None]);
         assert_eq!(allowed(71), [Some(0), Some(0), None]);
@@ -479,7 +479,7 @@ mod tests {
         };
         let (mut all, mut rules) = (BTreeSet::new(), 0);
         allow(&mut all, &mut rules, [1, 1].into_iter().map(to_port));
-        assert_eq!(rules, 1, "equal ones count once");
+        assert_eq!(rules, 1, "equal rules count once");
         allow(&mut all, &mut rules, (1..=u16::MAX).map(to_port));
         assert_eq!(all.len(), RULES_MAX + 1);
     }
@@ -516,7 +516,7 @@ mod tests {
         assert_eq!(
             closed[&address(3)],
             PodPolicy::default(),
-            "the others are free, and judged"
+            "a pod that is not selected has an unrestricted entry"
         );
         assert_eq!(closed.len(), 3);
     }

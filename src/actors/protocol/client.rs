@@ -28,7 +28,7 @@ const CALLS_WAITING_MAX: usize = 4_096;
 /// The minimum number of calls before abandoned ones are removed.
 const SWEEP_MIN: usize = 64;
 /// While the secret is replaced, no call is sent on a connection that is older than this.
-pub const RENEWED_AFTER: Duration = Duration::from_secs(1);
+pub const RECONNECT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Send a request to the node at an address.
 #[derive(Message)]
@@ -71,12 +71,12 @@ impl From<SendError> for RpcError {
     }
 }
 
-type Waiting = oneshot::Sender<Result<Answer, RpcError>>;
+type ReplySender = oneshot::Sender<Result<Answer, RpcError>>;
 
 /// A call that is sent once the connection is open.
 struct Queued {
     call: Call,
-    waiting: Waiting,
+    reply: ReplySender,
     deadline: Instant,
 }
 
@@ -88,7 +88,7 @@ struct Channel {
     /// Calls made while connecting.
     queued: Vec<Queued>,
     /// Calls that were sent and have no answer yet, by id.
-    in_flight: BTreeMap<u64, Waiting>,
+    in_flight: BTreeMap<u64, ReplySender>,
     /// `sweep` runs when `in_flight` has this many calls.
     sweep_at: usize,
     /// Distinguishes messages of this connection from late ones of an earlier connection to the same address.
@@ -96,7 +96,7 @@ struct Channel {
     /// The secrets that this node had when it began to connect.
     secrets: Secrets,
     /// When `secrets` was last compared with this node's.
-    compared: Instant,
+    compared_at: Instant,
 }
 
 /// The fingerprints of a node's secrets. A worker has none, and there are two during a rotation.
@@ -114,7 +114,7 @@ impl Channel {
     fn new(attempt: u64, secrets: Secrets) -> Self {
         Self {
             secrets,
-            compared: Instant::now(),
+            compared_at: Instant::now(),
             outbox: None,
             speaker: Speaker::Stranger,
             queued: Vec::new(),
@@ -124,24 +124,24 @@ impl Channel {
         }
     }
 
-    /// Whether the connection may depend on a secret that will soon be removed. Calls `own` at most once per second.
-    fn is_outdated(&mut self, own: impl FnOnce() -> Secrets) -> bool {
-        if self.compared.elapsed() < RENEWED_AFTER {
+    /// Whether the connection may depend on a secret that will soon be removed. Checks at most once per second.
+    fn is_outdated(&mut self, own_secrets: impl FnOnce() -> Secrets) -> bool {
+        if self.compared_at.elapsed() < RECONNECT_INTERVAL {
             return false;
         }
-        self.compared = Instant::now();
-        self.secrets.len() > 1 || self.secrets != own()
+        self.compared_at = Instant::now();
+        self.secrets.len() > 1 || self.secrets != own_secrets()
     }
 
     /// Whether a caller still waits for an answer.
     fn is_awaited(&self) -> bool {
-        self.in_flight.values().any(|waiting| !waiting.is_closed())
+        self.in_flight.values().any(|reply| !reply.is_closed())
     }
 
     /// Removes the calls whose callers have given up, each time that the number of calls has doubled.
     fn sweep(&mut self) {
         if self.in_flight.len() >= self.sweep_at {
-            self.in_flight.retain(|_, waiting| !waiting.is_closed());
+            self.in_flight.retain(|_, reply| !reply.is_closed());
             self.sweep_at = SWEEP_MIN.max(2 * self.in_flight.len());
         }
     }
@@ -207,19 +207,19 @@ impl RpcClient {
     }
 
     /// Sends a call, or queues it until the connection is open.
-    fn ask(channel: &mut Channel, id: u64, queued: Queued) {
+    fn send_or_queue(channel: &mut Channel, id: u64, queued: Queued) {
         let Some(outbox) = &channel.outbox else {
             channel.queued.push(queued);
             return;
         };
         // The caller's deadline may have passed while the call was queued; then the answer is of no use.
-        if queued.waiting.is_closed() || queued.deadline <= Instant::now() {
+        if queued.reply.is_closed() || queued.deadline <= Instant::now() {
             return;
         }
-        if !queued.call.is_for(&channel.speaker) {
+        if !queued.call.may_be_sent_to(&channel.speaker) {
             let cause = "the node there has no cluster secret, and must not be asked this";
             let refused = Err(RpcError::NotSent(cause.to_owned()));
-            drop(queued.waiting.send(refused));
+            drop(queued.reply.send(refused));
             return;
         }
         match outbox.send(&FromDialler::Call {
@@ -227,9 +227,9 @@ impl RpcClient {
             call: queued.call,
         }) {
             Ok(()) => {
-                channel.in_flight.insert(id, queued.waiting);
+                channel.in_flight.insert(id, queued.reply);
             }
-            Err(error) => drop(queued.waiting.send(Err(error.into()))),
+            Err(error) => drop(queued.reply.send(Err(error.into()))),
         }
     }
 
@@ -250,14 +250,14 @@ impl RpcClient {
                 self.channels.remove(&address);
                 for queued in queued {
                     // The caller may have given up.
-                    let _ = queued.waiting.send(Err(RpcError::NotSent(reason.clone())));
+                    let _ = queued.reply.send(Err(RpcError::NotSent(reason.clone())));
                 }
             }
             Ok(((outbox, inbox), speaker)) => {
                 (channel.outbox, channel.speaker) = (Some(outbox), speaker);
                 let count = queued.len() as u64;
                 for (id, queued) in (first_id..).zip(queued) {
-                    Self::ask(channel, id, queued);
+                    Self::send_or_queue(channel, id, queued);
                 }
                 self.next_id += count;
                 ctx.spawn(listen(inbox, address, attempt, ctx.address()).into_actor(self));
@@ -302,10 +302,10 @@ impl Handler<RpcRequest> for RpcClient {
         }: RpcRequest,
         ctx: &mut Self::Context,
     ) -> Self::Result {
-        let (waiting, answer) = oneshot::channel();
+        let (reply, answer) = oneshot::channel();
         self.retire(&address);
-        let fresh = !self.channels.contains_key(&address);
-        if fresh {
+        let is_new = !self.channels.contains_key(&address);
+        if is_new {
             self.attempts += 1;
             self.connect(&address, self.attempts, ctx);
         }
@@ -318,12 +318,12 @@ impl Handler<RpcRequest> for RpcClient {
             return Box::pin(async { Err(RpcError::NotSent(reason)) });
         }
         self.next_id += 1;
-        Self::ask(
+        Self::send_or_queue(
             channel,
             self.next_id,
             Queued {
                 call,
-                waiting,
+                reply,
                 deadline,
             },
         );
@@ -382,14 +382,14 @@ impl Handler<Answered> for RpcClient {
         let Some(channel) = self.channel(&address, attempt) else {
             return;
         };
-        if let Some(waiting) = channel.in_flight.remove(&id) {
+        if let Some(reply) = channel.in_flight.remove(&id) {
             let answer = answer.map_err(RpcError::Refused);
-            let believed = answer.and_then(|answer| {
-                let believed = answer.believed(&channel.speaker);
-                believed.ok_or_else(|| RpcError::Lost(format!("{address} tells lies")))
+            let trusted = answer.and_then(|answer| {
+                let trusted = answer.trusted_part(&channel.speaker);
+                trusted.ok_or_else(|| RpcError::Lost(format!("{address} tells lies")))
             });
             // The caller's deadline may have passed.
-            let _ = waiting.send(believed);
+            let _ = reply.send(trusted);
         } else if channel.speaker != Speaker::Member {
             // Otherwise a worker could keep this thread busy with decoding.
             let reason = "it answers what nobody has asked".to_owned();
@@ -417,9 +417,9 @@ impl Handler<Disconnected> for RpcClient {
         let Some(channel) = self.channel(&address, attempt) else {
             return;
         };
-        for (_, waiting) in std::mem::take(&mut channel.in_flight) {
+        for (_, reply) in std::mem::take(&mut channel.in_flight) {
             // The caller's deadline may have passed.
-            let _ = waiting.send(Err(RpcError::Lost(reason.clone())));
+            let _ = reply.send(Err(RpcError::Lost(reason.clone())));
         }
         // Channels to machines that no longer exist must not accumulate.
         if self.retired.remove(&attempt).is_none() {
@@ -445,8 +445,8 @@ mod tests {
         ];
         for (opened, now, expected) in cases {
             let mut channel = Channel::new(1, secrets(opened));
-            assert!(!channel.is_outdated(|| secrets(now)), "it is new");
-            tokio::time::advance(RENEWED_AFTER).await;
+            assert!(!channel.is_outdated(|| secrets(now)), "a new connection is never outdated");
+            tokio::time::advance(RECONNECT_INTERVAL).await;
             assert_eq!(
                 channel.is_outdated(|| secrets(now)),
                 expected,

@@ -10,7 +10,7 @@ use crate::store::{ProposalId, Revision, Transaction};
 /// thousands per second, so only a client that writes faster than that has to wait.
 pub(crate) const EVENTS_MAX: usize = 20_000;
 /// Seconds after which a client may try a refused Event again.
-const EVENTS_AGAIN_SECONDS: u32 = 5;
+const EVENTS_RETRY_AFTER_SECONDS: u32 = 5;
 
 /// Transactions that a node has planned, for the leader to commit.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -94,7 +94,7 @@ impl Refused {
                 Status::new(507, "InsufficientStorage", self.to_string())
             }
             Self::TooManyEvents => {
-                Status::too_many_requests(self.to_string(), EVENTS_AGAIN_SECONDS)
+                Status::too_many_requests(self.to_string(), EVENTS_RETRY_AFTER_SECONDS)
             }
         }
     }

@@ -13,9 +13,9 @@ use crate::env::network::{BoxStream, Network, Speaker};
 use crate::raft::PeerId;
 
 /// Time limit to connect to a node. On one continent it takes 50 ms.
-const DIAL_MS_MAX: u64 = 1_000;
+const DIAL_TIMEOUT_MS: u64 = 1_000;
 /// The maximum number of values in a worker's message. A node with 1,000 pods of three containers needs 25,000.
-const WORKERS_VALUES_MAX: usize = 1 << 16;
+const WORKER_VALUES_MAX: usize = 1 << 16;
 
 /// The first message on a connection.
 #[derive(Debug, Serialize, Deserialize)]
@@ -44,8 +44,8 @@ pub enum DialError {
     #[error(transparent)]
     Connection(#[from] ConnectionError),
     /// Connecting took too long.
-    #[error("no connection within {DIAL_MS_MAX} ms")]
-    Late,
+    #[error("no connection within {DIAL_TIMEOUT_MS} ms")]
+    TimedOut,
 }
 
 /// The two halves of a connection to another node.
@@ -75,7 +75,7 @@ pub(crate) async fn dial_node(
     let (connection, speaker) = dial_any(network, address, None).await?;
     match &speaker {
         Speaker::Member if token.is_none() => Ok((connection, speaker)),
-        Speaker::Worker(own) if own.node == node && token == Some(own.token.as_str()) => {
+        Speaker::Worker(worker) if worker.node == node && token == Some(worker.token.as_str()) => {
             Ok((connection, speaker))
         }
         _ => Err(dial_error("another node answers there")),
@@ -107,12 +107,12 @@ pub(crate) async fn dial_any(
         .await?;
         let (outbox, mut inbox): Connection = frames::open(stream);
         if speaker != Speaker::Member {
-            inbox.limit_values(WORKERS_VALUES_MAX);
+            inbox.limit_values(WORKER_VALUES_MAX);
         }
         Ok::<_, ConnectionError>(((outbox, inbox), speaker))
     };
-    let connected = timeout(Duration::from_millis(DIAL_MS_MAX), connecting).await;
-    Ok(connected.map_err(|_| DialError::Late)??)
+    let connected = timeout(Duration::from_millis(DIAL_TIMEOUT_MS), connecting).await;
+    Ok(connected.map_err(|_| DialError::TimedOut)??)
 }
 
 /// A connection from another node, and the Raft peer that dialled, if one did.

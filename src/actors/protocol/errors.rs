@@ -35,9 +35,9 @@ pub(crate) fn no_leader() -> Status {
     Status::unavailable("the cluster has no leader at the moment; try again")
 }
 
-/// A unique pod cannot be deleted yet, because its node may still run it for the time `left`. Internal to the leader.
-pub(crate) fn too_early(node: &str, left: Duration) -> Status {
-    let seconds = u32::try_from(left.as_secs()).unwrap_or(u32::MAX);
+/// A unique pod cannot be deleted yet, because its node may still run it for `remaining`. Internal to the leader.
+pub(crate) fn too_early(node: &str, remaining: Duration) -> Status {
+    let seconds = u32::try_from(remaining.as_secs()).unwrap_or(u32::MAX);
     let message = format!("{node} may still run this pod, of which there must be only one");
     Status::too_many_requests(message, seconds.saturating_add(1))
 }

@@ -13,7 +13,7 @@ use std::time::Duration;
 /// acknowledgement) take up to 5 s, and a lease is renewed every 2 s, so a change of leader stops no pod.
 pub(super) const LEASE_MS: u64 = 10_000;
 /// How often a node checks whether a lease has ended.
-pub(crate) const LOOK_MS: u64 = 500;
+pub(crate) const LEASE_CHECK_INTERVAL_MS: u64 = 500;
 /// From the end of a lease until no unique pod runs on the node any more: the check above, SIGKILL, and a busy engine,
 /// which takes most of the time.
 const STOP_MS_MAX: u64 = 3_000;
@@ -25,17 +25,17 @@ const RATE_PERCENT_MIN: u64 = 80;
 const RATE_PERCENT_MAX: u64 = 125;
 /// How long the leader waits, by its own clock, after the last message that prolonged a node's lease, before it deletes
 /// a unique pod of that node without asking it.
-pub(super) const WAIT_MS: u64 = 30_000;
+pub(super) const DELETION_DELAY_MS: u64 = 30_000;
 
 const _: () = {
     // In real milliseconds, with both clocks at their worst: a wait of 24,000 against 12,500 + 3,000 + 8,000.
-    let waited = WAIT_MS * 100 / RATE_PERCENT_MAX;
-    let held = LEASE_MS * 100 / RATE_PERCENT_MIN;
-    assert!(held + STOP_MS_MAX + STALL_MS_MAX < waited);
-    assert!(LOOK_MS < STOP_MS_MAX);
+    let shortest_delay = DELETION_DELAY_MS * 100 / RATE_PERCENT_MAX;
+    let longest_lease = LEASE_MS * 100 / RATE_PERCENT_MIN;
+    assert!(longest_lease + STOP_MS_MAX + STALL_MS_MAX < shortest_delay);
+    assert!(LEASE_CHECK_INTERVAL_MS < STOP_MS_MAX);
 };
 
 /// [`LEASE_MS`].
 pub(crate) const LEASE: Duration = Duration::from_millis(LEASE_MS);
-/// [`WAIT_MS`].
-pub(crate) const WAIT: Duration = Duration::from_millis(WAIT_MS);
+/// [`DELETION_DELAY_MS`].
+pub(crate) const DELETION_DELAY: Duration = Duration::from_millis(DELETION_DELAY_MS);

@@ -66,13 +66,13 @@ pub fn register(existing: Option<&(Node, Revision)>, id: PeerId, contact: &Conta
         None => Verb::Create(
             json!({ "apiVersion": "v1", "kind": "Node", "metadata": metadata, "spec": spec }),
         ),
-        Some((before, revision)) => {
-            let announced = eviction_of(before, contact).map(|announced| TerminationNotice {
+        Some((old_node, revision)) => {
+            let notice = inherited_notice(old_node, contact).map(|notice| TerminationNotice {
                 incarnation: id.to_string(),
-                ..announced
+                ..notice
             });
             // Otherwise a worker could inherit the labels of another token by taking the name of a node that is gone.
-            let earlier = registered(before).filter(|_| contact.token.is_some());
+            let earlier = registered(old_node).filter(|_| contact.token.is_some());
             for key in earlier
                 .into_iter()
                 .flat_map(|(_, earlier)| earlier.labels.into_keys())
@@ -83,7 +83,7 @@ pub fn register(existing: Option<&(Node, Revision)>, id: PeerId, contact: &Conta
             }
             metadata["resourceVersion"] = json!(revision.to_string());
             metadata["annotations"][EVICTION] =
-                json!(announced.as_ref().map(TerminationNotice::encode));
+                json!(notice.as_ref().map(TerminationNotice::encode));
             Verb::Patch(
                 PatchType::Merge,
                 json!({ "metadata": metadata, "spec": spec }),
@@ -95,10 +95,10 @@ pub fn register(existing: Option<&(Node, Revision)>, id: PeerId, contact: &Conta
 }
 
 /// The announced termination of the machine that a process runs on, from the Node of the earlier process.
-fn eviction_of(before: &Node, contact: &Contact) -> Option<TerminationNotice> {
-    let (_, earlier) = registered(before)?;
-    let boot = |of: &Contact| (of.machine_id.clone(), of.boot_id.clone());
-    (boot(&earlier) == boot(contact)).then(|| eviction(before))?
+fn inherited_notice(old_node: &Node, contact: &Contact) -> Option<TerminationNotice> {
+    let (_, earlier) = registered(old_node)?;
+    let boot_of = |contact: &Contact| (contact.machine_id.clone(), contact.boot_id.clone());
+    (boot_of(&earlier) == boot_of(contact)).then(|| eviction(old_node))?
 }
 
 /// The write that announces the termination of a node's machine, or withdraws the announcement.
@@ -194,7 +194,7 @@ mod tests {
 
     #[test]
     fn a_termination_notice_stays_until_the_machine_reboots() {
-        let announced = TerminationNotice {
+        let notice = TerminationNotice {
             incarnation: PeerId(1).to_string(),
             since: "2026-01-01T00:00:00Z".parse().unwrap(),
             deadline: "2026-01-01T00:02:00Z".parse().unwrap(),
@@ -202,28 +202,28 @@ mod tests {
         let annotations = json!({
             INCARNATION: PeerId(1).to_string(),
             CONTACT: String::from_utf8(contact(4).encode().to_vec()).unwrap(),
-            EVICTION: announced.encode(),
+            EVICTION: notice.encode(),
         });
         let node = json!({ "metadata": { "name": "n4", "annotations": annotations } });
-        let before = (serde_json::from_value(node).unwrap(), 7);
-        let kept = |contact: &Contact| {
-            let Verb::Patch(_, patch) = register(Some(&before), PeerId(2), contact).verb else {
-                panic!("it patches");
+        let old_node = (serde_json::from_value(node).unwrap(), 7);
+        let kept_notice = |contact: &Contact| {
+            let Verb::Patch(_, patch) = register(Some(&old_node), PeerId(2), contact).verb else {
+                panic!("expected a patch request");
             };
-            let kept = patch["metadata"]["annotations"][EVICTION].as_str();
-            kept.map(|kept| serde_json::from_str::<TerminationNotice>(kept).unwrap())
+            let text = patch["metadata"]["annotations"][EVICTION].as_str();
+            text.map(|text| serde_json::from_str::<TerminationNotice>(text).unwrap())
         };
         let expected = TerminationNotice {
             incarnation: PeerId(2).to_string(),
-            ..announced
+            ..notice
         };
-        assert_eq!(kept(&contact(4)), Some(expected));
+        assert_eq!(kept_notice(&contact(4)), Some(expected));
         let mut restarted = contact(4);
         restarted.boot_id = "another".into();
-        assert_eq!(kept(&restarted), None);
+        assert_eq!(kept_notice(&restarted), None);
         let mut replaced = contact(4);
         replaced.machine_id = "another".into();
-        assert_eq!(kept(&replaced), None);
+        assert_eq!(kept_notice(&replaced), None);
     }
 
     #[test]
@@ -231,13 +231,13 @@ mod tests {
         let mut earlier = contact(4);
         earlier.labels.insert("pci".to_owned(), "yes".to_owned());
         let Verb::Create(node) = register(None, PeerId(1), &earlier).verb else {
-            panic!("it is new");
+            panic!("expected a create request");
         };
-        let before = (serde_json::from_value(node).unwrap(), 7);
+        let old_node = (serde_json::from_value(node).unwrap(), 7);
         let mut later = contact(4);
         later.token = Some("spot".to_owned());
-        let Verb::Patch(_, patch) = register(Some(&before), PeerId(2), &later).verb else {
-            panic!("it patches");
+        let Verb::Patch(_, patch) = register(Some(&old_node), PeerId(2), &later).verb else {
+            panic!("expected a patch request");
         };
         assert_eq!(patch["metadata"]["labels"].get("pci"), Some(&Value::Null));
     }

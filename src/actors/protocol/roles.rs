@@ -32,9 +32,9 @@ impl From<&Speaker> for Role {
 
 impl FromDialler {
     /// The role that is required to send this frame.
-    pub fn needs(&self) -> Role {
+    pub fn required_role(&self) -> Role {
         match self {
-            Self::Call { call, .. } => call.needs(),
+            Self::Call { call, .. } => call.required_role(),
             Self::Follow => Role::Worker,
             Self::Raft(_)
             | Self::Link(_)
@@ -47,7 +47,7 @@ impl FromDialler {
 
 impl Call {
     /// The role that is required to send this call.
-    pub fn needs(&self) -> Role {
+    pub fn required_role(&self) -> Role {
         match self {
             Self::GetCertificate(_) => Role::Stranger,
             Self::Who
@@ -70,7 +70,7 @@ impl Call {
 
     /// Whether this frame may be sent to `node`. A worker only receives queries, because all other frames contain the
     /// cluster's data.
-    pub fn is_for(&self, node: &Speaker) -> bool {
+    pub fn may_be_sent_to(&self, node: &Speaker) -> bool {
         match node {
             Speaker::Member => true,
             Speaker::Worker(_) => matches!(self, Self::Who | Self::GetRecoveryReport),
@@ -82,10 +82,10 @@ impl Call {
 impl Answer {
     /// Returns the part of a node's answer that can be trusted. From a worker, that is only its identity and whether it
     /// has a leader; `None` if the answer has neither. A lie about the leader can only delay a recovery.
-    pub fn believed(self, of: &Speaker) -> Option<Self> {
-        let node = match of {
+    pub fn trusted_part(self, sender: &Speaker) -> Option<Self> {
+        let node = match sender {
             Speaker::Member => return Some(self),
-            Speaker::Worker(own) => &own.node,
+            Speaker::Worker(worker) => &worker.node,
             Speaker::Stranger => return None,
         };
         match self {

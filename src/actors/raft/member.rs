@@ -35,7 +35,7 @@ pub(super) struct Member {
     pub(super) next_tag: Tag,
     pub(super) next_sequence: u64,
     /// The term in which this peer leads with a complete state, if it does.
-    pub(super) leading: Option<Term>,
+    pub(super) leading_term: Option<Term>,
     /// The soft state that was last published.
     pub(super) last_published: Option<SoftState>,
     /// Reads that wait for an index to be applied.
@@ -44,7 +44,7 @@ pub(super) struct Member {
     /// The term of the entry at `applied`.
     pub(super) applied_term: Term,
     /// This peer began an epoch and has published nothing since: watches must start again.
-    pub(super) begun: bool,
+    pub(super) is_new_epoch: bool,
     /// A snapshot for another member is being encoded.
     pub(super) encoding: Option<SpawnHandle>,
     /// How much history the store keeps for watches that begin in the past.
@@ -60,7 +60,7 @@ pub(super) struct EpochStart {
     /// The record of the recovery.
     pub(super) record: Vec<Operation>,
     /// Computes further writes from the state at the end of the log.
-    pub(super) more: fn(&EndedEpoch<'_>) -> Vec<Operation>,
+    pub(super) extra_operations: fn(&EndedEpoch<'_>) -> Vec<Operation>,
 }
 
 /// A request that the core has not answered yet.
@@ -110,12 +110,12 @@ impl Member {
             tags: BTreeMap::new(),
             next_tag: 0,
             next_sequence: 0,
-            leading: None,
+            leading_term: None,
             last_published: None,
             reads: VecDeque::new(),
             applied: 0,
             applied_term: 0,
-            begun: false,
+            is_new_epoch: false,
             encoding: None,
             history: HistoryBounds::default(),
         }
@@ -123,7 +123,7 @@ impl Member {
 
     /// Sets how much history the store keeps for watches that begin in the past.
     #[must_use]
-    pub(super) fn keeping(mut self, history: HistoryBounds) -> Self {
+    pub(super) fn with_history(mut self, history: HistoryBounds) -> Self {
         self.store = self.store.with_history(history);
         self.history = history;
         self
@@ -132,11 +132,11 @@ impl Member {
     /// Begins an epoch with this member's log, which the recovery has chosen. The whole log, including uncommitted
     /// entries, becomes the initial state. Those entries now take effect, so callers that still wait for them receive
     /// their outcomes.
-    pub(super) fn begin(
+    pub(super) fn begin_epoch(
         mut self,
         id: PeerId,
         config: Config,
-        beginning: EpochStart,
+        epoch_start: EpochStart,
         now: Duration,
         entropy: StdRng,
     ) -> Self {
@@ -148,9 +148,9 @@ impl Member {
             term,
             configuration,
             record: mut operations,
-            more,
-        } = beginning;
-        operations.extend(more(&EndedEpoch {
+            extra_operations,
+        } = epoch_start;
+        operations.extend(extra_operations(&EndedEpoch {
             epoch: cluster.epoch,
             committed,
             tail: &tail,
@@ -158,7 +158,7 @@ impl Member {
         }));
         self.store.begin_epoch(cluster.epoch, &operations);
         let contacts = Arc::new(configuration.contacts.clone());
-        let known = Arc::new(configuration.clone());
+        let shared_configuration = Arc::new(configuration.clone());
         let (_, index) = self.raft.log_end();
         let start = Start::Recovered {
             index,
@@ -169,22 +169,22 @@ impl Member {
             cluster,
             raft: Raft::new(config, id, cluster, start, now, entropy),
             contacts,
-            configuration: known,
+            configuration: shared_configuration,
             applied: index,
             applied_term: term,
             pending: PendingProposals::default(),
             tags: BTreeMap::new(),
             reads: VecDeque::new(),
-            leading: None,
+            leading_term: None,
             last_published: None,
-            begun: true,
+            is_new_epoch: true,
             encoding: None,
             // Keep the proposal counter, because the store still remembers the proposal ids of the previous epoch.
             ..self
         }
     }
 
-    /// Begins an epoch with a state from the archive: like [`Self::begin`], but with no log before.
+    /// Begins an epoch with a state from the archive: like [`Self::begin_epoch`], but with no log before.
     pub(super) fn restored(
         id: PeerId,
         config: Config,
@@ -217,7 +217,7 @@ impl Member {
             store,
             applied: index,
             applied_term: term,
-            begun: true,
+            is_new_epoch: true,
             ..Self::empty(cluster, raft, configuration)
         }
     }
@@ -237,7 +237,7 @@ impl Member {
     }
 
     /// A fresh tag for a request.
-    pub(super) fn tag(&mut self, pending: Pending) -> Tag {
+    pub(super) fn register_request(&mut self, pending: Pending) -> Tag {
         self.next_tag += 1;
         self.tags.insert(self.next_tag, pending);
         self.next_tag
@@ -277,7 +277,7 @@ impl Member {
                 Payload::Empty | Payload::Configuration(_) => None,
                 Payload::Command(bytes) => Some(self.execute(entry.index, bytes, &mut events)),
             };
-            self.pending.applied(entry.index, entry.term, outcome);
+            self.pending.on_applied(entry.index, entry.term, outcome);
         }
         events
     }

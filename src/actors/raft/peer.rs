@@ -15,7 +15,7 @@ use futures::future::LocalBoxFuture;
 use tokio::sync::oneshot;
 
 use super::member::{Member, Pending};
-use super::state_quota::{StateQuota, complaint};
+use super::state_quota::{StateQuota, quota_error};
 use crate::actors::metrics::RaftMetrics;
 use crate::actors::protocol::commit::ProposeError;
 use crate::actors::protocol::dial::PeerIntroduction;
@@ -44,7 +44,7 @@ pub mod snapshot;
 pub mod transfer;
 
 /// Interval of the timer while the core does not tick, because this node is in no cluster.
-const IDLE_MS: u64 = 50;
+const IDLE_INTERVAL_MS: u64 = 50;
 /// The maximum number of contacts kept for peers outside of the configuration. It is more than any cluster has members.
 /// These contacts are dropped when the configuration changes.
 const INTRODUCED_MAX: usize = 64;
@@ -164,7 +164,7 @@ impl LeaderMember {
 ///
 /// - While `inputs` or `proposals` is not empty, a `Flush` is queued.
 /// - Everything in `proposals` arrived after everything in `inputs`.
-/// - A member's `leading` is set only between `BecameLeader` and `LostLeadership`.
+/// - A member's `leading_term` is set only between `BecameLeader` and `LostLeadership`.
 /// - A member's `contacts` are those of the newest configuration in its log.
 /// - `previous` is never stepped again, and its epoch is earlier than the epoch of `member`.
 /// - If `promise` is set, its epoch is at least that of `previous` and of `member`.
@@ -174,7 +174,7 @@ pub struct RaftPeer {
     history: HistoryBounds,
     clock: Rc<dyn Clock>,
     entropy: Entropy,
-    neighbours: ProgressListeners,
+    listeners: ProgressListeners,
     metrics: RaftMetrics,
     /// Decides which writes fit into the members' memory.
     quota: StateQuota,
@@ -205,7 +205,7 @@ impl RaftPeer {
         config: Config,
         clock: Rc<dyn Clock>,
         entropy: Entropy,
-        neighbours: ProgressListeners,
+        listeners: ProgressListeners,
         metrics: RaftMetrics,
     ) -> Self {
         Self {
@@ -214,7 +214,7 @@ impl RaftPeer {
             history: HistoryBounds::default(),
             clock,
             entropy,
-            neighbours,
+            listeners,
             metrics,
             quota: StateQuota::default(),
             member: None,
@@ -231,21 +231,21 @@ impl RaftPeer {
 
     /// Sets how much history the store keeps for watches that begin in the past.
     #[must_use]
-    pub fn keeping(mut self, history: HistoryBounds) -> Self {
+    pub fn with_history(mut self, history: HistoryBounds) -> Self {
         self.history = history;
         self
     }
 
     /// Sets how many bytes of memory this process may use.
     #[must_use]
-    pub fn within(mut self, machine: Rc<dyn Machine>, memory_bytes: u64) -> Self {
-        self.quota = self.quota.within(machine, memory_bytes);
+    pub fn with_memory_limit(mut self, machine: Rc<dyn Machine>, memory_bytes: u64) -> Self {
+        self.quota = self.quota.with_memory_limit(machine, memory_bytes);
         self
     }
 
     /// Sets the timer for the core's next deadline.
     fn set_timer(&mut self, ctx: &mut Context<Self>) {
-        let idle = Duration::from_millis(IDLE_MS);
+        let idle = Duration::from_millis(IDLE_INTERVAL_MS);
         let ticking = self.member.as_ref().filter(|_| !self.elections_stopped);
         let wait = ticking.map_or(idle, |member| {
             let wait = member.raft.deadline().saturating_sub(self.clock.now());
@@ -294,7 +294,7 @@ impl Handler<StartRaft> for RaftPeer {
         StartRaft { cluster, bootstrap }: StartRaft,
         ctx: &mut Self::Context,
     ) -> bool {
-        if self.has_promised_more(cluster) {
+        if self.has_promised_later_epoch(cluster) {
             return false;
         }
         // The peer that began this epoch receives this message too, and already takes part.
@@ -311,7 +311,7 @@ impl Handler<StartRaft> for RaftPeer {
             now,
             entropy,
         )
-        .keeping(self.history);
+        .with_history(self.history);
         self.inherit(&mut member);
         self.member = Some(member);
         tracing::info!(id = %self.id, cluster = %format_args!("{:016x}", cluster.id), cluster.epoch, "started Raft");
@@ -325,8 +325,8 @@ impl Handler<EnvelopesReceived> for RaftPeer {
 
     fn handle(&mut self, EnvelopesReceived(envelopes): EnvelopesReceived, ctx: &mut Self::Context) {
         for envelope in envelopes {
-            if let Some(complaint) = too_small(self.id, &envelope.message) {
-                tracing::error!("{complaint}");
+            if let Some(quota_error) = snapshot_size_error(self.id, &envelope.message) {
+                tracing::error!("{quota_error}");
             }
             self.step_soon(Input::Message(envelope), ctx);
         }
@@ -351,11 +351,11 @@ impl Handler<PeerIntroduced> for RaftPeer {
         PeerIntroduced(PeerIntroduction { id, contact }): PeerIntroduced,
         _: &mut Self::Context,
     ) {
-        let known = self
+        let is_known = self
             .member
             .as_ref()
             .is_some_and(|member| member.contacts.contains_key(&id));
-        if !known && self.introduced.len() < INTRODUCED_MAX {
+        if !is_known && self.introduced.len() < INTRODUCED_MAX {
             self.introduced.insert(id, contact);
         }
     }
@@ -369,7 +369,7 @@ impl Handler<ReadIndex> for RaftPeer {
             return Box::pin(async { Err(ProposeError::NotMember) });
         };
         let (answer, receiver) = oneshot::channel();
-        let tag = member.tag(Pending::Read(answer));
+        let tag = member.register_request(Pending::Read(answer));
         self.step_soon(Input::Read(tag), ctx);
         Box::pin(async move { receiver.await.unwrap_or(Err(ProposeError::Unknown)) })
     }
@@ -387,7 +387,7 @@ impl Handler<Reconfigure> for RaftPeer {
             return Box::pin(async { Err(Rejected::NotLeader { leader: None }) });
         };
         let (answer, receiver) = oneshot::channel();
-        let tag = member.tag(Pending::Reconfigure(answer));
+        let tag = member.register_request(Pending::Reconfigure(answer));
         self.step(Input::Reconfigure(tag, change), ctx);
         Box::pin(async move {
             receiver
@@ -433,7 +433,7 @@ impl RaftPeer {
         let Some(member) = &mut self.member else {
             return;
         };
-        let restored = ready.restore.is_some() || std::mem::take(&mut member.begun);
+        let restored = ready.restore.is_some() || std::mem::take(&mut member.is_new_epoch);
         if let Some(snapshot) = ready.restore {
             member.restore(&snapshot);
         }
@@ -443,9 +443,9 @@ impl RaftPeer {
         }
         let events = member.apply(ready.committed);
         if restored {
-            self.quota.begin(&member.store.view());
+            self.quota.recount_events(&member.store.view());
         } else {
-            self.quota.take(&events);
+            self.quota.count_events(&events);
         }
         for (tag, index) in ready.reads {
             member.answer_read(tag, index);
@@ -463,8 +463,8 @@ impl RaftPeer {
             member.configuration = Arc::new(configuration.clone());
         }
         if !ready.messages.is_empty() {
-            let contacts = reachable(&member.contacts, &self.introduced);
-            self.neighbours.send.do_send(SendEnvelopes {
+            let contacts = all_contacts(&member.contacts, &self.introduced);
+            self.listeners.send.do_send(SendEnvelopes {
                 envelopes: ready.messages,
                 contacts,
             });
@@ -474,10 +474,10 @@ impl RaftPeer {
             if ticked || ready.role_changed {
                 let (epoch, view) = (member.cluster.epoch, member.store.view());
                 self.metrics.observe(epoch, &member.raft.status(now), &view);
-                self.metrics.count(member.raft.counters());
+                self.metrics.add_counters(member.raft.counters());
                 self.metrics
                     .set_memory_sizes(&member.store.usage(), member.raft.log().bytes());
-                self.quota.follow(&member.contacts);
+                self.quota.update_members(&member.contacts);
                 let quota = self.quota.smallest().map_or(0, |smallest| smallest.quota);
                 self.metrics.set_state_size(&member.store.view(), quota);
             }
@@ -495,10 +495,10 @@ impl RaftPeer {
         };
         let (role, term) = (member.raft.role(), member.raft.term());
         let own_term_applied = role == Role::Leader && member.applied_term == term;
-        let leading = own_term_applied.then_some(term);
-        let lost = member.leading.is_some() && member.leading != leading;
-        let won = leading.is_some() && member.leading != leading;
-        member.leading = leading;
+        let leading_term = own_term_applied.then_some(term);
+        let lost = member.leading_term.is_some() && member.leading_term != leading_term;
+        let won = leading_term.is_some() && member.leading_term != leading_term;
+        member.leading_term = leading_term;
         let soft_state = SoftState {
             cluster: member.cluster,
             id: self.id,
@@ -506,30 +506,30 @@ impl RaftPeer {
             term,
             leader: member.raft.leader(),
             configuration: member.configuration.clone(),
-            leads: leading.is_some(),
+            leads: leading_term.is_some(),
         };
         let events = Arc::new(events);
         let view = member.store.view();
         if restored || !events.is_empty() || member.last_published.as_ref() != Some(&soft_state) {
             member.last_published = Some(soft_state.clone());
-            self.neighbours.published.do_send(Published {
+            self.listeners.published.do_send(Published {
                 view: view.clone(),
                 events: events.clone(),
                 restored,
                 soft_state,
             });
         }
-        for neighbour in &self.neighbours.leader_team {
+        for actor in &self.listeners.leader_team {
             if lost {
-                neighbour.lost.do_send(LostLeadership);
+                actor.lost.do_send(LostLeadership);
             }
             if won {
-                neighbour.became.do_send(BecameLeader {
+                actor.became.do_send(BecameLeader {
                     term,
                     view: view.clone(),
                 });
-            } else if leading.is_some() && !events.is_empty() {
-                neighbour.applied.do_send(Applied {
+            } else if leading_term.is_some() && !events.is_empty() {
+                actor.applied.do_send(Applied {
                     view: view.clone(),
                     events: events.clone(),
                 });
@@ -539,15 +539,15 @@ impl RaftPeer {
 }
 
 /// The error to log if this message begins a snapshot that is too large for this node.
-fn too_small(id: PeerId, message: &raft::Message) -> Option<String> {
+fn snapshot_size_error(id: PeerId, message: &raft::Message) -> Option<String> {
     let raft::Message::Chunk(chunk) = message else {
         return None;
     };
-    complaint(id, chunk.configuration.as_ref()?, chunk.total)
+    quota_error(id, chunk.configuration.as_ref()?, chunk.total)
 }
 
 /// The members' contacts, and those of peers that introduced themselves.
-fn reachable(
+fn all_contacts(
     contacts: &Arc<BTreeMap<PeerId, Bytes>>,
     introduced: &BTreeMap<PeerId, Bytes>,
 ) -> Arc<BTreeMap<PeerId, Bytes>> {

@@ -36,7 +36,7 @@ impl PendingProposals {
     }
 
     /// An entry was applied; `outcome` is `None` for entries that are not commands.
-    pub(super) fn applied(&mut self, index: Index, term: Term, outcome: Option<Outcome>) {
+    pub(super) fn on_applied(&mut self, index: Index, term: Term, outcome: Option<Outcome>) {
         let Some((expected, answer)) = self.waiting.remove(&index) else {
             return;
         };
@@ -75,8 +75,8 @@ mod tests {
     fn an_entry_of_the_same_term_answers_with_its_outcome() {
         let mut pending = PendingProposals::default();
         let mut receiver = waiter(&mut pending, 5, 2);
-        pending.applied(4, 2, None);
-        pending.applied(5, 2, Some(Outcome::Committed { revision: 9 }));
+        pending.on_applied(4, 2, None);
+        pending.on_applied(5, 2, Some(Outcome::Committed { revision: 9 }));
         assert_eq!(
             receiver.try_recv(),
             Ok(Ok(Outcome::Committed { revision: 9 }))
@@ -87,12 +87,12 @@ mod tests {
     fn an_entry_of_another_term_means_replaced() {
         let mut pending = PendingProposals::default();
         let mut receiver = waiter(&mut pending, 5, 2);
-        pending.applied(5, 3, Some(Outcome::Committed { revision: 9 }));
+        pending.on_applied(5, 3, Some(Outcome::Committed { revision: 9 }));
         assert_eq!(receiver.try_recv(), Ok(Err(ProposeError::Replaced)));
     }
 
     #[test]
-    fn a_snapshot_over_the_index_means_unknown_and_spares_later_ones() {
+    fn a_snapshot_makes_covered_entries_unknown_and_keeps_later_ones() {
         let mut pending = PendingProposals::default();
         let (mut early, mut late) = (waiter(&mut pending, 5, 2), waiter(&mut pending, 9, 2));
         pending.skip_to(7);

@@ -20,42 +20,42 @@ use crate::raft::{Configuration, PeerId};
 use crate::resource::rbac::REVOKED;
 use crate::store::{Event, Operation, RECORD_BYTES, Transaction, View};
 
-use pressure::{MemoryPressure, Pressure};
+use pressure::{MemoryPressure, MemoryMonitor};
 
 mod pressure;
 
 /// By default, the state may take 1/12 of a machine's memory. With a state of nothing but pods, a leader takes 7.8
 /// times the bytes that are counted: it holds each pod a second time, decoded, and one encoded copy of the state while
 /// it sends a snapshot. That is two thirds of the memory. `tests/cache_memory.rs` prints the factors.
-const MEMORY_SHARE: u64 = 12;
+const MEMORY_DIVISOR: u64 = 12;
 /// The largest default quota, in bytes. It is etcd's default. Larger states have not been tested.
 const DEFAULT_BYTES_MAX: u64 = 2 << 30;
 /// The smallest quota, in bytes. Even under load, less than this is in flight.
 pub const QUOTA_BYTES_MIN: u64 = 16 << 20;
 
 /// Writes that keep the cluster running may exceed the quota by 1/16.
-const RESERVE_SHARE: u64 = 16;
+const RESERVE_DIVISOR: u64 = 16;
 /// The maximum growth of the state from one such write, in bytes. The status of a pod with ten containers has 4 KiB.
 const UPKEEP_BYTES_MAX: i64 = 8 << 10;
 /// The key prefixes of Nodes and their leases. If these cannot be written, the cluster considers its machines lost.
-const VITAL: [&str; 2] = ["nodes/", "leases.coordination.k8s.io/"];
+const VITAL_PREFIXES: [&str; 2] = ["nodes/", "leases.coordination.k8s.io/"];
 
-const EVENTS: &str = "events/";
+const EVENTS_PREFIX: &str = "events/";
 /// The namespace that Events about a full state refer to. The names of these Events start with it.
-pub(crate) const ABOUT: &str = "kube-system";
+pub(crate) const ALARM_NAMESPACE: &str = "kube-system";
 /// The quota of a node that was started without one, from the bytes of memory that its process may use.
 pub fn default_quota(memory_bytes: u64) -> u64 {
-    (memory_bytes / MEMORY_SHARE).clamp(QUOTA_BYTES_MIN, DEFAULT_BYTES_MAX)
+    (memory_bytes / MEMORY_DIVISOR).clamp(QUOTA_BYTES_MIN, DEFAULT_BYTES_MAX)
 }
 
 /// The member with the smallest quota.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Smallest {
+pub(crate) struct SmallestQuota {
     pub(crate) node: String,
     pub(crate) quota: u64,
 }
 
-impl Smallest {
+impl SmallestQuota {
     /// The smallest of the members that have a quota; `None` if none has.
     pub(crate) fn of(contacts: &BTreeMap<PeerId, Bytes>) -> Option<Self> {
         let contacts = contacts.values().filter_map(|c| Contact::decode(c).ok());
@@ -70,7 +70,7 @@ impl Smallest {
 
 /// Returns the error to log when a node starts to receive a snapshot of `bytes` that exceeds its quota. It is logged at
 /// once, because the kernel may soon kill the process.
-pub(super) fn complaint(id: PeerId, configuration: &Configuration, bytes: u64) -> Option<String> {
+pub(super) fn quota_error(id: PeerId, configuration: &Configuration, bytes: u64) -> Option<String> {
     let own = Contact::decode(configuration.contacts.get(&id)?).ok()?;
     let quota = own.state_quota;
     (0 < quota && quota < bytes).then(|| {
@@ -89,34 +89,34 @@ pub(super) fn complaint(id: PeerId, configuration: &Configuration, bytes: u64) -
 #[derive(Default)]
 pub(super) struct StateQuota {
     contacts: Arc<BTreeMap<PeerId, Bytes>>,
-    smallest: Option<Smallest>,
+    smallest: Option<SmallestQuota>,
     events: usize,
-    pressure: Pressure,
+    pressure: MemoryMonitor,
 }
 
 impl StateQuota {
     /// Sets how many bytes of memory this process may use.
-    pub(super) fn within(self, machine: Rc<dyn Machine>, memory_bytes: u64) -> Self {
-        let pressure = Pressure::of(machine, memory_bytes);
+    pub(super) fn with_memory_limit(self, machine: Rc<dyn Machine>, memory_bytes: u64) -> Self {
+        let pressure = MemoryMonitor::of(machine, memory_bytes);
         Self { pressure, ..self }
     }
 
     /// Updates the smallest quota from the members' contacts. Does nothing if they have not changed.
-    pub(super) fn follow(&mut self, contacts: &Arc<BTreeMap<PeerId, Bytes>>) {
+    pub(super) fn update_members(&mut self, contacts: &Arc<BTreeMap<PeerId, Bytes>>) {
         if !Arc::ptr_eq(&self.contacts, contacts) {
             self.contacts = contacts.clone();
-            self.smallest = Smallest::of(contacts);
+            self.smallest = SmallestQuota::of(contacts);
         }
     }
 
     /// The member whose quota applies; `None` if no member has a quota.
-    pub(super) fn smallest(&self) -> Option<&Smallest> {
+    pub(super) fn smallest(&self) -> Option<&SmallestQuota> {
         self.smallest.as_ref()
     }
 
     /// Counts the Events in these changes of the state.
-    pub(super) fn take(&mut self, changes: &[Event]) {
-        for change in changes.iter().filter(|c| c.key.starts_with(EVENTS)) {
+    pub(super) fn count_events(&mut self, changes: &[Event]) {
+        for change in changes.iter().filter(|c| c.key.starts_with(EVENTS_PREFIX)) {
             match (&change.previous, &change.current) {
                 (None, Some(_)) => self.events += 1,
                 (Some(_), None) => self.events = self.events.saturating_sub(1),
@@ -126,8 +126,8 @@ impl StateQuota {
     }
 
     /// Counts the Events in a state that replaces the previous one.
-    pub(super) fn begin(&mut self, view: &View) {
-        self.events = view.range(EVENTS).count();
+    pub(super) fn recount_events(&mut self, view: &View) {
+        self.events = view.range(EVENTS_PREFIX).count();
     }
 
     /// Checks whether a transaction fits into the state. Deletions and transactions that shrink the state always fit.
@@ -136,31 +136,31 @@ impl StateQuota {
         if self.events >= EVENTS_MAX && operations.iter().any(|put| adds_event(view, put)) {
             return Err(Refused::TooManyEvents);
         }
-        let Some(Smallest { node, quota }) = &self.smallest else {
+        let Some(SmallestQuota { node, quota }) = &self.smallest else {
             return Ok(());
         };
         let used = view.memory_bytes();
         let size = operations.iter().map(size).sum();
-        let memory = self.pressure.write(size);
+        let memory = self.pressure.record_write(size);
         // The fast path, which nearly all writes take. It needs no lookups.
         if memory.is_ok() && used + size <= *quota {
             return Ok(());
         }
-        let growth: i64 = operations.iter().map(|one| view.growth(one)).sum();
+        let growth: i64 = operations.iter().map(|op| view.growth(op)).sum();
         let fits = |reserve: u64| used.saturating_add_signed(growth) <= quota + reserve;
         if growth <= 0 {
             return Ok(());
         }
-        let need = operations.iter().map(|one| need(view, one)).min();
-        let need = need.unwrap_or(Need::Optional);
-        if let (Need::Optional, Err(MemoryPressure { resident, limit })) = (need, memory) {
+        let priority = operations.iter().map(|op| priority(view, op)).min();
+        let priority = priority.unwrap_or(Priority::Optional);
+        if let (Priority::Optional, Err(MemoryPressure { resident, limit })) = (priority, memory) {
             return Err(Refused::NoMemory { resident, limit });
         }
-        let allowed = match need {
-            Need::Optional => fits(0),
-            Need::Upkeep => fits(quota / RESERVE_SHARE / 2),
-            Need::Vital => fits(quota / RESERVE_SHARE),
-            Need::Removal => true,
+        let allowed = match priority {
+            Priority::Optional => fits(0),
+            Priority::Upkeep => fits(quota / RESERVE_DIVISOR / 2),
+            Priority::Vital => fits(quota / RESERVE_DIVISOR),
+            Priority::Removal => true,
         };
         allowed.then_some(()).ok_or_else(|| Refused::NoSpace {
             used,
@@ -173,7 +173,7 @@ impl StateQuota {
 
 /// The priority of a write when the state is full, in ascending order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Need {
+enum Priority {
     /// The cluster can do without it.
     Optional,
     /// Pods and controllers need it: statuses, and the Event that the state is full. It may use half of the reserve.
@@ -184,27 +184,27 @@ enum Need {
     Removal,
 }
 
-fn need(view: &View, operation: &Operation) -> Need {
+fn priority(view: &View, operation: &Operation) -> Priority {
     let Operation::Put { key, value } = operation else {
-        return Need::Removal;
+        return Priority::Removal;
     };
     let before = view.get(key);
     let growth = view.growth(operation);
     // An object is marked for deletion only once, and the mark has a bounded size, so such writes add a bounded amount.
-    let marks = |before: &Bytes| !is_terminating(before) && is_terminating(value);
+    let starts_deletion = |before: &Bytes| !is_terminating(before) && is_terminating(value);
     if growth <= 0 {
-        Need::Removal
+        Priority::Removal
     } else if growth > UPKEEP_BYTES_MAX {
-        Need::Optional
-    } else if key == REVOKED || before.is_some_and(|before| marks(&before.value)) {
+        Priority::Optional
+    } else if key == REVOKED || before.is_some_and(|before| starts_deletion(&before.value)) {
         // A worker that has filled the state must not prevent the operator from revoking it.
-        Need::Removal
-    } else if VITAL.iter().any(|prefix| key.starts_with(prefix)) {
-        Need::Vital
-    } else if before.is_some() || key.starts_with(&format!("{EVENTS}default/{ABOUT}.")) {
-        Need::Upkeep
+        Priority::Removal
+    } else if VITAL_PREFIXES.iter().any(|prefix| key.starts_with(prefix)) {
+        Priority::Vital
+    } else if before.is_some() || key.starts_with(&format!("{EVENTS_PREFIX}default/{ALARM_NAMESPACE}.")) {
+        Priority::Upkeep
     } else {
-        Need::Optional
+        Priority::Optional
     }
 }
 
@@ -220,7 +220,7 @@ fn adds_event(view: &View, operation: &Operation) -> bool {
     let Operation::Put { key, .. } = operation else {
         return false;
     };
-    key.starts_with(EVENTS) && view.get(key).is_none()
+    key.starts_with(EVENTS_PREFIX) && view.get(key).is_none()
 }
 
 /// Whether an object is marked for deletion.

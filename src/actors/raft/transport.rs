@@ -20,10 +20,10 @@ use crate::env::entropy::Entropy;
 use crate::env::frames::{Backoff, Inbox, Outbox, SendError};
 use crate::env::network::Network;
 use crate::raft::{Envelope, PeerId};
-use commit_notices::{NOTICE_MS, Notices};
+use commit_notices::{NOTICE_DELAY_MS, Notices};
 
 /// Longest pause between two attempts to dial. After a partition has healed, a peer must hear its leader soon.
-const REST_MS_MAX: u64 = 400;
+const DIAL_DELAY_MS_MAX: u64 = 400;
 
 /// A connection to one peer.
 struct Link {
@@ -57,7 +57,7 @@ pub struct Peers {
     /// Delayed commit notices. While there are any, a timer is set to send them. There is at most one timer, and it is
     /// not cancelled when its notices become unnecessary, because otherwise every write would set a new one.
     notices: Notices,
-    notices_due: bool,
+    is_notice_timer_set: bool,
 }
 
 /// A connection ended.
@@ -85,7 +85,7 @@ impl Peers {
             links: BTreeMap::new(),
             attempts: 0,
             notices: Notices::default(),
-            notices_due: false,
+            is_notice_timer_set: false,
         }
     }
 
@@ -118,14 +118,14 @@ impl Peers {
                 {
                     transmit(peer, outbox, latest);
                 }
-                ctx.spawn(watch(inbox, peer, attempt, ctx.address()).into_actor(self));
+                ctx.spawn(wait_for_disconnect(inbox, peer, attempt, ctx.address()).into_actor(self));
             }
             Err(error) => {
                 tracing::debug!(%peer, %error, "cannot reach a peer");
                 if error.is_gone() {
                     self.gone.do_send(PeerGone(peer));
                 }
-                self.rest(peer, attempt, ctx);
+                self.back_off(peer, attempt, ctx);
             }
         }
     }
@@ -136,17 +136,17 @@ impl Peers {
     }
 
     /// Pauses before the next attempt, a little longer each time.
-    fn rest(&mut self, peer: PeerId, attempt: u64, ctx: &mut Context<Self>) {
+    fn back_off(&mut self, peer: PeerId, attempt: u64, ctx: &mut Context<Self>) {
         let mut entropy = self.entropy.clone();
         let Some(link) = self.link(peer, attempt) else {
             return;
         };
         link.state = State::BackingOff;
-        let rest = link
+        let delay = link
             .backoff
             .wait(&mut entropy)
-            .min(Duration::from_millis(REST_MS_MAX));
-        ctx.run_later(rest, move |peers, _| {
+            .min(Duration::from_millis(DIAL_DELAY_MS_MAX));
+        ctx.run_later(delay, move |peers, _| {
             if let Some(link) = peers.link(peer, attempt) {
                 link.state = State::Idle;
             }
@@ -155,7 +155,7 @@ impl Peers {
 
     /// Sends the notices that were held back, but only over open connections.
     fn send_notices(&mut self) {
-        self.notices_due = false;
+        self.is_notice_timer_set = false;
         for (peer, notice) in self.notices.take() {
             if let Some(State::Open(outbox)) = self.links.get(&peer).map(|link| &link.state) {
                 transmit(peer, outbox, vec![notice]);
@@ -241,8 +241,8 @@ impl Handler<SendEnvelopes> for Peers {
             };
             self.send(peer, contact, envelopes, ctx);
         }
-        if !self.notices.is_empty() && !std::mem::replace(&mut self.notices_due, true) {
-            ctx.run_later(Duration::from_millis(NOTICE_MS), |peers, _| {
+        if !self.notices.is_empty() && !std::mem::replace(&mut self.is_notice_timer_set, true) {
+            ctx.run_later(Duration::from_millis(NOTICE_DELAY_MS), |peers, _| {
                 peers.send_notices();
             });
         }
@@ -268,7 +268,7 @@ fn transmit(peer: PeerId, outbox: &Outbox<FromDialler>, envelopes: Vec<Envelope>
 }
 
 /// Reads a connection only to detect when and how it ends. Peers never send anything on it.
-async fn watch(mut inbox: Inbox<FromListener>, peer: PeerId, attempt: u64, peers: Addr<Peers>) {
+async fn wait_for_disconnect(mut inbox: Inbox<FromListener>, peer: PeerId, attempt: u64, peers: Addr<Peers>) {
     let gone = loop {
         match inbox.next().await {
             Some(Ok(_)) => {}
@@ -298,7 +298,7 @@ impl Handler<Disconnected> for Peers {
         if gone {
             self.gone.do_send(PeerGone(peer));
         }
-        self.rest(peer, attempt, ctx);
+        self.back_off(peer, attempt, ctx);
     }
 }
 
@@ -314,7 +314,7 @@ mod tests {
     use crate::raft::{ClusterId, Entry, Message, Payload};
 
     /// Fits into a frame alone, but not together with another.
-    const LARGE: usize = 5 << 20;
+    const LARGE_BYTES: usize = 5 << 20;
 
     fn envelope(bytes: usize) -> Envelope {
         let payload = Payload::Command(vec![0; bytes].into());
@@ -343,11 +343,11 @@ mod tests {
         let network = Wires::default().network();
         let mut listener = network.listen("[::1]:1").await.unwrap();
         let stream = network.connect("[::1]:1").await.unwrap();
-        let (near, _kept) = frames::open::<_, FromListener>(stream);
+        let (outbox, _near_inbox) = frames::open::<_, FromListener>(stream);
         let (stream, _) = listener.accept().await.unwrap();
-        let (_far, mut inbox) = frames::open::<FromListener, FromDialler>(stream);
-        let sent = [envelope(LARGE), envelope(LARGE), envelope(1)];
-        transmit(PeerId(2), &near, sent.to_vec());
+        let (_far_outbox, mut inbox) = frames::open::<FromListener, FromDialler>(stream);
+        let sent = [envelope(LARGE_BYTES), envelope(LARGE_BYTES), envelope(1)];
+        transmit(PeerId(2), &outbox, sent.to_vec());
         let mut received = Vec::new();
         while received.len() < sent.len() {
             match inbox.next().await {

@@ -17,7 +17,7 @@ use actix::prelude::*;
 use tokio::time::{Instant, timeout};
 
 use super::{
-    ARCHIVE_MS_MAX, Dependencies, Recover, RecoveryAnswers, RecoveryCoordinator, conflict, slow,
+    ARCHIVE_TIMEOUT_MS, Dependencies, Recover, RecoveryAnswers, RecoveryCoordinator, conflict, archive_timeout,
 };
 use crate::actors::archive::Listed;
 use crate::actors::membership::cloud;
@@ -29,9 +29,9 @@ use crate::raft::RecoveryRefused;
 use crate::resource::Status;
 
 /// How often this node checks whether it hears a leader.
-const LOOK_MS: u64 = 2_000;
+const CHECK_INTERVAL_MS: u64 = 2_000;
 /// After this long without a leader a majority may be gone: many elections would have succeeded in this time.
-const LEADERLESS_MS: u64 = 10_000;
+const LEADERLESS_TIMEOUT_MS: u64 = 10_000;
 
 /// The state of automatic recovery.
 #[derive(Default)]
@@ -39,9 +39,9 @@ pub(super) struct AutoRecovery {
     /// Since when this node has had no contact with a leader, if it holds a replica.
     since: Option<Instant>,
     /// Whether an attempt is under way.
-    tries: bool,
+    is_running: bool,
     /// Why the last attempt did nothing.
-    refused: String,
+    last_error: String,
 }
 
 /// The result of checking whether this node has a replica but no contact with a leader.
@@ -54,13 +54,13 @@ struct LeaderCheck {
 /// An attempt has ended.
 #[derive(Message)]
 #[rtype(result = "()")]
-struct Tried(Result<(), String>);
+struct AttemptEnded(Result<(), String>);
 
 impl RecoveryCoordinator {
     /// Starts the regular checks.
-    pub(super) fn attend(&self, ctx: &mut Context<Self>) {
-        let peer = self.around.peer.clone();
-        every(ctx, Duration::from_millis(LOOK_MS), move |_, ctx| {
+    pub(super) fn start_auto_recovery(&self, ctx: &mut Context<Self>) {
+        let peer = self.deps.peer.clone();
+        every(ctx, Duration::from_millis(CHECK_INTERVAL_MS), move |_, ctx| {
             let (peer, me) = (peer.clone(), ctx.address());
             actix::spawn(async move {
                 // No answer means that the node is stopping.
@@ -78,36 +78,36 @@ impl Handler<LeaderCheck> for RecoveryCoordinator {
 
     fn handle(&mut self, LeaderCheck { leaderless }: LeaderCheck, ctx: &mut Self::Context) {
         if !leaderless {
-            self.unattended.since = None;
+            self.auto.since = None;
             return;
         }
-        let since = *self.unattended.since.get_or_insert_with(Instant::now);
-        let waits = since.elapsed() < Duration::from_millis(LEADERLESS_MS);
-        if waits || std::mem::replace(&mut self.unattended.tries, true) {
+        let since = *self.auto.since.get_or_insert_with(Instant::now);
+        let is_too_early = since.elapsed() < Duration::from_millis(LEADERLESS_TIMEOUT_MS);
+        if is_too_early || std::mem::replace(&mut self.auto.is_running, true) {
             return;
         }
-        let (own, me) = (self.around.contact.name.clone(), ctx.address());
+        let (own_name, me) = (self.deps.contact.name.clone(), ctx.address());
         actix::spawn(async move {
-            let tried = recover_if_proven(&me, &own).await;
-            me.do_send(Tried(tried));
+            let result = recover_if_proven(&me, &own_name).await;
+            me.do_send(AttemptEnded(result));
         });
     }
 }
 
-impl Handler<Tried> for RecoveryCoordinator {
+impl Handler<AttemptEnded> for RecoveryCoordinator {
     type Result = ();
 
-    fn handle(&mut self, Tried(result): Tried, _: &mut Self::Context) {
-        self.unattended.tries = false;
-        let refused = result.err().unwrap_or_default();
+    fn handle(&mut self, AttemptEnded(result): AttemptEnded, _: &mut Self::Context) {
+        self.auto.is_running = false;
+        let error = result.err().unwrap_or_default();
         // Log a reason once, not at every attempt.
-        if !refused.is_empty() && refused != self.unattended.refused {
+        if !error.is_empty() && error != self.auto.last_error {
             tracing::warn!(
-                reason = refused,
+                reason = error,
                 "no leader is heard, and automatic recovery cannot start yet"
             );
         }
-        self.unattended.refused = refused;
+        self.auto.last_error = error;
     }
 }
 
@@ -119,11 +119,11 @@ impl Dependencies {
         let known = self.known.borrow().clone();
         let no_replica = || conflict(RecoveryRefused::NoReplica.to_string());
         let known = known.ok_or_else(no_replica)?;
-        let asked = archive_owner
+        let request = archive_owner
             .archive
             .newest_node_list(known.soft_state.cluster.id);
-        let node_list = timeout(Duration::from_millis(ARCHIVE_MS_MAX), asked).await;
-        let node_list = node_list.map_err(slow)?;
+        let node_list = timeout(Duration::from_millis(ARCHIVE_TIMEOUT_MS), request).await;
+        let node_list = node_list.map_err(archive_timeout)?;
         let node_list = node_list.map_err(|error| Status::unavailable(error.to_string()))?;
         let mut known_nodes: BTreeMap<_, _> = node_list
             .into_iter()
@@ -135,15 +135,15 @@ impl Dependencies {
     }
 
     /// Fails unless each of these unreachable nodes is proven dead, by another process in its place or by the cloud.
-    pub(super) async fn must_be_gone(
+    pub(super) async fn ensure_dead(
         &self,
         mut silent: BTreeMap<String, Listed>,
-        heard: &RecoveryAnswers,
+        answers: &RecoveryAnswers,
     ) -> Result<(), Status> {
         silent.retain(|_, node| {
-            let said = heard.reports.get(&node.address);
-            !said.is_some_and(|said| {
-                said.process.name == node.name && said.process.machine == node.machine_id
+            let report = answers.reports.get(&node.address);
+            !report.is_some_and(|report| {
+                report.process.name == node.name && report.process.machine == node.machine_id
             })
         });
         let gone = cloud::gone_members(&*self.cloud, silent.clone()).await;
@@ -158,18 +158,18 @@ impl Dependencies {
 }
 
 /// Does what an operator would do, without declaring any node dead, and confirms every plan in which this node wins.
-async fn recover_if_proven(recoverer: &Addr<RecoveryCoordinator>, own: &str) -> Result<(), String> {
+async fn recover_if_proven(recoverer: &Addr<RecoveryCoordinator>, own_name: &str) -> Result<(), String> {
     let recover = async |confirm| {
-        let asked = Recover {
+        let request = Recover {
             confirm,
             unattended: true,
             ..Recover::default()
         };
-        let done = recoverer.send(asked).await.map_err(|_| stopping());
-        done.flatten().map_err(|status| status.message)
+        let reply = recoverer.send(request).await.map_err(|_| stopping());
+        reply.flatten().map_err(|status| status.message)
     };
     let plan = recover(None).await?;
-    if plan.record.winner != own {
+    if plan.record.winner != own_name {
         return Err(format!(
             "{} must recover the cluster, because its log wins",
             plan.record.winner

@@ -11,7 +11,7 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::sync::watch;
 
-use super::{missing, on_disk};
+use super::{not_found, with_blobs};
 use crate::actors::protocol::errors::stopping;
 use crate::actors::protocol::images::{ImageAnswer, ImageCall, PIECE_BYTES, PushedImage};
 use crate::actors::protocol::messages::{Consistency, Read, Submit};
@@ -30,7 +30,7 @@ const LABEL: &str = "kagero.dev/pushed-image";
 const NAMES_MAX: usize = 2_000;
 /// The maximum number of attempts to write a name that other pushes write at the same time. After the first attempt the
 /// name exists, so the second almost always succeeds.
-const NAME_TRIES_MAX: usize = 5;
+const NAME_ATTEMPTS_MAX: usize = 5;
 /// The maximum number of nodes to ask for a blob. Each unreachable node costs a second.
 const HOLDERS_MAX: usize = 12;
 
@@ -51,11 +51,11 @@ impl ImageDesk {
     /// Handles a request from another node or from this one.
     pub async fn answer(&self, call: ImageCall) -> Result<ImageAnswer, Status> {
         match call {
-            ImageCall::Name(image) => self.name(image).await.map(ImageAnswer::Named),
+            ImageCall::Name(image) => self.store_name(image).await.map(ImageAnswer::Named),
             ImageCall::Resolve(name) => {
                 let image = self.view().await?.get(&key(&name)).and_then(decode);
                 let image = image
-                    .ok_or_else(|| missing(format!("{name} was not pushed to this cluster")))?;
+                    .ok_or_else(|| not_found(format!("{name} was not pushed to this cluster")))?;
                 Ok(ImageAnswer::Named(image.digest))
             }
             ImageCall::Locate(digest) => Ok(ImageAnswer::Holders(
@@ -64,8 +64,8 @@ impl ImageDesk {
             ImageCall::Read(digest, offset) => {
                 let blobs = self.blobs.as_ref();
                 let blobs =
-                    blobs.ok_or_else(|| missing("this node has no --registry-port".to_owned()))?;
-                let read = on_disk(blobs, move |blobs| blobs.read(&digest, offset, PIECE_BYTES));
+                    blobs.ok_or_else(|| not_found("this node has no --registry-port".to_owned()))?;
+                let read = with_blobs(blobs, move |blobs| blobs.read(&digest, offset, PIECE_BYTES));
                 read.await
                     .map(|(size, piece)| ImageAnswer::Piece(size, piece.into()))
             }
@@ -79,8 +79,8 @@ impl ImageDesk {
     }
 
     /// Stores an image name. If one name is pushed several times at once, all pushes succeed and the last one wins.
-    async fn name(&self, image: PushedImage) -> Result<Digest, Status> {
-        for _ in 1..NAME_TRIES_MAX {
+    async fn store_name(&self, image: PushedImage) -> Result<Digest, Status> {
+        for _ in 1..NAME_ATTEMPTS_MAX {
             match self.write_name(&image).await {
                 // The ConfigMap was created, changed or deleted meanwhile.
                 Err(status) if matches!(status.code, 404 | 409) => {}
@@ -115,7 +115,7 @@ impl ImageDesk {
         let replies = self.submit.send(Submit(vec![request])).await;
         replies
             .ok()
-            .and_then(|mut all| all.pop())
+            .and_then(|mut replies| replies.pop())
             .ok_or_else(stopping)??;
         Ok(image.digest.clone())
     }
@@ -132,7 +132,7 @@ impl ImageDesk {
             return Ok(Vec::new());
         }
         records.sort_by_key(|record| record.mod_revision);
-        let first = records
+        let push_targets = records
             .into_iter()
             .rev()
             .take(HOLDERS_MAX)
@@ -146,7 +146,7 @@ impl ImageDesk {
         let voters = known.soft_state.configuration.voters.iter();
         let voters = voters.filter_map(|id| known.contact(*id));
         let mut holders = Vec::new();
-        for contact in voters.chain(first).chain(known.contacts()) {
+        for contact in voters.chain(push_targets).chain(known.contacts()) {
             if holders.len() < HOLDERS_MAX && !holders.contains(&contact.address) {
                 holders.push(contact.address);
             }
@@ -162,9 +162,9 @@ fn key(name: &str) -> String {
 /// The image that a ConfigMap describes.
 pub(super) fn decode(record: &Record) -> Option<PushedImage> {
     #[derive(Deserialize)]
-    struct Map {
+    struct ConfigMap {
         data: PushedImage,
     }
-    let map: Map = serde_json::from_slice(&record.value).ok()?;
+    let map: ConfigMap = serde_json::from_slice(&record.value).ok()?;
     Some(map.data)
 }

@@ -36,11 +36,11 @@ pub const MANIFEST_BYTES_MAX: usize = 4 << 20;
 /// The maximum number of blobs of one image name: a dozen platforms with 80 layers each.
 const BLOBS_MAX: usize = 1_000;
 /// The number of pieces of a blob that are requested in parallel.
-const PIECES_AHEAD: usize = 4;
+const PARALLEL_READS_MAX: usize = 4;
 /// The timeout for a request to another node.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// Pause before a node asks again for a blob that voters may still be copying.
-const COPY_PAUSE: Duration = Duration::from_millis(200);
+const COPY_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The content of a blob.
 pub type Pieces = LocalBoxStream<'static, Result<Bytes, Status>>;
@@ -95,9 +95,9 @@ impl Registry {
             if !self.is_worker || self.clock.now() >= deadline {
                 break;
             }
-            tokio::time::sleep(COPY_PAUSE).await;
+            tokio::time::sleep(COPY_POLL_INTERVAL).await;
         }
-        Err(missing(format!(
+        Err(not_found(format!(
             "no node that answers has {digest}: push its image again"
         )))
     }
@@ -106,7 +106,7 @@ impl Registry {
     pub async fn manifest(self: &Rc<Self>, digest: &Digest) -> Result<Vec<u8>, Status> {
         let (size, pieces) = self.open(digest).await?;
         if size > MANIFEST_BYTES_MAX as u64 {
-            return Err(missing(format!("{digest} is too large for a manifest")));
+            return Err(not_found(format!("{digest} is too large for a manifest")));
         }
         Ok(pieces.try_collect::<Vec<_>>().await?.concat())
     }
@@ -114,13 +114,13 @@ impl Registry {
     /// Returns the size of a blob on this node's disk, and keeps the blob long enough for a push that relies on it.
     pub async fn renew(&self, digest: &Digest) -> Result<u64, Status> {
         let (digest, now) = (digest.clone(), self.clock.wall().into());
-        on_disk(&self.blobs, move |blobs| blobs.renew(&digest, now)).await
+        with_blobs(&self.blobs, move |blobs| blobs.renew(&digest, now)).await
     }
 
     /// Begins an upload, and returns its id.
-    pub async fn begin(&self) -> Result<u64, Status> {
+    pub async fn begin_upload(&self) -> Result<u64, Status> {
         let upload = self.entropy.clone().next_u64();
-        on_disk(&self.blobs, move |blobs| blobs.begin(upload)).await?;
+        with_blobs(&self.blobs, move |blobs| blobs.begin(upload)).await?;
         Ok(upload)
     }
 
@@ -132,33 +132,33 @@ impl Registry {
         mut pieces: Pieces,
         digest: Option<Digest>,
     ) -> Result<u64, Status> {
-        let append = |piece: Bytes| on_disk(&self.blobs, move |blobs| blobs.append(upload, &piece));
+        let append = |piece: Bytes| with_blobs(&self.blobs, move |blobs| blobs.append(upload, &piece));
         let written = async {
             let mut size = append(Bytes::new()).await?;
             while let Some(piece) = pieces.try_next().await? {
                 size = append(piece).await?;
             }
             if let Some(digest) = digest {
-                on_disk(&self.blobs, move |blobs| blobs.finish(upload, &digest)).await?;
+                with_blobs(&self.blobs, move |blobs| blobs.finish(upload, &digest)).await?;
             }
             Ok(size)
         };
         let written = written.await;
         if written.is_err() {
             // If this fails too, `upkeep` removes it.
-            let _ = self.cancel(upload).await;
+            let _ = self.cancel_upload(upload).await;
         }
         written
     }
 
     /// Removes an upload.
-    pub async fn cancel(&self, upload: u64) -> Result<(), Status> {
-        on_disk(&self.blobs, move |blobs| blobs.cancel(upload)).await
+    pub async fn cancel_upload(&self, upload: u64) -> Result<(), Status> {
+        with_blobs(&self.blobs, move |blobs| blobs.cancel(upload)).await
     }
 
     /// Writes a whole blob.
     pub async fn write(&self, digest: &Digest, pieces: Pieces) -> Result<(), Status> {
-        let upload = self.begin().await?;
+        let upload = self.begin_upload().await?;
         self.append(upload, pieces, Some(digest.clone()))
             .await
             .map(drop)
@@ -174,7 +174,7 @@ impl Registry {
             unread.extend(
                 manifests
                     .into_iter()
-                    .filter(|one| blobs.insert(one.clone())),
+                    .filter(|manifest| blobs.insert(manifest.clone())),
             );
             blobs.extend(others);
             if blobs.len() > BLOBS_MAX {
@@ -232,7 +232,7 @@ impl Registry {
         let offsets = stream::iter((PIECE_BYTES..size).step_by(PIECE_BYTES as usize));
         let rest = offsets
             .map(read)
-            .buffered(PIECES_AHEAD)
+            .buffered(PARALLEL_READS_MAX)
             .map_ok(|(_, piece)| piece);
         Ok((size, stream::iter([Ok(first)]).chain(rest).boxed_local()))
     }
@@ -277,7 +277,7 @@ impl Registry {
 }
 
 /// Runs a blob operation on another thread.
-async fn on_disk<T: Send + 'static>(
+async fn with_blobs<T: Send + 'static>(
     blobs: &Blobs,
     work: impl FnOnce(&Blobs) -> io::Result<T> + Send + 'static,
 ) -> Result<T, Status> {
@@ -285,7 +285,7 @@ async fn on_disk<T: Send + 'static>(
     aside(move || work(&blobs))
         .await
         .map_err(|error| match error.kind() {
-            io::ErrorKind::NotFound => missing("this node has no such blob or upload".to_owned()),
+            io::ErrorKind::NotFound => not_found("this node has no such blob or upload".to_owned()),
             io::ErrorKind::InvalidData => invalid(&error),
             // With a 5xx status, Docker would retry and not show the reason.
             io::ErrorKind::StorageFull => Status::new(403, "Forbidden", error.to_string()),
@@ -294,12 +294,12 @@ async fn on_disk<T: Send + 'static>(
 }
 
 /// The error for an invalid request.
-pub(crate) fn invalid(why: &dyn std::fmt::Display) -> Status {
-    Status::new(400, "BadRequest", why.to_string())
+pub(crate) fn invalid(reason: &dyn std::fmt::Display) -> Status {
+    Status::new(400, "BadRequest", reason.to_string())
 }
 
 /// The error for something that was not found.
-pub(crate) fn missing(text: String) -> Status {
+pub(crate) fn not_found(text: String) -> Status {
     Status::new(404, "NotFound", text)
 }
 

@@ -10,21 +10,21 @@ use kagero_images::Digest;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::desk::{PREFIX, decode};
-use super::{COPY_PAUSE, Registry, on_disk};
+use super::{COPY_POLL_INTERVAL, Registry, with_blobs};
 use crate::actors::membership::joiner::apis::FindReplicas;
 use crate::actors::protocol::images::ImageCall;
 use crate::env::timers;
 use crate::resource::Status;
 use crate::store::View;
 
-/// Time between two looks for new images.
-const LOOK: Duration = Duration::from_secs(1);
+/// Time between two checks for new images.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Time until a copy that has failed is tried again.
-const RETRY: Duration = Duration::from_secs(60);
+const RETRY_DELAY: Duration = Duration::from_secs(60);
 /// Time between two removals. A blob without a name stays at least as long, because its push may not have ended.
-const SWEEP: Duration = Duration::from_secs(60 * 60);
-/// How long a push waits for copies: enough for some gigabytes, and for a [`RETRY`].
-const COPIES_MAX: Duration = Duration::from_secs(120);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(60 * 60);
+/// How long a push waits for copies: enough for some gigabytes, and for a [`RETRY_DELAY`].
+const COPY_TIMEOUT: Duration = Duration::from_secs(120);
 
 impl Registry {
     /// Waits until each blob is on another node too, unless this node is the only voter.
@@ -37,19 +37,19 @@ impl Registry {
         let copied = async {
             for blob in blobs {
                 let size = self.renew(blob).await?;
-                while let Err(why) = self.find_copy(blob, size).await {
-                    reason = why;
-                    sleep(COPY_PAUSE).await;
+                while let Err(error) = self.find_copy(blob, size).await {
+                    reason = error;
+                    sleep(COPY_POLL_INTERVAL).await;
                 }
             }
             Ok(())
         };
-        let copied = timeout(COPIES_MAX, copied).await;
+        let copied = timeout(COPY_TIMEOUT, copied).await;
         copied.unwrap_or_else(|_| {
             let text = format!(
                 "{image} can be pulled, but it would be lost with this node: no other voter has copied it within {} s ({reason}). See \
                  whether the voters have --registry-port and free space, then push again",
-                COPIES_MAX.as_secs()
+                COPY_TIMEOUT.as_secs()
             );
             // With a 5xx status, Docker would retry and not show the reason.
             Err(Status::new(403, "Forbidden", text))
@@ -59,8 +59,8 @@ impl Registry {
     /// Succeeds if another node has the blob, or if no node will ever copy it. Otherwise returns the last node's error.
     async fn find_copy(&self, blob: &Digest, size: u64) -> Result<(), String> {
         let other_voters = self.desk.known.borrow().as_ref().map(|known| {
-            let own = &known.soft_state;
-            let others = own.configuration.voters.iter().filter(|id| **id != own.id);
+            let soft_state = &known.soft_state;
+            let others = soft_state.configuration.voters.iter().filter(|id| **id != soft_state.id);
             others.map(|id| known.contact(*id)).collect::<Vec<_>>()
         });
         let addresses: Vec<String> = match other_voters {
@@ -68,7 +68,7 @@ impl Registry {
             Some(voters) => voters
                 .into_iter()
                 .flatten()
-                .map(|one| one.address)
+                .map(|voter| voter.address)
                 .collect(),
             None => self.replicas.send(FindReplicas).await.unwrap_or_default(),
         };
@@ -82,15 +82,15 @@ impl Registry {
     }
 
     /// Copies the blobs of all images while this node votes. Never returns.
-    pub async fn keep_copies(self: Rc<Self>) {
-        let (mut seen, mut retry) = (None, None);
+    pub async fn run_replication(self: Rc<Self>) {
+        let (mut last_revision, mut retry_at) = (None, None);
         loop {
-            timers::sleep(LOOK).await;
+            timers::sleep(CHECK_INTERVAL).await;
             let view = self.desk.known.borrow().as_ref().and_then(|known| {
-                let own = &known.soft_state;
-                own.configuration
+                let soft_state = &known.soft_state;
+                soft_state.configuration
                     .voters
-                    .contains(&own.id)
+                    .contains(&soft_state.id)
                     .then(|| known.view.clone())
             });
             let Some(view) = view else { continue };
@@ -98,25 +98,25 @@ impl Registry {
                 .range(PREFIX)
                 .map(|(_, record)| record.mod_revision)
                 .max();
-            if newest == seen && retry.is_none_or(|at| Instant::now() < at) {
+            if newest == last_revision && retry_at.is_none_or(|at| Instant::now() < at) {
                 continue;
             }
-            (seen, retry) = (newest, None);
+            (last_revision, retry_at) = (newest, None);
             if let Err(error) = self.copy_missing(view).await {
                 tracing::warn!(%error, "this voter has no copy of a pushed image; trying again later");
-                retry = Some(Instant::now() + RETRY);
+                retry_at = Some(Instant::now() + RETRY_DELAY);
             }
         }
     }
 
     /// Copies the missing blobs. Continues after an error, so that one lost image does not block the others.
     async fn copy_missing(self: &Rc<Self>, view: View) -> Result<(), Status> {
-        let missing = on_disk(&self.blobs, move |blobs| {
-            let mut all = BTreeSet::<Digest>::new();
+        let missing = with_blobs(&self.blobs, move |blobs| {
+            let mut wanted = BTreeSet::<Digest>::new();
             for image in view.range(PREFIX).filter_map(|(_, record)| decode(record)) {
-                all.extend(image.blobs.lines().flat_map(str::parse::<Digest>));
+                wanted.extend(image.blobs.lines().flat_map(str::parse::<Digest>));
             }
-            Ok(&all - &blobs.list().into_iter().collect())
+            Ok(&wanted - &blobs.list().into_iter().collect())
         });
         let mut outcome = Ok(());
         for digest in missing.await? {
@@ -126,9 +126,9 @@ impl Registry {
     }
 
     /// Removes unused blobs from time to time. Never returns.
-    pub async fn keep_tidy(self: Rc<Self>) {
+    pub async fn run_garbage_collection(self: Rc<Self>) {
         loop {
-            sleep(SWEEP).await;
+            sleep(SWEEP_INTERVAL).await;
             if let Err(error) = self.sweep().await {
                 tracing::warn!(%error, "cannot remove unused parts of pushed images");
             }
@@ -136,13 +136,13 @@ impl Registry {
     }
 
     async fn sweep(&self) -> Result<(), Status> {
-        let since = (self.clock.wall() - SWEEP).into();
+        let cutoff = (self.clock.wall() - SWEEP_INTERVAL).into();
         let mut unused = Vec::new();
-        for digest in on_disk(&self.blobs, |blobs| Ok(blobs.list())).await? {
+        for digest in with_blobs(&self.blobs, |blobs| Ok(blobs.list())).await? {
             if self.locate(&digest).await?.is_empty() {
                 unused.push(digest);
             }
         }
-        on_disk(&self.blobs, move |blobs| blobs.sweep(&unused, since)).await
+        with_blobs(&self.blobs, move |blobs| blobs.sweep(&unused, cutoff)).await
     }
 }

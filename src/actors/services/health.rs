@@ -20,19 +20,19 @@ use crate::resource::ObjectKey;
 /// The maximum number of concurrent clients per port. A further client replaces one of them. Load balancers check only
 /// a few times a minute.
 const CLIENTS_MAX: usize = 64;
-const CLIENT_SECONDS_MAX: u64 = 5;
+const CLIENT_TIMEOUT_SECONDS: u64 = 5;
 /// Largest request, bytes. Load balancers send a line and a few headers.
 const REQUEST_BYTES_MAX: usize = 4 << 10;
 /// Delay before a taken port is tried again. If several nodes share a machine, one of them has it.
-const AGAIN: Duration = Duration::from_secs(5);
+const LISTEN_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// The ports that are open.
 pub(super) struct HealthChecks {
     network: Rc<dyn Network>,
-    open: BTreeMap<ObjectKey, Open>,
+    open: BTreeMap<ObjectKey, OpenPort>,
 }
 
-struct Open {
+struct OpenPort {
     port: SocketAddr,
     /// The number of ready pods on this machine. The port is closed when this sender is dropped.
     pods: watch::Sender<usize>,
@@ -57,10 +57,10 @@ impl HealthChecks {
                 open.pods.send_replace(pods);
             }
             _ => {
-                let (sender, told) = watch::channel(pods);
+                let (sender, receiver) = watch::channel(pods);
                 let (network, name) = (self.network.clone(), service.clone());
-                tokio::task::spawn_local(serve(network, name, port, told));
-                let open = Open { port, pods: sender };
+                tokio::task::spawn_local(serve(network, name, port, receiver));
+                let open = OpenPort { port, pods: sender };
                 self.open.insert(service.clone(), open);
             }
         }
@@ -74,8 +74,8 @@ async fn serve(
     port: SocketAddr,
     pods: watch::Receiver<usize>,
 ) {
-    let mut told = pods.clone();
-    let closed = async { while told.changed().await.is_ok() {} };
+    let mut receiver = pods.clone();
+    let closed = async { while receiver.changed().await.is_ok() {} };
     let answering = async {
         loop {
             // No TLS, because load balancers are not nodes and use plain HTTP.
@@ -85,7 +85,7 @@ async fn serve(
                     tracing::debug!(%service, %port, %error, "cannot listen for health checks");
                 }
             }
-            sleep(AGAIN).await;
+            sleep(LISTEN_RETRY_DELAY).await;
         }
     };
     tokio::select! {
@@ -104,7 +104,7 @@ async fn accept(
     while let Ok((stream, from)) = listener.accept().await {
         let answer = answer(service, *pods.borrow());
         tokio::task::spawn_local(crowd.admit(from.address.ip(), async move {
-            let time_limit = Duration::from_secs(CLIENT_SECONDS_MAX);
+            let time_limit = Duration::from_secs(CLIENT_TIMEOUT_SECONDS);
             // An error only means that the client left early.
             let _ = timeout(time_limit, respond(stream, &answer)).await;
         }));
@@ -156,9 +156,9 @@ mod tests {
 
     #[actix::test]
     async fn health_check_reports_whether_there_are_pods() {
-        let free = Tcp.listen("127.0.0.1:0").await.unwrap();
-        let port = free.local_addr().unwrap().port();
-        drop(free);
+        let probe = Tcp.listen("127.0.0.1:0").await.unwrap();
+        let port = probe.local_addr().unwrap().port();
+        drop(probe);
         let mut checks = HealthChecks::new(Rc::new(Tcp));
         let service = ObjectKey::new("default", "web");
         for (pods, code) in [(2, "200"), (0, "503")] {

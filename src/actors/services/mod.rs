@@ -38,8 +38,8 @@ use crate::resource::cache::nodes::address_of;
 
 /// The amount of work after which the task yields to other tasks on the node's thread. One unit is a Service, or a
 /// hundred of its endpoints, counted once per port.
-const PIECE: usize = 100;
-const ENDPOINTS: usize = 100;
+const WORK_UNITS_MAX: usize = 100;
+const ENDPOINTS_PER_UNIT: usize = 100;
 const ZONE: &str = "topology.kubernetes.io/zone";
 
 /// What the task needs.
@@ -64,14 +64,14 @@ pub struct Dependencies {
 
 /// The task. Invariant: the data plane last received `table`, and the agent last received `links`.
 pub struct ServiceProxy {
-    outside: Dependencies,
+    deps: Dependencies,
     services: Objects<Service>,
     slices: Objects<Slice>,
     nodes: Objects<Node>,
     /// The cached result of [`reserved`] for each node. Computing it for all nodes on every change would be slow.
     reserved: BTreeMap<ObjectKey, Vec<(IpAddr, u16)>>,
     slices_of: SlicesOf,
-    place: NodeLocation,
+    location: NodeLocation,
     table: ServiceTable,
     links: ServiceLinks,
     checks: HealthChecks,
@@ -79,16 +79,16 @@ pub struct ServiceProxy {
 
 impl ServiceProxy {
     /// The proxy of one node.
-    pub fn new(outside: Dependencies) -> Self {
+    pub fn new(deps: Dependencies) -> Self {
         Self {
-            checks: HealthChecks::new(outside.network.clone()),
-            outside,
+            checks: HealthChecks::new(deps.network.clone()),
+            deps,
             services: Objects::new("services"),
             slices: Objects::new("endpointslices.discovery.k8s.io"),
             nodes: Objects::new("nodes"),
             reserved: BTreeMap::new(),
             slices_of: SlicesOf::default(),
-            place: NodeLocation::default(),
+            location: NodeLocation::default(),
             table: ServiceTable::default(),
             links: ServiceLinks::default(),
         }
@@ -96,12 +96,12 @@ impl ServiceProxy {
 
     /// Works until the node stops.
     pub async fn run(mut self) {
-        let data_plane = self.outside.data_plane.clone();
+        let data_plane = self.deps.data_plane.clone();
         let mut problems = data_plane.problems();
         let mut is_first = true;
         loop {
             tokio::select! {
-                news = self.outside.replica.next() => {
+                news = self.deps.replica.next() => {
                     let Some(news) = news else { return };
                     let changes = self.update(&news).await;
                     if is_first || !changes.services.is_empty() {
@@ -114,7 +114,7 @@ impl ServiceProxy {
                 }
                 Ok(()) = problems.changed() => {
                     let now = problems.borrow_and_update().clone();
-                    self.report(&now);
+                    self.report_problems(&now);
                 }
             }
         }
@@ -122,92 +122,92 @@ impl ServiceProxy {
 
     /// Computes the routes of all Services that the changes concern.
     async fn update(&mut self, news: &News) -> Changes {
-        let mut concerned = self.services.update_in_turns(news).await;
-        for slice in self.slices.update_in_turns(news).await {
+        let mut affected = self.services.update_yielding(news).await;
+        for slice in self.slices.update_yielding(news).await {
             let found = self.slices.get(&slice);
             let service = found.and_then(|found| found.service());
-            concerned.extend(self.slices_of.assign(&slice, service));
+            affected.extend(self.slices_of.assign(&slice, service));
         }
         let nodes = self.nodes.update(news);
         if !nodes.is_empty() {
-            concerned.extend(self.locate(nodes));
+            affected.extend(self.update_location(nodes));
         }
         let mut changes = Changes::default();
-        let mut crowded = Vec::new();
-        let mut are_linked = false;
-        let mut computed = 0;
-        for key in concerned {
-            if computed >= PIECE {
-                computed = 0;
+        let mut warnings = Vec::new();
+        let mut have_links_changed = false;
+        let mut work_units = 0;
+        for key in affected {
+            if work_units >= WORK_UNITS_MAX {
+                work_units = 0;
                 tokio::task::yield_now().await;
             }
             let service = self.services.get(&key);
             let link = service.and_then(|service| link(service));
-            are_linked |= self.links.set(&key, link);
+            have_links_changed |= self.links.set(&key, link);
             let slices = self.slices_of.of(&key);
             let slices: Vec<_> = slices
                 .filter_map(|slice| self.slices.get(slice).map(|slice| &**slice))
                 .collect();
-            let check = service.and_then(|service| health(service, &slices, &self.place));
+            let check = service.and_then(|service| health(service, &slices, &self.location));
             self.checks.set(&key, check);
-            let routes = service.map(|service| routes(service, &slices, &self.place));
+            let routes = service.map(|service| routes(service, &slices, &self.location));
             let routes = routes.unwrap_or_default();
             let lists = routes.bindings.values();
             let endpoints: usize = lists.map(|backends| backends.endpoints.len()).sum();
-            computed += 1 + endpoints / ENDPOINTS;
+            work_units += 1 + endpoints / ENDPOINTS_PER_UNIT;
             if routes.left_out > 0 && self.table.left_out(&key) == 0 {
                 let left_out = routes.left_out;
-                crowded.push(format!("Service {key} has too many endpoints: {left_out} get no connections from this node"));
+                warnings.push(format!("Service {key} has too many endpoints: {left_out} get no connections from this node"));
             }
             self.table.set(&key, routes, &mut changes);
         }
-        for problem in &crowded {
+        for problem in &warnings {
             tracing::warn!("{problem}");
         }
-        self.write_events("TooManyEndpoints", &crowded);
-        if are_linked {
+        self.write_events("TooManyEndpoints", &warnings);
+        if have_links_changed {
             let links = ServicesChanged(self.links.clone());
-            self.outside.agent.do_send(links);
+            self.deps.agent.do_send(links);
         }
         changes
     }
 
     /// Updates the addresses that Services may not take, and this node's own location, after these nodes have changed.
     /// Returns the Services that this concerns.
-    fn locate(&mut self, nodes: BTreeSet<ObjectKey>) -> Vec<ObjectKey> {
+    fn update_location(&mut self, nodes: BTreeSet<ObjectKey>) -> Vec<ObjectKey> {
         for key in nodes {
             match self.nodes.get(&key) {
                 Some(node) => self.reserved.insert(key, reserved(node)),
                 None => self.reserved.remove(&key),
             };
         }
-        let place = self.find_place();
-        if place == self.place {
+        let location = self.find_location();
+        if location == self.location {
             return Vec::new();
         }
-        let has_moved = place.nodes != self.place.nodes || place.zone != self.place.zone;
-        self.place = place;
+        let has_moved = location.nodes != self.location.nodes || location.zone != self.location.zone;
+        self.location = location;
         // Each node that joins reserves more addresses, but that matters only to Services that ask for outside
         // addresses.
-        let concerns = |service: &Service| has_moved || outside_addresses(service).next().is_some();
+        let is_affected = |service: &Service| has_moved || outside_addresses(service).next().is_some();
         let services = self.services.iter();
-        let concerned = services.filter(|(_, service)| concerns(service));
-        concerned.map(|(key, _)| key.clone()).collect()
+        let affected = services.filter(|(_, service)| is_affected(service));
+        affected.map(|(key, _)| key.clone()).collect()
     }
 
-    fn find_place(&self) -> NodeLocation {
-        let key = ObjectKey::new("", &*self.outside.node);
+    fn find_location(&self) -> NodeLocation {
+        let key = ObjectKey::new("", &*self.deps.node);
         let own = self.nodes.get(&key);
         let labels = own.and_then(|node| node.metadata.labels.as_ref());
         NodeLocation {
-            nodes: neighbours(&self.nodes, &self.outside.node),
+            nodes: neighbours(&self.nodes, &self.deps.node),
             zone: labels.and_then(|labels| labels.get(ZONE)).cloned(),
             reserved: self.reserved.values().flatten().copied().collect(),
         }
     }
 
     /// Reports the data plane's problems.
-    fn report(&mut self, problems: &Problems) {
+    fn report_problems(&mut self, problems: &Problems) {
         for (part, problem) in problems {
             tracing::warn!(part, "a part of the pods' network does not work: {problem}");
         }
@@ -221,7 +221,7 @@ impl ServiceProxy {
     /// Writes Events about this Node without waiting for the result. If an Event is lost, the message is still in the
     /// log.
     fn write_events(&mut self, reason: &str, messages: &[String]) {
-        let key = ObjectKey::new("", &*self.outside.node);
+        let key = ObjectKey::new("", &*self.deps.node);
         let Some(node) = self.nodes.get(&key).filter(|_| !messages.is_empty()) else {
             return;
         };
@@ -231,11 +231,11 @@ impl ServiceProxy {
             kind: "Node",
             meta: &node.metadata,
         };
-        let (now, entropy) = (self.outside.clock.wall(), &mut self.outside.entropy);
+        let (now, entropy) = (self.deps.clock.wall(), &mut self.deps.entropy);
         let requests = messages
             .iter()
             .map(|message| event(source, Level::Warning, reason, message, now, entropy));
-        self.outside.submit.do_send(Submit(requests.collect()));
+        self.deps.submit.do_send(Submit(requests.collect()));
     }
 }
 
@@ -247,14 +247,14 @@ fn reserved(node: &Node) -> Vec<(IpAddr, u16)> {
     const HTTP: [u16; 2] = [80, 443];
     let contact = registered(node).map(|(_, contact)| [contact.address, contact.api]);
     let contact = contact.into_iter().flatten();
-    let listens: Vec<SocketAddr> = contact.filter_map(|place| place.parse().ok()).collect();
-    let named = node
+    let listen_addresses: Vec<SocketAddr> = contact.filter_map(|text| text.parse().ok()).collect();
+    let reported = node
         .status
         .iter()
         .flat_map(|status| status.addresses.iter().flatten());
-    let named = named.filter_map(|address| address.address.parse().ok());
-    let addresses = named.chain(listens.iter().map(SocketAddr::ip));
-    let mut ports: Vec<u16> = listens.iter().map(SocketAddr::port).collect();
+    let reported = reported.filter_map(|address| address.address.parse().ok());
+    let addresses = reported.chain(listen_addresses.iter().map(SocketAddr::ip));
+    let mut ports: Vec<u16> = listen_addresses.iter().map(SocketAddr::port).collect();
     ports.extend([SSH, OVERLAY_PORT, WIREGUARD_PORT]);
     if serves(&node.metadata) {
         ports.extend(HTTP);

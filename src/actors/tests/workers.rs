@@ -430,7 +430,7 @@ fn a_worker_is_not_believed_about_its_vote_and_its_quota() {
         apis: Vec::new(),
         replicas: Vec::new(),
     });
-    let Some(Answer::Who(identity)) = reported.believed(&worker()) else {
+    let Some(Answer::Who(identity)) = reported.trusted_part(&worker()) else {
         panic!("it has told its own name");
     };
     assert_eq!(

@@ -13,7 +13,7 @@ use tracing::{debug, error, info, warn};
 
 use super::operations::{is_slow, operate};
 use crate::actors::periodic::every;
-use crate::actors::protocol::lease::LOOK_MS;
+use crate::actors::protocol::lease::LEASE_CHECK_INTERVAL_MS;
 use crate::actors::protocol::node_messages::{
     AssignPods, AssignRefused, PodNotes, PodReport, PodReports,
 };
@@ -38,7 +38,7 @@ const TICK: Duration = Duration::from_secs(1);
 /// How often the runtime is listed even if nothing seems to have changed, because changes may be missed.
 const RELIST_EVERY: Duration = Duration::from_secs(10);
 /// How often the agent checks whether leases have ended.
-const LEASES_LOOK: Duration = Duration::from_millis(LOOK_MS);
+const LEASES_LOOK: Duration = Duration::from_millis(LEASE_CHECK_INTERVAL_MS);
 /// Shortest time between two listings. Listing 100 containers costs an engine 10 ms.
 const RELIST_GAP: Duration = Duration::from_millis(50);
 /// The maximum number of concurrent starts and removals. In measurements, an engine was fastest with 8.

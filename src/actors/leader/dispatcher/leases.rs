@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::actors::protocol::lease::WAIT;
+use crate::actors::protocol::lease::DELETION_DELAY;
 use crate::store::Revision;
 
 /// The leases of all nodes. Times are from the leader's monotonic clock.
@@ -55,12 +55,12 @@ impl Leases {
     ) -> Option<Grant> {
         let of = self.nodes.entry(node.to_owned()).or_default();
         let other = of.given.as_ref().filter(|(_, before)| before != home);
-        let waits = other.is_some_and(|(at, _)| now.saturating_sub(*at) <= WAIT);
+        let waits = other.is_some_and(|(at, _)| now.saturating_sub(*at) <= DELETION_DELAY);
         if waits || of.releasing > 0 || of.released_at > sent {
             return None;
         }
         of.given = Some((now, home.to_owned()));
-        let start = now.saturating_sub(self.began) > WAIT;
+        let start = now.saturating_sub(self.began) > DELETION_DELAY;
         Some(Grant { start })
     }
 
@@ -69,8 +69,8 @@ impl Leases {
         let of = self.nodes.get(node).and_then(|of| of.given.as_ref());
         let since = of.map_or(self.began, |(at, _)| *at);
         let waited = now.saturating_sub(since);
-        if waited <= WAIT {
-            return Err(WAIT.saturating_sub(waited));
+        if waited <= DELETION_DELAY {
+            return Err(DELETION_DELAY.saturating_sub(waited));
         }
         self.nodes.entry(node.to_owned()).or_default().releasing += 1;
         Ok(())
@@ -101,10 +101,10 @@ mod tests {
     fn a_new_leader_waits_before_it_allows_starts_or_releases() {
         let mut leases = Leases::new(LONG);
         assert_eq!(leases.grant("n1", "b", 0, LONG), KEEP);
-        assert_eq!(leases.begin_release("n2", LONG + WAIT), Err(ms(0)));
-        assert_eq!(leases.begin_release("n2", LONG + WAIT + ms(1)), Ok(()));
-        assert_eq!(leases.grant("n1", "b", 0, LONG + WAIT), KEEP);
-        assert_eq!(leases.grant("n1", "b", 0, LONG + WAIT + ms(1)), START);
+        assert_eq!(leases.begin_release("n2", LONG + DELETION_DELAY), Err(ms(0)));
+        assert_eq!(leases.begin_release("n2", LONG + DELETION_DELAY + ms(1)), Ok(()));
+        assert_eq!(leases.grant("n1", "b", 0, LONG + DELETION_DELAY), KEEP);
+        assert_eq!(leases.grant("n1", "b", 0, LONG + DELETION_DELAY + ms(1)), START);
     }
 
     #[test]
@@ -114,9 +114,9 @@ mod tests {
         let then = LONG + ms(4_000);
         assert_eq!(
             leases.begin_release("n1", then),
-            Err(WAIT.saturating_sub(ms(4_000)))
+            Err(DELETION_DELAY.saturating_sub(ms(4_000)))
         );
-        assert_eq!(leases.begin_release("n1", LONG + WAIT + ms(1)), Ok(()));
+        assert_eq!(leases.begin_release("n1", LONG + DELETION_DELAY + ms(1)), Ok(()));
     }
 
     #[test]
@@ -135,7 +135,7 @@ mod tests {
     fn another_machine_of_the_same_name_waits_for_the_one_before() {
         let mut leases = Leases::new(ms(0));
         leases.grant("n1", "old", 0, LONG).unwrap();
-        assert_eq!(leases.grant("n1", "new", 0, LONG + WAIT), None);
-        assert_eq!(leases.grant("n1", "new", 0, LONG + WAIT + ms(1)), START);
+        assert_eq!(leases.grant("n1", "new", 0, LONG + DELETION_DELAY), None);
+        assert_eq!(leases.grant("n1", "new", 0, LONG + DELETION_DELAY + ms(1)), START);
     }
 }

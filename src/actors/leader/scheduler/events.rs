@@ -28,7 +28,7 @@ pub(super) fn scheduled(
 
 pub(super) fn unschedulable(
     pod: &Pod,
-    why: &str,
+    message: &str,
     now: jiff::Timestamp,
     entropy: &mut Entropy,
 ) -> Request {
@@ -36,7 +36,7 @@ pub(super) fn unschedulable(
         source(pod),
         Level::Warning,
         "FailedScheduling",
-        why,
+        message,
         now,
         entropy,
     )
@@ -54,12 +54,12 @@ fn source(pod: &Pod) -> EventSource<'_> {
 /// The Event for a pod that is evicted in favour of a pod with a higher priority.
 pub(super) fn preempted(
     victim: &Pod,
-    winner: Option<&Pod>,
+    preemptor: Option<&Pod>,
     node: &str,
     now: jiff::Timestamp,
     entropy: &mut Entropy,
 ) -> Request {
-    let uid = winner.and_then(|winner| winner.metadata.uid.as_deref());
+    let uid = preemptor.and_then(|preemptor| preemptor.metadata.uid.as_deref());
     let message = format!(
         "Preempted by pod {} on node {node}",
         uid.unwrap_or_default()

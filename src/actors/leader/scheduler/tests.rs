@@ -80,9 +80,9 @@ async fn an_unschedulable_pod_is_reported_once_and_bound_when_it_fits() {
     add_pod(&leader, "first", "6").await;
     leader.wait_for("pods/", 1, is_bound).await;
     add_pod(&leader, "second", "6").await;
-    let failed = |event: &Value| event["reason"] == "FailedScheduling";
-    let events = leader.wait_for("events/", 1, failed).await;
-    let event = events.iter().find(|event| failed(event)).unwrap();
+    let is_failure = |event: &Value| event["reason"] == "FailedScheduling";
+    let events = leader.wait_for("events/", 1, is_failure).await;
+    let event = events.iter().find(|event| is_failure(event)).unwrap();
     assert_eq!(
         event["message"],
         "0/1 nodes are available: 1 Insufficient cpu."
@@ -108,7 +108,7 @@ async fn unbound_pods_of_a_recovered_epoch_wait_for_the_nodes_reports() {
     add_pod(&leader, "young", "1").await;
     tokio::time::pause();
     leader.lead(&scheduler(&leader)).await;
-    let bound = async || {
+    let bound_pods = async || {
         let pods = leader.objects("pods/").await.into_iter();
         let bound = pods
             .filter(is_bound)
@@ -116,9 +116,9 @@ async fn unbound_pods_of_a_recovered_epoch_wait_for_the_nodes_reports() {
         bound.collect::<Vec<_>>()
     };
     tokio::time::sleep(Duration::from_secs(10)).await;
-    assert_eq!(bound().await, ["young"]);
+    assert_eq!(bound_pods().await, ["young"]);
     tokio::time::sleep(Duration::from_secs(4)).await;
-    assert_eq!(bound().await, ["old", "young"]);
+    assert_eq!(bound_pods().await, ["old", "young"]);
 }
 
 #[actix::test]
@@ -140,13 +140,13 @@ async fn planned_pod_counts_before_its_binding_is_committed() {
     // Both pods are planned before either is committed, so the second plan must count the first pod on its node.
     tokio::time::sleep(Duration::from_millis(50)).await;
     leader.hold_writes(false).await;
-    let failed = |event: &Value| event["reason"] == "FailedScheduling";
-    leader.wait_for("events/", 1, failed).await;
+    let is_failure = |event: &Value| event["reason"] == "FailedScheduling";
+    leader.wait_for("events/", 1, is_failure).await;
     leader.wait_for("pods/", 1, is_bound).await;
 }
 
 #[actix::test]
-async fn few_plans_are_under_way_at_once_and_all_pods_are_placed() {
+async fn at_most_two_plans_are_in_flight_and_all_pods_are_bound() {
     let leader = leader(&["n1", "n2", "n3", "n4"]).await;
     for n in 0..400 {
         add_pod(&leader, &format!("p{n}"), "1m").await;
@@ -182,19 +182,19 @@ async fn preemption_critical_and_preemption_condition() {
     leader
         .create("pods", pod("critical", json!("system-cluster-critical")))
         .await;
-    let leaves = |pod: &Value| pod["metadata"]["deletionTimestamp"].is_string();
-    let pods = leader.wait_for("pods/", 1, leaves).await;
-    let low = pods.iter().find(|pod| leaves(pod)).unwrap();
+    let is_terminating = |pod: &Value| pod["metadata"]["deletionTimestamp"].is_string();
+    let pods = leader.wait_for("pods/", 1, is_terminating).await;
+    let low = pods.iter().find(|pod| is_terminating(pod)).unwrap();
     assert_eq!(low["metadata"]["name"], "low");
     let conditions = low["status"]["conditions"].as_array().unwrap();
-    let target = conditions
+    let disruption = conditions
         .iter()
         .find(|c| c["type"] == "DisruptionTarget")
         .unwrap();
-    assert_eq!(target["reason"], "PreemptionByScheduler");
-    let nominated = |pod: &Value| pod["status"]["nominatedNodeName"] == "n1";
-    leader.wait_for("pods/", 1, nominated).await;
-    // Its node reports that it has ended.
+    assert_eq!(disruption["reason"], "PreemptionByScheduler");
+    let is_nominated = |pod: &Value| pod["status"]["nominatedNodeName"] == "n1";
+    leader.wait_for("pods/", 1, is_nominated).await;
+    // The node reports that the evicted pod has ended.
     let writer = Writer {
         user: "system:kagero:node-link",
     };

@@ -19,11 +19,11 @@ const POD_ADDRESSES_MAX: usize = 2;
 #[derive(Default)]
 pub(super) struct Addresses {
     /// The address at which the leader reached the worker.
-    reached: Option<IpAddr>,
+    dialled_ip: Option<IpAddr>,
     /// The ranges of its own pods.
-    own: Vec<Range>,
+    own_ranges: Vec<Range>,
     /// The ranges of all pods.
-    all: Vec<Range>,
+    all_ranges: Vec<Range>,
 }
 
 /// The fields of a pod's status that are checked.
@@ -43,7 +43,7 @@ struct PodIp {
 /// The host of `host:port`, unless it is a name.
 fn host(address: &str) -> Option<IpAddr> {
     let address = address.replace("localhost:", "127.0.0.1:");
-    address.parse::<SocketAddr>().ok().map(|at| at.ip())
+    address.parse::<SocketAddr>().ok().map(|socket| socket.ip())
 }
 
 impl Addresses {
@@ -54,61 +54,61 @@ impl Addresses {
             texts.filter_map(|text| text.parse().ok()).collect()
         };
         Self {
-            reached: host(address),
-            own: ranges(own),
-            all: ranges(all),
+            dialled_ip: host(address),
+            own_ranges: ranges(own),
+            all_ranges: ranges(all),
         }
     }
 
     /// Accepts a worker on a loopback address only if the leader is on loopback too. Otherwise the address proves
     /// nothing, because a NodePort forwards from loopback to other machines.
-    pub(super) fn seen_from(mut self, leader: &str) -> Self {
-        let is_near = host(leader).is_some_and(|leader| !is_outside(leader));
-        self.reached = self.reached.filter(|at| is_near || is_outside(*at));
+    pub(super) fn with_leader(mut self, leader: &str) -> Self {
+        let is_leader_local = host(leader).is_some_and(|leader| !is_outside(leader));
+        self.dialled_ip = self.dialled_ip.filter(|ip| is_leader_local || is_outside(*ip));
         self
     }
 
     /// Whether the worker or one of its pods can have this address.
-    pub(super) fn allow(&self, address: IpAddr) -> bool {
+    pub(super) fn is_allowed(&self, address: IpAddr) -> bool {
         let address = address.to_canonical();
-        let is_reached = |at: IpAddr| at == address || (at.is_loopback() && address.is_loopback());
+        let is_dialled = |ip: IpAddr| ip == address || (ip.is_loopback() && address.is_loopback());
         let is_in = |ranges: &[Range]| ranges.iter().any(|range| range.contains(address));
-        self.reached.is_some_and(is_reached)
-            || is_in(&self.own)
-            || (is_outside(address) && !is_in(&self.all))
+        self.dialled_ip.is_some_and(is_dialled)
+            || is_in(&self.own_ranges)
+            || (is_outside(address) && !is_in(&self.all_ranges))
     }
 
     /// Removes the node addresses that are not allowed. Puts the address at which the node was reached first, as an
     /// honest node does: nodes with the same first address count as one machine, and share local connections.
-    pub(super) fn correct_node(&self, addresses: &mut Vec<IpAddr>) {
-        addresses.retain(|address| self.allow(*address));
-        if let Some(reached) = self.reached.filter(|reached| is_outside(*reached))
-            && addresses.first() != Some(&reached)
+    pub(super) fn sanitize_node(&self, addresses: &mut Vec<IpAddr>) {
+        addresses.retain(|address| self.is_allowed(*address));
+        if let Some(dialled_ip) = self.dialled_ip.filter(|dialled_ip| is_outside(*dialled_ip))
+            && addresses.first() != Some(&dialled_ip)
         {
-            addresses.retain(|address| *address != reached);
-            addresses.insert(0, reached);
+            addresses.retain(|address| *address != dialled_ip);
+            addresses.insert(0, dialled_ip);
         }
     }
 
     /// Removes the pod's addresses from a status, unless all of them are allowed. The rest of the status stays, because
     /// an honest worker may report a pod from the range that it had before a recovery.
-    pub(super) fn correct(&self, status: &mut Bytes) {
+    pub(super) fn sanitize_pod_status(&self, status: &mut Bytes) {
         let is_allowed =
-            |text: &String| text.is_empty() || text.parse().is_ok_and(|ip| self.allow(ip));
-        let is_right = serde_json::from_slice::<PodStatus>(&status[..]).is_ok_and(|reported| {
+            |text: &String| text.is_empty() || text.parse().is_ok_and(|ip| self.is_allowed(ip));
+        let is_valid = serde_json::from_slice::<PodStatus>(&status[..]).is_ok_and(|reported| {
             reported.first.iter().all(is_allowed)
                 && reported.all.iter().flatten().count() <= POD_ADDRESSES_MAX
-                && reported.all.iter().flatten().all(|one| is_allowed(&one.ip))
+                && reported.all.iter().flatten().all(|entry| is_allowed(&entry.ip))
         });
-        if is_right {
+        if is_valid {
             return;
         }
         let fields = serde_json::from_slice::<Map<String, Value>>(&status[..]);
-        let rest = fields.map(|mut fields| {
+        let sanitized = fields.map(|mut fields| {
             fields.retain(|name, _| !name.contains("podIP"));
             Bytes::from(Value::Object(fields).to_string())
         });
-        *status = rest.unwrap_or_default();
+        *status = sanitized.unwrap_or_default();
     }
 }
 
@@ -119,9 +119,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_workers_pod_is_not_in_a_member_or_in_another_nodes_range() {
+    fn a_pod_may_not_have_a_local_address_or_one_of_another_nodes_range() {
         let addresses = Addresses::new("10.0.0.9:7443", Some("10.42.9.0/24"), Some("10.42.0.0/16"));
-        for (address, stays) in [
+        for (address, is_kept) in [
             ("10.42.9.5", true),
             ("10.0.0.9", true),
             ("172.17.0.2", true),
@@ -137,42 +137,42 @@ mod tests {
                 ("podIPs", json!([{"ip": address}])),
             ] {
                 let mut status = Bytes::from(json!({"phase": "Running", field: value}).to_string());
-                addresses.correct(&mut status);
+                addresses.sanitize_pod_status(&mut status);
                 let status: Value = serde_json::from_slice(&status).unwrap();
                 assert_eq!(status["phase"], "Running");
-                assert_eq!(status.get(field).is_some(), stays, "{address}");
+                assert_eq!(status.get(field).is_some(), is_kept, "{address}");
             }
         }
-        let beside = Addresses::new("127.0.0.1:7443", None, None);
+        let on_loopback = Addresses::new("127.0.0.1:7443", None, None);
         assert!(
-            beside.allow(IpAddr::from([127_u8, 0, 0, 1])),
-            "on one machine"
+            on_loopback.is_allowed(IpAddr::from([127_u8, 0, 0, 1])),
+            "a worker that was dialled on loopback may use loopback"
         );
     }
 
     #[test]
-    fn a_worker_is_on_the_machine_where_it_was_reached() {
+    fn the_dialled_address_becomes_the_nodes_first_address() {
         let ip = |text: &str| text.parse::<IpAddr>().unwrap();
         let mut reported = vec![ip("169.254.169.254"), ip("10.0.0.1"), ip("10.0.0.9")];
-        Addresses::new("10.0.0.9:7443", None, None).correct_node(&mut reported);
+        Addresses::new("10.0.0.9:7443", None, None).sanitize_node(&mut reported);
         assert_eq!(reported, [ip("10.0.0.9"), ip("10.0.0.1")]);
     }
 
     #[test]
-    fn a_node_port_at_loopback_proves_nothing() {
+    fn loopback_is_allowed_only_if_the_leader_is_on_loopback() {
         let allows_loopback = |leader: &str| {
-            let addresses = Addresses::new("127.0.0.1:30080", None, None).seen_from(leader);
-            addresses.allow(IpAddr::from([127_u8, 0, 0, 1]))
+            let addresses = Addresses::new("127.0.0.1:30080", None, None).with_leader(leader);
+            addresses.is_allowed(IpAddr::from([127_u8, 0, 0, 1]))
         };
         assert!(allows_loopback("127.0.0.1:7443"));
         assert!(!allows_loopback("10.0.0.1:7443"));
     }
 
     #[test]
-    fn a_pod_has_few_addresses() {
+    fn too_many_pod_addresses_are_removed() {
         let many = vec![json!({"ip": "172.17.0.2"}); POD_ADDRESSES_MAX + 1];
         let mut status = Bytes::from(json!({ "podIPs": many }).to_string());
-        Addresses::default().correct(&mut status);
+        Addresses::default().sanitize_pod_status(&mut status);
         assert_eq!(&status[..], b"{}");
     }
 }

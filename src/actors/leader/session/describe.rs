@@ -9,7 +9,7 @@ use crate::actors::protocol::node_messages::NodeDescription;
 
 impl NodeSession {
     /// Writes the node's description to the store, if it has changed.
-    pub(super) fn describe(&mut self, description: &NodeDescription, ctx: &mut Context<Self>) {
+    pub(super) fn store_description(&mut self, description: &NodeDescription, ctx: &mut Context<Self>) {
         let name = &self.target.name;
         if let Some(reported_ms) = description.wall_ms {
             let now = self.actors.clock.wall();
@@ -17,16 +17,16 @@ impl NodeSession {
                 .compare(name, reported_ms, now, &self.actors.metrics);
         }
         let mut status = node_status(name, &self.target.machine, description, &self.clock);
-        let ready = description.problem.is_none();
-        if self.ready.written == ready && self.last_status.as_ref() == Some(&status) {
+        let is_ready = description.problem.is_none();
+        if self.ready.written == is_ready && self.last_status.as_ref() == Some(&status) {
             return;
         }
-        let before = self.last_status.replace(status.clone());
-        date_conditions(&mut status, before.as_ref(), &json!(self.now()));
-        if self.ready.written != ready {
+        let previous = self.last_status.replace(status.clone());
+        date_conditions(&mut status, previous.as_ref(), &json!(self.now()));
+        if self.ready.written != is_ready {
             status["conditions"][0]["lastTransitionTime"] = json!(self.now());
         }
-        self.ready.written = ready;
+        self.ready.written = is_ready;
         self.status = Some(status);
         self.write(ctx);
     }

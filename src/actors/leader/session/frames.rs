@@ -36,14 +36,14 @@ pub(super) async fn send_frames(
 }
 
 /// Splits an assignment into frames of about [`PART_BYTES`]. It takes effect as a whole, with the last frame.
-pub(super) fn in_parts(
+pub(super) fn split_into_frames(
     full: bool,
     maps: Vec<WireMap>,
     upsert: Vec<WireAssignment>,
     remove: Vec<String>,
 ) -> Vec<ToNode> {
-    let maps = parts(maps, WireMap::bytes).into_iter().map(ToNode::Maps);
-    let mut pods = parts(upsert, |assignment| assignment.pod.len());
+    let maps = split_by_size(maps, WireMap::bytes).into_iter().map(ToNode::Maps);
+    let mut pods = split_by_size(upsert, |assignment| assignment.pod.len());
     let last = pods.pop().unwrap_or_default();
     let parts = maps.chain(pods.into_iter().map(ToNode::Part));
     let mut frames = Vec::new();
@@ -62,10 +62,10 @@ pub(super) fn in_parts(
 }
 
 /// Splits objects into parts of at most [`PART_BYTES`]. A larger object gets a part of its own.
-fn parts<T>(objects: Vec<T>, bytes: impl Fn(&T) -> usize) -> Vec<Vec<T>> {
+fn split_by_size<T>(objects: Vec<T>, size_of: impl Fn(&T) -> usize) -> Vec<Vec<T>> {
     let (mut parts, mut space_left) = (Vec::<Vec<T>>::new(), 0);
     for object in objects {
-        let size = bytes(&object);
+        let size = size_of(&object);
         if let Some(part) = parts.last_mut().filter(|_| size <= space_left) {
             part.push(object);
         } else {

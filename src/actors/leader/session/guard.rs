@@ -21,7 +21,7 @@ const STATUS_BYTES_MAX: usize = 256 << 10;
 /// The size limit of all pods that a worker reports from an earlier epoch. The leader decodes them all at once.
 const HELD_BYTES_MAX: usize = 16 << 20;
 /// The size limit of pod updates queued for a worker. Beyond it, it is cheaper to send everything again.
-const WAITING_BYTES_MAX: usize = 16 << 20;
+const QUEUED_BYTES_MAX: usize = 16 << 20;
 /// The length limit of a text in a node's description. Every node has a copy, and Nodes are exempt from the quota.
 const TEXT_CHARS_MAX: usize = 1_024;
 /// The maximum number of addresses of a node. It needs one per address family.
@@ -53,11 +53,11 @@ pub(super) struct Guard {
     /// The total size of the pods that the worker has reported from an earlier epoch.
     held_bytes: usize,
     /// Bytes of changed pods in each of the last assignments, the oldest first.
-    sent: VecDeque<usize>,
+    sent_sizes: VecDeque<usize>,
 }
 
 #[derive(Deserialize)]
-struct Named {
+struct PodHeader {
     metadata: Metadata,
 }
 
@@ -70,7 +70,7 @@ struct Metadata {
 /// The lists in a pod's status.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-struct Lists {
+struct StatusLists {
     conditions: Option<Vec<Condition>>,
     container_statuses: Option<Vec<IgnoredAny>>,
     init_container_statuses: Option<Vec<IgnoredAny>>,
@@ -85,7 +85,7 @@ struct Condition {
 
 /// Whether the lists in this status could come from an agent. Planning one with thousands of entries takes 200 ms.
 fn is_plausible(status: &[u8]) -> bool {
-    let Ok(lists) = serde_json::from_slice::<Lists>(status) else {
+    let Ok(lists) = serde_json::from_slice::<StatusLists>(status) else {
         return false;
     };
     let conditions = lists.conditions.unwrap_or_default();
@@ -100,12 +100,12 @@ fn is_plausible(status: &[u8]) -> bool {
         && conditions.len() <= CONDITIONS.len()
         && conditions
             .iter()
-            .all(|one| CONDITIONS.contains(&one.r#type.as_str()))
+            .all(|condition| CONDITIONS.contains(&condition.r#type.as_str()))
 }
 
 impl Guard {
     /// Creates a guard for a worker. Returns `None` for a member.
-    pub(super) fn against(
+    pub(super) fn for_worker(
         speaker: &Speaker,
         target: &Target,
         network: &dyn Network,
@@ -115,10 +115,10 @@ impl Guard {
         };
         let secret = network
             .secret()
-            .expect("only who has it recognises a worker");
+            .expect("a node that authenticated a worker has the secret");
         let (own, all) = (target.pod_range.as_deref(), target.pod_cidr.as_deref());
         Some(Self {
-            addresses: Addresses::new(&target.address, own, all).seen_from(&target.leader),
+            addresses: Addresses::new(&target.address, own, all).with_leader(&target.leader),
             ..Self::new(&worker.node, Seals::new(&secret))
         })
     }
@@ -131,12 +131,12 @@ impl Guard {
             pods: BTreeMap::new(),
             is_open: false,
             held_bytes: 0,
-            sent: VecDeque::new(),
+            sent_sizes: VecDeque::new(),
         }
     }
 
     /// Seals and remembers the pods that are sent to the worker.
-    pub(super) fn send(&mut self, full: bool, upsert: &mut [WireAssignment], remove: &[String]) {
+    pub(super) fn record_sent(&mut self, full: bool, upsert: &mut [WireAssignment], remove: &[String]) {
         if full {
             self.pods.clear();
         }
@@ -145,22 +145,22 @@ impl Guard {
         }
         for assignment in upsert {
             assignment.seal = self.seals.seal(&self.node, &assignment.pod).into();
-            if let Ok(Named { metadata }) = serde_json::from_slice(&assignment.pod) {
+            if let Ok(PodHeader { metadata }) = serde_json::from_slice(&assignment.pod) {
                 let key = ObjectKey::new(metadata.namespace, metadata.name);
                 self.pods.insert(assignment.uid.clone(), key);
             }
         }
     }
 
-    /// Records pod updates that are sent while `waiting` messages are queued. Returns true if too many bytes are
+    /// Records pod updates that are sent while `queued` messages are waiting. Returns true if too many bytes are
     /// queued. Each report of a worker is sent back to it as an update, so a slow reader could fill the leader's memory.
-    pub(super) fn is_behind(&mut self, waiting: usize, changed: &[WireAssignment]) -> bool {
-        let taken = self.sent.len().saturating_sub(waiting);
-        self.sent.drain(..taken);
-        let bytes: usize = self.sent.iter().sum();
-        self.sent
-            .push_back(changed.iter().map(|one| one.pod.len()).sum());
-        bytes > WAITING_BYTES_MAX
+    pub(super) fn is_behind(&mut self, queued: usize, changed: &[WireAssignment]) -> bool {
+        let delivered = self.sent_sizes.len().saturating_sub(queued);
+        self.sent_sizes.drain(..delivered);
+        let bytes: usize = self.sent_sizes.iter().sum();
+        self.sent_sizes
+            .push_back(changed.iter().map(|wire| wire.pod.len()).sum());
+        bytes > QUEUED_BYTES_MAX
     }
 
     fn owns(&self, uid: &str, namespace: &str, name: &str) -> bool {
@@ -173,7 +173,7 @@ impl Guard {
     }
 
     /// Counts a pod that the worker reports from an earlier epoch. Returns whether the total is within the limit.
-    fn fits_limit(&mut self, held: &HeldPod) -> bool {
+    fn count_held_pod(&mut self, held: &HeldPod) -> bool {
         self.held_bytes += held.uid.len() + held.pod.len() + held.status.len();
         self.held_bytes <= HELD_BYTES_MAX && held.status.len() <= STATUS_BYTES_MAX
     }
@@ -187,7 +187,7 @@ impl Guard {
                 && names.all(|name| name.len() <= NAME_BYTES_MAX)
         });
         usage.truncate(self.pods.len());
-        self.addresses.correct_node(&mut description.addresses);
+        self.addresses.sanitize_node(&mut description.addresses);
         description.addresses.truncate(ADDRESSES_MAX);
         // With a larger quantity the Node is invalid, and no client can cordon it.
         for amount in [
@@ -197,23 +197,23 @@ impl Guard {
         ] {
             *amount = (*amount).min(i64::MAX as u64);
         }
-        shorten(&mut description.container_runtime_version);
-        shorten(&mut description.kernel_version);
-        shorten(&mut description.os_image);
+        truncate_text(&mut description.container_runtime_version);
+        truncate_text(&mut description.kernel_version);
+        truncate_text(&mut description.os_image);
         if let Some(problem) = &mut description.problem {
-            shorten(problem);
+            truncate_text(problem);
         }
         description
     }
 
     /// Removes the parts of a message that the worker is not allowed to report.
     pub(super) fn filter(&mut self, message: ToLeader) -> ToLeader {
-        let before = count(&message);
+        let received = entry_count(&message);
         let accepted = match message {
             ToLeader::Holds(mut pods) => {
-                pods.retain(|pod| self.has_valid_seal(pod) && self.fits_limit(pod));
+                pods.retain(|pod| self.has_valid_seal(pod) && self.count_held_pod(pod));
                 for pod in &mut pods {
-                    self.addresses.correct(&mut pod.status);
+                    self.addresses.sanitize_pod_status(&mut pod.status);
                 }
                 ToLeader::Holds(pods)
             }
@@ -222,7 +222,7 @@ impl Guard {
                 reports.retain(|pod| pod.status.len() <= STATUS_BYTES_MAX);
                 reports.retain(|pod| pod.gone || is_plausible(&pod.status));
                 for pod in &mut reports {
-                    self.addresses.correct(&mut pod.status);
+                    self.addresses.sanitize_pod_status(&mut pod.status);
                 }
                 ToLeader::Reports(reports)
             }
@@ -240,7 +240,7 @@ impl Guard {
             }
             ToLeader::Refused(_) | ToLeader::Evicting(_) => message,
         };
-        let dropped = before - count(&accepted);
+        let dropped = received - entry_count(&accepted);
         if dropped > 0 {
             // A pod may have been taken from the node a moment ago.
             tracing::info!(
@@ -253,13 +253,13 @@ impl Guard {
     }
 }
 
-fn shorten(text: &mut String) {
+fn truncate_text(text: &mut String) {
     if let Some((end, _)) = text.char_indices().nth(TEXT_CHARS_MAX) {
         *text = text[..end].to_owned();
     }
 }
 
-fn count(message: &ToLeader) -> usize {
+fn entry_count(message: &ToLeader) -> usize {
     match message {
         ToLeader::Holds(pods) => pods.len(),
         ToLeader::Reports(reports) => reports.len(),
@@ -294,12 +294,12 @@ mod tests {
     #[test]
     fn a_worker_reports_only_on_its_own_pods() {
         let mut guard = guard("spot-1");
-        guard.send(
+        guard.record_sent(
             true,
             &mut [assignment("1", "web"), assignment("2", "old")],
             &[],
         );
-        guard.send(false, &mut [], &["2".to_owned()]);
+        guard.record_sent(false, &mut [], &["2".to_owned()]);
         let pods = [("1", "web"), ("1", "db"), ("2", "old"), ("3", "db")];
         let reports = pods.map(|(uid, name)| PodReport {
             namespace: "a".to_owned(),
@@ -309,7 +309,7 @@ mod tests {
             gone: true,
         });
         let ToLeader::Reports(accepted) = guard.filter(ToLeader::Reports(reports.to_vec())) else {
-            panic!("it stays what it is");
+            panic!("the filter must keep the message's variant");
         };
         assert_eq!(accepted, reports[..1]);
         let notes = pods.map(|(uid, name)| PodNote {
@@ -321,7 +321,7 @@ mod tests {
             message: String::new(),
         });
         let ToLeader::Notes(accepted) = guard.filter(ToLeader::Notes(notes.to_vec())) else {
-            panic!("it stays what it is");
+            panic!("the filter must keep the message's variant");
         };
         assert_eq!(accepted, notes[..1]);
     }
@@ -329,7 +329,7 @@ mod tests {
     #[test]
     fn after_a_recovery_a_worker_can_only_report_pods_it_was_assigned() {
         let mut pods = [assignment("1", "web")];
-        guard("spot-1").send(true, &mut pods, &[]);
+        guard("spot-1").record_sent(true, &mut pods, &[]);
         let [assigned] = pods;
         let held = HeldPod {
             uid: assigned.uid,
@@ -345,9 +345,9 @@ mod tests {
         };
         let filter =
             |node: &str, pod: &HeldPod| guard(node).filter(ToLeader::Holds(vec![pod.clone()]));
-        assert_eq!(count(&filter("spot-1", &held)), 1);
-        assert_eq!(count(&filter("spot-1", &invented)), 0);
-        assert_eq!(count(&filter("spot-2", &held)), 0, "it was another node's");
+        assert_eq!(entry_count(&filter("spot-1", &held)), 1);
+        assert_eq!(entry_count(&filter("spot-1", &invented)), 0);
+        assert_eq!(entry_count(&filter("spot-2", &held)), 0, "the seal is for another node");
     }
 
     #[test]
@@ -361,7 +361,7 @@ mod tests {
     #[test]
     fn a_worker_does_not_fill_the_leaders_memory() {
         let (mut guard, mut pods) = (guard("spot-1"), [assignment("1", "web")]);
-        guard.send(true, &mut pods, &[]);
+        guard.record_sent(true, &mut pods, &[]);
         let [assigned] = pods;
         let held = HeldPod {
             uid: assigned.uid,
@@ -369,7 +369,7 @@ mod tests {
             status: vec![b' '; STATUS_BYTES_MAX].into(),
             seal: assigned.seal,
         };
-        let accepted = count(&guard.filter(ToLeader::Holds(vec![held; 100])));
+        let accepted = entry_count(&guard.filter(ToLeader::Holds(vec![held; 100])));
         assert!((1..=HELD_BYTES_MAX / STATUS_BYTES_MAX).contains(&accepted));
         let long = NodeDescription {
             os_image: "a".repeat(1 << 20),
@@ -395,20 +395,20 @@ mod tests {
             ..assignment("1", "web")
         }];
         let mut guard = guard("spot-1");
-        assert!((0..100).all(|_| !guard.is_behind(1, &large)), "it keeps up");
-        assert!((1..100).any(|waiting| guard.is_behind(waiting, &large)));
+        assert!((0..100).all(|_| !guard.is_behind(1, &large)), "a worker with a short queue is not behind");
+        assert!((1..100).any(|queued| guard.is_behind(queued, &large)));
     }
 
     #[test]
     fn a_worker_reports_only_what_an_agent_writes() {
-        let is_taken = |status: serde_json::Value| is_plausible(status.to_string().as_bytes());
-        assert!(is_taken(
+        let is_accepted = |status: serde_json::Value| is_plausible(status.to_string().as_bytes());
+        assert!(is_accepted(
             json!({"conditions": [{"type": "Ready"}], "containerStatuses": [{}]})
         ));
-        assert!(!is_taken(
+        assert!(!is_accepted(
             json!({"conditions": [{"type": "example.com/gate"}]})
         ));
         let many = vec![json!({}); CONTAINERS_MAX + 1];
-        assert!(!is_taken(json!({ "containerStatuses": many })));
+        assert!(!is_accepted(json!({ "containerStatuses": many })));
     }
 }

@@ -23,14 +23,14 @@ pub(super) async fn listen(
     session: Addr<NodeSession>,
     is_worker: bool,
 ) {
-    let mut rate = Rate::new();
+    let mut limiter = RateLimiter::new();
     let reason = loop {
         match inbox.next().await {
             Some(Ok(FromListener::Link(message))) => {
                 let weight = weight(&message);
                 session.do_send(Received(message));
                 if is_worker {
-                    rate.throttle(weight).await;
+                    limiter.throttle(weight).await;
                 }
             }
             Some(Ok(_)) => break "an unexpected frame".to_owned(),
@@ -63,15 +63,15 @@ fn weight(message: &ToLeader) -> u32 {
 }
 
 /// A rate limiter for messages.
-struct Rate {
-    since: Instant,
+struct RateLimiter {
+    window_start: Instant,
     messages: u32,
 }
 
-impl Rate {
+impl RateLimiter {
     fn new() -> Self {
         Self {
-            since: Instant::now(),
+            window_start: Instant::now(),
             messages: 0,
         }
     }
@@ -80,8 +80,8 @@ impl Rate {
     async fn throttle(&mut self, messages: u32) {
         self.messages += messages;
         if self.messages >= MESSAGES_PER_SECOND {
-            let due = Duration::from_secs(1) * self.messages / MESSAGES_PER_SECOND;
-            sleep_until(self.since + due).await;
+            let min_duration = Duration::from_secs(1) * self.messages / MESSAGES_PER_SECOND;
+            sleep_until(self.window_start + min_duration).await;
             *self = Self::new();
         }
     }
@@ -92,13 +92,13 @@ mod tests {
     use super::*;
 
     #[actix::test]
-    async fn a_flood_is_read_slowly_and_a_few_messages_at_once() {
+    async fn only_messages_beyond_the_rate_limit_are_delayed() {
         tokio::time::pause();
-        let (start, mut rate) = (Instant::now(), Rate::new());
-        rate.throttle(MESSAGES_PER_SECOND - 1).await;
+        let (start, mut limiter) = (Instant::now(), RateLimiter::new());
+        limiter.throttle(MESSAGES_PER_SECOND - 1).await;
         assert_eq!(start.elapsed(), Duration::ZERO);
         for _ in 0..3 * MESSAGES_PER_SECOND {
-            rate.throttle(1).await;
+            limiter.throttle(1).await;
         }
         assert!(start.elapsed() >= Duration::from_secs(3));
     }

@@ -25,8 +25,8 @@ impl NodeSession {
     /// Adopts the stored condition, unless a write is still pending. If it differs from the one that this session
     /// wrote, the node's next description is written again.
     pub(super) fn compare_with_store(&mut self) {
-        let written = !self.writing && self.status.is_none();
-        if written && self.ready.written != self.ready.stored {
+        let is_idle = !self.is_writing && self.status.is_none();
+        if is_idle && self.ready.written != self.ready.stored {
             self.ready.written = self.ready.stored;
             self.last_status = None;
         }

@@ -7,27 +7,27 @@ use std::time::Duration;
 use actix::prelude::*;
 use jiff::{SignedDuration, Timestamp};
 
-use super::{NodeSession, RETRY_MS, worth_retrying};
+use super::{NodeSession, RETRY_DELAY_MS, is_retryable};
 use crate::actors::protocol::messages::Submit;
 use crate::actors::protocol::registration::announce;
 use crate::resource::Request;
 use crate::resource::cache::nodes::TerminationNotice;
 
 /// A deadline that differs from the written one by less than this counts as the same, because messages take time.
-const MOVED_MIN: SignedDuration = SignedDuration::from_secs(5);
+const DEADLINE_TOLERANCE: SignedDuration = SignedDuration::from_secs(5);
 
 impl NodeSession {
     /// The node reports that its machine will be terminated in this many milliseconds; `None` withdraws the
     /// announcement.
     pub(super) fn on_notice(&mut self, in_ms: Option<u64>, ctx: &mut Context<Self>) {
         let now = self.actors.clock.wall();
-        let after = |ms| now.checked_add(Duration::from_millis(ms));
-        let deadline = in_ms.map(|ms| after(ms).unwrap_or(Timestamp::MAX));
-        let known = match (self.notice, deadline) {
-            (Some(old), Some(new)) => old.duration_since(new).abs() < MOVED_MIN,
+        let deadline_after = |ms| now.checked_add(Duration::from_millis(ms));
+        let deadline = in_ms.map(|ms| deadline_after(ms).unwrap_or(Timestamp::MAX));
+        let is_unchanged = match (self.notice, deadline) {
+            (Some(old), Some(new)) => old.duration_since(new).abs() < DEADLINE_TOLERANCE,
             (old, new) => old == new,
         };
-        if known {
+        if is_unchanged {
             return;
         }
         self.notice = deadline;
@@ -43,25 +43,25 @@ impl NodeSession {
             "a node announced, moved or withdrew its termination"
         );
         let (request, submit) = (announce(&node, notice.as_ref()), &self.actors.submit);
-        let writing = write(request, submit.clone(), node).into_actor(self);
-        let before = self.announcing.replace(ctx.spawn(writing));
-        if let Some(before) = before {
-            ctx.cancel_future(before);
+        let writing = write_with_retries(request, submit.clone(), node).into_actor(self);
+        let previous = self.notice_task.replace(ctx.spawn(writing));
+        if let Some(previous) = previous {
+            ctx.cancel_future(previous);
         }
     }
 }
 
 /// Retries a write until it succeeds, fails permanently, or the session ends.
-async fn write(request: Request, submit: Recipient<Submit>, node: String) {
+async fn write_with_retries(request: Request, submit: Recipient<Submit>, node: String) {
     loop {
         // No answer means that the node is stopping.
         let Ok(replies) = submit.send(Submit(vec![request.clone()])).await else {
             return;
         };
         match replies.into_iter().next() {
-            Some(Err(refused)) if worth_retrying(&refused) => {
+            Some(Err(refused)) if is_retryable(&refused) => {
                 tracing::info!(node, %refused, "cannot write a node's termination notice; trying again");
-                tokio::time::sleep(Duration::from_millis(RETRY_MS)).await;
+                tokio::time::sleep(Duration::from_millis(RETRY_DELAY_MS)).await;
             }
             Some(Err(refused)) => {
                 tracing::warn!(node, %refused, "cannot write a node's termination notice");

@@ -67,15 +67,15 @@ fn target() -> Target {
 async fn session(leader: &Handle) -> (Addr<NodeSession>, Box<dyn Listener>) {
     let wires = Wires::default();
     let listener = wires.network().listen(ADDRESS).await.unwrap();
-    let ready = DispatcherStub.start();
+    let stub = DispatcherStub.start();
     let actors = SessionActors {
         network: wires.network(),
         clock: Rc::new(SystemClock::new()),
         entropy: Entropy::from_seed(1),
         submit: leader.0.clone().recipient(),
-        ready: ready.clone().recipient(),
-        replies: ready.clone().recipient(),
-        last_contact: ready.recipient(),
+        ready: stub.clone().recipient(),
+        replies: stub.clone().recipient(),
+        last_contact: stub.recipient(),
         metrics: ClusterMetrics::new(&Registry::new()).unwrap(),
     };
     (NodeSession::new(target(), actors).start(), listener)
@@ -208,7 +208,7 @@ async fn a_node_that_was_not_ready_for_a_moment_has_its_pods_ready_again() {
     let (_session, mut listener) = session(&leader).await;
     let mut node = accept(&mut listener).await;
     receive(&mut node).await;
-    let is = |kind: &'static str, status: &'static str| {
+    let has_condition = |kind: &'static str, status: &'static str| {
         move |object: &Value| {
             let conditions = object["status"]["conditions"].as_array();
             let mut conditions = conditions.into_iter().flatten();
@@ -216,7 +216,7 @@ async fn a_node_that_was_not_ready_for_a_moment_has_its_pods_ready_again() {
         }
     };
     send(&node, ToLeader::Opened(description(None))).await;
-    leader.wait_for("nodes/", 1, is("Ready", "True")).await;
+    leader.wait_for("nodes/", 1, has_condition("Ready", "True")).await;
     let conditions = [("ContainersReady", "True"), ("Ready", "True")];
     let conditions = conditions.map(|(kind, status)| json!({"type": kind, "status": status}));
     let status = json!({"phase": "Running", "conditions": conditions});
@@ -228,12 +228,12 @@ async fn a_node_that_was_not_ready_for_a_moment_has_its_pods_ready_again() {
         gone: false,
     };
     send(&node, ToLeader::Reports(vec![report])).await;
-    leader.wait_for("pods/", 1, is("Ready", "True")).await;
+    leader.wait_for("pods/", 1, has_condition("Ready", "True")).await;
     // The engine hangs for a moment. The session goes on, and the pod's agent sees nothing to report.
     send(&node, ToLeader::Alive(description(Some("no answer")))).await;
-    leader.wait_for("pods/", 1, is("Ready", "False")).await;
+    leader.wait_for("pods/", 1, has_condition("Ready", "False")).await;
     send(&node, ToLeader::Alive(description(None))).await;
-    leader.wait_for("pods/", 1, is("Ready", "True")).await;
+    leader.wait_for("pods/", 1, has_condition("Ready", "True")).await;
 }
 
 #[actix::test]
@@ -248,8 +248,8 @@ async fn a_nodes_status_has_its_machine_ids_and_condition_times() {
     for problem in [None, Some("no answer")] {
         send(&node, ToLeader::Alive(description(problem))).await;
         let ready = if problem.is_none() { "True" } else { "False" };
-        let is = |node: &Value| node["status"]["conditions"][0]["status"] == ready;
-        let status = &leader.wait_for("nodes/", 1, is).await[0]["status"];
+        let has_status = |node: &Value| node["status"]["conditions"][0]["status"] == ready;
+        let status = &leader.wait_for("nodes/", 1, has_status).await[0]["status"];
         assert_eq!(status["nodeInfo"]["machineID"], "machine");
         assert_eq!(status["nodeInfo"]["bootID"], "boot");
         let condition = &status["conditions"][0];
@@ -270,50 +270,50 @@ async fn a_termination_notice_is_written_once_and_can_be_withdrawn() {
     let (_session, mut listener) = session(&leader).await;
     let mut node = accept(&mut listener).await;
     receive(&mut node).await;
-    let eviction = |node: &Value| {
+    let notice_of = |node: &Value| {
         let node: k8s_openapi::api::core::v1::Node = serde_json::from_value(node.clone()).unwrap();
         crate::resource::cache::nodes::eviction(&node)
     };
     send(&node, ToLeader::Evicting(Some(30_000))).await;
     let stored_nodes = leader
-        .wait_for("nodes/", 1, |n| eviction(n).is_some())
+        .wait_for("nodes/", 1, |n| notice_of(n).is_some())
         .await;
-    let first = eviction(&stored_nodes[0]).unwrap();
+    let first = notice_of(&stored_nodes[0]).unwrap();
     let notice = first.deadline.duration_since(first.since);
     assert_eq!(notice.as_millis(), 30_000);
     // The same deadline announced a moment later changes nothing. A deadline in two minutes is written.
     send(&node, ToLeader::Evicting(Some(29_000))).await;
     send(&node, ToLeader::Evicting(Some(120_000))).await;
-    let moved = |node: &Value| eviction(node).is_some_and(|now| now.deadline != first.deadline);
-    let stored_nodes = leader.wait_for("nodes/", 1, moved).await;
-    let later = eviction(&stored_nodes[0]).unwrap().deadline;
+    let has_moved = |node: &Value| notice_of(node).is_some_and(|now| now.deadline != first.deadline);
+    let stored_nodes = leader.wait_for("nodes/", 1, has_moved).await;
+    let later = notice_of(&stored_nodes[0]).unwrap().deadline;
     assert!(later.duration_since(first.deadline).as_secs() > 80);
     send(&node, ToLeader::Evicting(None)).await;
     leader
-        .wait_for("nodes/", 1, |n| eviction(n).is_none())
+        .wait_for("nodes/", 1, |n| notice_of(n).is_none())
         .await;
 }
 
 #[test]
-fn a_delta_is_one_frame_and_every_assignment_ends_with_one() {
-    let small = in_parts(false, Vec::new(), vec![pod(1, 10)], vec!["2".into()]);
+fn a_small_or_empty_assignment_is_one_assign_frame() {
+    let small = split_into_frames(false, Vec::new(), vec![pod(1, 10)], vec!["2".into()]);
     assert!(
         matches!(&small[..], [ToNode::Assign { full: false, upsert, remove }]
         if upsert.len() == 1 && remove.len() == 1)
     );
-    let none = in_parts(true, Vec::new(), Vec::new(), Vec::new());
+    let none = split_into_frames(true, Vec::new(), Vec::new(), Vec::new());
     assert!(matches!(&none[..], [ToNode::Assign { full: true, .. }]));
 }
 
 /// A frame that is too large is never sent, and the assignment after it would then be incomplete.
 #[test]
 fn deleted_maps_count_towards_the_frame_size() {
-    let gone = |n| WireMap {
+    let deleted_map = |n| WireMap {
         read: Read::ConfigMap(ObjectKey::new("default", format!("{n:0253}"))),
         object: None,
     };
-    let maps = (0..20_000).map(gone).collect();
-    let frames = in_parts(false, maps, Vec::new(), Vec::new());
+    let maps = (0..20_000).map(deleted_map).collect();
+    let frames = split_into_frames(false, maps, Vec::new(), Vec::new());
     let mut count = 0;
     for frame in &frames {
         if let ToNode::Maps(part) = frame {
@@ -362,10 +362,10 @@ async fn many_frames_are_queued_as_one_message_with_polls_between_them() {
 }
 
 #[actix::test]
-async fn a_node_whose_clock_is_off_stays_ready_and_has_a_condition_until_it_is_set() {
+async fn a_node_with_clock_skew_stays_ready_and_has_a_clock_skew_condition() {
     let leader = Handle::start();
-    let made = json!({"metadata": {"name": "n1"}});
-    leader.create("nodes", made).await;
+    let new_node = json!({"metadata": {"name": "n1"}});
+    leader.create("nodes", new_node).await;
     let (_session, mut listener) = session(&leader).await;
     let node = accept(&mut listener).await;
     for (ahead_ms, expected) in [(86_400_000, "True"), (0, "False"), (-86_400_000, "True")] {
@@ -374,16 +374,16 @@ async fn a_node_whose_clock_is_off_stays_ready_and_has_a_condition_until_it_is_s
         send(&node, ToLeader::Alive(reported.clone())).await;
         send(&node, ToLeader::Alive(reported)).await;
         let has_condition = move |node: &Value| {
-            let all = &node["status"]["conditions"];
-            (all[0]["type"] == "Ready" && all[0]["status"] == "True")
-                && (all[4]["type"] == "ClockSkew" && all[4]["status"] == expected)
+            let conditions = &node["status"]["conditions"];
+            (conditions[0]["type"] == "Ready" && conditions[0]["status"] == "True")
+                && (conditions[4]["type"] == "ClockSkew" && conditions[4]["status"] == expected)
         };
         leader.wait_for("nodes/", 1, has_condition).await;
     }
 }
 
 #[test]
-fn a_status_that_is_no_object_is_unreadable() {
+fn a_status_that_is_not_a_json_object_is_rejected() {
     let report = |status: &'static str| PodReport {
         namespace: "a".to_owned(),
         name: "web".to_owned(),
@@ -391,8 +391,8 @@ fn a_status_that_is_no_object_is_unreadable() {
         status: Bytes::from_static(status.as_bytes()),
         gone: false,
     };
-    assert!(request(&report("{}")).is_ok());
+    assert!(report_request(&report("{}")).is_ok());
     for status in ["1", "[]", "true", r#""text""#] {
-        assert!(request(&report(status)).is_err(), "{status}");
+        assert!(report_request(&report(status)).is_err(), "{status}");
     }
 }

@@ -28,8 +28,8 @@ impl Handler<FindApis> for Joiner {
     type Result = ResponseFuture<Vec<String>>;
 
     fn handle(&mut self, _: FindApis, _: &mut Self::Context) -> Self::Result {
-        let found = self.find_replicas();
-        Box::pin(async move { found.await.map_or_else(Vec::new, |replica| replica.apis) })
+        let lookup = self.find_replicas();
+        Box::pin(async move { lookup.await.map_or_else(Vec::new, |replica| replica.apis) })
     }
 }
 
@@ -37,9 +37,9 @@ impl Handler<FindReplicas> for Joiner {
     type Result = ResponseFuture<Vec<String>>;
 
     fn handle(&mut self, _: FindReplicas, _: &mut Self::Context) -> Self::Result {
-        let found = self.find_replicas();
+        let lookup = self.find_replicas();
         Box::pin(async move {
-            found
+            lookup
                 .await
                 .map_or_else(Vec::new, |replica| replica.replicas)
         })
@@ -54,15 +54,15 @@ impl Joiner {
             self.introduction.contact.api.clone(),
         );
         let own = self.introduction.id;
-        let linked_by = self.linked_by.iter().filter(|leader| !leader.is_empty());
-        let known: BTreeSet<String> = linked_by.chain(&self.introduction.seeds).cloned().collect();
+        let last_leader = self.last_leader.iter().filter(|leader| !leader.is_empty());
+        let known: BTreeSet<String> = last_leader.chain(&self.introduction.seeds).cloned().collect();
         async move {
-            let ask = |address: String| {
+            let query = |address: String| {
                 let rpc_client = rpc_client.clone();
                 async move { ask_identity(&rpc_client, &address).await }
             };
-            let mut answers: FuturesUnordered<_> = known.iter().cloned().map(ask).collect();
-            let mut asked = known;
+            let mut answers: FuturesUnordered<_> = known.iter().cloned().map(query).collect();
+            let mut queried = known;
             while let Some(answer) = answers.next().await {
                 let Some(mut identity) = answer else { continue };
                 // This address would lead back to this node: by default the API has the same address on every machine.
@@ -71,9 +71,9 @@ impl Joiner {
                     return Some(identity);
                 }
                 if let Some(leader) = identity.leader
-                    && asked.insert(leader.clone())
+                    && queried.insert(leader.clone())
                 {
-                    answers.push(ask(leader));
+                    answers.push(query(leader));
                 }
             }
             None

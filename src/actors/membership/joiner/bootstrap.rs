@@ -8,8 +8,8 @@ use actix::prelude::*;
 use rand::RngCore;
 use tokio::time::Instant;
 
-use super::super::formation::{Formed, ask_to_form, first_configuration, have_answered, majority};
-use super::{Joiner, end};
+use super::super::formation::{FormReplies, ask_to_form, first_configuration, all_have_answered, majority};
+use super::{Joiner, request_exit};
 use crate::actors::protocol::wire::Identity;
 use crate::raft::{ClusterId, Configuration, PeerId};
 
@@ -28,7 +28,7 @@ pub(super) struct BootstrapEnded {
 impl Joiner {
     /// Bootstraps a cluster of these seeds, or (`None`) of this node alone. If there is an archive, the state comes
     /// from it.
-    pub(super) fn begin(
+    pub(super) fn begin_bootstrap(
         &mut self,
         seeds: Option<&BTreeMap<String, Identity>>,
         ctx: &mut Context<Self>,
@@ -54,10 +54,10 @@ impl Joiner {
 
     /// Bootstraps a cluster of this node alone.
     pub(super) fn bootstrap_alone(&mut self, cluster: Option<ClusterId>) {
-        let alone = (self.introduction.id, self.introduction.contact.clone());
-        let configuration = first_configuration([alone].into_iter().collect(), 1);
+        let own_seed = (self.introduction.id, self.introduction.contact.clone());
+        let configuration = first_configuration([own_seed].into_iter().collect(), 1);
         let cluster = cluster.unwrap_or_else(|| self.fresh_cluster());
-        self.take_part(cluster, Some(configuration));
+        self.enter_cluster(cluster, Some(configuration));
     }
 
     fn fresh_cluster(&mut self) -> ClusterId {
@@ -92,29 +92,29 @@ impl Joiner {
         }
         self.bootstrap = Some((cluster, configuration.clone()));
         let own = self.introduction.id;
-        let asked = self.form(identities, cluster, &configuration);
+        let requests = self.send_form_requests(identities, cluster, &configuration);
         let me = ctx.address();
         let bootstrap = async move {
             let mut accepted = BTreeSet::from([own]);
-            let formed = asked.await;
-            accepted.extend(formed.accepted);
+            let replies = requests.await;
+            accepted.extend(replies.accepted);
             me.do_send(BootstrapEnded {
                 cluster,
                 configuration,
                 accepted,
-                vetoed: formed.vetoed,
+                vetoed: replies.vetoed,
             });
         };
         ctx.spawn(bootstrap.into_actor(self));
     }
 
     /// Asks these nodes, except this one, to belong to a cluster.
-    fn form(
+    fn send_form_requests(
         &self,
         identities: &BTreeMap<String, Identity>,
         cluster: ClusterId,
         configuration: &Configuration,
-    ) -> impl Future<Output = Formed> + use<> {
+    ) -> impl Future<Output = FormReplies> + use<> {
         let own = self.introduction.id;
         let others = identities.iter().filter(|(_, identity)| identity.id != own);
         let others = others.map(|(address, identity)| (identity.id, address.clone()));
@@ -125,7 +125,7 @@ impl Joiner {
     /// Forwards the request for a new cluster to the other seeds until a leader connects, because the bootstrapping
     /// seed may die before it has reached them all. Every node forwards the same configuration, and an incarnation
     /// starts with it at most once, so no second cluster can result.
-    pub(super) fn spread(
+    pub(super) fn forward_bootstrap(
         &mut self,
         identities: &BTreeMap<String, Identity>,
         ctx: &mut Context<Self>,
@@ -138,8 +138,8 @@ impl Joiner {
         };
         let missing = identities.iter().filter(missing);
         let missing = missing.map(|(address, identity)| (address.clone(), identity.clone()));
-        let asked = self.form(&missing.collect(), cluster, &configuration);
-        ctx.spawn(asked.into_actor(self).map(|_, _, _| ()));
+        let requests = self.send_form_requests(&missing.collect(), cluster, &configuration);
+        ctx.spawn(requests.into_actor(self).map(|_, _, _| ()));
         self.exit_if_no_leader_is_possible(identities, &configuration);
     }
 
@@ -150,14 +150,14 @@ impl Joiner {
         identities: &BTreeMap<String, Identity>,
         configuration: &Configuration,
     ) {
-        let all_answered = have_answered(&self.introduction.seeds, identities);
+        let all_answered = all_have_answered(&self.introduction.seeds, identities);
         let own = self.cluster();
-        let free = |identity: &&Identity| identity.cluster.is_none() || identity.cluster == own;
-        let free = identities.values().filter(free).map(|identity| identity.id);
-        let voters = configuration.voters.intersection(&free.collect()).count();
+        let is_available = |identity: &&Identity| identity.cluster.is_none() || identity.cluster == own;
+        let available = identities.values().filter(is_available).map(|identity| identity.id);
+        let voters = configuration.voters.intersection(&available.collect()).count();
         if all_answered && voters < majority(configuration) {
-            end(
-                &self.ended,
+            request_exit(
+                &self.exit_reason,
                 "a majority of its cluster's first voters died before it had a leader: it must be started again"
                     .to_owned(),
             );
@@ -183,7 +183,7 @@ impl Handler<BootstrapEnded> for Joiner {
             // Treat the veto like contact from a leader, so that a seed that has accepted cannot make this node join.
             tracing::warn!("a seed knows of a living cluster: no new one is bootstrapped");
             self.bootstrap = None;
-            self.missed_by = Some((String::new(), Instant::now()));
+            self.leader_contact = Some((String::new(), Instant::now()));
             return;
         }
         // With fewer than a majority the cluster could never elect a leader, so the seeds are asked again. No other
@@ -191,7 +191,7 @@ impl Handler<BootstrapEnded> for Joiner {
         let voters = configuration.voters.intersection(&accepted).count();
         if self.cluster().is_none() && voters >= majority(&configuration) {
             tracing::info!(cluster = %format_args!("{:016x}", cluster.id), voters, "bootstrapped a new cluster");
-            self.take_part(cluster, Some(configuration));
+            self.enter_cluster(cluster, Some(configuration));
         }
     }
 }

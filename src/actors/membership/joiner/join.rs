@@ -8,19 +8,19 @@ use std::time::Duration;
 use actix::prelude::*;
 use tokio::time::Instant;
 
-use super::{Joiner, end};
+use super::{Joiner, request_exit};
 use crate::actors::protocol::client::{RpcError, RpcRequest};
 use crate::actors::protocol::errors::is_superseded;
 use crate::actors::protocol::wire::{Answer, Call, Contact};
 use crate::raft::ClusterId;
 
 /// Timeout for admission. Admission writes a Node object through Raft, so it may have to wait for an election.
-const ADMIT_MS_MAX: u64 = 5_000;
+const ADMIT_TIMEOUT_MS: u64 = 5_000;
 
 /// An attempt to join ended.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub(super) struct JoinTried(pub(super) Result<ClusterId, NotAdmitted>);
+pub(super) struct JoinEnded(pub(super) Result<ClusterId, NotAdmitted>);
 
 /// Why a node was not admitted.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -30,12 +30,12 @@ pub(super) enum NotAdmitted {
     Superseded(String),
     /// Any other reason. It may be temporary.
     #[error("{0}")]
-    ForNow(String),
+    Temporary(String),
 }
 
 impl Joiner {
     /// Asks for admission. The asked node forwards the request to the leader.
-    pub(super) fn join(&mut self, address: String, to: Option<ClusterId>, ctx: &mut Context<Self>) {
+    pub(super) fn join(&mut self, address: String, target: Option<ClusterId>, ctx: &mut Context<Self>) {
         let id = self.introduction.id;
         let contact = Contact {
             pod_gateway: self.gateway.borrow().map(|gateway| gateway.address),
@@ -43,10 +43,10 @@ impl Joiner {
         };
         // Another epoch may have started from a state older than this process's admission. In that epoch, the process
         // that has the name may be an earlier one.
-        let again = self.registered && to == self.cluster();
+        let again = self.registered && target == self.cluster();
         let (rpc_client, me) = (self.rpc_client.clone(), ctx.address());
         let joining = async move {
-            let deadline = Instant::now() + Duration::from_millis(ADMIT_MS_MAX);
+            let deadline = Instant::now() + Duration::from_millis(ADMIT_TIMEOUT_MS);
             let call = Call::Join {
                 id,
                 contact,
@@ -62,23 +62,23 @@ impl Joiner {
                 .await
             {
                 Ok(Ok(Answer::Joined(cluster))) => Ok(cluster),
-                Ok(Ok(other)) => Err(NotAdmitted::ForNow(format!("unexpected answer {other:?}"))),
+                Ok(Ok(other)) => Err(NotAdmitted::Temporary(format!("unexpected answer {other:?}"))),
                 Ok(Err(RpcError::Refused(status))) if is_superseded(&status) => {
                     Err(NotAdmitted::Superseded(status.message))
                 }
-                Ok(Err(error)) => Err(NotAdmitted::ForNow(error.to_string())),
+                Ok(Err(error)) => Err(NotAdmitted::Temporary(error.to_string())),
                 Err(_) => return,
             };
-            me.do_send(JoinTried(result));
+            me.do_send(JoinEnded(result));
         };
         ctx.spawn(joining.into_actor(self));
     }
 }
 
-impl Handler<JoinTried> for Joiner {
+impl Handler<JoinEnded> for Joiner {
     type Result = ();
 
-    fn handle(&mut self, JoinTried(result): JoinTried, _: &mut Self::Context) {
+    fn handle(&mut self, JoinEnded(result): JoinEnded, _: &mut Self::Context) {
         self.busy = false;
         self.attempts = self.attempts.wrapping_add(1);
         match result {
@@ -86,16 +86,16 @@ impl Handler<JoinTried> for Joiner {
                 self.registered = true;
                 self.last_reason.clear();
                 self.bootstrap = None;
-                self.unlinked_since = self.unlinked_since.map(|_| Instant::now());
+                self.disconnected_at = self.disconnected_at.map(|_| Instant::now());
                 if self.cluster() != Some(cluster) {
-                    self.take_part(cluster, None);
+                    self.enter_cluster(cluster, None);
                 }
             }
             Ok(other) => {
                 tracing::error!(?other, own = ?self.cluster(), "the seeds belong to another cluster");
             }
-            Err(NotAdmitted::Superseded(reason)) => end(&self.ended, reason),
-            Err(NotAdmitted::ForNow(reason)) if !self.is_new_message(&reason) => {}
+            Err(NotAdmitted::Superseded(reason)) => request_exit(&self.exit_reason, reason),
+            Err(NotAdmitted::Temporary(reason)) if !self.is_new_message(&reason) => {}
             Err(reason) if self.registered => tracing::warn!(%reason, "registering again failed"),
             Err(reason) => tracing::warn!(%reason, "joining the cluster failed"),
         }

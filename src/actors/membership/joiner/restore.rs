@@ -18,8 +18,8 @@ use std::time::Duration;
 use actix::prelude::*;
 use tokio::time::Instant;
 
-use super::restore_plan::{Begin, Loaded, RestorePlanError, RestorePlanner};
-use super::{Joiner, Next};
+use super::restore_plan::{NewEpoch, LoadedArchive, RestorePlanError, RestorePlanner};
+use super::{Joiner, Action};
 use crate::actors::archive::Archive;
 use crate::actors::protocol::wire::Identity;
 use crate::actors::raft::start_epoch::StartEpoch;
@@ -28,10 +28,10 @@ use crate::raft::ClusterId;
 
 /// The delay before retrying the archive after a failure. It is more than a second, because two claims of one process
 /// are distinguished by their time in seconds (`restore_plan.rs`).
-const AGAIN_MS: u64 = 2_000;
+const RETRY_DELAY_MS: u64 = 2_000;
 /// A loaded state that could not be used for this long, because a seed stopped answering or another cluster is alive,
 /// is dropped to free its memory. Until then it is not loaded again.
-const LOADED_MS_MAX: u64 = 60_000;
+const LOADED_TTL_MS: u64 = 60_000;
 
 /// What a joiner needs to restore a cluster from the archive.
 pub struct Restoring {
@@ -40,13 +40,13 @@ pub struct Restoring {
     clock: Rc<dyn Clock>,
     /// The loaded state, and when it was loaded. `None` while it is being checked, and once this node belongs to a
     /// cluster.
-    loaded: Option<(Loaded, Instant)>,
+    loaded: Option<(LoadedArchive, Instant)>,
     /// Whether a claim is in progress. Other nodes must know this, or they could consider the claim void.
-    claims: bool,
+    is_claiming: bool,
     /// The archive is not asked again before this time.
     retry_at: Option<Instant>,
     /// Whether this process must not bootstrap a cluster any more.
-    barred: bool,
+    is_barred: bool,
     /// The last logged error, so that it is not logged every time.
     last_error: String,
 }
@@ -54,14 +54,14 @@ pub struct Restoring {
 /// The archive was read.
 #[derive(Message)]
 #[rtype(result = "()")]
-struct WasLoaded(Result<Loaded, RestorePlanError>);
+struct LoadEnded(Result<LoadedArchive, RestorePlanError>);
 
 /// All nodes were asked.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct Surveyed {
-    loaded: Loaded,
-    since: Instant,
+    loaded: LoadedArchive,
+    loaded_at: Instant,
     seeds: Result<BTreeMap<String, Identity>, RestorePlanError>,
 }
 
@@ -69,7 +69,7 @@ struct Surveyed {
 #[derive(Message)]
 #[rtype(result = "()")]
 struct Claimed {
-    begin: Result<Begin, RestorePlanError>,
+    begin: Result<NewEpoch, RestorePlanError>,
     seeds: BTreeMap<String, Identity>,
 }
 
@@ -81,20 +81,20 @@ impl Restoring {
             peer,
             clock,
             loaded: None,
-            claims: false,
+            is_claiming: false,
             retry_at: None,
-            barred: false,
+            is_barred: false,
             last_error: String::new(),
         }
     }
 
     /// Whether this node may begin a claimed epoch at any moment.
-    pub(super) fn claims(&self) -> bool {
-        self.claims
+    pub(super) fn is_claiming(&self) -> bool {
+        self.is_claiming
     }
 
-    fn may_ask(&self) -> bool {
-        !self.barred
+    fn may_read_archive(&self) -> bool {
+        !self.is_barred
             && self
                 .retry_at
                 .is_none_or(|retry_at| Instant::now() >= retry_at)
@@ -102,8 +102,8 @@ impl Restoring {
 
     fn on_failure(&mut self, error: &RestorePlanError, init: bool) {
         // A node with `--init` does not check whether the other cluster is alive, so it must not continue.
-        self.barred = init && matches!(error, RestorePlanError::Lost { .. });
-        self.retry_at = Some(Instant::now() + Duration::from_millis(AGAIN_MS));
+        self.is_barred = init && matches!(error, RestorePlanError::Lost { .. });
+        self.retry_at = Some(Instant::now() + Duration::from_millis(RETRY_DELAY_MS));
         let message = error.to_string();
         if self.last_error != message {
             tracing::error!("{message}");
@@ -125,14 +125,14 @@ impl Joiner {
         let Some(restoring) = &mut self.restoring else {
             return false;
         };
-        let fresh = Duration::from_millis(LOADED_MS_MAX);
-        if !restoring.may_ask() {
+        let ttl = Duration::from_millis(LOADED_TTL_MS);
+        if !restoring.may_read_archive() {
             self.busy = false;
             return true;
         }
         let loaded = restoring.loaded.take();
-        match loaded.filter(|(_, since)| since.elapsed() < fresh) {
-            Some((loaded, since)) => self.survey(loaded, since, ctx),
+        match loaded.filter(|(_, loaded_at)| loaded_at.elapsed() < ttl) {
+            Some((loaded, loaded_at)) => self.survey(loaded, loaded_at, ctx),
             None => self.load(ctx),
         }
         true
@@ -152,11 +152,11 @@ impl Joiner {
         let archive = planner.archive.url();
         tracing::info!(archive, "reading the archive");
         let me = ctx.address();
-        let loading = async move { me.do_send(WasLoaded(planner.load().await)) };
+        let loading = async move { me.do_send(LoadEnded(planner.load().await)) };
         ctx.spawn(loading.into_actor(self));
     }
 
-    fn survey(&mut self, loaded: Loaded, since: Instant, ctx: &mut Context<Self>) {
+    fn survey(&mut self, loaded: LoadedArchive, loaded_at: Instant, ctx: &mut Context<Self>) {
         let Some(planner) = self.planner() else {
             return;
         };
@@ -165,7 +165,7 @@ impl Joiner {
             let seeds = planner.survey(&loaded).await;
             me.do_send(Surveyed {
                 loaded,
-                since,
+                loaded_at,
                 seeds,
             });
         };
@@ -174,7 +174,7 @@ impl Joiner {
 
     fn claim(
         &mut self,
-        loaded: Loaded,
+        loaded: LoadedArchive,
         seeds: BTreeMap<String, Identity>,
         ctx: &mut Context<Self>,
     ) {
@@ -182,7 +182,7 @@ impl Joiner {
             return;
         };
         if let Some(restoring) = &mut self.restoring {
-            restoring.claims = true;
+            restoring.is_claiming = true;
         }
         let me = ctx.address();
         let claiming = async move {
@@ -234,10 +234,10 @@ impl Joiner {
     }
 }
 
-impl Handler<WasLoaded> for Joiner {
+impl Handler<LoadEnded> for Joiner {
     type Result = ();
 
-    fn handle(&mut self, WasLoaded(loaded): WasLoaded, _: &mut Self::Context) {
+    fn handle(&mut self, LoadEnded(loaded): LoadEnded, _: &mut Self::Context) {
         self.busy = false;
         match (loaded, &mut self.restoring) {
             (Ok(loaded), Some(restoring)) if self.cluster.borrow().is_none() => {
@@ -255,7 +255,7 @@ impl Handler<Surveyed> for Joiner {
     fn handle(&mut self, surveyed: Surveyed, ctx: &mut Self::Context) {
         let Surveyed {
             loaded,
-            since,
+            loaded_at,
             seeds,
         } = surveyed;
         self.busy = false;
@@ -264,7 +264,7 @@ impl Handler<Surveyed> for Joiner {
         }
         match seeds {
             Ok(seeds) => {
-                if matches!(self.next(&seeds), Next::Bootstrap | Next::BootstrapAlone) {
+                if matches!(self.next_action(&seeds), Action::Bootstrap | Action::BootstrapAlone) {
                     self.busy = true;
                     return self.claim(loaded, seeds, ctx);
                 }
@@ -277,7 +277,7 @@ impl Handler<Surveyed> for Joiner {
             }
         }
         if let Some(restoring) = &mut self.restoring {
-            restoring.loaded = Some((loaded, since));
+            restoring.loaded = Some((loaded, loaded_at));
         }
     }
 }
@@ -289,19 +289,19 @@ impl Handler<Claimed> for Joiner {
         self.busy = false;
         // Begin now or never: an attempt whose outcome is unknown is not resumed later.
         if let Some(restoring) = &mut self.restoring {
-            restoring.claims = false;
+            restoring.is_claiming = false;
         }
         let begin = match begin {
             Ok(begin) => begin,
             Err(error) => return self.on_plan_error(&error),
         };
-        if self.cluster().is_some() || self.called_by().is_some() {
+        if self.cluster().is_some() || self.calling_leader().is_some() {
             tracing::warn!("gave up a claimed epoch: there is a living cluster");
             return;
         }
         match begin {
-            Begin::Later(start_epoch) => self.start_epoch(*start_epoch),
-            Begin::First(cluster) => self.bootstrap_first_epoch(cluster, &seeds, ctx),
+            NewEpoch::Later(start_epoch) => self.start_epoch(*start_epoch),
+            NewEpoch::First(cluster) => self.bootstrap_first_epoch(cluster, &seeds, ctx),
         }
     }
 }

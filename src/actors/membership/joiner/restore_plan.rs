@@ -14,7 +14,7 @@ use rand::RngCore;
 
 use super::super::formation::{ask_identity, first_configuration};
 use super::Introduction;
-use super::survivors::survivor;
+use super::survivors::find_survivor;
 use crate::actors::archive::{
     Archive, ArchiveError, Claim, ClaimRefused, FoundSnapshot, Name, Purpose, listed_nodes,
     restore_record,
@@ -30,7 +30,7 @@ use crate::store::Store;
 
 /// What a cluster begins with.
 #[derive(Debug)]
-pub(super) enum Begin {
+pub(super) enum NewEpoch {
     /// Epoch 0, because the archive is empty.
     First(ClusterId),
     /// A later epoch, begun by this node alone; the other seeds join it.
@@ -62,7 +62,7 @@ pub(super) enum RestorePlanError {
 
 /// What the archive contained before this node claimed anything.
 #[derive(Debug)]
-pub(super) struct Loaded {
+pub(super) struct LoadedArchive {
     /// The latest claim, void or not.
     latest: Option<Claim>,
     /// The newest snapshot's name, even if that snapshot could not be read.
@@ -70,7 +70,7 @@ pub(super) struct Loaded {
     found: Option<FoundSnapshot>,
 }
 
-impl Loaded {
+impl LoadedArchive {
     /// The latest epoch in the archive.
     fn cluster(&self) -> Option<ClusterId> {
         let claimed = self.latest.as_ref().map(Claim::cluster);
@@ -91,7 +91,7 @@ pub(super) struct RestorePlanner {
 
 impl RestorePlanner {
     /// Checks that this node may use the archive, and loads the newest snapshot.
-    pub(super) async fn load(&self) -> Result<Loaded, RestorePlanError> {
+    pub(super) async fn load(&self) -> Result<LoadedArchive, RestorePlanError> {
         if !self.introduction.contact.may_vote {
             return Err(RestorePlanError::NoVoter);
         }
@@ -109,7 +109,7 @@ impl RestorePlanner {
         let newest = self.archive.newest_name().await?;
         let claimed = latest.as_ref().map(|claim| claim.cluster);
         let found = self.archive.newest_snapshot(claimed).await?;
-        Ok(Loaded {
+        Ok(LoadedArchive {
             latest,
             newest,
             found,
@@ -120,7 +120,7 @@ impl RestorePlanner {
     /// state. Then asks the seeds once more, and returns their identities.
     pub(super) async fn survey(
         &self,
-        loaded: &Loaded,
+        loaded: &LoadedArchive,
     ) -> Result<BTreeMap<String, Identity>, RestorePlanError> {
         let claims = self.archive.claims().await?;
         let latest = loaded.latest.as_ref().map(|claim| claim.epoch);
@@ -135,7 +135,7 @@ impl RestorePlanner {
             let node_list = self.archive.newest_node_list(cluster.id).await?;
             nodes.extend(node_list.into_iter().flat_map(|node_list| node_list.nodes));
             let (rpc_client, own) = (&self.rpc_client, self.introduction.id);
-            if let Some(node) = survivor(rpc_client, own, cluster.id, nodes).await {
+            if let Some(node) = find_survivor(rpc_client, own, cluster.id, nodes).await {
                 return Err(RestorePlanError::Lives { node });
             }
         }
@@ -152,9 +152,9 @@ impl RestorePlanner {
     /// Claims the next epoch, and returns what it begins with.
     pub(super) async fn claim(
         mut self,
-        loaded: Loaded,
+        loaded: LoadedArchive,
         seeds: &BTreeMap<String, Identity>,
-    ) -> Result<Begin, RestorePlanError> {
+    ) -> Result<NewEpoch, RestorePlanError> {
         let claim = self.next_claim(&loaded, seeds);
         let holder = self.archive.claim(&claim).await?;
         if holder.claimant == claim.claimant && holder != claim {
@@ -170,14 +170,14 @@ impl RestorePlanner {
         }
         tracing::info!(claim.epoch, "claimed an epoch");
         Ok(if loaded.cluster().is_none() {
-            Begin::First(claim.cluster())
+            NewEpoch::First(claim.cluster())
         } else {
-            Begin::Later(Box::new(self.start_epoch(&claim, loaded.found)))
+            NewEpoch::Later(Box::new(self.start_epoch(&claim, loaded.found)))
         })
     }
 
     /// A claim of the next epoch of the same cluster.
-    fn next_claim(&mut self, loaded: &Loaded, answered: &BTreeMap<String, Identity>) -> Claim {
+    fn next_claim(&mut self, loaded: &LoadedArchive, identities: &BTreeMap<String, Identity>) -> Claim {
         let (cluster, epoch) = match loaded.cluster() {
             Some(latest) => (latest.id, latest.epoch.saturating_add(1)),
             None => (self.entropy.next_u64(), 0),
@@ -186,7 +186,7 @@ impl RestorePlanner {
         let contact = &introduction.contact;
         let mut seeds: std::collections::BTreeSet<_> = introduction.seeds.iter().cloned().collect();
         // A later claimant must ask this node too. If this node is a seed, its seed address is in the list already.
-        if !answered
+        if !identities
             .values()
             .any(|identity| identity.id == introduction.id)
         {
@@ -216,14 +216,14 @@ impl RestorePlanner {
             "beginning an epoch from the archive"
         );
         let operations = restore_record::operations(&record, &mut self.entropy);
-        let alone = (self.introduction.id, self.introduction.contact.clone());
-        let begin = (BOOTSTRAP_INDEX, BOOTSTRAP_TERM, Store::new());
-        let (index, term, store) = found.map_or(begin, |found| {
+        let own_seed = (self.introduction.id, self.introduction.contact.clone());
+        let empty_state = (BOOTSTRAP_INDEX, BOOTSTRAP_TERM, Store::new());
+        let (index, term, store) = found.map_or(empty_state, |found| {
             (found.header.index, found.header.term, found.store)
         });
         StartEpoch {
             cluster: claim.cluster(),
-            configuration: first_configuration([alone].into(), 1),
+            configuration: first_configuration([own_seed].into(), 1),
             store,
             index,
             term,
@@ -258,8 +258,8 @@ mod tests {
         }
     }
 
-    fn nothing() -> Loaded {
-        Loaded {
+    fn empty_archive() -> LoadedArchive {
+        LoadedArchive {
             latest: None,
             newest: None,
             found: None,
@@ -268,20 +268,20 @@ mod tests {
 
     /// The store creates the claim long after the attempt was given up.
     #[actix::test]
-    async fn an_earlier_attempts_claim_is_not_begun() {
+    async fn the_claim_of_an_abandoned_attempt_starts_no_epoch() {
         let bucket = MemoryObjectStore::default();
-        let earlier = planner(&bucket).next_claim(&nothing(), &BTreeMap::new());
+        let earlier = planner(&bucket).next_claim(&empty_archive(), &BTreeMap::new());
         let time = "2026-11-22T00:00:00Z".to_owned();
         let archive = Archive::new(bucket.edge());
         archive.claim(&Claim { time, ..earlier }).await.unwrap();
-        let again = planner(&bucket);
-        let claimed = again.claim(nothing(), &BTreeMap::new()).await;
+        let retry = planner(&bucket);
+        let claimed = retry.claim(empty_archive(), &BTreeMap::new()).await;
         assert!(
             matches!(claimed, Err(RestorePlanError::Changed)),
             "{claimed:?}"
         );
         let fresh = planner(&MemoryObjectStore::default());
-        let claimed = fresh.claim(nothing(), &BTreeMap::new()).await;
-        assert!(matches!(claimed, Ok(Begin::First(_))), "{claimed:?}");
+        let claimed = fresh.claim(empty_archive(), &BTreeMap::new()).await;
+        assert!(matches!(claimed, Ok(NewEpoch::First(_))), "{claimed:?}");
     }
 }

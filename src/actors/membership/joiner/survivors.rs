@@ -19,12 +19,12 @@ use crate::actors::protocol::wire::{Answer, Call};
 use crate::raft::PeerId;
 
 /// Timeout for one node's answer. A connection to a machine that is gone takes as long.
-const ANSWER_MS_MAX: u64 = 2_000;
+const REQUEST_TIMEOUT_MS: u64 = 2_000;
 /// The number of nodes asked concurrently. Asking 5,000 nodes that are gone takes 40 s.
-const ASKED_AT_A_TIME: usize = 250;
+const CONCURRENT_REQUESTS_MAX: usize = 250;
 
 /// Returns the name of a node that still has the cluster's log or is in contact with its leader, if there is one.
-pub(super) async fn survivor(
+pub(super) async fn find_survivor(
     rpc_client: &Addr<RpcClient>,
     own: PeerId,
     cluster: u64,
@@ -32,22 +32,22 @@ pub(super) async fn survivor(
 ) -> Option<String> {
     let own = own.to_string();
     let nodes = nodes.into_iter().filter(|(id, _)| *id != own);
-    let asked = stream::iter(nodes).map(|(_, node)| async move {
+    let requests = stream::iter(nodes).map(|(_, node)| async move {
         let request = RpcRequest {
             address: node.address,
             call: Call::GetRecoveryReport,
-            deadline: Instant::now() + Duration::from_millis(ANSWER_MS_MAX),
+            deadline: Instant::now() + Duration::from_millis(REQUEST_TIMEOUT_MS),
         };
         let Ok(Ok(Answer::Testified(report))) = rpc_client.send(request).await else {
             return None;
         };
         let summary = report.summary?;
-        let lives = summary.hears_leader || summary.position.index > 0;
-        (summary.cluster.id == cluster && lives).then_some(node.name)
+        let has_state = summary.hears_leader || summary.position.index > 0;
+        (summary.cluster.id == cluster && has_state).then_some(node.name)
     });
-    let mut living = asked
-        .buffer_unordered(ASKED_AT_A_TIME)
+    let mut survivors = requests
+        .buffer_unordered(CONCURRENT_REQUESTS_MAX)
         .filter_map(std::future::ready)
         .boxed_local();
-    living.next().await
+    survivors.next().await
 }

@@ -40,10 +40,10 @@ fn joiner_on(wires: &Wires, me: u16) -> Joiner {
 
 /// Answers of seeds: number, incarnation, cluster, whether it knows a leader.
 fn answers(identities: &[(u16, u64, Option<u64>, bool)]) -> BTreeMap<String, Identity> {
-    let identity = |&(seed, id, belongs, knows): &(u16, u64, Option<u64>, bool)| {
+    let identity = |&(seed, id, cluster_id, has_leader): &(u16, u64, Option<u64>, bool)| {
         let contact = contact(seed);
-        let leader = knows.then(|| "somewhere".to_owned());
-        let (id, cluster, apis) = (PeerId(id), belongs.map(cluster), Vec::new());
+        let leader = has_leader.then(|| "somewhere".to_owned());
+        let (id, cluster, apis) = (PeerId(id), cluster_id.map(cluster), Vec::new());
         (
             contact.address.clone(),
             Identity {
@@ -67,8 +67,8 @@ fn attempt() -> (ClusterId, Configuration) {
     (cluster(OURS), first_configuration(seeds.collect(), 3))
 }
 
-fn at(seed: u16) -> Next {
-    Next::Join(contact(seed).address)
+fn join_at(seed: u16) -> Action {
+    Action::Join(contact(seed).address)
 }
 
 #[actix::test]
@@ -80,7 +80,7 @@ async fn decisions_of_a_seed_without_a_cluster() {
         (3, 3, None, false),
     ]);
     let one_silent = answers(&[(1, 1, None, false), (2, 2, None, false)]);
-    let one_lives = answers(&[
+    let other_cluster = answers(&[
         (1, 1, None, false),
         (2, 2, others, false),
         (3, 3, others, true),
@@ -96,44 +96,44 @@ async fn decisions_of_a_seed_without_a_cluster() {
         (3, 33, None, false),
     ]);
     let cases = [
-        ("the first founds", 1, false, &all_empty, Next::Bootstrap),
-        ("another does not", 2, false, &all_empty, Next::Wait),
+        ("the first seed bootstraps", 1, false, &all_empty, Action::Bootstrap),
+        ("other seeds wait", 2, false, &all_empty, Action::Wait),
         (
             "a silent seed may know a cluster",
             1,
             false,
             &one_silent,
-            Next::Wait,
+            Action::Wait,
         ),
         (
-            "who knows a leader is asked first",
+            "a seed that knows a leader is asked first",
             1,
             false,
-            &one_lives,
-            at(3),
+            &other_cluster,
+            join_at(3),
         ),
-        ("a cluster ends an attempt", 1, true, &one_lives, at(3)),
-        ("an attempt goes on", 1, true, &all_empty, Next::Bootstrap),
+        ("a cluster ends an attempt", 1, true, &other_cluster, join_at(3)),
+        ("an attempt goes on", 1, true, &all_empty, Action::Bootstrap),
         (
-            "also while a seed is silent",
+            "an attempt goes on while a seed is silent",
             1,
             true,
             &one_silent,
-            Next::Bootstrap,
+            Action::Bootstrap,
         ),
         (
             "a seed restarted",
             1,
             true,
             &replaced,
-            Next::RestartBootstrap,
+            Action::RestartBootstrap,
         ),
-        ("another had accepted", 1, true, &accepted, Next::Bootstrap),
+        ("another seed had accepted", 1, true, &accepted, Action::Bootstrap),
     ];
-    for (what, me, bootstrap, identities, expected) in cases {
+    for (name, me, bootstrap, identities, expected) in cases {
         let mut joiner = joiner(me);
         joiner.bootstrap = bootstrap.then(attempt);
-        assert_eq!(joiner.next(identities), expected, "{what}");
+        assert_eq!(joiner.next_action(identities), expected, "{name}");
     }
 }
 
@@ -147,8 +147,8 @@ async fn seeds_with_the_same_name_log_an_error_and_do_not_bootstrap() {
         .unwrap()
         .contact
         .name = contact(1).name;
-    let refused = |joiner: &Joiner| match joiner.next(&identities) {
-        Next::Refuse(refused) => refused,
+    let refused = |joiner: &Joiner| match joiner.next_action(&identities) {
+        Action::Refuse(refused) => refused,
         other => panic!("{other:?}"),
     };
     let (one, three) = (contact(1).address, contact(3).address);
@@ -164,21 +164,21 @@ async fn seeds_with_the_same_name_log_an_error_and_do_not_bootstrap() {
     let same = identities[&one].clone();
     identities.insert(three, same);
     joiner.bootstrap = None;
-    let reflected = joiner.next(&identities);
+    let reflected = joiner.next_action(&identities);
     assert!(
-        matches!(&reflected, Next::Refuse(why) if why.contains("answers at both")),
+        matches!(&reflected, Action::Refuse(why) if why.contains("answers at both")),
         "{reflected:?}"
     );
 }
 
 #[actix::test]
-async fn a_member_introduces_itself_to_its_own_cluster_only() {
+async fn a_member_asks_only_its_own_cluster_for_admission() {
     let joiner = joiner(1);
     joiner.cluster.send_replace(Some(cluster(OURS)));
     let foreign = answers(&[(2, 2, Some(OTHERS), true), (3, 3, None, false)]);
-    assert_eq!(joiner.next(&foreign), at(1), "to itself");
+    assert_eq!(joiner.next_action(&foreign), join_at(1), "the node asks itself");
     let both = answers(&[(2, 2, Some(OTHERS), true), (3, 3, Some(OURS), false)]);
-    assert_eq!(joiner.next(&both), at(3));
+    assert_eq!(joiner.next_action(&both), join_at(3));
 }
 
 #[actix::test]
@@ -187,23 +187,23 @@ async fn the_latest_epoch_is_joined_even_if_an_earlier_one_has_a_leader() {
     let mut identities = answers(&[(2, 2, Some(OURS), true), (3, 3, Some(OURS), false)]);
     let recovered = ClusterId { id: OURS, epoch: 1 };
     identities.get_mut(&contact(3).address).unwrap().cluster = Some(recovered);
-    assert_eq!(joiner.next(&identities), at(3), "without a cluster");
+    assert_eq!(joiner.next_action(&identities), join_at(3), "without a cluster");
     joiner.cluster.send_replace(Some(cluster(OURS)));
-    assert_eq!(joiner.next(&identities), at(3), "in the epoch before");
+    assert_eq!(joiner.next_action(&identities), join_at(3), "in the epoch before");
 }
 
 #[actix::test]
 async fn a_later_epoch_is_adopted_and_an_earlier_one_is_not() {
-    let of = |id, epoch| ClusterId { id, epoch };
+    let cluster_at = |id, epoch| ClusterId { id, epoch };
     let joiner = joiner(1);
-    joiner.cluster.send_replace(Some(of(OURS, 1)));
+    joiner.cluster.send_replace(Some(cluster_at(OURS, 1)));
     let known = joiner.subscribe();
     let joiner = joiner.start();
     let cases = [
-        (of(OURS, 0), of(OURS, 1)),
-        (of(OTHERS, 9), of(OURS, 1)),
-        (of(OURS, 2), of(OURS, 2)),
-        (of(OURS, 1), of(OURS, 2)),
+        (cluster_at(OURS, 0), cluster_at(OURS, 1)),
+        (cluster_at(OTHERS, 9), cluster_at(OURS, 1)),
+        (cluster_at(OURS, 2), cluster_at(OURS, 2)),
+        (cluster_at(OURS, 1), cluster_at(OURS, 2)),
     ];
     for (adopted, expected) in cases {
         joiner.send(Adopt(adopted)).await.unwrap();
@@ -258,7 +258,7 @@ async fn the_leader_provides_the_api_addresses() {
     leader().for_each(|seed_identity| serve_identity(&wires, seed_identity));
     let linked = SessionChanged(Some(contact(5).address));
     joiner.send(linked).await.unwrap();
-    assert_eq!(joiner.send(FindApis).await.unwrap(), ["c"], "by its link");
+    assert_eq!(joiner.send(FindApis).await.unwrap(), ["c"], "found through the last session");
     let wires = Wires::default();
     let joiner = joiner_on(&wires, 1).start();
     leader().for_each(|seed_identity| serve_identity(&wires, seed_identity));
@@ -272,7 +272,7 @@ async fn the_leader_provides_the_api_addresses() {
             },
         );
     }
-    assert_eq!(joiner.send(FindApis).await.unwrap(), ["c"], "by a seed");
+    assert_eq!(joiner.send(FindApis).await.unwrap(), ["c"], "found through a seed");
 }
 
 #[actix::test]
@@ -282,9 +282,9 @@ async fn every_seed_is_asked_in_turn() {
     let mut asked = Vec::new();
     for attempts in 0..3 {
         joiner.attempts = attempts;
-        asked.push(joiner.next(&identities));
+        asked.push(joiner.next_action(&identities));
     }
-    assert_eq!(asked, [at(2), at(3), at(2)]);
+    assert_eq!(asked, [join_at(2), join_at(3), join_at(2)]);
 }
 
 #[actix::test]
@@ -293,15 +293,15 @@ async fn init_waits_a_while_for_silent_seeds() {
     let mut joiner = joiner(1);
     joiner.introduction.init = true;
     let alone = answers(&[(1, 1, None, false)]);
-    assert_eq!(joiner.next(&alone), Next::Wait);
-    tokio::time::advance(Duration::from_millis(INIT_WAIT_MS)).await;
-    assert_eq!(joiner.next(&alone), Next::BootstrapAlone);
+    assert_eq!(joiner.next_action(&alone), Action::Wait);
+    tokio::time::advance(Duration::from_millis(INIT_TIMEOUT_MS)).await;
+    assert_eq!(joiner.next_action(&alone), Action::BootstrapAlone);
     let known = answers(&[(1, 1, None, false), (2, 2, Some(OTHERS), true)]);
-    assert_eq!(joiner.next(&known), at(2));
+    assert_eq!(joiner.next_action(&known), join_at(2));
 }
 
 #[test]
-fn duplicate_seeds_and_seeds_that_may_not_vote() {
+fn surplus_seeds_and_seeds_that_may_not_vote_are_learners() {
     let mut seeds: BTreeMap<PeerId, Contact> = BTreeMap::new();
     for (id, may_vote) in [(1, false), (2, true), (3, true), (4, true)] {
         let contact = Contact {
@@ -310,9 +310,9 @@ fn duplicate_seeds_and_seeds_that_may_not_vote() {
         };
         seeds.insert(PeerId(id.into()), contact);
     }
-    let founded = first_configuration(seeds, 2);
-    assert_eq!(founded.voters, [PeerId(2), PeerId(3)].into());
-    assert_eq!(founded.learners, [PeerId(1), PeerId(4)].into());
+    let configuration = first_configuration(seeds, 2);
+    assert_eq!(configuration.voters, [PeerId(2), PeerId(3)].into());
+    assert_eq!(configuration.learners, [PeerId(1), PeerId(4)].into());
 }
 
 #[actix::test]
@@ -335,56 +335,56 @@ async fn no_node_bootstraps_after_a_leader_called() {
     let empty = |seed: u16| (seed, u64::from(seed), None, false);
     let all_empty = answers(&[empty(1), empty(2), empty(3)]);
     let mut joiner = joiner(1);
-    assert_eq!(joiner.next(&all_empty), Next::Bootstrap);
+    assert_eq!(joiner.next_action(&all_empty), Action::Bootstrap);
     tokio::time::pause();
-    joiner.missed_by = Some((contact(4).address, Instant::now()));
-    assert_eq!(joiner.next(&all_empty), Next::Wait);
+    joiner.leader_contact = Some((contact(4).address, Instant::now()));
+    assert_eq!(joiner.next_action(&all_empty), Action::Wait);
     joiner.introduction.init = true;
-    assert_eq!(joiner.next(&all_empty), Next::Wait, "not alone either");
+    assert_eq!(joiner.next_action(&all_empty), Action::Wait, "--init waits too");
     joiner.introduction.init = false;
     let with_leader = answers(&[empty(1), empty(2), empty(3), (4, 4, Some(OTHERS), true)]);
-    assert_eq!(joiner.next(&with_leader), at(4));
+    assert_eq!(joiner.next_action(&with_leader), join_at(4));
     // That leader is gone too, and no other was elected.
-    tokio::time::advance(Duration::from_millis(CALL_LASTS_MS)).await;
-    assert_eq!(joiner.next(&all_empty), Next::Bootstrap);
+    tokio::time::advance(Duration::from_millis(LEADER_CONTACT_TTL_MS)).await;
+    assert_eq!(joiner.next_action(&all_empty), Action::Bootstrap);
 }
 
 /// The node looked idle to others, but had claimed the epoch that it then began.
 #[actix::test]
-async fn no_node_bootstraps_beside_another_that_is_about_to() {
+async fn no_node_bootstraps_while_another_is_about_to() {
     tokio::time::pause();
     let empty = |seed: u16| (seed, u64::from(seed), None, false);
     let mut identities = answers(&[empty(1), empty(2), empty(3)]);
     identities.get_mut(&contact(3).address).unwrap().bootstraps = true;
     let mut joiner = joiner(1);
-    assert_eq!(joiner.next(&identities), Next::Wait);
+    assert_eq!(joiner.next_action(&identities), Action::Wait);
     joiner.introduction.init = true;
-    tokio::time::advance(Duration::from_millis(INIT_WAIT_MS)).await;
-    assert_eq!(joiner.next(&identities), Next::Wait, "not alone either");
-    tokio::time::advance(Duration::from_millis(INIT_YIELDS_MS)).await;
+    tokio::time::advance(Duration::from_millis(INIT_TIMEOUT_MS)).await;
+    assert_eq!(joiner.next_action(&identities), Action::Wait, "--init waits too");
+    tokio::time::advance(Duration::from_millis(INIT_YIELD_MS)).await;
     assert_eq!(
-        joiner.next(&identities),
-        Next::BootstrapAlone,
-        "not for ever"
+        joiner.next_action(&identities),
+        Action::BootstrapAlone,
+        "--init yields only for a limited time"
     );
     joiner.introduction.init = false;
     joiner.bootstrap = Some(attempt());
     assert_eq!(
-        joiner.next(&identities),
-        Next::Bootstrap,
-        "it goes on with its own"
+        joiner.next_action(&identities),
+        Action::Bootstrap,
+        "a node continues its own attempt"
     );
     identities.get_mut(&contact(2).address).unwrap().id = PeerId(22);
-    assert_eq!(joiner.next(&identities), Next::Yield, "which is of no use");
+    assert_eq!(joiner.next_action(&identities), Action::Yield, "an outdated attempt is abandoned");
     identities.get_mut(&contact(3).address).unwrap().bootstraps = false;
     identities.get_mut(&contact(1).address).unwrap().bootstraps = true;
     assert_eq!(
-        joiner.next(&identities),
-        Next::RestartBootstrap,
-        "that is itself"
+        joiner.next_action(&identities),
+        Action::RestartBootstrap,
+        "a node does not yield to itself"
     );
-    let part = joiner.start().send(GetPart).await.unwrap();
-    assert!(part.bootstraps, "and says so");
+    let state = joiner.start().send(GetJoinState).await.unwrap();
+    assert!(state.bootstraps, "the node reports that it bootstraps");
 }
 
 /// The old cluster's leader reached one seed in time, but not the bootstrapping one.
@@ -395,12 +395,12 @@ async fn a_seed_that_a_leader_contacted_refuses_a_new_cluster() {
     let mut identities = answers(&[empty(1), empty(2), empty(3)]);
     identities.get_mut(&contact(2).address).unwrap().called = true;
     let mut bootstrapper = joiner(1);
-    assert_eq!(bootstrapper.next(&identities), Next::Wait);
+    assert_eq!(bootstrapper.next_action(&identities), Action::Wait);
     bootstrapper.bootstrap = Some(attempt());
     assert_eq!(
-        bootstrapper.next(&identities),
-        Next::Wait,
-        "nor goes on with it"
+        bootstrapper.next_action(&identities),
+        Action::Wait,
+        "an attempt in progress waits too"
     );
 
     let called = joiner(2).start();
@@ -413,10 +413,10 @@ async fn a_seed_that_a_leader_contacted_refuses_a_new_cluster() {
             configuration,
         }
     };
-    assert!(called.send(GetPart).await.unwrap().called);
+    assert!(called.send(GetJoinState).await.unwrap().called);
     assert!(called.send(form()).await.unwrap().is_err());
-    tokio::time::sleep(Duration::from_millis(CALL_LASTS_MS)).await;
-    assert!(!called.send(GetPart).await.unwrap().called, "it lapses");
+    tokio::time::sleep(Duration::from_millis(LEADER_CONTACT_TTL_MS)).await;
+    assert!(!called.send(GetJoinState).await.unwrap().called, "the leader's contact expires");
     assert!(called.send(form()).await.unwrap().is_ok());
 }
 
@@ -428,49 +428,49 @@ async fn a_bootstrap_is_abandoned_when_a_seed_knows_a_living_cluster() {
     let known = bootstrapper.subscribe();
     let bootstrapper = bootstrapper.start();
     let (cluster, configuration) = attempt();
-    let founded = |vetoed| bootstrap::BootstrapEnded {
+    let outcome = |vetoed| bootstrap::BootstrapEnded {
         cluster,
         configuration: configuration.clone(),
         accepted: [PeerId(1), PeerId(3)].into(),
         vetoed,
     };
-    bootstrapper.send(founded(true)).await.unwrap();
+    bootstrapper.send(outcome(true)).await.unwrap();
     let form = Form {
         cluster,
         configuration: configuration.clone(),
     };
     let refused = bootstrapper.send(form).await.unwrap();
-    assert!(matches!(refused, Err(FormRefused::Elsewhere(_))));
+    assert!(matches!(refused, Err(FormRefused::ClusterExists(_))));
     assert_eq!(*known.borrow(), None);
-    bootstrapper.send(founded(false)).await.unwrap();
+    bootstrapper.send(outcome(false)).await.unwrap();
     assert_eq!(*known.borrow(), Some(cluster));
 }
 
 /// No later answer can help, because only a new incarnation can join another cluster.
 #[actix::test]
 async fn a_member_exits_if_its_new_cluster_can_never_elect_a_leader() {
-    let first_members = |identities: &[(u16, u64, Option<u64>, bool)]| {
+    let exits = |identities: &[(u16, u64, Option<u64>, bool)]| {
         let mut joiner = joiner(1);
-        let ended = joiner.ends();
+        let exit_reason = joiner.exit_reason();
         joiner.cluster.send_replace(Some(cluster(OURS)));
         joiner.bootstrap = Some(attempt());
         joiner.exit_if_no_leader_is_possible(&answers(identities), &attempt().1);
-        ended.borrow().is_some()
+        exit_reason.borrow().is_some()
     };
     let own = (1, 1, Some(OURS), false);
-    let (lives, died) = ((2, 2, Some(OURS), false), (2, 22, None, false));
+    let (alive, replaced) = ((2, 2, Some(OURS), false), (2, 22, None, false));
     let elsewhere = (3, 3, Some(OTHERS), true);
     assert!(
-        !first_members(&[own, lives, elsewhere]),
+        !exits(&[own, alive, elsewhere]),
         "two of three can elect"
     );
-    assert!(!first_members(&[own, died]), "the third may live");
-    assert!(first_members(&[own, died, elsewhere]));
+    assert!(!exits(&[own, replaced]), "the silent seed may still vote");
+    assert!(exits(&[own, replaced, elsewhere]));
 }
 
 /// The node promised epoch 3 when the winner of epoch 2 was about to begin.
 #[actix::test]
-async fn node_that_may_not_follow_its_cluster_ends() {
+async fn node_that_promised_a_later_epoch_exits() {
     let peer = silent_peer();
     let (first, configuration) = attempt();
     let bootstrap = Some(configuration);
@@ -480,21 +480,21 @@ async fn node_that_may_not_follow_its_cluster_ends() {
         epoch: 3,
         winner: PeerId(2),
     };
-    let asked = MakePromise {
+    let request = MakePromise {
         cluster: first.id,
         promise,
         to: None,
     };
-    let promised = peer.send(asked).await;
+    let promised = peer.send(request).await;
     promised.unwrap().unwrap();
     let mut joiner = joiner(1);
     joiner.peer = peer.recipient();
     joiner.cluster.send_replace(Some(first));
-    let mut ended = joiner.ends();
+    let mut exit_reason = joiner.exit_reason();
     let joiner = joiner.start();
     let epoch = |epoch| ClusterId { epoch, ..first };
     joiner.send(Adopt(epoch(2))).await.unwrap();
-    let end = tokio::time::timeout(Duration::from_secs(5), ended.wait_for(Option::is_some));
+    let end = tokio::time::timeout(Duration::from_secs(5), exit_reason.wait_for(Option::is_some));
     assert!(end.await.is_ok());
 }
 
@@ -502,12 +502,12 @@ async fn node_that_may_not_follow_its_cluster_ends() {
 async fn node_waits_for_a_leaders_call_before_it_bootstraps() {
     tokio::time::pause();
     let mut delay = BootstrapDelay::default();
-    assert!(!delay.lasts(false));
-    assert!(delay.lasts(true));
+    assert!(!delay.must_wait(false));
+    assert!(delay.must_wait(true));
     tokio::time::advance(Duration::from_secs(2)).await;
-    assert!(delay.lasts(true));
-    assert!(!delay.lasts(false), "a seed fell silent");
-    assert!(delay.lasts(true), "and the wait begins anew");
+    assert!(delay.must_wait(true));
+    assert!(!delay.must_wait(false), "a seed fell silent");
+    assert!(delay.must_wait(true), "the delay starts again");
     tokio::time::advance(Duration::from_secs(3)).await;
-    assert!(!delay.lasts(true));
+    assert!(!delay.must_wait(true));
 }

@@ -32,21 +32,21 @@ pub(super) struct KnownNodes(BTreeMap<String, (Revision, Option<KnownNode>)>);
 impl KnownNodes {
     /// Decodes the Nodes that have changed. Returns false if some are left for further calls.
     pub(super) fn refresh(&mut self, view: &View) -> bool {
-        let mut before = std::mem::take(&mut self.0);
-        let (mut decoded, mut whole) = (0, true);
+        let mut previous = std::mem::take(&mut self.0);
+        let (mut decoded, mut is_complete) = (0, true);
         for (key, record) in view.range(PREFIX) {
-            let known = before.remove_entry(key);
+            let known = previous.remove_entry(key);
             if let Some((key, known)) = known.filter(|(_, (at, _))| *at == record.mod_revision) {
                 self.0.insert(key, known);
             } else if decoded == DECODED_MAX {
-                whole = false;
+                is_complete = false;
             } else {
                 decoded += 1;
-                let known = (record.mod_revision, describe(record));
+                let known = (record.mod_revision, decode_node(record));
                 self.0.insert(key.to_owned(), known);
             }
         }
-        whole
+        is_complete
     }
 
     /// The node with this name.
@@ -61,7 +61,7 @@ impl KnownNodes {
     }
 }
 
-fn describe(record: &Record) -> Option<KnownNode> {
+fn decode_node(record: &Record) -> Option<KnownNode> {
     let (node, id, contact) = registration::node(&record.value)?;
     Some(KnownNode {
         id,

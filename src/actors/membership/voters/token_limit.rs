@@ -37,13 +37,13 @@ impl TokenLimit {
         if !nodes.refresh(view) {
             return Err(Status::unavailable("the leader is still reading the Nodes"));
         }
-        let own = nodes
+        let token_nodes = nodes
             .iter()
             .filter(|node| node.contact.token == contact.token);
         self.0.retain(|_, entry| Rc::strong_count(entry) > 1);
         let entry = self.0.entry(token.clone()).or_default();
         let pending = Rc::strong_count(entry) - 1;
-        if own.count() + pending >= NODES_MAX {
+        if token_nodes.count() + pending >= NODES_MAX {
             let reason = format!(
                 "the token {token:?} has {NODES_MAX} Nodes, the most that one token may have: remove those of machines that \
                  are gone with `kubectl delete node`, or make a token with another name with `kagero token`"
@@ -79,7 +79,7 @@ mod tests {
             let name = format!("w{number}");
             let request = register(None, PeerId(number as u64), &worker(&name, "spot"));
             let Verb::Create(node) = request.verb else {
-                panic!("it is new");
+                panic!("expected a create request");
             };
             write(
                 &mut store,
@@ -94,10 +94,10 @@ mod tests {
         let last = reserve(worker("last", "spot")).unwrap();
         let refused = reserve(worker("more", "spot")).unwrap_err();
         assert!(refused.message.contains("kubectl delete node"));
-        assert!(reserve(worker("w1", "spot")).is_ok(), "it restarts");
+        assert!(reserve(worker("w1", "spot")).is_ok(), "an existing worker may restart");
         assert!(reserve(worker("more", "other")).is_ok());
-        assert!(reserve(contact(1)).is_ok(), "a member");
+        assert!(reserve(contact(1)).is_ok(), "members have no limit");
         drop(last);
-        assert!(reserve(worker("more", "spot")).is_ok(), "the other failed");
+        assert!(reserve(worker("more", "spot")).is_ok(), "a dropped reservation frees its place");
     }
 }

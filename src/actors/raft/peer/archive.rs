@@ -17,12 +17,12 @@ use crate::store::Snapshot;
 
 /// Get the applied state. `None` unless this peer leads with a complete state.
 #[derive(Message, Clone, Copy, Debug)]
-#[rtype(result = "Option<Taken>")]
+#[rtype(result = "Option<LeaderSnapshot>")]
 pub struct TakeSnapshot;
 
 /// A leader's state.
 #[derive(Clone, Debug)]
-pub struct Taken {
+pub struct LeaderSnapshot {
     /// Its cluster.
     pub cluster: ClusterId,
     /// The index of the last log entry in the state.
@@ -39,15 +39,15 @@ impl Handler<TakeSnapshot> for RaftPeer {
     type Result = MessageResult<TakeSnapshot>;
 
     fn handle(&mut self, _: TakeSnapshot, _: &mut Self::Context) -> Self::Result {
-        let leads = |member: &&Member| member.leading.is_some();
-        let taken = self.member.as_ref().filter(leads).map(|member| Taken {
+        let is_leader = |member: &&Member| member.leading_term.is_some();
+        let snapshot = self.member.as_ref().filter(is_leader).map(|member| LeaderSnapshot {
             cluster: member.cluster,
             index: member.applied,
             term: member.applied_term,
             snapshot: member.store.snapshot(),
             contacts: member.contacts.clone(),
         });
-        MessageResult(taken)
+        MessageResult(snapshot)
     }
 }
 
@@ -62,7 +62,7 @@ impl Handler<StartEpoch> for RaftPeer {
         let (now, entropy) = (self.clock.now(), self.entropy.fork());
         let (epoch, config) = (start_epoch.cluster.epoch, self.config.clone());
         let member = Member::restored(self.id, config, start_epoch, now, entropy);
-        let member = member.keeping(self.history);
+        let member = member.with_history(self.history);
         let revision = member.store.revision();
         self.member = Some(member);
         tracing::warn!(

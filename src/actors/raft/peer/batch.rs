@@ -67,7 +67,7 @@ impl RaftPeer {
             payloads, answers, ..
         } = std::mem::take(&mut self.proposals);
         if let (false, Some(member)) = (payloads.is_empty(), &mut self.member) {
-            let tag = member.tag(Pending::Propose(answers));
+            let tag = member.register_request(Pending::Propose(answers));
             self.inputs.push(Input::Propose(tag, payloads));
         }
     }
@@ -82,21 +82,21 @@ impl RaftPeer {
         let now = self.clock.now();
         let inputs = std::mem::take(&mut self.inputs);
         let ticked = inputs.iter().any(|input| matches!(input, Input::Tick));
-        let mut all = Ready::default();
+        let mut combined = Ready::default();
         for input in inputs {
             let Some(member) = &mut self.member else {
                 return;
             };
             let ready = member.raft.step(input, now);
-            if let Some(mut first) = all.append(ready) {
+            if let Some(mut earlier) = combined.append(ready) {
                 // The snapshot must contain the state after all inputs of this batch.
-                all.snapshot_wanted |= std::mem::take(&mut first.snapshot_wanted);
-                self.perform(first, false, ctx);
+                combined.snapshot_wanted |= std::mem::take(&mut earlier.snapshot_wanted);
+                self.perform(earlier, false, ctx);
             }
         }
-        self.perform(all, ticked, ctx);
+        self.perform(combined, ticked, ctx);
         self.advance_timer(ctx);
-        self.wake_for_a_leader();
+        self.maybe_resume_elections();
     }
 }
 

@@ -36,17 +36,17 @@ impl Handler<Propose> for RaftPeer {
         let Some(member) = &mut self.member else {
             return Box::pin(async move { vec![Err(ProposeError::NotMember); count] });
         };
-        let in_term = propose.term.is_none_or(|term| term == member.raft.term());
+        let is_in_term = propose.term.is_none_or(|term| term == member.raft.term());
         // Only a leader that has applied an entry of its own term knows the outcome of all earlier proposals.
-        let complete = member.leading == Some(member.raft.term());
-        if !in_term || propose.asked_before.is_some() && !complete {
+        let has_complete_state = member.leading_term == Some(member.raft.term());
+        if !is_in_term || propose.asked_before.is_some() && !has_complete_state {
             let refused = Rejected::NotLeader {
                 leader: member.raft.leader(),
             };
             return Box::pin(async move { vec![Err(refused.into()); count] });
         }
-        self.quota.follow(&member.contacts);
-        let (leads, view) = (member.leading.is_some(), member.store.view());
+        self.quota.update_members(&member.contacts);
+        let (is_leader, view) = (member.leading_term.is_some(), member.store.view());
         let mut proposed = Proposals::default();
         let mut receivers = Vec::with_capacity(count);
         for (id, transaction) in propose.transactions {
@@ -60,8 +60,8 @@ impl Handler<Propose> for RaftPeer {
                 continue;
             }
             // A peer that does not lead refuses all proposals anyway, and gives that as the reason.
-            if let (true, Err(refused)) = (leads, self.quota.admit(&view, &transaction)) {
-                self.metrics.refuse(&refused);
+            if let (true, Err(refused)) = (is_leader, self.quota.admit(&view, &transaction)) {
+                self.metrics.count_refusal(&refused);
                 let _ = answer.send(Err(refused.into()));
                 continue;
             }

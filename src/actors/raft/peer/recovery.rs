@@ -39,19 +39,19 @@ impl RaftPeer {
     }
 
     /// Whether this peer has promised a later epoch than this one, and so must not take part in it.
-    pub(super) fn has_promised_more(&self, cluster: ClusterId) -> bool {
+    pub(super) fn has_promised_later_epoch(&self, cluster: ClusterId) -> bool {
         let promised = self.promise.map_or(0, |promise| promise.epoch);
         // For a peer that is already in a later epoch, this is only a late message.
-        let behind = |own: &Member| own.cluster.epoch <= cluster.epoch;
-        let more = self.newest_member().is_some_and(behind) && cluster.epoch < promised;
-        if more {
+        let is_not_later = |own: &Member| own.cluster.epoch <= cluster.epoch;
+        let has_promised = self.newest_member().is_some_and(is_not_later) && cluster.epoch < promised;
+        if has_promised {
             tracing::error!(
                 cluster.epoch,
                 promised,
                 "refused an epoch that is earlier than the promised one"
             );
         }
-        more
+        has_promised
     }
 
     /// Whether this peer may take part in this epoch. A process stays in one cluster for its whole life, and only moves
@@ -88,14 +88,14 @@ impl RaftPeer {
         self.drop_waiting();
         member.tags.clear();
         member.reads.clear();
-        let led = member.leading.take().is_some();
+        let was_leader = member.leading_term.take().is_some();
         if member.has_state() || self.previous.is_none() {
             self.previous = Some(member);
         }
         self.publish_frozen_state();
-        if led {
-            for neighbour in &self.neighbours.leader_team {
-                neighbour.lost.do_send(LostLeadership);
+        if was_leader {
+            for actor in &self.listeners.leader_team {
+                actor.lost.do_send(LostLeadership);
             }
         }
     }
@@ -114,7 +114,7 @@ impl RaftPeer {
             configuration: previous.configuration.clone(),
             leads: false,
         };
-        self.neighbours.published.do_send(Published {
+        self.listeners.published.do_send(Published {
             view: previous.store.view(),
             events: Arc::default(),
             restored: false,
@@ -124,41 +124,41 @@ impl RaftPeer {
 
     fn summary(&self) -> Option<RaftSummary> {
         let now = self.clock.now();
-        let (newest, part) = (self.newest_member()?, self.member_with_state()?);
-        let (status, shown) = (newest.raft.status(now), part.raft.status(now));
-        let (term, index) = part.raft.log_end();
+        let (newest, stateful) = (self.newest_member()?, self.member_with_state()?);
+        let (status, stateful_status) = (newest.raft.status(now), stateful.raft.status(now));
+        let (term, index) = stateful.raft.log_end();
         let epoch = newest.cluster.epoch;
         Some(RaftSummary {
             cluster: newest.cluster,
             promised: self.promise.map_or(epoch, |p| p.epoch),
             frozen: self.member.is_none(),
             hears_leader: self.member.is_some() && status.leader.is_some(),
-            term: status.term.max(shown.term),
+            term: status.term.max(stateful_status.term),
             position: Position {
-                epoch: part.cluster.epoch,
+                epoch: stateful.cluster.epoch,
                 term,
                 index,
             },
-            commit: shown.commit,
-            configuration: shown.configuration,
+            commit: stateful_status.commit,
+            configuration: stateful_status.configuration,
         })
     }
 
     /// Why this peer refuses the promise, if it does.
-    fn reason_to_refuse(&self, asked: &MakePromise) -> Option<PromiseRefused> {
-        if asked.to.is_some_and(|to| to != self.id) {
+    fn reason_to_refuse(&self, request: &MakePromise) -> Option<PromiseRefused> {
+        if request.to.is_some_and(|to| to != self.id) {
             return Some(PromiseRefused::OtherPeer);
         }
         let own = self.newest_member().map(|member| member.cluster);
-        let Some(own) = own.filter(|own| own.id == asked.cluster) else {
+        let Some(own) = own.filter(|own| own.id == request.cluster) else {
             return Some(PromiseRefused::NotMember);
         };
-        if own.epoch >= asked.promise.epoch {
+        if own.epoch >= request.promise.epoch {
             return Some(PromiseRefused::Begun(own.epoch));
         }
         if let Some(promise) = self.promise
-            && promise != asked.promise
-            && promise.epoch >= asked.promise.epoch
+            && promise != request.promise
+            && promise.epoch >= request.promise.epoch
         {
             return Some(PromiseRefused::Promised(promise));
         }
@@ -181,16 +181,16 @@ impl Handler<GetRaftSummary> for RaftPeer {
 impl Handler<MakePromise> for RaftPeer {
     type Result = Result<Position, PromiseRefused>;
 
-    fn handle(&mut self, asked: MakePromise, _: &mut Self::Context) -> Self::Result {
-        if let Some(reason_to_refuse) = self.reason_to_refuse(&asked) {
-            return Err(reason_to_refuse);
+    fn handle(&mut self, request: MakePromise, _: &mut Self::Context) -> Self::Result {
+        if let Some(refusal) = self.reason_to_refuse(&request) {
+            return Err(refusal);
         }
-        let Promise { epoch, winner } = asked.promise;
+        let Promise { epoch, winner } = request.promise;
         tracing::warn!(epoch, %winner, "promised a later epoch; takes no further part in the current one");
         self.freeze();
-        self.promise = Some(asked.promise);
+        self.promise = Some(request.promise);
         let summary = self.summary();
-        Ok(summary.expect("it is a member, as was just seen").position)
+        Ok(summary.expect("`reason_to_refuse` checked that this peer is a member").position)
     }
 }
 
@@ -205,20 +205,20 @@ impl Handler<BeginEpoch> for RaftPeer {
         if self.promise != Some(promised) || self.member.is_some() {
             return Err(BeginRefused::NotPromised);
         }
-        let ours = |previous: &mut Member| {
+        let can_begin = |previous: &mut Member| {
             previous.cluster.precedes(begin.cluster) && previous.has_state()
         };
-        let previous = self.previous.take_if(ours).ok_or(BeginRefused::NoState)?;
-        let beginning = EpochStart {
+        let previous = self.previous.take_if(can_begin).ok_or(BeginRefused::NoState)?;
+        let epoch_start = EpochStart {
             cluster: begin.cluster,
             term: begin.term,
             configuration: first_configuration(self.id, begin.survivors),
             record: begin.record,
-            more: initial_state::remember,
+            extra_operations: initial_state::remember,
         };
         let (now, entropy) = (self.clock.now(), self.entropy.fork());
         let config = self.config.clone();
-        let member = previous.begin(self.id, config, beginning, now, entropy);
+        let member = previous.begin_epoch(self.id, config, epoch_start, now, entropy);
         let revision = member.store.revision();
         self.member = Some(member);
         tracing::warn!(begin.cluster.epoch, revision, "began an epoch");

@@ -24,7 +24,7 @@ impl Handler<StopElections> for RaftPeer {
 
 impl RaftPeer {
     /// Lets the core tick again once there is a leader, or once this peer is in another epoch.
-    pub(super) fn wake_for_a_leader(&mut self) {
+    pub(super) fn maybe_resume_elections(&mut self) {
         let member = self.member.as_ref();
         self.elections_stopped &= member.is_some_and(|member| member.raft.leader().is_none());
     }
@@ -48,28 +48,28 @@ mod tests {
     async fn a_removed_peer_asks_for_no_votes_until_a_leader_contacts_it() {
         tokio::time::pause();
         let (peer, sent) = counted_peer();
-        let founders = || (1..=3).map(PeerId);
+        let voters = || (1..=3).map(PeerId);
         let bootstrap = Some(Configuration {
-            voters: founders().collect(),
-            contacts: founders().map(|id| (id, Bytes::new())).collect(),
+            voters: voters().collect(),
+            contacts: voters().map(|id| (id, Bytes::new())).collect(),
             ..Configuration::default()
         });
         let cluster = CLUSTER;
         peer.send(StartRaft { cluster, bootstrap }).await.unwrap();
-        let asks = async || {
+        let requests_votes = async || {
             let before = sent.envelopes.get();
             sleep(Duration::from_secs(2)).await;
             sent.envelopes.get() > before
         };
-        assert!(asks().await, "nobody leads");
+        assert!(requests_votes().await, "a peer without a leader requests votes");
         let other = ClusterId {
             epoch: 1,
             ..CLUSTER
         };
         peer.send(StopElections(other)).await.unwrap();
-        assert!(asks().await, "that was another epoch");
+        assert!(requests_votes().await, "a message for another epoch is ignored");
         peer.send(StopElections(CLUSTER)).await.unwrap();
-        assert!(!asks().await);
+        assert!(!requests_votes().await);
         let heartbeat = Envelope {
             cluster: CLUSTER,
             from: PeerId(2),
@@ -84,6 +84,6 @@ mod tests {
             },
         };
         peer.send(EnvelopesReceived(vec![heartbeat])).await.unwrap();
-        assert!(asks().await, "that leader is silent again");
+        assert!(requests_votes().await, "elections resume after a leader's contact");
     }
 }

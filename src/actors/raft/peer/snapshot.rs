@@ -14,12 +14,12 @@ use crate::raft::{ClusterId, Index, Input};
 use crate::store::Snapshot;
 
 /// The number of bytes encoded between two yields. That takes a few milliseconds at about 100 MB/s.
-const PIECE_BYTES: usize = 256 << 10;
+const CHUNK_BYTES: usize = 256 << 10;
 
 /// Encodes a state, and yields to other tasks after each chunk.
 pub async fn encode(snapshot: Snapshot) -> Bytes {
     let mut encoder = snapshot.encoder();
-    while encoder.advance(PIECE_BYTES) {
+    while encoder.advance(CHUNK_BYTES) {
         tokio::task::yield_now().await;
     }
     encoder.finish()
@@ -39,8 +39,8 @@ impl RaftPeer {
     /// Encodes the applied state, because the core wants a snapshot of it. If the core asks again meanwhile, it
     /// receives the same snapshot, because it keeps the log from its first request on.
     pub(super) fn make_snapshot(&mut self, ctx: &mut Context<Self>) {
-        let idle = |member: &&Member| member.encoding.is_none();
-        let Some(member) = self.member.as_ref().filter(idle) else {
+        let is_idle = |member: &&Member| member.encoding.is_none();
+        let Some(member) = self.member.as_ref().filter(is_idle) else {
             return;
         };
         let (cluster, index, snapshot) = (member.cluster, member.applied, member.store.snapshot());
@@ -53,9 +53,9 @@ impl RaftPeer {
                 data,
             });
         };
-        let under_way = ctx.spawn(encoding.into_actor(self));
+        let task = ctx.spawn(encoding.into_actor(self));
         if let Some(member) = &mut self.member {
-            member.encoding = Some(under_way);
+            member.encoding = Some(task);
         }
     }
 }
@@ -95,7 +95,7 @@ mod tests {
     const CLUSTER: ClusterId = ClusterId { id: 7, epoch: 0 };
     const LEADER: PeerId = PeerId(1);
     const NEWCOMER: PeerId = PeerId(2);
-    /// A state of 80 pieces.
+    /// The number of values in the state. Together they fill 80 chunks.
     const VALUES: usize = 320;
     const VALUE_BYTES: usize = 64 << 10;
 
@@ -134,7 +134,7 @@ mod tests {
     }
 
     /// Adds a new member, which reports that its log is empty.
-    async fn ask(peer: &Addr<RaftPeer>) {
+    async fn add_empty_learner(peer: &Addr<RaftPeer>) {
         let Status { last, term, .. } = status(peer).await;
         let change = Change::AddLearner(NEWCOMER, Bytes::new());
         peer.send(Reconfigure(change)).await.unwrap().unwrap();
@@ -154,22 +154,22 @@ mod tests {
     }
 
     /// Counts the requests that the peer answers before the snapshot for the new member is ready.
-    async fn turns_until_made(peer: &Addr<RaftPeer>) -> usize {
-        let mut turns = 0;
+    async fn count_replies_until_snapshot(peer: &Addr<RaftPeer>) -> usize {
+        let mut replies = 0;
         while status(peer).await.progress[&NEWCOMER].snapshot.is_none() {
-            turns += 1;
-            assert!(turns < 100_000, "never made");
+            replies += 1;
+            assert!(replies < 100_000, "the snapshot was never finished");
         }
-        turns
+        replies
     }
 
     #[actix::test]
     async fn a_leader_stays_responsive_while_it_encodes_a_large_state() {
         tokio::time::pause();
         let peer = leader().await;
-        ask(&peer).await;
-        let turns = turns_until_made(&peer).await;
-        assert!(turns > 20, "it answered {turns} times meanwhile");
+        add_empty_learner(&peer).await;
+        let replies = count_replies_until_snapshot(&peer).await;
+        assert!(replies > 20, "the peer answered only {replies} times while encoding");
         let total = status(&peer).await.progress[&NEWCOMER].snapshot.unwrap().1;
         assert!(total > (VALUES * VALUE_BYTES) as u64, "{total} bytes");
     }
@@ -192,15 +192,15 @@ mod tests {
     async fn one_snapshot_is_made_at_a_time() {
         tokio::time::pause();
         let peer = leader().await;
-        ask(&peer).await;
+        add_empty_learner(&peer).await;
         let first = peer.send(RequestSnapshot).await.unwrap();
         assert!(first.is_some());
         assert_eq!(peer.send(RequestSnapshot).await.unwrap(), first);
-        turns_until_made(&peer).await;
+        count_replies_until_snapshot(&peer).await;
         assert_ne!(
             peer.send(RequestSnapshot).await.unwrap(),
             first,
-            "then the next one"
+            "a request after the first snapshot starts a new task"
         );
     }
 
@@ -209,7 +209,7 @@ mod tests {
     async fn another_epochs_snapshot_is_dropped() {
         tokio::time::pause();
         let peer = leader().await;
-        let under_way = peer.send(RequestSnapshot).await.unwrap();
+        let task = peer.send(RequestSnapshot).await.unwrap();
         let late = Encoded {
             cluster: ClusterId {
                 epoch: 1,
@@ -219,6 +219,6 @@ mod tests {
             data: Bytes::new(),
         };
         peer.send(late).await.unwrap();
-        assert_eq!(peer.send(RequestSnapshot).await.unwrap(), under_way);
+        assert_eq!(peer.send(RequestSnapshot).await.unwrap(), task);
     }
 }

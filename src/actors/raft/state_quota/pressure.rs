@@ -13,11 +13,11 @@ use crate::env::machine::Machine;
 const MEMORY_PERCENT_MAX: u64 = 50;
 /// The process's memory usage is read again after this many bytes of writes. Decoded, they may be a few hundred times
 /// larger.
-const LOOK_BYTES: u64 = 64 << 10;
+const CHECK_INTERVAL_BYTES: u64 = 64 << 10;
 
 /// Tracks the process's memory usage. If the machine does not report it, all writes are allowed.
 #[derive(Default)]
-pub(super) struct Pressure {
+pub(super) struct MemoryMonitor {
     machine: Option<Rc<dyn Machine>>,
     limit: u64,
     resident: u64,
@@ -34,21 +34,21 @@ pub(super) struct MemoryPressure {
     pub(super) limit: u64,
 }
 
-impl Pressure {
+impl MemoryMonitor {
     /// For a process that may use `limit` bytes.
     pub(super) fn of(machine: Rc<dyn Machine>, limit: u64) -> Self {
         Self {
             machine: Some(machine),
             limit,
             resident: 0,
-            written: LOOK_BYTES,
+            written: CHECK_INTERVAL_BYTES,
         }
     }
 
     /// Whether there is memory for this many more bytes of writes.
-    pub(super) fn write(&mut self, bytes: u64) -> Result<(), MemoryPressure> {
+    pub(super) fn record_write(&mut self, bytes: u64) -> Result<(), MemoryPressure> {
         self.written += bytes;
-        if self.written >= LOOK_BYTES || self.is_high() {
+        if self.written >= CHECK_INTERVAL_BYTES || self.is_high() {
             self.written = 0;
             let machine = self.machine.as_ref();
             self.resident = machine.and_then(|m| m.resident_bytes()).unwrap_or(0);
@@ -90,19 +90,19 @@ mod tests {
     }
 
     #[test]
-    fn a_process_that_is_nearly_full_grows_no_more_until_it_is_smaller() {
+    fn writes_are_refused_while_memory_usage_is_high() {
         let process = Rc::new(Process::default());
-        let mut pressure = Pressure::of(process.clone(), 1_000);
-        assert_eq!(pressure.write(1), Ok(()));
+        let mut monitor = MemoryMonitor::of(process.clone(), 1_000);
+        assert_eq!(monitor.record_write(1), Ok(()));
         process.0.set(501);
-        assert_eq!(pressure.write(1), Ok(()), "not looked at for each byte");
-        let short = MemoryPressure {
+        assert_eq!(monitor.record_write(1), Ok(()), "memory is not read for every write");
+        let error = MemoryPressure {
             resident: 501,
             limit: 1_000,
         };
-        assert_eq!(pressure.write(LOOK_BYTES), Err(short));
+        assert_eq!(monitor.record_write(CHECK_INTERVAL_BYTES), Err(error));
         process.0.set(500);
-        assert_eq!(pressure.write(1), Ok(()), "looked at again at once");
-        assert_eq!(Pressure::default().write(u64::MAX), Ok(()));
+        assert_eq!(monitor.record_write(1), Ok(()), "high usage is read again at once");
+        assert_eq!(MemoryMonitor::default().record_write(u64::MAX), Ok(()));
     }
 }

@@ -19,7 +19,7 @@ fn contact(name: &str, state_quota: u64) -> Bytes {
 fn quota(members: &[(&str, u64)]) -> StateQuota {
     let contacts = members.iter().map(|(name, bytes)| contact(name, *bytes));
     let mut quota = StateQuota::default();
-    quota.follow(&Arc::new((1..).map(PeerId).zip(contacts).collect()));
+    quota.update_members(&Arc::new((1..).map(PeerId).zip(contacts).collect()));
     quota
 }
 
@@ -30,7 +30,7 @@ fn put(key: &str, value: impl Into<Bytes>) -> Operation {
     }
 }
 
-fn of(operation: Operation) -> Transaction {
+fn transaction_of(operation: Operation) -> Transaction {
     Transaction {
         compare: Vec::new(),
         operations: vec![operation],
@@ -53,7 +53,7 @@ struct Cluster {
 impl Cluster {
     /// Checks and applies a write, as the leader does.
     fn write(&mut self, operation: Operation) -> Result<(), Refused> {
-        let transaction = of(operation);
+        let transaction = transaction_of(operation);
         self.quota.admit(&self.store.view(), &transaction)?;
         self.written += 1;
         let id = ProposalId {
@@ -66,17 +66,17 @@ impl Cluster {
             transaction,
         };
         let applied = self.store.apply(&command);
-        self.quota.take(&applied.events);
+        self.quota.count_events(&applied.events);
         Ok(())
     }
 
     /// Writes objects of this many bytes until one is refused; returns how many were accepted.
     fn fill(&mut self, prefix: &str, bytes: usize) -> usize {
-        let taken = |at: &usize| {
-            let key = format!("{prefix}{at}");
+        let is_accepted = |index: &usize| {
+            let key = format!("{prefix}{index}");
             self.write(put(&key, object(false, bytes))).is_ok()
         };
-        (0..100_000).take_while(taken).count()
+        (0..100_000).take_while(is_accepted).count()
     }
 
     fn used(&self) -> u64 {
@@ -99,7 +99,7 @@ fn the_smallest_reported_quota_applies() {
     assert_eq!((found.node.as_str(), found.quota), ("n2", 300));
     assert_eq!(smallest(&[("old", 0)]), None);
     let store = Store::new();
-    let large = of(put("configmaps/a/b", vec![0; 1 << 20]));
+    let large = transaction_of(put("configmaps/a/b", vec![0; 1 << 20]));
     assert_eq!(
         quota(&[("old", 0)]).admit(&store.view(), &large),
         Ok(()),
@@ -111,9 +111,9 @@ fn the_smallest_reported_quota_applies() {
 fn the_state_stays_within_its_quota_and_a_deletion_frees_space() {
     for bytes in [1_000_000, 20_000, 0] {
         let mut cluster = cluster();
-        let taken = cluster.fill("configmaps/a/", bytes);
-        assert!(taken > 1 && cluster.used() <= QUOTA, "{taken}");
-        assert!(cluster.used() > QUOTA - (bytes as u64 + 1_000), "{taken}");
+        let accepted = cluster.fill("configmaps/a/", bytes);
+        assert!(accepted > 1 && cluster.used() <= QUOTA, "{accepted}");
+        assert!(cluster.used() > QUOTA - (bytes as u64 + 1_000), "{accepted}");
         let more = || put("configmaps/a/more", object(false, bytes));
         let refused = cluster.write(more()).unwrap_err();
         let status = refused.status();
@@ -156,19 +156,19 @@ fn the_reserve_is_limited_and_keeps_space_for_nodes_and_deletions() {
     let mut cluster = cluster();
     cluster.write(put("nodes/n1", object(false, 100))).unwrap();
     let objects = cluster.fill("configmaps/a/", 10_000);
-    let larger = |at: usize| put(&format!("configmaps/a/{at}"), object(false, 18_000));
-    let grown = (0..objects).take_while(|at| cluster.write(larger(*at)).is_ok());
+    let larger = |index: usize| put(&format!("configmaps/a/{index}"), object(false, 18_000));
+    let grown = (0..objects).take_while(|index| cluster.write(larger(*index)).is_ok());
     let grown = grown.count();
     assert!(0 < grown && grown < objects, "{grown} of {objects}");
-    assert!(cluster.used() <= QUOTA + QUOTA / RESERVE_SHARE / 2);
+    assert!(cluster.used() <= QUOTA + QUOTA / RESERVE_DIVISOR / 2);
     cluster
         .write(put("nodes/n1", object(false, 8_000)))
         .unwrap();
-    for at in grown..objects {
-        let key = format!("configmaps/a/{at}");
+    for index in grown..objects {
+        let key = format!("configmaps/a/{index}");
         cluster.write(put(&key, object(true, 10_000))).unwrap();
         let again = put(&key, object(true, 10_100));
-        assert!(cluster.write(again).is_err(), "the mark comes once");
+        assert!(cluster.write(again).is_err(), "only the first deletion mark is exempt");
     }
     let key = "configmaps/a/0".to_owned();
     cluster.write(Operation::Delete { key }).unwrap();
@@ -186,9 +186,9 @@ fn events_have_a_bound_of_their_own() {
     let key = "events/a/0".to_owned();
     cluster.write(Operation::Delete { key }).unwrap();
     cluster.write(put("events/a/more", "{}")).unwrap();
-    let mut again = quota(&[("n1", QUOTA)]);
-    again.begin(&cluster.store.view());
-    assert_eq!(again.events, EVENTS_MAX);
+    let mut recounted = quota(&[("n1", QUOTA)]);
+    recounted.recount_events(&cluster.store.view());
+    assert_eq!(recounted.events, EVENTS_MAX);
 }
 
 #[test]
@@ -201,15 +201,15 @@ fn a_node_that_is_too_small_logs_an_error() {
         contacts: members.into(),
         ..Configuration::default()
     };
-    let error_for = |id, bytes| complaint(PeerId(id), &configuration, bytes);
+    let error_for = |id, bytes| quota_error(PeerId(id), &configuration, bytes);
     assert_eq!(error_for(1, QUOTA + 1), None);
     assert_eq!(error_for(2, QUOTA), None);
-    let complaint = error_for(2, 200 << 20).unwrap();
+    let message = error_for(2, 200 << 20).unwrap();
     assert!(
-        complaint.contains("200 MiB") && complaint.contains("room for 16"),
-        "{complaint}"
+        message.contains("200 MiB") && message.contains("room for 16"),
+        "{message}"
     );
-    assert_eq!(error_for(3, 200 << 20), None, "a stranger");
+    assert_eq!(error_for(3, 200 << 20), None, "the peer is not a member");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Delays commit-index messages by [`NOTICE_MS`], because the next append to the same peer usually carries the same
+//! Delays commit-index messages by [`NOTICE_DELAY_MS`], because the next append to that peer usually has the same
 //! index.
 //!
 //! During a stream of writes, the commit index then needs no separate message, and wakes no peer. Writes are not
@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use crate::raft::{Envelope, Index, Message, PeerId};
 
 /// The delay. Timers round it up to 2 ms at most; a watch at a follower lags behind by that much.
-pub(super) const NOTICE_MS: u64 = 1;
+pub(super) const NOTICE_DELAY_MS: u64 = 1;
 
 /// The newest commit notice for each peer that was not sent yet.
 #[derive(Debug, Default)]
@@ -26,16 +26,16 @@ impl Notices {
         envelopes: Vec<Envelope>,
     ) -> Vec<Envelope> {
         let is_notice = |envelope: &Envelope| matches!(envelope.message, Message::Committed { .. });
-        let (commits, at_once): (Vec<_>, Vec<_>) = envelopes.into_iter().partition(is_notice);
+        let (commits, immediate): (Vec<_>, Vec<_>) = envelopes.into_iter().partition(is_notice);
         if let Some(newest) = commits.into_iter().next_back() {
             self.held.insert(peer, newest);
         }
         if let Some(held) = self.held.get(&peer)
-            && at_once.iter().any(|envelope| covers(envelope, held))
+            && immediate.iter().any(|envelope| covers(envelope, held))
         {
             self.held.remove(&peer);
         }
-        at_once
+        immediate
     }
 
     /// All notices that are held back, to be sent.
@@ -51,7 +51,7 @@ impl Notices {
 
 /// Whether this message carries the notice's commit index, or a later one.
 fn covers(envelope: &Envelope, notice: &Envelope) -> bool {
-    let committed = |envelope: &Envelope| -> Option<Index> {
+    let commit_index = |envelope: &Envelope| -> Option<Index> {
         match envelope.message {
             Message::Append { commit, .. } => Some(commit),
             Message::Committed { index } => Some(index),
@@ -60,7 +60,7 @@ fn covers(envelope: &Envelope, notice: &Envelope) -> bool {
     };
     envelope.cluster == notice.cluster
         && envelope.term >= notice.term
-        && committed(envelope) >= committed(notice)
+        && commit_index(envelope) >= commit_index(notice)
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use crate::actors::epoch::initial_state::InitialState;
 use crate::actors::leader::controllers::ControllerHost;
 use crate::actors::membership::last_contact::NodeContact;
 use crate::actors::metrics::ClusterMetrics;
-use crate::actors::protocol::lease::WAIT;
+use crate::actors::protocol::lease::DELETION_DELAY;
 use crate::actors::test_leader::Handle;
 use crate::actors::testing::host::env;
 use crate::actors::testing::network::Wires;
@@ -85,13 +85,13 @@ async fn a_unique_pod_stays_until_its_node_has_been_silent_for_long_enough() {
         start.elapsed() < Duration::from_secs(1),
         "others go at once"
     );
-    sleep(WAIT.saturating_sub(start.elapsed())).await;
+    sleep(DELETION_DELAY.saturating_sub(start.elapsed())).await;
     let left = leader.objects("pods/").await;
     assert_eq!(left[0]["metadata"]["name"], "db-0");
     // The outcome of the first attempt is not known, so it is made again.
     leader.refuse(vec![true]).await;
     leader.wait_for("pods/", 0, |_| true).await;
-    assert!(start.elapsed() < WAIT + Duration::from_secs(5));
+    assert!(start.elapsed() < DELETION_DELAY + Duration::from_secs(5));
 }
 
 #[test]

@@ -22,10 +22,10 @@ fn recovered() -> ClusterId {
 /// One of three peers that bootstrapped a cluster; the other two never send anything.
 async fn survivor() -> Addr<RaftPeer> {
     let peer = silent_peer();
-    let founders = || (1..=3).map(PeerId);
+    let voters = || (1..=3).map(PeerId);
     let bootstrap = Some(Configuration {
-        voters: founders().collect(),
-        contacts: founders().map(|id| (id, Bytes::new())).collect(),
+        voters: voters().collect(),
+        contacts: voters().map(|id| (id, Bytes::new())).collect(),
         ..Configuration::default()
     });
     let cluster = CLUSTER;
@@ -39,12 +39,12 @@ async fn promise(
     winner: PeerId,
 ) -> Result<Position, PromiseRefused> {
     let promise = Promise { epoch, winner };
-    let asked = MakePromise {
+    let request = MakePromise {
         cluster: CLUSTER.id,
         promise,
         to: Some(OWN),
     };
-    peer.send(asked).await.unwrap()
+    peer.send(request).await.unwrap()
 }
 
 async fn begin(peer: &Addr<RaftPeer>, epoch: u64) -> Result<Revision, BeginRefused> {
@@ -70,22 +70,22 @@ async fn a_peer_promises_each_epoch_to_one_winner_and_never_goes_back() {
     };
     assert_eq!(promise(&peer, 0, OWN).await, Err(PromiseRefused::Begun(0)));
     let position = promise(&peer, 2, OTHER).await.unwrap();
-    assert_eq!(promise(&peer, 2, OTHER).await, Ok(position), "again");
+    assert_eq!(promise(&peer, 2, OTHER).await, Ok(position), "a promise may be repeated");
     for (epoch, winner) in [(2, OWN), (1, OWN), (1, OTHER)] {
         let refused = promise(&peer, epoch, winner).await;
         assert_eq!(refused, Err(PromiseRefused::Promised(first)));
     }
-    assert_eq!(promise(&peer, 3, OWN).await, Ok(position), "a later one");
+    assert_eq!(promise(&peer, 3, OWN).await, Ok(position), "a later epoch may be promised");
     let promise = Promise {
         epoch: 9,
         winner: OWN,
     };
-    let elsewhere = MakePromise {
+    let other_cluster = MakePromise {
         cluster: CLUSTER.id + 1,
         promise,
         to: None,
     };
-    let refused = peer.send(elsewhere).await.unwrap();
+    let refused = peer.send(other_cluster).await.unwrap();
     assert_eq!(refused, Err(PromiseRefused::NotMember));
 }
 
@@ -116,19 +116,19 @@ async fn a_peer_that_promised_takes_no_further_part() {
     let refused = peer.send(super::super::ReadIndex).await.unwrap();
     assert_eq!(refused.unwrap_err(), ProposeError::NotMember);
     // The peer goes on to the winner's epoch, but not to one that is earlier than the promised epoch.
-    for (promised, epoch, follows) in [(2, 1, false), (2, 2, true)] {
+    for (promised, epoch, expected) in [(2, 1, false), (2, 2, true)] {
         promise(&peer, promised, OTHER).await.ok();
         let cluster = ClusterId { epoch, ..CLUSTER };
         let bootstrap = None;
-        let may = peer.send(StartRaft { cluster, bootstrap }).await.unwrap();
-        assert_eq!(may, follows);
+        let is_accepted = peer.send(StartRaft { cluster, bootstrap }).await.unwrap();
+        assert_eq!(is_accepted, expected);
         let now = self::summary(&peer).await;
-        assert_eq!(now.cluster.epoch == epoch, follows);
-        assert_eq!(now.position.epoch, 0, "it has nothing newer yet");
+        assert_eq!(now.cluster.epoch == epoch, expected);
+        assert_eq!(now.position.epoch, 0, "the peer has no log of the new epoch yet");
     }
     let (cluster, bootstrap) = (CLUSTER, None);
-    let may = peer.send(StartRaft { cluster, bootstrap }).await.unwrap();
-    assert!(may, "late news of what it has left behind end nothing");
+    let is_accepted = peer.send(StartRaft { cluster, bootstrap }).await.unwrap();
+    assert!(is_accepted, "a late message about an earlier epoch is harmless");
     let epoch = self::summary(&peer).await.cluster.epoch;
     assert_eq!(epoch, 2);
 }
@@ -161,7 +161,7 @@ async fn a_leader_that_introduced_itself_before_its_epoch_is_answered() {
         },
     };
     peer.send(EnvelopesReceived(vec![append])).await.unwrap();
-    // This is handled after the flush that steps it.
+    // This request is handled after the flush that steps the append.
     summary(&peer).await;
     tokio::task::yield_now().await;
     assert_eq!(sent.envelopes.get(), 1);
@@ -170,7 +170,7 @@ async fn a_leader_that_introduced_itself_before_its_epoch_is_answered() {
 
 /// A worker never receives a state. Its summary must still advance beyond the epoch in which it was started.
 #[actix::test]
-async fn a_peer_without_a_state_shows_its_part_in_a_later_epoch() {
+async fn a_peer_without_a_state_reports_the_later_epoch() {
     tokio::time::pause();
     let (peer, sent) = counted_peer();
     for cluster in [CLUSTER, recovered()] {
@@ -188,26 +188,26 @@ async fn a_peer_begins_only_the_epoch_promised_to_it_and_only_once() {
     let refused = Err(BeginRefused::NotPromised);
     assert_eq!(begin(&peer, 1).await, refused, "nothing was promised");
     promise(&peer, 1, OTHER).await.unwrap();
-    assert_eq!(begin(&peer, 1).await, refused, "to another");
+    assert_eq!(begin(&peer, 1).await, refused, "promised to another peer");
     promise(&peer, 2, OWN).await.unwrap();
-    assert_eq!(begin(&peer, 1).await, refused, "too late");
+    assert_eq!(begin(&peer, 1).await, refused, "a later epoch was promised");
     promise(&peer, 3, OWN).await.unwrap();
-    assert_eq!(begin(&peer, 2).await, refused, "passed over");
+    assert_eq!(begin(&peer, 2).await, refused, "a later promise replaced this one");
     assert_eq!(begin(&peer, 3).await, Ok(3 << 40));
-    assert_eq!(begin(&peer, 3).await, refused, "it has begun");
+    assert_eq!(begin(&peer, 3).await, refused, "the epoch has already begun");
     assert_eq!(promise(&peer, 3, OWN).await, Err(PromiseRefused::Begun(3)));
     let summary = summary(&peer).await;
     assert!(summary.hears_leader && !summary.frozen);
-    assert!(summary.term > 5, "later than every survivor's");
+    assert!(summary.term > 5, "the term is higher than every survivor's");
     assert_eq!(
         promise(&peer, 4, OTHER).await,
         Err(PromiseRefused::LeaderLives)
     );
-    let written = Propose {
+    let proposal = Propose {
         time_ms: 0,
         term: None,
         asked_before: None,
         transactions: vec![(None, crate::store::Transaction::default())],
     };
-    assert!(peer.send(written).await.unwrap()[0].is_ok());
+    assert!(peer.send(proposal).await.unwrap()[0].is_ok());
 }
