@@ -413,7 +413,7 @@ impl NodeActors {
         };
         let archive = archive_owner.as_ref().map(|owner| owner.archive.clone());
         let joiner = build_joiner(env, introduction, rpc_client.clone(), &peer, archive);
-        let (cluster, ended) = (joiner.subscribe(), joiner.ends());
+        let (cluster, ended) = (joiner.subscribe(), joiner.exit_reason());
         let joiner = joiner.start();
         let (info, boot_id) = (node_info(env, options, contact), options.boot_id.clone());
         let followed = keepers::start_follower(env, &joiner, &cluster_view, &cluster);

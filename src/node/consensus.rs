@@ -99,7 +99,7 @@ impl Consensus {
                 LeaderMember::of(&membership),
                 LeaderMember::of(&informer),
                 keepers::start_manifests(env, options, &submit, &peer),
-                keepers::start_alarm(env, &submit, raft_metrics.room()),
+                keepers::start_alarm(env, &submit, raft_metrics.quota_metrics()),
             ];
             let keepers = archive_owner.clone().map(|archive_owner| {
                 let reporting = (snapshot_metrics, status_sender);
@@ -115,8 +115,8 @@ impl Consensus {
             created = Some((store_service, membership, archive_owner, save_now, outbound));
             let config = options.consensus.clone();
             RaftPeer::new(id, config, clock, entropy, neighbours, raft_metrics.clone())
-                .keeping(options.history)
-                .within(env.machine.clone(), options.process_memory_bytes)
+                .with_history(options.history)
+                .with_memory_limit(env.machine.clone(), options.process_memory_bytes)
         });
         let (store_service, membership, archive_owner, save_now, outbound) = created.expect("the closure ran");
         Ok(Self {
