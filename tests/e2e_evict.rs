@@ -40,7 +40,7 @@ fn start_four_nodes() -> (Machines, String) {
             .then_some(status.leader)
             .ok_or_else(|| format!("{:?}", status.members))
     });
-    machines.must("n1", &["apply", "-f", "deploy/manifests/web.yaml"]);
+    machines.kubectl_ok("n1", &["apply", "-f", "deploy/manifests/web.yaml"]);
     until("pods run", STEP_TIMEOUT, || check_pods_ready(&machines, "n1", ""));
     (machines, leader)
 }
@@ -138,13 +138,13 @@ fn a_leader_with_notice_is_replaced_before_its_machine_goes() {
     });
     println!("three others vote {:?} after it", started_at.elapsed());
     assert!(started_at.elapsed() < NOTICE_PERIOD, "the eviction outlasted the notice");
-    let node = machines.must(&api_node, &["get", "node", &victim]);
+    let node = machines.kubectl_ok(&api_node, &["get", "node", &victim]);
     assert!(node.contains("SchedulingDisabled"), "{node}");
 
-    machines.lose(&victim, &machines.list(&api_node, &["pods"]));
+    machines.kill(&victim, &machines.list(&api_node, &["pods"]));
     assert_eq!(pre_vote_count(&survivors), pre_votes_before, "no node may start an election");
     check_pods_ready(&machines, &api_node, &victim).unwrap();
-    machines.must(&api_node, &["delete", "deployment", "web"]);
+    machines.kubectl_ok(&api_node, &["delete", "deployment", "web"]);
     until("no pod is left", STEP_TIMEOUT, || {
         let left = machines.list(&api_node, &["pods"]);
         let on_survivors = left
@@ -176,7 +176,7 @@ fn a_leader_transfers_its_leadership_on_sigterm() {
     );
     assert_eq!(pre_vote_count(&survivors), pre_votes_before, "no node may start an election");
     let api_node = other_node(&machines, &leader);
-    machines.must(api_node, &["delete", "deployment", "web"]);
+    machines.kubectl_ok(api_node, &["delete", "deployment", "web"]);
 }
 
 /// A database of one pod, which adds a line to its file at each start. The volume moves with the pod.
@@ -218,12 +218,12 @@ fn a_volume_follows_its_pod_from_a_machine_with_notice() {
     });
     let manifest = files.path().join("database.yaml");
     std::fs::write(&manifest, DATABASE).unwrap();
-    machines.must("n1", &["apply", "-f", manifest.to_str().unwrap()]);
+    machines.kubectl_ok("n1", &["apply", "-f", manifest.to_str().unwrap()]);
     // Returns the pod's node, once the pod has found this number of lines in its file.
     let database_node = |api_node: &str, lines: &str, excluded: &str| {
         let pods = machines.list(api_node, &["pods"]);
         let pod = pods.iter().find(|pod| is_running(pod)).ok_or_else(|| {
-            let events = machines.must(api_node, &["get", "events", "--sort-by=.lastTimestamp"]);
+            let events = machines.kubectl_ok(api_node, &["get", "events", "--sort-by=.lastTimestamp"]);
             format!("no pod runs\n{events}")
         })?;
         let node = pod["spec"]["nodeName"].as_str().unwrap().to_owned();
@@ -247,7 +247,7 @@ fn a_volume_follows_its_pod_from_a_machine_with_notice() {
         "it runs elsewhere {:?} after the announcement",
         started_at.elapsed()
     );
-    let claim = machines.must(&api_node, &["get", "pvc", "data-db-0", "-o", "yaml"]);
+    let claim = machines.kubectl_ok(&api_node, &["get", "pvc", "data-db-0", "-o", "yaml"]);
     assert!(!claim.contains("kagero.dev/restore"), "{claim}");
     until("the old copy is removed", STEP_TIMEOUT, || {
         let folders = machines.folders(&victim);
@@ -256,7 +256,7 @@ fn a_volume_follows_its_pod_from_a_machine_with_notice() {
             .then_some(())
             .ok_or(format!("{folders:?}"))
     });
-    machines.must(&api_node, &["delete", "statefulset", "db"]);
+    machines.kubectl_ok(&api_node, &["delete", "statefulset", "db"]);
     until("no pod is left", STEP_TIMEOUT, || {
         let count = machines.list(&api_node, &["pods"]).len();
         (count == 0)

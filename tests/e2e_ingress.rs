@@ -55,7 +55,7 @@ impl Cluster {
             Command::new(program)
         });
         let mut machines = Machines::new(std::slice::from_ref(&first));
-        machines.variables = vec![("SSL_CERT_FILE".to_owned(), pebble.own_authority())];
+        machines.variables = vec![("SSL_CERT_FILE".to_owned(), pebble.server_ca_file())];
         for (name, listen, addresses) in [
             ("n1", &first, format!("{http},{https}")),
             ("n2", &second, format!("{second_http},{second_https}")),
@@ -103,7 +103,7 @@ impl Cluster {
                 "-w",
                 "%{certs}",
                 "--cacert",
-                &self.pebble.issuer(),
+                &self.pebble.issuer_ca_file(),
             ]);
             curl.args([
                 "--connect-to",
@@ -135,18 +135,18 @@ fn a_host_gets_a_certificate_that_clients_trust_and_a_new_one_in_time() {
     }
     let challenges = ["configmap", "kagero-acme-challenges"];
     let system = ["-n", "kube-system", "get"];
-    let tokens = machines.must("n2", &[&system[..], &challenges].concat());
+    let tokens = machines.kubectl_ok("n2", &[&system[..], &challenges].concat());
     assert!(tokens.contains(" 0 "), "challenges are left: {tokens}");
 
     let renew_annotation = "kagero.dev/renew-certificate-at=2020-01-01T00:00:00Z";
-    machines.must("n1", &["annotate", "secret", "web", "--overwrite", renew_annotation]);
+    machines.kubectl_ok("n1", &["annotate", "secret", "web", "--overwrite", renew_annotation]);
     until("both nodes have a new certificate", ISSUE_TIMEOUT, || {
         let pages = cluster.fetch_from_all_nodes().unwrap();
         let is_new = pages.iter().all(|page| !first.contains(page));
         is_new.then_some(()).ok_or_else(|| machines.log("n1"))
     });
 
-    let events = machines.must("n1", &["get", "events"]);
+    let events = machines.kubectl_ok("n1", &["get", "events"]);
     assert!(events.contains("CertificateIssued"), "{events}");
     assert!(events.contains("The next attempt is in 2 min"), "{events}");
     assert!(!events.contains("is in 4 min"), "retried too early: {events}");

@@ -68,7 +68,7 @@ fn cluster_on(mut lab: Lab) -> Lab {
     wait_for_pod_cidrs(&lab);
     for (name, number) in PODS.into_iter().zip(1..) {
         let names = json!({"hostname": name, "subdomain": "peers"});
-        lab.serve(name, number, &json!({"app": "web", "name": name}), &names);
+        lab.start_pod(name, number, &json!({"app": "web", "name": name}), &names);
     }
     lab
 }
@@ -128,7 +128,7 @@ fn assert_all_pods_connect(lab: &Lab) {
 fn serve_on_host(lab: &Lab) {
     let command = json!({"name": "c", "image": IMAGE, "command": ["/bin/sleep", "1000"]});
     let host = json!({"hostNetwork": true, "containers": [command]});
-    lab.serve("host", 1, &json!({}), &host);
+    lab.start_pod("host", 1, &json!({}), &host);
     let host_addresses = lab
         .setup
         .machines
@@ -173,7 +173,7 @@ fn pods_reach_each_other(lab: &mut Lab) {
     assert_eq!(after["containerStatuses"][0]["restartCount"], 0);
     assert_all_pods_connect(lab);
     assert_eq!(
-        lab.dropped(),
+        lab.dropped_packets(),
         0,
         "each packet had the address of its machine"
     );
@@ -338,7 +338,7 @@ fn dns_externalname(lab: &Lab) {
     await_record("cname", "canonical name = web.default.svc.cluster.local");
     let patch = |spec: Value| {
         let patch = json!({ "spec": spec }).to_string();
-        lab.ask(&["patch", "service", "alias", "-p", &patch])
+        lab.kubectl_args(&["patch", "service", "alias", "-p", &patch])
             .unwrap();
     };
     patch(json!({"externalName": "other.example.com"}));

@@ -18,16 +18,16 @@ use dev::{FORMATION_TIMEOUT, KAGERO, STEP_TIMEOUT, block_on, client, is_running,
 use machines::{Machines, Proxy, free_addresses, pids_of, processes};
 
 /// The pods of a lost node must run elsewhere within this time: 15 s of silence, then a start.
-const REPLACED_WITHIN: Duration = Duration::from_secs(60);
+const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(60);
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
 /// Waits until this many nodes vote; returns the leader.
-fn voters(machines: &Machines, through: &str, wanted: usize) -> String {
+fn await_voters(machines: &Machines, api_node: &str, expected: usize) -> String {
     until("enough voters", FORMATION_TIMEOUT, || {
-        let status = status_of(&machines.get(through).line())
-            .map_err(|error| format!("{error}\n{}", machines.log(through)))?;
-        let votes = status.members.iter().filter(|m| m.role != "learner");
-        if votes.count() == wanted {
+        let status = status_of(&machines.get(api_node).line())
+            .map_err(|error| format!("{error}\n{}", machines.log(api_node)))?;
+        let voters = status.members.iter().filter(|m| m.role != "learner");
+        if voters.count() == expected {
             Ok(status.leader)
         } else {
             Err(format!("{:?}", status.members))
@@ -35,44 +35,44 @@ fn voters(machines: &Machines, through: &str, wanted: usize) -> String {
     })
 }
 
-fn running(machines: &Machines, through: &str, wanted: usize) -> Vec<Value> {
-    until("pods run", REPLACED_WITHIN, || {
-        let pods = machines.list(through, &["pods"]);
+fn await_running_pods(machines: &Machines, api_node: &str, expected: usize) -> Vec<Value> {
+    until("pods run", REPLACEMENT_TIMEOUT, || {
+        let pods = machines.list(api_node, &["pods"]);
         let count = pods.iter().filter(|pod| is_running(pod)).count();
-        if count == wanted && pods.len() == wanted {
+        if count == expected && pods.len() == expected {
             Ok(pods)
         } else {
-            Err(format!("{count} of {wanted} run, {} in all", pods.len()))
+            Err(format!("{count} of {expected} run, {} in all", pods.len()))
         }
     })
 }
 
 /// Starts a web server on a node.
-fn run_on(machines: &Machines, through: &str, name: &str, node: &str) -> Value {
+fn run_pod_on(machines: &Machines, api_node: &str, name: &str, node: &str) -> Value {
     // Wait first: a pod that is bound to an unknown node is soon removed.
     until("the node is ready", STEP_TIMEOUT, || {
         let ready = r#"-o=jsonpath={.status.conditions[?(@.type=="Ready")].status}"#;
-        let output = machines.kubectl(through, &["get", "node", node, ready]);
+        let output = machines.kubectl(api_node, &["get", "node", node, ready]);
         let printed = String::from_utf8_lossy(&output.stdout).into_owned();
         (printed == "True").then_some(()).ok_or(printed)
     });
     let overrides = json!({"spec": {"nodeName": node}}).to_string();
     let overrides = format!("--overrides={overrides}");
     let image = "--image=kagero.dev/web:built-in";
-    machines.must(through, &["run", name, image, "--env=PORT=0", &overrides]);
+    machines.kubectl_ok(api_node, &["run", name, image, "--env=PORT=0", &overrides]);
     until("the pod runs", STEP_TIMEOUT, || {
-        let pod = machines.must(through, &["get", "pod", name, "-o", "json"]);
+        let pod = machines.kubectl_ok(api_node, &["get", "pod", name, "-o", "json"]);
         let pod: Value = serde_json::from_str(&pod).unwrap();
-        let runs = is_running(&pod) && pids_of(&pod).len() == 1;
-        runs.then(|| pod.clone())
+        let is_up = is_running(&pod) && pids_of(&pod).len() == 1;
+        is_up.then(|| pod.clone())
             .ok_or_else(|| pod["status"].to_string())
     })
 }
 
 /// The message with which `kagero recover` refuses, once the survivor has noticed that there is no leader.
-fn refusal(machines: &Machines, api: &str, more: &[&str]) -> String {
+fn await_refusal(machines: &Machines, api: &str, flags: &[&str]) -> String {
     until("no leader is heard", STEP_TIMEOUT, || {
-        let arguments = [&["recover", "--api", api], more].concat();
+        let arguments = [&["recover", "--api", api], flags].concat();
         let (code, out, err) = machines.kagero(&arguments);
         assert_eq!((code, out.as_str()), (1, ""), "{err}");
         if err.contains("hears a leader") {
@@ -84,7 +84,7 @@ fn refusal(machines: &Machines, api: &str, more: &[&str]) -> String {
 }
 
 /// Answers the command's question on a terminal; returns the exit code and the output.
-fn on_a_terminal(arguments: &str, answer: &str) -> (i32, String) {
+fn run_on_terminal(arguments: &str, answer: &str) -> (i32, String) {
     let mut child = Command::new("script")
         .args(["-qec", &format!("{KAGERO} {arguments}"), "/dev/null"])
         .stdin(Stdio::piped())
@@ -98,36 +98,36 @@ fn on_a_terminal(arguments: &str, answer: &str) -> (i32, String) {
         .write_all(answer.as_bytes())
         .unwrap();
     let output = child.wait_with_output().unwrap();
-    let shown = String::from_utf8(output.stdout).unwrap();
-    (output.status.code().unwrap(), shown)
+    let output_text = String::from_utf8(output.stdout).unwrap();
+    (output.status.code().unwrap(), output_text)
 }
 
-/// Starts three nodes that all vote, with a ConfigMap `before` and three web servers.
-fn three() -> Machines {
+/// Starts three nodes that all vote, with a ConfigMap `in_front_of` and three web servers.
+fn start_three_voters() -> Machines {
     let seeds: [String; 3] = free_addresses();
     let mut machines = Machines::new(&seeds);
     for (name, listen) in ["n1", "n2", "n3"].into_iter().zip(&seeds) {
         machines.start(name, listen, &[]);
     }
-    voters(&machines, "n1", 3);
-    machines.must(
+    await_voters(&machines, "n1", 3);
+    machines.kubectl_ok(
         "n1",
         &["create", "configmap", "before", "--from-literal=k=v"],
     );
-    machines.must("n1", &["apply", "-f", "deploy/manifests/web.yaml"]);
-    running(&machines, "n1", 3);
+    machines.kubectl_ok("n1", &["apply", "-f", "deploy/manifests/web.yaml"]);
+    await_running_pods(&machines, "n1", 3);
     machines
 }
 
-fn refuses_until_all_is_proven(machines: &Machines, api: &str) {
-    let refused = refusal(machines, api, &["--dry-run"]);
-    let silent = "n2 (voter), n3 (voter) do not answer and are not proven dead";
-    assert!(refused.contains(silent), "{refused}");
+fn refuses_without_proof_of_death(machines: &Machines, api: &str) {
+    let refused = await_refusal(machines, api, &["--dry-run"]);
+    let expected = "n2 (voter), n3 (voter) do not answer and are not proven dead";
+    assert!(refused.contains(expected), "{refused}");
     assert!(refused.contains("--dead n2,n3"), "{refused}");
-    let refused = refusal(machines, api, &["--dead", "n2", "--yes"]);
-    let silent = "n3 (voter) does not answer and is not proven dead";
-    assert!(refused.contains(silent), "{refused}");
-    let refused = refusal(machines, api, &["--dead", "n1,n2,n3", "--yes"]);
+    let refused = await_refusal(machines, api, &["--dead", "n2", "--yes"]);
+    let expected = "n3 (voter) does not answer and is not proven dead";
+    assert!(refused.contains(expected), "{refused}");
+    let refused = await_refusal(machines, api, &["--dead", "n1,n2,n3", "--yes"]);
     assert!(
         refused.contains("n1 was said to be dead, but it answers"),
         "{refused}"
@@ -138,8 +138,8 @@ fn refuses_until_all_is_proven(machines: &Machines, api: &str) {
 }
 
 fn shows_its_plan(machines: &Machines, api: &str) {
-    let dead = ["recover", "--api", api, "--dead", "n2,n3", "--dry-run"];
-    let (code, plan, err) = machines.kagero(&dead);
+    let dry_run = ["recover", "--api", api, "--dead", "n2,n3", "--dry-run"];
+    let (code, plan, err) = machines.kagero(&dry_run);
     assert_eq!((code, err.as_str()), (0, ""));
     for part in [
         "survives; its log wins",
@@ -150,17 +150,17 @@ fn shows_its_plan(machines: &Machines, api: &str) {
     ] {
         assert!(plan.contains(part), "{part} is missing in:\n{plan}");
     }
-    let (code, json, _) = machines.kagero(&[&dead[..], &["-o", "json"]].concat());
+    let (code, json, _) = machines.kagero(&[&dry_run[..], &["-o", "json"]].concat());
     let json: Value = serde_json::from_str(&json).unwrap();
     assert_eq!((code, &json["record"]["winner"]), (0, &json!("n1")));
-    let (code, shown) = on_a_terminal(&format!("recover --api {api} --dead n2,n3"), "n\n");
-    assert_eq!(code, 1, "{shown}");
-    assert!(shown.contains("Recover? [y/N]"), "{shown}");
-    assert!(shown.contains("nothing was changed"), "{shown}");
+    let (code, output_text) = run_on_terminal(&format!("recover --api {api} --dead n2,n3"), "n\n");
+    assert_eq!(code, 1, "{output_text}");
+    assert!(output_text.contains("Recover? [y/N]"), "{output_text}");
+    assert!(output_text.contains("nothing was changed"), "{output_text}");
 }
 
 /// Recovers while a watch is open. The watch must end, and a watch from an older revision must get 410 Gone.
-fn recovers_under_a_watch(api: &str) {
+fn recovers_with_an_open_watch(api: &str) {
     block_on(async {
         let client = client(api);
         let list = client
@@ -170,20 +170,20 @@ fn recovers_under_a_watch(api: &str) {
         let before = list["metadata"]["resourceVersion"].as_str().unwrap();
         let path = format!("{CONFIG_MAPS}?watch=true&resourceVersion={before}");
         let mut watch = client.watch(&path).await.unwrap();
-        let (code, shown) = on_a_terminal(&format!("recover --api {api} --dead n2,n3"), "y\n");
-        assert_eq!(code, 0, "{shown}");
+        let (code, output_text) = run_on_terminal(&format!("recover --api {api} --dead n2,n3"), "y\n");
+        assert_eq!(code, 0, "{output_text}");
         assert!(
-            shown.contains("recovered: epoch 1 began with the log of n1; n1 leads"),
-            "{shown}"
+            output_text.contains("recovered: epoch 1 began with the log of n1; n1 leads"),
+            "{output_text}"
         );
-        assert!(shown.contains("may be lost: every write"), "{shown}");
+        assert!(output_text.contains("may be lost: every write"), "{output_text}");
         assert_eq!(
             watch.next(STEP_TIMEOUT).await.unwrap(),
             None,
-            "nothing, then the end"
+            "the watch must end without an event"
         );
-        let mut again = client.watch(&path).await.unwrap();
-        let event = again.next(STEP_TIMEOUT).await.unwrap().unwrap();
+        let mut old_watch = client.watch(&path).await.unwrap();
+        let event = old_watch.next(STEP_TIMEOUT).await.unwrap().unwrap();
         assert_eq!(event["object"]["code"], 410, "{event}");
     });
 }
@@ -191,38 +191,38 @@ fn recovers_under_a_watch(api: &str) {
 /// Checks that the old state exists, that writes succeed, and that the recovery is visible to users.
 fn serves_again(machines: &Machines, api: &str) {
     assert_eq!(
-        machines.must(
+        machines.kubectl_ok(
             "n1",
             &["get", "configmap", "before", "-o", "jsonpath={.data.k}"]
         ),
         "v"
     );
-    machines.must(
+    machines.kubectl_ok(
         "n1",
         &["create", "configmap", "after", "--from-literal=k=v"],
     );
-    let (code, shown, _) = machines.kagero(&["status", "--server", &format!("http://{api}")]);
-    assert!(code == 0 && shown.contains("epoch 1"), "{shown}");
+    let (code, output_text, _) = machines.kagero(&["status", "--server", &format!("http://{api}")]);
+    assert!(code == 0 && output_text.contains("epoch 1"), "{output_text}");
     assert!(
-        shown.contains("from epoch 0 with the log of n1; may be lost: every write"),
-        "{shown}"
+        output_text.contains("from epoch 0 with the log of n1; may be lost: every write"),
+        "{output_text}"
     );
     let metrics = block_on(client(api).text("/metrics")).unwrap();
     assert!(metrics.contains("\nkagero_cluster_epoch 1\n"), "{metrics}");
     let record = ["get", "-n", "kube-system", "configmap", "kagero-recovery-1"];
-    machines.must("n1", &record);
+    machines.kubectl_ok("n1", &record);
 }
 
 #[test]
 fn two_of_three_are_killed_for_good_and_an_operator_recovers() {
-    let mut machines = three();
+    let mut machines = start_three_voters();
     let pods = machines.list("n1", &["pods"]);
-    let here = |pod: &&Value| pod["spec"]["nodeName"] == "n1";
-    let kept: Vec<Value> = pods.iter().filter(here).cloned().collect();
-    let alive = processes(&kept);
+    let is_on_n1 = |pod: &&Value| pod["spec"]["nodeName"] == "n1";
+    let survivors: Vec<Value> = pods.iter().filter(is_on_n1).cloned().collect();
+    let pids_before = processes(&survivors);
     assert!(
-        !kept.is_empty() && alive.values().all(|pids| pids.len() == 1),
-        "{alive:?}"
+        !survivors.is_empty() && pids_before.values().all(|pids| pids.len() == 1),
+        "{pids_before:?}"
     );
     let refused = machines.kagero(&["recover", "--api", &machines.get("n1").api, "--dry-run"]);
     assert!(
@@ -230,46 +230,46 @@ fn two_of_three_are_killed_for_good_and_an_operator_recovers() {
         "{refused:?}"
     );
     for name in ["n2", "n3"] {
-        machines.lose(name, &pods);
+        machines.kill(name, &pods);
     }
     let api = machines.get("n1").api.clone();
-    refuses_until_all_is_proven(&machines, &api);
+    refuses_without_proof_of_death(&machines, &api);
     shows_its_plan(&machines, &api);
-    recovers_under_a_watch(&api);
+    recovers_with_an_open_watch(&api);
 
     serves_again(&machines, &api);
-    let fresh: [String; 2] = free_addresses();
-    for (name, listen) in ["n4", "n5"].into_iter().zip(&fresh) {
+    let new_addresses: [String; 2] = free_addresses();
+    for (name, listen) in ["n4", "n5"].into_iter().zip(&new_addresses) {
         machines.start(name, listen, &[]);
     }
-    voters(&machines, "n4", 3);
-    let pods = running(&machines, "n5", 3);
+    await_voters(&machines, "n4", 3);
+    let pods = await_running_pods(&machines, "n5", 3);
     assert_eq!(
-        processes(&kept),
-        alive,
+        processes(&survivors),
+        pids_before,
         "the survivor's containers were left alone"
     );
-    for pod in &kept {
+    for pod in &survivors {
         let uid = |pod: &Value| pod["metadata"]["uid"].clone();
         let same = pods.iter().find(|other| uid(other) == uid(pod));
-        let status = &same.expect("it is still the same pod")["status"];
+        let status = &same.expect("the pod keeps its uid")["status"];
         assert_eq!(
             status["containerStatuses"],
             pod["status"]["containerStatuses"]
         );
     }
-    machines.must("n5", &["get", "configmap", "after"]);
+    machines.kubectl_ok("n5", &["get", "configmap", "after"]);
     let refused = machines.kagero(&["recover", "--api", &api, "--dead", "n4", "--yes"]);
     assert!(
         refused.0 == 1 && refused.2.contains("nothing to recover"),
         "{refused:?}"
     );
-    machines.must("n4", &["delete", "deployment", "web"]);
-    running(&machines, "n4", 0);
+    machines.kubectl_ok("n4", &["delete", "deployment", "web"]);
+    await_running_pods(&machines, "n4", 0);
 }
 
 /// Checks that the same pod runs again according to the API, and that an Event explains it.
-fn is_adopted(machines: &Machines, orphan: &Value) {
+fn await_adoption(machines: &Machines, orphan: &Value) {
     let adopted = until("the pod is adopted", STEP_TIMEOUT, || {
         let pod = machines.kubectl("n1", &["get", "pod", "orphan", "-o", "json"]);
         let pod: Value = serde_json::from_slice(&pod.stdout).map_err(|e| e.to_string())?;
@@ -278,31 +278,31 @@ fn is_adopted(machines: &Machines, orphan: &Value) {
             .ok_or_else(|| pod["status"].to_string())
     });
     assert_eq!(adopted["metadata"]["uid"], orphan["metadata"]["uid"]);
-    until("an event says so", STEP_TIMEOUT, || {
-        let events = machines.must("n1", &["get", "events"]);
-        let printed = events
+    until("an Event reports the adoption", STEP_TIMEOUT, || {
+        let events = machines.kubectl_ok("n1", &["get", "events"]);
+        let has_event = events
             .lines()
             .any(|line| line.contains("Adopted") && line.contains("orphan"));
-        printed.then_some(()).ok_or(events)
+        has_event.then_some(()).ok_or(events)
     });
 }
 
 #[test]
 fn unreplicated_writes_are_lost_and_running_pods_are_adopted() {
-    let listens: [String; 4] = free_addresses();
-    let proxy = Proxy::before(&listens[0]);
+    let addresses: [String; 4] = free_addresses();
+    let proxy = Proxy::in_front_of(&addresses[0]);
     let seeds = [
         proxy.address.clone(),
-        listens[1].clone(),
-        listens[2].clone(),
+        addresses[1].clone(),
+        addresses[2].clone(),
     ];
     let mut machines = Machines::new(&seeds);
-    machines.start("n1", &listens[0], &["--advertise", &proxy.address]);
-    machines.start("n2", &listens[1], &[]);
-    machines.start("n3", &listens[2], &[]);
-    machines.start("n4", &listens[3], &["--voter", "never"]);
-    voters(&machines, "n1", 3);
-    let before = run_on(&machines, "n1", "before", "n4");
+    machines.start("n1", &addresses[0], &["--advertise", &proxy.address]);
+    machines.start("n2", &addresses[1], &[]);
+    machines.start("n3", &addresses[2], &[]);
+    machines.start("n4", &addresses[3], &["--voter", "never"]);
+    await_voters(&machines, "n1", 3);
+    let before = run_pod_on(&machines, "n1", "before", "n4");
     proxy.cut();
     until("n1 does not lead", STEP_TIMEOUT, || {
         match status_of(&machines.get("n2").line()) {
@@ -310,15 +310,15 @@ fn unreplicated_writes_are_lost_and_running_pods_are_adopted() {
             other => Err(format!("{other:?}")),
         }
     });
-    machines.must("n2", &["create", "configmap", "lost", "--from-literal=k=v"]);
-    let orphan = run_on(&machines, "n2", "orphan", "n4");
-    let alive = [pids_of(&before), pids_of(&orphan)];
+    machines.kubectl_ok("n2", &["create", "configmap", "lost", "--from-literal=k=v"]);
+    let orphan = run_pod_on(&machines, "n2", "orphan", "n4");
+    let pids_before = [pids_of(&before), pids_of(&orphan)];
     for name in ["n2", "n3"] {
-        machines.lose(name, &[]);
+        machines.kill(name, &[]);
     }
     proxy.open();
     let api = machines.get("n1").api.clone();
-    let refused = refusal(&machines, &api, &["--dry-run"]);
+    let refused = await_refusal(&machines, &api, &["--dry-run"]);
     assert!(refused.contains("n2 (voter), n3 (voter)"), "{refused}");
     let (code, out, err) = machines.kagero(&["recover", "--api", &api, "--dead", "n2,n3", "--yes"]);
     assert_eq!(code, 0, "{err}");
@@ -329,16 +329,16 @@ fn unreplicated_writes_are_lost_and_running_pods_are_adopted() {
         String::from_utf8_lossy(&gone.stderr).contains("NotFound"),
         "{gone:?}"
     );
-    is_adopted(&machines, &orphan);
+    await_adoption(&machines, &orphan);
     // A node starts a new pod only after it has handled its existing ones. So anything that it wanted to kill is dead
     // by now.
-    run_on(&machines, "n1", "next", "n4");
+    run_pod_on(&machines, "n1", "next", "n4");
     assert_eq!(
         [pids_of(&before), pids_of(&orphan)],
-        alive,
+        pids_before,
         "nothing was killed"
     );
-    machines.must(
+    machines.kubectl_ok(
         "n1",
         &[
             "delete",

@@ -25,17 +25,17 @@ struct Node {
 impl Node {
     fn start(files: &Path, name: &str, flags: &str) -> Self {
         let [peer, api, port] = block_on(async {
-            let free = async || Tcp.listen("127.0.0.1:0").await.unwrap();
-            [free().await, free().await, free().await].map(|one| one.local_addr().unwrap().port())
+            let listen = async || Tcp.listen("127.0.0.1:0").await.unwrap();
+            [listen().await, listen().await, listen().await].map(|listener| listener.local_addr().unwrap().port())
         });
         let (peer, api) = (format!("127.0.0.1:{peer}"), format!("127.0.0.1:{api}"));
-        let line = format!(
+        let command_line = format!(
             "run --runtime process --die-with-parent --voters 1 --name {name} --machine-id {name} --run-dir {name} \
              --data-dir {name} --listen {peer} --api {api} --registry-port {port} {flags}"
         );
         let node = Self {
             child: Command::new(KAGERO)
-                .args(line.split(' '))
+                .args(command_line.split(' '))
                 .current_dir(files)
                 .spawn()
                 .unwrap(),
@@ -89,14 +89,14 @@ impl Drop for Node {
 /// Runs a script; returns its output, or its error output if it fails.
 fn shell(files: &Path, script: &str) -> Result<String, String> {
     let mut shell = Command::new("sh");
-    let done = shell
+    let output = shell
         .args(["-ec", script])
         .current_dir(files)
         .env("HOME", files)
         .output()
         .unwrap();
-    let [out, errors] = [done.stdout, done.stderr].map(|text| String::from_utf8(text).unwrap());
-    done.status.success().then_some(out).ok_or(errors)
+    let [out, errors] = [output.stdout, output.stderr].map(|text| String::from_utf8(text).unwrap());
+    output.status.success().then_some(out).ok_or(errors)
 }
 
 #[track_caller]
@@ -109,8 +109,8 @@ fn an_image_is_pulled_on_other_nodes_and_survives_the_node_that_it_was_pushed_to
     busybox_image();
     let files = tempfile::tempdir().unwrap();
     let files = files.path();
-    let must = |script: String| shell(files, &script).unwrap();
-    must(format!(
+    let shell_ok = |script: String| shell(files, &script).unwrap();
+    shell_ok(format!(
         "umask 077; {KAGERO} secret > secret; {KAGERO} token t --nodes worker --secret secret > token"
     ));
     let voter = Node::start(files, "voter", "--secret secret --init");
@@ -136,15 +136,15 @@ fn an_image_is_pulled_on_other_nodes_and_survives_the_node_that_it_was_pushed_to
     worker
         .pull(files, &format!("@{}", digest.unwrap()))
         .unwrap();
-    must(format!(
+    shell_ok(format!(
         "docker pull {0}/shop/app:1; docker rmi {0}/shop/app:1",
         worker.registry
     ));
     assert!(!files.join("worker/registry").exists());
 
-    let kubectl =
+    let delete_image_names =
         "kubectl --kubeconfig config -n kube-system delete configmaps -l kagero.dev/pushed-image";
-    must(format!(
+    shell_ok(format!(
         "{KAGERO} kubeconfig --secret secret --server {} > config; {kubectl}",
         voter.api
     ));
@@ -155,49 +155,49 @@ fn an_image_is_pulled_on_other_nodes_and_survives_the_node_that_it_was_pushed_to
 }
 
 #[test]
-fn only_root_pushes_and_only_whole_images_get_a_name() {
+fn only_root_pushes_and_only_complete_images_get_a_name() {
     let files = tempfile::tempdir().unwrap();
     let files = files.path();
     let node = Node::start(files, "n1", "--init");
     let curl = format!("curl -sS {}/v2/app", node.registry);
-    let printed = |script: String| shell(files, &script).unwrap();
+    let shell_ok = |script: String| shell(files, &script).unwrap();
     let blob = Digest::of(b"{}");
     let upload = format!("{curl}/blobs/uploads/?digest={blob} -d");
     assert_contains(
-        &printed(format!("setpriv --reuid 65534 {upload} {{}}")),
+        &shell_ok(format!("setpriv --reuid 65534 {upload} {{}}")),
         "only root",
     );
-    assert_contains(&printed(format!("{upload} other")), "came as");
+    assert_contains(&shell_ok(format!("{upload} other")), "came as");
     assert_eq!(fs::read_dir(files.join("n1/registry")).unwrap().count(), 0);
 
     let put = |version: &str, text: &str| {
-        printed(format!("{curl}/manifests/{version} -X PUT -d '{text}'"))
+        shell_ok(format!("{curl}/manifests/{version} -X PUT -d '{text}'"))
     };
     let image = format!(
         r#"{{"schemaVersion": 2, "layers": [], "config": {{"digest": "{blob}", "size": 2}}}}"#
     );
-    let part = Digest::of(image.as_bytes());
+    let image_digest = Digest::of(image.as_bytes());
     let index =
-        format!(r#"{{"schemaVersion": 2, "manifests": [{{"digest": "{part}", "size": 1}}]}}"#);
-    assert_eq!(put(part.as_str(), &image), "");
+        format!(r#"{{"schemaVersion": 2, "manifests": [{{"digest": "{image_digest}", "size": 1}}]}}"#);
+    assert_eq!(put(image_digest.as_str(), &image), "");
     assert_contains(
         &put("1", &index),
         &format!("has {blob}: push its image again"),
     );
-    assert_contains(&printed(format!("{curl}/manifests/1")), "was not pushed");
-    assert_eq!(printed(format!("{upload} {{}}")), "");
+    assert_contains(&shell_ok(format!("{curl}/manifests/1")), "was not pushed");
+    assert_eq!(shell_ok(format!("{upload} {{}}")), "");
     for (text, kind) in [(index, "oci.image.index"), (image, "oci.image.manifest")] {
         assert_eq!(put("1", &text), "");
-        let answer = printed(format!("{curl}/manifests/1 -i"));
+        let answer = shell_ok(format!("{curl}/manifests/1 -i"));
         assert_contains(&answer, &text);
         assert_contains(&answer, kind);
     }
 }
 
 #[test]
-fn first_pushes_of_one_name_at_once_all_succeed() {
+fn concurrent_first_pushes_of_one_name_all_succeed() {
     const TAGS: usize = 20;
-    const AT_ONCE: usize = 8;
+    const PARALLEL_PUSHES: usize = 8;
     let files = tempfile::tempdir().unwrap();
     let files = files.path();
     shell(files, &format!("umask 077; {KAGERO} secret > secret")).unwrap();
@@ -212,8 +212,8 @@ fn first_pushes_of_one_name_at_once_all_succeed() {
     let script = format!(
         "curl -sS {app}/blobs/uploads/?digest={blob} -d {{}}
         curl -sS --parallel --parallel-immediate -X PUT -d '{image}' -w '%{{http_code}} ' \
-            '{app}/manifests/[1-{TAGS}]?push=[1-{AT_ONCE}]'"
+            '{app}/manifests/[1-{TAGS}]?push=[1-{PARALLEL_PUSHES}]'"
     );
     let printed = shell(files, &script).unwrap();
-    assert_eq!(printed, "201 ".repeat(TAGS * AT_ONCE));
+    assert_eq!(printed, "201 ".repeat(TAGS * PARALLEL_PUSHES));
 }

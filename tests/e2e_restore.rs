@@ -24,9 +24,9 @@ use machines::{Machines, free_addresses, processes};
 use vms::Vms;
 
 /// The pods of a lost node must run elsewhere within this time: 15 s of silence, then a start.
-const REPLACED_WITHIN: Duration = Duration::from_secs(60);
+const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(60);
 /// A change must be in a snapshot within this time: the interval is 1 s, and a busy machine takes longer.
-const KEPT_WITHIN: Duration = Duration::from_secs(30);
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(30);
 const NAMES: [&str; 3] = ["n1", "n2", "n3"];
 const PODS: usize = 3;
 
@@ -66,41 +66,41 @@ impl Cluster {
     fn start_all(&mut self) {
         let archive = format!("file://{}", self.archive.path().display());
         let manifests = self.manifests.path().to_str().unwrap();
-        let more = [
+        let flags = [
             ["--snapshots", &archive],
             ["--snapshot-interval", "1s"],
             ["--manifests", manifests],
         ];
         for (name, listen) in NAMES.into_iter().zip(&self.seeds) {
-            self.machines.start(name, listen, &more.concat());
+            self.machines.start(name, listen, &flags.concat());
         }
     }
 
     /// Kills all processes with SIGKILL, one right after the other. Pods keep running, except those in `pods`.
-    fn lose_all(&mut self, pods: &[Value]) {
+    fn kill_all(&mut self, pods: &[Value]) {
         for name in NAMES {
-            self.machines.lose(name, pods);
+            self.machines.kill(name, pods);
         }
     }
 
     /// Waits until three nodes vote.
-    fn voters(&self) {
+    fn await_voters(&self) {
         until("three voters", FORMATION_TIMEOUT, || {
             let status = status_of(&self.machines.get("n1").line())
                 .map_err(|error| format!("{error}\n{}", self.machines.log("n1")))?;
-            let votes = status.members.iter().filter(|m| m.role != "learner");
-            (votes.count() == NAMES.len())
+            let voters = status.members.iter().filter(|m| m.role != "learner");
+            (voters.count() == NAMES.len())
                 .then_some(())
                 .ok_or_else(|| format!("{status:?}"))
         });
     }
 
-    fn running(&self) -> Vec<Value> {
-        until("the pods run", REPLACED_WITHIN, || {
+    fn await_running_pods(&self) -> Vec<Value> {
+        until("the pods run", REPLACEMENT_TIMEOUT, || {
             let pods = self.machines.list("n2", &["pods"]);
             let count = pods.iter().filter(|pod| is_running(pod)).count();
-            let all = count == PODS && pods.len() == PODS;
-            all.then(|| pods.clone())
+            let all_run = count == PODS && pods.len() == PODS;
+            all_run.then(|| pods.clone())
                 .ok_or_else(|| format!("{count} of {PODS} run, {} in all", pods.len()))
         })
     }
@@ -109,25 +109,25 @@ impl Cluster {
     fn wait_for_snapshot(&self) -> PathBuf {
         let line = self.machines.get("n1").line();
         let wanted = status_of(&line).unwrap().revision;
-        until("it is kept", KEPT_WITHIN, || {
-            let (path, header) = newest(&self.archive.path().join("snapshots")).ok_or("none")?;
-            let kept = header.revision >= wanted;
-            kept.then_some(path)
+        until("a snapshot is current", SNAPSHOT_TIMEOUT, || {
+            let (path, header) = newest_snapshot(&self.archive.path().join("snapshots")).ok_or("none")?;
+            let is_current = header.revision >= wanted;
+            is_current.then_some(path)
                 .ok_or_else(|| format!("{header:?}, wanted {wanted}"))
         })
     }
 
     fn status(&self) -> String {
         let server = format!("http://{}", self.machines.get("n2").api);
-        let (code, shown, errors) = self.machines.kagero(&["status", "--server", &server]);
+        let (code, status_text, errors) = self.machines.kagero(&["status", "--server", &server]);
         assert_eq!(code, 0, "{errors}");
-        shown
+        status_text
     }
 }
 
 /// The newest snapshot below a folder. A snapshot that is still being written has another name.
-fn newest(folder: &Path) -> Option<(PathBuf, Header)> {
-    let mut found = Vec::new();
+fn newest_snapshot(folder: &Path) -> Option<(PathBuf, Header)> {
+    let mut snapshots = Vec::new();
     let mut folders = vec![folder.to_owned()];
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(folder).ok()?.flatten() {
@@ -137,21 +137,21 @@ fn newest(folder: &Path) -> Option<(PathBuf, Header)> {
             } else if path.extension().is_some_and(|suffix| suffix == "kagero") {
                 // The file may just have been removed.
                 let bytes = fs::read(&path).ok()?;
-                found.extend(decode(&bytes.into()).ok().map(|(header, _)| (path, header)));
+                snapshots.extend(decode(&bytes.into()).ok().map(|(header, _)| (path, header)));
             }
         }
     }
-    found.into_iter().max_by_key(|(_, header)| header.name())
+    snapshots.into_iter().max_by_key(|(_, header)| header.name())
 }
 
-fn config_map(cluster: &Cluster, name: &str) {
+fn create_config_map(cluster: &Cluster, name: &str) {
     let create = ["create", "configmap", name, "--from-literal=k=v"];
-    cluster.machines.must("n1", &create);
+    cluster.machines.kubectl_ok("n1", &create);
 }
 
 /// Checks that the ConfigMap from the manifests exists.
-fn manifests_are_applied(cluster: &Cluster) {
-    until("the manifests are applied", KEPT_WITHIN, || {
+fn await_manifests_applied(cluster: &Cluster) {
+    until("the manifests are applied", SNAPSHOT_TIMEOUT, || {
         let get = [
             "get",
             "-n",
@@ -170,31 +170,31 @@ fn manifests_are_applied(cluster: &Cluster) {
 
 /// Kills and restarts every process; the pods must be the same ones. Returns their current state.
 fn comes_back_with_its_pods(cluster: &mut Cluster, pods: &[Value]) -> Vec<Value> {
-    let alive = processes(pods);
-    assert!(alive.values().all(|pids| pids.len() == 1), "{alive:?}");
-    cluster.lose_all(&[]);
+    let pids_before = processes(pods);
+    assert!(pids_before.values().all(|pids| pids.len() == 1), "{pids_before:?}");
+    cluster.kill_all(&[]);
     cluster.start_all();
-    cluster.voters();
-    let after = cluster.running();
-    assert_eq!(processes(pods), alive, "the containers were left alone");
+    cluster.await_voters();
+    let after = cluster.await_running_pods();
+    assert_eq!(processes(pods), pids_before, "the containers were left alone");
     for pod in pods {
         let uid = |pod: &Value| pod["metadata"]["uid"].clone();
         let same = after.iter().find(|other| uid(other) == uid(pod));
-        let status = &same.expect("it is still the same pod")["status"];
+        let status = &same.expect("the pod keeps its uid")["status"];
         assert_eq!(
             status["containerStatuses"],
             pod["status"]["containerStatuses"]
         );
     }
-    cluster.machines.must("n3", &["get", "configmap", "before"]);
+    cluster.machines.kubectl_ok("n3", &["get", "configmap", "before"]);
     after
 }
 
 /// Checks that the restore is visible in the cluster and outside of it.
 fn reports_the_restore(cluster: &Cluster) {
     let record = ["get", "-n", "kube-system", "configmap", "kagero-restore-1"];
-    cluster.machines.must("n3", &record);
-    let shown = cluster.status();
+    cluster.machines.kubectl_ok("n3", &record);
+    let status_text = cluster.status();
     for part in [
         "epoch 1 ",
         "restored ",
@@ -202,74 +202,74 @@ fn reports_the_restore(cluster: &Cluster) {
         " s old: file:///",
         "may be lost: every write",
     ] {
-        assert!(shown.contains(part), "{part} is missing in:\n{shown}");
+        assert!(status_text.contains(part), "{part} is missing in:\n{status_text}");
     }
-    manifests_are_applied(cluster);
+    await_manifests_applied(cluster);
     cluster.wait_for_snapshot();
     let metrics = NAMES.map(|name| {
         let api = cluster.machines.get(name).api.clone();
         block_on(client(&api).text("/metrics")).unwrap()
     });
-    let fresh = |text: &String| !text.contains("\nkagero_snapshot_fresh_timestamp_seconds 0\n");
+    let has_snapshot = |text: &String| !text.contains("\nkagero_snapshot_fresh_timestamp_seconds 0\n");
     assert_eq!(
-        metrics.iter().filter(|text| fresh(text)).count(),
+        metrics.iter().filter(|text| has_snapshot(text)).count(),
         1,
-        "the leader's"
+        "only the leader reports a fresh snapshot"
     );
 }
 
 /// Kills everything again, including the pods, and damages the newest snapshot: the cluster must use the one before it.
 fn skips_a_damaged_snapshot(cluster: &mut Cluster, pods: &[Value]) {
-    config_map(cluster, "again");
+    create_config_map(cluster, "again");
     let older = cluster.wait_for_snapshot();
-    config_map(cluster, "damaged");
+    create_config_map(cluster, "damaged");
     let newer = cluster.wait_for_snapshot();
     assert_ne!(older, newer);
-    cluster.lose_all(pods);
-    let newer = newest(&cluster.archive.path().join("snapshots")).map_or(newer, |(path, _)| path);
+    cluster.kill_all(pods);
+    let newer = newest_snapshot(&cluster.archive.path().join("snapshots")).map_or(newer, |(path, _)| path);
     let mut bytes = fs::read(&newer).unwrap();
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
     fs::write(&newer, bytes).unwrap();
     cluster.start_all();
-    cluster.voters();
-    cluster.running();
-    let shown = cluster.status();
+    cluster.await_voters();
+    cluster.await_running_pods();
+    let status_text = cluster.status();
     let name = newer.file_name().unwrap().to_str().unwrap();
     for part in ["epoch 2 ", "not usable: snapshots/", name] {
-        assert!(shown.contains(part), "{part} is missing in:\n{shown}");
+        assert!(status_text.contains(part), "{part} is missing in:\n{status_text}");
     }
     for name in ["before", "again"] {
-        cluster.machines.must("n3", &["get", "configmap", name]);
+        cluster.machines.kubectl_ok("n3", &["get", "configmap", name]);
     }
 }
 
 #[test]
 fn all_are_killed_and_the_cluster_comes_back_with_its_pods() {
     let mut cluster = Cluster::start();
-    cluster.voters();
-    manifests_are_applied(&cluster);
+    cluster.await_voters();
+    await_manifests_applied(&cluster);
     cluster
         .machines
-        .must("n1", &["apply", "-f", "deploy/manifests/web.yaml"]);
-    let pods = cluster.running();
-    config_map(&cluster, "before");
+        .kubectl_ok("n1", &["apply", "-f", "deploy/manifests/web.yaml"]);
+    let pods = cluster.await_running_pods();
+    create_config_map(&cluster, "before");
     cluster.wait_for_snapshot();
     let pods = comes_back_with_its_pods(&mut cluster, &pods);
     reports_the_restore(&cluster);
     skips_a_damaged_snapshot(&mut cluster, &pods);
     cluster
         .machines
-        .must("n1", &["delete", "deployment", "web"]);
+        .kubectl_ok("n1", &["delete", "deployment", "web"]);
 }
 
 #[test]
-fn a_store_or_a_manifest_that_is_not_there_is_refused_at_the_start() {
+fn a_missing_store_or_invalid_manifest_is_refused_at_the_start() {
     let machines = Machines::new(&[]);
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join("bad.yaml"), "---\nkind: Pod\n").unwrap();
     let manifests = folder.path().to_str().unwrap();
-    for (more, parts) in [
+    for (flags, parts) in [
         (
             ["--snapshots", "file:///nowhere/k"],
             ["--snapshots", "no such folder: /nowhere/k"],
@@ -280,7 +280,7 @@ fn a_store_or_a_manifest_that_is_not_there_is_refused_at_the_start() {
             ["bad.yaml", "document 1: expected an object"],
         ),
     ] {
-        let (code, _, errors) = machines.kagero(&[&["run", "--init"], &more[..]].concat());
+        let (code, _, errors) = machines.kagero(&[&["run", "--init"], &flags[..]].concat());
         assert_eq!(code, 2, "{errors}");
         for part in parts {
             assert!(errors.contains(part), "{part} is missing in: {errors}");
@@ -289,7 +289,7 @@ fn a_store_or_a_manifest_that_is_not_there_is_refused_at_the_start() {
 }
 
 /// Runs a command of this program that needs no node; returns what it printed.
-fn offline(arguments: &[&str]) -> String {
+fn run_offline(arguments: &[&str]) -> String {
     let output = Command::new(KAGERO).args(arguments).output().unwrap();
     assert!(output.status.success(), "{output:?}");
     String::from_utf8(output.stdout).unwrap()
@@ -302,39 +302,39 @@ fn one_secret_makes_a_cluster_whose_kubeconfigs_outlive_all_machines() {
     let server = format!("{}:6443", vms::address(1));
     let make_kubeconfig = |secret: &Path| {
         let secret = secret.to_str().unwrap();
-        offline(&["kubeconfig", "--secret", secret, "--server", &server])
+        run_offline(&["kubeconfig", "--secret", secret, "--server", &server])
     };
-    fs::write(&secret, offline(&["secret"])).unwrap();
+    fs::write(&secret, run_offline(&["secret"])).unwrap();
     fs::write(&kubeconfig, make_kubeconfig(&secret)).unwrap();
-    for life in 0..2 {
+    for round in 0..2 {
         vms.start_all(&secret);
         until("the operator sees three nodes", FORMATION_TIMEOUT, || {
-            let nodes = vms.operator(&kubeconfig, "kubectl", &["get", "nodes", "-o", "name"]);
+            let nodes = vms.run_as_operator(&kubeconfig, "kubectl", &["get", "nodes", "-o", "name"]);
             let (nodes, errors) = (
                 nodes.stdout,
                 String::from_utf8_lossy(&nodes.stderr).into_owned(),
             );
-            let all = String::from_utf8_lossy(&nodes).lines().count() == vms::MACHINES;
-            all.then_some(()).ok_or_else(|| errors + &vms.log(1))
+            let has_all_nodes = String::from_utf8_lossy(&nodes).lines().count() == vms::MACHINES;
+            has_all_nodes.then_some(()).ok_or_else(|| errors + &vms.log(1))
         });
-        let status = vms.operator(&kubeconfig, KAGERO, &["status"]);
+        let status = vms.run_as_operator(&kubeconfig, KAGERO, &["status"]);
         assert!(status.status.success(), "{status:?}");
         // A client that has only the address learns nothing.
         let plain = format!("http://{server}/api/v1/secrets");
-        let plain = vms.operator(&kubeconfig, "curl", &["--silent", "--noproxy", "*", &plain]);
+        let plain = vms.run_as_operator(&kubeconfig, "curl", &["--silent", "--noproxy", "*", &plain]);
         let plain = String::from_utf8_lossy(&plain.stdout).into_owned();
         assert!(plain.contains("speaks https"), "{plain}");
         // A client with credentials of another cluster gets no data either.
         let (foreign, foreign_kubeconfig) = (vms.file("foreign"), vms.file("theirs"));
-        fs::write(&foreign, offline(&["secret"])).unwrap();
+        fs::write(&foreign, run_offline(&["secret"])).unwrap();
         fs::write(&foreign_kubeconfig, make_kubeconfig(&foreign)).unwrap();
-        let refused = vms.operator(&foreign_kubeconfig, "kubectl", &["get", "nodes"]);
+        let refused = vms.run_as_operator(&foreign_kubeconfig, "kubectl", &["get", "nodes"]);
         assert!(!refused.status.success(), "{refused:?}");
-        if life == 0 {
+        if round == 0 {
             one_machine_comes_back_empty(&mut vms, &kubeconfig, &secret);
         }
         a_worker_joins_and_is_revoked(&mut vms, &kubeconfig, &secret);
-        if life == 1 {
+        if round == 1 {
             fs::write(&foreign_kubeconfig, make_kubeconfig(&secret)).unwrap();
             the_secret_is_replaced(
                 &vms,
@@ -344,20 +344,20 @@ fn one_secret_makes_a_cluster_whose_kubeconfigs_outlive_all_machines() {
                 &make_kubeconfig,
             );
         }
-        vms.lose_all();
+        vms.kill_all();
     }
 }
 
 /// A machine that restarts with only the secret serves the data that was written before.
 fn one_machine_comes_back_empty(vms: &mut Vms, kubeconfig: &Path, secret: &Path) {
-    let made = vms.operator(kubeconfig, "kubectl", &["create", "namespace", "before"]);
-    assert!(made.status.success(), "{made:?}");
+    let created = vms.run_as_operator(kubeconfig, "kubectl", &["create", "namespace", "before"]);
+    assert!(created.status.success(), "{created:?}");
     vms.replace_last(secret);
     let server = format!("--server=https://{}:6443", vms::address(vms::MACHINES));
     until("the empty machine has the state", FORMATION_TIMEOUT, || {
-        let read = vms.operator(kubeconfig, "kubectl", &["get", "namespace/before", &server]);
-        let is_there = read.status.success();
-        is_there.then_some(()).ok_or_else(|| format!("{read:?}"))
+        let read = vms.run_as_operator(kubeconfig, "kubectl", &["get", "namespace/before", &server]);
+        let exists = read.status.success();
+        exists.then_some(()).ok_or_else(|| format!("{read:?}"))
     });
 }
 
@@ -366,23 +366,23 @@ fn the_secret_is_replaced(
     vms: &Vms,
     secret: &Path,
     kubeconfig: &Path,
-    old: &Path,
+    old_kubeconfig: &Path,
     make_kubeconfig: &dyn Fn(&Path) -> String,
 ) {
     let server = format!("{}:6443", vms::address(2));
     let path = secret.to_str().unwrap();
     let rotate = ["secret", "rotate", "--secret", path, "--api", &server];
-    let begun = vms.operator(kubeconfig, KAGERO, &rotate);
-    assert!(begun.status.success(), "{begun:?}");
+    let started = vms.run_as_operator(kubeconfig, KAGERO, &rotate);
+    assert!(started.status.success(), "{started:?}");
     fs::write(kubeconfig, make_kubeconfig(secret)).unwrap();
     let nodes = |kubeconfig: &Path| {
-        let nodes = vms.operator(kubeconfig, "kubectl", &["get", "nodes"]);
+        let nodes = vms.run_as_operator(kubeconfig, "kubectl", &["get", "nodes"]);
         nodes.status.success()
     };
-    assert!(nodes(old) && nodes(kubeconfig), "both count");
-    let ended = vms.operator(kubeconfig, KAGERO, &[&rotate[..], &["--finish"]].concat());
-    assert!(ended.status.success(), "{ended:?}");
-    assert!(nodes(kubeconfig) && !nodes(old), "only the new one counts");
+    assert!(nodes(old_kubeconfig) && nodes(kubeconfig), "both secrets must work");
+    let finished = vms.run_as_operator(kubeconfig, KAGERO, &[&rotate[..], &["--finish"]].concat());
+    assert!(finished.status.success(), "{finished:?}");
+    assert!(nodes(kubeconfig) && !nodes(old_kubeconfig), "only the new secret may work");
     assert_eq!(fs::read_to_string(secret).unwrap().lines().count(), 1);
 }
 
@@ -394,36 +394,36 @@ fn a_worker_joins_and_is_revoked(vms: &mut Vms, kubeconfig: &Path, secret: &Path
         format!("{}:6443", vms::address(2)),
     );
     let allowed = ["--nodes", "n4", "--labels", "pool=spot", "--secret", secret];
-    let made = offline(&[&["token", "spot"][..], &allowed].concat());
-    fs::write(&token, made).unwrap();
+    let token_text = run_offline(&[&["token", "spot"][..], &allowed].concat());
+    fs::write(&token, token_text).unwrap();
     vms.start_worker(&token);
     let pod = vms.file("pod.yaml");
     let text = "apiVersion: v1\nkind: Pod\nmetadata: {name: web}\nspec:\n  nodeSelector: {pool: spot}\n  containers:\n  \
                 - {name: web, image: 'kagero.dev/web:built-in', args: [--port, '0']}\n";
     fs::write(&pod, text).unwrap();
     let kubectl = |arguments: &[&str]| {
-        let ran = vms.operator(kubeconfig, "kubectl", arguments);
+        let output = vms.run_as_operator(kubeconfig, "kubectl", arguments);
         let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
-        let done = ran.status.success().then(|| text(&ran.stdout));
-        done.ok_or_else(|| text(&ran.stderr))
+        let stdout = output.status.success().then(|| text(&output.stdout));
+        stdout.ok_or_else(|| text(&output.stderr))
     };
     let pod = pod.to_str().unwrap();
-    until("a pod", FORMATION_TIMEOUT, || kubectl(&["apply", "-f", pod]));
-    until("it runs on the worker", FORMATION_TIMEOUT, || {
+    until("the pod is created", FORMATION_TIMEOUT, || kubectl(&["apply", "-f", pod]));
+    until("the pod runs on the worker", FORMATION_TIMEOUT, || {
         let columns = "jsonpath={.spec.nodeName} {.status.phase}";
         let printed = kubectl(&["get", "pod", "web", "-o", columns])?;
-        let runs = printed == "n4 Running";
-        runs.then_some(())
+        let is_on_worker = printed == "n4 Running";
+        is_on_worker.then_some(())
             .ok_or_else(|| printed + &vms.log(vms::WORKER))
     });
     let revoke = ["revoke", "node/n4", "--api", &server, "--secret", secret];
-    let revoked = vms.operator(kubeconfig, KAGERO, &revoke);
+    let revoked = vms.run_as_operator(kubeconfig, KAGERO, &revoke);
     assert!(revoked.status.success(), "{revoked:?}");
-    until("it is cut off", FORMATION_TIMEOUT, || {
+    until("the worker is cut off", FORMATION_TIMEOUT, || {
         let nodes = kubectl(&["get", "nodes", "-o", "name"])?;
         let is_logged = vms.log(vms::WORKER).contains("was revoked");
-        let gone = is_logged && nodes.lines().count() == vms::MACHINES;
-        gone.then_some(())
+        let is_cut_off = is_logged && nodes.lines().count() == vms::MACHINES;
+        is_cut_off.then_some(())
             .ok_or_else(|| nodes + &vms.log(vms::WORKER))
     });
 }

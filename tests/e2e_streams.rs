@@ -30,7 +30,7 @@ spec:
 "#;
 
 /// The cluster with its pod, and the context of a node that does not run it.
-fn with_pod(port: &str) -> (Dev, String) {
+fn cluster_with_pod(port: &str) -> (Dev, String) {
     let dev = Dev::start(2, "process");
     dev.kubectl_ok(&["apply", "-f", &dev.manifest(&POD.replace("PORT", port))]);
     let pod = until("the pod runs", STEP_TIMEOUT, || {
@@ -47,7 +47,7 @@ fn with_pod(port: &str) -> (Dev, String) {
     (dev, format!("kagero-dev-{other}"))
 }
 
-fn shows_logs(dev: &Dev) {
+fn check_log_options(dev: &Dev) {
     let logs = |option: &str| dev.kubectl_ok(&["logs", "web", option]);
     assert_eq!(logs("--tail=1"), "two\n");
     assert_eq!(logs("--limit-bytes=1"), "o");
@@ -68,8 +68,8 @@ fn shows_logs(dev: &Dev) {
 /// Commands have standard input and exit codes; logs are shortened as the options request.
 #[test]
 fn pod_exec_websocket_and_kubectl_logs() {
-    let (dev, context) = with_pod("18471");
-    let ran = dev.kubectl(&[
+    let (dev, context) = cluster_with_pod("18471");
+    let output = dev.kubectl(&[
         "--context",
         &context,
         "exec",
@@ -79,9 +79,9 @@ fn pod_exec_websocket_and_kubectl_logs() {
         "-c",
         "echo out; echo err >&2; exit 7",
     ]);
-    assert_eq!(ran.status.code(), Some(7), "{ran:?}");
-    assert_eq!(ran.stdout, b"out\n");
-    let errors = String::from_utf8(ran.stderr).unwrap();
+    assert_eq!(output.status.code(), Some(7), "{output:?}");
+    assert_eq!(output.stdout, b"out\n");
+    let errors = String::from_utf8(output.stderr).unwrap();
     assert!(errors.starts_with("err\n"), "{errors}");
 
     // Send a mebibyte and read it back: the end of the input must be passed on, and nothing may be lost.
@@ -107,17 +107,17 @@ fn pod_exec_websocket_and_kubectl_logs() {
         echoed.stdout.len()
     );
 
-    shows_logs(&dev);
+    check_log_options(&dev);
 
     // `kubectl cp` runs tar.
     let files = tempfile::tempdir().unwrap();
-    let (there, back) = (files.path().join("there"), files.path().join("back"));
-    let near = files.path().join("near");
-    fs::write(&near, &sent).unwrap();
+    let (in_pod, copy) = (files.path().join("there"), files.path().join("back"));
+    let original = files.path().join("near");
+    fs::write(&original, &sent).unwrap();
     let path = |path: &std::path::Path| path.to_str().unwrap().to_owned();
-    dev.kubectl_ok(&["cp", &path(&near), &format!("web:{}", path(&there))]);
-    dev.kubectl_ok(&["cp", &format!("web:{}", path(&there)), &path(&back)]);
-    assert!(fs::read(back).unwrap() == sent);
+    dev.kubectl_ok(&["cp", &path(&original), &format!("web:{}", path(&in_pod))]);
+    dev.kubectl_ok(&["cp", &format!("web:{}", path(&in_pod)), &path(&copy)]);
+    assert!(fs::read(copy).unwrap() == sent);
 
     let missing = dev.kubectl(&["exec", "web", "--", "/does/not/exist"]);
     let errors = String::from_utf8(missing.stderr).unwrap();
@@ -130,15 +130,15 @@ fn pod_exec_websocket_and_kubectl_logs() {
 
 #[test]
 fn ports_of_a_pod_are_forwarded() {
-    let (dev, context) = with_pod("18472");
-    let printed = tempfile::NamedTempFile::new().unwrap();
+    let (dev, context) = cluster_with_pod("18472");
+    let stdout_file = tempfile::NamedTempFile::new().unwrap();
     let mut forward = dev
         .kubectl_command(&["--context", &context, "port-forward", "web", ":18472"])
-        .stdout(printed.reopen().unwrap())
+        .stdout(stdout_file.reopen().unwrap())
         .spawn()
         .unwrap();
     let port = until("the port is forwarded", STEP_TIMEOUT, || {
-        let text = fs::read_to_string(printed.path()).unwrap();
+        let text = fs::read_to_string(stdout_file.path()).unwrap();
         let port = text
             .strip_prefix("Forwarding from 127.0.0.1:")
             .and_then(|rest| rest.split(' ').next());
@@ -146,20 +146,20 @@ fn ports_of_a_pod_are_forwarded() {
     });
     for _ in 0..5 {
         let url = format!("http://127.0.0.1:{port}/hostname");
-        let patience = Duration::from_secs(10).as_secs().to_string();
-        let got = Command::new("curl")
+        let timeout = Duration::from_secs(10).as_secs().to_string();
+        let output = Command::new("curl")
             .args([
                 "--silent",
                 "--fail",
                 "--noproxy",
                 "*",
                 "--max-time",
-                &patience,
+                &timeout,
                 &url,
             ])
             .output()
             .unwrap();
-        assert!(got.status.success() && !got.stdout.is_empty(), "{got:?}");
+        assert!(output.status.success() && !output.stdout.is_empty(), "{output:?}");
     }
     forward.kill().unwrap();
     forward.wait().unwrap();
@@ -167,9 +167,9 @@ fn ports_of_a_pod_are_forwarded() {
 }
 
 /// A program that ends with its test.
-struct Running(Child);
+struct ChildGuard(Child);
 
-impl Drop for Running {
+impl Drop for ChildGuard {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
@@ -181,42 +181,42 @@ impl Drop for Running {
 #[test]
 fn an_operator_survives_the_loss_of_the_leader() {
     /// The pods of a lost node are replaced after 15 s of silence.
-    const REPLACED_WITHIN: Duration = Duration::from_secs(40);
+    const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(40);
     let program = Path::new(KAGERO)
         .with_file_name("examples")
         .join("operator");
-    let cure = "run `cargo build -p examples --example operator`, or all tests with --workspace";
-    assert!(program.exists(), "{} is missing: {cure}", program.display());
+    let hint = "run `cargo build -p examples --example operator`, or all tests with --workspace";
+    assert!(program.exists(), "{} is missing: {hint}", program.display());
     let dev = Dev::start(3, "process");
     let operator = Command::new(program)
         .env("KUBECONFIG", dev.kubeconfig())
         .spawn();
-    let _operator = Running(operator.unwrap());
+    let _operator = ChildGuard(operator.unwrap());
     let kubectl = |arguments: &[&str]| {
         let output = dev.kubectl(arguments);
         let errors = String::from_utf8_lossy(&output.stderr).into_owned();
         output.status.success().then_some(()).ok_or(errors)
     };
-    let ready = |wanted: i64| {
+    let check_ready = |expected: i64| {
         let site = dev.kubectl(&["get", "site", "shop", "-o", "jsonpath={.status.ready}"]);
-        let found = String::from_utf8_lossy(&site.stdout).into_owned();
-        (found == wanted.to_string()).then_some(()).ok_or(found)
+        let count = String::from_utf8_lossy(&site.stdout).into_owned();
+        (count == expected.to_string()).then_some(()).ok_or(count)
     };
-    until("its kind is served", STEP_TIMEOUT, || {
+    until("the kind Site is served", STEP_TIMEOUT, || {
         kubectl(&["apply", "-f", "deploy/examples/site.yaml"])
     });
-    until("two servers are ready", STEP_TIMEOUT, || ready(2));
+    until("two servers are ready", STEP_TIMEOUT, || check_ready(2));
     let leader = status_of(&dev.nodes()[0]).unwrap().leader;
     signal(dev.node(&leader).pid, Signal::KILL);
     let patch = r#"{"spec": {"copies": 3}}"#;
     until("another leader takes writes", STEP_TIMEOUT, || {
         kubectl(&["patch", "site", "shop", "--type=merge", "-p", patch])
     });
-    until("three servers are ready", REPLACED_WITHIN, || ready(3));
+    until("three servers are ready", REPLACEMENT_TIMEOUT, || check_ready(3));
     dev.kubectl_ok(&["delete", "site", "shop"]);
-    until("its Deployment goes with it", STEP_TIMEOUT, || {
-        let left = dev.kubectl_ok(&["get", "deployments", "-o", "name"]);
-        left.is_empty().then_some(()).ok_or(left)
+    until("the Deployment is deleted too", STEP_TIMEOUT, || {
+        let remaining = dev.kubectl_ok(&["get", "deployments", "-o", "name"]);
+        remaining.is_empty().then_some(()).ok_or(remaining)
     });
     dev.stop();
 }

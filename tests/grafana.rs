@@ -47,7 +47,7 @@ const METRICS: [&str; 27] = [
     "up",
 ];
 /// Rates need two scrapes, and histograms need a request between them.
-const DATA_WITHIN: Duration = Duration::from_secs(60);
+const DATA_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn dashboard() -> Value {
     let text = fs::read_to_string("grafana/dashboards/kagero.json").unwrap();
@@ -64,7 +64,7 @@ fn panels(dashboard: &Value) -> Vec<&Value> {
 
 /// Each panel's title and expression, with the variables replaced.
 fn expressions(dashboard: &Value) -> Vec<(String, String)> {
-    let mut all = Vec::new();
+    let mut expressions = Vec::new();
     for panel in panels(dashboard) {
         for target in panel["targets"].as_array().unwrap() {
             let expression = target["expr"].as_str().unwrap();
@@ -76,25 +76,25 @@ fn expressions(dashboard: &Value) -> Vec<(String, String)> {
                 !expression.contains('$'),
                 "an unknown variable: {expression}"
             );
-            all.push((panel["title"].as_str().unwrap().to_owned(), expression));
+            expressions.push((panel["title"].as_str().unwrap().to_owned(), expression));
         }
     }
-    all
+    expressions
 }
 
 /// The metric names in an expression: words that are followed by `{`.
 fn metrics_of(expression: &str) -> Vec<&str> {
-    let word = |c: char| c.is_ascii_alphanumeric() || c == '_';
+    let is_word_char = |c: char| c.is_ascii_alphanumeric() || c == '_';
     let before_brace = expression
         .match_indices('{')
         .map(|(at, _)| &expression[..at]);
     before_brace
-        .map(|text| &text[text.rfind(|c| !word(c)).map_or(0, |at| at + 1)..])
+        .map(|text| &text[text.rfind(|c| !is_word_char(c)).map_or(0, |at| at + 1)..])
         .collect()
 }
 
 #[test]
-fn the_dashboard_keeps_grafanas_conventions() {
+fn the_dashboard_follows_grafanas_conventions() {
     let dashboard = dashboard();
     assert_eq!(dashboard["schemaVersion"], 42);
     assert_eq!(dashboard["uid"], "kagero");
@@ -109,7 +109,7 @@ fn the_dashboard_keeps_grafanas_conventions() {
         let title = panel["title"].as_str().unwrap();
         assert!(
             ids.insert(panel["id"].as_u64().unwrap()),
-            "{title}: id twice"
+            "{title}: duplicate id"
         );
         assert!(
             panel["description"]
@@ -128,14 +128,14 @@ fn the_dashboard_keeps_grafanas_conventions() {
 #[test]
 fn panels_do_not_overlap_and_fit_the_width() {
     let dashboard = dashboard();
-    let mut taken = BTreeSet::new();
+    let mut occupied = BTreeSet::new();
     for panel in dashboard["panels"].as_array().unwrap() {
         let [x, y, w, h] =
             ["x", "y", "w", "h"].map(|side| panel["gridPos"][side].as_u64().unwrap());
         assert!(x + w <= 24, "{} is too wide", panel["title"]);
         for cell in (y..y + h).flat_map(|row| (x..x + w).map(move |column| (row, column))) {
             assert!(
-                taken.insert(cell),
+                occupied.insert(cell),
                 "{} overlaps at {cell:?}",
                 panel["title"]
             );
@@ -164,21 +164,21 @@ fn values_that_must_be_equal_on_all_nodes_have_one_panel_each() {
         "raft_applied_index",
         "store_keys",
     ] {
-        let alone = format!("kagero_{metric}{{cluster=~\".*\", instance=~\".*\"}}");
+        let bare_metric = format!("kagero_{metric}{{cluster=~\".*\", instance=~\".*\"}}");
         assert!(
             expressions
                 .iter()
-                .any(|(_, expression)| *expression == alone),
-            "{alone}"
+                .any(|(_, expression)| *expression == bare_metric),
+            "{bare_metric}"
         );
     }
     for phase in ["pending", "unknown", "running"] {
-        let wanted = format!("phase=\"{phase}\"");
+        let matcher = format!("phase=\"{phase}\"");
         assert!(
             expressions
                 .iter()
-                .any(|(_, expression)| expression.contains(&wanted)),
-            "{wanted}"
+                .any(|(_, expression)| expression.contains(&matcher)),
+            "{matcher}"
         );
     }
 }
@@ -196,15 +196,15 @@ fn prometheus_can_parse_every_expression() {
     // JSON is valid YAML.
     let text = serde_json::json!({"groups": [{"name": "panels", "rules": rules}]}).to_string();
     fs::write(&file, text).unwrap();
-    let checked = Command::new("promtool")
+    let output = Command::new("promtool")
         .args(["check", "rules"])
         .arg(&file)
         .output();
-    let checked = checked.expect("promtool is here: tests/run installs it");
+    let output = output.expect("promtool is here: tests/run installs it");
     assert!(
-        checked.status.success(),
+        output.status.success(),
         "{}",
-        String::from_utf8_lossy(&checked.stderr)
+        String::from_utf8_lossy(&output.stderr)
     );
 }
 
@@ -228,15 +228,15 @@ fn provisioning_files_agree_with_the_dashboard() {
         "file"
     );
     assert_eq!(prometheus["scrape_configs"][0]["job_name"], "kagero");
-    let checked = Command::new("promtool")
+    let output = Command::new("promtool")
         .args(["check", "config", "--syntax-only"]) // the certificates are on its machine
         .arg("grafana/prometheus.yaml")
         .output()
         .unwrap();
     assert!(
-        checked.status.success(),
+        output.status.success(),
         "{}",
-        String::from_utf8_lossy(&checked.stderr)
+        String::from_utf8_lossy(&output.stderr)
     );
 }
 
@@ -295,7 +295,7 @@ impl Prometheus {
     }
 
     /// Number of series that an expression gives, without those whose value is NaN; an error if Prometheus refuses it.
-    fn series(&self, expression: &str) -> Result<usize, String> {
+    fn count_series(&self, expression: &str) -> Result<usize, String> {
         let path = format!("/api/v1/query?query={}", percent_encoded(expression));
         let answer = block_on(client(&self.address).get(&path)).map_err(|error| error.to_string())?;
         let series = answer["data"]["result"].as_array().ok_or("no vector")?;
@@ -340,21 +340,21 @@ fn every_panel_shows_data_of_a_live_cluster() {
     let access = Access::of_kubeconfig(&dev.kubeconfig()).unwrap();
     let prometheus = Prometheus::start(&targets, &access.credentials.unwrap());
     let mut missing = expressions(&dashboard());
-    until("every panel shows data", DATA_WITHIN, || {
+    until("every panel shows data", DATA_TIMEOUT, || {
         // One request per round, so that request rates are not empty.
         dev.kubectl_ok(&["get", "pods"]);
-        let mut asked = Command::new("curl");
-        asked.args(["-s", "-m", "1", "-o", "/dev/null", "http://127.0.0.1/"]);
+        let mut curl = Command::new("curl");
+        curl.args(["-s", "-m", "1", "-o", "/dev/null", "http://127.0.0.1/"]);
         // The Service does not exist, but the error response is counted too.
-        asked.status().unwrap();
-        missing.retain(|(_, expression)| !matches!(prometheus.series(expression), Ok(1..)));
+        curl.status().unwrap();
+        missing.retain(|(_, expression)| !matches!(prometheus.count_series(expression), Ok(1..)));
         if missing.is_empty() {
             Ok(())
         } else {
             Err(format!("{missing:#?}"))
         }
     });
-    let lines = prometheus.series("kagero_raft_term").unwrap();
-    assert_eq!(lines, nodes.len(), "one line a node");
+    let series_count = prometheus.count_series("kagero_raft_term").unwrap();
+    assert_eq!(series_count, nodes.len(), "one series per node");
     dev.stop();
 }

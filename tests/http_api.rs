@@ -51,11 +51,11 @@ use support::{Backend, KeepLogsOpen, SetLog};
 #[actix_web::test]
 async fn an_object_is_created_read_changed_and_deleted() {
     let (_backend, api) = start().await;
-    let made = post(&api, CONFIG_MAPS, &config_map("a", &json!({}))).await;
-    assert_eq!(made.code, 201);
-    let made = made.json();
+    let created = post(&api, CONFIG_MAPS, &config_map("a", &json!({}))).await;
+    assert_eq!(created.code, 201);
+    let created = created.json();
     let uri = format!("{CONFIG_MAPS}/a");
-    assert_eq!(get(&api, &uri).await.json(), made);
+    assert_eq!(get(&api, &uri).await.json(), created);
     post(&api, CONFIG_MAPS, &config_map("a", &json!({})))
         .await
         .fails(409, "AlreadyExists");
@@ -67,18 +67,18 @@ async fn an_object_is_created_read_changed_and_deleted() {
     assert_eq!(changed["data"]["k"], "w");
     assert_ne!(
         changed["metadata"]["resourceVersion"],
-        made["metadata"]["resourceVersion"]
+        created["metadata"]["resourceVersion"]
     );
 
-    let stale = send(&api, TestRequest::put().uri(&uri).set_json(&made)).await;
+    let stale = send(&api, TestRequest::put().uri(&uri).set_json(&created)).await;
     let status = stale.fails(409, "Conflict");
     assert_eq!(status["details"]["name"], "a");
     let replaced = send(&api, TestRequest::put().uri(&uri).set_json(&changed)).await;
     assert_eq!(replaced.code, 200);
 
-    let gone = send(&api, TestRequest::delete().uri(&uri)).await;
+    let deleted = send(&api, TestRequest::delete().uri(&uri)).await;
     assert_eq!(
-        (gone.code, &gone.json()["status"]),
+        (deleted.code, &deleted.json()["status"]),
         (200, &json!("Success"))
     );
     get(&api, &uri).await.fails(404, "NotFound");
@@ -90,13 +90,13 @@ async fn bodies_may_be_yaml_or_lack_type_and_kind() {
     let yaml = TestRequest::post()
         .uri(CONFIG_MAPS)
         .set_payload("metadata: {name: y}\ndata: {k: v}\n");
-    let made = send(
+    let created = send(
         &api,
         yaml.insert_header(("content-type", "application/yaml")),
     )
     .await;
-    assert_eq!(made.code, 201, "{}", made.text());
-    assert_eq!(made.json()["kind"], "ConfigMap");
+    assert_eq!(created.code, 201, "{}", created.text());
+    assert_eq!(created.json()["kind"], "ConfigMap");
     let untyped = TestRequest::post()
         .uri(CONFIG_MAPS)
         .set_payload(r#"{"metadata":{"name":"z"}}"#);
@@ -111,7 +111,7 @@ async fn bodies_may_be_yaml_or_lack_type_and_kind() {
 }
 
 #[actix_web::test]
-async fn a_key_given_twice_is_refused_warned_of_or_ignored() {
+async fn a_duplicate_key_is_refused_warned_of_or_ignored() {
     let (_backend, api) = start().await;
     let create = |name: &str, validation: &str| {
         let body = format!(r#"{{"metadata":{{"name":"{name}"}},"data":{{"k":"1","k":"2"}}}}"#);
@@ -168,10 +168,10 @@ async fn errors_are_status_objects() {
         .uri(CONFIG_MAPS)
         .set_payload(vec![b' '; 10_000_000]);
     send(&api, huge).await.fails(413, "RequestEntityTooLarge");
-    let cut = TestRequest::post()
+    let truncated = TestRequest::post()
         .uri(CONFIG_MAPS)
         .set_payload(r#"{"metadata":"#);
-    send(&api, cut).await.fails(400, "BadRequest");
+    send(&api, truncated).await.fails(400, "BadRequest");
     let dry = format!("{CONFIG_MAPS}?dryRun=Some");
     post(&api, &dry, &config_map("a", &json!({})))
         .await
@@ -242,10 +242,10 @@ async fn tables_and_metadata_are_served_when_asked() {
     assert_eq!(table["kind"], "Table");
     assert_eq!(table["rows"][0]["cells"][0], "a");
     assert_eq!(table["rows"][0]["object"]["kind"], "PartialObjectMetadata");
-    let whole = get_as(&api, &format!("{uri}?includeObject=Object"), TABLE)
+    let full = get_as(&api, &format!("{uri}?includeObject=Object"), TABLE)
         .await
         .json();
-    assert_eq!(whole["rows"][0]["object"]["data"]["k"], "v");
+    assert_eq!(full["rows"][0]["object"]["data"]["k"], "v");
     let bare = get_as(&api, &format!("{uri}?includeObject=None"), TABLE)
         .await
         .json();
@@ -285,7 +285,7 @@ async fn run_pod(backend: &Addr<Backend>, api: &impl Api, log: &[&'static str]) 
 
 /// Once, about 256 clients that followed idle logs kept all other clients from reading any log.
 #[actix_web::test]
-async fn follower_of_a_silent_log_gives_way_to_new_readers() {
+async fn followers_of_an_idle_log_do_not_block_new_readers() {
     let (backend, api) = start().await;
     let pod =
         json!({"metadata": {"name": "p"}, "spec": {"containers": [{"name": "a", "image": "i"}]}});
@@ -302,7 +302,7 @@ async fn follower_of_a_silent_log_gives_way_to_new_readers() {
     assert_eq!(get(&api, &format!("{PODS}/p/log")).await.text(), "one\n");
     let first = followers.pop_front().unwrap();
     let cut_off = actix_web::body::to_bytes(first).await;
-    assert!(cut_off.is_err(), "it must not look like the log's end");
+    assert!(cut_off.is_err(), "a cut stream must end with an error");
 }
 
 #[actix_web::test]
@@ -365,8 +365,8 @@ async fn version_health_status_and_metrics_are_served() {
     assert_eq!(get(&api, "/kagero/v1/status").await.json()["leader"], "n1");
     get(&api, CONFIG_MAPS).await;
     let metrics = get(&api, "/metrics").await;
-    let counted = r#"apiserver_request_total{code="200",resource="configmaps",verb="LIST"} 1"#;
-    assert!(metrics.text().contains(counted), "{}", metrics.text());
+    let sample = r#"apiserver_request_total{code="200",resource="configmaps",verb="LIST"} 1"#;
+    assert!(metrics.text().contains(sample), "{}", metrics.text());
     assert!(
         metrics
             .text()
@@ -417,10 +417,10 @@ async fn schemas_can_be_cached_by_their_hash() {
     let v2 = get(&api, "/openapi/v2").await;
     assert_eq!(v2.json()["swagger"], "2.0");
     let tag = v2.header("etag").to_owned();
-    let again = TestRequest::get()
+    let cached = TestRequest::get()
         .uri("/openapi/v2")
         .insert_header(("if-none-match", tag.clone()));
-    assert_eq!(send(&api, again).await.code, 304);
+    assert_eq!(send(&api, cached).await.code, 304);
     let protobuf = TestRequest::get().uri("/openapi/v2").insert_header((
         "accept",
         "application/com.github.proto-openapi.spec.v2@v1.0+protobuf",
@@ -437,10 +437,10 @@ async fn schemas_can_be_cached_by_their_hash() {
     assert!(document.json()["components"]["schemas"].is_object());
     assert_eq!(document.header("cache-control"), "public, immutable");
     let tag = document.header("etag").to_owned();
-    let again = TestRequest::get()
+    let cached = TestRequest::get()
         .uri(&url)
         .insert_header(("if-none-match", tag));
-    assert_eq!(send(&api, again).await.code, 304);
+    assert_eq!(send(&api, cached).await.code, 304);
     get(&api, "/openapi/v3/apis/nothing/v1")
         .await
         .fails(404, "NotFound");
@@ -454,8 +454,8 @@ async fn a_termination_notice_is_passed_to_the_nodes_process() {
         "name": "n1", "address": "a:1", "api": "a:2", "machineId": "m", "bootId": "b", "mayVote": true, "labels": {},
     });
     let contact = Contact::decode(contact.to_string().as_bytes()).unwrap();
-    let registers = Submit(vec![register(None, PeerId(0xaa), &contact)]);
-    assert!(backend.send(registers).await.unwrap()[0].is_ok());
+    let submit = Submit(vec![register(None, PeerId(0xaa), &contact)]);
+    assert!(backend.send(submit).await.unwrap()[0].is_ok());
     let foreign = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "foreign"}});
     assert_eq!(post(&api, "/api/v1/nodes", &foreign).await.code, 201);
     let evict = |node: &str, in_ms: u64| json!({"node": node, "inMs": in_ms});
@@ -478,11 +478,11 @@ async fn a_termination_notice_is_passed_to_the_nodes_process() {
     assert_eq!(refused["message"], r#"nodes "n2" not found"#);
     let foreign = post(&api, EVICTIONS, &evict("foreign", 0)).await;
     foreign.fails(409, "Conflict");
-    let late = post(&api, EVICTIONS, &evict("n1", 86_400_001)).await;
-    late.fails(400, "BadRequest");
-    let more = json!({"node": "n1", "inMs": 1, "force": true});
-    let more = post(&api, EVICTIONS, &more).await;
-    more.fails(400, "BadRequest");
+    let too_late = post(&api, EVICTIONS, &evict("n1", 86_400_001)).await;
+    too_late.fails(400, "BadRequest");
+    let unknown_field = json!({"node": "n1", "inMs": 1, "force": true});
+    let unknown_field = post(&api, EVICTIONS, &unknown_field).await;
+    unknown_field.fails(400, "BadRequest");
     get(&api, EVICTIONS).await.fails(405, "MethodNotAllowed");
 }
 
@@ -490,28 +490,28 @@ async fn a_termination_notice_is_passed_to_the_nodes_process() {
 async fn all_verbs_work(collection: &str, object: Value, has_status: bool) {
     let (_backend, api) = start().await;
     let merge = "application/merge-patch+json";
-    let made = post(&api, collection, &object).await;
-    assert_eq!(made.code, 201, "{}", made.text());
-    let made = made.json();
+    let created = post(&api, collection, &object).await;
+    assert_eq!(created.code, 201, "{}", created.text());
+    let created = created.json();
     let uri = format!(
         "{collection}/{}",
-        made["metadata"]["name"].as_str().unwrap()
+        created["metadata"]["name"].as_str().unwrap()
     );
-    assert_eq!(get(&api, &uri).await.json(), made);
+    assert_eq!(get(&api, &uri).await.json(), created);
     assert_eq!(
         get(&api, collection).await.json()["items"][0]["spec"],
-        made["spec"]
+        created["spec"]
     );
 
     let label = json!({"metadata": {"labels": {"a": "b"}}});
     let patched = patch(&api, &uri, merge, &label).await.json();
     assert_eq!(patched["metadata"]["labels"]["a"], "b");
-    let since = made["metadata"]["resourceVersion"].as_str().unwrap();
+    let since = created["metadata"]["resourceVersion"].as_str().unwrap();
     let watch = format!("{collection}?watch=1&timeoutSeconds=1&resourceVersion={since}");
-    let seen = get(&api, &watch).await;
-    let seen: Value = serde_json::from_str(seen.text().lines().next().unwrap()).unwrap();
+    let event = get(&api, &watch).await;
+    let event: Value = serde_json::from_str(event.text().lines().next().unwrap()).unwrap();
     assert_eq!(
-        (&seen["type"], &seen["object"]),
+        (&event["type"], &event["object"]),
         (&json!("MODIFIED"), &patched)
     );
     if has_status {
@@ -522,21 +522,21 @@ async fn all_verbs_work(collection: &str, object: Value, has_status: bool) {
             .json();
         assert_eq!(written["status"], status["status"]);
         assert_eq!(
-            written["spec"], made["spec"],
-            "only the status is written there"
+            written["spec"], created["spec"],
+            "the status subresource must not change the spec"
         );
         let put = TestRequest::put().uri(&format!("{uri}/status"));
         assert_eq!(send(&api, put.set_json(&written)).await.code, 200);
     }
-    let gone = send(&api, TestRequest::delete().uri(&uri)).await;
-    assert_eq!(gone.code, 200);
+    let deleted = send(&api, TestRequest::delete().uri(&uri)).await;
+    assert_eq!(deleted.code, 200);
     assert_eq!(post(&api, collection, &object).await.code, 201);
-    let gone = send(
+    let deleted = send(
         &api,
         TestRequest::delete().uri(&format!("{collection}?labelSelector=!a")),
     )
     .await;
-    assert_eq!(gone.code, 200);
+    assert_eq!(deleted.code, 200);
     assert_eq!(get(&api, collection).await.json()["items"], json!([]));
 }
 

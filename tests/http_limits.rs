@@ -42,13 +42,13 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 fn on_a_small_stack<F: Future<Output = ()>>(test: impl FnOnce() -> F + Send + 'static) {
     let run = move || actix_web::rt::System::new().block_on(test());
     let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
-    let ended = thread.spawn(run).unwrap().join();
-    if let Err(panic) = ended {
+    let result = thread.spawn(run).unwrap().join();
+    if let Err(panic) = result {
         std::panic::resume_unwind(panic);
     }
 }
 
-async fn in_time(api: &impl Api, request: TestRequest) -> Answer {
+async fn send_timed(api: &impl Api, request: TestRequest) -> Answer {
     let start = Instant::now();
     let answer = send(api, request).await;
     assert!(start.elapsed() < TIMEOUT, "{:?}", start.elapsed());
@@ -58,22 +58,22 @@ async fn in_time(api: &impl Api, request: TestRequest) -> Answer {
 async fn create(api: &impl Api, media_type: &'static str, body: impl Into<Vec<u8>>) -> Answer {
     let request = TestRequest::post().uri(&format!("{CONFIG_MAPS}?dryRun=All"));
     let request = request.insert_header(("content-type", media_type));
-    in_time(api, request.set_payload(body.into())).await
+    send_timed(api, request.set_payload(body.into())).await
 }
 
 async fn patch(api: &impl Api, name: &str, media_type: &'static str, body: &Value) -> Answer {
     let request = TestRequest::patch().uri(&format!("{CONFIG_MAPS}/{name}?dryRun=All"));
     let request = request.insert_header(("content-type", media_type));
-    in_time(api, request.set_payload(body.to_string())).await
+    send_timed(api, request.set_payload(body.to_string())).await
 }
 
 async fn get(api: &impl Api, uri: &str) -> Answer {
-    in_time(api, TestRequest::get().uri(uri)).await
+    send_timed(api, TestRequest::get().uri(uri)).await
 }
 
 /// Asserts that a request was refused because it exceeds a bound, with a message that contains these words.
 #[track_caller]
-fn refused(answer: &Answer, words: &[&str]) {
+fn assert_refused(answer: &Answer, words: &[&str]) {
     let status = answer.json();
     let message = status["message"].as_str().unwrap_or_default();
     assert!(
@@ -110,7 +110,7 @@ fn nested(depth: usize, in_lists: bool) -> Value {
 }
 
 /// A ConfigMap with an unknown field. The API drops the field with a warning, but must parse it first.
-fn with(unknown: &Value) -> String {
+fn with_unknown(unknown: &Value) -> String {
     format!(r#"{{"metadata":{{"name":"x"}},"unknown":{unknown}}}"#)
 }
 
@@ -121,10 +121,10 @@ fn the_depth_of_bodies_is_bounded() {
         for in_lists in [true, false] {
             for media_type in [JSON, YAML] {
                 // The object itself is one level.
-                let within = with(&nested(DEPTH_MAX - 1, in_lists));
+                let within = with_unknown(&nested(DEPTH_MAX - 1, in_lists));
                 assert_accepted(&create(&api, media_type, within).await);
-                let beyond = with(&nested(DEPTH_MAX, in_lists));
-                refused(
+                let beyond = with_unknown(&nested(DEPTH_MAX, in_lists));
+                assert_refused(
                     &create(&api, media_type, beyond).await,
                     &["unknown", "Too deep"],
                 );
@@ -135,26 +135,26 @@ fn the_depth_of_bodies_is_bounded() {
         ] {
             for media_type in [JSON, YAML] {
                 let body = open.repeat(BODY_BYTES_MAX / open.len());
-                refused(&create(&api, media_type, body).await, &[]);
+                assert_refused(&create(&api, media_type, body).await, &[]);
             }
         }
     });
 }
 
 #[test]
-fn the_depth_of_what_a_patch_makes_is_bounded() {
+fn the_depth_of_a_patched_object_is_bounded() {
     on_a_small_stack(async || {
         let (_backend, api) = start().await;
         assert_accepted(&post(&api, CONFIG_MAPS, &config_map("x", &json!({}))).await);
         for media_type in [MERGE_PATCH, STRATEGIC_PATCH] {
-            let of = |depth| json!({"unknown": nested(depth, false)});
-            assert_accepted(&patch(&api, "x", media_type, &of(DEPTH_MAX - 1)).await);
-            let beyond = patch(&api, "x", media_type, &of(DEPTH_MAX)).await;
-            refused(&beyond, &["unknown", "Too deep"]);
+            let build = |depth| json!({"unknown": nested(depth, false)});
+            assert_accepted(&patch(&api, "x", media_type, &build(DEPTH_MAX - 1)).await);
+            let beyond = patch(&api, "x", media_type, &build(DEPTH_MAX)).await;
+            assert_refused(&beyond, &["unknown", "Too deep"]);
         }
         // Copies an object of half the maximum depth into its own innermost part: once exactly up to the limit, once
         // one level deeper.
-        for (more, operation) in [
+        for (excess, operation) in [
             (0, "copy"),
             (1, "copy"),
             (0, "move"),
@@ -163,21 +163,21 @@ fn the_depth_of_what_a_patch_makes_is_bounded() {
             (1, "add"),
         ] {
             let half = DEPTH_MAX / 2;
-            let inner = format!("/b{}", "/a".repeat(half - 1 + more));
+            let inner = format!("/b{}", "/a".repeat(half - 1 + excess));
             let last = match operation {
                 "add" => json!({"op": "add", "path": inner, "value": nested(half, false)}),
                 _ => json!({"op": operation, "from": "/c", "path": inner}),
             };
             let operations = json!([
-                {"op": "add", "path": "/b", "value": nested(half + more, false)},
+                {"op": "add", "path": "/b", "value": nested(half + excess, false)},
                 {"op": "add", "path": "/c", "value": nested(half, false)},
                 last,
             ]);
             let answer = patch(&api, "x", JSON_PATCH, &operations).await;
-            if more == 0 {
+            if excess == 0 {
                 assert_accepted(&answer);
             } else {
-                refused(&answer, &["operation 2", "/b/a", "Too deep"]);
+                assert_refused(&answer, &["operation 2", "/b/a", "Too deep"]);
             }
         }
     });
@@ -197,7 +197,7 @@ fn copies_into_themselves_are_harmless() {
             operations.push(json!({"op": "copy", "from": "/z", "path": path}));
         }
         let answer = patch(&api, "x", JSON_PATCH, &operations.into()).await;
-        refused(&answer, &["operation 1", "/z/a", "Too deep"]);
+        assert_refused(&answer, &["operation 1", "/z/a", "Too deep"]);
     });
 }
 
@@ -206,20 +206,20 @@ fn the_number_of_values_is_bounded() {
     on_a_small_stack(async || {
         let (_backend, api) = start().await;
         // Values beside the list's items: the object, its metadata, the name, and the list.
-        let others = 4;
+        let overhead = 4;
         for (media_type, items) in [(JSON, &["0", "[]", "{}"][..]), (YAML, &["{}"])] {
             for item in items {
                 let list = |items: usize| format!("[{}]", vec![*item; items].join(","));
-                let of =
+                let build =
                     |items| format!(r#"{{"metadata":{{"name":"x"}},"unknown":{}}}"#, list(items));
-                assert_accepted(&create(&api, media_type, of(VALUES_MAX - others)).await);
-                let beyond = create(&api, media_type, of(VALUES_MAX - others + 1)).await;
-                let message = format!("unknown[{}]", VALUES_MAX - others);
-                refused(&beyond, &[&message, "Too many"]);
+                assert_accepted(&create(&api, media_type, build(VALUES_MAX - overhead)).await);
+                let beyond = create(&api, media_type, build(VALUES_MAX - overhead + 1)).await;
+                let message = format!("unknown[{}]", VALUES_MAX - overhead);
+                assert_refused(&beyond, &[&message, "Too many"]);
             }
             // Many entries with the same key.
             let twice = format!("{{{}\"a\":0}}", r#""a":0,"#.repeat(VALUES_MAX));
-            refused(&create(&api, media_type, twice).await, &["a: Too many"]);
+            assert_refused(&create(&api, media_type, twice).await, &["a: Too many"]);
         }
         assert_accepted(&post(&api, CONFIG_MAPS, &config_map("x", &json!({}))).await);
         let list = vec![0; VALUES_MAX / 2 + 1];
@@ -228,7 +228,7 @@ fn the_number_of_values_is_bounded() {
             {"op": "copy", "from": "/b", "path": "/c"},
         ]);
         let twice = patch(&api, "x", JSON_PATCH, &operations).await;
-        refused(&twice, &["c[", "Too many"]);
+        assert_refused(&twice, &["c[", "Too many"]);
     });
 }
 
@@ -237,31 +237,31 @@ fn names_and_texts_are_bounded() {
     on_a_small_stack(async || {
         let (_backend, api) = start().await;
         for media_type in [JSON, YAML] {
-            let of = |bytes| with(&json!({"k".repeat(bytes): 1}));
-            assert_accepted(&create(&api, media_type, of(KEY_BYTES_MAX)).await);
-            let beyond = create(&api, media_type, of(KEY_BYTES_MAX + 1)).await;
-            refused(&beyond, &["unknown.kkk", "Too long"]);
+            let build = |bytes| with_unknown(&json!({"k".repeat(bytes): 1}));
+            assert_accepted(&create(&api, media_type, build(KEY_BYTES_MAX)).await);
+            let beyond = create(&api, media_type, build(KEY_BYTES_MAX + 1)).await;
+            assert_refused(&beyond, &["unknown.kkk", "Too long"]);
         }
         // An alias repeats a text without sending it again.
         let text = "x".repeat(1 << 20);
-        let of = |aliases| {
+        let build = |aliases| {
             format!(
                 "metadata: {{name: x}}\nunknown: [&a {text}{}]",
                 ", *a".repeat(aliases)
             )
         };
-        assert_accepted(&create(&api, YAML, of(1)).await);
-        refused(
-            &create(&api, YAML, of(2)).await,
+        assert_accepted(&create(&api, YAML, build(1)).await);
+        assert_refused(
+            &create(&api, YAML, build(2)).await,
             &["unknown[2]", "Too long"],
         );
-        let space = |bytes: usize| {
-            let object = with(&json!(1));
+        let padded = |bytes: usize| {
+            let object = with_unknown(&json!(1));
             format!("{object}{}", " ".repeat(bytes - object.len()))
         };
-        assert_accepted(&create(&api, JSON, space(BODY_BYTES_MAX)).await);
-        refused(
-            &create(&api, JSON, space(BODY_BYTES_MAX + 1)).await,
+        assert_accepted(&create(&api, JSON, padded(BODY_BYTES_MAX)).await);
+        assert_refused(
+            &create(&api, JSON, padded(BODY_BYTES_MAX + 1)).await,
             &["too large"],
         );
     });
@@ -280,14 +280,14 @@ fn the_work_of_patches_is_bounded() {
         let test = json!({"op": "test", "path": "/b", "value": 1});
         assert_accepted(&run(json!(1), test.clone(), PATCH_OPERATIONS_MAX - 1).await);
         let beyond = run(json!(1), test, PATCH_OPERATIONS_MAX).await;
-        refused(&beyond, &["maximum operations"]);
+        assert_refused(&beyond, &["maximum operations"]);
 
         let long = "x".repeat(1 << 20);
         let copies = PATCH_COPIED_BYTES_MAX / long.len();
         let copy = json!({"op": "copy", "from": "/b", "path": "/c"});
         let within = run(json!(long), copy.clone(), copies - 1).await;
         assert_accepted(&within);
-        refused(
+        assert_refused(
             &run(json!(long), copy, copies).await,
             &["/c", "copy in all"],
         );
@@ -297,13 +297,13 @@ fn the_work_of_patches_is_bounded() {
         let replace = json!({"op": "add", "path": "/b/0", "value": 0});
         assert_accepted(&run(json!(list), replace.clone(), shifts / 2).await);
         let beyond = run(json!(list), replace, shifts).await;
-        refused(&beyond, &["/b/0", "move in lists"]);
+        assert_refused(&beyond, &["/b/0", "move in lists"]);
 
         let moves = PATCH_PLACED_VALUES_MAX / list.len();
         let to_itself = json!({"op": "move", "from": "/b", "path": "/b"});
         assert_accepted(&run(json!(list), to_itself.clone(), moves - 2).await);
         let beyond = run(json!(list), to_itself, moves).await;
-        refused(&beyond, &["/b", "add, move and copy in all"]);
+        assert_refused(&beyond, &["/b", "add, move and copy in all"]);
     });
 }
 
@@ -321,18 +321,18 @@ fn patches_of_the_same_element_are_bounded() {
             let body = json!({"spec": {"containers": containers}}).to_string();
             let request = TestRequest::patch().uri("/api/v1/namespaces/default/pods/p?dryRun=All");
             let request = request.insert_header(("content-type", STRATEGIC_PATCH));
-            let answer = in_time(&api, request.set_payload(body)).await;
+            let answer = send_timed(&api, request.set_payload(body)).await;
             if within {
                 assert_accepted(&answer);
             } else {
-                refused(&answer, &["spec.containers", "Too many"]);
+                assert_refused(&answer, &["spec.containers", "Too many"]);
             }
         }
     });
 }
 
 #[test]
-fn addresses_are_bounded() {
+fn urls_are_bounded() {
     on_a_small_stack(async || {
         let (_backend, api) = start().await;
         let path = |bytes: usize| {
@@ -341,40 +341,40 @@ fn addresses_are_bounded() {
                 "x".repeat(bytes - CONFIG_MAPS.len() - 1)
             )
         };
-        refused(&get(&api, &path(PATH_BYTES_MAX)).await, &["not found"]);
-        refused(
+        assert_refused(&get(&api, &path(PATH_BYTES_MAX)).await, &["not found"]);
+        assert_refused(
             &get(&api, &path(PATH_BYTES_MAX + 1)).await,
             &["path: Too long"],
         );
         let segments = format!("/api/v1{}", "/a".repeat(30_000));
-        refused(&get(&api, &segments).await, &["path: Too long"]);
+        assert_refused(&get(&api, &segments).await, &["path: Too long"]);
 
         let query = |bytes: usize| format!("{CONFIG_MAPS}?a=1&pretty={}", "x".repeat(bytes - 11));
         assert_accepted(&get(&api, &query(QUERY_BYTES_MAX)).await);
         let beyond = get(&api, &query(QUERY_BYTES_MAX + 1)).await;
-        refused(&beyond, &["query: Too long", "pretty"]);
+        assert_refused(&beyond, &["query: Too long", "pretty"]);
         let parameters = |number: usize| format!("{CONFIG_MAPS}?{}", vec!["a=1"; number].join("&"));
         assert_accepted(&get(&api, &parameters(QUERY_PARAMETERS_MAX)).await);
         let beyond = get(&api, &parameters(QUERY_PARAMETERS_MAX + 1)).await;
-        refused(&beyond, &["a: Too many"]);
+        assert_refused(&beyond, &["a: Too many"]);
 
         let token = |bytes: usize| format!("{CONFIG_MAPS}?continue={}", "x".repeat(bytes));
         let within = get(&api, &token(CONTINUE_BYTES_MAX)).await;
-        refused(&within, &["continue key is not valid"]);
-        refused(
+        assert_refused(&within, &["continue key is not valid"]);
+        assert_refused(
             &get(&api, &token(CONTINUE_BYTES_MAX + 1)).await,
             &["continue: Too long"],
         );
 
         let accept = |bytes: usize| format!("application/json{}", ",".repeat(bytes - 16));
-        let asking = |accept: String| {
+        let with_accept = |accept: String| {
             TestRequest::get()
                 .uri(CONFIG_MAPS)
                 .insert_header(("accept", accept))
         };
-        assert_accepted(&in_time(&api, asking(accept(ACCEPT_BYTES_MAX))).await);
-        let beyond = in_time(&api, asking(accept(ACCEPT_BYTES_MAX + 1))).await;
-        refused(&beyond, &["Accept: Too long"]);
+        assert_accepted(&send_timed(&api, with_accept(accept(ACCEPT_BYTES_MAX))).await);
+        let beyond = send_timed(&api, with_accept(accept(ACCEPT_BYTES_MAX + 1))).await;
+        assert_refused(&beyond, &["Accept: Too long"]);
     });
 }
 
@@ -386,18 +386,18 @@ fn selectors_are_bounded() {
             ("labelSelector", "!a"),
             ("fieldSelector", "metadata.name!=a"),
         ] {
-            let of = |number: usize| {
+            let build = |number: usize| {
                 let terms = vec![term; number].join(",");
                 let terms: String =
                     url::form_urlencoded::byte_serialize(terms.as_bytes()).collect();
                 format!("{CONFIG_MAPS}?{parameter}={terms}")
             };
-            assert_accepted(&get(&api, &of(SELECTOR_REQUIREMENTS_MAX)).await);
-            let beyond = get(&api, &of(SELECTOR_REQUIREMENTS_MAX + 1)).await;
-            refused(&beyond, &[parameter, "Too many"]);
+            assert_accepted(&get(&api, &build(SELECTOR_REQUIREMENTS_MAX)).await);
+            let beyond = get(&api, &build(SELECTOR_REQUIREMENTS_MAX + 1)).await;
+            assert_refused(&beyond, &[parameter, "Too many"]);
         }
         let deployments = "/apis/apps/v1/namespaces/default/deployments?dryRun=All";
-        let of = |requirements: usize, values: usize| {
+        let build = |requirements: usize, values: usize| {
             let values: Vec<String> = (0..values).map(|value| format!("v{value}")).collect();
             let expression = json!({"key": "a", "operator": "In", "values": values});
             json!({"metadata": {"name": "d"}, "spec": {
@@ -411,7 +411,7 @@ fn selectors_are_bounded() {
             (1, SELECTOR_VALUES_MAX, true),
             (1, SELECTOR_VALUES_MAX + 1, false),
         ] {
-            let answer = post(&api, deployments, &of(requirements, values)).await;
+            let answer = post(&api, deployments, &build(requirements, values)).await;
             if within {
                 assert_accepted(&answer);
             } else {
@@ -448,29 +448,29 @@ fn field(tag: usize, inner: &[u8]) -> Vec<u8> {
 fn protobuf_has_the_same_bounds() {
     on_a_small_stack(async || {
         let (_backend, api) = start().await;
-        let of = |raw: Vec<u8>| {
-            let ty = [field(1, b"v1"), field(2, b"ConfigMap")].concat();
-            [b"k8s\0".to_vec(), field(1, &ty), field(2, &raw)].concat()
+        let build = |raw: Vec<u8>| {
+            let type_meta = [field(1, b"v1"), field(2, b"ConfigMap")].concat();
+            [b"k8s\0".to_vec(), field(1, &type_meta), field(2, &raw)].concat()
         };
         let metadata = |inner: Vec<u8>| field(1, &[field(1, b"x"), inner].concat());
         let protobuf = "application/vnd.kubernetes.protobuf";
         // Entries of `data` without key and value take two bytes each, and only the last one is kept.
         let data =
-            |entries: usize| of([metadata(Vec::new()), field(2, b"").repeat(entries)].concat());
+            |entries: usize| build([metadata(Vec::new()), field(2, b"").repeat(entries)].concat());
         let within = create(&api, protobuf, data(VALUES_MAX / 2)).await;
-        refused(&within, &["data"]);
+        assert_refused(&within, &["data"]);
         let beyond = create(&api, protobuf, data(VALUES_MAX + 1)).await;
-        refused(&beyond, &["data: Too many"]);
+        assert_refused(&beyond, &["data: Too many"]);
         // `managedFields` contains JSON inside protobuf.
         let managed = |depth: usize| {
             let fields = field(1, nested(depth, false).to_string().as_bytes());
-            of(metadata(field(17, &field(7, &fields))))
+            build(metadata(field(17, &field(7, &fields))))
         };
         // Four levels enclose it: the object, its metadata, the list and the list's element.
         assert_accepted(&create(&api, protobuf, managed(DEPTH_MAX - 4)).await);
         for depth in [DEPTH_MAX - 3, DEPTH_MAX + 1] {
             let beyond = create(&api, protobuf, managed(depth)).await;
-            refused(&beyond, &["managedFields", "Too deep"]);
+            assert_refused(&beyond, &["managedFields", "Too deep"]);
         }
     });
 }
@@ -537,7 +537,7 @@ proptest! {
 
     /// A YAML body that repeats any piece many times must be answered quickly.
     #[test]
-    fn repeated_yaml_is_answered_soon(before in yaml_pieces(), pieces in yaml_pieces()) {
+    fn repeated_yaml_is_parsed_quickly(before in yaml_pieces(), pieces in yaml_pieces()) {
         let piece = pieces.concat();
         let body = before.concat() + &piece.repeat(30_000 / piece.len());
         let start = Instant::now();

@@ -27,8 +27,8 @@ async fn list_chunks() {
     assert_eq!(first["kind"], "ConfigMapList");
     assert_eq!(first["metadata"]["remainingItemCount"], 6);
     post(&api, CONFIG_MAPS, &config_map("c-00005x", &json!({}))).await;
-    let whole = get(&api, &format!("{CONFIG_MAPS}?limit=0")).await.json();
-    assert_eq!(names(&whole).len(), 11);
+    let unpaged = get(&api, &format!("{CONFIG_MAPS}?limit=0")).await.json();
+    assert_eq!(names(&unpaged).len(), 11);
     let (mut all, mut list) = (names(&first), first.clone());
     while let Some(token) = list["metadata"]["continue"].as_str() {
         list = get(&api, &format!("{CONFIG_MAPS}?limit=4&continue={token}"))
@@ -91,7 +91,7 @@ async fn long_lists_are_streamed_whole() {
 }
 
 #[actix_web::test]
-async fn selectors_and_versions_select() {
+async fn lists_honour_selectors_and_resource_versions() {
     let (backend, api) = start().await;
     fill(&backend, 4).await;
     let one = get(
@@ -103,18 +103,18 @@ async fn selectors_and_versions_select() {
     assert_eq!(names(&one), ["c-00002"]);
     let both = "labelSelector=n%3D1&fieldSelector=metadata.name%3Dc-00002";
     assert!(names(&get(&api, &format!("{CONFIG_MAPS}?{both}")).await.json()).is_empty());
-    let not = get(
+    let others = get(
         &api,
         &format!("{CONFIG_MAPS}?fieldSelector=metadata.name!%3Dc-00002"),
     )
     .await
     .json();
-    assert_eq!(names(&not).len(), 3);
-    let now = one["metadata"]["resourceVersion"].as_str().unwrap();
+    assert_eq!(names(&others).len(), 3);
+    let current = one["metadata"]["resourceVersion"].as_str().unwrap();
     let exact = |revision: &str| {
         format!("{CONFIG_MAPS}?resourceVersion={revision}&resourceVersionMatch=Exact")
     };
-    assert_eq!(get(&api, &exact(now)).await.code, 200);
+    assert_eq!(get(&api, &exact(current)).await.code, 200);
     get(&api, &exact("1")).await.fails(410, "Expired");
 }
 
@@ -153,7 +153,7 @@ async fn a_watch_sends_existing_objects_and_then_changes() {
     );
 }
 
-async fn set(api: &impl Api, name: &str, labels: &Value, data: &str) -> String {
+async fn update(api: &impl Api, name: &str, labels: &Value, data: &str) -> String {
     let change = json!({"metadata": {"labels": labels}, "data": {"k": data}});
     let uri = format!("{CONFIG_MAPS}/{name}");
     let changed = patch(api, &uri, "application/merge-patch+json", &change).await;
@@ -180,14 +180,14 @@ async fn watch_leaves_selector() {
     let uri = format!("{CONFIG_MAPS}?watch=1&labelSelector=on%3Dyes&resourceVersion={from}");
     let mut watch = Lines::open(&api, &uri, "").await;
     for on in ["yes", "no", "still-no", "yes"] {
-        set(&api, "a", &json!({"on": on}), on).await;
+        update(&api, "a", &json!({"on": on}), on).await;
     }
     assert_eq!(watch.event().await, event("ADDED", "a"));
     let left = watch.next().await.unwrap();
     assert_eq!(left["type"], "DELETED");
     assert_eq!(left["object"]["metadata"]["labels"]["on"], "yes");
     assert_eq!(watch.event().await, event("ADDED", "a"));
-    set(&api, "a", &json!({"on": "yes"}), "changed").await;
+    update(&api, "a", &json!({"on": "yes"}), "changed").await;
     assert_eq!(watch.event().await, event("MODIFIED", "a"));
     remove(&api, "a").await;
     assert_eq!(watch.event().await, event("DELETED", "a"));
@@ -197,16 +197,16 @@ async fn watch_leaves_selector() {
 #[actix_web::test]
 async fn a_watch_can_be_requested_by_its_path() {
     let (_backend, api) = start().await;
-    let all = CONFIG_MAPS.replace("/v1/", "/v1/watch/");
-    let mut watch = Lines::open(&api, &all, "").await;
-    let mut one = Lines::open(&api, &format!("{all}/b?watch=false"), "").await;
+    let watch_path = CONFIG_MAPS.replace("/v1/", "/v1/watch/");
+    let mut watch = Lines::open(&api, &watch_path, "").await;
+    let mut single_watch = Lines::open(&api, &format!("{watch_path}/b?watch=false"), "").await;
     for name in ["a", "b"] {
         post(&api, CONFIG_MAPS, &config_map(name, &json!({}))).await;
         assert_eq!(watch.event().await, event("ADDED", name));
     }
-    assert_eq!(one.event().await, event("ADDED", "b"));
-    let written = post(&api, &all, &config_map("c", &json!({}))).await;
-    assert_eq!(written.code, 405);
+    assert_eq!(single_watch.event().await, event("ADDED", "b"));
+    let posted = post(&api, &watch_path, &config_map("c", &json!({}))).await;
+    assert_eq!(posted.code, 405);
 }
 
 #[actix_web::test]
@@ -219,7 +219,7 @@ async fn watch_label_filter() {
     let (mut a, mut b, mut both) = (open("a").await, open("b").await, open("a,b").await);
     for name in ["a", "b", "c"] {
         post(&api, CONFIG_MAPS, &config_map(name, &json!({"w": name}))).await;
-        set(&api, name, &json!({"w": name}), "changed").await;
+        update(&api, name, &json!({"w": name}), "changed").await;
         remove(&api, name).await;
     }
     // These final events prove that no other event came before them.
@@ -227,12 +227,12 @@ async fn watch_label_filter() {
         let last = config_map(&format!("last-{name}"), &json!({"w": name}));
         post(&api, CONFIG_MAPS, &last).await;
     }
-    let life = |name: &str| ["ADDED", "MODIFIED", "DELETED"].map(|what| event(what, name));
-    for expected in [life("a"), life("b")].as_flattened() {
+    let lifecycle = |name: &str| ["ADDED", "MODIFIED", "DELETED"].map(|what| event(what, name));
+    for expected in [lifecycle("a"), lifecycle("b")].as_flattened() {
         assert_eq!(both.event().await, *expected);
     }
     for (watch, name) in [(&mut a, "a"), (&mut b, "b")] {
-        for expected in life(name) {
+        for expected in lifecycle(name) {
             assert_eq!(watch.event().await, expected);
         }
         assert_eq!(watch.event().await, event("ADDED", &format!("last-{name}")));
@@ -244,12 +244,12 @@ async fn watch_from_version_and_watch_resume() {
     let (_backend, api) = start().await;
     let mut watch = Lines::open(&api, &format!("{CONFIG_MAPS}?watch=1"), "").await;
     post(&api, CONFIG_MAPS, &config_map("a", &json!({}))).await;
-    let first = set(&api, "a", &json!({}), "1").await;
+    let first = update(&api, "a", &json!({}), "1").await;
     assert_eq!(watch.event().await, event("ADDED", "a"));
     let seen = version(&watch.next().await.unwrap()["object"]);
     assert_eq!(seen, first);
     drop(watch);
-    let second = set(&api, "a", &json!({}), "2").await;
+    let second = update(&api, "a", &json!({}), "2").await;
     remove(&api, "a").await;
     let uri = format!("{CONFIG_MAPS}?watch=1&resourceVersion={seen}");
     let mut watch = Lines::open(&api, &uri, "").await;
@@ -270,7 +270,7 @@ async fn watch_same_order() {
         let name = format!("c{}", round % 4);
         match round / 4 % 3 {
             0 => drop(post(&api, CONFIG_MAPS, &config_map(&name, &json!({}))).await),
-            1 => drop(set(&api, &name, &json!({}), &round.to_string()).await),
+            1 => drop(update(&api, &name, &json!({}), &round.to_string()).await),
             _ => remove(&api, &name).await,
         }
         let version = version(&first.next().await.unwrap()["object"]);
@@ -307,7 +307,7 @@ async fn one_name_is_watched_by_key() {
 #[actix_web::test]
 async fn a_watch_ends_in_time_with_a_bookmark() {
     let (_backend, api) = start().await;
-    let made = post(
+    let created = post(
         &api,
         "/api/v1/namespaces",
         &json!({"metadata": {"name": "other"}}),
@@ -321,7 +321,7 @@ async fn a_watch_ends_in_time_with_a_bookmark() {
     assert_eq!(bookmark["object"]["kind"], "ConfigMap");
     let revisions = (
         &bookmark["object"]["metadata"]["resourceVersion"],
-        &made["metadata"]["resourceVersion"],
+        &created["metadata"]["resourceVersion"],
     );
     assert_eq!(
         revisions.0, revisions.1,
@@ -404,7 +404,7 @@ async fn a_watcher_that_does_not_read_is_cut_off() {
     }
     assert!(
         watch.next().await.is_none(),
-        "no gap is ever skipped in silence"
+        "the watch must end instead of skipping events"
     );
 }
 
@@ -430,7 +430,7 @@ async fn a_large_object_is_sent_to_all_in_small_pieces_and_without_a_copy() {
     let mut object = config_map("large", &json!({}));
     object["data"]["k"] = "x".repeat(LARGE).into();
     assert_eq!(post(&api, CONFIG_MAPS, &object).await.code, 201);
-    let mut places = Vec::new();
+    let mut pointers = Vec::new();
     for uri in [
         "?watch=true",
         "?watch=true&resourceVersion=1",
@@ -441,18 +441,18 @@ async fn a_large_object_is_sent_to_all_in_small_pieces_and_without_a_copy() {
         let uri = format!("{CONFIG_MAPS}{uri}");
         let response = api.call(TestRequest::get().uri(&uri).to_request()).await;
         let mut body = response.unwrap().into_body();
-        let (mut bytes, mut place) = (0, None);
+        let (mut bytes, mut pointer) = (0, None);
         while bytes < LARGE {
             let piece = poll_fn(|cx| Pin::new(&mut body).poll_next(cx)).await;
             let piece = piece.unwrap().unwrap();
             assert!(piece.len() <= 96 << 10, "{} bytes for {uri}", piece.len());
             bytes += piece.len();
             if piece.len() == 64 << 10 {
-                place.get_or_insert(piece.as_ptr());
+                pointer.get_or_insert(piece.as_ptr());
             }
         }
-        places.push(place.unwrap());
+        pointers.push(pointer.unwrap());
     }
-    places.dedup();
-    assert_eq!(places.len(), 1, "all are sent the same bytes");
+    pointers.dedup();
+    assert_eq!(pointers.len(), 1, "all responses share one buffer");
 }

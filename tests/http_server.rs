@@ -26,7 +26,7 @@ use proptest::prelude::*;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
-const DEADLINE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn request(method: &str, uri: &str, body: impl Into<Bytes>) -> Request<Full<Bytes>> {
     let builder = Request::builder()
@@ -44,7 +44,7 @@ async fn send(
         client.ready().await.unwrap();
         client.send_request(request).await.unwrap()
     };
-    tokio::time::timeout(DEADLINE, answered)
+    tokio::time::timeout(TIMEOUT, answered)
         .await
         .expect("an answer in time")
 }
@@ -96,7 +96,7 @@ async fn a_request_to_upgrade_is_refused_at_once() {
 #[actix_web::test]
 async fn a_request_that_offers_another_protocol_keeps_its_body() {
     let server = Server::start();
-    let offering = |method, path, body: Value| {
+    let with_h2c_offer = |method, path, body: Value| {
         let mut request = request(method, path, body.to_string());
         let headers = request.headers_mut();
         headers.insert("connection", "Upgrade, HTTP2-Settings".parse().unwrap());
@@ -104,7 +104,7 @@ async fn a_request_that_offers_another_protocol_keeps_its_body() {
         headers.insert("http2-settings", "AAMAAABk".parse().unwrap());
         request
     };
-    let create = offering(
+    let create = with_h2c_offer(
         "POST",
         "/api/v1/namespaces",
         json!({"metadata": {"name": "a"}}),
@@ -112,7 +112,7 @@ async fn a_request_that_offers_another_protocol_keeps_its_body() {
     let (code, _) = read(send(&mut server.client().await, create).await).await;
     assert_eq!(code, 201);
     let path = "/api/v1/namespaces/a";
-    let dry = offering("DELETE", path, json!({"dryRun": ["All"]}));
+    let dry = with_h2c_offer("DELETE", path, json!({"dryRun": ["All"]}));
     let (code, _) = read(send(&mut server.client().await, dry).await).await;
     assert_eq!(code, 200);
     let found = send(&mut server.client().await, request("GET", path, "")).await;
@@ -147,7 +147,7 @@ async fn bytes_other_than_http_are_refused() {
         .await
         .unwrap();
     let mut answer = Vec::new();
-    let read = tokio::time::timeout(DEADLINE, stream.read_to_end(&mut answer)).await;
+    let read = tokio::time::timeout(TIMEOUT, stream.read_to_end(&mut answer)).await;
     read.expect("the connection ends in time").unwrap();
     assert!(
         answer.starts_with(b"HTTP/1.1 400"),
@@ -168,7 +168,7 @@ async fn open_watches(client: &mut SendRequest<Full<Bytes>>) -> u64 {
 }
 
 #[actix_web::test]
-async fn a_quiet_watch_ends_with_its_client() {
+async fn an_idle_watch_ends_with_its_client() {
     let server = Server::start();
     let mut observer = server.client().await;
     let mut client = server.client().await;
@@ -181,8 +181,8 @@ async fn a_quiet_watch_ends_with_its_client() {
     );
     assert_eq!(open_watches(&mut observer).await, 1);
     drop((client, response));
-    let gone = async { while open_watches(&mut observer).await > 0 {} };
-    tokio::time::timeout(DEADLINE, gone)
+    let closed = async { while open_watches(&mut observer).await > 0 {} };
+    tokio::time::timeout(TIMEOUT, closed)
         .await
         .expect("the watch ends with its client");
 }
@@ -193,8 +193,8 @@ async fn a_watch_ends_even_if_its_client_reads_nothing() {
     let mut observer = server.client().await;
     // More than fits into the stream, so that the server cannot finish writing.
     for n in 0..20 {
-        let notes = json!({"a": "x".repeat(100_000)});
-        let body = json!({"metadata": {"name": format!("n{n}"), "annotations": notes}});
+        let annotations = json!({"a": "x".repeat(100_000)});
+        let body = json!({"metadata": {"name": format!("n{n}"), "annotations": annotations}});
         let create = request("POST", "/api/v1/namespaces", body.to_string());
         assert_eq!(read(send(&mut observer, create).await).await.0, 201);
     }
@@ -202,9 +202,9 @@ async fn a_watch_ends_even_if_its_client_reads_nothing() {
     let head = "GET /api/v1/namespaces?watch=true&timeoutSeconds=1 HTTP/1.1\r\nhost: test\r\n\r\n";
     stream.write_all(head.as_bytes()).await.unwrap();
     let opened = async { while open_watches(&mut observer).await == 0 {} };
-    tokio::time::timeout(DEADLINE, opened).await.unwrap();
+    tokio::time::timeout(TIMEOUT, opened).await.unwrap();
     let ended = async { while open_watches(&mut observer).await > 0 {} };
-    tokio::time::timeout(DEADLINE, ended)
+    tokio::time::timeout(TIMEOUT, ended)
         .await
         .expect("the watch ends though nobody reads it");
 }
@@ -221,7 +221,7 @@ async fn events_arrive_as_they_happen() {
         let (code, _) =
             read(send(&mut writer, request("POST", "/api/v1/namespaces", body)).await).await;
         assert_eq!(code, 201);
-        let frame = tokio::time::timeout(DEADLINE, events.frame())
+        let frame = tokio::time::timeout(TIMEOUT, events.frame())
             .await
             .expect("an event in time");
         let line = frame.unwrap().unwrap().into_data().unwrap();
@@ -238,7 +238,7 @@ async fn exchange(server: &Server, bytes: &[u8]) -> String {
         let _ = write.write_all(bytes).await;
     };
     let both = async { tokio::join!(send, read.read_to_end(&mut answer)) };
-    let ((), ended) = tokio::time::timeout(DEADLINE, both)
+    let ((), ended) = tokio::time::timeout(TIMEOUT, both)
         .await
         .expect("the connection ends in time");
     ended.unwrap();
@@ -258,8 +258,8 @@ async fn a_head_beyond_its_bound_is_refused() {
         let (name, value) = ("a".repeat(name), "b".repeat(value));
         format!("GET /healthz HTTP/1.1\r\nhost: a\r\nconnection: close\r\n{name}: {value}\r\n\r\n")
     };
-    let others = head(0, 0).len();
-    let longest = HEAD_BYTES_MAX - others - 1;
+    let overhead = head(0, 0).len();
+    let longest = HEAD_BYTES_MAX - overhead - 1;
     for (name, value) in [(1, longest), (longest, 1)] {
         let within = exchange(&server, head(name, value).as_bytes()).await;
         assert!(within.starts_with("HTTP/1.1 200 "), "{name}: {within}");
@@ -280,7 +280,7 @@ async fn a_head_beyond_its_bound_is_refused() {
 }
 
 #[actix_web::test]
-async fn addresses_are_bounded_before_anything_looks_at_them() {
+async fn urls_are_bounded_before_they_are_parsed() {
     let server = Server::start();
     let mut client = server.client().await;
     let query = format!("/healthz?{}", "a".repeat(QUERY_BYTES_MAX));
@@ -313,15 +313,15 @@ async fn requests_pipelined_after_a_watch_are_not_read() {
     let server = Server::start();
     let mut stream = watch(&server, "", "").await;
     let more = b"GET / HTTP/1.1\r\nhost:\r\n\r\n".repeat(100);
-    let mut taken = 0;
-    let take = async {
-        while taken < 1_000_000 {
-            taken += stream.write(&more).await.unwrap();
+    let mut sent_bytes = 0;
+    let send_all = async {
+        while sent_bytes < 1_000_000 {
+            sent_bytes += stream.write(&more).await.unwrap();
         }
     };
-    let stuck = tokio::time::timeout(Duration::from_millis(500), take).await;
-    assert!(stuck.is_err(), "all of them are taken");
-    assert!(taken <= PIPE_BYTES + 17 * 1024, "{taken} bytes are taken");
+    let stuck = tokio::time::timeout(Duration::from_millis(500), send_all).await;
+    assert!(stuck.is_err(), "the server read all pipelined requests");
+    assert!(sent_bytes <= PIPE_BYTES + 17 * 1024, "{sent_bytes} bytes were read");
     assert_alive(&server).await;
 }
 
@@ -331,10 +331,10 @@ async fn other_tasks_run_between_the_requests_of_one_client() {
     const REQUESTS: usize = 300;
     let server = Server::start();
     let turns = Rc::new(Cell::new(0));
-    let counted = turns.clone();
+    let shared_turns = turns.clone();
     let counter = actix_rt::spawn(async move {
         loop {
-            counted.set(counted.get() + 1);
+            shared_turns.set(shared_turns.get() + 1);
             tokio::task::yield_now().await;
         }
     });
@@ -348,14 +348,14 @@ async fn other_tasks_run_between_the_requests_of_one_client() {
 
 /// A clock that advances each time it is read, as if all work took a long time.
 struct AdvancingClock {
-    looked: Cell<u32>,
+    readings: Cell<u32>,
     system: SystemClock,
 }
 
 impl Clock for AdvancingClock {
     fn now(&self) -> Duration {
-        self.looked.set(self.looked.get() + 1);
-        Duration::from_millis(20) * self.looked.get()
+        self.readings.set(self.readings.get() + 1);
+        Duration::from_millis(20) * self.readings.get()
     }
 
     fn wall(&self) -> jiff::Timestamp {
@@ -371,16 +371,16 @@ impl Clock for AdvancingClock {
 #[actix_web::test]
 async fn other_tasks_run_between_the_requests_of_many_clients() {
     const CLIENTS: usize = 90;
-    let (looked, system) = (Cell::new(0), SystemClock::new());
-    let server = Server::start_with(CLIENTS, Rc::new(AdvancingClock { looked, system }));
+    let (readings, system) = (Cell::new(0), SystemClock::new());
+    let server = Server::start_with(CLIENTS, Rc::new(AdvancingClock { readings, system }));
     let mut streams = Vec::new();
     for _ in 0..CLIENTS {
         streams.push(server.stream().await);
     }
     let turns = Rc::new(Cell::new(0));
-    let counted = turns.clone();
+    let shared_turns = turns.clone();
     let counter = actix_rt::spawn(poll_fn::<(), _>(move |cx| {
-        counted.set(counted.get() + 1);
+        shared_turns.set(shared_turns.get() + 1);
         cx.waker().wake_by_ref();
         Poll::Pending
     }));
@@ -397,8 +397,8 @@ async fn other_tasks_run_between_the_requests_of_many_clients() {
 
 #[actix_web::test]
 async fn idle_connections_do_not_block_new_clients() {
-    let server = Server::start_for(4);
-    let mut kept = Vec::new();
+    let server = Server::start_with_limit(4);
+    let mut streams = Vec::new();
     for unfinished in [
         "",
         "GET /healthz",
@@ -409,20 +409,20 @@ async fn idle_connections_do_not_block_new_clients() {
     {
         let mut stream = server.stream().await;
         stream.write_all(unfinished.as_bytes()).await.unwrap();
-        kept.push(stream);
+        streams.push(stream);
         assert_alive(&server).await;
     }
     // The server closed the first connections to make room for the others.
     let mut rest = Vec::new();
-    let ended = tokio::time::timeout(DEADLINE, kept[0].read_to_end(&mut rest)).await;
-    assert_eq!(ended.expect("it is closed").unwrap(), 0);
+    let ended = tokio::time::timeout(TIMEOUT, streams[0].read_to_end(&mut rest)).await;
+    assert_eq!(ended.expect("the connection is closed").unwrap(), 0);
 }
 
-/// Opens a watch without events, and sends `behind` after its request.
-async fn watch(server: &Server, headers: &str, behind: &str) -> DuplexStream {
+/// Opens a watch without events, and sends `trailing` after its request.
+async fn watch(server: &Server, headers: &str, trailing: &str) -> DuplexStream {
     let mut stream = server.stream().await;
     let request = "GET /api/v1/namespaces?watch=true HTTP/1.1\r\nhost: a\r\n";
-    let request = format!("{request}{headers}\r\n{behind}");
+    let request = format!("{request}{headers}\r\n{trailing}");
     stream.write_all(request.as_bytes()).await.unwrap();
     assert_answered(&mut stream).await;
     stream
@@ -430,34 +430,34 @@ async fn watch(server: &Server, headers: &str, behind: &str) -> DuplexStream {
 
 async fn assert_answered(stream: &mut DuplexStream) {
     let mut head = [0; 12];
-    let read = tokio::time::timeout(DEADLINE, stream.read_exact(&mut head));
+    let read = tokio::time::timeout(TIMEOUT, stream.read_exact(&mut head));
     read.await.expect("an answer in time").unwrap();
     assert_eq!(&head, b"HTTP/1.1 200");
 }
 
 /// hyper notices a closed connection only if no unread bytes follow the request.
 #[actix_web::test]
-async fn a_quiet_watch_ends_with_its_client_whatever_was_sent_behind_it() {
+async fn an_idle_watch_ends_with_its_client_despite_trailing_bytes() {
     let server = Server::start();
     let mut observer = server.client().await;
-    for (headers, behind) in [
+    for (headers, trailing) in [
         ("", "x"),
         ("", "GET /healthz HTTP/1.1\r\nhost: a\r\n\r\n"),
         ("content-length: 1\r\n", "xy"),
     ] {
-        let stream = watch(&server, headers, behind).await;
+        let stream = watch(&server, headers, trailing).await;
         assert_eq!(open_watches(&mut observer).await, 1);
         drop(stream);
-        let gone = async { while open_watches(&mut observer).await > 0 {} };
-        let gone = tokio::time::timeout(DEADLINE, gone).await;
-        assert!(gone.is_ok(), "{headers:?} {behind:?}");
+        let closed = async { while open_watches(&mut observer).await > 0 {} };
+        let closed = tokio::time::timeout(TIMEOUT, closed).await;
+        assert!(closed.is_ok(), "{headers:?} {trailing:?}");
     }
 }
 
 /// Once, the header of a watch counted as an unfinished request as long as the watch lasted.
 #[actix_web::test]
 async fn watches_with_long_heads_leave_room_for_others() {
-    let server = Server::start_for(1_000);
+    let server = Server::start_with_limit(1_000);
     let long = format!("a: {}\r\n", "b".repeat(HEAD_BYTES_MAX - 1_000));
     let mut watches = Vec::new();
     for _ in 0..800 {
@@ -468,7 +468,7 @@ async fn watches_with_long_heads_leave_room_for_others() {
 /// Once, each new connection closed the previous one, which had not sent its request yet.
 #[actix_web::test]
 async fn clients_that_connect_at_once_to_a_full_server_are_all_answered() {
-    let server = Server::start_for(8);
+    let server = Server::start_with_limit(8);
     let mut watches = Vec::new();
     for _ in 0..8 {
         watches.push(watch(&server, "", "").await);
@@ -477,7 +477,7 @@ async fn clients_that_connect_at_once_to_a_full_server_are_all_answered() {
     for _ in 0..5 {
         streams.push(server.stream().await);
     }
-    server.accepted().await;
+    server.await_accepted().await;
     for stream in &mut streams {
         let request = b"GET /healthz HTTP/1.1\r\nhost: a\r\n\r\n";
         stream.write_all(request).await.unwrap();
@@ -553,7 +553,7 @@ proptest! {
             };
             let mut answers = String::new();
             let both = async { tokio::join!(send, read.read_to_string(&mut answers)) };
-            tokio::time::timeout(DEADLINE, both).await.unwrap().1.unwrap();
+            tokio::time::timeout(TIMEOUT, both).await.unwrap().1.unwrap();
             answers
         });
         prop_assert_eq!(answers.matches("HTTP/1.1 ").count(), words.len() + 1);

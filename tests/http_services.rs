@@ -21,9 +21,9 @@ fn service(name: &str, labels: &Value) -> Value {
 async fn every_verb_works(api: &impl Api, group: &str, plural: &str, object: Value, change: Value) {
     let discovery = get(api, group).await.json();
     let resources = discovery["resources"].as_array().unwrap();
-    let found = resources.iter().find(|one| one["name"] == plural).unwrap();
-    assert!(found["verbs"].as_array().unwrap().len() >= 8, "{found}");
-    let namespace = if found["namespaced"] == true {
+    let resource = resources.iter().find(|one| one["name"] == plural).unwrap();
+    assert!(resource["verbs"].as_array().unwrap().len() >= 8, "{resource}");
+    let namespace = if resource["namespaced"] == true {
         "/namespaces/default"
     } else {
         ""
@@ -31,34 +31,34 @@ async fn every_verb_works(api: &impl Api, group: &str, plural: &str, object: Val
     let uri = format!("{group}{namespace}/{plural}");
     let mut watch = Lines::open(api, &format!("{uri}?watch=true"), "").await;
     let name = object["metadata"]["name"].as_str().unwrap().to_owned();
-    let made = post(api, &uri, &object).await;
-    assert_eq!(made.code, 201, "{}", made.text());
+    let created = post(api, &uri, &object).await;
+    assert_eq!(created.code, 201, "{}", created.text());
     assert_eq!(watch.event().await, event("ADDED", &name));
-    let own = format!("{uri}/{name}");
-    assert_eq!(get(api, &own).await.json(), made.json());
-    let patched = patch(api, &own, MERGE, &change).await;
+    let object_uri = format!("{uri}/{name}");
+    assert_eq!(get(api, &object_uri).await.json(), created.json());
+    let patched = patch(api, &object_uri, MERGE, &change).await;
     assert_eq!(patched.code, 200, "{}", patched.text());
-    let seen = watch.next().await.unwrap();
-    assert_eq!(seen["type"], "MODIFIED");
-    assert_eq!(seen["object"], patched.json(), "the watch shows the patch");
+    let change_event = watch.next().await.unwrap();
+    assert_eq!(change_event["type"], "MODIFIED");
+    assert_eq!(change_event["object"], patched.json(), "the watch shows the patch");
     let mut object = patched.json();
     object["metadata"]["annotations"] = json!({"updated": "true"});
-    let updated = send(api, TestRequest::put().uri(&own).set_json(&object)).await;
+    let updated = send(api, TestRequest::put().uri(&object_uri).set_json(&object)).await;
     assert_eq!(updated.code, 200, "{}", updated.text());
     assert_eq!(watch.event().await, event("MODIFIED", &name));
     let labels = json!({"metadata": {"labels": {"one": "of-these"}}});
-    patch(api, &own, MERGE, &labels).await;
+    patch(api, &object_uri, MERGE, &labels).await;
     assert_eq!(watch.event().await, event("MODIFIED", &name));
     assert_eq!(names(&get(api, &uri).await.json()), [name.as_str()]);
-    let some = format!("{uri}?labelSelector=one%3Dof-these");
-    assert_eq!(send(api, TestRequest::delete().uri(&some)).await.code, 200);
+    let selected = format!("{uri}?labelSelector=one%3Dof-these");
+    assert_eq!(send(api, TestRequest::delete().uri(&selected)).await.code, 200);
     assert_eq!(watch.event().await, event("DELETED", &name));
-    post(api, &uri, &object_again(&object)).await;
-    assert_eq!(send(api, TestRequest::delete().uri(&own)).await.code, 200);
-    get(api, &own).await.fails(404, "NotFound");
+    post(api, &uri, &without_server_metadata(&object)).await;
+    assert_eq!(send(api, TestRequest::delete().uri(&object_uri)).await.code, 200);
+    get(api, &object_uri).await.fails(404, "NotFound");
 }
 
-fn object_again(object: &Value) -> Value {
+fn without_server_metadata(object: &Value) -> Value {
     let mut object = object.clone();
     object["metadata"] = json!({"name": object["metadata"]["name"]});
     object
@@ -85,10 +85,10 @@ async fn ipaddress_api_and_servicecidr_api() {
     let group = "/apis/networking.k8s.io/v1";
     let parent = json!({"group": "", "resource": "services", "namespace": "default", "name": "x"});
     let address = json!({"metadata": {"name": "192.0.2.2"}, "spec": {"parentRef": parent}});
-    let note = json!({"metadata": {"annotations": {"patched": "true"}}});
-    every_verb_works(&api, group, "ipaddresses", address, note.clone()).await;
+    let annotate = json!({"metadata": {"annotations": {"patched": "true"}}});
+    every_verb_works(&api, group, "ipaddresses", address, annotate.clone()).await;
     let range = json!({"metadata": {"name": "more"}, "spec": {"cidrs": ["10.44.0.0/24"]}});
-    every_verb_works(&api, group, "servicecidrs", range.clone(), note).await;
+    every_verb_works(&api, group, "servicecidrs", range.clone(), annotate).await;
     let uri = format!("{group}/servicecidrs");
     post(&api, &uri, &range).await;
     let condition = json!({"type": "Ready", "status": "True", "reason": "r", "message": "m",
@@ -111,20 +111,20 @@ async fn service_status() {
     };
     let status = json!({"status": {"conditions": [condition("Patched")]}});
     let patched = patch(&api, &uri, MERGE, &status).await.json();
-    let seen = watch.next().await.unwrap();
-    assert_eq!(seen["object"]["status"]["conditions"][0]["type"], "Patched");
+    let change_event = watch.next().await.unwrap();
+    assert_eq!(change_event["object"]["status"]["conditions"][0]["type"], "Patched");
     let mut object = patched;
     object["status"]["conditions"] = json!([condition("Updated")]);
     object["spec"]["ports"][0]["port"] = json!(81);
     let updated = send(&api, TestRequest::put().uri(&uri).set_json(&object)).await;
     assert_eq!(updated.code, 200, "{}", updated.text());
-    let seen = watch.next().await.unwrap();
-    assert_eq!(seen["object"]["status"]["conditions"][0]["type"], "Updated");
+    let change_event = watch.next().await.unwrap();
+    assert_eq!(change_event["object"]["status"]["conditions"][0]["type"], "Updated");
     assert_eq!(
-        seen["object"]["spec"]["ports"][0]["port"], 80,
-        "only the status"
+        change_event["object"]["spec"]["ports"][0]["port"], 80,
+        "the status subresource must not change the spec"
     );
-    assert_eq!(get(&api, &uri).await.json(), seen["object"]);
+    assert_eq!(get(&api, &uri).await.json(), change_event["object"]);
 }
 
 #[actix_web::test]
@@ -136,10 +136,10 @@ async fn service_list_all_namespaces() {
         &json!({"metadata": {"name": "other"}}),
     )
     .await;
-    let own = service("kubernetes", &json!({}));
+    let object = service("kubernetes", &json!({}));
     for namespace in ["default", "other"] {
         let uri = format!("/api/v1/namespaces/{namespace}/services");
-        assert_eq!(post(&api, &uri, &own).await.code, 201);
+        assert_eq!(post(&api, &uri, &object).await.code, 201);
     }
     let all = get(&api, "/api/v1/services").await.json();
     let all = all["items"].as_array().unwrap().iter();
@@ -163,11 +163,11 @@ async fn change_type(from: Value, to: Value) -> [Value; 2] {
     assert_eq!(after.code, 200, "{}", after.text());
     let addresses = get(&api, "/apis/networking.k8s.io/v1/ipaddresses").await;
     let after = after.json()["spec"].clone();
-    let taken = usize::from(after["clusterIP"].is_string());
+    let ips_in_use = usize::from(after["clusterIP"].is_string());
     assert_eq!(
         names(&addresses.json()).len(),
-        taken,
-        "what is not used is free"
+        ips_in_use,
+        "an unused cluster IP must be released"
     );
     [before.json()["spec"].clone(), after]
 }
@@ -207,11 +207,11 @@ async fn service_externalname_to_clusterip_and_service_externalname_to_nodeport(
 async fn service_delete_many() {
     let (_backend, api) = start().await;
     for (name, group) in [("a", "x"), ("b", "x"), ("c", "y")] {
-        let made = post(&api, SERVICES, &service(name, &json!({"group": group}))).await;
-        assert_eq!(made.code, 201, "{}", made.text());
+        let created = post(&api, SERVICES, &service(name, &json!({"group": group}))).await;
+        assert_eq!(created.code, 201, "{}", created.text());
     }
-    let some = format!("{SERVICES}?labelSelector=group%3Dx");
-    assert_eq!(send(&api, TestRequest::delete().uri(&some)).await.code, 200);
+    let selected = format!("{SERVICES}?labelSelector=group%3Dx");
+    assert_eq!(send(&api, TestRequest::delete().uri(&selected)).await.code, 200);
     let all = get(&api, "/api/v1/services").await.json();
     assert_eq!(names(&all), ["c"]);
     let addresses = get(&api, "/apis/networking.k8s.io/v1/ipaddresses").await;
@@ -222,7 +222,7 @@ async fn service_delete_many() {
 }
 
 /// Creates a running pod `p` with a named port, and a Service `web` that selects it.
-async fn serve(api: &impl Api) {
+async fn create_backend(api: &impl Api) {
     let ports = json!([{"name": "http", "containerPort": 8080}]);
     let spec =
         json!({"nodeName": "n1", "containers": [{"name": "c", "image": "i", "ports": ports}]});
@@ -241,25 +241,25 @@ async fn serve(api: &impl Api) {
             slice,
         ),
     ] {
-        let made = post(api, uri, &object).await;
-        assert_eq!(made.code, 201, "{}", made.text());
+        let created = post(api, uri, &object).await;
+        assert_eq!(created.code, 201, "{}", created.text());
     }
 }
 
 #[actix_web::test]
 async fn proxy_methods_and_proxy_methods_path() {
     let (_backend, api) = start().await;
-    serve(&api).await;
+    create_backend(&api).await;
     for name in ["pods/p", "services/web:a"] {
         let uri = format!("/api/v1/namespaces/default/{name}/proxy");
         for method in ["DELETE", "GET", "HEAD", "OPTIONS", "PATCH", "POST", "PUT"] {
-            let ask = async |path: &str| {
+            let request_to = async |path: &str| {
                 let method = method.parse().unwrap();
                 let request = TestRequest::with_uri(&format!("{uri}{path}")).method(method);
                 let request = request.insert_header(("Authorization", "Bearer secret"));
                 send(&api, request.set_payload("body")).await
             };
-            let answer = ask("/some//path/?a=%zz").await;
+            let answer = request_to("/some//path/?a=%zz").await;
             assert_eq!(answer.code, 200, "{}", answer.text());
             if method != "HEAD" {
                 let expected_echo = format!("p:8080 {method} /some//path/?a=%zz body");
@@ -269,7 +269,7 @@ async fn proxy_methods_and_proxy_methods_path() {
                     answer.text()
                 );
             }
-            let answer = ask("").await;
+            let answer = request_to("").await;
             if ["GET", "HEAD"].contains(&method) {
                 assert_eq!(
                     (answer.code, answer.header("location")),
@@ -290,7 +290,7 @@ async fn proxy_methods_and_proxy_methods_path() {
 #[actix_web::test]
 async fn proxy_ports_schemes() {
     let (_backend, api) = start().await;
-    serve(&api).await;
+    create_backend(&api).await;
     for (name, port) in [
         ("pods/p", "8080"),
         ("pods/p:http", "8080"),
@@ -345,8 +345,8 @@ async fn kubectl_makes_and_shows_services() {
                 .await
                 .prints("created");
             let name = command.split(' ').nth(1).unwrap();
-            let shown = kubectl.run(&format!("get svc {name}")).await.succeeds();
-            assert!(row.iter().all(|cell| shown.contains(cell)), "{shown}");
+            let table = kubectl.run(&format!("get svc {name}")).await.succeeds();
+            assert!(row.iter().all(|cell| table.contains(cell)), "{table}");
         }
         let err = kubectl
             .run("create service nodeport e --tcp=80 --node-port=30080")
@@ -363,9 +363,9 @@ async fn kubectl_makes_and_shows_services() {
             .run("expose deployment web --port=80 --target-port=8080")
             .await
             .prints("service/web exposed");
-        let made = kubectl.get("svc web").await;
-        assert_eq!(made["spec"]["selector"], json!({"app": "web"}));
-        assert_eq!(made["spec"]["ports"][0]["targetPort"], 8080);
+        let created = kubectl.get("svc web").await;
+        assert_eq!(created["spec"]["selector"], json!({"app": "web"}));
+        assert_eq!(created["spec"]["ports"][0]["targetPort"], 8080);
         let manifest = json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": "f"},
             "spec": {"type": "NodePort", "selector": {"app": "f"}, "ports": [{"port": 80}]}});
         kubectl.apply(&manifest).await.prints("created");

@@ -30,11 +30,11 @@ fn deployment(image: &str) -> Value {
 }
 
 /// The ReplicaSet for one revision of `deployment/web`, as its controller would create it.
-fn replica_set(of: &Value, revision: u32, image: &str) -> Value {
+fn replica_set(owner_object: &Value, revision: u32, image: &str) -> Value {
     let hash = format!("hash{revision}");
     let labels = json!({"app": "web", "pod-template-hash": hash});
     let owner = json!({"apiVersion": "apps/v1", "kind": "Deployment", "name": "web", "controller": true,
-        "uid": of["metadata"]["uid"]});
+        "uid": owner_object["metadata"]["uid"]});
     json!({
         "apiVersion": "apps/v1", "kind": "ReplicaSet",
         "metadata": {
@@ -49,7 +49,7 @@ fn replica_set(of: &Value, revision: u32, image: &str) -> Value {
     })
 }
 
-fn rolled_out(generation: &Value, replicas: u32) -> Value {
+fn rolled_out_status(generation: &Value, replicas: u32) -> Value {
     json!({
         "observedGeneration": generation, "replicas": replicas, "updatedReplicas": replicas,
         "readyReplicas": replicas, "availableReplicas": replicas,
@@ -86,7 +86,7 @@ async fn a_config_map_is_created_changed_and_deleted() {
         ] {
             let kind = format!("--type={patch_type}");
             kubectl
-                .feed(&["patch", "cm", "a", &kind, "-p", patch], "")
+                .pipe(&["patch", "cm", "a", &kind, "-p", patch], "")
                 .await
                 .prints("patched");
         }
@@ -101,12 +101,12 @@ async fn a_config_map_is_created_changed_and_deleted() {
         let mut object = kubectl.get("cm a").await;
         object["data"] = json!({"k": "replaced"});
         kubectl
-            .feed(&["replace", "-f", "-"], &object.to_string())
+            .pipe(&["replace", "-f", "-"], &object.to_string())
             .await
             .prints("replaced");
         object["data"] = json!({"k": "late"});
         let err = kubectl
-            .feed(&["replace", "-f", "-"], &object.to_string())
+            .pipe(&["replace", "-f", "-"], &object.to_string())
             .await
             .fails();
         assert!(err.contains("the object has been modified"), "{err}");
@@ -136,18 +136,18 @@ async fn manifests_are_applied_diffed_and_checked() {
             .prints("deployment.apps/web created");
         kubectl.apply(&deployment("i:1")).await.prints("unchanged");
         let diff = ["diff", "-f", "-"];
-        let ran = kubectl.feed(&diff, &deployment("i:2").to_string()).await;
-        assert!(ran.out.contains("+      - image: i:2"), "{ran:#?}");
+        let result = kubectl.pipe(&diff, &deployment("i:2").to_string()).await;
+        assert!(result.out.contains("+      - image: i:2"), "{result:#?}");
         assert_eq!(
             kubectl
-                .feed(&diff, &deployment("i:1").to_string())
+                .pipe(&diff, &deployment("i:1").to_string())
                 .await
                 .succeeds(),
             ""
         );
         let dry = ["apply", "--dry-run=server", "-f", "-"];
         kubectl
-            .feed(&dry, &deployment("i:2").to_string())
+            .pipe(&dry, &deployment("i:2").to_string())
             .await
             .prints("(server dry run)");
         kubectl.apply(&deployment("i:2")).await.prints("configured");
@@ -257,12 +257,12 @@ async fn a_rollout_is_awaited_paused_and_resumed() {
             .prints("created");
         let web = kubectl.get("deploy web").await;
         let mut rollout = kubectl.start("rollout status deploy/web");
-        rollout.line("Waiting for deployment").await;
+        rollout.await_line("Waiting for deployment").await;
         kubectl
-            .set_status("deploy web", &rolled_out(&web["metadata"]["generation"], 5))
+            .set_status("deploy web", &rolled_out_status(&web["metadata"]["generation"], 5))
             .await;
-        rollout.line("successfully rolled out").await;
-        rollout.ends_well().await;
+        rollout.await_line("successfully rolled out").await;
+        rollout.await_success().await;
         kubectl
             .run("wait deploy/web --for=condition=Available --timeout=10s")
             .await
@@ -285,7 +285,7 @@ async fn a_rollout_is_awaited_paused_and_resumed() {
 }
 
 /// The status of a pod that runs on node `n1`.
-fn running() -> Value {
+fn running_status() -> Value {
     json!({
         "phase": "Running", "podIP": "10.0.0.5", "hostIP": "10.0.0.1",
         "conditions": [{"type": "Ready", "status": "True"}],
@@ -310,20 +310,20 @@ async fn bind(kubectl: &Kubectl, pod: &str) {
 async fn a_pod_is_watched_described_and_its_log_read() {
     for program in programs() {
         let kubectl = Kubectl::new(&program).await;
-        let mut all = kubectl.start("get pods -w");
+        let mut list_watch = kubectl.start("get pods -w");
         kubectl
             .run("run web --image=i:1")
             .await
             .prints("pod/web created");
-        all.line("Pending").await;
-        let mut one = kubectl.start("get pod web -w");
-        one.line("Pending").await;
+        list_watch.await_line("Pending").await;
+        let mut pod_watch = kubectl.start("get pod web -w");
+        pod_watch.await_line("Pending").await;
         bind(&kubectl, "web").await;
         let err = kubectl.run("logs web").await.fails();
         assert!(err.contains("web"), "{err}");
-        kubectl.set_status("pod web", &running()).await;
-        all.line("Running").await;
-        one.line("Running").await;
+        kubectl.set_status("pod web", &running_status()).await;
+        list_watch.await_line("Running").await;
+        pod_watch.await_line("Running").await;
         kubectl.run("get pod web -o wide").await.prints("10.0.0.5");
         kubectl
             .run("get pods --field-selector=status.phase=Running")
@@ -348,10 +348,10 @@ async fn a_pod_is_watched_described_and_its_log_read() {
         );
 
         let mut deleting = kubectl.start("delete pod web");
-        deleting.line("deleted").await;
+        deleting.await_line("deleted").await;
         kubectl.run("get pods").await.prints("Terminating");
         remove(&kubectl, "web").await;
-        deleting.ends_well().await;
+        deleting.await_success().await;
         let err = kubectl.run("get pod web").await.fails();
         assert!(err.contains(r#"pods "web" not found"#), "{err}");
     }
@@ -383,9 +383,9 @@ async fn a_node_is_cordoned_tainted_and_drained() {
             .prints("a=b:NoSchedule");
         kubectl.run("run web --image=i:1").await.succeeds();
         bind(&kubectl, "web").await;
-        kubectl.set_status("pod web", &running()).await;
+        kubectl.set_status("pod web", &running_status()).await;
         let mut draining = kubectl.start("drain n1 --force");
-        draining.line("evicting pod default/web").await;
+        draining.await_line("evicting pod default/web").await;
         // A real node ends the pod only after the eviction, so wait until the pod is marked as deleted.
         let uri = "get --raw /api/v1/namespaces/default/pods/web";
         let evicted = async {
@@ -396,13 +396,13 @@ async fn a_node_is_cordoned_tainted_and_drained() {
                 .contains("deletionTimestamp")
             {}
         };
-        let deadline = std::time::Duration::from_secs(60);
-        tokio::time::timeout(deadline, evicted)
+        let timeout = std::time::Duration::from_secs(60);
+        tokio::time::timeout(timeout, evicted)
             .await
             .expect("evicted in time");
         remove(&kubectl, "web").await;
-        draining.line("node/n1 drained").await;
-        draining.ends_well().await;
+        draining.await_line("node/n1 drained").await;
+        draining.await_success().await;
         kubectl.run("get nodes").await.prints("SchedulingDisabled");
         kubectl.run("uncordon n1").await.prints("uncordoned");
     }
@@ -467,7 +467,7 @@ async fn unsupported_resources_are_named_and_ignored_fields_give_warnings() {
         assert!(applied.err.contains(warning), "{applied:#?}");
         applied.prints("pod/p created");
         bind(&kubectl, "p").await;
-        kubectl.set_status("pod p", &running()).await;
+        kubectl.set_status("pod p", &running_status()).await;
         kubectl.apply(&deployment("a")).await.succeeds();
         let frogs = "get --raw /api/v1/namespaces/default/pods/p/frogs";
         let err = kubectl.run(frogs).await.fails();
@@ -491,8 +491,8 @@ async fn storage_is_shown_as_kubernetes_shows_it() {
             .apply(&class)
             .await
             .prints("storageclass.storage.k8s.io/local-path created");
-        let shown = kubectl.run("get sc").await.succeeds();
-        let words: Vec<&str> = shown.split_whitespace().collect();
+        let table = kubectl.run("get sc").await.succeeds();
+        let words: Vec<&str> = table.split_whitespace().collect();
         assert_eq!(
             words[6..12],
             [
@@ -510,17 +510,17 @@ async fn storage_is_shown_as_kubernetes_shows_it() {
             .apply(&claim)
             .await
             .prints("persistentvolumeclaim/data created");
-        let shown = kubectl.run("get pvc").await.prints("VOLUMEATTRIBUTESCLASS");
-        let row = shown.lines().nth(1).unwrap();
+        let table = kubectl.run("get pvc").await.prints("VOLUMEATTRIBUTESCLASS");
+        let row = table.lines().nth(1).unwrap();
         let words: Vec<&str> = row.split_whitespace().collect();
         assert_eq!(words[..4], ["data", "Pending", "local-path", "<unset>"]);
         kubectl
             .run("describe pvc data")
             .await
             .prints("[kubernetes.io/pvc-protection]");
-        let grown = json!({"spec": {"resources": {"requests": {"storage": "2Gi"}}}}).to_string();
+        let resize = json!({"spec": {"resources": {"requests": {"storage": "2Gi"}}}}).to_string();
         let err = kubectl
-            .feed(&["patch", "pvc", "data", "-p", &grown], "")
+            .pipe(&["patch", "pvc", "data", "-p", &resize], "")
             .await
             .fails();
         assert!(err.contains("spec is immutable after creation"), "{err}");
@@ -531,8 +531,8 @@ async fn storage_is_shown_as_kubernetes_shows_it() {
             .apply(&volume)
             .await
             .prints("persistentvolume/disk created");
-        let shown = kubectl.run("get pv -o wide").await.prints("RECLAIM POLICY");
-        let words: Vec<&str> = shown.lines().nth(1).unwrap().split_whitespace().collect();
+        let table = kubectl.run("get pv -o wide").await.prints("RECLAIM POLICY");
+        let words: Vec<&str> = table.lines().nth(1).unwrap().split_whitespace().collect();
         assert_eq!(words[..5], ["disk", "5Gi", "RWX", "Retain", "Pending"]);
     }
 }

@@ -75,7 +75,7 @@ struct Node {
 
 fn start(dir: &Path) -> Node {
     let (sender, reports) = mpsc::unbounded_channel();
-    let (teller, notes) = mpsc::unbounded_channel();
+    let (note_sender, notes) = mpsc::unbounded_channel();
     let clock = Rc::new(SystemClock::new());
     let runtime = ProcessRuntime::with_program(
         env!("CARGO_BIN_EXE_kagero").into(),
@@ -93,7 +93,7 @@ fn start(dir: &Path) -> Node {
         runtime: "process",
         services: kagero::agent::ServiceLinks::default(),
     };
-    let link = Link(sender, teller).start();
+    let link = Link(sender, note_sender).start();
     let (runtime, reports_to) = (Rc::new(runtime), link.clone().recipient());
     let agent = NodeAgent::new(info, runtime, clock, Entropy::from_seed(1), reports_to);
     let prober = Rc::new(NetworkProber::new(Rc::new(Tcp)));
@@ -128,12 +128,12 @@ impl Node {
     }
 
     /// Waits for the first report that satisfies the condition.
-    async fn report(&mut self, wanted: impl Fn(&PodReport, &Value) -> bool) -> Value {
+    async fn await_report(&mut self, is_expected: impl Fn(&PodReport, &Value) -> bool) -> Value {
         let wait = async {
             loop {
                 let report = self.reports.recv().await.expect("the agent lives");
                 let status = serde_json::from_slice(&report.status).unwrap();
-                if wanted(&report, &status) {
+                if is_expected(&report, &status) {
                     return status;
                 }
             }
@@ -157,7 +157,7 @@ fn deleted(mut pod: Value) -> Value {
 }
 
 #[actix_web::test]
-async fn a_pod_lives_and_dies() {
+async fn a_pod_runs_serves_logs_and_is_deleted() {
     let dir = Home::new();
     let mut node = start(dir.path());
     let pod = pod("lives", "echo hello; exec sleep 1000");
@@ -166,7 +166,7 @@ async fn a_pod_lives_and_dies() {
     node.assign(1, true, std::slice::from_ref(&pod))
         .await
         .unwrap();
-    let status = node.report(|_, status| status["phase"] == "Running").await;
+    let status = node.await_report(|_, status| status["phase"] == "Running").await;
     assert_eq!(status["podIP"], "127.0.0.1");
     let id = status["containerStatuses"][0]["containerID"]
         .as_str()
@@ -185,12 +185,12 @@ async fn a_pod_lives_and_dies() {
     };
     let mut log = node.agent.send(read.clone()).await.unwrap().unwrap();
     let mut text = Vec::new();
-    let whole = async {
+    let read_to_end = async {
         while let Some(piece) = log.recv().await {
             text.extend(piece.unwrap());
         }
     };
-    tokio::time::timeout(TIMEOUT, whole).await.unwrap();
+    tokio::time::timeout(TIMEOUT, read_to_end).await.unwrap();
     assert_eq!(text, b"hell");
     let unknown = ReadLog {
         container: "none".to_owned(),
@@ -205,7 +205,7 @@ async fn a_pod_lives_and_dies() {
     assert!(description.usage[0].containers["c"].memory_bytes > 0);
 
     node.assign(1, false, &[deleted(pod)]).await.unwrap();
-    node.report(|report, _| report.gone).await;
+    node.await_report(|report, _| report.gone).await;
     assert!(!dir.path().join("run/pods/lives").exists());
 }
 
@@ -217,15 +217,15 @@ async fn a_crash_is_noticed_and_counted() {
     node.assign(1, true, std::slice::from_ref(&pod))
         .await
         .unwrap();
-    let backs_off = |status: &Value| {
+    let is_backing_off = |status: &Value| {
         status["containerStatuses"][0]["state"]["waiting"]["reason"] == "CrashLoopBackOff"
     };
-    let status = node.report(|_, status| backs_off(status)).await;
+    let status = node.await_report(|_, status| is_backing_off(status)).await;
     let container = &status["containerStatuses"][0];
     assert_eq!(container["restartCount"], 1);
     assert_eq!(container["lastState"]["terminated"]["exitCode"], 3);
     node.assign(1, false, &[deleted(pod)]).await.unwrap();
-    node.report(|report, _| report.gone).await;
+    node.await_report(|report, _| report.gone).await;
 }
 
 #[actix_web::test]
@@ -237,7 +237,7 @@ async fn a_new_agent_adopts_and_obeys_only_the_newest_leader() {
         .assign(1, true, std::slice::from_ref(&pod))
         .await
         .unwrap();
-    let before = first.report(|_, status| status["phase"] == "Running").await;
+    let before = first.await_report(|_, status| status["phase"] == "Running").await;
 
     let mut second = start(dir.path());
     second
@@ -245,13 +245,13 @@ async fn a_new_agent_adopts_and_obeys_only_the_newest_leader() {
         .await
         .unwrap();
     let after = second
-        .report(|_, status| status["phase"] == "Running")
+        .await_report(|_, status| status["phase"] == "Running")
         .await;
-    let started = |status: &Value| status["containerStatuses"][0].clone();
-    assert_eq!(started(&before), started(&after));
+    let container_status = |status: &Value| status["containerStatuses"][0].clone();
+    assert_eq!(container_status(&before), container_status(&after));
     let old = second.assign(1, true, &[]).await;
     let refused = AssignRefused::Superseded { epoch: 0, term: 2 };
     assert_eq!(old, Err(refused));
     second.assign(2, false, &[deleted(pod)]).await.unwrap();
-    second.report(|report, _| report.gone).await;
+    second.await_report(|report, _| report.gone).await;
 }

@@ -40,7 +40,7 @@ async fn wait_until_gone(pid: &str) {
         }
     };
     let gone = tokio::time::timeout(TIMEOUT, wait).await;
-    assert!(gone.is_ok(), "process {pid} goes on");
+    assert!(gone.is_ok(), "process {pid} is still running");
 }
 
 #[actix_web::test]
@@ -68,8 +68,8 @@ async fn an_endless_log_takes_little_memory() {
     let blocks = |file: std::io::Result<std::fs::DirEntry>| {
         std::os::unix::fs::MetadataExt::blocks(&file.unwrap().metadata().unwrap())
     };
-    let taken = files.map(blocks).sum::<u64>() * 512;
-    assert!(taken <= 9 << 20, "{taken} bytes");
+    let used_bytes = files.map(blocks).sum::<u64>() * 512;
+    assert!(used_bytes <= 9 << 20, "{used_bytes} bytes");
     let tail = LogQuery {
         tail_lines: Some(1),
         ..LogQuery::default()
@@ -99,8 +99,8 @@ async fn a_stop_also_ends_processes_that_outlive_the_first_one() {
 async fn another_user_can_access_only_its_own_files() {
     let dir = Home::new();
     // Give the directory the same access as `/run`; it was created for the current user only.
-    let open = std::os::unix::fs::PermissionsExt::from_mode(0o755);
-    std::fs::set_permissions(dir.path(), open).unwrap();
+    let permissions = std::os::unix::fs::PermissionsExt::from_mode(0o755);
+    std::fs::set_permissions(dir.path(), permissions).unwrap();
     let runtime = runtime(dir.path());
     let file = File {
         path: "key".to_owned(),
@@ -137,11 +137,11 @@ async fn another_user_can_access_only_its_own_files() {
 async fn a_termination_message_behind_a_link_or_a_fifo_is_ignored() {
     let outside = tempfile::tempdir().unwrap();
     std::fs::write(outside.path().join("termination-log"), "of the host").unwrap();
-    let elsewhere = format!("rm -r dev && ln -s {} dev", outside.path().display());
+    let link_outside = format!("rm -r dev && ln -s {} dev", outside.path().display());
     let scripts = [
         ("echo said >dev/termination-log", "said\n"),
         ("rm dev/termination-log && mkfifo dev/termination-log", ""),
-        (elsewhere.as_str(), ""),
+        (link_outside.as_str(), ""),
     ];
     for (script, message) in scripts {
         let dir = Home::new();
@@ -161,10 +161,10 @@ async fn a_termination_message_in_a_volume_is_read_but_no_file_of_the_host() {
     let outside = tempfile::tempdir().unwrap();
     let secret = outside.path().join("secret");
     std::fs::write(&secret, "of the host").unwrap();
-    let elsewhere = format!("rm shared/msg && ln -s {} shared/msg", secret.display());
+    let link_outside = format!("rm shared/msg && ln -s {} shared/msg", secret.display());
     let scripts = [
         ("echo said >shared/msg", "said\n"),
-        (elsewhere.as_str(), ""),
+        (link_outside.as_str(), ""),
     ];
     for (script, message) in scripts {
         let dir = Home::new();

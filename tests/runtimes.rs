@@ -73,14 +73,14 @@ with_each_runtime! {
     following_a_log_ends_with_the_container
     a_log_keeps_long_lines_and_binary_bytes
     a_container_may_end_by_itself_before_it_is_killed
-    everything_can_be_done_twice
+    every_operation_is_idempotent
     volumes_have_their_files_and_are_shared
     a_read_only_mount_cannot_be_written
     a_group_member_writes_to_a_volume
     the_termination_message_is_a_file_or_the_end_of_the_log
     a_command_that_does_not_exist_is_reported
     a_pod_has_its_own_name_address_and_host_ports
-    a_pod_shares_what_it_asks_for
+    a_pod_shares_the_namespaces_it_asks_for
     a_new_agent_finds_what_an_earlier_one_started
     a_container_above_its_memory_limit_is_killed
 }
@@ -100,7 +100,7 @@ async fn in_pod(runtime: &dyn ContainerRuntime, node: &Node, script: &str) -> Co
 }
 
 /// The container's next attempt, with another script.
-fn again(mut spec: ContainerSpec, script: &str) -> ContainerSpec {
+fn next_attempt(mut spec: ContainerSpec, script: &str) -> ContainerSpec {
     spec.attempt += 1;
     spec.args = vec![script.to_owned()];
     spec
@@ -118,7 +118,7 @@ async fn run(runtime: &dyn ContainerRuntime, spec: &ContainerSpec) -> (Exit, Str
 }
 
 /// Tries to start a container that the runtime cannot run, and returns the error message.
-async fn refusal(runtime: &dyn ContainerRuntime, spec: &ContainerSpec) -> String {
+async fn start_error(runtime: &dyn ContainerRuntime, spec: &ContainerSpec) -> String {
     match runtime.start_container(spec).await {
         Err(StartError::Config(text)) => text,
         other => panic!("not refused: {other:?}"),
@@ -129,10 +129,10 @@ async fn a_container_ends_with_its_exit_code(runtime: &dyn ContainerRuntime, nod
     let spec = in_pod(runtime, node, "exit 0").await;
     let exit = run(runtime, &spec).await.0;
     assert_eq!((exit.code, exit.reason), (0, None));
-    let spec = again(spec, "exit 7");
+    let spec = next_attempt(spec, "exit 7");
     let exit = run(runtime, &spec).await.0;
     assert_eq!((exit.code, exit.reason), (7, None));
-    let id = start(runtime, &again(spec, "exec sleep 1000")).await;
+    let id = start(runtime, &next_attempt(spec, "exec sleep 1000")).await;
     runtime.stop_container(&id, Duration::ZERO).await.unwrap();
     assert_eq!(wait_for_exit(runtime, &id).await.code, 137, "128 + SIGKILL");
 }
@@ -164,7 +164,7 @@ async fn a_missing_working_directory_is_created(runtime: &dyn ContainerRuntime, 
     spec.working_dir = Some("/made/for/it".to_owned());
     if node.kind == Kind::Process {
         let expected = "workingDir /made/for/it is no directory of this host, and the process runtime creates none";
-        assert_eq!(refusal(runtime, &spec).await, expected);
+        assert_eq!(start_error(runtime, &spec).await, expected);
     } else {
         assert_eq!(run(runtime, &spec).await.1, "/made/for/it\n");
     }
@@ -231,7 +231,7 @@ async fn a_log_keeps_long_lines_and_binary_bytes(runtime: &dyn ContainerRuntime,
 }
 
 /// `shareProcessNamespace`, `hostIPC` and `setHostnameAsFQDN`.
-async fn a_pod_shares_what_it_asks_for(runtime: &dyn ContainerRuntime, node: &Node) {
+async fn a_pod_shares_the_namespaces_it_asks_for(runtime: &dyn ContainerRuntime, node: &Node) {
     let mut sandbox = pods::sandbox(&node.uid);
     (sandbox.share_processes, sandbox.host_ipc) = (true, true);
     (sandbox.full_hostname, sandbox.domain) = (true, "db.shop.svc".to_owned());
@@ -244,17 +244,17 @@ async fn a_pod_shares_what_it_asks_for(runtime: &dyn ContainerRuntime, node: &No
     };
     // This searches for the other container, not for itself.
     let (first, rest) = node.uid.split_at(1);
-    let look = format!(
+    let search = format!(
         "until grep -q 'of[-][{first}]{rest}' /proc/[0-9]*/cmdline 2>/dev/null; do sleep 0.1; done; readlink /proc/self/ns/ipc; hostname"
     );
-    let looks = start(runtime, &container("looks", &look)).await;
-    let seen = format!("sh -c 'sleep 1000; true' of-{}", node.uid);
-    start(runtime, &container("seen", &seen)).await;
-    assert_eq!(wait_for_exit(runtime, &looks).await.code, 0);
-    let printed = log(runtime, &looks, LogQuery::default()).await;
+    let searcher = start(runtime, &container("looks", &search)).await;
+    let target = format!("sh -c 'sleep 1000; true' of-{}", node.uid);
+    start(runtime, &container("seen", &target)).await;
+    assert_eq!(wait_for_exit(runtime, &searcher).await.code, 0);
+    let printed = log(runtime, &searcher, LogQuery::default()).await;
     let (ipc, name) = printed.split_once('\n').unwrap();
-    let of_host = std::fs::read_link("/proc/self/ns/ipc").unwrap();
-    assert_eq!(ipc, of_host.to_str().unwrap());
+    let host_ipc_namespace = std::fs::read_link("/proc/self/ns/ipc").unwrap();
+    assert_eq!(ipc, host_ipc_namespace.to_str().unwrap());
     if node.kind != Kind::Process {
         assert_eq!(name, "hosty.db.shop.svc\n");
     }
@@ -265,23 +265,23 @@ async fn a_container_may_end_by_itself_before_it_is_killed(
     node: &Node,
 ) {
     const GRACE: Duration = Duration::from_secs(1);
-    let polite = "trap 'exit 7' TERM; echo ready; while :; do sleep 0.1; done";
-    let spec = in_pod(runtime, node, polite).await;
+    let graceful = "trap 'exit 7' TERM; echo ready; while :; do sleep 0.1; done";
+    let spec = in_pod(runtime, node, graceful).await;
     let id = start(runtime, &spec).await;
     await_text(runtime, &id, "ready").await;
     runtime.stop_container(&id, TIMEOUT).await.unwrap();
     assert_eq!(wait_for_exit(runtime, &id).await.code, 7);
 
-    let stubborn = "trap '' TERM; echo ready; while :; do sleep 0.1; done";
-    let id = start(runtime, &again(spec, stubborn)).await;
+    let ignores_term = "trap '' TERM; echo ready; while :; do sleep 0.1; done";
+    let id = start(runtime, &next_attempt(spec, ignores_term)).await;
     await_text(runtime, &id, "ready").await;
-    let asked = Instant::now();
+    let stop_began = Instant::now();
     runtime.stop_container(&id, GRACE).await.unwrap();
-    assert!(asked.elapsed() >= GRACE, "{:?}", asked.elapsed());
+    assert!(stop_began.elapsed() >= GRACE, "{:?}", stop_began.elapsed());
     assert_eq!(wait_for_exit(runtime, &id).await.code, 137);
 }
 
-async fn everything_can_be_done_twice(runtime: &dyn ContainerRuntime, node: &Node) {
+async fn every_operation_is_idempotent(runtime: &dyn ContainerRuntime, node: &Node) {
     let version = runtime.version().await.unwrap().runtime;
     assert!(
         version.starts_with(&format!("{}://", runtime.name())),
@@ -316,10 +316,10 @@ async fn everything_can_be_done_twice(runtime: &dyn ContainerRuntime, node: &Nod
     for _ in 0..2 {
         runtime.remove_pod(&node.uid).await.unwrap();
     }
-    let left = runtime.list().await.unwrap();
+    let remaining = runtime.list().await.unwrap();
     assert!(
-        left.containers.is_empty() && left.sandboxes.is_empty(),
-        "{left:?}"
+        remaining.containers.is_empty() && remaining.sandboxes.is_empty(),
+        "{remaining:?}"
     );
     for parent in ["run/pods", "data/pods"] {
         assert!(!node.path(parent).join(&node.uid).exists(), "{parent}");
@@ -356,7 +356,7 @@ async fn volumes_have_their_files_and_are_shared(runtime: &dyn ContainerRuntime,
     let (exit, text) = run(runtime, &writer).await;
     assert_eq!((exit.code, &*text), (0, "key\nbelow/script\n640\n755\n"));
     let script = "cat $CONTAINER_SANDBOX_MOUNT_POINT/here/word";
-    let mut reader = again(writer, script);
+    let mut reader = next_attempt(writer, script);
     "reader".clone_into(&mut reader.name);
     reader.mounts = vec![mount("shared", "/here", "sub")];
     assert_eq!(run(runtime, &reader).await.1, "hello\n");
@@ -393,7 +393,7 @@ async fn a_read_only_mount_cannot_be_written(runtime: &dyn ContainerRuntime, nod
         let expected = format!(
             "the process runtime cannot mount the host's {path} read-only; leave readOnly away if the pod may write there"
         );
-        assert_eq!(refusal(runtime, &spec).await, expected);
+        assert_eq!(start_error(runtime, &spec).await, expected);
     } else {
         let (_, text) = run(runtime, &spec).await;
         assert!(text.ends_with("Read-only file system\nrefused\n"), "{text}");
@@ -416,7 +416,7 @@ async fn a_group_member_writes_to_a_volume(runtime: &dyn ContainerRuntime, node:
     spec.groups = vec![2_000];
     if node.kind == Kind::Process {
         let expected = "the process runtime cannot add a user to group 2000 (fsGroup, supplementalGroups); set it as runAsGroup";
-        assert_eq!(refusal(runtime, &spec).await, expected);
+        assert_eq!(start_error(runtime, &spec).await, expected);
     } else {
         assert_eq!(run(runtime, &spec).await.1, "1000 2000\n");
     }
@@ -431,9 +431,9 @@ async fn the_termination_message_is_a_file_or_the_end_of_the_log(
     let mut spec = in_pod(runtime, node, script).await;
     spec.message_from_log = true;
     assert_eq!(run(runtime, &spec).await.0.message, "no disk\n");
-    let spec = again(spec, "echo no database; exit 4");
+    let spec = next_attempt(spec, "echo no database; exit 4");
     assert_eq!(run(runtime, &spec).await.0.message, "no database\n");
-    let spec = again(spec, "echo all is well");
+    let spec = next_attempt(spec, "echo all is well");
     assert_eq!(run(runtime, &spec).await.0.message, "");
 }
 
@@ -451,15 +451,15 @@ async fn a_pod_has_its_own_name_address_and_host_ports(
     runtime: &dyn ContainerRuntime,
     node: &Node,
 ) {
-    let mut wanted = pods::sandbox(&node.uid);
-    wanted.ports.push(PortMapping {
+    let mut sandbox_spec = pods::sandbox(&node.uid);
+    sandbox_spec.ports.push(PortMapping {
         container_port: 80,
         host_port: 18_090 + node.kind as u16,
         host_ip: Some("127.0.0.1".parse().unwrap()),
         protocol: "TCP".to_owned(),
     });
-    let first = runtime.start_sandbox(&wanted).await.unwrap();
-    let mut other = wanted.clone();
+    let first = runtime.start_sandbox(&sandbox_spec).await.unwrap();
+    let mut other = sandbox_spec.clone();
     other.pod.uid.push('2');
     let second = runtime.start_sandbox(&other).await;
     if node.kind == Kind::Process {
@@ -483,12 +483,12 @@ async fn a_pod_has_its_own_name_address_and_host_ports(
 }
 
 async fn a_new_agent_finds_what_an_earlier_one_started(_: &dyn ContainerRuntime, node: &Node) {
-    let polite = "trap 'exit 7' TERM; echo ready; while :; do sleep 0.1; done";
+    let graceful = "trap 'exit 7' TERM; echo ready; while :; do sleep 0.1; done";
     let (sandbox, running, exited) = node.in_earlier_agent(async |earlier| {
-        let spec = in_pod(earlier, node, polite).await;
+        let spec = in_pod(earlier, node, graceful).await;
         let running = start(earlier, &spec).await;
         await_text(earlier, &running, "ready").await;
-        let exited = start(earlier, &again(spec.clone(), "exit 3")).await;
+        let exited = start(earlier, &next_attempt(spec.clone(), "exit 3")).await;
         wait_for_exit(earlier, &exited).await;
         (spec.sandbox_id, running, exited)
     });
@@ -511,7 +511,7 @@ async fn a_new_agent_finds_what_an_earlier_one_started(_: &dyn ContainerRuntime,
     let mut changed = runtime.changed();
     runtime.stop_container(&running, TIMEOUT).await.unwrap();
     let notification = tokio::time::timeout(TIMEOUT, changed.changed()).await;
-    notification.expect("the end is told").unwrap();
+    notification.expect("the exit is signalled").unwrap();
     let exit = wait_for_exit(runtime, &running).await;
     assert_eq!((exit.code, exit.reason), (7, None));
 }

@@ -30,17 +30,17 @@ fn a_burst_gives_its_memory_back() {
     for n in 0..BURST {
         churn.put(key(n), BURST_BYTES);
     }
-    let height = resident_bytes();
+    let peak = resident_bytes();
     for n in 0..BURST {
         churn.delete(key(n));
     }
     churn.run_cycles(WARM_UP_CYCLES);
     let after = resident_bytes();
-    println!("a burst of {BURST} objects: {before} → {height} → {after} bytes resident");
-    assert!(height > before + BURST * BURST_BYTES as u64 / 2, "no burst");
+    println!("a burst of {BURST} objects: {before} → {peak} → {after} bytes resident");
+    assert!(peak > before + BURST * BURST_BYTES as u64 / 2, "the burst used too little memory");
     assert!(
-        after < before + (height - before) / 2,
-        "{height} → {after} bytes"
+        after < before + (peak - before) / 2,
+        "{peak} → {after} bytes"
     );
 }
 
@@ -58,17 +58,17 @@ fn an_idle_node_returns_the_memory_of_a_burst() {
     for n in 0..BURST {
         churn.put(key(n), BURST_BYTES);
     }
-    let height = resident_bytes();
+    let peak = resident_bytes();
     for n in 0..BURST {
         churn.delete(key(n));
     }
-    let left = resident_bytes();
+    let after_delete = resident_bytes();
     tidy_up();
     // mimalloc returns a page one second after it became free, at the next opportunity.
     sleep(Duration::from_millis(1_100));
     tidy_up();
     let after = resident_bytes();
-    println!("{before} → {height} → {left} → {after} bytes resident");
-    assert!(after < before + (height - before) / 10, "{after} bytes");
-    assert!(after < left, "there was nothing to tidy up");
+    println!("{before} → {peak} → {after_delete} → {after} bytes resident");
+    assert!(after < before + (peak - before) / 10, "{after} bytes");
+    assert!(after < after_delete, "there was nothing to tidy up");
 }

@@ -16,7 +16,7 @@ const CYCLES: u64 = 1_000_000;
 #[test]
 fn a_million_cycles_end_with_the_memory_they_began_with() {
     let mut churn = Churn::new();
-    let values = churn.store.view().value_bytes();
+    let value_bytes = churn.store.view().value_bytes();
     let before = resident_bytes();
     churn.run_cycles(CYCLES);
     let after = resident_bytes();
@@ -26,7 +26,7 @@ fn a_million_cycles_end_with_the_memory_they_began_with() {
     let view = churn.store.view();
     assert_eq!(
         (view.len() as u64, view.value_bytes()),
-        (POPULATION, values)
+        (POPULATION, value_bytes)
     );
     let usage = churn.store.usage();
     assert!(usage.history_events <= HISTORY_EVENTS_MAX);

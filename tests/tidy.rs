@@ -70,7 +70,7 @@ const IMPURE: [&str; 16] = [
     "std::env",
 ];
 /// A module that the tests of several crates use, and that is therefore always compiled.
-const TESTS_CLUSTER: &str = "src/control/world";
+const TEST_WORLD: &str = "src/control/world";
 const FILE_LINES_MAX: usize = 600;
 /// The only file that may be longer.
 const RAFT_NODE: (&str, usize) = ("src/raft/node.rs", 1_000);
@@ -113,25 +113,25 @@ fn at(source: &Source, offset: usize, rule: &str) -> String {
 }
 
 /// The names that directly follow `crate::`, also in a group.
-fn imported(code: &str, from: usize) -> Vec<&str> {
+fn imported_names(code: &str, from: usize) -> Vec<&str> {
     let rest = &code[from..];
     let names = if rest.starts_with('{') {
         let group = &rest[1..closing(rest, 0).saturating_sub(1)];
         let mut depth = 0_i32;
-        let level = |c: char| {
+        let is_separator = |c: char| {
             depth += i32::from(c == '{') - i32::from(c == '}');
             c == ',' && depth == 0
         };
-        group.split(level).collect()
+        group.split(is_separator).collect()
     } else {
         vec![rest]
     };
-    let word = |name: &str| {
-        let joins = |c: char| c.is_alphanumeric() || c == '_';
-        name.find(|c| !joins(c)).unwrap_or(name.len())
+    let word_length = |name: &str| {
+        let is_word_char = |c: char| c.is_alphanumeric() || c == '_';
+        name.find(|c| !is_word_char(c)).unwrap_or(name.len())
     };
     let trimmed = names.into_iter().map(str::trim_start);
-    trimmed.map(|name| &name[..word(name)]).collect()
+    trimmed.map(|name| &name[..word_length(name)]).collect()
 }
 
 fn imports_follow_the_rooms(source: &Source) -> Violations {
@@ -139,15 +139,15 @@ fn imports_follow_the_rooms(source: &Source) -> Violations {
     let Some(importer) = room(&source.path) else {
         return Violations::new();
     };
-    let Some(own) = rank(importer) else {
+    let Some(own_rank) = rank(importer) else {
         return Violations::new();
     };
     let mut violations = Violations::new();
     for offset in source.words(ROOT).filter(|offset| !source.in_test(*offset)) {
-        for name in imported(&source.code, offset + ROOT.len()) {
-            let below =
-                rank(name).is_some_and(|other| other > own || (other == own && name != importer));
-            if below || FORBIDDEN_IMPORTS.contains(&(importer, name)) {
+        for name in imported_names(&source.code, offset + ROOT.len()) {
+            let is_too_high =
+                rank(name).is_some_and(|other| other > own_rank || (other == own_rank && name != importer));
+            if is_too_high || FORBIDDEN_IMPORTS.contains(&(importer, name)) {
                 let rule = format!(
                     "`{importer}` may not import `{name}`: see the order of rooms in src/lib.rs"
                 );
@@ -160,24 +160,24 @@ fn imports_follow_the_rooms(source: &Source) -> Violations {
 
 fn actors_import_in_order(source: &Source) -> Violations {
     const ACTORS_PATH: &str = "crate::actors::";
-    let own = source.path.strip_prefix("src/actors/").and_then(|inside| {
+    let own_rank = source.path.strip_prefix("src/actors/").and_then(|inside| {
         let folder = inside.split('/').next()?;
         let folder = folder.strip_suffix(".rs").unwrap_or(folder);
         ACTORS.iter().position(|name| *name == folder)
     });
-    let Some(own) = own else {
+    let Some(own_rank) = own_rank else {
         return Violations::new();
     };
     let imports = source.words(ACTORS_PATH).filter(|at| !source.in_test(*at));
     let names = imports.flat_map(|offset| {
-        let names = imported(&source.code, offset + ACTORS_PATH.len());
+        let names = imported_names(&source.code, offset + ACTORS_PATH.len());
         names.into_iter().map(move |name| (offset, name))
     });
-    let later = names.filter(|(_, name)| ACTORS.iter().skip(own + 1).any(|other| other == name));
+    let later = names.filter(|(_, name)| ACTORS.iter().skip(own_rank + 1).any(|other| other == name));
     let rule = |name| {
         format!(
             "`{}` may not import `{name}`: see ACTORS in tests/tidy.rs",
-            ACTORS[own]
+            ACTORS[own_rank]
         )
     };
     later
@@ -186,8 +186,8 @@ fn actors_import_in_order(source: &Source) -> Violations {
 }
 
 fn pure_rooms_are_pure(source: &Source) -> Violations {
-    let pure = room(&source.path).is_some_and(|room| PURE_ROOMS.contains(&room));
-    if !pure {
+    let is_pure = room(&source.path).is_some_and(|room| PURE_ROOMS.contains(&room));
+    if !is_pure {
         return Violations::new();
     }
     let found = IMPURE
@@ -206,9 +206,9 @@ fn pure_rooms_are_pure(source: &Source) -> Violations {
 }
 
 fn files_open_with_their_purpose(source: &Source) -> Violations {
-    let opens = source.text.starts_with("//! ");
+    let has_purpose = source.text.starts_with("//! ");
     let rule = "the file does not begin with `//!`: say what it does and why it exists";
-    if opens {
+    if has_purpose {
         Violations::new()
     } else {
         vec![at(source, 0, rule)]
@@ -216,15 +216,15 @@ fn files_open_with_their_purpose(source: &Source) -> Violations {
 }
 
 fn files_are_short(source: &Source) -> Violations {
-    let (long, exceptional) = RAFT_NODE;
-    let most = if source.path == long {
-        exceptional
+    let (long_file, long_file_max) = RAFT_NODE;
+    let lines_max = if source.path == long_file {
+        long_file_max
     } else {
         FILE_LINES_MAX
     };
     let lines = source.text.lines().count();
-    let rule = format!("the file has {lines} lines, more than {most}");
-    if lines > most {
+    let rule = format!("the file has {lines} lines, more than {lines_max}");
+    if lines > lines_max {
         vec![at(source, 0, &rule)]
     } else {
         Violations::new()
@@ -251,8 +251,8 @@ fn functions_are_short(source: &Source) -> Violations {
 }
 
 fn nothing_unwraps(source: &Source) -> Violations {
-    let outside = |offset: &usize| !source.in_test(*offset);
-    let found = source.words(".unwrap()").filter(outside);
+    let is_production = |offset: &usize| !source.in_test(*offset);
+    let found = source.words(".unwrap()").filter(is_production);
     found
         .map(|offset| {
             at(
@@ -346,15 +346,15 @@ fn sources() -> Vec<Source> {
         .collect();
     read(&|path| {
         let stem = path.strip_suffix(".rs").unwrap_or(path);
-        let above = Path::new(stem).ancestors().filter_map(Path::to_str);
+        let ancestors = Path::new(stem).ancestors().filter_map(Path::to_str);
         stem.ends_with("_tests")
-            || stem == TESTS_CLUSTER
-            || above.into_iter().any(|path| modules.contains(path))
+            || stem == TEST_WORLD
+            || ancestors.into_iter().any(|path| modules.contains(path))
     })
 }
 
 #[test]
-fn every_file_keeps_the_rules() {
+fn every_file_follows_the_rules() {
     let sources = sources();
     assert!(sources.len() > 20, "only {} files found", sources.len());
     let violations: Vec<_> = sources
@@ -392,10 +392,10 @@ fn the_top_level_is_tidy() {
 
 #[test]
 fn the_package_does_not_depend_on_the_simulator() {
-    let names = |manifest: &str| manifest.contains(SIMULATOR);
-    assert!(!names(&fs::read_to_string("Cargo.toml").unwrap()));
+    let names_simulator = |manifest: &str| manifest.contains(SIMULATOR);
+    assert!(!names_simulator(&fs::read_to_string("Cargo.toml").unwrap()));
     assert!(
-        names(&fs::read_to_string("sim/Cargo.toml").unwrap()),
+        names_simulator(&fs::read_to_string("sim/Cargo.toml").unwrap()),
         "the rule looks for the wrong name"
     );
 }
@@ -455,7 +455,7 @@ fn imports_against_the_order_are_found() {
 }
 
 #[test]
-fn a_circle_in_actors_is_found() {
+fn an_import_cycle_in_actors_is_found() {
     let check = |path, bad, good| assert_rule(actors_import_in_order, path, bad, good);
     check(
         "src/actors/protocol/wire.rs",
@@ -481,7 +481,7 @@ fn impurity_is_found() {
 }
 
 #[test]
-fn missing_purpose_and_excess_are_found() {
+fn missing_purpose_and_excess_length_are_found() {
     let path = "src/raft/node.rs";
     assert_rule(
         files_open_with_their_purpose,

@@ -118,7 +118,7 @@ async fn kubectl_diff() {
         let mut object = kubectl.get("deploy web").await;
         object["spec"]["template"]["spec"]["containers"][0]["image"] = json!("i:2");
         let result = kubectl
-            .feed(&["diff", "-f", "-"], &object.to_string())
+            .pipe(&["diff", "-f", "-"], &object.to_string())
             .await;
         for line in ["-      - image: i:1", "+      - image: i:2"] {
             assert!(result.out.contains(line), "{result:#?}");
@@ -166,7 +166,7 @@ async fn kubectl_label_and_kubectl_patch() {
         assert_eq!(pods.lines().count(), 2);
         for pod in pods.lines() {
             let patch = r#"{"metadata":{"annotations":{"x":"y"}}}"#;
-            let patched = kubectl.feed(&["patch", pod, "-p", patch], "").await;
+            let patched = kubectl.pipe(&["patch", pod, "-p", patch], "").await;
             patched.prints("patched");
             assert_eq!(kubectl.get(pod).await["metadata"]["annotations"]["x"], "y");
         }
@@ -188,12 +188,12 @@ async fn kubectl_run_and_kubectl_replace_and_kubectl_dry_run() {
 
         let image = r#"{"spec":{"containers":[{"name":"one","image":"i:2"}]}}"#;
         let dry_run = ["patch", "pod", "one", "--dry-run=server", "-p", image];
-        kubectl.feed(&dry_run, "").await.prints("patched");
+        kubectl.pipe(&dry_run, "").await.prints("patched");
         assert_eq!(first_image(&kubectl.get("pod one").await), "i:1");
 
         pod["spec"]["containers"][0]["image"] = json!("i:2");
         let replaced = kubectl
-            .feed(&["replace", "-f", "-"], &pod.to_string())
+            .pipe(&["replace", "-f", "-"], &pod.to_string())
             .await;
         replaced.prints("replaced");
         assert_eq!(first_image(&kubectl.get("pod one").await), "i:2");
@@ -218,7 +218,7 @@ async fn kubectl_proxy_port_0_and_kubectl_proxy_socket() {
     for program in programs() {
         let kubectl = Kubectl::new(&program).await;
         let mut proxy = kubectl.start("proxy --port=0");
-        let line = proxy.line("Starting to serve on").await;
+        let line = proxy.await_line("Starting to serve on").await;
         let address = line.rsplit(' ').next().unwrap().trim().to_owned();
         let stream = tokio::net::TcpStream::connect(address).await.unwrap();
         let printed = request_versions(stream).await;
@@ -226,7 +226,7 @@ async fn kubectl_proxy_port_0_and_kubectl_proxy_socket() {
 
         let socket = kubectl.file("proxy.sock");
         let mut proxy = kubectl.start(&format!("proxy --unix-socket={}", socket.display()));
-        proxy.line("Starting to serve on").await;
+        proxy.await_line("Starting to serve on").await;
         let stream = tokio::net::UnixStream::connect(socket).await.unwrap();
         let printed = request_versions(stream).await;
         assert!(printed.contains(r#""v1""#), "{printed}");

@@ -4,7 +4,7 @@ use actix_web::test::TestRequest;
 use serde_json::{Value, json};
 
 use super::{MAPS, MERGE, PODS, assert_created};
-use crate::hooks::{MUTATING, VALIDATING, bad, configure, good, hook, hooks, of_maps};
+use crate::hooks::{MUTATING, VALIDATING, denied_map, configure, allowed_map, hook, hooks, config_map_hook};
 use crate::support::client::{Answer, Api, get, names, patch, post, send, start};
 use crate::support::custom::{CRON_TABS, DEFINITIONS, cron_tab, definition, schema};
 
@@ -38,10 +38,10 @@ async fn webhook_deny_pod_configmap() {
     let ((_backend, api), hooks) = (start().await, hooks().await);
     let mut pod_hook = hook(hooks.at("/"), json!(["CREATE"]), "", "pods");
     pod_hook["name"] = json!("pods.example.com");
-    let mut of_maps = of_maps(hooks.at("/"));
+    let mut config_map_hook = config_map_hook(hooks.at("/"));
     let exempt = json!({"matchExpressions": [{"key": "exempt", "operator": "DoesNotExist"}]});
-    of_maps["namespaceSelector"] = exempt;
-    configure(&api, VALIDATING, "deny", json!([pod_hook, of_maps])).await;
+    config_map_hook["namespaceSelector"] = exempt;
+    configure(&api, VALIDATING, "deny", json!([pod_hook, config_map_hook])).await;
 
     let container = json!([{"name": "c", "image": "i"}]);
     let labels = json!({"webhook-e2e-test": "webhook-disallow"});
@@ -58,9 +58,9 @@ async fn webhook_deny_pod_configmap() {
     pod["metadata"]["labels"] = json!({});
     assert_created(&post(&api, PODS, &pod).await);
 
-    assert_eq!(post(&api, MAPS, &bad("a")).await.code, 403);
-    assert_created(&post(&api, MAPS, &good("a")).await);
-    let (uri, disallowed) = (format!("{MAPS}/a"), bad("a"));
+    assert_eq!(post(&api, MAPS, &denied_map("a")).await.code, 403);
+    assert_created(&post(&api, MAPS, &allowed_map("a")).await);
+    let (uri, disallowed) = (format!("{MAPS}/a"), denied_map("a"));
     let put = send(&api, TestRequest::put().uri(&uri).set_json(&disallowed)).await;
     assert_eq!(put.code, 403);
     assert_eq!(
@@ -123,7 +123,7 @@ async fn webhook_deny_attach() {
             .text()
             .contains("attaching to pod 'p' is not allowed")
     );
-    let request = hooks.asked.borrow()[0].1["request"].clone();
+    let request = hooks.requests.borrow()[0].1["request"].clone();
     assert_eq!(
         (&request["operation"], &request["subResource"]),
         (&json!("CONNECT"), &json!("attach"))
@@ -179,9 +179,9 @@ async fn webhook_fail_closed() {
     let ((_backend, api), hooks) = (start().await, hooks().await);
     let mut config = hooks.at("/");
     config.as_object_mut().unwrap().remove("caBundle");
-    configure(&api, VALIDATING, "closed", json!([of_maps(config)])).await;
+    configure(&api, VALIDATING, "closed", json!([config_map_hook(config)])).await;
     for name in ["a", "b"] {
-        let response = post(&api, MAPS, &good(name)).await;
+        let response = post(&api, MAPS, &allowed_map(name)).await;
         let response = response.fails(500, "InternalError")["message"].to_string();
         assert!(response.contains("failed calling webhook"), "{response}");
     }
@@ -193,11 +193,11 @@ async fn webhook_mutation_order() {
     let ((_backend, api), hooks) = (start().await, hooks().await);
     // Configurations are ordered by name, so the webhook of stage 2 is called first. It is called again after the
     // webhook of stage 1 has changed the object.
-    let mut second = of_maps(hooks.at("/stage-2"));
+    let mut second = config_map_hook(hooks.at("/stage-2"));
     second["reinvocationPolicy"] = json!("IfNeeded");
     configure(&api, MUTATING, "a", json!([second])).await;
-    configure(&api, MUTATING, "b", json!([of_maps(hooks.at("/stage-1"))])).await;
-    let created = post(&api, MAPS, &good("m")).await.json();
+    configure(&api, MUTATING, "b", json!([config_map_hook(hooks.at("/stage-1"))])).await;
+    let created = post(&api, MAPS, &allowed_map("m")).await.json();
     let expected =
         json!({"mutation-start": "yes", "mutation-stage-1": "yes", "mutation-stage-2": "yes"});
     assert_eq!(created["data"], expected);
@@ -270,7 +270,7 @@ async fn webhook_mutate_storage_switch() {
     let spec = json!({"cronSpec": "* * * * */5", "color": "red", "image": "added", "replicas": 3});
     assert_eq!(patched.json()["spec"], spec);
     assert_eq!(patched.json()["apiVersion"], "stable.example.com/v2");
-    let request = hooks.asked.borrow()[0].1["request"].clone();
+    let request = hooks.requests.borrow()[0].1["request"].clone();
     assert_eq!(request["object"]["apiVersion"], "stable.example.com/v1");
     assert_eq!(request["requestKind"]["version"], "v2");
 }
@@ -278,12 +278,12 @@ async fn webhook_mutate_storage_switch() {
 #[actix::test]
 async fn webhook_skip_by_condition() {
     let ((_backend, api), hooks) = (start().await, hooks().await);
-    let mut of_maps = of_maps(hooks.at("/stage-1"));
-    of_maps["matchConditions"] =
+    let mut config_map_hook = config_map_hook(hooks.at("/stage-1"));
+    config_map_hook["matchConditions"] =
         json!([{"name": "not-me", "expression": "object.metadata.name != 'skip-me'"}]);
-    configure(&api, MUTATING, "a", json!([of_maps])).await;
+    configure(&api, MUTATING, "a", json!([config_map_hook])).await;
     for (name, is_changed) in [("skip-me", false), ("other", true)] {
-        let created = post(&api, MAPS, &good(name)).await.json();
+        let created = post(&api, MAPS, &allowed_map(name)).await.json();
         assert_eq!(
             created["data"]["mutation-stage-1"] == "yes",
             is_changed,
@@ -296,10 +296,10 @@ async fn webhook_skip_by_condition() {
 async fn webhook_mutating_bad_cel_and_webhook_validating_bad_cel() {
     let ((_backend, api), hooks) = (start().await, hooks().await);
     for uri in [MUTATING, VALIDATING] {
-        let mut of_maps = of_maps(hooks.at("/"));
-        of_maps["matchConditions"] =
+        let mut config_map_hook = config_map_hook(hooks.at("/"));
+        config_map_hook["matchConditions"] =
             json!([{"name": "bad", "expression": "... [] bad expression"}]);
-        let refused = json!({"metadata": {"name": "a"}, "webhooks": [of_maps]});
+        let refused = json!({"metadata": {"name": "a"}, "webhooks": [config_map_hook]});
         let response = post(&api, uri, &refused).await.fails(422, "Invalid");
         assert!(
             response["message"]
@@ -317,9 +317,9 @@ async fn webhook_mutating_conditions_stored_and_webhook_validating_conditions_st
     for uri in [MUTATING, VALIDATING] {
         let conditions =
             |name: &str| json!([{"name": name, "expression": "request.operation == 'CREATE'"}]);
-        let mut of_maps = of_maps(hooks.at("/"));
-        of_maps["matchConditions"] = conditions("first");
-        configure(&api, uri, "a", json!([of_maps])).await;
+        let mut config_map_hook = config_map_hook(hooks.at("/"));
+        config_map_hook["matchConditions"] = conditions("first");
+        configure(&api, uri, "a", json!([config_map_hook])).await;
         let config_uri = format!("{uri}/a");
         let mut stored = get(&api, &config_uri).await.json();
         assert_eq!(
@@ -342,15 +342,15 @@ async fn webhook_mutating_list_delete_and_webhook_validating_list_delete() {
     let ((_backend, api), hooks) = (start().await, hooks().await);
     let selected = |uri: &str| format!("{uri}?labelSelector=test%3Dyes");
     for (uri, path, object) in [
-        (MUTATING, "/stage-1", good("m")),
-        (VALIDATING, "/", bad("m")),
+        (MUTATING, "/stage-1", allowed_map("m")),
+        (VALIDATING, "/", denied_map("m")),
     ] {
         for number in 0..10 {
             configure(
                 &api,
                 uri,
                 &format!("c{number}"),
-                json!([of_maps(hooks.at(path))]),
+                json!([config_map_hook(hooks.at(path))]),
             )
             .await;
         }
@@ -371,10 +371,10 @@ async fn webhook_mutating_list_delete_and_webhook_validating_list_delete() {
 async fn webhook_mutating_rule_change_and_webhook_validating_rule_change() {
     let ((_backend, api), hooks) = (start().await, hooks().await);
     for (uri, path, object) in [
-        (MUTATING, "/stage-1", good("m")),
-        (VALIDATING, "/", bad("m")),
+        (MUTATING, "/stage-1", allowed_map("m")),
+        (VALIDATING, "/", denied_map("m")),
     ] {
-        let configured = configure(&api, uri, "a", json!([of_maps(hooks.at(path))])).await;
+        let configured = configure(&api, uri, "a", json!([config_map_hook(hooks.at(path))])).await;
         let config_uri = format!("{uri}/a");
         let mut update_only = configured.json();
         update_only["webhooks"][0]["rules"][0]["operations"] = json!(["UPDATE"]);
@@ -404,7 +404,7 @@ async fn webhook_timeout_policy() {
         ("ignore", 1, "Ignore"),
         ("wait", 10, "Fail"),
     ] {
-        let mut slow = of_maps(hooks.at("/slow"));
+        let mut slow = config_map_hook(hooks.at("/slow"));
         slow["name"] = json!(format!("{name}.example.com"));
         slow["timeoutSeconds"] = json!(seconds);
         slow["failurePolicy"] = json!(policy);
@@ -433,7 +433,7 @@ async fn webhook_cannot_touch_itself() {
     };
     configure(&api, MUTATING, "m", json!([catch_all_hook()])).await;
     configure(&api, VALIDATING, "v", json!([catch_all_hook()])).await;
-    let sent = of_maps(hooks.at("/"));
+    let sent = config_map_hook(hooks.at("/"));
     let later = configure(&api, VALIDATING, "later", json!([sent]))
         .await
         .json();

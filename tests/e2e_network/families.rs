@@ -46,9 +46,9 @@ fn nodes_may_talk_in_another_family_than_pods() {
         pods: &[V6],
         ..Setup::IPV4
     });
-    let far = http(&addresses(&lab, "pod-3")[0]);
+    let remote_pod = http(&addresses(&lab, "pod-3")[0]);
     assert_eq!(
-        until("pod-3 answers", STEP_TIMEOUT, || lab.ask_from("pod-1", &far)),
+        until("pod-3 answers", STEP_TIMEOUT, || lab.ask_from("pod-1", &remote_pod)),
         "pod-3"
     );
     pods_reach_the_api(&lab);
@@ -60,7 +60,7 @@ fn check(setup: Setup) {
     let mut lab = cluster_on(lab);
     pods_reach_each_other(&mut lab);
     pods_reach_the_api(&lab);
-    services_and_their_names(&lab);
+    services_answer_and_resolve_in_dns(&lab);
     clients_outside_reach_services_and_ingresses(&lab);
     traffic::check(&lab);
     ingress::check(&lab, &pebble);
@@ -70,9 +70,9 @@ fn check(setup: Setup) {
     a_policy_allows_egress_only_to_its_range_and_ports(&lab);
     a_service_without_endpoints_refuses(&lab);
     assert_eq!(
-        lab.dropped(),
+        lab.dropped_packets(),
         0,
-        "each packet had the address of its machine"
+        "every packet must have its machine's source address"
     );
 }
 
@@ -87,7 +87,7 @@ fn cluster_ips(lab: &Lab) -> Vec<String> {
     serde_json::from_value(web["spec"]["clusterIPs"].clone()).unwrap()
 }
 
-fn services_and_their_names(lab: &Lab) {
+fn services_answer_and_resolve_in_dns(lab: &Lab) {
     let spec = |mut spec: Value, port: u16| {
         let ports = ["TCP", "UDP"].map(|protocol| {
             json!({"name": protocol.to_lowercase(), "protocol": protocol, "port": port, "targetPort": 80})
@@ -101,14 +101,14 @@ fn services_and_their_names(lab: &Lab) {
         service("peers", spec(json!({"clusterIP": "None"}), 80)),
         service("balanced", spec(json!({"type": "LoadBalancer"}), 8080)),
     ]);
-    let own = cluster_ips(lab);
-    assert_eq!(own.len(), lab.setup.pods.len(), "{own:?}");
-    for (address, family) in own.iter().zip(lab.setup.pods) {
+    let service_ips = cluster_ips(lab);
+    assert_eq!(service_ips.len(), lab.setup.pods.len(), "{service_ips:?}");
+    for (address, family) in service_ips.iter().zip(lab.setup.pods) {
         for from in ["pod-3", "host"] {
             all_answer(lab, from, &http(address));
         }
-        let by_udp = lab.run_in("pod-1", &ask_by_udp(address)).unwrap();
-        assert!(all_pod_names().contains(by_udp.trim()), "{by_udp}");
+        let udp_reply = lab.run_in("pod-1", &ask_by_udp(address)).unwrap();
+        assert!(all_pod_names().contains(udp_reply.trim()), "{udp_reply}");
         let printed = records(lab, if *family == V6 { "aaaa" } else { "a" }, "web");
         assert!(printed.contains(address), "{printed}");
         let printed = lab.run_in("pod-1", &format!("nslookup {address}")).unwrap();
@@ -119,7 +119,7 @@ fn services_and_their_names(lab: &Lab) {
     }
     let script = "nslookup web.default.svc.cluster.local kube-dns.kube-system.svc.cluster.local";
     let printed = lab.run_in("pod-1", script).unwrap();
-    assert!(printed.contains(&own[0]), "{printed}");
+    assert!(printed.contains(&service_ips[0]), "{printed}");
     dns_pod_hostname_and_dns_pod_subdomain_and_dns_etc_hosts(lab);
 }
 
@@ -157,27 +157,27 @@ fn a_service_gets_a_taken_port_only_when_it_is_free(lab: &Lab) {
     lab.on("n2", &format!("perl -MIO::Socket::IP -e '{program}'"));
     let spec = json!({"type": "LoadBalancer", "selector": {"app": "web"}, "ports": [{"port": 8082, "targetPort": 80}]});
     lab.apply(&[service("rival", spec)]);
-    let taken = lab.setup.pods[0].at(2, 8082);
+    let taken_address = lab.setup.pods[0].at(2, 8082);
     await_event(
         lab,
         "n2",
-        &format!("listens at TCP port 8082 of {}", taken.ip()),
+        &format!("listens at TCP port 8082 of {}", taken_address.ip()),
     );
     assert_eq!(
         lab.on(
             ROUTER,
-            &format!("curl -sS -m 5 --noproxy '*' http://{taken}/")
+            &format!("curl -sS -m 5 --noproxy '*' http://{taken_address}/")
         ),
         "owner"
     );
-    all_answer(lab, ROUTER, &taken.to_string());
+    all_answer(lab, ROUTER, &taken_address.to_string());
 }
 
 fn pods_reach_the_outside_and_are_reached_at_host_ports(lab: &Lab) {
     let container = json!({
         "name": "c", "image": IMAGE, "imagePullPolicy": "Never", "ports": [{"containerPort": 80, "hostPort": 8081}],
     });
-    lab.serve(
+    lab.start_pod(
         "published",
         3,
         &json!({}),
@@ -191,11 +191,11 @@ fn pods_reach_the_outside_and_are_reached_at_host_ports(lab: &Lab) {
 }
 
 fn a_policy_admits_only_the_listed_clients(lab: &Lab) {
-    let named = |pod| json!({"matchLabels": {"name": pod}});
-    let spec = json!({"podSelector": named("pod-3"), "ingress": [{"from": [{"podSelector": named("pod-1")}]}]});
+    let selector = |pod| json!({"matchLabels": {"name": pod}});
+    let spec = json!({"podSelector": selector("pod-3"), "ingress": [{"from": [{"podSelector": selector("pod-1")}]}]});
     apply_policy(lab, &spec);
     for address in addresses(lab, "pod-3") {
-        is_dropped(lab, "pod-2", &http(&address));
+        await_dropped(lab, "pod-2", &http(&address));
         let answer = until("pod-1 is let in", STEP_TIMEOUT, || {
             lab.ask_from("pod-1", &http(&address))
         });
@@ -204,26 +204,26 @@ fn a_policy_admits_only_the_listed_clients(lab: &Lab) {
 }
 
 fn a_policy_allows_egress_only_to_its_range_and_ports(lab: &Lab) {
-    let [near, far] = ["pod-2", "pod-3"].map(|pod| addresses(lab, pod));
-    let block = |far: &String| {
-        let (all, bits) = if far.contains(':') {
+    let [allowed, denied] = ["pod-2", "pod-3"].map(|pod| addresses(lab, pod));
+    let ip_block = |denied: &String| {
+        let (any_address, bits) = if denied.contains(':') {
             ("::/0", 128)
         } else {
             ("0.0.0.0/0", 32)
         };
-        json!({"ipBlock": {"cidr": all, "except": [format!("{far}/{bits}")]}})
+        json!({"ipBlock": {"cidr": any_address, "except": [format!("{denied}/{bits}")]}})
     };
-    let egress = json!([{"to": far.iter().map(block).collect::<Vec<_>>(), "ports": [{"port": 79, "endPort": 81}]}]);
+    let egress = json!([{"to": denied.iter().map(ip_block).collect::<Vec<_>>(), "ports": [{"port": 79, "endPort": 81}]}]);
     let spec = json!({"podSelector": {"matchLabels": {"name": "pod-1"}}, "policyTypes": ["Egress"], "ingress": [], "egress": egress});
     apply_policy(lab, &spec);
-    for (near, far) in near.iter().zip(&far) {
-        is_dropped(lab, "pod-1", &http(far));
-        is_dropped(
+    for (allowed, denied) in allowed.iter().zip(&denied) {
+        await_dropped(lab, "pod-1", &http(denied));
+        await_dropped(
             lab,
             "pod-1",
-            &format!("{}82", http(near).strip_suffix("80").unwrap()),
+            &format!("{}82", http(allowed).strip_suffix("80").unwrap()),
         );
-        assert_eq!(lab.ask_from("pod-1", &http(near)).unwrap(), "pod-2");
+        assert_eq!(lab.ask_from("pod-1", &http(allowed)).unwrap(), "pod-2");
     }
     lab.kubectl(1, "delete networkpolicy one").unwrap();
 }
@@ -235,7 +235,7 @@ fn apply_policy(lab: &Lab, spec: &Value) {
 }
 
 /// Waits until a pod's connections to an address get no answer at all.
-fn is_dropped(lab: &Lab, pod: &str, address: &str) {
+fn await_dropped(lab: &Lab, pod: &str, address: &str) {
     until(&format!("{pod} does not reach {address}"), STEP_TIMEOUT, || {
         match lab.run_in(pod, &format!("curl -sS -m 1 http://{address}/")) {
             Err(error) if error.contains("(28)") => Ok(()), // curl's number for a time-out
@@ -248,7 +248,7 @@ fn a_service_without_endpoints_refuses(lab: &Lab) {
     lab.kubectl(1, "label pods -l app=web app-").unwrap();
     for address in cluster_ips(lab) {
         for from in ["pod-1", "host"] {
-            until("nobody answers", STEP_TIMEOUT, || {
+            until("the connection is refused", STEP_TIMEOUT, || {
                 match lab.ask_from(from, &http(&address)) {
                     Err(error) if error.contains("Couldn't connect") => Ok(()),
                     other => Err(format!("{other:?}")),

@@ -28,16 +28,16 @@ use crate::{NODES, PODS, all_answer, cluster_on, http, service};
 const SERVICES: &str = "/api/v1/namespaces/default/services";
 const CHANGES: u32 = 200;
 /// Time between two changes, so that each is handled separately.
-const PAUSE: Duration = Duration::from_millis(50);
+const CHANGE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Moves the calling thread into a machine's network namespace.
-fn enter(lab: &Lab, machine: &str) {
+fn enter_namespace(lab: &Lab, machine: &str) {
     let namespace = File::open(lab.namespace(machine)).unwrap();
     move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
 }
 
 /// Makes the Service `measured` select one of two pods, alternately. Returns that pod.
-fn change(api: &Client, number: u32) -> &'static str {
+fn switch_selector(api: &Client, number: u32) -> &'static str {
     let pod = PODS[number as usize % 2];
     let patch = json!({"spec": {"selector": {"name": pod}}});
     block_on(api.patch(&format!("{SERVICES}/measured"), Patch::Merge, &patch)).unwrap();
@@ -45,33 +45,33 @@ fn change(api: &Client, number: u32) -> &'static str {
 }
 
 /// Sends requests from a machine to the address until this pod answers.
-fn until_answered(lab: &Lab, machine: usize, address: &str, pod: &str) {
-    enter(lab, &format!("n{machine}"));
-    let begun = Instant::now();
-    let page = || {
+fn await_answer_from(lab: &Lab, machine: usize, address: &str, pod: &str) {
+    enter_namespace(lab, &format!("n{machine}"));
+    let started = Instant::now();
+    let fetch_page = || {
         let mut server = TcpStream::connect(address)?;
         server.write_all(b"GET / HTTP/1.0\r\n\r\n")?;
         let mut page = String::new();
         server.read_to_string(&mut page).map(|_| page)
     };
-    while !page().is_ok_and(|page| page.contains(pod)) {
-        assert!(begun.elapsed() < FORMATION_TIMEOUT, "{pod} never answers");
+    while !fetch_page().is_ok_and(|page| page.contains(pod)) {
+        assert!(started.elapsed() < FORMATION_TIMEOUT, "{pod} never answers");
         thread::sleep(Duration::from_millis(1));
     }
 }
 
-fn time_until_all_nodes_follow(lab: &Lab, api: &Client, address: &str) {
+fn measure_propagation(lab: &Lab, api: &Client, address: &str) {
     let mut times: Vec<_> = (0..CHANGES)
         .map(|number| {
-            thread::sleep(PAUSE);
-            let begun = Instant::now();
-            let pod = change(api, number);
+            thread::sleep(CHANGE_INTERVAL);
+            let started = Instant::now();
+            let pod = switch_selector(api, number);
             thread::scope(|scope| {
                 for machine in 1..=NODES {
-                    scope.spawn(move || until_answered(lab, machine, address, pod));
+                    scope.spawn(move || await_answer_from(lab, machine, address, pod));
                 }
             });
-            begun.elapsed()
+            started.elapsed()
         })
         .collect();
     times.sort();
@@ -82,7 +82,7 @@ fn time_until_all_nodes_follow(lab: &Lab, api: &Client, address: &str) {
 }
 
 /// The processor time that all threads of each node have used.
-fn processor_times(lab: &Lab) -> [Duration; NODES] {
+fn cpu_times(lab: &Lab) -> [Duration; NODES] {
     std::array::from_fn(|index| {
         let threads = fs::read_dir(format!("/proc/{}/task", lab.pid(index + 1))).unwrap();
         let used = threads.filter_map(|thread| {
@@ -93,22 +93,22 @@ fn processor_times(lab: &Lab) -> [Duration; NODES] {
     })
 }
 
-fn work_of_a_change(lab: &Lab, api: &Client) {
-    let (begun, before) = (Instant::now(), processor_times(lab));
+fn measure_cpu_per_change(lab: &Lab, api: &Client) {
+    let (started, before) = (Instant::now(), cpu_times(lab));
     for number in 0..CHANGES {
-        change(api, number);
-        thread::sleep(PAUSE);
+        switch_selector(api, number);
+        thread::sleep(CHANGE_INTERVAL);
     }
-    let busy = processor_times(lab);
-    thread::sleep(begun.elapsed());
-    let idle = processor_times(lab);
+    let after_changes = cpu_times(lab);
+    thread::sleep(started.elapsed());
+    let after_idling = cpu_times(lab);
     let leader = &block_on(api.get("/kagero/v1/status")).unwrap()["leader"];
     for index in 0..NODES {
-        let work = (busy[index] + busy[index]).saturating_sub(before[index] + idle[index]);
+        let cpu_time = (after_changes[index] + after_changes[index]).saturating_sub(before[index] + after_idling[index]);
         println!(
             "n{}: {:.2?} of processor time for each change",
             index + 1,
-            work / CHANGES
+            cpu_time / CHANGES
         );
     }
     println!("n1 got the requests, and {leader} leads");
@@ -125,15 +125,15 @@ fn add_services(lab: &Lab, api: &Client, numbers: std::ops::RangeInclusive<usize
     };
     block_on(futures::stream::iter(numbers).for_each_concurrent(4, create));
     for pod in PODS {
-        until("the last one answers", FORMATION_TIMEOUT, || {
+        until("the last Service answers", FORMATION_TIMEOUT, || {
             lab.ask_from(pod, &last)
         });
     }
 }
 
-fn memory_with_pods(lab: &Lab, api: &Client) {
-    let sleeps = json!({"name": "c", "image": IMAGE, "command": ["/bin/sleep", "1000"]});
-    let spec = json!({"nodeName": "n2", "enableServiceLinks": false, "containers": [sleeps]});
+fn measure_memory_with_pods(lab: &Lab, api: &Client) {
+    let container = json!({"name": "c", "image": IMAGE, "command": ["/bin/sleep", "1000"]});
+    let spec = json!({"nodeName": "n2", "enableServiceLinks": false, "containers": [container]});
     let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"generateName": "idle-"}, "spec": spec});
     for _ in 0..99 {
         block_on(api.post("/api/v1/namespaces/default/pods", &pod)).unwrap();
@@ -151,8 +151,8 @@ fn memory_with_pods(lab: &Lab, api: &Client) {
                 .unwrap();
             line.trim_end_matches("kB").trim().parse::<u64>().unwrap() * 1024 / 1_000_000
         };
-        let (all, own) = (megabytes("VmRSS:"), megabytes("RssAnon:"));
-        println!("n{node}: {all} MB, {own} MB without the program's file");
+        let (resident, anonymous) = (megabytes("VmRSS:"), megabytes("RssAnon:"));
+        println!("n{node}: {resident} MB, {anonymous} MB without the program's file");
     }
 }
 
@@ -172,20 +172,20 @@ fn figures_of_a_cluster() {
     let measured = lab.get(1, "service measured").unwrap();
     let address = http(measured["spec"]["clusterIP"].as_str().unwrap());
     let measure = || {
-        enter(&lab, ROUTER);
+        enter_namespace(&lab, ROUTER);
         let api = Access::of_kubeconfig(&lab.kubeconfig())
             .unwrap()
             .client()
             .unwrap();
         println!("one Service");
-        time_until_all_nodes_follow(&lab, &api, &address);
+        measure_propagation(&lab, &api, &address);
         println!("1,000 Services, and 100 pods on n2");
         add_services(&lab, &api, 2..=1_000);
-        memory_with_pods(&lab, &api);
+        measure_memory_with_pods(&lab, &api);
         println!("10,000 Services");
         add_services(&lab, &api, 1_001..=10_000);
-        time_until_all_nodes_follow(&lab, &api, &address);
-        work_of_a_change(&lab, &api);
+        measure_propagation(&lab, &api, &address);
+        measure_cpu_per_change(&lab, &api);
     };
     thread::scope(|scope| scope.spawn(measure).join().unwrap());
 }

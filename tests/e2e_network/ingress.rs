@@ -12,7 +12,7 @@ use crate::{NODES, all_answer};
 
 const HOST: &str = "shop.example.com";
 /// A script that opens a WebSocket, sends a word and prints the reply. Its argument is the address.
-const WEB_SOCKET: &str = r#"
+const WEB_SOCKET_SCRIPT: &str = r#"
     my $server = IO::Socket::IP->new(PeerAddr => $ARGV[0], PeerPort => 80) or die $!;
     alarm 5;
     print $server "GET / HTTP/1.1\r\nHost: other\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n";
@@ -25,16 +25,16 @@ const WEB_SOCKET: &str = r#"
 /// resolves every name to the second node.
 pub fn start_pebble(lab: &mut Lab) -> Pebble {
     let family = lab.setup.machines[0];
-    let places =
+    let addresses =
         [14_000, 15_000, 8_053, 8_055].map(|port| SocketAddr::new(family.on_wire(1, 1), port));
-    let pebble = Pebble::start(places, family.at(2, 80), |program| {
+    let pebble = Pebble::start(addresses, family.at(2, 80), |program| {
         lab.command(ROUTER, program)
     });
     lab.variables = vec![
-        ("SSL_CERT_FILE", pebble.own_authority()),
+        ("SSL_CERT_FILE", pebble.server_ca_file()),
         ("KAGERO_ACME_EMAIL", "me@example.com".to_owned()),
         ("KAGERO_ACME_SERVER", pebble.directory.clone()),
-        ("KAGERO_DNS_UPSTREAM", pebble.names.to_string()),
+        ("KAGERO_DNS_UPSTREAM", pebble.dns_address.to_string()),
     ];
     pebble
 }
@@ -52,7 +52,7 @@ pub fn check(lab: &Lab, pebble: &Pebble) {
         for node in 1..=NODES {
             let curl = format!(
                 "curl -sS -m 5 -w '%{{http_version}} %{{http_code}}' --cacert {} --connect-to '::{}' https://{HOST}",
-                pebble.issuer(),
+                pebble.issuer_ca_file(),
                 family.at(node, 443)
             );
             let page = until("the certificate is trusted", FORMATION_TIMEOUT, || {
@@ -63,7 +63,7 @@ pub fn check(lab: &Lab, pebble: &Pebble) {
             assert!(page.contains("no Service default/missing"), "{page}");
         }
         let script = format!(
-            "perl -MIO::Socket::IP -e '{WEB_SOCKET}' {}",
+            "perl -MIO::Socket::IP -e '{WEB_SOCKET_SCRIPT}' {}",
             family.on_wire(3, 2)
         );
         assert_eq!(

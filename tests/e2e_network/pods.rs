@@ -10,24 +10,24 @@ use crate::workloads::{
 };
 
 /// The standard directory of a pod's ServiceAccount files.
-const FILES: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+const ACCOUNT_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
 /// Gives a script the shell function `get URL …`, which calls the API with the pod's own token.
 fn with_token(script: &str) -> String {
     format!(
-        r#"get() {{ curl -sS --cacert {FILES}/ca.crt -H "Authorization: Bearer $(cat {FILES}/token)" "$@"; }}
+        r#"get() {{ curl -sS --cacert {ACCOUNT_DIR}/ca.crt -H "Authorization: Bearer $(cat {ACCOUNT_DIR}/token)" "$@"; }}
 {script}"#
     )
 }
 
 /// Sends a change to a pod's subresource from inside of a pod: kubectl has no command for it.
-fn change(lab: &Lab, verb: &str, path: &str, body: &Value) -> Value {
-    let (method, kind) = match verb {
+fn write_subresource(lab: &Lab, verb: &str, path: &str, body: &Value) -> Value {
+    let (method, content_type) = match verb {
         "PUT" => ("PUT", "application/json"),
         _ => ("PATCH", "application/strategic-merge-patch+json"),
     };
     let url = format!("https://kubernetes.default.svc/api/v1/namespaces/default/pods/{path}");
-    let script = format!("get -X {method} -H 'Content-Type: {kind}' -d '{body}' {url}");
+    let script = format!("get -X {method} -H 'Content-Type: {content_type}' -d '{body}' {url}");
     let printed = lab.run_in("pod-1", &with_token(&script)).unwrap();
     let answer: Value = serde_json::from_str(&printed).unwrap();
     assert_eq!(answer["kind"], "Pod", "{answer}");
@@ -35,12 +35,12 @@ fn change(lab: &Lab, verb: &str, path: &str, body: &Value) -> Value {
 }
 
 pub fn serviceaccount_files_mounted(lab: &Lab) {
-    let ask = format!(
-        r#"cat {FILES}/namespace; echo
+    let script = format!(
+        r#"cat {ACCOUNT_DIR}/namespace; echo
 get -X POST -H 'Content-Type: application/json' -d '{{"apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview"}}' \
     https://kubernetes.default.svc/apis/authentication.k8s.io/v1/selfsubjectreviews"#
     );
-    let printed = lab.run_in("pod-1", &with_token(&ask)).unwrap();
+    let printed = lab.run_in("pod-1", &with_token(&script)).unwrap();
     let (namespace, review) = printed.split_once('\n').unwrap();
     assert_eq!(namespace, "default");
     let user = "system:serviceaccount:default:default";
@@ -49,7 +49,7 @@ get -X POST -H 'Content-Type: application/json' -d '{{"apiVersion": "authenticat
 
 /// The pod checks the signature of its token with openssl, which needs the key and the signature in DER.
 fn serviceaccount_oidc(lab: &Lab) {
-    let check = format!(
+    let script = format!(
         r#"cd /dev/shm
 field() {{ sed "s/.*\"$1\":\"\([^\"]*\)\".*/\1/"; }}
 raw() {{ t=$(echo "$1" | tr -- -_ +/); while [ $((${{#t}} % 4)) != 0 ]; do t="$t="; done; echo "$t" | openssl base64 -d -A; }}
@@ -65,13 +65,13 @@ key=$(get "$keys")
     echo 3059301306072a8648ce3d020106082a8648ce3d03010703420004 | xxd -r -p
     raw "$(echo "$key" | field x)"; raw "$(echo "$key" | field y)"
 }} >key
-token=$(cat {FILES}/token)
+token=$(cat {ACCOUNT_DIR}/token)
 signature=$(raw "${{token##*.}}" | xxd -p -c 64)
 both=$(number "$(echo "$signature" | cut -c 1-64)")$(number "$(echo "$signature" | cut -c 65-128)")
 printf '30%02x%s' $((${{#both}} / 2)) "$both" | xxd -r -p >signature
 printf %s "${{token%.*}}" | openssl dgst -sha256 -verify key -keyform DER -signature signature"#
     );
-    let printed = lab.run_in("pod-1", &with_token(&check)).unwrap();
+    let printed = lab.run_in("pod-1", &with_token(&script)).unwrap();
     assert_eq!(printed, "Verified OK\n");
 }
 
@@ -83,7 +83,7 @@ fn serviceaccount_projected_token(lab: &Lab) {
     let spec = json!({
         "containers": [container], "volumes": [{"name": "token", "projected": {"sources": [source]}}],
     });
-    lab.serve("projected", 2, &json!({}), &spec);
+    lab.start_pod("projected", 2, &json!({}), &spec);
     let token = lab.run_in("projected", "cat /token/own").unwrap();
     assert_eq!(token.split('.').count(), 3, "{token}");
 }
@@ -94,8 +94,8 @@ fn ephemeral_container_start_and_ephemeral_container_second(lab: &Lab) {
         let container =
             json!({"name": name, "image": IMAGE, "imagePullPolicy": "Never", "command": command});
         let patch = json!({"spec": {"ephemeralContainers": [container]}});
-        change(lab, "PATCH", "pod-2/ephemeralcontainers", &patch);
-        until(&format!("the {name} one runs"), STEP_TIMEOUT, || {
+        write_subresource(lab, "PATCH", "pod-2/ephemeralcontainers", &patch);
+        until(&format!("container {name} runs"), STEP_TIMEOUT, || {
             let printed = lab.kubectl(1, &format!("logs pod-2 -c {name}"))?;
             (printed == format!("hello from {name}\n"))
                 .then_some(())
@@ -105,28 +105,28 @@ fn ephemeral_container_start_and_ephemeral_container_second(lab: &Lab) {
         assert_eq!(printed.unwrap(), "pod-2\n");
     }
     let pod = lab.get(1, "pod pod-2").unwrap();
-    let all = pod["spec"]["ephemeralContainers"].as_array().unwrap();
-    assert_eq!(all.len(), 2);
+    let containers = pod["spec"]["ephemeralContainers"].as_array().unwrap();
+    assert_eq!(containers.len(), 2);
 }
 
 /// A script that prints a container's limits from its cgroup, version 1 or 2.
-const LIMITS: &str = "cd /sys/fs/cgroup; cat memory/memory.limit_in_bytes cpu/cpu.cfs_quota_us 2>/dev/null || \
+const PRINT_LIMITS: &str = "cd /sys/fs/cgroup; cat memory/memory.limit_in_bytes cpu/cpu.cfs_quota_us 2>/dev/null || \
     { cat memory.max; cut -d ' ' -f 1 cpu.max; }";
 
 /// Waits until a container's status and cgroup have these limits: millicores, and MiB.
 fn await_limits(lab: &Lab, pod: &str, container: &str, cpu: u64, memory: u64) {
     let expected = format!("{}\n{}\n", memory << 20, cpu * 100);
     until(&format!("{container} is resized"), STEP_TIMEOUT, || {
-        let all = lab.get(1, &format!("pod {pod}"))?["status"]["containerStatuses"].clone();
-        let mut all = all.as_array().unwrap().iter();
-        let status = all.find(|status| status["name"] == container).unwrap();
+        let containers = lab.get(1, &format!("pod {pod}"))?["status"]["containerStatuses"].clone();
+        let mut containers = containers.as_array().unwrap().iter();
+        let status = containers.find(|status| status["name"] == container).unwrap();
         let limits = json!({"cpu": format!("{cpu}m"), "memory": format!("{memory}Mi")});
         if status["resources"]["limits"] != limits {
             return Err(status.to_string());
         }
         assert_eq!(status["restartCount"], 0);
-        let script = ["exec", pod, "-c", container, "--", "/bin/sh", "-c", LIMITS];
-        let printed = lab.ask(&script)?;
+        let script = ["exec", pod, "-c", container, "--", "/bin/sh", "-c", PRINT_LIMITS];
+        let printed = lab.kubectl_args(&script)?;
         (printed == expected).then_some(()).ok_or(printed)
     });
 }
@@ -136,7 +136,7 @@ fn amounts(cpu: u64, memory: u64) -> Value {
 }
 
 /// Starts a pod with containers that have these resources.
-fn start(lab: &Lab, name: &str, resources: &[Value]) {
+fn start_pod(lab: &Lab, name: &str, resources: &[Value]) {
     let container = |(number, resources): (usize, &Value)| {
         json!({
             "name": format!("c{number}"), "image": IMAGE, "imagePullPolicy": "Never", "resources": resources,
@@ -144,7 +144,7 @@ fn start(lab: &Lab, name: &str, resources: &[Value]) {
         })
     };
     let containers: Vec<_> = resources.iter().enumerate().map(container).collect();
-    lab.serve(name, 3, &json!({}), &json!({ "containers": containers }));
+    lab.start_pod(name, 3, &json!({}), &json!({ "containers": containers }));
 }
 
 /// The first container has no limits before the resize.
@@ -153,13 +153,13 @@ fn resize_six_containers(lab: &Lab) {
     let after = [(20, 60), (10, 40), (20, 40), (10, 60), (30, 60), (40, 70)];
     let resources =
         |(cpu, memory)| json!({"requests": amounts(5, 10), "limits": amounts(cpu, memory)});
-    let first = [json!({})].into_iter().chain(before.map(resources));
-    start(lab, "six", &first.collect::<Vec<_>>());
+    let initial = [json!({})].into_iter().chain(before.map(resources));
+    start_pod(lab, "six", &initial.collect::<Vec<_>>());
     let containers = after.map(resources).into_iter().enumerate();
     let containers = containers
         .map(|(number, resources)| json!({"name": format!("c{number}"), "resources": resources}));
     let patch = json!({"spec": {"containers": containers.collect::<Vec<_>>()}});
-    change(lab, "PATCH", "six/resize", &patch);
+    write_subresource(lab, "PATCH", "six/resize", &patch);
     for (number, (cpu, memory)) in after.into_iter().enumerate() {
         await_limits(lab, "six", &format!("c{number}"), cpu, memory);
     }
@@ -168,7 +168,7 @@ fn resize_six_containers(lab: &Lab) {
 /// Requests of 2m and 1m of CPU are equivalent, because 2m already gives the kernel's smallest weight.
 fn resize_by_update_and_resize_equivalent(lab: &Lab) {
     let resources = |cpu: &str| json!({"requests": {"cpu": cpu}, "limits": {"cpu": "50m"}});
-    start(lab, "one", &[resources("2m")]);
+    start_pod(lab, "one", &[resources("2m")]);
     let mut pod = lab.get(1, "pod one").unwrap();
     pod["spec"]["containers"][0]["resources"] = resources("1m");
     pod["metadata"]
@@ -179,8 +179,8 @@ fn resize_by_update_and_resize_equivalent(lab: &Lab) {
         .as_object_mut()
         .unwrap()
         .remove("annotations");
-    change(lab, "PUT", "one/resize", &pod);
-    until("the status shows it", STEP_TIMEOUT, || {
+    write_subresource(lab, "PUT", "one/resize", &pod);
+    until("the status shows the new request", STEP_TIMEOUT, || {
         let pod = lab.get(1, "pod one")?;
         let status = &pod["status"]["containerStatuses"][0]["resources"];
         (*status == resources("1m"))
@@ -196,17 +196,17 @@ fn resize_by_update_and_resize_equivalent(lab: &Lab) {
 fn await_limits_of_pod(lab: &Lab, pod: &str, resources: &Value, cpu: u64, memory: u64) {
     let expected = format!("{}\n{}\n", memory << 20, cpu * 100);
     until(&format!("{pod} is resized"), STEP_TIMEOUT, || {
-        let found = lab.get(1, &format!("pod {pod}"))?;
-        let status = &found["status"];
+        let object = lab.get(1, &format!("pod {pod}"))?;
+        let status = &object["status"];
         if status["resources"] != *resources
             || status["allocatedResources"] != resources["requests"]
         {
             return Err(status.to_string());
         }
-        let group = format!("kagero/*/{}", found["metadata"]["uid"].as_str().unwrap());
+        let cgroup = format!("kagero/*/{}", object["metadata"]["uid"].as_str().unwrap());
         let script = format!(
-            "cd /sys/fs/cgroup; cat memory/{group}/memory.limit_in_bytes cpu/{group}/cpu.cfs_quota_us 2>/dev/null ||
-            {{ cat {group}/memory.max; cut -d ' ' -f 1 {group}/cpu.max; }}"
+            "cd /sys/fs/cgroup; cat memory/{cgroup}/memory.limit_in_bytes cpu/{cgroup}/cpu.cfs_quota_us 2>/dev/null ||
+            {{ cat {cgroup}/memory.max; cut -d ' ' -f 1 {cgroup}/cpu.max; }}"
         );
         let printed = lab.try_on("n3", &script)?;
         (printed == expected).then_some(()).ok_or(printed)
@@ -214,18 +214,18 @@ fn await_limits_of_pod(lab: &Lab, pod: &str, resources: &Value, cpu: u64, memory
 }
 
 fn pod_level_resources_and_resize_pod_level(lab: &Lab) {
-    let serve = |name: &str, of_pod: &Value, own: &Value| {
+    let run_pod = |name: &str, pod_level: &Value, per_container: &Value| {
         let container = |name: &str| {
             json!({
-                "name": name, "image": IMAGE, "imagePullPolicy": "Never", "resources": own,
+                "name": name, "image": IMAGE, "imagePullPolicy": "Never", "resources": per_container,
                 "command": ["/bin/sleep", "1000"],
             })
         };
-        let spec = json!({"containers": [container("c0"), container("c1")], "resources": of_pod});
-        lab.serve(name, 3, &json!({}), &spec);
+        let spec = json!({"containers": [container("c0"), container("c1")], "resources": pod_level});
+        lab.start_pod(name, 3, &json!({}), &spec);
     };
     let equal = json!({"requests": amounts(100, 100), "limits": amounts(100, 100)});
-    serve("whole", &equal, &json!({}));
+    run_pod("whole", &equal, &json!({}));
     let pod = lab.get(1, "pod whole").unwrap();
     assert_eq!(pod["spec"]["resources"], equal);
     assert_eq!(pod["status"]["qosClass"], "Guaranteed");
@@ -233,23 +233,23 @@ fn pod_level_resources_and_resize_pod_level(lab: &Lab) {
 
     let resources =
         |(cpu, memory)| json!({"requests": amounts(5, 10), "limits": amounts(cpu, memory)});
-    let of_pod =
+    let pod_level =
         |(cpu, memory)| json!({"requests": amounts(20, 30), "limits": amounts(cpu, memory)});
-    serve("part", &of_pod((60, 80)), &resources((50, 60)));
-    for (whole, own) in [((90, 100), (70, 90)), ((40, 70), (30, 50))] {
-        let container = |name: &str| json!({"name": name, "resources": resources(own)});
+    run_pod("part", &pod_level((60, 80)), &resources((50, 60)));
+    for (pod_limits, limits) in [((90, 100), (70, 90)), ((40, 70), (30, 50))] {
+        let container = |name: &str| json!({"name": name, "resources": resources(limits)});
         let spec =
-            json!({"resources": of_pod(whole), "containers": [container("c0"), container("c1")]});
-        change(lab, "PATCH", "part/resize", &json!({ "spec": spec }));
+            json!({"resources": pod_level(pod_limits), "containers": [container("c0"), container("c1")]});
+        write_subresource(lab, "PATCH", "part/resize", &json!({ "spec": spec }));
         for name in ["c0", "c1"] {
-            await_limits(lab, "part", name, own.0, own.1);
+            await_limits(lab, "part", name, limits.0, limits.1);
         }
-        await_limits_of_pod(lab, "part", &of_pod(whole), whole.0, whole.1);
+        await_limits_of_pod(lab, "part", &pod_level(pod_limits), pod_limits.0, pod_limits.1);
     }
 }
 
 /// A cluster whose pods may do everything with the API.
-fn trusting() -> Lab {
+fn cluster_with_admin_pods() -> Lab {
     let lab = crate::cluster(Setup::IPV4);
     let account = "--clusterrole=cluster-admin --serviceaccount=default:default";
     let bound = lab.kubectl(1, &format!("create clusterrolebinding pods {account}"));
@@ -267,5 +267,5 @@ in_one_cluster! {
     pod_level_resources_and_resize_pod_level
     replicaset_serves
     rc_serves_and_kubectl_rc_create_and_kubectl_rc_scale
-    kubectl_guestbook: pods_change_and_ask_the_api trusting();
+    kubectl_guestbook: pods_change_and_ask_the_api cluster_with_admin_pods();
 }

@@ -15,18 +15,18 @@ pub fn check(lab: &Lab) {
     local_traffic_from_pods_stays_on_their_machine(lab);
     external_addresses_and_names_lead_to_pods(lab);
     a_client_sticks_to_one_pod(lab);
-    slices_made_by_hand_are_served(lab);
-    pods_that_are_not_ready_or_terminate_serve_only_if_they_must(lab);
+    manual_endpoint_slices_are_served(lab);
+    unready_and_terminating_pods_serve_only_as_a_fallback(lab);
 }
 
-/// Creates a Service in all families, with port 80 unless `more` has others. Returns its ClusterIPs with that port.
-fn create(lab: &Lab, name: &str, more: &Value) -> Vec<String> {
+/// Creates a Service in all families, with port 80 unless `overrides` has others. Returns its ClusterIPs with that port.
+fn create_service(lab: &Lab, name: &str, overrides: &Value) -> Vec<String> {
     let mut spec = json!({"ipFamilyPolicy": "PreferDualStack", "ports": [{"port": 80}]});
-    json_patch::merge(&mut spec, more);
+    json_patch::merge(&mut spec, overrides);
     lab.apply(&[service(name, spec)]);
     let created = lab.get(1, &format!("service {name}")).unwrap();
-    let own = created["spec"]["clusterIPs"].as_array().unwrap().iter();
-    own.map(|address| http(address.as_str().unwrap())).collect()
+    let ips = created["spec"]["clusterIPs"].as_array().unwrap().iter();
+    ips.map(|address| http(address.as_str().unwrap())).collect()
 }
 
 /// Large responses would hang if the pods' MTU did not allow for the overlay's headers.
@@ -45,33 +45,33 @@ fn local_traffic_from_outside_keeps_the_clients_address(lab: &Lab) {
         "type": "LoadBalancer", "externalTrafficPolicy": "Local", "selector": {"name": "pod-3"},
         "ports": [{"port": 8090, "targetPort": 80}],
     });
-    create(lab, "local", &spec);
+    create_service(lab, "local", &spec);
     let families = lab.setup.pods;
-    let third: Vec<_> = families
+    let node_ips: Vec<_> = families
         .iter()
         .map(|family| family.on_wire(3, 2).to_string())
         .collect();
     let spec = until("only the pod's node is listed", STEP_TIMEOUT, || {
         let local = lab.get(1, "service local")?;
         let listed = ips(&local["status"]["loadBalancer"]["ingress"]);
-        (listed == third)
+        (listed == node_ips)
             .then(|| local["spec"].clone())
             .ok_or_else(|| format!("{listed:?}"))
     });
     let ports = [&spec["ports"][0]["nodePort"], &spec["healthCheckNodePort"]];
-    let [node_port, health] = ports.map(|port| port.to_string().parse().unwrap());
-    let curl = |options: &str, place: SocketAddr| {
+    let [node_port, health_port] = ports.map(|port| port.to_string().parse().unwrap());
+    let curl = |options: &str, address: SocketAddr| {
         lab.try_on(
             ROUTER,
-            &format!("curl -sS -m 5 {options} http://{place}/client"),
+            &format!("curl -sS -m 5 {options} http://{address}/client"),
         )
     };
     for family in families {
         for port in [8090, node_port] {
-            let seen = until("the pod answers", STEP_TIMEOUT, || curl("", family.at(3, port)));
+            let client_ip = until("the pod answers", STEP_TIMEOUT, || curl("", family.at(3, port)));
             assert!(
-                seen.trim().ends_with(&family.on_wire(3, 1).to_string()),
-                "{seen}"
+                client_ip.trim().ends_with(&family.on_wire(3, 1).to_string()),
+                "{client_ip}"
             );
         }
         for (node, code) in [(3, "200"), (1, "503")] {
@@ -79,7 +79,7 @@ fn local_traffic_from_outside_keeps_the_clients_address(lab: &Lab) {
             assert_eq!(
                 until("the check answers", STEP_TIMEOUT, || curl(
                     options,
-                    family.at(node, health)
+                    family.at(node, health_port)
                 )),
                 code
             );
@@ -90,7 +90,7 @@ fn local_traffic_from_outside_keeps_the_clients_address(lab: &Lab) {
 
 fn local_traffic_from_pods_stays_on_their_machine(lab: &Lab) {
     let spec = json!({"internalTrafficPolicy": "Local", "selector": {"app": "web"}});
-    for address in create(lab, "near", &spec) {
+    for address in create_service(lab, "near", &spec) {
         for pod in PODS {
             await_only_responders(lab, pod, &address, &[pod]);
         }
@@ -102,13 +102,13 @@ fn external_addresses_and_names_lead_to_pods(lab: &Lab) {
         Family::V4 => "198.51.100.7",
         Family::V6 => "2001:db8::7",
     };
-    let all: Vec<_> = lab.setup.pods.iter().map(external).collect();
-    create(
+    let external_ips: Vec<_> = lab.setup.pods.iter().map(external).collect();
+    create_service(
         lab,
         "external",
-        &json!({"externalIPs": all, "selector": {"app": "web"}}),
+        &json!({"externalIPs": external_ips, "selector": {"app": "web"}}),
     );
-    for (address, family) in all.into_iter().zip(lab.setup.pods) {
+    for (address, family) in external_ips.into_iter().zip(lab.setup.pods) {
         lab.on(
             ROUTER,
             &format!("ip route add {address} via {}", family.on_wire(2, 2)),
@@ -123,12 +123,12 @@ fn external_addresses_and_names_lead_to_pods(lab: &Lab) {
 
 fn a_client_sticks_to_one_pod(lab: &Lab) {
     let spec = json!({"sessionAffinity": "ClientIP", "selector": {"app": "web"}});
-    for address in create(lab, "sticky", &spec) {
+    for address in create_service(lab, "sticky", &spec) {
         assert_eq!(responding_pods(lab, "pod-3", &address).len(), 1);
     }
 }
 
-fn slices_made_by_hand_are_served(lab: &Lab) {
+fn manual_endpoint_slices_are_served(lab: &Lab) {
     let slice = |(address, family): (String, &Family)| {
         let (name, kind) = if *family == Family::V4 {
             ("four", "IPv4")
@@ -146,19 +146,19 @@ fn slices_made_by_hand_are_served(lab: &Lab) {
         .zip(lab.setup.pods)
         .map(slice);
     lab.apply(&slices.collect::<Vec<_>>());
-    for address in create(lab, "by-hand", &json!({})) {
+    for address in create_service(lab, "by-hand", &json!({})) {
         await_only_responders(lab, "pod-3", &address, &["pod-2"]);
     }
 }
 
 /// The Services are created after the pods have reached their states, so no node can have rules for an earlier state.
 /// The Services refer to the pods' port by name.
-fn pods_that_are_not_ready_or_terminate_serve_only_if_they_must(lab: &Lab) {
+fn unready_and_terminating_pods_serve_only_as_a_fallback(lab: &Lab) {
     let start = |name: &str, mut container: Value| {
         let common = json!({"name": "c", "image": IMAGE, "imagePullPolicy": "Never", "ports": [{"name": "page", "containerPort": 80}]});
         json_patch::merge(&mut container, &common);
         let spec = json!({"terminationGracePeriodSeconds": 100, "containers": [container]});
-        lab.serve(name, 2, &json!({"app": "last"}), &spec);
+        lab.start_pod(name, 2, &json!({"app": "last"}), &spec);
     };
     start(
         "unready",
@@ -169,21 +169,21 @@ fn pods_that_are_not_ready_or_terminate_serve_only_if_they_must(lab: &Lab) {
         json!({"lifecycle": {"preStop": {"sleep": {"seconds": 90}}}}),
     );
     lab.kubectl(1, "delete pod leaving --wait=false").unwrap();
-    let last = |name, all: bool| {
+    let service_for = |name, publish_unready: bool| {
         let ports = json!([{"port": 80, "targetPort": "page"}]);
-        create(
+        create_service(
             lab,
             name,
-            &json!({"selector": {"app": "last"}, "publishNotReadyAddresses": all, "ports": ports}),
+            &json!({"selector": {"app": "last"}, "publishNotReadyAddresses": publish_unready, "ports": ports}),
         )
     };
-    let (usual, published) = (last("usual", false), last("published", true));
-    for (usual, published) in usual.iter().zip(&published) {
-        await_only_responders(lab, "pod-3", usual, &["leaving"]);
+    let (ordinary, published) = (service_for("usual", false), service_for("published", true));
+    for (ordinary, published) in ordinary.iter().zip(&published) {
+        await_only_responders(lab, "pod-3", ordinary, &["leaving"]);
         await_only_responders(lab, "pod-3", published, &["leaving", "unready"]);
     }
     start("ready", json!({}));
-    for address in usual {
+    for address in ordinary {
         await_only_responders(lab, "pod-3", &address, &["ready"]);
     }
 }

@@ -28,9 +28,9 @@ while (my $client = $server->accept) {
     close $client;
 }"#;
 
-fn template(app: &str, more: &Value) -> Value {
+fn template(app: &str, overrides: &Value) -> Value {
     let mut container = json!({"name": "c", "image": IMAGE, "imagePullPolicy": "Never"});
-    json_patch::merge(&mut container, more);
+    json_patch::merge(&mut container, overrides);
     json!({
         "metadata": {"labels": {"app": app}},
         "spec": {"terminationGracePeriodSeconds": 0, "containers": [container]},
@@ -38,7 +38,7 @@ fn template(app: &str, more: &Value) -> Value {
 }
 
 /// Waits until `count` replicas run, and each answers with its own name through the API.
-fn each_serves(lab: &Lab, app: &str, count: usize) {
+fn await_replicas_serve(lab: &Lab, app: &str, count: usize) {
     until(&format!("{count} replicas serve"), STEP_TIMEOUT, || {
         let pods = lab.get(1, &format!("pods -l app={app}"))?;
         let names = items(&pods)
@@ -63,7 +63,7 @@ pub fn replicaset_serves(lab: &Lab) {
     lab.apply(
         &[json!({"apiVersion": "apps/v1", "kind": "ReplicaSet", "metadata": {"name": "rs"}, "spec": spec})],
     );
-    each_serves(lab, "rs", 2);
+    await_replicas_serve(lab, "rs", 2);
 }
 
 pub fn rc_serves_and_kubectl_rc_create_and_kubectl_rc_scale(lab: &Lab) {
@@ -72,29 +72,29 @@ pub fn rc_serves_and_kubectl_rc_create_and_kubectl_rc_scale(lab: &Lab) {
     lab.apply(
         &[json!({"apiVersion": "v1", "kind": "ReplicationController", "metadata": {"name": "rc"}, "spec": spec})],
     );
-    each_serves(lab, "rc", 2);
+    await_replicas_serve(lab, "rc", 2);
     for count in [1, 2] {
         lab.kubectl(1, &format!("scale rc rc --replicas={count}"))
             .unwrap();
-        each_serves(lab, "rc", count);
+        await_replicas_serve(lab, "rc", count);
     }
 }
 
 pub fn kubectl_guestbook(lab: &Lab) {
-    let part = |(name, replicas): (&str, usize)| {
+    let objects_of = |(name, replicas): (&str, usize)| {
         let command = json!({"command": ["/usr/bin/perl", "-e", GUEST_BOOK, name]});
         let spec = json!({
             "replicas": replicas, "selector": {"matchLabels": {"app": name}}, "template": template(name, &command),
         });
-        let ports = json!({"selector": {"app": name}, "ports": [{"port": 80}]});
+        let service_spec = json!({"selector": {"app": name}, "ports": [{"port": 80}]});
         [
             json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": name}, "spec": spec}),
-            json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": name}, "spec": ports}),
+            json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": name}, "spec": service_spec}),
         ]
     };
-    let parts = [("front", 3), ("primary", 1), ("replica", 2)];
-    lab.apply(&parts.into_iter().flat_map(part).collect::<Vec<_>>());
-    let is_read = |text: &str| {
+    let components = [("front", 3), ("primary", 1), ("replica", 2)];
+    lab.apply(&components.into_iter().flat_map(objects_of).collect::<Vec<_>>());
+    let await_entry = |text: &str| {
         until("the entry reads back", STEP_TIMEOUT, || {
             let printed = lab.ask_from("pod-1", "front")?;
             printed.contains(text).then_some(()).ok_or(printed)
@@ -104,7 +104,7 @@ pub fn kubectl_guestbook(lab: &Lab) {
         let printed = lab.ask_from("pod-1", "front/first")?;
         printed.contains("first").then_some(()).ok_or(printed)
     });
-    is_read("first");
+    await_entry("first");
     lab.ask_from("pod-1", "front/second").unwrap();
-    is_read("second");
+    await_entry("second");
 }

@@ -26,10 +26,10 @@ const ACCOUNTS: &str = "/api/v1/namespaces/default/serviceaccounts";
 const REVIEWS: &str = "/apis/authentication.k8s.io/v1/tokenreviews";
 
 /// A network with a secret and nothing else.
-struct Secret(ClusterSecret);
+struct SecretNetwork(ClusterSecret);
 
 #[async_trait(?Send)]
-impl Network for Secret {
+impl Network for SecretNetwork {
     async fn listen(&self, _: &str) -> io::Result<Box<dyn Listener>> {
         Err(io::ErrorKind::Unsupported.into())
     }
@@ -44,10 +44,10 @@ impl Network for Secret {
 }
 
 /// The state of a node that requires authentication.
-pub fn secured(backend: &Addr<Backend>) -> State {
+pub fn secured_state(backend: &Addr<Backend>) -> State {
     let secret = ClusterSecret::parse(&"0123456789abcdef".repeat(2)).unwrap();
     State {
-        signer: Signer::new(Rc::new(Secret(secret))),
+        signer: Signer::new(Rc::new(SecretNetwork(secret))),
         ..state(backend)
     }
 }
@@ -58,12 +58,12 @@ async fn with_token(api: &impl Api, token: &str, request: TestRequest) -> Answer
 }
 
 /// Returns an API for the administrator, an API that requires authentication, and a new token of the ServiceAccount
-/// `ci`.
-async fn ci() -> (Addr<Backend>, impl Api, impl Api, String) {
-    let (backend, open) = start().await;
+/// `apis_with_ci_token`.
+async fn apis_with_ci_token() -> (Addr<Backend>, impl Api, impl Api, String) {
+    let (backend, admin) = start().await;
     let account = json!({"metadata": {"name": "ci"}});
-    assert_eq!(post(&open, ACCOUNTS, &account).await.code, 201);
-    let strict = init_service(kagero::http::app(secured(&backend))).await;
+    assert_eq!(post(&admin, ACCOUNTS, &account).await.code, 201);
+    let strict = init_service(kagero::http::app(secured_state(&backend))).await;
     let request = TestRequest::post()
         .uri(&format!("{ACCOUNTS}/ci/token"))
         .set_json(json!({"spec": {}}))
@@ -74,21 +74,21 @@ async fn ci() -> (Addr<Backend>, impl Api, impl Api, String) {
         problem: None,
     };
     actix_web::HttpMessage::extensions_mut(&request).insert(Rc::new(masters));
-    let made = actix_web::dev::Service::call(&strict, request)
+    let created = actix_web::dev::Service::call(&strict, request)
         .await
         .unwrap();
-    assert_eq!(made.status(), 201);
-    let made = actix_web::body::to_bytes(made.into_body()).await.unwrap();
-    let made: Value = serde_json::from_slice(&made).unwrap();
-    let token = made["status"]["token"].as_str().unwrap().to_owned();
-    (backend, open, strict, token)
+    assert_eq!(created.status(), 201);
+    let created = actix_web::body::to_bytes(created.into_body()).await.unwrap();
+    let created: Value = serde_json::from_slice(&created).unwrap();
+    let token = created["status"]["token"].as_str().unwrap().to_owned();
+    (backend, admin, strict, token)
 }
 
 /// An attacker who compromises a worker has its certificate and key. `actors/tests/workers.rs` tests the requests
 /// between nodes.
 #[actix_web::test]
-async fn a_workers_certificate_opens_no_resource() {
-    let (_backend, _open, strict, _) = ci().await;
+async fn a_workers_certificate_grants_access_to_no_resource() {
+    let (_backend, _admin, strict, _) = apis_with_ci_token().await;
     let secret = ClusterSecret::parse(&"0123456789abcdef".repeat(2)).unwrap();
     let allowed = Allowed {
         token: "spot".to_owned(),
@@ -96,28 +96,28 @@ async fn a_workers_certificate_opens_no_resource() {
         labels: BTreeMap::new(),
         ends: None,
     };
-    let wish = JoinRequest {
+    let join_request = JoinRequest {
         node: "admin".to_owned(),
         labels: BTreeMap::new(),
     };
     let (key, now) = (WorkerKey::new([1; 32]), SystemClock::new().wall().into());
     let tokens = JoinTokens::new(&secret);
-    let chain = tokens.certify((&allowed, &wish), (&key.public, None), now, [2; 32]);
-    let shown = Authorities::new(&secret, Realm::Api).verify_client(&chain.unwrap()[0], now);
-    let shown = Rc::new(shown);
+    let chain = tokens.certify((&allowed, &join_request), (&key.public, None), now, [2; 32]);
+    let certificate = Authorities::new(&secret, Realm::Api).verify_client(&chain.unwrap()[0], now);
+    let certificate = Rc::new(certificate);
     let mut paths = vec!["/metrics".to_owned(), "/kagero/v1/status".to_owned()];
     for kind in registry::kinds() {
         let root = match kind.group {
             "" => format!("/api/{}", kind.version),
             group => format!("/apis/{group}/{}", kind.version),
         };
-        let place = if kind.namespaced {
+        let scope = if kind.namespaced {
             "/namespaces/default"
         } else {
             ""
         };
-        let all = format!("{root}{place}/{}", kind.plural);
-        paths.extend([format!("{all}/x"), format!("{all}/x/status"), all]);
+        let collection = format!("{root}{scope}/{}", kind.plural);
+        paths.extend([format!("{collection}/x"), format!("{collection}/x/status"), collection]);
     }
     assert!(paths.len() > 100, "every kind is tried");
     for path in paths {
@@ -125,7 +125,7 @@ async fn a_workers_certificate_opens_no_resource() {
             let method = Method::from_bytes(method.as_bytes()).unwrap();
             let request = TestRequest::with_uri(&path).method(method.clone());
             let request = request.set_json(json!({})).to_request();
-            actix_web::HttpMessage::extensions_mut(&request).insert(shown.clone());
+            actix_web::HttpMessage::extensions_mut(&request).insert(certificate.clone());
             let answer = actix_web::dev::Service::call(&strict, request).await;
             assert_eq!(answer.unwrap().status(), 401, "{method} {path}");
         }
@@ -134,18 +134,18 @@ async fn a_workers_certificate_opens_no_resource() {
 
 #[actix_web::test]
 async fn serviceaccount_tokenreview() {
-    let (_backend, open, strict, token) = ci().await;
+    let (_backend, admin, strict, token) = apis_with_ci_token().await;
     assert!(!token.is_empty());
     // Allow the account itself to create TokenReviews, so that the test needs no other client.
     let rbac = "/apis/rbac.authorization.k8s.io/v1";
     let rule = json!({"verbs": ["create"], "apiGroups": ["authentication.k8s.io"], "resources": ["tokenreviews"]});
     let role = json!({"metadata": {"name": "r"}, "rules": [rule]});
-    post(&open, &format!("{rbac}/clusterroles"), &role).await;
+    post(&admin, &format!("{rbac}/clusterroles"), &role).await;
     let binding = json!({
         "metadata": {"name": "r"}, "roleRef": {"kind": "ClusterRole", "name": "r"},
         "subjects": [{"kind": "ServiceAccount", "name": "ci", "namespace": "default"}],
     });
-    post(&open, &format!("{rbac}/clusterrolebindings"), &binding).await;
+    post(&admin, &format!("{rbac}/clusterrolebindings"), &binding).await;
     let review = async |reviewed: &str, audiences: Value| {
         let body = json!({"spec": {"token": reviewed, "audiences": audiences}});
         let request = TestRequest::post().uri(REVIEWS).set_json(&body);
@@ -171,20 +171,20 @@ async fn serviceaccount_tokenreview() {
 
 #[actix_web::test]
 async fn a_token_authenticates_until_its_account_is_deleted() {
-    let (_backend, open, strict, token) = ci().await;
-    let ask = || TestRequest::get().uri(ACCOUNTS);
-    let denied = with_token(&strict, &token, ask()).await;
+    let (_backend, admin, strict, token) = apis_with_ci_token().await;
+    let list = || TestRequest::get().uri(ACCOUNTS);
+    let denied = with_token(&strict, &token, list()).await;
     let status = denied.fails(403, "Forbidden");
     let message_text = status["message"].as_str().unwrap();
     assert!(
         message_text.contains("User \"system:serviceaccount:default:ci\" cannot list"),
         "{message_text}"
     );
-    with_token(&strict, "a.b.c", ask())
+    with_token(&strict, "a.b.c", list())
         .await
         .fails(401, "Unauthorized");
-    send(&open, TestRequest::delete().uri(&format!("{ACCOUNTS}/ci"))).await;
-    let status = with_token(&strict, &token, ask())
+    send(&admin, TestRequest::delete().uri(&format!("{ACCOUNTS}/ci"))).await;
+    let status = with_token(&strict, &token, list())
         .await
         .fails(401, "Unauthorized");
     let message_text = status["message"].as_str().unwrap();
@@ -192,22 +192,22 @@ async fn a_token_authenticates_until_its_account_is_deleted() {
         message_text.contains("ended with its ServiceAccount \"ci\""),
         "{message_text}"
     );
-    let request = post(&open, &format!("{ACCOUNTS}/default/token"), &json!({})).await;
+    let request = post(&admin, &format!("{ACCOUNTS}/default/token"), &json!({})).await;
     request.fails(400, "BadRequest");
 }
 
 #[actix_web::test]
 async fn a_watch_ends_with_the_account_of_its_token() {
-    let (_backend, open, strict, token) = ci().await;
+    let (_backend, admin, strict, token) = apis_with_ci_token().await;
     let rbac = "/apis/rbac.authorization.k8s.io/v1";
     let rule = json!({"verbs": ["watch"], "apiGroups": [""], "resources": ["secrets"]});
     let role = json!({"metadata": {"name": "r"}, "rules": [rule]});
-    post(&open, &format!("{rbac}/clusterroles"), &role).await;
+    post(&admin, &format!("{rbac}/clusterroles"), &role).await;
     let binding = json!({
         "metadata": {"name": "r"}, "roleRef": {"kind": "ClusterRole", "name": "r"},
         "subjects": [{"kind": "Group", "name": "system:serviceaccounts"}],
     });
-    post(&open, &format!("{rbac}/clusterrolebindings"), &binding).await;
+    post(&admin, &format!("{rbac}/clusterrolebindings"), &binding).await;
     let request = TestRequest::get()
         .uri("/api/v1/secrets?watch=true")
         .insert_header(("authorization", format!("Bearer {token}")));
@@ -218,14 +218,14 @@ async fn a_watch_ends_with_the_account_of_its_token() {
         body: answer.into_body(),
         read: Vec::new(),
     };
-    send(&open, TestRequest::delete().uri(&format!("{ACCOUNTS}/ci"))).await;
+    send(&admin, TestRequest::delete().uri(&format!("{ACCOUNTS}/ci"))).await;
     assert_eq!(lines.next().await, None);
 }
 
 /// Thousands of requests at once on one connection would keep the node busy.
 #[actix_web::test]
 async fn an_unauthenticated_client_gets_one_response_per_connection() {
-    let (_backend, _open, strict, token) = ci().await;
+    let (_backend, _admin, strict, token) = apis_with_ci_token().await;
     for (path, token, code, expected) in [
         ("/version", "", 200, "close"),
         (ACCOUNTS, "", 401, "close"),
@@ -243,18 +243,18 @@ async fn an_unauthenticated_client_gets_one_response_per_connection() {
 
 #[actix_web::test]
 async fn tokens_can_be_verified_with_the_published_keys() {
-    let (_backend, open, strict, token) = ci().await;
+    let (_backend, admin, strict, token) = apis_with_ci_token().await;
     let rbac = "/apis/rbac.authorization.k8s.io/v1";
     let paths = ["/.well-known/openid-configuration", "/openid/v1/jwks"];
     let rule = json!({"verbs": ["get"], "nonResourceURLs": paths});
     let role = json!({"metadata": {"name": "r"}, "rules": [rule]});
-    post(&open, &format!("{rbac}/clusterroles"), &role).await;
+    post(&admin, &format!("{rbac}/clusterroles"), &role).await;
     let binding = json!({
         "metadata": {"name": "r"}, "roleRef": {"kind": "ClusterRole", "name": "r"},
         "subjects": [{"kind": "Group", "name": "system:serviceaccounts"}],
     });
-    post(&open, &format!("{rbac}/clusterrolebindings"), &binding).await;
-    let ask = async |path: &str| {
+    post(&admin, &format!("{rbac}/clusterrolebindings"), &binding).await;
+    let fetch = async |path: &str| {
         let answer = with_token(&strict, &token, TestRequest::get().uri(path)).await;
         assert_eq!(answer.code, 200, "{}", answer.text());
         answer.json()
@@ -262,10 +262,10 @@ async fn tokens_can_be_verified_with_the_published_keys() {
     let (text, signature) = token.rsplit_once('.').unwrap();
     let decode = |text: &str| URL_SAFE_NO_PAD.decode(text).unwrap();
     let claims: Value = serde_json::from_slice(&decode(text.split_once('.').unwrap().1)).unwrap();
-    let found = ask(paths[0]).await;
-    assert_eq!(found["issuer"], claims["iss"]);
-    assert!(found["jwks_uri"].as_str().unwrap().ends_with(paths[1]));
-    let key = &ask(paths[1]).await["keys"][0];
+    let discovery = fetch(paths[0]).await;
+    assert_eq!(discovery["issuer"], claims["iss"]);
+    assert!(discovery["jwks_uri"].as_str().unwrap().ends_with(paths[1]));
+    let key = &fetch(paths[1]).await["keys"][0];
     let mut point = vec![4];
     for part in ["x", "y"] {
         point.extend(decode(key[part].as_str().unwrap()));
@@ -306,17 +306,17 @@ async fn serviceaccount_lifecycle() {
     )
     .await;
     assert_eq!(changed.json()["automountServiceAccountToken"], false);
-    let everywhere = "/api/v1/serviceaccounts?labelSelector=test%3Dlife";
-    let found = get(&api, everywhere).await.json();
-    assert_eq!(found["items"][0]["metadata"]["name"], "a");
-    let gone = format!("{ACCOUNTS}?labelSelector=test%3Dlife");
-    assert_eq!(send(&api, TestRequest::delete().uri(&gone)).await.code, 200);
+    let list_uri = "/api/v1/serviceaccounts?labelSelector=test%3Dlife";
+    let list = get(&api, list_uri).await.json();
+    assert_eq!(list["items"][0]["metadata"]["name"], "a");
+    let delete_uri = format!("{ACCOUNTS}?labelSelector=test%3Dlife");
+    assert_eq!(send(&api, TestRequest::delete().uri(&delete_uri)).await.code, 200);
     let before = before.as_str().unwrap();
-    let watch = format!("{everywhere}&watch=1&timeoutSeconds=1&resourceVersion={before}");
-    let seen = get(&api, &watch).await;
-    let kinds = seen.text().lines().map(|line| {
+    let watch = format!("{list_uri}&watch=1&timeoutSeconds=1&resourceVersion={before}");
+    let events = get(&api, &watch).await;
+    let event_types = events.text().lines().map(|line| {
         let event: Value = serde_json::from_str(line).unwrap();
         event["type"].as_str().unwrap().to_owned()
     });
-    assert_eq!(kinds.collect::<Vec<_>>(), ["ADDED", "MODIFIED", "DELETED"]);
+    assert_eq!(event_types.collect::<Vec<_>>(), ["ADDED", "MODIFIED", "DELETED"]);
 }

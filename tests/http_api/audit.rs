@@ -12,9 +12,9 @@ use serde_json::{Value, json};
 use crate::support::client::{CONFIG_MAPS, get, post, send};
 use crate::support::{Backend, state};
 
-struct Lines(Sender<Value>);
+struct LineSender(Sender<Value>);
 
-impl Write for Lines {
+impl Write for LineSender {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let line = serde_json::from_slice(bytes)?;
         self.0.send(line).map_err(io::Error::other)?;
@@ -26,26 +26,26 @@ impl Write for Lines {
     }
 }
 
-fn next(lines: &Receiver<Value>) -> Value {
+fn next_line(lines: &Receiver<Value>) -> Value {
     lines.recv_timeout(Duration::from_secs(10)).unwrap()
 }
 
 #[actix_web::test]
-async fn writes_reads_of_secrets_and_refusals_are_written_down_and_never_a_secret() {
+async fn writes_secret_reads_and_refusals_are_logged_without_secret_data() {
     const SECRETS: &str = "/api/v1/namespaces/default/secrets";
     let backend = Backend::start_new();
     let (sender, lines) = channel();
     let mut state = state(&backend);
-    state.audit = Some(AuditLog::new(AuditLevel::Writes, Lines(sender)));
+    state.audit = Some(AuditLog::new(AuditLevel::Writes, LineSender(sender)));
     let api = init_service(kagero::http::app(state)).await;
     let namespace = json!({"metadata": {"name": "default"}});
     assert_eq!(post(&api, "/api/v1/namespaces", &namespace).await.code, 201);
-    assert_eq!(next(&lines)["name"], "default");
+    assert_eq!(next_line(&lines)["name"], "default");
     let secret = json!({"metadata": {"generateName": "db-"}, "stringData": {"password": "hidden"}});
-    let made = post(&api, SECRETS, &secret).await;
-    assert_eq!(made.code, 201, "{}", made.text());
-    let written = next(&lines);
-    assert_eq!(written["auditId"], json!(made.header("audit-id")));
+    let created = post(&api, SECRETS, &secret).await;
+    assert_eq!(created.code, 201, "{}", created.text());
+    let written = next_line(&lines);
+    assert_eq!(written["auditId"], json!(created.header("audit-id")));
     assert_eq!(
         (&written["verb"], &written["code"]),
         (&json!("POST"), &json!(201))
@@ -61,17 +61,17 @@ async fn writes_reads_of_secrets_and_refusals_are_written_down_and_never_a_secre
         get(&api, &format!("{SECRETS}/{name}?x=hidden")).await.code,
         200
     );
-    let read = next(&lines);
+    let read = next_line(&lines);
     assert_eq!(
         read["path"],
         json!(format!("{SECRETS}/{name}")),
-        "reads of others are left out"
+        "reads of other resources are not logged"
     );
-    let sly = TestRequest::get()
+    let impersonating = TestRequest::get()
         .uri(CONFIG_MAPS)
         .insert_header(("impersonate-user", "ann"));
-    send(&api, sly).await.fails(403, "Forbidden");
-    let refused = next(&lines);
+    send(&api, impersonating).await.fails(403, "Forbidden");
+    let refused = next_line(&lines);
     assert_eq!(
         (&refused["user"], &refused["as"]),
         (&json!("system:admin"), &json!("ann"))
@@ -123,12 +123,12 @@ async fn policies_write_into_the_audit_log_what_the_sender_may_not_do() {
     let backend = Backend::start_new();
     let (sender, lines) = channel();
     let mut state = state(&backend);
-    state.audit = Some(AuditLog::new(AuditLevel::Writes, Lines(sender)));
+    state.audit = Some(AuditLog::new(AuditLevel::Writes, LineSender(sender)));
     let api = init_service(kagero::http::app(state)).await;
     let create = async |path: &str, object: Value| {
-        let made = post(&api, path, &object).await;
-        assert_eq!(made.code, 201, "{}", made.text());
-        assert_eq!(next(&lines)["annotations"], Value::Null);
+        let created = post(&api, path, &object).await;
+        assert_eq!(created.code, 201, "{}", created.text());
+        assert_eq!(next_line(&lines)["annotations"], Value::Null);
     };
     for (path, object) in rights_of_ann() {
         create(path, object).await;
@@ -153,33 +153,33 @@ async fn policies_write_into_the_audit_log_what_the_sender_may_not_do() {
         let request = TestRequest::post().uri(CONFIG_MAPS).set_json(object);
         request.insert_header(("impersonate-user", "ann"))
     };
-    let made = send(&api, as_ann("m1")).await;
-    assert_eq!(made.code, 201, "{}", made.text());
+    let created = send(&api, as_ann("m1")).await;
+    assert_eq!(created.code, 201, "{}", created.text());
     let failure = json!([{
         "message": "cannot delete it", "policy": "p", "binding": "b", "expressionIndex": 1, "validationActions": ["Audit"],
     }]);
-    let assert_noted = |name: &str| {
-        let noted = &next(&lines)["annotations"];
-        assert_eq!(noted["p/of"], name, "{noted}");
-        let failures = noted["validation.policy.admission.k8s.io/validation_failure"].as_str();
+    let assert_annotated = |name: &str| {
+        let annotations = &next_line(&lines)["annotations"];
+        assert_eq!(annotations["p/of"], name, "{annotations}");
+        let failures = annotations["validation.policy.admission.k8s.io/validation_failure"].as_str();
         let failures: Value = serde_json::from_str(failures.unwrap()).unwrap();
         assert_eq!(failures, failure);
     };
-    assert_noted("m1");
+    assert_annotated("m1");
     bind("c", "Deny").await;
     let refused = send(&api, as_ann("m2")).await.fails(422, "Invalid");
     assert!(
         refused.to_string().contains("cannot delete it"),
         "{refused}"
     );
-    assert_noted("m2");
+    assert_annotated("m2");
     assert_eq!(
         post(&api, CONFIG_MAPS, &json!({"metadata": {"name": "m3"}}))
             .await
             .code,
         201
     );
-    assert_eq!(next(&lines)["annotations"], json!({"p/of": "m3"}));
+    assert_eq!(next_line(&lines)["annotations"], json!({"p/of": "m3"}));
 }
 
 #[actix_web::test]
@@ -187,15 +187,15 @@ async fn neither_an_early_disconnect_nor_url_escapes_hide_a_request() {
     let backend = Backend::start_new();
     let (sender, lines) = channel();
     let mut state = state(&backend);
-    state.audit = Some(AuditLog::new(AuditLevel::Writes, Lines(sender)));
+    state.audit = Some(AuditLog::new(AuditLevel::Writes, LineSender(sender)));
     let api = init_service(kagero::http::app(state)).await;
     let namespace = json!({"metadata": {"name": "default"}});
-    let left = post(&api, "/api/v1/namespaces", &namespace).now_or_never();
-    assert!(left.is_none());
-    let line = next(&lines);
+    let abandoned = post(&api, "/api/v1/namespaces", &namespace).now_or_never();
+    assert!(abandoned.is_none());
+    let line = next_line(&lines);
     assert_eq!(line["code"], 499);
     assert_eq!(line["user"], "system:admin");
     get(&api, "/api/v1/namespaces/default/pods/a/%70roxy/b").await;
     let path = "/api/v1/namespaces/default/pods/a/proxy/b";
-    assert_eq!(next(&lines)["path"], path);
+    assert_eq!(next_line(&lines)["path"], path);
 }

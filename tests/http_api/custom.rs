@@ -12,9 +12,9 @@ const MERGE: &str = "application/merge-patch+json";
 const AGGREGATED: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
 
 async fn define(api: &impl Api, definition: &Value) -> Value {
-    let made = post(api, DEFINITIONS, definition).await;
-    assert_eq!(made.code, 201, "{}", made.text());
-    made.json()
+    let created = post(api, DEFINITIONS, definition).await;
+    assert_eq!(created.code, 201, "{}", created.text());
+    created.json()
 }
 
 fn condition<'a>(object: &'a Value, name: &str) -> &'a Value {
@@ -26,17 +26,17 @@ fn condition<'a>(object: &'a Value, name: &str) -> &'a Value {
 async fn crd_create_delete() {
     let (_backend, api) = start().await;
     get(&api, CRON_TABS).await.fails(404, "NotFound");
-    let made = define(&api, &definition(&schema())).await;
-    assert_eq!(condition(&made, "Established"), "True");
-    assert_eq!(condition(&made, "NamesAccepted"), "True");
-    assert_eq!(made["status"]["storedVersions"], json!(["v1"]));
-    assert_eq!(made["status"]["acceptedNames"]["listKind"], "CronTabList");
+    let crd = define(&api, &definition(&schema())).await;
+    assert_eq!(condition(&crd, "Established"), "True");
+    assert_eq!(condition(&crd, "NamesAccepted"), "True");
+    assert_eq!(crd["status"]["storedVersions"], json!(["v1"]));
+    assert_eq!(crd["status"]["acceptedNames"]["listKind"], "CronTabList");
 
     let tab = post(&api, CRON_TABS, &cron_tab("a", &json!({}))).await;
     assert_eq!(tab.code, 201, "{}", tab.text());
     let uri = format!("{DEFINITIONS}/crontabs.stable.example.com");
-    let ending = send(&api, TestRequest::delete().uri(&uri)).await.json();
-    assert_eq!(condition(&ending, "Terminating"), "True");
+    let deleted = send(&api, TestRequest::delete().uri(&uri)).await.json();
+    assert_eq!(condition(&deleted, "Terminating"), "True");
     post(&api, CRON_TABS, &cron_tab("b", &json!({})))
         .await
         .fails(405, "MethodNotAllowed");
@@ -58,12 +58,12 @@ async fn crd_create_delete() {
 async fn crd_discovery_and_aggregated_discovery_raw_and_aggregated_discovery_raw_crd() {
     let (_backend, api) = start().await;
     for kind in kagero::resource::kinds::registry::kinds() {
-        let place = if kind.group.is_empty() {
+        let root = if kind.group.is_empty() {
             "/api"
         } else {
             "/apis"
         };
-        let all = get_as(&api, place, AGGREGATED).await;
+        let all = get_as(&api, root, AGGREGATED).await;
         let resource = format!(r#""resource":{:?}"#, kind.plural);
         assert!(all.text().contains(&resource), "{}", kind.plural);
     }
@@ -84,11 +84,11 @@ async fn crd_discovery_and_aggregated_discovery_raw_and_aggregated_discovery_raw
     );
     let all = get_as(&api, "/apis", AGGREGATED).await.json();
     let items = all["items"].as_array().unwrap();
-    let own = items
+    let ours = items
         .iter()
         .find(|item| item["metadata"]["name"] == "stable.example.com")
         .unwrap();
-    let resource = &own["versions"][0]["resources"][0];
+    let resource = &ours["versions"][0]["resources"][0];
     assert_eq!(resource["responseKind"]["kind"], "CronTab");
     assert_eq!(
         resource["subresources"][1]["responseKind"]["group"],
@@ -101,16 +101,16 @@ async fn objects_are_defaulted_pruned_and_validated() {
     let (_backend, api) = start().await;
     define(&api, &definition(&schema())).await;
     let spec = json!({"unknown": 1, "extra": {"kept": {"a": 1}}, "port": "http", "image": null});
-    let made = post(&api, CRON_TABS, &cron_tab("a", &spec)).await;
+    let created = post(&api, CRON_TABS, &cron_tab("a", &spec)).await;
     assert_eq!(
-        made.header("warning"),
+        created.header("warning"),
         r#"299 - "unknown field \"spec.unknown\"""#
     );
-    let made = made.json();
+    let created = created.json();
     let expected = json!({"cronSpec": "* * * * */5", "replicas": 1, "extra": {"kept": {"a": 1}}, "port": "http"});
-    assert_eq!(made["spec"], expected);
-    assert_eq!(made["metadata"]["generation"], 1);
-    assert_eq!(get(&api, &format!("{CRON_TABS}/a")).await.json(), made);
+    assert_eq!(created["spec"], expected);
+    assert_eq!(created["metadata"]["generation"], 1);
+    assert_eq!(get(&api, &format!("{CRON_TABS}/a")).await.json(), created);
 
     let wrong =
         json!({"replicas": 20, "color": "green", "cronSpec": "now", "image": 7, "port": 1.5});
@@ -166,8 +166,8 @@ async fn strict_cr_valid_and_strict_cr_unknown_field_and_strict_cr_duplicate_fie
             "{message}"
         );
     }
-    let twice = "apiVersion: stable.example.com/v1\nkind: CronTab\nspec: {cronSpec: '* * * * *', extra: {a: 1, a: 2}}";
-    let refused = apply(&api, &strict, "m", twice).await;
+    let duplicated = "apiVersion: stable.example.com/v1\nkind: CronTab\nspec: {cronSpec: '* * * * *', extra: {a: 1, a: 2}}";
+    let refused = apply(&api, &strict, "m", duplicated).await;
     let refused = refused.fails(400, "BadRequest");
     assert!(
         refused["message"]
@@ -186,8 +186,8 @@ async fn strict_cr_no_schema() {
     define(&api, &definition(&any)).await;
     let strict = format!("{CRON_TABS}/a?fieldValidation=Strict");
     let tab = cron_tab("a", &json!({"whatever": {"b": [1]}}));
-    let made = apply(&api, &strict, "m", &tab.to_string()).await;
-    assert_eq!((made.code, &made.json()["spec"]), (201, &tab["spec"]));
+    let answer = apply(&api, &strict, "m", &tab.to_string()).await;
+    assert_eq!((answer.code, &answer.json()["spec"]), (201, &tab["spec"]));
 }
 
 #[actix_web::test]
@@ -195,29 +195,29 @@ async fn applied_fields_have_owners() {
     let (_backend, api) = start().await;
     define(&api, &definition(&schema())).await;
     let uri = format!("{CRON_TABS}/a");
-    let two = cron_tab("a", &json!({"replicas": 2, "image": "i"})).to_string();
-    let made = apply(&api, &uri, "one", &two).await;
-    assert_eq!(made.code, 201, "{}", made.text());
-    let owner = &made.json()["metadata"]["managedFields"][0];
+    let first = cron_tab("a", &json!({"replicas": 2, "image": "i"})).to_string();
+    let created = apply(&api, &uri, "one", &first).await;
+    assert_eq!(created.code, 201, "{}", created.text());
+    let owner = &created.json()["metadata"]["managedFields"][0];
     let fields = json!({"f:spec": {"f:cronSpec": {}, "f:image": {}, "f:replicas": {}}});
     assert_eq!(
         (&owner["manager"], &owner["fieldsV1"]),
         (&json!("one"), &fields)
     );
-    let again = apply(&api, &uri, "one", &two).await.json();
-    assert_eq!(again, made.json(), "nothing changed, so nothing is written");
+    let again = apply(&api, &uri, "one", &first).await.json();
+    assert_eq!(again, created.json(), "an equal apply writes nothing");
 
-    let three =
+    let other =
         json!({"apiVersion": "stable.example.com/v1", "kind": "CronTab", "spec": {"replicas": 3}})
             .to_string();
-    let refused = apply(&api, &uri, "two", &three)
+    let refused = apply(&api, &uri, "two", &other)
         .await
         .fails(409, "Conflict");
     let message = r#"Apply failed with 1 conflict: conflict with "one": .spec.replicas"#;
     assert_eq!(refused["message"], message);
     let cause = json!({"reason": "FieldManagerConflict", "message": r#"conflict with "one""#, "field": ".spec.replicas"});
     assert_eq!(refused["details"]["causes"], json!([cause]));
-    let forced = apply(&api, &format!("{uri}?force=true"), "two", &three)
+    let forced = apply(&api, &format!("{uri}?force=true"), "two", &other)
         .await
         .json();
     assert_eq!(forced["spec"]["replicas"], 3);
@@ -256,10 +256,10 @@ async fn built_in_kinds_are_applied_too() {
     assert_eq!(left["data"], json!({"a": "y", "b": "x", "c": "x"}));
     // An object that was never applied has no field owners.
     let plain = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "d"}, "data": {"a": "x"}});
-    let made = post(&api, "/api/v1/namespaces/default/configmaps", &plain)
+    let created = post(&api, "/api/v1/namespaces/default/configmaps", &plain)
         .await
         .json();
-    assert_eq!(made["metadata"]["managedFields"], Value::Null);
+    assert_eq!(created["metadata"]["managedFields"], Value::Null);
     let uri = "/api/v1/namespaces/default/configmaps/d";
     let refused = apply(
         &api,
@@ -346,8 +346,8 @@ async fn crd_status() {
     define(&api, &definition(&schema())).await;
     let uri = format!("{DEFINITIONS}/crontabs.stable.example.com/status");
     let mut conditions = get(&api, &uri).await.json()["status"]["conditions"].clone();
-    let more = json!({"type": "Mine", "status": "True", "reason": "r", "message": "m"});
-    conditions.as_array_mut().unwrap().push(more);
+    let added = json!({"type": "Mine", "status": "True", "reason": "r", "message": "m"});
+    conditions.as_array_mut().unwrap().push(added);
     patch(
         &api,
         &uri,
@@ -359,10 +359,10 @@ async fn crd_status() {
 
     let mut tab = cron_tab("a", &json!({"replicas": 2}));
     tab["status"] = json!({"replicas": 7});
-    let made = post(&api, CRON_TABS, &tab).await.json();
+    let created = post(&api, CRON_TABS, &tab).await.json();
     assert!(
-        made["status"].is_null(),
-        "only its own path writes the status"
+        created["status"].is_null(),
+        "only the status subresource writes the status"
     );
     let uri = format!("{CRON_TABS}/a");
     let status = json!({"status": {"replicas": 1}, "spec": {"replicas": 9}});
@@ -509,14 +509,14 @@ async fn crd_openapi_rename_version_and_crd_openapi_unserve_version() {
     let document = get(&api, "/openapi/v3/apis/stable.example.com/v2")
         .await
         .json();
-    let own = &document["components"]["schemas"]["com.example.stable.v2.CronTab"];
+    let ours = &document["components"]["schemas"]["com.example.stable.v2.CronTab"];
     assert_eq!(
-        own["properties"]["spec"]["properties"]["image"]["description"],
+        ours["properties"]["spec"]["properties"]["image"]["description"],
         "What runs."
     );
     let uri = format!("{DEFINITIONS}/crontabs.stable.example.com");
-    let test = json!([{"op": "replace", "path": "/spec/versions/1/name", "value": "v3"}]);
-    patch(&api, &uri, "application/json-patch+json", &test).await;
+    let rename = json!([{"op": "replace", "path": "/spec/versions/1/name", "value": "v3"}]);
+    patch(&api, &uri, "application/json-patch+json", &rename).await;
     assert!(has("v1").await && !has("v2").await && has("v3").await);
     let unserve = json!([{"op": "replace", "path": "/spec/versions/1/served", "value": false}]);
     patch(&api, &uri, "application/json-patch+json", &unserve).await;
@@ -545,8 +545,8 @@ async fn crd_list_delete_by_label() {
         .as_array()
         .unwrap()
     {
-        let ends = !item["metadata"]["deletionTimestamp"].is_null();
-        assert_eq!(ends, item["metadata"]["labels"]["l"] == "x", "{item}");
+        let is_deleted = !item["metadata"]["deletionTimestamp"].is_null();
+        assert_eq!(is_deleted, item["metadata"]["labels"]["l"] == "x", "{item}");
     }
 }
 
@@ -586,9 +586,9 @@ async fn a_kind_that_another_definition_has_is_not_served_twice() {
     let mut other = definition(&schema());
     other["metadata"]["name"] = json!("tabs.stable.example.com");
     other["spec"]["names"] = json!({"plural": "tabs", "singular": "tab", "kind": "CronTab"});
-    let made = define(&api, &other).await;
-    assert_eq!(condition(&made, "NamesAccepted"), "False");
-    assert_eq!(condition(&made, "Established"), "False");
+    let created = define(&api, &other).await;
+    assert_eq!(condition(&created, "NamesAccepted"), "False");
+    assert_eq!(condition(&created, "Established"), "False");
     get(&api, &CRON_TABS.replace("crontabs", "tabs"))
         .await
         .fails(404, "NotFound");

@@ -34,7 +34,7 @@ use serde_json::{Value, json};
 use tokio::sync::broadcast;
 use tokio_rustls::TlsAcceptor;
 
-use crate::accounts::secured;
+use crate::accounts::secured_state;
 use crate::hooks::certificate;
 use crate::support::Backend;
 use crate::support::client::{Answer, Api, Lines, get, names, patch, post, send, start};
@@ -49,7 +49,7 @@ type Body = UnsyncBoxBody<Bytes, std::io::Error>;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Behaviour {
-    Well,
+    Normal,
     Hangs,
     Redirects,
     Endless,
@@ -57,16 +57,16 @@ enum Behaviour {
 
 /// An extension API server that stores frogs. It is as strict as Kubernetes' library for such servers: it trusts only
 /// the clients that the ConfigMap `extension-apiserver-authentication` names.
-struct Frogs {
+struct FrogServer {
     authentication: Value,
     behaviour: Cell<Behaviour>,
     stored: RefCell<BTreeMap<String, Value>>,
     changes: broadcast::Sender<Bytes>,
     /// The requests so far, each with its user.
-    asked: RefCell<Vec<String>>,
+    requests: RefCell<Vec<String>>,
 }
 
-impl Frogs {
+impl FrogServer {
     /// Starts the server; returns its port and its CA certificate.
     async fn start(authentication: Value) -> (Rc<Self>, u16, String) {
         let mut roots = RootCertStore::empty();
@@ -84,20 +84,20 @@ impl Frogs {
         let port = listener.local_addr().unwrap().port();
         let server = Rc::new(Self {
             authentication,
-            behaviour: Cell::new(Behaviour::Well),
+            behaviour: Cell::new(Behaviour::Normal),
             stored: RefCell::default(),
             changes: broadcast::channel(16).0,
-            asked: RefCell::default(),
+            requests: RefCell::default(),
         });
-        let own = server.clone();
+        let shared = server.clone();
         actix_rt::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                let (acceptor, own) = (acceptor.clone(), own.clone());
+                let (acceptor, shared) = (acceptor.clone(), shared.clone());
                 actix_rt::spawn(async move {
                     let stream = acceptor.accept(stream).await.unwrap();
-                    let shown = &stream.get_ref().1.peer_certificates().unwrap()[0];
-                    own.knows(shown);
-                    let serve = service_fn(|request| own.answer(request));
+                    let certificate_der = &stream.get_ref().1.peer_certificates().unwrap()[0];
+                    shared.assert_trusted(certificate_der);
+                    let serve = service_fn(|request| shared.answer(request));
                     let http = hyper::server::conn::http1::Builder::new();
                     let _ = http.serve_connection(TokioIo::new(stream), serve).await;
                 });
@@ -111,40 +111,40 @@ impl Frogs {
     }
 
     /// Panics unless the certificate belongs to a proxy that is allowed to pass on user names.
-    fn knows(&self, shown: &CertificateDer<'_>) {
+    fn assert_trusted(&self, certificate_der: &CertificateDer<'_>) {
         let allowed = &self.names("requestheader-allowed-names")[0];
-        let mut windows = shown.windows(allowed.len());
+        let mut windows = certificate_der.windows(allowed.len());
         assert!(windows.any(|bytes| bytes == allowed.as_bytes()));
     }
 
     async fn answer(&self, request: Request<Incoming>) -> hyper::Result<Response<Body>> {
         let headers = request.headers();
-        for kept_back in ["authorization", "impersonate-user", "x-remote-extra-lie"] {
-            assert!(!headers.contains_key(kept_back), "{headers:?}");
+        for stripped in ["authorization", "impersonate-user", "x-remote-extra-lie"] {
+            assert!(!headers.contains_key(stripped), "{headers:?}");
         }
-        let all = |key: &str| {
+        let header_values = |key: &str| {
             let name = self.names(key).remove(0);
             let values = headers.get_all(name.as_str()).iter();
             values
                 .map(|value| value.to_str().unwrap().to_owned())
                 .collect::<Vec<_>>()
         };
-        let user = all("requestheader-username-headers").join("+");
-        let groups = all("requestheader-group-headers").join("+");
+        let user = header_values("requestheader-username-headers").join("+");
+        let groups = header_values("requestheader-group-headers").join("+");
         let (method, uri) = (request.method().clone(), request.uri().clone());
-        let asked = format!("{user} ({groups}): {method} {uri}");
-        self.asked.borrow_mut().push(asked);
-        let place = uri.path().strip_prefix(FROGS).map(str::to_owned);
+        let log_line = format!("{user} ({groups}): {method} {uri}");
+        self.requests.borrow_mut().push(log_line);
+        let subpath = uri.path().strip_prefix(FROGS).map(str::to_owned);
         let body = request.into_body().collect().await?.to_bytes();
-        let whole = |value: Value| {
+        let json_response = |value: Value| {
             let body = Full::from(value.to_string()).map_err(|never| match never {});
             Response::new(body.boxed_unsync())
         };
         match self.behaviour.get() {
-            Behaviour::Well => {}
+            Behaviour::Normal => {}
             Behaviour::Hangs => std::future::pending().await,
             Behaviour::Redirects => {
-                let mut answer = whole(json!({}));
+                let mut answer = json_response(json!({}));
                 *answer.status_mut() = hyper::StatusCode::FOUND;
                 return Ok(answer);
             }
@@ -157,10 +157,10 @@ impl Frogs {
         if uri.path().contains("/custom.metrics.k8s.io/") {
             let value =
                 json!({"describedObject": {"kind": "Service", "name": "frogs"}, "value": "1500m"});
-            return Ok(whole(json!({"kind": "MetricValueList", "items": [value]})));
+            return Ok(json_response(json!({"kind": "MetricValueList", "items": [value]})));
         }
-        let Some(place) = place else {
-            return Ok(whole(
+        let Some(subpath) = subpath else {
+            return Ok(json_response(
                 json!({"kind": "APIResourceList", "groupVersion": "frogs.example.com/v1", "resources": [
                 {"name": "frogs", "singularName": "frog", "kind": "Frog", "namespaced": true, "verbs": ["get", "list", "watch"],
                     "shortNames": ["fr"]}]}),
@@ -173,13 +173,13 @@ impl Frogs {
             });
             return Ok(Response::new(StreamBody::new(changes).boxed_unsync()));
         }
-        Ok(whole(self.change(&method, &place, &body)))
+        Ok(json_response(self.change(&method, &subpath, &body)))
     }
 
     /// Reads or changes the stored frogs.
-    fn change(&self, method: &Method, place: &str, body: &[u8]) -> Value {
+    fn change(&self, method: &Method, subpath: &str, body: &[u8]) -> Value {
         let mut stored = self.stored.borrow_mut();
-        let (event, frog) = match (method, place.trim_matches('/')) {
+        let (event, frog) = match (method, subpath.trim_matches('/')) {
             (&Method::GET, "") => {
                 let items: Vec<_> = stored.values().cloned().collect();
                 return json!({"kind": "FrogList", "items": items});
@@ -250,24 +250,24 @@ async fn open(
 }
 
 async fn create(api: &impl Api, uri: &str, object: Value) {
-    let made = post(api, uri, &object).await;
-    assert_eq!(made.code, 201, "{}", made.text());
-    assert_eq!(made.header("warning"), "");
+    let created = post(api, uri, &object).await;
+    assert_eq!(created.code, 201, "{}", created.text());
+    assert_eq!(created.header("warning"), "");
 }
 
 /// Returns an open API for the administrator, an API that requires authentication, and the server with its APIService.
 /// The group of cooks has all permissions for frogs.
-async fn with_frogs() -> (Addr<Backend>, impl Api, impl Api, Rc<Frogs>) {
+async fn with_frogs() -> (Addr<Backend>, impl Api, impl Api, Rc<FrogServer>) {
     let (backend, admin) = start().await;
-    let state = secured(&backend);
+    let state = secured_state(&backend);
     let authorities = state.signer.authorities();
-    let space = json!({"metadata": {"name": "kube-system"}});
-    create(&admin, "/api/v1/namespaces", space).await;
+    let namespace = json!({"metadata": {"name": "kube-system"}});
+    create(&admin, "/api/v1/namespaces", namespace).await;
     let publisher = RootCa::new(move || authorities.clone());
     reconcile(&backend, &publisher, "kube-system").await;
     let map = "/api/v1/namespaces/kube-system/configmaps/extension-apiserver-authentication";
     let authentication = get(&admin, map).await.json()["data"].clone();
-    let (frogs, port, authority) = Frogs::start(authentication).await;
+    let (frogs, port, authority) = FrogServer::start(authentication).await;
     let default = "/api/v1/namespaces/default";
     let pod = json!({"metadata": {"name": "frogs"}, "spec": {"nodeName": "n1", "containers": [{"name": "c", "image": "i"}]}});
     create(&admin, &format!("{default}/pods"), pod).await;
@@ -309,35 +309,35 @@ async fn apiservice_extension_server() {
         body: watch.into_body(),
         read: Vec::new(),
     };
-    let made = TestRequest::post().uri(FROGS).set_json(frog("fred"));
-    let made = ask(&api, "ann", "cooks", made).await;
-    assert_eq!(made.json(), frog("fred"), "{}", made.text());
+    let created = TestRequest::post().uri(FROGS).set_json(frog("fred"));
+    let created = ask(&api, "ann", "cooks", created).await;
+    assert_eq!(created.json(), frog("fred"), "{}", created.text());
     let (what, name) = ("ADDED".to_owned(), "fred".to_owned());
     assert_eq!(watch.event().await, (what, name));
     let list = ask(&api, "ann", "cooks", TestRequest::get().uri(FROGS)).await;
     assert_eq!(names(&list.json()), ["fred"]);
-    let own = format!("{FROGS}/fred");
-    let gone = ask(&api, "ann", "cooks", TestRequest::delete().uri(&own)).await;
-    assert_eq!(gone.code, 200, "{}", gone.text());
+    let frog_uri = format!("{FROGS}/fred");
+    let deletion = ask(&api, "ann", "cooks", TestRequest::delete().uri(&frog_uri)).await;
+    assert_eq!(deletion.code, 200, "{}", deletion.text());
     assert_eq!(watch.event().await.0, "DELETED");
-    let expected = format!("ann (cooks+system:authenticated): DELETE {own}");
-    assert_eq!(frogs.asked.borrow().last(), Some(&expected));
+    let expected = format!("ann (cooks+system:authenticated): DELETE {frog_uri}");
+    assert_eq!(frogs.requests.borrow().last(), Some(&expected));
 
-    let requests_before = frogs.asked.borrow().len();
+    let requests_before = frogs.requests.borrow().len();
     let refused = ask(&api, "bob", "guests", TestRequest::get().uri(FROGS)).await;
-    let why = refused.fails(403, "Forbidden")["message"].to_string();
+    let message = refused.fails(403, "Forbidden")["message"].to_string();
     assert!(
-        why.contains("cannot list resource \\\"frogs\\\" in API group"),
-        "{why}"
+        message.contains("cannot list resource \\\"frogs\\\" in API group"),
+        "{message}"
     );
-    let sly = format!("{FROGS}/..%2f..%2f..%2fpods");
-    ask(&api, "ann", "cooks", TestRequest::get().uri(&sly))
+    let traversal = format!("{FROGS}/..%2f..%2f..%2fpods");
+    ask(&api, "ann", "cooks", TestRequest::get().uri(&traversal))
         .await
         .fails(400, "BadRequest");
     assert_eq!(
-        frogs.asked.borrow().len(),
+        frogs.requests.borrow().len(),
         requests_before,
-        "nobody has asked it"
+        "refused requests must not reach the server"
     );
 }
 
@@ -348,10 +348,10 @@ async fn version(api: &impl Api) -> Value {
         .insert_header(("accept", AGGREGATED));
     let list = ask(api, "ann", "system:masters", request).await.json();
     let items = list["items"].as_array().unwrap().clone();
-    assert!(items.iter().any(|one| one["metadata"]["name"] == "apps"));
-    let own = |one: &Value| one["metadata"]["name"] == "frogs.example.com";
-    let own = items.into_iter().find(own).unwrap();
-    own["versions"][0].clone()
+    assert!(items.iter().any(|group| group["metadata"]["name"] == "apps"));
+    let frog_group = |group: &Value| group["metadata"]["name"] == "frogs.example.com";
+    let frog_group = items.into_iter().find(frog_group).unwrap();
+    frog_group["versions"][0].clone()
 }
 
 #[actix::test]
@@ -372,20 +372,20 @@ async fn discovery_shows_what_other_servers_have() {
             "verbs": ["get", "list", "watch"], "shortNames": ["fr"]}])
     );
     let documents = ask("/openapi/v3").await.json()["paths"].clone();
-    let place = documents["apis/frogs.example.com/v1"]["serverRelativeURL"].clone();
-    assert_eq!(ask(place.as_str().unwrap()).await.code, 200);
-    let asked = frogs.asked.borrow().last().unwrap().clone();
+    let url = documents["apis/frogs.example.com/v1"]["serverRelativeURL"].clone();
+    assert_eq!(ask(url.as_str().unwrap()).await.code, 200);
+    let last_request = frogs.requests.borrow().last().unwrap().clone();
     assert!(
-        asked.ends_with("GET /openapi/v3/apis/frogs.example.com/v1"),
-        "{asked}"
+        last_request.ends_with("GET /openapi/v3/apis/frogs.example.com/v1"),
+        "{last_request}"
     );
     let service = "/api/v1/namespaces/default/services/frogs";
     send(&admin, TestRequest::delete().uri(service)).await;
     let refused = ask(FROGS).await.fails(503, "ServiceUnavailable");
-    let why = refused["message"].as_str().unwrap();
+    let message = refused["message"].as_str().unwrap();
     assert!(
-        why.starts_with("v1.frogs.example.com: ") && why.contains("services \"frogs\" not found"),
-        "{why}"
+        message.starts_with("v1.frogs.example.com: ") && message.contains("services \"frogs\" not found"),
+        "{message}"
     );
 }
 
@@ -400,29 +400,29 @@ async fn an_api_server_that_misbehaves_harms_only_its_own_clients() {
         patch(&admin, &uri, "application/merge-patch+json", &change).await;
         frogs.behaviour.set(behaviour);
         let request = TestRequest::get().uri(FROGS);
-        let mut waits = Box::pin(open(&api, "ann", "cooks", request));
-        let others = async {
+        let mut pending_request = Box::pin(open(&api, "ann", "cooks", request));
+        let other_clients = async {
             assert_eq!(version(&api).await["freshness"], "Stale");
-            let asked = frogs.asked.borrow().len();
+            let count_before = frogs.requests.borrow().len();
             assert_eq!(version(&api).await["freshness"], "Stale");
-            let again = frogs.asked.borrow().len() - asked;
+            let new_requests = frogs.requests.borrow().len() - count_before;
             assert!(
-                again == 0 || behaviour != Behaviour::Hangs,
-                "no client waits again"
+                new_requests == 0 || behaviour != Behaviour::Hangs,
+                "a hanging server must not be asked again"
             );
-            let space = json!({"metadata": {"name": "short"}});
-            create(&admin, "/api/v1/namespaces", space).await;
-            let gone = TestRequest::delete().uri("/api/v1/namespaces/short");
-            assert_eq!(send(&admin, gone).await.code, 200);
+            let namespace = json!({"metadata": {"name": "short"}});
+            create(&admin, "/api/v1/namespaces", namespace).await;
+            let deletion = TestRequest::delete().uri("/api/v1/namespaces/short");
+            assert_eq!(send(&admin, deletion).await.code, 200);
         };
-        let mut others = Box::pin(others);
+        let mut other_clients = Box::pin(other_clients);
         let answer = tokio::select! {
             biased;
-            answer = &mut waits => {
-                others.await;
+            answer = &mut pending_request => {
+                other_clients.await;
                 Some(answer.status().as_u16())
             }
-            () = &mut others => None,
+            () = &mut other_clients => None,
         };
         let expected = match behaviour {
             Behaviour::Hangs => None,
@@ -437,8 +437,8 @@ async fn an_api_server_that_misbehaves_harms_only_its_own_clients() {
 #[actix::test]
 async fn autoscalers_get_the_metrics_of_other_servers() {
     let (backend, admin, _api, frogs) = with_frogs().await;
-    let known = get(&admin, &format!("{SERVICES}/v1.frogs.example.com")).await;
-    let mut spec = known.json()["spec"].clone();
+    let existing = get(&admin, &format!("{SERVICES}/v1.frogs.example.com")).await;
+    let mut spec = existing.json()["spec"].clone();
     (spec["group"], spec["version"]) = (json!("custom.metrics.k8s.io"), json!("v1beta1"));
     let api_service = json!({"metadata": {"name": "v1beta1.custom.metrics.k8s.io"}, "spec": spec});
     create(&admin, SERVICES, api_service).await;
@@ -453,13 +453,13 @@ async fn autoscalers_get_the_metrics_of_other_servers() {
         {"type": "Object", "object": {"describedObject": described, "metric": {"name": "leaps"}, "target": target}},
         {"type": "External", "external": {"metric": {"name": "rain"}, "target": target}},
     ]);
-    let of = json!({"apiVersion": "apps/v1", "kind": "Deployment", "name": "web"});
-    let spec = json!({"scaleTargetRef": of, "maxReplicas": 3, "metrics": metrics});
+    let target_ref = json!({"apiVersion": "apps/v1", "kind": "Deployment", "name": "web"});
+    let spec = json!({"scaleTargetRef": target_ref, "maxReplicas": 3, "metrics": metrics});
     let scaler = json!({"metadata": {"name": "web"}, "spec": spec});
     let scalers = "/apis/autoscaling/v2/namespaces/default/horizontalpodautoscalers";
     create(&admin, scalers, scaler).await;
 
-    let state = secured(&backend);
+    let state = secured_state(&backend);
     let servers = MetricServers {
         servers: state.admission.webhooks().clone(),
         signer: state.signer.clone(),
@@ -469,29 +469,29 @@ async fn autoscalers_get_the_metrics_of_other_servers() {
     let read = Read(Consistency::AtLeast(0));
     let view = backend.send(read).await.unwrap().unwrap();
     let (cache, _) = Cache::fill(&view);
-    let (reader, mut outside) = MetricsReader::new(servers, move || Some(view.clone()));
+    let (reader, mut metric_values) = MetricsReader::new(servers, move || Some(view.clone()));
     let reader = reader.start();
     reader.do_send(CacheBegan { term: 1, cache });
-    let outside = outside
-        .wait_for(|outside| outside.len() == 2)
+    let metric_values = metric_values
+        .wait_for(|metric_values| metric_values.len() == 2)
         .await
         .unwrap()
         .clone();
     let find = |name: &str| {
-        outside
+        metric_values
             .iter()
             .find(|(query, _)| query.metric == name)
             .unwrap()
             .1
     };
     assert_eq!(find("leaps").as_ref().unwrap()[0].millis, 1_500);
-    let why = "no external metrics API (external.metrics.k8s.io) registered";
-    assert_eq!(find("rain"), &Err(why.to_owned()));
-    let asked = frogs.asked.borrow().last().unwrap().clone();
+    let message = "no external metrics API (external.metrics.k8s.io) registered";
+    assert_eq!(find("rain"), &Err(message.to_owned()));
+    let last_request = frogs.requests.borrow().last().unwrap().clone();
     assert!(
-        asked.starts_with("system:serviceaccount:kube-system:horizontal-pod-autoscaler "),
-        "{asked}"
+        last_request.starts_with("system:serviceaccount:kube-system:horizontal-pod-autoscaler "),
+        "{last_request}"
     );
     let path = "GET /apis/custom.metrics.k8s.io/v1beta1/namespaces/default/services/frogs/leaps";
-    assert!(asked.ends_with(path), "{asked}");
+    assert!(last_request.ends_with(path), "{last_request}");
 }

@@ -12,7 +12,7 @@ use kagero::resource::Status;
 use kagero::store::View;
 use serde_json::{Value, json};
 
-use crate::hooks::{VALIDATING, configure, good, hooks, of_maps};
+use crate::hooks::{VALIDATING, configure, allowed_map, hooks, config_map_hook};
 use crate::support::client::{Api, CONFIG_MAPS, get, patch, post, send, start};
 use crate::support::custom::{CRON_TABS, DEFINITIONS, cron_tab, definition, schema};
 use crate::support::{Backend, state};
@@ -25,13 +25,13 @@ const PAST: &str = "?resourceVersion=1";
 const FUTURE: &str = "?resourceVersion=1000000";
 
 /// A backend that never answers a read that names a revision.
-struct Stuck(Addr<Backend>);
+struct StuckBackend(Addr<Backend>);
 
-impl Actor for Stuck {
+impl Actor for StuckBackend {
     type Context = Context<Self>;
 }
 
-impl Handler<Read> for Stuck {
+impl Handler<Read> for StuckBackend {
     type Result = ResponseFuture<Result<View, Status>>;
 
     fn handle(&mut self, read: Read, _: &mut Self::Context) -> Self::Result {
@@ -49,10 +49,10 @@ fn level(shares: u32, response: Value) -> Value {
 
 /// An API whose priority level has one seat. The FlowSchema has the same name as the administrators' built-in one, as
 /// in an attempt to lock them out.
-async fn with_one_seat(response: Value) -> impl Api {
+async fn api_with_one_seat(response: Value) -> impl Api {
     let (backend, _) = start().await;
     let mut state = state(&backend);
-    state.read = Stuck(backend).start().recipient();
+    state.read = StuckBackend(backend).start().recipient();
     let api = init_service(kagero::http::app(state)).await;
     let all = json!({"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"], "namespaces": ["*"], "clusterScope": true});
     let rule =
@@ -72,34 +72,34 @@ async fn with_one_seat(response: Value) -> impl Api {
         (&format!("{RBAC}/clusterrolebindings"), "all", binding),
     ] {
         object["metadata"]["name"] = json!(name);
-        let made = post(&api, uri, &object).await;
-        assert_eq!(made.code, 201, "{}", made.text());
+        let created = post(&api, uri, &object).await;
+        assert_eq!(created.code, 201, "{}", created.text());
     }
     api
 }
 
-fn of_ann(request: TestRequest, uri: &str) -> TestRequest {
+fn as_ann(request: TestRequest, uri: &str) -> TestRequest {
     request.uri(uri).insert_header(("impersonate-user", "ann"))
 }
 
 fn list(query: &str) -> TestRequest {
-    of_ann(TestRequest::get(), &format!("{CONFIG_MAPS}{query}"))
+    as_ann(TestRequest::get(), &format!("{CONFIG_MAPS}{query}"))
 }
 
 /// Runs a request until it is blocked. Time must be paused, so that it advances only when no task has work.
-async fn waiting<F: Future>(request: F) -> impl Future<Output = F::Output> {
+async fn until_blocked<F: Future>(request: F) -> impl Future<Output = F::Output> {
     let idle = pin!(tokio::time::sleep(std::time::Duration::from_millis(10)));
     match select(Box::pin(request), idle).await {
-        Either::Left(_) => panic!("it was answered"),
+        Either::Left(_) => panic!("the request was answered, not blocked"),
         Either::Right(((), request)) => request,
     }
 }
 
 #[actix::test]
 async fn a_full_level_refuses_users_but_never_administrators() {
-    let api = with_one_seat(json!({"type": "Reject"})).await;
+    let api = api_with_one_seat(json!({"type": "Reject"})).await;
     tokio::time::pause();
-    let _seated = waiting(send(&api, list(PAST))).await;
+    let _seated = until_blocked(send(&api, list(PAST))).await;
     let refused = send(&api, list("")).await;
     refused.fails(429, "TooManyRequests");
     assert_eq!(refused.header("retry-after"), "1");
@@ -111,8 +111,8 @@ async fn a_full_level_refuses_users_but_never_administrators() {
         let uid = refused.header(&format!("x-kubernetes-pf-{what}-uid"));
         assert_eq!(get(&api, uri).await.json()["metadata"]["uid"], uid);
     }
-    let counted = r#"rejected_requests_total{priority_level="small",reason="concurrency-limit"} 1"#;
-    assert!(get(&api, "/metrics").await.text().contains(counted));
+    let sample = r#"rejected_requests_total{priority_level="small",reason="concurrency-limit"} 1"#;
+    assert!(get(&api, "/metrics").await.text().contains(sample));
     let exempt = json!({"spec": {"type": "Exempt", "limited": null}});
     patch(&api, &small, "application/merge-patch+json", &exempt).await;
     assert_eq!(send(&api, list("")).await.code, 200);
@@ -121,11 +121,11 @@ async fn a_full_level_refuses_users_but_never_administrators() {
 #[actix::test]
 async fn a_request_waits_in_its_queue_for_a_seat_but_not_for_ever() {
     let queuing = json!({"queues": 1, "handSize": 1, "queueLengthLimit": 1});
-    let api = with_one_seat(json!({"type": "Queue", "queuing": queuing})).await;
+    let api = api_with_one_seat(json!({"type": "Queue", "queuing": queuing})).await;
     tokio::time::pause();
-    let seated = waiting(send(&api, list(PAST))).await;
+    let seated = until_blocked(send(&api, list(PAST))).await;
     assert!(send(&api, list("")).await.text().contains("time-out"));
-    let queued = waiting(send(&api, list(""))).await;
+    let queued = until_blocked(send(&api, list(""))).await;
     assert!(send(&api, list("")).await.text().contains("queue-full"));
     drop(seated);
     assert_eq!(queued.await.code, 200);
@@ -134,39 +134,39 @@ async fn a_request_waits_in_its_queue_for_a_seat_but_not_for_ever() {
 #[actix::test]
 async fn queues_hold_only_a_part_of_the_memory_for_bodies() {
     let queuing = json!({"queues": 1, "handSize": 1, "queueLengthLimit": 50});
-    let api = with_one_seat(json!({"type": "Queue", "queuing": queuing})).await;
+    let api = api_with_one_seat(json!({"type": "Queue", "queuing": queuing})).await;
     tokio::time::pause();
-    let large = || of_ann(TestRequest::post(), CONFIG_MAPS).set_payload(vec![b' '; 1 << 20]);
-    let mut held = vec![waiting(send(&api, list(PAST))).await];
+    let large = || as_ann(TestRequest::post(), CONFIG_MAPS).set_payload(vec![b' '; 1 << 20]);
+    let mut held = vec![until_blocked(send(&api, list(PAST))).await];
     for _ in 0..16 {
-        held.push(waiting(send(&api, large())).await);
+        held.push(until_blocked(send(&api, large())).await);
     }
     assert!(send(&api, large()).await.text().contains("queue-full"));
-    held.push(waiting(send(&api, list(""))).await);
+    held.push(until_blocked(send(&api, list(""))).await);
 }
 
 #[actix::test]
 async fn watches_slow_bodies_and_future_revisions_hold_no_seat() {
-    let api = with_one_seat(json!({"type": "Reject"})).await;
+    let api = api_with_one_seat(json!({"type": "Reject"})).await;
     tokio::time::pause();
     let watch = api.call(list("?watch=true").to_request()).await.unwrap();
     assert_eq!(watch.status(), 200);
-    let mut slow = of_ann(TestRequest::post(), CONFIG_MAPS).to_request();
+    let mut slow = as_ann(TestRequest::post(), CONFIG_MAPS).to_request();
     *slow.payload() = Payload::Stream {
         payload: stream::pending().boxed_local(),
     };
-    let _slow = waiting(api.call(slow)).await;
-    let _future = waiting(send(&api, list(FUTURE))).await;
+    let _slow = until_blocked(api.call(slow)).await;
+    let _future = until_blocked(send(&api, list(FUTURE))).await;
     assert_eq!(send(&api, list("")).await.code, 200);
 }
 
 #[actix::test]
 async fn slow_webhooks_hold_no_seat() {
     let (api, hooks) = (
-        with_one_seat(json!({"type": "Reject"})).await,
+        api_with_one_seat(json!({"type": "Reject"})).await,
         hooks().await,
     );
-    configure(&api, VALIDATING, "a", json!([of_maps(hooks.at("/hang"))])).await;
+    configure(&api, VALIDATING, "a", json!([config_map_hook(hooks.at("/hang"))])).await;
     let mut converted = definition(&schema());
     let second = json!({"name": "v2", "served": true, "storage": false, "schema": {"openAPIV3Schema": schema()}});
     converted["spec"]["versions"]
@@ -178,11 +178,11 @@ async fn slow_webhooks_hold_no_seat() {
     assert_eq!(post(&api, DEFINITIONS, &converted).await.code, 201);
     post(&api, CRON_TABS, &cron_tab("a", &json!({}))).await;
     for request in [
-        of_ann(TestRequest::post(), CONFIG_MAPS).set_json(good("m")),
-        of_ann(TestRequest::get(), &CRON_TABS.replace("v1", "v2")),
+        as_ann(TestRequest::post(), CONFIG_MAPS).set_json(allowed_map("m")),
+        as_ann(TestRequest::get(), &CRON_TABS.replace("v1", "v2")),
     ] {
         let mut slow = pin!(send(&api, request));
-        while hooks.asked.take().is_empty() {
+        while hooks.requests.take().is_empty() {
             assert!(poll!(&mut slow).is_pending());
             tokio::task::yield_now().await;
         }
@@ -209,7 +209,7 @@ async fn wrong_schemas_and_levels_are_refused_with_their_fields() {
         object["metadata"]["name"] = json!("a");
         let status = post(&api, uri, &object).await.fails(422, "Invalid");
         let causes = status["details"]["causes"].as_array().unwrap().iter();
-        let named = causes.filter_map(|cause| cause["field"].as_str()?.rsplit('.').next());
-        assert_eq!(named.collect::<Vec<_>>().join(" "), fields);
+        let field_names = causes.filter_map(|cause| cause["field"].as_str()?.rsplit('.').next());
+        assert_eq!(field_names.collect::<Vec<_>>().join(" "), fields);
     }
 }

@@ -30,16 +30,16 @@ async fn limitrange_list_delete() {
         let uri = format!("/api/v1/namespaces/{namespace}/limitranges");
         assert_eq!(post(&api, &uri, &range).await.code, 201);
     }
-    let all = "/api/v1/limitranges?labelSelector=app%3Dx";
-    assert_eq!(names(&get(&api, all).await.json()), ["l", "l"]);
+    let list_uri = "/api/v1/limitranges?labelSelector=app%3Dx";
+    assert_eq!(names(&get(&api, list_uri).await.json()), ["l", "l"]);
     let change = json!({"spec": {"limits": [{"type": "Container", "max": {"cpu": "2"}}]}});
     let patched = patch(&api, &format!("{DEFAULT}/limitranges/l"), MERGE, &change).await;
     assert_eq!(patched.json()["spec"]["limits"][0]["default"]["cpu"], "2");
-    let some = format!("{DEFAULT}/limitranges?labelSelector=app%3Dx");
-    assert_eq!(delete(&api, &some).await.code, 200);
-    let left = get(&api, all).await.json();
-    assert_eq!(left["items"][0]["metadata"]["namespace"], "other");
-    assert_eq!(names(&left), ["l"]);
+    let delete_uri = format!("{DEFAULT}/limitranges?labelSelector=app%3Dx");
+    assert_eq!(delete(&api, &delete_uri).await.code, 200);
+    let remaining = get(&api, list_uri).await.json();
+    assert_eq!(remaining["items"][0]["metadata"]["namespace"], "other");
+    assert_eq!(names(&remaining), ["l"]);
 }
 
 #[actix_web::test]
@@ -48,35 +48,35 @@ async fn quota_lifecycle_and_quota_update_delete() {
     let quotas = format!("{DEFAULT}/resourcequotas");
     let quota = labelled("q", json!({"hard": {"cpu": "1", "memory": "500Mi"}}));
     assert_eq!(post(&api, &quotas, &quota).await.code, 201);
-    let all = "/api/v1/resourcequotas?labelSelector=app%3Dx";
-    assert_eq!(names(&get(&api, all).await.json()), ["q"]);
-    let own = format!("{quotas}/q");
+    let list_uri = "/api/v1/resourcequotas?labelSelector=app%3Dx";
+    assert_eq!(names(&get(&api, list_uri).await.json()), ["q"]);
+    let quota_uri = format!("{quotas}/q");
     let change = json!({"spec": {"hard": {"cpu": "2"}}});
-    let made = patch(&api, &own, MERGE, &change).await.json();
-    assert_eq!(made["spec"]["hard"], json!({"cpu": "2", "memory": "500Mi"}));
-    assert_eq!(get(&api, &own).await.json(), made);
-    let some = format!("{quotas}?labelSelector=app%3Dx");
-    assert_eq!(delete(&api, &some).await.code, 200);
-    get(&api, &own).await.fails(404, "NotFound");
+    let created = patch(&api, &quota_uri, MERGE, &change).await.json();
+    assert_eq!(created["spec"]["hard"], json!({"cpu": "2", "memory": "500Mi"}));
+    assert_eq!(get(&api, &quota_uri).await.json(), created);
+    let delete_uri = format!("{quotas}?labelSelector=app%3Dx");
+    assert_eq!(delete(&api, &delete_uri).await.code, 200);
+    get(&api, &quota_uri).await.fails(404, "NotFound");
 }
 
 #[actix_web::test]
 async fn an_autoscaler_can_be_used_in_both_versions() {
     let (_backend, api) = start().await;
-    let group = "/apis/autoscaling/v1/namespaces/default/horizontalpodautoscalers";
+    let v1_uri = "/apis/autoscaling/v1/namespaces/default/horizontalpodautoscalers";
     let target = json!({"apiVersion": "apps/v1", "kind": "Deployment", "name": "web"});
     let spec =
         json!({"scaleTargetRef": target, "maxReplicas": 3, "targetCPUUtilizationPercentage": 60});
-    let made = post(&api, group, &labelled("web", spec)).await;
-    assert_eq!(made.code, 201, "{}", made.text());
-    let made = made.json();
-    assert_eq!(made["apiVersion"], "autoscaling/v1");
-    assert_eq!(made["spec"]["targetCPUUtilizationPercentage"], 60);
-    assert_eq!(get(&api, &format!("{group}/web")).await.json(), made);
-    assert_eq!(get(&api, group).await.json()["items"][0], made);
+    let created = post(&api, v1_uri, &labelled("web", spec)).await;
+    assert_eq!(created.code, 201, "{}", created.text());
+    let created = created.json();
+    assert_eq!(created["apiVersion"], "autoscaling/v1");
+    assert_eq!(created["spec"]["targetCPUUtilizationPercentage"], 60);
+    assert_eq!(get(&api, &format!("{v1_uri}/web")).await.json(), created);
+    assert_eq!(get(&api, v1_uri).await.json()["items"][0], created);
     let change = json!({"spec": {"targetCPUUtilizationPercentage": 70}});
-    patch(&api, &format!("{group}/web"), MERGE, &change).await;
-    let newer = group.replace("v1", "v2");
+    patch(&api, &format!("{v1_uri}/web"), MERGE, &change).await;
+    let v2_uri = v1_uri.replace("v1", "v2");
     let stored = get(&api, &format!("{newer}/web")).await.json();
     let target = &stored["spec"]["metrics"][0]["resource"]["target"];
     assert_eq!(target["averageUtilization"], 70, "{stored}");
@@ -120,10 +120,10 @@ async fn usage_is_reported_like_metrics_server_does() {
         (&pod["window"], &pod["timestamp"]),
         (&json!("15s"), &json!("2026-01-01T00:00:00Z"))
     );
-    let none = get(&api, &format!("{group}/pods?labelSelector=app%3Dy"))
+    let empty_list = get(&api, &format!("{group}/pods?labelSelector=app%3Dy"))
         .await
         .json();
-    assert_eq!(none["items"], json!([]));
+    assert_eq!(empty_list["items"], json!([]));
     get(&api, &format!("{group}/namespaces/default/pods/missing"))
         .await
         .fails(404, "NotFound");

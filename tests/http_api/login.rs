@@ -14,33 +14,33 @@ use kagero::http::{Login, LoginRules, State};
 use kagero_trust::{ClusterSecret, TokenKeys};
 use serde_json::{Value, json};
 
-use crate::accounts::secured;
+use crate::accounts::secured_state;
 use crate::hooks::Hooks;
 use crate::support::client::{post, send, start};
 
 /// Starts a provider on this machine; returns it with its URL and its CA certificate.
-async fn provider(keys: &TokenKeys) -> (Hooks, String, Vec<u8>) {
+async fn start_provider(keys: &TokenKeys) -> (Hooks, String, Vec<u8>) {
     let key = &keys.public()[0];
-    let set = json!({"keys": [
+    let key_set = json!({"keys": [
         {"kty": "EC", "crv": "P-256", "use": "sig", "kid": key.id, "x": key.x, "y": key.y},
     ]});
     let url: Rc<RefCell<String>> = Rc::default();
-    let own = url.clone();
+    let shared_url = url.clone();
     let hooks = Hooks::start(move |path, _| match path {
         "/.well-known/openid-configuration" => {
-            let own = own.borrow();
-            json!({"issuer": *own, "jwks_uri": format!("{own}/keys")})
+            let shared_url = shared_url.borrow();
+            json!({"issuer": *shared_url, "jwks_uri": format!("{shared_url}/keys")})
         }
-        "/keys" => set.clone(),
+        "/keys" => key_set.clone(),
         _ => Value::Null,
     })
     .await;
-    let at = hooks.at("");
-    at["url"]
+    let config = hooks.at("");
+    config["url"]
         .as_str()
         .unwrap()
         .clone_into(&mut url.borrow_mut());
-    let authority = STANDARD.decode(at["caBundle"].as_str().unwrap()).unwrap();
+    let authority = STANDARD.decode(config["caBundle"].as_str().unwrap()).unwrap();
     let url = url.borrow().clone();
     (hooks, url, authority)
 }
@@ -49,9 +49,9 @@ async fn provider(keys: &TokenKeys) -> (Hooks, String, Vec<u8>) {
 async fn people_log_in_by_a_provider_and_have_the_rights_of_their_groups() {
     let secret = ClusterSecret::parse(&"fedcba9876543210".repeat(2)).unwrap();
     let keys = TokenKeys::new(&secret);
-    let (hooks, url, authority) = provider(&keys).await;
-    let (backend, open) = start().await;
-    let state = secured(&backend);
+    let (hooks, url, authority) = start_provider(&keys).await;
+    let (backend, admin) = start().await;
+    let state = secured_state(&backend);
     let issuer = Issuer::new(&url, &authority, state.clock.clone()).unwrap();
     let now = state.clock.wall().as_second();
     let rules = LoginRules {
@@ -74,8 +74,8 @@ async fn people_log_in_by_a_provider_and_have_the_rights_of_their_groups() {
     });
     let rule = json!({"verbs": ["list"], "apiGroups": [""], "resources": ["configmaps"]});
     let role = json!({"metadata": {"name": "view"}, "rules": [rule]});
-    post(&open, &format!("{rbac}/clusterroles"), &role).await;
-    post(&open, &format!("{rbac}/clusterrolebindings"), &binding).await;
+    post(&admin, &format!("{rbac}/clusterroles"), &role).await;
+    post(&admin, &format!("{rbac}/clusterrolebindings"), &binding).await;
     let list = async |issuer: &str, groups: &str, client: &str| {
         let claims = json!({"iss": issuer, "aud": client, "exp": now + 600, "email": "alice@example.com", "groups": [groups]});
         let token = keys.sign(claims.to_string().as_bytes());
@@ -101,16 +101,16 @@ async fn people_log_in_by_a_provider_and_have_the_rights_of_their_groups() {
 async fn the_keys_are_read_once_although_the_client_leaves() {
     let secret = ClusterSecret::parse(&"fedcba9876543210".repeat(2)).unwrap();
     let keys = TokenKeys::new(&secret);
-    let (hooks, url, authority) = provider(&keys).await;
+    let (hooks, url, authority) = start_provider(&keys).await;
     let issuer = Issuer::new(&url, &authority, Rc::new(SystemClock::new())).unwrap();
     let token = keys.sign(b"{}");
     assert!(issuer.claims(&token).now_or_never().is_none());
-    let asked = async {
+    let first_request = async {
         while hooks.paths().is_empty() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(10), asked)
+    tokio::time::timeout(Duration::from_secs(10), first_request)
         .await
         .unwrap();
     assert_eq!(issuer.claims(&token).await.unwrap(), b"{}");

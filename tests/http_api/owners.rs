@@ -32,13 +32,13 @@ async fn the_owner_of_a_part_owns_all_of_a_map_that_becomes_atomic() {
 
 #[actix::test]
 async fn updates_in_two_versions_have_an_entry_each() {
-    let ((_backend, api), mut both) = (start().await, definition(&schema()));
+    let ((_backend, api), mut crd) = (start().await, definition(&schema()));
     let second = json!({"name": "v2", "served": true, "storage": false, "schema": {"openAPIV3Schema": schema()}});
-    both["spec"]["versions"]
+    crd["spec"]["versions"]
         .as_array_mut()
         .unwrap()
         .push(second);
-    post(&api, DEFINITIONS, &both).await;
+    post(&api, DEFINITIONS, &crd).await;
     apply(&api, "one", json!({})).await;
     for (version, entries) in [("v1", 2), ("v2", 3)] {
         let uri = format!("{}/a?fieldManager=two", CRON_TABS.replace("v1", version));
@@ -62,8 +62,8 @@ async fn a_number_is_the_same_with_and_without_a_zero_fraction() {
     schema["properties"]["spec"]["properties"]["extra"] = json!({"type": "array", "x-kubernetes-list-type": "map",
         "x-kubernetes-list-map-keys": ["key"], "items": {"type": "object", "properties": fields}});
     post(&api, DEFINITIONS, &definition(&schema)).await;
-    let made = apply(&api, "one", json!([{"count": 1.0}])).await.json();
-    assert_eq!(made["spec"]["extra"], json!([{"key": 2, "count": 1}]));
+    let created = apply(&api, "one", json!([{"count": 1.0}])).await.json();
+    assert_eq!(created["spec"]["extra"], json!([{"key": 2, "count": 1}]));
     apply(&api, "two", json!([{"key": 2.0, "count": 3}]))
         .await
         .fails(409, "Conflict");

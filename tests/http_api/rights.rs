@@ -9,7 +9,7 @@ use kagero::env::network::Certificate;
 use kagero::resource::kinds::registry;
 use serde_json::{Value, json};
 
-use crate::accounts::secured;
+use crate::accounts::secured_state;
 use crate::support::client::{Answer, Api, CONFIG_MAPS, config_map, get, post, send, start};
 use crate::support::{Backend, state};
 
@@ -21,9 +21,9 @@ async fn as_user(api: &impl Api, user: &str, request: TestRequest) -> Answer {
 }
 
 async fn create(api: &impl Api, uri: &str, object: &Value) {
-    let made = post(api, uri, object).await;
-    assert_eq!(made.code, 201, "{}", made.text());
-    assert_eq!(made.header("warning"), "");
+    let created = post(api, uri, object).await;
+    assert_eq!(created.code, 201, "{}", created.text());
+    assert_eq!(created.header("warning"), "");
 }
 
 /// Grants a subject these rules in the namespace `default`.
@@ -51,22 +51,22 @@ async fn user_without_rights_is_refused_for_every_verb() {
             "" => format!("/api/{}", kind.version),
             group => format!("/apis/{group}/{}", kind.version),
         };
-        let place = if kind.namespaced {
+        let scope = if kind.namespaced {
             "/namespaces/default"
         } else {
             ""
         };
-        let all = format!("{root}{place}/{}", kind.plural);
-        let parts = kind.subresources.iter().flat_map(|sub| {
-            let path = format!("{all}/x/{}", sub.name);
+        let collection = format!("{root}{scope}/{}", kind.plural);
+        let subresources = kind.subresources.iter().flat_map(|sub| {
+            let path = format!("{collection}/x/{}", sub.name);
             sub.verbs.iter().map(move |verb| (*verb, path.clone()))
         });
-        let own = kind.verbs.iter().map(|verb| match *verb {
-            "create" | "list" | "deletecollection" => (*verb, all.clone()),
-            "watch" => (*verb, format!("{all}?watch=1")),
-            _ => (*verb, format!("{all}/x")),
+        let main_resource = kind.verbs.iter().map(|verb| match *verb {
+            "create" | "list" | "deletecollection" => (*verb, collection.clone()),
+            "watch" => (*verb, format!("{collection}?watch=1")),
+            _ => (*verb, format!("{collection}/x")),
         });
-        for (verb, uri) in own.chain(parts) {
+        for (verb, uri) in main_resource.chain(subresources) {
             let request = match verb {
                 "create" => TestRequest::post(),
                 "update" => TestRequest::put(),
@@ -98,22 +98,22 @@ async fn user_without_rights_is_refused_for_every_verb() {
 #[actix_web::test]
 async fn a_secured_node_requires_authentication() {
     let backend = Backend::start_new();
-    let api = init_service(kagero::http::app(secured(&backend))).await;
+    let api = init_service(kagero::http::app(secured_state(&backend))).await;
     for path in ["/livez", "/readyz", "/healthz", "/version"] {
         assert_eq!(get(&api, path).await.code, 200, "{path}");
     }
     for path in ["/api", "/api/v1/pods", "/metrics", "/nowhere", "/"] {
         get(&api, path).await.fails(401, "Unauthorized");
-        let sly = TestRequest::get().uri(path);
-        as_user(&api, "ann", sly).await.fails(401, "Unauthorized");
+        let request = TestRequest::get().uri(path);
+        as_user(&api, "ann", request).await.fails(401, "Unauthorized");
     }
 }
 
 #[actix_web::test]
 async fn a_certificate_identifies_the_user() {
     let backend = Backend::start_new();
-    let api = init_service(kagero::http::app(secured(&backend))).await;
-    let ask = async |user: &str, group: &str, problem: Option<&str>| {
+    let api = init_service(kagero::http::app(secured_state(&backend))).await;
+    let get_nodes = async |user: &str, group: &str, problem: Option<&str>| {
         let request = TestRequest::get().uri("/api/v1/nodes").to_request();
         request.extensions_mut().insert(Rc::new(Certificate {
             user: user.to_owned(),
@@ -125,13 +125,13 @@ async fn a_certificate_identifies_the_user() {
         let body = actix_web::body::to_bytes(answer.into_body()).await.unwrap();
         (code, String::from_utf8(body.to_vec()).unwrap())
     };
-    assert_eq!(ask("ann", "system:masters", None).await.0, 200);
-    let (code, response_body) = ask("ann", "cooks", None).await;
+    assert_eq!(get_nodes("ann", "system:masters", None).await.0, 200);
+    let (code, response_body) = get_nodes("ann", "cooks", None).await;
     assert!(
         code == 403 && response_body.contains("User \\\"ann\\\" cannot list"),
         "{response_body}"
     );
-    let (code, response_body) = ask(
+    let (code, response_body) = get_nodes(
         "ann",
         "system:masters",
         Some("this certificate expired on 3 May 2027"),
@@ -141,20 +141,20 @@ async fn a_certificate_identifies_the_user() {
         code == 401 && response_body.contains("expired on 3 May 2027"),
         "{response_body}"
     );
-    let (code, _) = ask("system:kagero:node-link", "system:masters", None).await;
+    let (code, _) = get_nodes("system:kagero:node-link", "system:masters", None).await;
     assert_eq!(code, 403, "a client is never a part of the control plane");
-    assert_eq!(ask("bob", "kagero:admins", None).await.0, 200);
-    let open = init_service(kagero::http::app(state(&backend))).await;
-    let space = json!({"metadata": {"name": "kube-system"}});
-    create(&open, "/api/v1/namespaces", &space).await;
+    assert_eq!(get_nodes("bob", "kagero:admins", None).await.0, 200);
+    let admin = init_service(kagero::http::app(state(&backend))).await;
+    let namespace = json!({"metadata": {"name": "kube-system"}});
+    create(&admin, "/api/v1/namespaces", &namespace).await;
     let map = json!({"metadata": {"name": "kagero-revoked"}, "data": {"users": "carl\nbob\n"}});
-    create(&open, "/api/v1/namespaces/kube-system/configmaps", &map).await;
-    let (code, response_body) = ask("bob", "kagero:admins", None).await;
+    create(&admin, "/api/v1/namespaces/kube-system/configmaps", &map).await;
+    let (code, response_body) = get_nodes("bob", "kagero:admins", None).await;
     assert!(
         code == 401 && response_body.contains("revoked"),
         "{response_body}"
     );
-    assert_eq!(ask("ann", "kagero:admins", None).await.0, 200);
+    assert_eq!(get_nodes("ann", "kagero:admins", None).await.0, 200);
 }
 
 #[actix_web::test]
@@ -213,14 +213,14 @@ async fn rules_apply_to_real_requests() {
 #[actix_web::test]
 async fn users_cannot_grant_rights_that_they_lack() {
     let (_backend, api) = start().await;
-    let all = ["get", "list", "create", "update", "patch"];
+    let verbs = ["get", "list", "create", "update", "patch"];
     let rules = json!([
-        {"verbs": all, "apiGroups": ["rbac.authorization.k8s.io"], "resources": ["roles", "rolebindings"]},
+        {"verbs": verbs, "apiGroups": ["rbac.authorization.k8s.io"], "resources": ["roles", "rolebindings"]},
         {"verbs": ["get"], "apiGroups": [""], "resources": ["pods"]},
     ]);
     allow(&api, "ann", user("ann"), rules).await;
-    let god = json!({"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"]});
-    let role = json!({"metadata": {"name": "god"}, "rules": [god]});
+    let everything = json!({"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"]});
+    let role = json!({"metadata": {"name": "god"}, "rules": [everything]});
     create(&api, &format!("{RBAC}/clusterroles"), &role).await;
     let (roles, bindings) = (
         format!("{RBAC}/namespaces/default/roles"),
@@ -228,10 +228,10 @@ async fn users_cannot_grant_rights_that_they_lack() {
     );
     let binding = |name: &str, kind: &str, role: &str| json!({"metadata": {"name": name}, "roleRef": {"kind": kind, "name": role}, "subjects": [user("ann")]});
     let pods = json!({"verbs": ["get"], "apiGroups": [""], "resources": ["pods"]});
-    let more = json!({"verbs": ["get"], "apiGroups": [""], "resources": ["secrets"]});
+    let secrets = json!({"verbs": ["get"], "apiGroups": [""], "resources": ["secrets"]});
     let role = |rule: &Value| json!({"metadata": {"name": "new"}, "rules": [rule]});
     let table = [
-        (&roles, role(&more), 403),
+        (&roles, role(&secrets), 403),
         (&roles, role(&pods), 201),
         (&bindings, binding("a", "ClusterRole", "god"), 403),
         (&bindings, binding("a", "Role", "nowhere"), 404),
@@ -245,7 +245,7 @@ async fn users_cannot_grant_rights_that_they_lack() {
     let patch = TestRequest::patch()
         .uri(&format!("{roles}/new"))
         .insert_header(("content-type", "application/merge-patch+json"))
-        .set_payload(json!({"rules": [more]}).to_string());
+        .set_payload(json!({"rules": [secrets]}).to_string());
     let status = as_user(&api, "ann", patch).await.fails(403, "Forbidden");
     let message = status["message"].as_str().unwrap();
     assert!(
@@ -267,22 +267,22 @@ async fn access_reviews() {
         ("list", CONFIG_MAPS.to_owned()),
         ("get", format!("{CONFIG_MAPS}/x")),
     ] {
-        let called = as_user(&api, ci, TestRequest::get().uri(&uri)).await;
-        let allowed = called.code != 403;
+        let response = as_user(&api, ci, TestRequest::get().uri(&uri)).await;
+        let allowed = response.code != 403;
         assert_eq!(allowed, verb == "list");
         let attributes = json!({"namespace": "default", "verb": verb, "resource": "configmaps"});
         let review = json!({"spec": {"user": ci, "resourceAttributes": attributes}});
-        for place in [
+        for resource in [
             "subjectaccessreviews",
             "namespaces/default/localsubjectaccessreviews",
         ] {
-            let uri = format!("/apis/authorization.k8s.io/v1/{place}");
+            let uri = format!("/apis/authorization.k8s.io/v1/{resource}");
             let answer = post(&api, &uri, &review).await;
             assert_eq!(answer.code, 201, "{}", answer.text());
             assert_eq!(
                 answer.json()["status"]["allowed"],
                 allowed,
-                "{verb} {place}"
+                "{verb} {resource}"
             );
         }
     }
@@ -297,11 +297,11 @@ async fn access_reviews() {
 #[actix_web::test]
 async fn all_users_can_review_their_own_access() {
     let (_backend, api) = start().await;
-    let own = json!([{
+    let rules = json!([{
         "verbs": ["create"], "apiGroups": ["authentication.k8s.io", "authorization.k8s.io"],
         "resources": ["selfsubjectreviews", "selfsubjectaccessreviews", "selfsubjectrulesreviews"],
     }]);
-    let role = json!({"metadata": {"name": "basic"}, "rules": own});
+    let role = json!({"metadata": {"name": "basic"}, "rules": rules});
     create(&api, &format!("{RBAC}/clusterroles"), &role).await;
     let binding = json!({
         "metadata": {"name": "basic"},
@@ -309,31 +309,31 @@ async fn all_users_can_review_their_own_access() {
         "subjects": [{"kind": "Group", "name": "system:authenticated"}],
     });
     create(&api, &format!("{RBAC}/clusterrolebindings"), &binding).await;
-    let ask = |group: &str, kind: &str, spec: Value| {
+    let review = |group: &str, kind: &str, spec: Value| {
         let uri = format!("/apis/{group}.k8s.io/v1/{kind}");
         TestRequest::post()
             .uri(&uri)
             .set_json(json!({ "spec": spec }))
     };
-    let me = ask("authentication", "selfsubjectreviews", json!({}));
-    let me = me.insert_header(("impersonate-group", "team"));
-    let me = me.insert_header(("impersonate-extra-a%2Fb", "c"));
-    let me = as_user(&api, "ann", me).await.json();
+    let identity = review("authentication", "selfsubjectreviews", json!({}));
+    let identity = identity.insert_header(("impersonate-group", "team"));
+    let identity = identity.insert_header(("impersonate-extra-a%2Fb", "c"));
+    let identity = as_user(&api, "ann", identity).await.json();
     let expected = json!({"username": "ann", "groups": ["team", "system:authenticated"], "extra": {"a/b": ["c"]}});
-    assert_eq!(me["status"]["userInfo"], expected);
-    let asked =
+    assert_eq!(identity["status"]["userInfo"], expected);
+    let attributes =
         json!({"resourceAttributes": {"verb": "get", "resource": "pods", "namespace": "default"}});
-    let may = ask("authorization", "selfsubjectaccessreviews", asked);
-    let may = as_user(&api, "ann", may).await.json();
-    assert_eq!(may["status"], json!({"allowed": false}));
-    let all = ask(
+    let access = review("authorization", "selfsubjectaccessreviews", attributes);
+    let access = as_user(&api, "ann", access).await.json();
+    assert_eq!(access["status"], json!({"allowed": false}));
+    let rules_review = review(
         "authorization",
         "selfsubjectrulesreviews",
         json!({"namespace": "default"}),
     );
-    let all = as_user(&api, "ann", all).await.json();
-    assert_eq!(all["status"]["resourceRules"], own);
-    assert_eq!(all["status"]["incomplete"], false);
+    let rules_review = as_user(&api, "ann", rules_review).await.json();
+    assert_eq!(rules_review["status"]["resourceRules"], rules);
+    assert_eq!(rules_review["status"]["incomplete"], false);
 }
 
 #[actix_web::test]
@@ -342,13 +342,13 @@ async fn impersonation_requires_the_permission() {
     let rules = json!([{"verbs": ["impersonate"], "apiGroups": [""], "resources": ["users"], "resourceNames": ["bob"]}]);
     let role = json!({"metadata": {"name": "be-bob"}, "rules": rules});
     create(&api, &format!("{RBAC}/clusterroles"), &role).await;
-    let own = as_user(
+    let as_system_user = as_user(
         &api,
         "system:kagero:manifests",
         TestRequest::get().uri(CONFIG_MAPS),
     )
     .await;
-    own.fails(403, "Forbidden");
+    as_system_user.fails(403, "Forbidden");
     let group = TestRequest::get().uri(CONFIG_MAPS);
     let group = group.insert_header(("impersonate-group", "system:masters"));
     send(&api, group).await.fails(400, "BadRequest");

@@ -15,11 +15,11 @@ async fn a_transition_rule_also_applies_to_the_scale_subresource() {
     replicas["x-kubernetes-validations"] = json!([{"rule": "self >= oldSelf"}]);
     let defined = post(&api, DEFINITIONS, &definition(&schema)).await;
     assert_eq!(defined.code, 201);
-    let made = post(&api, CRON_TABS, &cron_tab("a", &json!({"replicas": 3}))).await;
-    assert_eq!(made.code, 201);
+    let created = post(&api, CRON_TABS, &cron_tab("a", &json!({"replicas": 3}))).await;
+    assert_eq!(created.code, 201);
     for (replicas, code) in [(2, 422), (4, 200)] {
-        let wanted = json!({"spec": {"replicas": replicas}});
-        let answer = patch(&api, &format!("{CRON_TABS}/a/scale"), MERGE, &wanted).await;
+        let scale = json!({"spec": {"replicas": replicas}});
+        let answer = patch(&api, &format!("{CRON_TABS}/a/scale"), MERGE, &scale).await;
         assert_eq!(answer.code, code, "{}", answer.text());
     }
 }

@@ -4,7 +4,7 @@
 use actix_web::test::TestRequest;
 use serde_json::{Value, json};
 
-use crate::hooks::{MUTATING, SLOW, VALIDATING, configure, good, hooks, map, of_maps};
+use crate::hooks::{MUTATING, SLOW_DELAY, VALIDATING, configure, allowed_map, hooks, map, config_map_hook};
 use crate::support::client::{Answer, Api, get, patch, post, send, start};
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
@@ -24,21 +24,21 @@ async fn delete(api: &impl Api, uri: &str) -> Answer {
 async fn a_webhook_that_misbehaves_harms_only_the_write_that_needs_it() {
     let ((_backend, api), hooks) = (start().await, hooks().await);
     for path in ["/hang", "/endless", "/elsewhere", "/lie"] {
-        let mut of_maps = of_maps(hooks.at(path));
-        of_maps["timeoutSeconds"] = json!(1);
-        configure(&api, VALIDATING, "a", json!([of_maps])).await;
+        let mut config_map_hook = config_map_hook(hooks.at(path));
+        config_map_hook["timeoutSeconds"] = json!(1);
+        configure(&api, VALIDATING, "a", json!([config_map_hook])).await;
         let secret = json!({"metadata": {"name": "s"}});
-        let object = good("m");
-        let (refused, others) = futures::join!(post(&api, MAPS, &object), async {
-            let began = tokio::time::Instant::now();
+        let object = allowed_map("m");
+        let (refused, others_took) = futures::join!(post(&api, MAPS, &object), async {
+            let started = tokio::time::Instant::now();
             for _ in 0..20 {
                 assert_created(&post(&api, SECRETS, &secret).await);
                 delete(&api, &format!("{SECRETS}/s")).await;
             }
-            began.elapsed()
+            started.elapsed()
         });
         refused.fails(500, "InternalError");
-        assert!(others.as_millis() < 900, "{path}: others waited {others:?}");
+        assert!(others_took.as_millis() < 900, "{path}: others waited {others_took:?}");
         delete(&api, &format!("{VALIDATING}/a")).await;
     }
 }
@@ -46,23 +46,23 @@ async fn a_webhook_that_misbehaves_harms_only_the_write_that_needs_it() {
 #[actix::test]
 async fn an_object_that_changes_during_a_webhook_call_is_checked_again() {
     let ((_backend, api), hooks) = (start().await, hooks().await);
-    assert_created(&post(&api, MAPS, &good("m")).await);
-    configure(&api, VALIDATING, "a", json!([of_maps(hooks.at("/slow"))])).await;
+    assert_created(&post(&api, MAPS, &allowed_map("m")).await);
+    configure(&api, VALIDATING, "a", json!([config_map_hook(hooks.at("/slow"))])).await;
     let uri = format!("{MAPS}/m");
     let change = json!({"data": {"a": "1"}});
     let first = patch(&api, &uri, MERGE, &change);
     let (first, ()) = futures::join!(first, async {
         // Re-create the object while the webhook is removed, so that the webhook is called for the first write only.
-        tokio::time::sleep(SLOW / 2).await;
+        tokio::time::sleep(SLOW_DELAY / 2).await;
         delete(&api, &uri).await;
         delete(&api, &format!("{VALIDATING}/a")).await;
         assert_created(&post(&api, MAPS, &map("m", json!({"b": "2"}))).await);
-        configure(&api, VALIDATING, "a", json!([of_maps(hooks.at("/slow"))])).await;
+        configure(&api, VALIDATING, "a", json!([config_map_hook(hooks.at("/slow"))])).await;
     });
     assert_eq!(first.json()["data"], json!({"a": "1", "b": "2"}));
-    let judged = |at: usize| hooks.asked.borrow()[at].1["request"]["object"]["data"].clone();
-    assert_eq!(judged(0), json!({"a": "1", "mutation-start": "yes"}));
-    assert_eq!(judged(1), json!({"a": "1", "b": "2"}));
+    let reviewed_data = |at: usize| hooks.requests.borrow()[at].1["request"]["object"]["data"].clone();
+    assert_eq!(reviewed_data(0), json!({"a": "1", "mutation-start": "yes"}));
+    assert_eq!(reviewed_data(1), json!({"a": "1", "b": "2"}));
 }
 
 #[actix::test]
@@ -96,15 +96,15 @@ async fn a_webhook_may_be_behind_a_service_and_sees_dry_runs_only_if_it_wants() 
         )
         .await,
     );
-    configure(&api, MUTATING, "a", json!([of_maps(config)])).await;
-    let tried = post(&api, &format!("{MAPS}?dryRun=All"), &good("m")).await;
+    configure(&api, MUTATING, "a", json!([config_map_hook(config)])).await;
+    let dry_run = post(&api, &format!("{MAPS}?dryRun=All"), &allowed_map("m")).await;
     assert_eq!(
-        tried.json()["data"]["mutation-stage-1"],
+        dry_run.json()["data"]["mutation-stage-1"],
         "yes",
         "{}",
-        tried.text()
+        dry_run.text()
     );
-    assert_eq!(hooks.asked.borrow()[0].1["request"]["dryRun"], true);
+    assert_eq!(hooks.requests.borrow()[0].1["request"]["dryRun"], true);
     get(&api, &format!("{MAPS}/m")).await.fails(404, "NotFound");
 }
 

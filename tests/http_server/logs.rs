@@ -27,14 +27,14 @@ async fn messages(mut stream: DuplexStream, path: &str, protocol: &str) -> Vec<(
     );
     let mut messages = Vec::new();
     loop {
-        let (kind, length) = (
+        let (opcode, length) = (
             stream.read_u8().await.unwrap() & 0x0f,
             stream.read_u8().await.unwrap(),
         );
         let mut payload = vec![0; length.into()];
         stream.read_exact(&mut payload).await.unwrap();
-        match kind {
-            1 | 2 => messages.push((kind, payload)),
+        match opcode {
+            1 | 2 => messages.push((opcode, payload)),
             8 => return messages,
             _ => {}
         }
@@ -62,12 +62,12 @@ async fn pod_log_websocket() {
             json!({"target": {"kind": "Node", "name": "n1"}}),
         ),
     ] {
-        let made = send(
+        let created = send(
             &mut server.client().await,
             request("POST", &path, object.to_string()),
         )
         .await;
-        assert_eq!(made.status(), 201);
+        assert_eq!(created.status(), 201);
     }
     let mut patch = request(
         "PATCH",
@@ -84,11 +84,11 @@ async fn pod_log_websocket() {
         .await
         .unwrap();
     let path = format!("{pods}/p/log?container=a");
-    let printed = messages(server.stream().await, &path, "binary.k8s.io").await;
+    let received = messages(server.stream().await, &path, "binary.k8s.io").await;
     assert_eq!(
-        printed,
+        received,
         [(2, b"container is ".to_vec()), (2, b"alive\n".to_vec())]
     );
-    let printed = messages(server.stream().await, &path, "base64.binary.k8s.io").await;
-    assert_eq!(printed[1], (1, b"YWxpdmUK".to_vec()));
+    let received = messages(server.stream().await, &path, "base64.binary.k8s.io").await;
+    assert_eq!(received[1], (1, b"YWxpdmUK".to_vec()));
 }

@@ -13,9 +13,9 @@ async fn crd_openapi_schema() {
             .apply(&definition(&schema()))
             .await
             .prints("created");
-        let waited =
+        let wait =
             "wait --for=condition=Established crd/crontabs.stable.example.com --timeout=5s";
-        kubectl.run(waited).await.prints("condition met");
+        kubectl.run(wait).await.prints("condition met");
         kubectl
             .run("explain crontab")
             .await
@@ -25,16 +25,16 @@ async fn crd_openapi_schema() {
             .await
             .prints("What runs.");
         let unknown = cron_tab("a", &json!({"frogs": 1}));
-        let why = kubectl.apply(&unknown).await.fails();
-        assert!(why.contains("spec.frogs"), "{why}");
-        let why = kubectl
+        let error = kubectl.apply(&unknown).await.fails();
+        assert!(error.contains("spec.frogs"), "{error}");
+        let error = kubectl
             .apply(
                 &json!({"apiVersion": "stable.example.com/v1", "kind": "CronTab",
             "metadata": {"name": "a"}, "spec": {}}),
             )
             .await
             .fails();
-        assert!(why.contains("spec.cronSpec: Required value"), "{why}");
+        assert!(error.contains("spec.cronSpec: Required value"), "{error}");
 
         kubectl
             .apply(&cron_tab("a", &json!({"replicas": 2})))
@@ -90,15 +90,15 @@ async fn crd_openapi_preserve_root_and_crd_openapi_preserve_nested_and_crd_opena
             let tab = cron_tab("a", &json!({"frogs": {"a": 1}}));
             let tab = if *schema == root { in_root(tab) } else { tab };
             kubectl
-                .feed(&["create", "-f", "-"], &tab.to_string())
+                .pipe(&["create", "-f", "-"], &tab.to_string())
                 .await
                 .prints("created");
             kubectl.apply(&tab).await.prints("configured");
-            let kept = kubectl.get("crontab a").await;
+            let stored = kubectl.get("crontab a").await;
             let frogs = if *schema == root {
-                &kept["frogs"]
+                &stored["frogs"]
             } else {
-                &kept["spec"]["frogs"]
+                &stored["spec"]["frogs"]
             };
             assert_eq!(frogs, &json!({"a": 1}));
             kubectl.run("explain crontabs").await.prints("DESCRIPTION:");
@@ -115,10 +115,10 @@ async fn aggregated_discovery_client_and_aggregated_discovery_client_crd() {
         let kubectl = Kubectl::new(&program).await;
         let before = kubectl.run("api-resources").await.succeeds();
         for kind in kagero::resource::kinds::registry::kinds() {
-            let found = before
+            let is_listed = before
                 .lines()
                 .any(|line| line.split(' ').next() == Some(kind.plural));
-            assert!(found, "{} is missing in {before}", kind.plural);
+            assert!(is_listed, "{} is missing in {before}", kind.plural);
         }
         kubectl
             .apply(&definition(&schema()))
@@ -137,24 +137,24 @@ async fn server_side_apply_takes_over_what_the_client_applied() {
         let kubectl = Kubectl::new(&program).await;
         let map = |value: &str| json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a"}, "data": {"k": value}});
         kubectl.apply(&map("1")).await.prints("created");
-        let on_server = ["apply", "--server-side", "-f", "-"];
+        let server_side = ["apply", "--server-side", "-f", "-"];
         kubectl
-            .feed(&on_server, &map("2").to_string())
+            .pipe(&server_side, &map("2").to_string())
             .await
             .prints("serverside-applied");
-        let shown = kubectl
+        let with_fields = kubectl
             .run("get cm a -o yaml --show-managed-fields")
             .await
             .succeeds();
         assert!(
-            shown.contains("manager: kubectl") && shown.contains("f:k: {}"),
-            "{shown}"
+            with_fields.contains("manager: kubectl") && with_fields.contains("f:k: {}"),
+            "{with_fields}"
         );
-        let hidden = kubectl.run("get cm a -o yaml").await.succeeds();
-        assert!(!hidden.contains("managedFields"), "{hidden}");
+        let without_fields = kubectl.run("get cm a -o yaml").await.succeeds();
+        assert!(!without_fields.contains("managedFields"), "{without_fields}");
         let other = ["apply", "--server-side", "--field-manager=other", "-f", "-"];
-        let why = kubectl.feed(&other, &map("3").to_string()).await.fails();
-        assert!(why.contains(r#"conflict with "kubectl": .data.k"#), "{why}");
+        let error = kubectl.pipe(&other, &map("3").to_string()).await.fails();
+        assert!(error.contains(r#"conflict with "kubectl": .data.k"#), "{error}");
         let forced = [
             "apply",
             "--server-side",
@@ -164,7 +164,7 @@ async fn server_side_apply_takes_over_what_the_client_applied() {
             "-",
         ];
         kubectl
-            .feed(&forced, &map("3").to_string())
+            .pipe(&forced, &map("3").to_string())
             .await
             .prints("serverside-applied");
         assert_eq!(kubectl.get("cm a").await["data"]["k"], "3");

@@ -50,11 +50,11 @@ impl Machine {
     }
 
     /// Kills the node's process and the processes of its pods.
-    pub fn lose(&mut self, pods: &[Value]) {
+    pub fn kill(&mut self, pods: &[Value]) {
         signal(self.child.id(), Signal::KILL);
         self.child.wait().unwrap();
-        let here = |pod: &&Value| pod["spec"]["nodeName"] == self.name.as_str();
-        for pod in pods.iter().filter(here) {
+        let is_on_node = |pod: &&Value| pod["spec"]["nodeName"] == self.name.as_str();
+        for pod in pods.iter().filter(is_on_node) {
             for pid in pids_of(pod) {
                 signal(pid, Signal::KILL);
             }
@@ -83,7 +83,7 @@ impl Machines {
     }
 
     /// Starts a node that listens on an address.
-    pub fn start(&mut self, name: &str, listen: &str, more: &[&str]) {
+    pub fn start(&mut self, name: &str, listen: &str, flags: &[&str]) {
         let [api] = free_addresses();
         let file = |kind: &str| self.files.path().join(format!("{name}.{kind}"));
         let log = fs::File::create(file("log")).unwrap();
@@ -96,7 +96,7 @@ impl Machines {
             .arg(file("run"))
             .arg("--data-dir")
             .arg(file("data"))
-            .args(more)
+            .args(flags)
             .envs(self.variables.iter().cloned())
             .stdin(Stdio::null())
             .stdout(Stdio::null())
@@ -117,9 +117,9 @@ impl Machines {
     }
 
     /// Kills a node, and those of these pods that run on it.
-    pub fn lose(&mut self, name: &str, pods: &[Value]) {
+    pub fn kill(&mut self, name: &str, pods: &[Value]) {
         let index = self.all.iter().position(|m| m.name == name).unwrap();
-        self.all.remove(index).lose(pods);
+        self.all.remove(index).kill(pods);
     }
 
     /// Ends a node's process as a service manager does; returns its exit code.
@@ -147,9 +147,9 @@ impl Machines {
     }
 
     /// Runs `kubectl …` with a node's API.
-    pub fn kubectl(&self, through: &str, arguments: &[&str]) -> Output {
+    pub fn kubectl(&self, api_node: &str, arguments: &[&str]) -> Output {
         Command::new("kubectl")
-            .args(["--server", &format!("http://{}", self.get(through).api)])
+            .args(["--server", &format!("http://{}", self.get(api_node).api)])
             .args(arguments)
             .env("HOME", self.files.path())
             .env_remove("KUBECONFIG")
@@ -158,17 +158,17 @@ impl Machines {
     }
 
     /// Runs `kubectl …`, which must succeed; returns its standard output.
-    pub fn must(&self, through: &str, arguments: &[&str]) -> String {
-        let output = self.kubectl(through, arguments);
+    pub fn kubectl_ok(&self, api_node: &str, arguments: &[&str]) -> String {
+        let output = self.kubectl(api_node, arguments);
         let errors = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "kubectl {arguments:?}: {errors}");
         String::from_utf8(output.stdout).unwrap()
     }
 
     /// A list of objects from one node's API.
-    pub fn list(&self, through: &str, arguments: &[&str]) -> Vec<Value> {
+    pub fn list(&self, api_node: &str, arguments: &[&str]) -> Vec<Value> {
         let arguments = [&["get", "-o", "json"], arguments].concat();
-        let list: Value = serde_json::from_str(&self.must(through, &arguments)).unwrap();
+        let list: Value = serde_json::from_str(&self.kubectl_ok(api_node, &arguments)).unwrap();
         list["items"].as_array().unwrap().clone()
     }
 
@@ -195,15 +195,15 @@ impl Drop for Machines {
             // The process may have ended by itself.
             let _ = machine.child.wait();
         }
-        for pids in processes_in(self.files.path().to_str().unwrap()) {
-            signal(pids, Signal::KILL);
+        for pid in processes_in(self.files.path().to_str().unwrap()) {
+            signal(pid, Signal::KILL);
         }
     }
 }
 
 /// Processes whose environment mentions this directory. That includes pods' processes, because their volumes are in it.
 fn processes_in(directory: &str) -> BTreeSet<u32> {
-    matching(|variable| {
+    pids_by_variable(|variable| {
         variable
             .windows(directory.len())
             .any(|part| part == directory.as_bytes())
@@ -212,23 +212,23 @@ fn processes_in(directory: &str) -> BTreeSet<u32> {
 
 /// The processes of a pod, which have its name as their host name.
 pub fn pids_of(pod: &Value) -> BTreeSet<u32> {
-    let wanted = format!("HOSTNAME={}", pod["metadata"]["name"].as_str().unwrap());
-    matching(|variable| variable == wanted.as_bytes())
+    let hostname = format!("HOSTNAME={}", pod["metadata"]["name"].as_str().unwrap());
+    pids_by_variable(|variable| variable == hostname.as_bytes())
 }
 
-fn matching(wanted: impl Fn(&[u8]) -> bool) -> BTreeSet<u32> {
-    let mut found = BTreeSet::new();
+fn pids_by_variable(is_match: impl Fn(&[u8]) -> bool) -> BTreeSet<u32> {
+    let mut pids = BTreeSet::new();
     for entry in fs::read_dir("/proc").unwrap() {
         let entry = entry.unwrap();
         let pid = entry.file_name().to_str().and_then(|pid| pid.parse().ok());
         if let (Some(pid), Ok(environment)) = (pid, fs::read(entry.path().join("environ")))
             && pid != std::process::id()
-            && environment.split(|byte| *byte == 0).any(&wanted)
+            && environment.split(|byte| *byte == 0).any(&is_match)
         {
-            found.insert(pid);
+            pids.insert(pid);
         }
     }
-    found
+    pids
 }
 
 /// The processes of several pods, by pod.
@@ -257,7 +257,7 @@ impl Proxy {
         clippy::disallowed_methods,
         reason = "tests are outside of the simulation"
     )]
-    pub fn before(target: &str) -> Self {
+    pub fn in_front_of(target: &str) -> Self {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let proxy = Self {
             address: listener.local_addr().unwrap().to_string(),
@@ -266,16 +266,16 @@ impl Proxy {
         };
         let (cut, streams, target) = (proxy.cut.clone(), proxy.streams.clone(), target.to_owned());
         std::thread::spawn(move || {
-            for near in listener.incoming().flatten() {
+            for client in listener.incoming().flatten() {
                 let mut streams = streams.lock().unwrap();
                 // `cut` takes the same lock, so no connection can slip through.
-                let far = (!cut.load(Ordering::SeqCst)).then(|| Stream::connect(&target));
-                let Some(Ok(far)) = far else { continue };
-                for (from, to) in [(&near, &far), (&far, &near)] {
+                let server = (!cut.load(Ordering::SeqCst)).then(|| Stream::connect(&target));
+                let Some(Ok(server)) = server else { continue };
+                for (from, to) in [(&client, &server), (&server, &client)] {
                     let (from, to) = (from.try_clone().unwrap(), to.try_clone().unwrap());
-                    std::thread::spawn(move || pass_on(from, to));
+                    std::thread::spawn(move || forward(from, to));
                 }
-                streams.extend([near, far]);
+                streams.extend([client, server]);
             }
         });
         proxy
@@ -298,7 +298,7 @@ impl Proxy {
 }
 
 /// Copies data until either end closes, then closes both.
-fn pass_on(mut from: Stream, mut to: Stream) {
+fn forward(mut from: Stream, mut to: Stream) {
     let mut bytes = [0; 16 << 10];
     loop {
         match from.read(&mut bytes) {

@@ -30,7 +30,7 @@ use crate::dev::{KAGERO, STEP_TIMEOUT, signal, until};
 
 /// Time between two attempts to stop a runtime's keeper process, which may still be starting.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-const ATTEMPTS: u32 = 50;
+const ATTEMPTS_MAX: u32 = 50;
 /// The router's name among the machines. It has no node, and reaches all of them.
 pub const ROUTER: &str = "router";
 /// The image of all pods.
@@ -85,8 +85,8 @@ fn image_files() -> Vec<u8> {
     }
     let mut files = BTreeSet::new();
     for program in ["/usr/bin/curl", "/usr/bin/openssl", "/usr/bin/perl"] {
-        let needs = run(Command::new("ldd").arg(program));
-        let paths = needs
+        let libraries = run(Command::new("ldd").arg(program));
+        let paths = libraries
             .split_whitespace()
             .filter(|word| word.starts_with('/'));
         files.extend(paths.map(str::to_owned));
@@ -182,13 +182,13 @@ impl Lab {
             .args(["kubeconfig", "--server", &lab.at(1, 6443), "--secret"])
             .arg(&secret);
         fs::write(lab.kubeconfig(), run(&mut administrator)).unwrap();
-        Self::host(&format!("ip netns add {}", Self::name(ROUTER)));
+        Self::run_on_host(&format!("ip netns add {}", Self::namespace_name(ROUTER)));
         lab.on(
             ROUTER,
             "ip link set lo up; cd /proc/sys/net; echo 1 >ipv4/ip_forward; echo 1 >ipv6/conf/all/forwarding",
         );
         lab.on(ROUTER, "nft add table inet cloud; nft add chain inet cloud c '{ type filter hook forward priority 0; }'");
-        (1..=machines).for_each(|number| lab.wire(number));
+        (1..=machines).for_each(|number| lab.add_machine(number));
         if setup.docker.is_some() {
             let file = lab.files.path().join("image.tar");
             fs::write(&file, image_files()).unwrap();
@@ -208,36 +208,36 @@ impl Lab {
     }
 
     /// Makes a machine, and connects it to the router.
-    fn wire(&self, number: usize) {
+    fn add_machine(&self, number: usize) {
         let name = format!("n{number}");
-        let (machine, router) = (Self::name(&name), Self::name(ROUTER));
-        Self::host(&format!("ip netns add {machine}"));
+        let (machine, router) = (Self::namespace_name(&name), Self::namespace_name(ROUTER));
+        Self::run_on_host(&format!("ip netns add {machine}"));
         // Without this setting, IPv6 addresses can be used only after a second.
         for end in [&name, ROUTER] {
             self.on(end, "echo 0 >/proc/sys/net/ipv6/conf/default/accept_dad");
         }
-        Self::host(&format!(
+        Self::run_on_host(&format!(
             "ip link add r{number} netns {router} type veth peer name eth0 netns {machine}"
         ));
         self.on(ROUTER, &format!("ip link set r{number} up"));
         self.on(&name, "ip link set eth0 up; ip link set lo up");
         for family in self.setup.machines {
-            let [way, own] = [1, 2].map(|end| family.on_wire(number, end));
-            let (ip, bits) = if own.is_ipv4() {
+            let [gateway, address] = [1, 2].map(|end| family.on_wire(number, end));
+            let (ip, bits) = if address.is_ipv4() {
                 ("ip", 24)
             } else {
                 ("ip6", 64)
             };
-            let rule = format!("iifname r{number} {ip} saddr != {own} counter drop");
+            let rule = format!("iifname r{number} {ip} saddr != {address} counter drop");
             self.on(
                 ROUTER,
                 &format!(
-                    "ip addr add {way}/{bits} dev r{number}; nft add rule inet cloud c {rule}"
+                    "ip addr add {gateway}/{bits} dev r{number}; nft add rule inet cloud c {rule}"
                 ),
             );
             self.on(
                 &name,
-                &format!("ip addr add {own}/{bits} dev eth0; ip route add default via {way}"),
+                &format!("ip addr add {address}/{bits} dev eth0; ip route add default via {gateway}"),
             );
         }
     }
@@ -252,12 +252,12 @@ impl Lab {
         if self.setup.pods == Setup::IPV4.pods {
             return Vec::new();
         }
-        let flag = |(place, name): (usize, &str)| {
+        let flag = |(index, name): (usize, &str)| {
             let ranges: Vec<_> = self
                 .setup
                 .pods
                 .iter()
-                .map(|family| family.ranges()[place])
+                .map(|family| family.ranges()[index])
                 .collect();
             format!("--{name}-cidr={}", ranges.join(","))
         };
@@ -269,11 +269,11 @@ impl Lab {
     }
 
     /// The namespace of a machine, e.g. `n1`. No other lab has it.
-    fn name(machine: &str) -> String {
+    fn namespace_name(machine: &str) -> String {
         format!("kagero-{}-{machine}", std::process::id())
     }
 
-    fn host(command: &str) -> String {
+    fn run_on_host(command: &str) -> String {
         run(Command::new("sh").args(["-ec", command]))
     }
 
@@ -298,7 +298,7 @@ impl Lab {
     /// The file of a machine's network namespace.
     #[expect(clippy::unused_self, reason = "the machine lives as long as the lab")]
     pub fn namespace(&self, machine: &str) -> String {
-        format!("/run/netns/{}", Self::name(machine))
+        format!("/run/netns/{}", Self::namespace_name(machine))
     }
 
     /// The kubeconfig of an administrator, for the first node.
@@ -313,14 +313,14 @@ impl Lab {
 
     /// A node's log, if its process has exited with an error.
     pub fn failure(&mut self, number: usize) -> Option<String> {
-        let ended = self.nodes[number - 1].as_mut()?.try_wait().unwrap()?;
+        let exit_status = self.nodes[number - 1].as_mut()?.try_wait().unwrap()?;
         self.nodes[number - 1] = None;
         let log = fs::read_to_string(self.file(&format!("n{number}"), "log"));
-        (!ended.success()).then(|| log.unwrap())
+        (!exit_status.success()).then(|| log.unwrap())
     }
 
     /// How many packets the router has dropped.
-    pub fn dropped(&self) -> u64 {
+    pub fn dropped_packets(&self) -> u64 {
         let rules = self.on(ROUTER, "nft list chain inet cloud c");
         let counts = rules.split("counter packets ").skip(1);
         let count = |text: &str| text.split(' ').next().unwrap().parse::<u64>().unwrap();
@@ -383,8 +383,8 @@ impl Lab {
     }
 
     /// Runs `kubectl` and returns its output. The arguments may contain spaces.
-    pub fn ask(&self, words: &[&str]) -> Result<String, String> {
-        output_of(self.kubectl_command(1).args(words))
+    pub fn kubectl_args(&self, arguments: &[&str]) -> Result<String, String> {
+        output_of(self.kubectl_command(1).args(arguments))
     }
 
     fn kubectl_command(&self, number: usize) -> Command {
@@ -417,14 +417,14 @@ impl Lab {
         serde_json::from_str(&text).map_err(|error| error.to_string())
     }
 
-    /// Creates a pod that answers with its name on the given machine, and waits until it runs. `more` is merged into
+    /// Creates a pod that answers with its name on the given machine, and waits until it runs. `overrides` is merged into
     /// its spec. Returns its address.
-    pub fn serve(&self, name: &str, number: usize, labels: &Value, more: &Value) -> String {
+    pub fn start_pod(&self, name: &str, number: usize, labels: &Value, overrides: &Value) -> String {
         let mut spec = json!({
             "nodeName": format!("n{number}"), "terminationGracePeriodSeconds": 0,
             "containers": [{"name": "c", "image": IMAGE, "imagePullPolicy": "Never"}],
         });
-        json_patch::merge(&mut spec, more);
+        json_patch::merge(&mut spec, overrides);
         let metadata = json!({"name": name, "labels": labels});
         self.apply(&[
             json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}),
@@ -452,15 +452,15 @@ impl Lab {
     }
 
     /// Removes a machine's containers.
-    fn clear(&self, number: usize) {
+    fn remove_containers(&self, number: usize) {
         if self.setup.docker == Some(number) {
             let scope = self.options(number).run_dir;
-            let own = format!(
+            let list_containers = format!(
                 "docker ps -aq --filter label=kagero.dev/scope={}",
                 scope.display()
             );
-            Self::host(&format!(
-                "{own} | xargs -r docker rm -f; docker rmi {IMAGE}"
+            Self::run_on_host(&format!(
+                "{list_containers} | xargs -r docker rm -f; docker rmi {IMAGE}"
             ));
         }
         self.in_runtime(number, async |runtime| {
@@ -497,13 +497,13 @@ impl Lab {
             actix::System::new().block_on(async {
                 let clock = Rc::new(SystemClock::new());
                 let runtime = NativeRuntime::open_with(KAGERO.into(), options, clock).await;
-                let runtime = runtime.expect("this is root");
+                let runtime = runtime.expect("the test runs as root");
                 work(&runtime).await;
                 // Retry, because the runtime's keeper process may still be starting.
                 for attempt in 1.. {
                     match runtime.retire().await {
                         Ok(()) => break,
-                        Err(error) => assert!(attempt < ATTEMPTS, "{error}"),
+                        Err(error) => assert!(attempt < ATTEMPTS_MAX, "{error}"),
                     }
                     tokio::time::sleep(POLL_INTERVAL).await;
                 }
@@ -515,10 +515,10 @@ impl Lab {
 
 impl Drop for Lab {
     fn drop(&mut self) {
-        let failed = std::thread::panicking();
+        let is_failing = std::thread::panicking();
         for number in 1..=self.nodes.len() {
             self.kill(number);
-            if failed {
+            if is_failing {
                 let log = fs::read_to_string(self.file(&format!("n{number}"), "log"));
                 let log = log.unwrap_or_default();
                 let lines: Vec<_> = log.lines().collect();
@@ -528,14 +528,14 @@ impl Drop for Lab {
             // The pods' devices disappear with the machine. This code runs in another namespace, which has none to
             // remove.
             let _ = fs::remove_file(self.options(number).run_dir.join("pod-range"));
-            let cleared = catch_unwind(AssertUnwindSafe(|| self.clear(number)));
-            assert!(failed || cleared.is_ok(), "n{number} left containers");
+            let cleared = catch_unwind(AssertUnwindSafe(|| self.remove_containers(number)));
+            assert!(is_failing || cleared.is_ok(), "n{number} left containers");
         }
         let machines = (1..=self.nodes.len()).map(|number| format!("n{number}"));
         for machine in machines.chain([ROUTER.to_owned()]) {
             // The namespace may be missing if the lab's setup failed.
             let _ = Command::new("ip")
-                .args(["netns", "del", &Self::name(&machine)])
+                .args(["netns", "del", &Self::namespace_name(&machine)])
                 .status();
         }
     }

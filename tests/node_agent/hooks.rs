@@ -16,19 +16,19 @@ async fn run_and_delete(uid: &str, hook: &str, action: Value, server: &Server) {
     node.assign(1, true, std::slice::from_ref(&pod))
         .await
         .unwrap();
-    node.report(|_, status| status["phase"] == "Running").await;
-    let so_far = server.asked.borrow().len();
+    node.await_report(|_, status| status["phase"] == "Running").await;
+    let request_count = server.paths.borrow().len();
     assert_eq!(
-        so_far,
+        request_count,
         usize::from(hook == "postStart"),
         "{:?}",
-        server.asked
+        server.paths
     );
     let mut pod = deleted(pod);
     pod["metadata"]["deletionGracePeriodSeconds"] = json!(30);
     node.assign(1, false, &[pod]).await.unwrap();
-    node.report(|report, _| report.gone).await;
-    assert_eq!(*server.asked.borrow(), ["/echo"]);
+    node.await_report(|report, _| report.gone).await;
+    assert_eq!(*server.paths.borrow(), ["/echo"]);
     assert!(node.notes.try_recv().is_err());
 }
 
@@ -75,10 +75,10 @@ async fn a_container_whose_poststart_hook_fails_is_restarted() {
     node.assign(1, true, std::slice::from_ref(&pod))
         .await
         .unwrap();
-    let restarts = |status: &Value| status["containerStatuses"][0]["restartCount"] == 1;
-    node.report(|_, status| restarts(status)).await;
+    let has_restarted = |status: &Value| status["containerStatuses"][0]["restartCount"] == 1;
+    node.await_report(|_, status| has_restarted(status)).await;
     let note = node.notes.recv().await.unwrap();
     assert_eq!(note.message, "PostStartHook failed: no luck\n");
     node.assign(1, false, &[deleted(pod)]).await.unwrap();
-    node.report(|report, _| report.gone).await;
+    node.await_report(|report, _| report.gone).await;
 }

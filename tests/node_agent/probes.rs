@@ -9,13 +9,13 @@ use crate::servers::Server;
 use crate::{Node, deleted, pod, start};
 
 /// A pod whose container has this probe. The probe runs every second, and its failure threshold is 1.
-fn probed(uid: &str, kind: &str, probe: Value) -> Value {
+fn pod_with_probe(uid: &str, probe_field: &str, probe: Value) -> Value {
     let mut pod = pod(uid, "exec sleep 1000");
     let container = &mut pod["spec"]["containers"][0];
-    container[kind] = probe;
-    container[kind]["periodSeconds"] = json!(1);
-    container[kind]["failureThreshold"] = json!(1);
-    container[kind]["timeoutSeconds"] = json!(5);
+    container[probe_field] = probe;
+    container[probe_field]["periodSeconds"] = json!(1);
+    container[probe_field]["failureThreshold"] = json!(1);
+    container[probe_field]["timeoutSeconds"] = json!(5);
     pod
 }
 
@@ -26,7 +26,7 @@ async fn run(node: &Node, pod: &Value) {
 
 async fn remove(node: &mut Node, pod: Value) {
     node.assign(1, false, &[deleted(pod)]).await.unwrap();
-    node.report(|report, _| report.gone).await;
+    node.await_report(|report, _| report.gone).await;
 }
 
 fn restarts(status: &Value) -> u64 {
@@ -46,31 +46,31 @@ fn is_ready(status: &Value) -> bool {
 }
 
 /// Runs a pod until its probe has had three results, and asserts that the pod is not restarted.
-async fn stays(uid: &str, probe: Value, asked: impl AsyncFnOnce()) {
+async fn assert_not_restarted(uid: &str, probe: Value, await_probes: impl AsyncFnOnce()) {
     let dir = Home::new();
     let mut node = start(dir.path());
-    let pod = probed(uid, "livenessProbe", probe);
+    let pod = pod_with_probe(uid, "livenessProbe", probe);
     run(&node, &pod).await;
-    node.report(|_, status| status["phase"] == "Running").await;
-    asked().await;
-    let mut news = Vec::new();
+    node.await_report(|_, status| status["phase"] == "Running").await;
+    await_probes().await;
+    let mut new_reports = Vec::new();
     while let Ok(report) = node.reports.try_recv() {
-        news.push(report);
+        new_reports.push(report);
     }
-    assert!(news.is_empty(), "a pod that is well has no news: {news:?}");
+    assert!(new_reports.is_empty(), "a healthy pod sends no reports: {new_reports:?}");
     assert!(node.notes.try_recv().is_err());
     remove(&mut node, pod).await;
 }
 
 /// Runs a pod until it was restarted, and returns its Events.
-async fn is_restarted(uid: &str, probe: Value, make_unhealthy: impl AsyncFnOnce()) -> Vec<String> {
+async fn await_restart(uid: &str, probe: Value, make_unhealthy: impl AsyncFnOnce()) -> Vec<String> {
     let dir = Home::new();
     let mut node = start(dir.path());
-    let pod = probed(uid, "livenessProbe", probe);
+    let pod = pod_with_probe(uid, "livenessProbe", probe);
     run(&node, &pod).await;
-    node.report(|_, status| status["phase"] == "Running").await;
+    node.await_report(|_, status| status["phase"] == "Running").await;
     make_unhealthy().await;
-    let status = node.report(|_, status| restarts(status) == 1).await;
+    let status = node.await_report(|_, status| restarts(status) == 1).await;
     assert_eq!(status["phase"], "Running");
     let mut events = Vec::new();
     while events.len() < 2 {
@@ -89,8 +89,8 @@ async fn is_restarted(uid: &str, probe: Value, make_unhealthy: impl AsyncFnOnce(
 async fn liveness_http_ok() {
     let server = Server::http().await;
     let probe = json!({"httpGet": {"port": server.port, "path": "/healthz"}});
-    stays("http-ok", probe, async || {
-        server.is_asked(3, "/healthz").await;
+    assert_not_restarted("http-ok", probe, async || {
+        server.await_requests(3, "/healthz").await;
     })
     .await;
 }
@@ -100,14 +100,14 @@ async fn liveness_tcp_ok() {
     let server = Server::http().await;
     server.status.set(500);
     let probe = json!({"tcpSocket": {"port": server.port}});
-    stays("tcp-ok", probe, async || server.is_asked(3, "").await).await;
+    assert_not_restarted("tcp-ok", probe, async || server.await_requests(3, "").await).await;
 }
 
 #[actix_web::test]
 async fn liveness_grpc_ok() {
     let server = Server::grpc().await;
     let probe = json!({"grpc": {"port": server.port}});
-    stays("grpc-ok", probe, async || server.is_asked(3, "Check").await).await;
+    assert_not_restarted("grpc-ok", probe, async || server.await_requests(3, "Check").await).await;
 }
 
 #[actix_web::test]
@@ -115,8 +115,8 @@ async fn liveness_exec_ok() {
     let server = Server::http().await;
     let url = format!("http://127.0.0.1:{}/from-inside", server.port);
     let probe = json!({"exec": {"command": ["curl", "--silent", "--noproxy", "*", url]}});
-    stays("exec-ok", probe, async || {
-        server.is_asked(3, "inside").await;
+    assert_not_restarted("exec-ok", probe, async || {
+        server.await_requests(3, "inside").await;
     })
     .await;
 }
@@ -125,10 +125,10 @@ async fn liveness_exec_ok() {
 async fn liveness_http_restart() {
     let server = Server::http().await;
     let probe = json!({"httpGet": {"port": server.port, "path": "/healthz"}});
-    let events = is_restarted("http-restart", probe, async || {
-        server.is_asked(1, "/healthz").await;
+    let events = await_restart("http-restart", probe, async || {
+        server.await_requests(1, "/healthz").await;
         server.status.set(500);
-        server.is_asked(2, "/healthz").await;
+        server.await_requests(2, "/healthz").await;
         server.status.set(200);
     });
     let expected = "Unhealthy: Liveness probe failed: HTTP probe failed with statuscode: 500";
@@ -139,9 +139,9 @@ async fn liveness_http_restart() {
 async fn liveness_grpc_restart() {
     let server = Server::http().await;
     let probe = json!({"grpc": {"port": server.port}, "initialDelaySeconds": 1});
-    let events = is_restarted("grpc-restart", probe, async || {}).await;
-    let begin = "Unhealthy: Liveness probe failed: ";
-    assert!(events[0].starts_with(begin), "{events:?}");
+    let events = await_restart("grpc-restart", probe, async || {}).await;
+    let prefix = "Unhealthy: Liveness probe failed: ";
+    assert!(events[0].starts_with(prefix), "{events:?}");
 }
 
 #[actix_web::test]
@@ -149,7 +149,7 @@ async fn liveness_exec_restart() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let path = file.path().to_str().unwrap().to_owned();
     let probe = json!({"exec": {"command": ["cat", path]}});
-    let events = is_restarted("exec-restart", probe, async || {
+    let events = await_restart("exec-restart", probe, async || {
         fs::remove_file(file.path()).unwrap();
     });
     let events = events.await;
@@ -162,19 +162,19 @@ async fn readiness_initial_delay() {
     let mut node = start(dir.path());
     let server = Server::http().await;
     let probe = json!({"httpGet": {"port": server.port}, "initialDelaySeconds": 3});
-    let pod = probed("delay", "readinessProbe", probe);
-    let begun = tokio::time::Instant::now();
+    let pod = pod_with_probe("delay", "readinessProbe", probe);
+    let started = tokio::time::Instant::now();
     run(&node, &pod).await;
-    let status = node.report(|_, status| status["phase"] == "Running").await;
+    let status = node.await_report(|_, status| status["phase"] == "Running").await;
     assert!(!is_ready(&status));
-    let status = node.report(|_, status| is_ready(status)).await;
+    let status = node.await_report(|_, status| is_ready(status)).await;
     // The start time has a precision of one second.
-    assert!(begun.elapsed().as_secs() >= 2, "{:?}", begun.elapsed());
+    assert!(started.elapsed().as_secs() >= 2, "{:?}", started.elapsed());
     assert_eq!(restarts(&status), 0);
     server.status.set(503);
-    node.report(|_, status| !is_ready(status)).await;
+    node.await_report(|_, status| !is_ready(status)).await;
     server.status.set(200);
-    let status = node.report(|_, status| is_ready(status)).await;
+    let status = node.await_report(|_, status| is_ready(status)).await;
     assert_eq!(restarts(&status), 0);
     remove(&mut node, pod).await;
 }
@@ -186,14 +186,14 @@ async fn readiness_fails() {
     let server = Server::http().await;
     server.status.set(404);
     let probe = json!({"httpGet": {"port": server.port, "path": "/ready"}});
-    let pod = probed("unready", "readinessProbe", probe);
+    let pod = pod_with_probe("unready", "readinessProbe", probe);
     run(&node, &pod).await;
-    let status = node.report(|_, status| status["phase"] == "Running").await;
+    let status = node.await_report(|_, status| status["phase"] == "Running").await;
     assert!(!is_ready(&status));
-    server.is_asked(4, "/ready").await;
+    server.await_requests(4, "/ready").await;
     assert!(
         node.reports.try_recv().is_err(),
-        "neither ready nor restarted"
+        "the pod must neither become ready nor restart"
     );
     remove(&mut node, pod).await;
 }

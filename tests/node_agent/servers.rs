@@ -18,7 +18,7 @@ pub struct Server {
     /// The status code of its responses.
     pub status: Rc<Cell<u16>>,
     /// The paths that were requested.
-    pub asked: Rc<RefCell<Vec<String>>>,
+    pub paths: Rc<RefCell<Vec<String>>>,
 }
 
 async fn listen() -> (Box<dyn Listener>, u16) {
@@ -35,7 +35,7 @@ impl Server {
             ..Self::default()
         };
         server.status.set(200);
-        let own = server.clone();
+        let shared = server.clone();
         tokio::task::spawn_local(async move {
             loop {
                 let (mut stream, _) = listener.accept().await.unwrap();
@@ -46,8 +46,8 @@ impl Server {
                 }
                 let head = String::from_utf8(head).unwrap();
                 let path = head.split(' ').nth(1).unwrap_or("").to_owned();
-                own.asked.borrow_mut().push(path);
-                let status = own.status.get();
+                shared.paths.borrow_mut().push(path);
+                let status = shared.status.get();
                 let answer = format!(
                     "HTTP/1.1 {status} x\r\ncontent-length: 0\r\nconnection: close\r\n\r\n"
                 );
@@ -65,13 +65,13 @@ impl Server {
             port,
             ..Self::default()
         };
-        let own = server.clone();
+        let shared = server.clone();
         tokio::task::spawn_local(async move {
             loop {
                 let (stream, _) = listener.accept().await.unwrap();
                 let mut connection = h2::server::handshake(stream).await.unwrap();
                 while let Some(Ok((request, mut answer))) = connection.accept().await {
-                    own.asked.borrow_mut().push(request.uri().path().to_owned());
+                    shared.paths.borrow_mut().push(request.uri().path().to_owned());
                     let head = http::Response::builder()
                         .header("content-type", "application/grpc")
                         .body(())
@@ -89,20 +89,20 @@ impl Server {
     }
 
     /// Waits until the server has received `times` requests for a path that ends with `path`.
-    pub async fn is_asked(&self, times: usize, path: &str) {
-        let asked = async {
+    pub async fn await_requests(&self, times: usize, path: &str) {
+        let received = async {
             while self
-                .asked
+                .paths
                 .borrow()
                 .iter()
-                .filter(|asked| asked.ends_with(path))
+                .filter(|requested| requested.ends_with(path))
                 .count()
                 < times
             {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
-        let asked = tokio::time::timeout(TIMEOUT, asked).await;
-        assert!(asked.is_ok(), "{path}: {:?}", self.asked);
+        let received = tokio::time::timeout(TIMEOUT, received).await;
+        assert!(received.is_ok(), "{path}: {:?}", self.paths);
     }
 }

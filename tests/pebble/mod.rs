@@ -26,39 +26,39 @@ pub struct Pebble {
     /// The URL for `--acme-server`.
     pub directory: String,
     /// The DNS server. It resolves every name to the same address.
-    pub names: SocketAddr,
+    pub dns_address: SocketAddr,
     files: TempDir,
     servers: [Child; 2],
 }
 
 impl Pebble {
-    /// Starts the servers at four free ports of one address. Pebble sends the challenges for all hosts to `asked`.
+    /// Starts the servers at four free ports of one address. Pebble sends the challenges for all hosts to `challenge_address`.
     /// `command` builds the command that runs a program.
     pub fn start(
-        places: [SocketAddr; 4],
-        asked: SocketAddr,
+        addresses: [SocketAddr; 4],
+        challenge_address: SocketAddr,
         command: impl Fn(&str) -> Command,
     ) -> Self {
-        let [server, management, names, names_management] = places;
+        let [server, management, dns_address, dns_management] = addresses;
         let files = TempDir::new().unwrap();
         write_certificates(files.path(), server.ip());
         let file = |name: &str| files.path().join(name).display().to_string();
         let settings = json!({"pebble": {
             "listenAddress": server, "managementListenAddress": management,
             "certificate": file("server.crt"), "privateKey": file("server.key"),
-            "httpPort": asked.port(), "tlsPort": 443, "domainBlocklist": [REFUSED_HOST],
+            "httpPort": challenge_address.port(), "tlsPort": 443, "domainBlocklist": [REFUSED_HOST],
         }});
         fs::write(file("pebble.json"), settings.to_string()).unwrap();
         let mut answers = [String::new(), String::new()];
-        answers[usize::from(asked.is_ipv6())] = asked.ip().to_string();
+        answers[usize::from(challenge_address.is_ipv6())] = challenge_address.ip().to_string();
         let mut name_server = command("pebble-challtestsrv");
         name_server
             .args(["-defaultIPv4", &answers[0], "-defaultIPv6", &answers[1]])
             .args([
                 "-dns01",
-                &names.to_string(),
+                &dns_address.to_string(),
                 "-management",
-                &names_management.to_string(),
+                &dns_management.to_string(),
             ])
             .args(["-http01", "", "-https01", "", "-tlsalpn01", ""]);
         let mut acme = command("pebble");
@@ -66,7 +66,7 @@ impl Pebble {
             "-config",
             &file("pebble.json"),
             "-dnsserver",
-            &names.to_string(),
+            &dns_address.to_string(),
         ])
         .env("PEBBLE_VA_NOSLEEP", "1");
         let spawn = |mut command: Command| {
@@ -75,7 +75,7 @@ impl Pebble {
         };
         let pebble = Self {
             directory: format!("https://{server}/dir"),
-            names,
+            dns_address,
             servers: [name_server, acme].map(spawn),
             files,
         };
@@ -86,7 +86,7 @@ impl Pebble {
             let mut curl = command("curl");
             curl.args(["-sS", "-m", "5", "--noproxy", "*", &root]);
             let output = curl
-                .args(["--cacert", &pebble.own_authority(), "-o", &pebble.issuer()])
+                .args(["--cacert", &pebble.server_ca_file(), "-o", &pebble.issuer_ca_file()])
                 .output()
                 .unwrap();
             let errors = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -96,12 +96,12 @@ impl Pebble {
     }
 
     /// The file with the CA certificate that nodes must trust to connect to Pebble.
-    pub fn own_authority(&self) -> String {
+    pub fn server_ca_file(&self) -> String {
         self.files.path().join("ca.crt").display().to_string()
     }
 
     /// The file with the CA certificate of the certificates that Pebble issues.
-    pub fn issuer(&self) -> String {
+    pub fn issuer_ca_file(&self) -> String {
         self.files.path().join("issuer.crt").display().to_string()
     }
 }

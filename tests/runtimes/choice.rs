@@ -13,13 +13,13 @@ use crate::{in_pod, start};
 const NOT_ROOT: &str = "unshare --map-user 1000 --map-group 1000";
 const NO_DOCKER: &str = "DOCKER_HOST=unix:///no/such/socket";
 /// A node that finds no cluster.
-const NODE: &str = "run --seeds 127.0.0.1:1 --listen 127.0.0.1:0 --api 127.0.0.1:0 --cloud none";
+const NODE_ARGUMENTS: &str = "run --seeds 127.0.0.1:1 --listen 127.0.0.1:0 --api 127.0.0.1:0 --cloud none";
 
-/// Runs the program in a directory and returns its output, up to the line that contains the text in `last`. Then sends
-/// it the signal in `last`.
-fn output_of(directory: &Path, before: &str, arguments: &str, last: (&str, Signal)) -> String {
+/// Runs the program in a directory and returns its output, up to the line that contains the text in `stop_at`. Then sends
+/// it the signal in `stop_at`.
+fn output_of(directory: &Path, env_prefix: &str, arguments: &str, stop_at: (&str, Signal)) -> String {
     let mut program = Command::new("env")
-        .args(before.split_whitespace())
+        .args(env_prefix.split_whitespace())
         .arg(env!("CARGO_BIN_EXE_kagero"))
         .args(arguments.split_whitespace())
         .current_dir(directory)
@@ -30,21 +30,21 @@ fn output_of(directory: &Path, before: &str, arguments: &str, last: (&str, Signa
         .unwrap();
     let mut log = BufReader::new(program.stderr.take().unwrap());
     let mut printed = String::new();
-    while !printed.contains(last.0) && log.read_line(&mut printed).unwrap() > 0 {}
-    kill_process(Pid::from_child(&program), last.1).unwrap();
+    while !printed.contains(stop_at.0) && log.read_line(&mut printed).unwrap() > 0 {}
+    kill_process(Pid::from_child(&program), stop_at.1).unwrap();
     program.wait().unwrap();
     printed
 }
 
 /// The log of a node, up to the point where it has chosen its runtime.
-fn log_of_node(before: &str, run_dir: &Path, directory: &Path) -> String {
+fn log_of_node(env_prefix: &str, run_dir: &Path, directory: &Path) -> String {
     let flags = format!(
         "--run-dir {} --data-dir {1}/data --image-dir {1}/images",
         run_dir.display(),
         directory.display()
     );
-    let last = ("runtime=", Signal::KILL);
-    output_of(directory, before, &format!("{NODE} {flags}"), last)
+    let stop_at = ("runtime=", Signal::KILL);
+    output_of(directory, env_prefix, &format!("{NODE_ARGUMENTS} {flags}"), stop_at)
 }
 
 #[track_caller]
@@ -80,7 +80,7 @@ async fn a_node_stays_with_docker_while_it_has_containers_there() {
 #[test]
 fn without_root_a_node_takes_docker_and_never_plain_processes() {
     let directory = tempfile::tempdir().unwrap();
-    let log = |before: &str| log_of_node(before, &directory.path().join("run"), directory.path());
+    let log = |env_prefix: &str| log_of_node(env_prefix, &directory.path().join("run"), directory.path());
     let printed = log(NOT_ROOT);
     assert_contains(&printed, &["needs root", "runtime=\"docker\""]);
     let printed = log(&format!("{NO_DOCKER} {NOT_ROOT}"));
@@ -95,12 +95,12 @@ fn without_root_a_node_takes_docker_and_never_plain_processes() {
 fn dev_takes_plain_processes_if_nothing_else_works_and_warns() {
     let directory = tempfile::tempdir().unwrap();
     // A node that is stopped before it runs counts as killed, and `dev` would wait for its containers.
-    let (before, last) = (format!("{NO_DOCKER} {NOT_ROOT}"), " leads");
+    let (env_prefix, stop_at) = (format!("{NO_DOCKER} {NOT_ROOT}"), " leads");
     let printed = output_of(
         directory.path(),
-        &before,
+        &env_prefix,
         "dev --nodes 1",
-        (last, Signal::TERM),
+        (stop_at, Signal::TERM),
     );
     let reasons = ["no Docker engine answers", "needs root"];
     assert_contains(&printed, &["runtime: process, which does not isolate pods"]);

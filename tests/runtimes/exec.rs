@@ -8,7 +8,7 @@ use kagero::env::runtime::ContainerRuntime;
 
 use crate::node::{Kind, Node};
 use crate::pods::{BUSYBOX, TIMEOUT, wait_for_exit};
-use crate::{again, in_pod, start};
+use crate::{next_attempt, in_pod, start};
 
 with_each_runtime! {
     a_command_runs_in_a_container
@@ -27,11 +27,11 @@ fn script(text: &str) -> ExecSpec {
 }
 
 /// Reads a command's outputs up to its end.
-async fn outcome(exec: &mut Exec) -> (String, String, Result<i32, ExecError>) {
+async fn read_to_end(exec: &mut Exec) -> (String, String, Result<i32, ExecError>) {
     let (mut stdout, mut stderr) = (Vec::new(), Vec::new());
     let read = async {
         loop {
-            match exec.output.recv().await.expect("the end is told") {
+            match exec.output.recv().await.expect("the output ends with `Ended`") {
                 ExecOutput::Stdout(piece) => stdout.extend(piece),
                 ExecOutput::Stderr(piece) => stderr.extend(piece),
                 ExecOutput::Ended(ended) => return ended,
@@ -48,7 +48,7 @@ async fn run(
     id: &str,
     text: &str,
 ) -> (String, String, Result<i32, ExecError>) {
-    outcome(&mut runtime.exec(id, &script(text)).await.unwrap()).await
+    read_to_end(&mut runtime.exec(id, &script(text)).await.unwrap()).await
 }
 
 async fn a_command_runs_in_a_container(runtime: &dyn ContainerRuntime, node: &Node) {
@@ -68,7 +68,7 @@ async fn a_command_runs_in_a_container(runtime: &dyn ContainerRuntime, node: &No
     };
     match runtime.exec(&id, &missing).await {
         Ok(mut exec) if node.kind.is_docker() => {
-            let (stdout, _, code) = outcome(&mut exec).await;
+            let (stdout, _, code) = read_to_end(&mut exec).await;
             assert!(stdout.contains("/does/not/exist"), "{stdout}");
             assert!(matches!(code, Ok(126 | 127)), "{code:?}");
         }
@@ -89,7 +89,7 @@ async fn a_command_reads_until_its_input_is_closed(runtime: &dyn ContainerRuntim
         stdin.send(Bytes::from(vec![b'x'; 64 << 10])).await.unwrap();
     }
     drop(stdin);
-    let (stdout, _, code) = outcome(&mut exec).await;
+    let (stdout, _, code) = read_to_end(&mut exec).await;
     // `head -c 4194304 /dev/zero | tr '\0' x | md5sum`
     assert_eq!(stdout, "44981362d3ba9b5bacaf017c2f29d355  -\nend\n");
     assert_eq!(code, Ok(0));
@@ -114,7 +114,7 @@ async fn a_command_has_a_terminal_of_the_clients_size(runtime: &dyn ContainerRun
     tokio::time::sleep(Duration::from_millis(500)).await;
     let stdin = exec.stdin.clone().unwrap();
     stdin.send(Bytes::from("hello\n")).await.unwrap();
-    let (stdout, _, code) = outcome(&mut exec).await;
+    let (stdout, _, code) = read_to_end(&mut exec).await;
     assert_eq!(stdout, "hello\r\n30 100\r\nhello xterm\r\n");
     assert_eq!(code, Ok(4));
 }
@@ -131,8 +131,8 @@ async fn a_command_blocks_while_its_output_is_unread(runtime: &dyn ContainerRunt
     tokio::time::timeout(TIMEOUT, filled).await.unwrap();
     drop(exec);
     if node.kind == Kind::Kagero {
-        let count = "while pidof yes; do sleep 0.05; done >/dev/null; echo gone";
-        assert_eq!(run(runtime, &id, count).await.0, "gone\n");
+        let await_exit = "while pidof yes; do sleep 0.05; done >/dev/null; echo gone";
+        assert_eq!(run(runtime, &id, await_exit).await.0, "gone\n");
     }
 }
 
@@ -156,6 +156,6 @@ async fn a_command_needs_a_container_that_runs(runtime: &dyn ContainerRuntime, n
             "{refused:?}"
         );
     }
-    let id = start(runtime, &again(spec, "exec sleep 1000")).await;
+    let id = start(runtime, &next_attempt(spec, "exec sleep 1000")).await;
     assert_eq!(run(runtime, &id, "true").await.2, Ok(0));
 }

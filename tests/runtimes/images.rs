@@ -9,7 +9,7 @@ use serde_json::json;
 use crate::node::{Kind, Node};
 use crate::pods::{BUSYBOX, IMAGE, docker, import_image, mount};
 use crate::registry::DockerRegistry;
-use crate::{in_pod, refusal, run};
+use crate::{in_pod, start_error, run};
 
 with_each_runtime! {
     an_image_that_does_not_exist_is_reported
@@ -26,16 +26,16 @@ async fn an_image_that_does_not_exist_is_reported(runtime: &dyn ContainerRuntime
     );
     let registry = DockerRegistry::start();
     let image = format!("{}/none:1", registry.address);
-    let (known, pulled) = (
+    let (local_image, pulled) = (
         runtime.find_image(&image).await,
         runtime.pull_image(&image, &[]).await,
     );
     if node.kind == Kind::Process {
         // For this runtime, images are only names.
-        assert_eq!((known, pulled), (Ok(Some(image.clone())), Ok(image)));
+        assert_eq!((local_image, pulled), (Ok(Some(image.clone())), Ok(image)));
         return;
     }
-    assert_eq!(known, Ok(None));
+    assert_eq!(local_image, Ok(None));
     assert!(matches!(pulled, Err(PullError::NotFound(_))), "{pulled:?}");
     let mut spec = in_pod(runtime, node, "").await;
     spec.image = image;
@@ -58,14 +58,14 @@ async fn an_image_has_a_command_of_its_own(runtime: &dyn ContainerRuntime, node:
     let mut spec = in_pod(runtime, node, "").await;
     spec.command.clear();
     spec.args = [BUSYBOX, "echo", "hello"].map(str::to_owned).to_vec();
-    assert_eq!(run(runtime, &spec).await.1, "hello\n", "it is replaced");
+    assert_eq!(run(runtime, &spec).await.1, "hello\n", "args replace the image's command");
     spec.attempt += 1;
     spec.args.clear();
     if node.kind == Kind::Process {
         let expected = format!(
             "the process runtime needs a command: it cannot read the entry point of image {IMAGE:?}"
         );
-        assert_eq!(refusal(runtime, &spec).await, expected);
+        assert_eq!(start_error(runtime, &spec).await, expected);
     } else {
         assert_eq!(run(runtime, &spec).await.1, "the image's command\n");
     }
@@ -130,10 +130,10 @@ async fn the_files_of_an_image_can_be_mounted(runtime: &dyn ContainerRuntime, no
         let expected = format!(
             "the process runtime has no images, so it cannot mount the files of {IMAGE}; use --runtime kagero"
         );
-        assert_eq!(refusal(runtime, &spec).await, expected);
+        assert_eq!(start_error(runtime, &spec).await, expected);
     } else if node.kind.is_docker() && docker_is_old() {
         let expected = "volumes of images need Docker 28 or newer; or use --runtime kagero";
-        assert_eq!(refusal(runtime, &spec).await, expected);
+        assert_eq!(start_error(runtime, &spec).await, expected);
     } else {
         assert_eq!(run(runtime, &spec).await.1, "same\nread-only\n");
     }

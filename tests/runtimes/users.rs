@@ -17,7 +17,7 @@ async fn another_oci_runtime_gives_no_pod_its_own_users() {
 }
 
 /// Starts a pod. Returns the host user id to which the pod's root is mapped, or the error if it does not start.
-async fn root_of(
+async fn host_uid_of_root(
     runtime: &dyn ContainerRuntime,
     node: &Node,
     users: PodUsers,
@@ -29,8 +29,8 @@ async fn root_of(
     };
     let sandbox = runtime.start_sandbox(&spec).await;
     let sandbox = sandbox.map_err(|error| error.to_string())?;
-    let look = pods::container(&uid, &sandbox.id, "cat /proc/self/uid_map");
-    let (_, map) = run(runtime, &look).await;
+    let print_map = pods::container(&uid, &sandbox.id, "cat /proc/self/uid_map");
+    let (_, map) = run(runtime, &print_map).await;
     Ok(map.split_whitespace().nth(1).unwrap().parse().unwrap())
 }
 
@@ -38,22 +38,22 @@ async fn a_pod_that_needs_its_own_users_never_gets_the_hosts(
     runtime: &dyn ContainerRuntime,
     node: &Node,
 ) {
-    let root = async |users| root_of(runtime, node, users).await;
+    let root = async |users| host_uid_of_root(runtime, node, users).await;
     let own = root(PodUsers::Own).await;
     if node.kind == Kind::Kagero {
-        let (own, usual) = (own.unwrap(), root(PodUsers::default()).await.unwrap());
-        assert!(own.min(usual) >= 65_536, "{own}, {usual}");
-        assert!(own.abs_diff(usual) >= 65_536, "{own}, {usual}");
+        let (own, default_uid) = (own.unwrap(), root(PodUsers::default()).await.unwrap());
+        assert!(own.min(default_uid) >= 65_536, "{own}, {default_uid}");
+        assert!(own.abs_diff(default_uid) >= 65_536, "{own}, {default_uid}");
         assert_eq!(root(PodUsers::Host).await, Ok(0));
         return;
     }
-    let printed = own.unwrap_err();
+    let error = own.unwrap_err();
     let reason = if node.kind == Kind::Runc {
         assert_eq!(root(PodUsers::default()).await, Ok(0));
         "--oci-runtime"
     } else {
         "--runtime kagero"
     };
-    assert!(printed.contains("hostUsers: false"), "{printed}");
-    assert!(printed.contains(reason), "{printed}");
+    assert!(error.contains("hostUsers: false"), "{error}");
+    assert!(error.contains(reason), "{error}");
 }

@@ -102,8 +102,8 @@ pub async fn start() -> (Addr<Backend>, impl Api) {
     let api = init_service(kagero::http::app(state(&backend))).await;
     let namespace =
         json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "default"}});
-    let made = post(&api, "/api/v1/namespaces", &namespace).await;
-    assert_eq!(made.code, 201, "{}", made.text());
+    let created = post(&api, "/api/v1/namespaces", &namespace).await;
+    assert_eq!(created.code, 201, "{}", created.text());
     (backend, api)
 }
 
@@ -123,8 +123,8 @@ pub async fn fill(backend: &Addr<Backend>, count: usize) {
         groups: Vec::new(),
     };
     let requests: Vec<Request> = (0..count).map(request).collect();
-    for some in requests.chunks(1_000) {
-        for reply in backend.send(Submit(some.to_vec())).await.unwrap() {
+    for batch in requests.chunks(1_000) {
+        for reply in backend.send(Submit(batch.to_vec())).await.unwrap() {
             reply.unwrap();
         }
     }
@@ -164,8 +164,8 @@ impl Lines {
             }
             let body = &mut self.body;
             let piece = std::future::poll_fn(|cx| Pin::new(&mut *body).poll_next(cx));
-            let deadline = std::time::Duration::from_secs(10);
-            let piece = tokio::time::timeout(deadline, piece)
+            let timeout = std::time::Duration::from_secs(10);
+            let piece = tokio::time::timeout(timeout, piece)
                 .await
                 .expect("a line or an end in time");
             self.read.extend_from_slice(&piece?.unwrap());
@@ -183,6 +183,6 @@ impl Lines {
     }
 }
 
-pub fn event(what: &str, name: &str) -> (String, String) {
-    (what.to_owned(), name.to_owned())
+pub fn event(event_type: &str, name: &str) -> (String, String) {
+    (event_type.to_owned(), name.to_owned())
 }

@@ -33,18 +33,18 @@ pub const VALIDATING: &str =
     "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations";
 
 /// How long `/slow` takes to answer.
-pub const SLOW: Duration = Duration::from_millis(1_200);
+pub const SLOW_DELAY: Duration = Duration::from_millis(1_200);
 
 /// The requests so far, in order: the path and the body.
-type Asked = Rc<RefCell<Vec<(String, Value)>>>;
+type RequestLog = Rc<RefCell<Vec<(String, Value)>>>;
 /// Computes the response to a request, from its path and body.
-type Judge = Rc<dyn Fn(&str, &Value) -> Value>;
+type Responder = Rc<dyn Fn(&str, &Value) -> Value>;
 
 /// A running server. `/hang` never answers, `/endless` never ends, and `/elsewhere` redirects.
 pub struct Hooks {
     port: u16,
     ca_bundle: String,
-    pub asked: Asked,
+    pub requests: RequestLog,
 }
 
 impl Hooks {
@@ -54,8 +54,8 @@ impl Hooks {
         let acceptor = TlsAcceptor::from(Arc::new(tls));
         let mut listener = Tcp.listen("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
-        let (asked, answer): (Asked, Judge) = (Rc::default(), Rc::new(answer));
-        let log = asked.clone();
+        let (requests, answer): (RequestLog, Responder) = (Rc::default(), Rc::new(answer));
+        let log = requests.clone();
         actix_rt::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 let (acceptor, log, answer) = (acceptor.clone(), log.clone(), answer.clone());
@@ -65,15 +65,15 @@ impl Hooks {
                         return;
                     };
                     let serve = service_fn(|request| respond(request, &log, &answer));
-                    let served = hyper::server::conn::http1::Builder::new();
-                    let _ = served.serve_connection(TokioIo::new(stream), serve).await;
+                    let builder = hyper::server::conn::http1::Builder::new();
+                    let _ = builder.serve_connection(TokioIo::new(stream), serve).await;
                 });
             }
         });
         Self {
             port,
             ca_bundle,
-            asked,
+            requests,
         }
     }
 
@@ -92,15 +92,15 @@ impl Hooks {
 
     /// The paths that were requested.
     pub fn paths(&self) -> Vec<String> {
-        let asked = self.asked.borrow();
-        asked.iter().map(|(path, _)| path.clone()).collect()
+        let requests = self.requests.borrow();
+        requests.iter().map(|(path, _)| path.clone()).collect()
     }
 }
 
 async fn respond(
     request: Request<Incoming>,
-    log: &Asked,
-    answer: &Judge,
+    log: &RequestLog,
+    answer: &Responder,
 ) -> hyper::Result<Response<Full<Bytes>>> {
     let path = request.uri().path().to_owned();
     let body = request.into_body().collect().await?.to_bytes();
@@ -108,7 +108,7 @@ async fn respond(
     log.borrow_mut().push((path.clone(), body.clone()));
     match path.as_str() {
         "/hang" => std::future::pending().await,
-        "/slow" => tokio::time::sleep(SLOW).await,
+        "/slow" => tokio::time::sleep(SLOW_DELAY).await,
         "/elsewhere" => {
             let redirect = Response::builder().status(302).header("location", "/");
             return Ok(redirect.body(Full::default()).unwrap());
@@ -146,7 +146,7 @@ pub fn certificate(clients: Arc<dyn ClientCertVerifier>) -> (rustls::ServerConfi
 }
 
 /// Allows the request, with a JSON patch if there is something to change.
-fn changed(operations: Vec<Value>) -> Value {
+fn allow_with_patch(operations: Vec<Value>) -> Value {
     if operations.is_empty() {
         return json!({"allowed": true});
     }
@@ -154,23 +154,23 @@ fn changed(operations: Vec<Value>) -> Value {
     json!({"allowed": true, "patchType": "JSONPatch", "patch": patch})
 }
 
-fn put(path: &str, value: Value) -> Value {
+fn add_operation(path: &str, value: Value) -> Value {
     json!({"op": "add", "path": path, "value": value})
 }
 
 /// Adds the key `next` to the data of a ConfigMap if it has the key `before`.
 fn stage(object: &Value, before: &str, next: &str) -> Value {
-    let is_next = object["data"][before] == "yes" && object["data"][next].is_null();
-    changed(
-        is_next
-            .then(|| put(&format!("/data/{next}"), json!("yes")))
+    let is_due = object["data"][before] == "yes" && object["data"][next].is_null();
+    allow_with_patch(
+        is_due
+            .then(|| add_operation(&format!("/data/{next}"), json!("yes")))
             .into_iter()
             .collect(),
     )
 }
 
 /// Answers like Kubernetes' own test webhook, depending on the path.
-fn judge(path: &str, review: &Value) -> Value {
+fn review_response(path: &str, review: &Value) -> Value {
     let request = &review["request"];
     let (object, before) = (&request["object"], &request["oldObject"]);
     let is_bad = |object: &Value| {
@@ -180,13 +180,13 @@ fn judge(path: &str, review: &Value) -> Value {
     let mut response = match path {
         "/stage-1" => stage(object, "mutation-start", "mutation-stage-1"),
         "/stage-2" => stage(object, "mutation-stage-1", "mutation-stage-2"),
-        "/add-init" => changed(vec![put(
+        "/add-init" => allow_with_patch(vec![add_operation(
             "/spec/initContainers",
             json!([{"name": "added", "image": "i"}]),
         )]),
-        "/add-fields" => changed(vec![
-            put("/spec/image", json!("added")),
-            put("/spec/unknown", json!("added")),
+        "/add-fields" => allow_with_patch(vec![
+            add_operation("/spec/image", json!("added")),
+            add_operation("/spec/unknown", json!("added")),
         ]),
         "/never" => {
             json!({"allowed": false, "status": {"message": "attaching to pod 'p' is not allowed"}})
@@ -205,7 +205,7 @@ fn judge(path: &str, review: &Value) -> Value {
 
 /// A server of Kubernetes' own test webhooks.
 pub async fn hooks() -> Hooks {
-    Hooks::start(judge).await
+    Hooks::start(review_response).await
 }
 
 /// A webhook for all versions of one resource.
@@ -216,7 +216,7 @@ pub fn hook(config: Value, operations: Value, group: &str, resource: &str) -> Va
     })
 }
 
-pub fn of_maps(config: Value) -> Value {
+pub fn config_map_hook(config: Value) -> Value {
     hook(config, json!(["CREATE", "UPDATE"]), "", "configmaps")
 }
 
@@ -231,10 +231,10 @@ pub fn map(name: &str, data: Value) -> Value {
     json!({"metadata": {"name": name}, "data": data})
 }
 
-pub fn good(name: &str) -> Value {
+pub fn allowed_map(name: &str) -> Value {
     map(name, json!({"mutation-start": "yes"}))
 }
 
-pub fn bad(name: &str) -> Value {
+pub fn denied_map(name: &str) -> Value {
     map(name, json!({"webhook-e2e-test": "webhook-disallow"}))
 }

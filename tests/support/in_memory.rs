@@ -24,19 +24,19 @@ pub const PIPE_BYTES: usize = 64 * 1024;
 /// A listener whose connections come from a channel.
 struct InMemory(mpsc::Receiver<DuplexStream>);
 
-fn nowhere() -> SocketAddr {
+fn dummy_address() -> SocketAddr {
     "[::1]:1".parse().unwrap()
 }
 
 #[async_trait(?Send)]
 impl Listener for InMemory {
     fn local_addr(&self) -> io::Result<SocketAddr> {
-        Ok(nowhere())
+        Ok(dummy_address())
     }
 
     async fn accept(&mut self) -> io::Result<(BoxStream, Remote)> {
         match self.0.recv().await {
-            Some(stream) => Ok((Box::new(stream), nowhere().into())),
+            Some(stream) => Ok((Box::new(stream), dummy_address().into())),
             None => std::future::pending().await,
         }
     }
@@ -51,11 +51,11 @@ pub struct Server {
 impl Server {
     /// Starts a server for at most 100 connections.
     pub fn start() -> Self {
-        Self::start_for(100)
+        Self::start_with_limit(100)
     }
 
     /// Starts a server for at most this many connections.
-    pub fn start_for(connections_max: usize) -> Self {
+    pub fn start_with_limit(connections_max: usize) -> Self {
         let clock = Rc::new(SystemClock::new());
         Self::start_with(connections_max, clock)
     }
@@ -76,13 +76,13 @@ impl Server {
 
     /// Opens a connection.
     pub async fn stream(&self) -> DuplexStream {
-        let (ours, theirs) = duplex(PIPE_BYTES);
-        self.connect.send(theirs).await.unwrap();
-        ours
+        let (client_end, server_end) = duplex(PIPE_BYTES);
+        self.connect.send(server_end).await.unwrap();
+        client_end
     }
 
     /// Waits until the server has accepted all connections.
-    pub async fn accepted(&self) {
+    pub async fn await_accepted(&self) {
         while self.connect.capacity() < self.connect.max_capacity() {
             tokio::task::yield_now().await;
         }

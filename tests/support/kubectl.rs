@@ -14,23 +14,23 @@ use tokio::process::{Child, ChildStdout, Command};
 use super::{Backend, serve};
 
 /// Time limit of a command.
-const DEADLINE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// All kubectl versions to test with.
 pub fn programs() -> Vec<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let mut in_path = std::env::split_paths(&path).map(|dir| dir.join("kubectl"));
-    let found = in_path.find_map(|program| program.canonicalize().ok());
-    let found = found.expect("these tests need kubectl in PATH");
-    let beside = ["kubectl.1.28", "kubectl.1.33"].map(|name| found.with_file_name(name));
-    let several: Vec<PathBuf> = beside
+    let default_program = in_path.find_map(|program| program.canonicalize().ok());
+    let default_program = default_program.expect("these tests need kubectl in PATH");
+    let siblings = ["kubectl.1.28", "kubectl.1.33"].map(|name| default_program.with_file_name(name));
+    let versioned: Vec<PathBuf> = siblings
         .into_iter()
         .filter(|program| program.exists())
         .collect();
-    if several.is_empty() {
-        vec![found]
+    if versioned.is_empty() {
+        vec![default_program]
     } else {
-        several
+        versioned
     }
 }
 
@@ -109,19 +109,19 @@ impl Kubectl {
 
     /// Runs a command line, split at spaces.
     pub async fn run(&self, line: &str) -> CommandResult {
-        self.feed(&line.split_whitespace().collect::<Vec<_>>(), "")
+        self.pipe(&line.split_whitespace().collect::<Vec<_>>(), "")
             .await
     }
 
     /// Runs a command with this standard input.
-    pub async fn feed(&self, arguments: &[&str], input: &str) -> CommandResult {
+    pub async fn pipe(&self, arguments: &[&str], input: &str) -> CommandResult {
         let mut child = self.command(arguments).spawn().unwrap();
         let mut stdin = child.stdin.take().unwrap();
         // A kubectl that reads no input may have ended already.
         let _ = stdin.write_all(input.as_bytes()).await;
         drop(stdin);
         let command = arguments.join(" ");
-        let output = tokio::time::timeout(DEADLINE, child.wait_with_output()).await;
+        let output = tokio::time::timeout(TIMEOUT, child.wait_with_output()).await;
         let output = output
             .unwrap_or_else(|_| panic!("kubectl {command} hangs"))
             .unwrap();
@@ -134,7 +134,7 @@ impl Kubectl {
     }
 
     pub async fn apply(&self, manifest: &Value) -> CommandResult {
-        self.feed(&["apply", "-f", "-"], &manifest.to_string())
+        self.pipe(&["apply", "-f", "-"], &manifest.to_string())
             .await
     }
 
@@ -154,7 +154,7 @@ impl Kubectl {
             &patch,
         ];
         arguments.extend(what.split_whitespace());
-        self.feed(&arguments, "").await.succeeds();
+        self.pipe(&arguments, "").await.succeeds();
     }
 
     /// Starts a command whose output is read line by line.
@@ -176,21 +176,21 @@ pub struct Running {
 
 impl Running {
     /// Reads until a line contains this text.
-    pub async fn line(&mut self, text: &str) -> String {
-        let mut seen = Vec::new();
-        let deadline = tokio::time::Instant::now() + DEADLINE;
+    pub async fn await_line(&mut self, text: &str) -> String {
+        let mut skipped = Vec::new();
+        let deadline = tokio::time::Instant::now() + TIMEOUT;
         loop {
             match tokio::time::timeout_at(deadline, self.lines.next_line()).await {
                 Ok(Ok(Some(line))) if line.contains(text) => return line,
-                Ok(Ok(Some(line))) => seen.push(line),
-                other => panic!("{text:?} never came, but {seen:#?}, then {other:?}"),
+                Ok(Ok(Some(line))) => skipped.push(line),
+                other => panic!("{text:?} never came, but {skipped:#?}, then {other:?}"),
             }
         }
     }
 
-    pub async fn ends_well(mut self) {
-        let ended = tokio::time::timeout(DEADLINE, self.child.wait()).await;
-        assert!(ended.expect("it ends in time").unwrap().success());
+    pub async fn await_success(mut self) {
+        let status = tokio::time::timeout(TIMEOUT, self.child.wait()).await;
+        assert!(status.expect("kubectl exits in time").unwrap().success());
     }
 }
 

@@ -50,19 +50,19 @@ pub struct Backend {
     watchers: Vec<(String, mpsc::Sender<Arc<Vec<Event>>>)>,
     logs: BTreeMap<String, Vec<Bytes>>,
     /// If set, followed logs stay open without more output. It holds the senders of those logs.
-    quiet: Option<Vec<mpsc::Sender<Result<Bytes, Status>>>>,
-    kept: Bytes,
+    open_logs: Option<Vec<mpsc::Sender<Result<Bytes, Status>>>>,
+    saved_state: Bytes,
 }
 
 /// Saves the current state.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct Keep;
+pub struct SaveState;
 
 /// Restores the saved state; later writes are gone.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct GoBack;
+pub struct RestoreState;
 
 /// Drops the watch history.
 #[derive(Message)]
@@ -96,8 +96,8 @@ impl Backend {
             history_starts_after: 0,
             watchers: Vec::new(),
             logs: BTreeMap::new(),
-            quiet: None,
-            kept: Bytes::new(),
+            open_logs: None,
+            saved_state: Bytes::new(),
         }
         .start()
     }
@@ -134,9 +134,9 @@ impl Backend {
     fn publish(&mut self, events: Vec<Event>) {
         self.history.extend(events.iter().cloned());
         self.watchers.retain(|(prefix, watcher)| {
-            let seen = events.iter().filter(|e| e.key.starts_with(prefix.as_str()));
-            let seen: Vec<Event> = seen.cloned().collect();
-            seen.is_empty() && !watcher.is_closed() || watcher.try_send(Arc::new(seen)).is_ok()
+            let matching = events.iter().filter(|e| e.key.starts_with(prefix.as_str()));
+            let matching: Vec<Event> = matching.cloned().collect();
+            matching.is_empty() && !watcher.is_closed() || watcher.try_send(Arc::new(matching)).is_ok()
         });
     }
 }
@@ -215,8 +215,8 @@ impl Handler<OpenLog> for Backend {
         for piece in pieces.into_iter().skip(skipped) {
             sender.try_send(Ok(piece)).expect("room for every piece");
         }
-        if let Some(quiet) = self.quiet.as_mut().filter(|_| open.options.follow) {
-            quiet.push(sender);
+        if let Some(open_logs) = self.open_logs.as_mut().filter(|_| open.options.follow) {
+            open_logs.push(sender);
         }
         Ok(receiver)
     }
@@ -226,7 +226,7 @@ impl Handler<KeepLogsOpen> for Backend {
     type Result = ();
 
     fn handle(&mut self, _: KeepLogsOpen, _: &mut Self::Context) {
-        self.quiet = Some(Vec::new());
+        self.open_logs = Some(Vec::new());
     }
 }
 
@@ -237,7 +237,7 @@ impl Handler<OpenStream> for Backend {
 
     fn handle(&mut self, open: OpenStream, _: &mut Self::Context) -> Self::Result {
         match open.target {
-            StreamTarget::Port(port @ OWN_PORTS_MIN..) => Ok(bridge(port)),
+            StreamTarget::Port(port @ HOST_PORTS_MIN..) => Ok(bridge(port)),
             StreamTarget::Port(port) if port != CLOSED_PORT => Ok(echo(open.pod, port)),
             target => Err(Status::internal(format!("{target:?} of {}", open.pod))),
         }
@@ -248,7 +248,7 @@ impl Handler<OpenStream> for Backend {
 pub const CLOSED_PORT: u16 = 1;
 
 /// Pod ports from this number on are forwarded to the same port of this machine.
-const OWN_PORTS_MIN: u16 = 10_000;
+const HOST_PORTS_MIN: u16 = 10_000;
 
 /// Connects to a port of this machine.
 fn bridge(port: u16) -> Exec {
@@ -257,7 +257,7 @@ fn bridge(port: u16) -> Exec {
     actix_rt::spawn(async move {
         let stream = Tcp.connect(&format!("127.0.0.1:{port}")).await.unwrap();
         let (mut read, mut write) = tokio::io::split(stream);
-        let ask = async {
+        let copy_input = async {
             while let Some(piece) = input.recv().await {
                 write.write_all(&piece).await.unwrap();
             }
@@ -271,7 +271,7 @@ fn bridge(port: u16) -> Exec {
                 }
             }
         };
-        tokio::join!(ask, copy_output);
+        tokio::join!(copy_input, copy_output);
     });
     Exec {
         stdin: Some(stdin),
@@ -305,10 +305,10 @@ fn echo(pod: String, port: u16) -> Exec {
         };
         assert!(!text.to_lowercase().contains("authorization"), "{text}");
         let (head, body) = text.split_once("\r\n\r\n").unwrap();
-        let asked = head.split(" HTTP/").next().unwrap();
-        let page = format!("{pod}:{port} {asked} {body}<a href=\"/next\">");
+        let request_line = head.split(" HTTP/").next().unwrap();
+        let page = format!("{pod}:{port} {request_line} {body}<a href=\"/next\">");
         let length = page.len();
-        let page = if asked.starts_with("HEAD") { "" } else { &page };
+        let page = if request_line.starts_with("HEAD") { "" } else { &page };
         let head =
             format!("HTTP/1.1 200 OK\r\nContent-Type: text/html\r\nContent-Length: {length}");
         let answer = Bytes::from(format!("{head}\r\n\r\n{page}"));
@@ -390,20 +390,20 @@ impl Handler<Recover> for Backend {
     }
 }
 
-impl Handler<Keep> for Backend {
+impl Handler<SaveState> for Backend {
     type Result = ();
 
-    fn handle(&mut self, _: Keep, _: &mut Self::Context) {
-        self.kept = self.store.snapshot().encode();
+    fn handle(&mut self, _: SaveState, _: &mut Self::Context) {
+        self.saved_state = self.store.snapshot().encode();
     }
 }
 
-impl Handler<GoBack> for Backend {
+impl Handler<RestoreState> for Backend {
     type Result = ();
 
-    fn handle(&mut self, _: GoBack, ctx: &mut Self::Context) {
-        if !self.kept.is_empty() {
-            self.store = Store::restore(&self.kept).expect("it was encoded here");
+    fn handle(&mut self, _: RestoreState, ctx: &mut Self::Context) {
+        if !self.saved_state.is_empty() {
+            self.store = Store::restore(&self.saved_state).expect("the saved state is a valid snapshot");
             self.handle(ForgetHistory, ctx);
             self.handle(CutWatchersOff, ctx);
         }

@@ -21,20 +21,20 @@ struct Row<'a> {
     name: &'a str,
     /// Why there is no test; empty if there is one.
     reason: &'a str,
-    demand: &'a str,
+    requirement: &'a str,
 }
 
 impl<'a> Row<'a> {
     fn read(line: &'a str) -> Option<Self> {
         let columns: Vec<_> = line.split('\t').collect();
-        let [area, name, reason, demand] = columns[..] else {
+        let [area, name, reason, requirement] = columns[..] else {
             return None;
         };
         Some(Self {
             area,
             name,
             reason,
-            demand,
+            requirement,
         })
     }
 }
@@ -69,21 +69,21 @@ fn rows_of<'a>(test: &str, known: &BTreeSet<&'a str>) -> Option<Vec<&'a str>> {
     if let Some(row) = known.get(test.replace('_', "-").as_str()) {
         return Some(vec![row]);
     }
-    let mut joints = test.match_indices("_and_");
-    joints.find_map(|(at, joint)| {
+    let mut separators = test.match_indices("_and_");
+    separators.find_map(|(at, separator)| {
         let mut rows = rows_of(&test[..at], known)?;
-        rows.extend(rows_of(&test[at + joint.len()..], known)?);
+        rows.extend(rows_of(&test[at + separator.len()..], known)?);
         Some(rows)
     })
 }
 
 /// The rows that have tests, and the tests in conformance suites that cover no row.
 fn tested<'a>(sources: &[Source], known: &BTreeSet<&'a str>) -> (BTreeSet<&'a str>, Violations) {
-    let (mut found, mut unknown) = (BTreeSet::new(), Violations::new());
+    let (mut covered_rows, mut unknown) = (BTreeSet::new(), Violations::new());
     for source in sources {
         for test in tests(source) {
             match rows_of(test, known) {
-                Some(rows) => found.extend(rows),
+                Some(rows) => covered_rows.extend(rows),
                 None if source.path.starts_with("tests/conformance_") => {
                     unknown.push(format!("{}: {test} has no row in {LIST}", source.path));
                 }
@@ -91,30 +91,30 @@ fn tested<'a>(sources: &[Source], known: &BTreeSet<&'a str>) -> (BTreeSet<&'a st
             }
         }
     }
-    (found, unknown)
+    (covered_rows, unknown)
 }
 
 /// The errors in the list, except those that `tests/count-conformance` fixes.
 fn errors(list: &str, tested: &BTreeSet<&str>) -> Violations {
-    let explained = list.lines().filter_map(|line| line.strip_prefix("# "));
-    let reasons: BTreeSet<_> = explained
+    let comments = list.lines().filter_map(|line| line.strip_prefix("# "));
+    let reasons: BTreeSet<_> = comments
         .filter_map(|line| Some(line.split_once(": ")?.0))
         .collect();
-    let mut before = ("", "");
+    let mut previous = ("", "");
     let mut errors = Violations::new();
     for line in list.lines().filter(|line| !line.starts_with('#')) {
         let Some(row) = Row::read(line) else {
             errors.push(format!("{LIST}: not four columns: {line}"));
             continue;
         };
-        if (row.area, row.name) <= before {
+        if (row.area, row.name) <= previous {
             errors.push(format!("{LIST}: {} is not in order, or twice", row.name));
         }
         if !tested.contains(row.name) && !reasons.contains(row.reason) {
             let rule = "has neither a test nor one of the reasons at the top";
             errors.push(format!("{LIST}: {} {rule}", row.name));
         }
-        before = (row.area, row.name);
+        previous = (row.area, row.name);
     }
     errors
 }
@@ -127,8 +127,8 @@ fn count<'a>(
     let mut counts = BTreeMap::new();
     for row in rows {
         for area in [row.area, ALL] {
-            let (have, all) = counts.entry(area).or_insert((0, 0));
-            *have += usize::from(tested.contains(row.name));
+            let (covered, all) = counts.entry(area).or_insert((0, 0));
+            *covered += usize::from(tested.contains(row.name));
             *all += 1;
         }
     }
@@ -136,14 +136,14 @@ fn count<'a>(
 }
 
 /// The list without the reasons of rows that have a test.
-fn with_reasons(list: &str, tested: &BTreeSet<&str>) -> String {
+fn without_stale_reasons(list: &str, tested: &BTreeSet<&str>) -> String {
     let line = |line: &str| match Row::read(line) {
         Some(row) if tested.contains(row.name) => {
-            format!("{}\t{}\t\t{}\n", row.area, row.name, row.demand)
+            format!("{}\t{}\t\t{}\n", row.area, row.name, row.requirement)
         }
         _ => format!("{line}\n"),
     };
-    settle(&list.lines().map(line).collect::<String>())
+    resolve_equal_conflicts(&list.lines().map(line).collect::<String>())
 }
 
 /// A README with the current figures: `N of 464`, or a line of the table of areas.
@@ -152,22 +152,22 @@ fn with_figures(readme: &str, counts: &BTreeMap<&str, (usize, usize)>) -> String
         let area = line
             .strip_prefix("| ")
             .and_then(|rest| rest.split(' ').next());
-        let (have, all) = area
+        let (covered, all) = area
             .and_then(|area| counts.get(area))
             .unwrap_or(&counts[ALL]);
-        let of = format!(" of {all}");
-        let Some((before, after)) = line.split_once(&of) else {
+        let suffix = format!(" of {all}");
+        let Some((before, after)) = line.split_once(&suffix) else {
             return format!("{line}\n");
         };
         let text = before.trim_end_matches(|c: char| c.is_ascii_digit());
-        format!("{text}{have}{of}{after}\n")
+        format!("{text}{covered}{suffix}{after}\n")
     };
-    settle(&readme.lines().map(write).collect::<String>())
+    resolve_equal_conflicts(&readme.lines().map(write).collect::<String>())
 }
 
 /// Resolves each merge conflict whose two sides have become equal.
-fn settle(text: &str) -> String {
-    let mut settled = String::new();
+fn resolve_equal_conflicts(text: &str) -> String {
+    let mut resolved = String::new();
     let mut rest = text;
     while let Some((before, hunk)) = rest.split_once("<<<<<<< ") {
         let sides = hunk.split_once('\n').and_then(|(_, hunk)| {
@@ -175,20 +175,20 @@ fn settle(text: &str) -> String {
             let (theirs, hunk) = hunk.split_once(">>>>>>> ")?;
             Some((ours, theirs, hunk.split_once('\n')?.1))
         });
-        settled += before;
+        resolved += before;
         rest = match sides {
             Some((ours, theirs, after)) if ours == theirs => {
-                settled += ours;
+                resolved += ours;
                 after
             }
             // The sides differ, so the conflict must be resolved by hand.
             _ => {
-                settled += "<<<<<<< ";
+                resolved += "<<<<<<< ";
                 hunk
             }
         };
     }
-    settled + rest
+    resolved + rest
 }
 
 #[test]
@@ -200,10 +200,10 @@ fn conformance_is_counted() {
         .map(|row| row.name)
         .collect();
     let (tested, mut errors) = tested(&sources(), &known);
-    let written = with_reasons(&list, &tested);
-    let is_settled = !written.contains("<<<<<<< ");
+    let written = without_stale_reasons(&list, &tested);
+    let is_resolved = !written.contains("<<<<<<< ");
     assert!(
-        is_settled,
+        is_resolved,
         "{LIST}: choose a side where reasons differ, then {COMMAND}"
     );
     let counts = count(written.lines().filter_map(Row::read), &tested);
@@ -247,7 +247,7 @@ fn conformance_tests_are_found() {
 fn conformance_lists_are_checked() {
     let list = "# why: so\napi\ta\twhy\tdemand\napi\tb\twhy\tdemand\n";
     let tested = BTreeSet::from(["a"]);
-    let written = with_reasons(list, &tested);
+    let written = without_stale_reasons(list, &tested);
     assert_eq!(written, list.replacen("a\twhy", "a\t", 1));
     assert_eq!(errors(&written, &tested), Violations::new());
     for wrong in [
@@ -272,6 +272,6 @@ fn conformance_figures_solve_conflicts() {
     );
     let other = "<<<<<<< ours\na\n=======\nb\n>>>>>>> theirs\n";
     let both = [other, table].concat();
-    let settled = [other, "| api | 1 of 2 |\nand 3 of 4.\n"].concat();
-    assert_eq!(with_figures(&both, &counts), settled);
+    let resolved = [other, "| api | 1 of 2 |\nand 3 of 4.\n"].concat();
+    assert_eq!(with_figures(&both, &counts), resolved);
 }

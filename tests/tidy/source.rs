@@ -23,7 +23,7 @@ pub struct Source {
 impl Source {
     /// Reads a file. `is_test` says that another file declares it under `#[cfg(test)]`.
     pub fn new(path: &str, text: &str, is_test: bool) -> Self {
-        let code = blank(text);
+        let code = blank_non_code(text);
         Self {
             path: path.to_owned(),
             text: text.to_owned(),
@@ -72,11 +72,11 @@ impl Source {
 }
 
 fn is_word(code: &str, at: usize, word: &str) -> bool {
-    let joins = |c: char| c.is_alphanumeric() || c == '_';
-    let first = word.chars().next().is_some_and(joins);
-    let last = word.chars().next_back().is_some_and(joins);
-    let before = code[..at].chars().next_back().is_some_and(joins);
-    let after = code[at + word.len()..].chars().next().is_some_and(joins);
+    let is_word_char = |c: char| c.is_alphanumeric() || c == '_';
+    let first = word.chars().next().is_some_and(is_word_char);
+    let last = word.chars().next_back().is_some_and(is_word_char);
+    let before = code[..at].chars().next_back().is_some_and(is_word_char);
+    let after = code[at + word.len()..].chars().next().is_some_and(is_word_char);
     let part_of_longer = (first && before) || (last && after);
     !part_of_longer
 }
@@ -110,22 +110,22 @@ pub fn body_or_end(code: &str, from: usize) -> Option<(usize, u8)> {
 }
 
 fn test_items(code: &str) -> Vec<Range<usize>> {
-    const MARK: &str = "#[cfg(test)]";
-    let item = |(at, _): (usize, &str)| match body_or_end(code, at + MARK.len()) {
+    const CFG_TEST: &str = "#[cfg(test)]";
+    let item = |(at, _): (usize, &str)| match body_or_end(code, at + CFG_TEST.len()) {
         Some((open, b'{')) => at..closing(code, open),
         Some((end, _)) => at..end + 1,
         None => at..code.len(),
     };
-    code.match_indices(MARK).map(item).collect()
+    code.match_indices(CFG_TEST).map(item).collect()
 }
 
 /// Replaces comments and literals by spaces.
-fn blank(text: &str) -> String {
+fn blank_non_code(text: &str) -> String {
     let bytes = text.as_bytes();
     let mut code = bytes.to_vec();
     let mut at = 0;
     while at < bytes.len() {
-        let end = hidden_end(text, at);
+        let end = non_code_end(text, at);
         for byte in &mut code[at..end] {
             if *byte != b'\n' {
                 *byte = b' ';
@@ -137,32 +137,32 @@ fn blank(text: &str) -> String {
 }
 
 /// The end of the comment or literal that begins at `at`; `at` itself if there is none.
-fn hidden_end(text: &str, at: usize) -> usize {
+fn non_code_end(text: &str, at: usize) -> usize {
     let rest = &text[at..];
     if !text.is_char_boundary(at) {
         return at;
     }
     match rest.as_bytes()[0] {
         b'/' if rest.starts_with("//") => at + rest.find('\n').unwrap_or(rest.len()),
-        b'/' if rest.starts_with("/*") => at + block_comment(rest),
-        b'"' => at + string(rest),
-        b'r' if !joined(text, at) => at + raw_string(rest),
-        b'\'' => at + character(rest),
+        b'/' if rest.starts_with("/*") => at + block_comment_length(rest),
+        b'"' => at + string_length(rest),
+        b'r' if !continues_word(text, at) => at + raw_string_length(rest),
+        b'\'' => at + character_length(rest),
         _ => at,
     }
 }
 
 /// Whether the previous byte belongs to the same word; the `b` of `br"…"` does not count.
-fn joined(text: &str, at: usize) -> bool {
+fn continues_word(text: &str, at: usize) -> bool {
     let mut before = text[..at].chars().rev();
     let Some(previous) = before.next() else {
         return false;
     };
-    let word = |c: char| c.is_alphanumeric() || c == '_';
-    word(previous) && (previous != 'b' || before.next().is_some_and(word))
+    let is_word_char = |c: char| c.is_alphanumeric() || c == '_';
+    is_word_char(previous) && (previous != 'b' || before.next().is_some_and(is_word_char))
 }
 
-fn block_comment(rest: &str) -> usize {
+fn block_comment_length(rest: &str) -> usize {
     let (mut depth, mut at) = (0_usize, 0);
     while at < rest.len() {
         let here = &rest.as_bytes()[at..];
@@ -180,7 +180,7 @@ fn block_comment(rest: &str) -> usize {
     at
 }
 
-fn string(rest: &str) -> usize {
+fn string_length(rest: &str) -> usize {
     let mut escaped = false;
     for (at, byte) in rest.bytes().enumerate().skip(1) {
         match byte {
@@ -194,7 +194,7 @@ fn string(rest: &str) -> usize {
 }
 
 /// Length of a raw string such as `r"…"` or `r#"…"#`; 0 if there is none.
-fn raw_string(rest: &str) -> usize {
+fn raw_string_length(rest: &str) -> usize {
     let hashes = rest[1..].bytes().take_while(|byte| *byte == b'#').count();
     if rest.as_bytes().get(1 + hashes) != Some(&b'"') {
         return 0;
@@ -207,11 +207,11 @@ fn raw_string(rest: &str) -> usize {
 }
 
 /// Length of a character such as `'x'` or `'\n'`; 0 for a lifetime.
-fn character(rest: &str) -> usize {
+fn character_length(rest: &str) -> usize {
     let mut inside = rest[1..].chars();
     match inside.next() {
         Some('\\') => 3 + rest[3..].find('\'').map_or(0, |at| at + 1),
-        Some(one) if inside.next() == Some('\'') => 2 + one.len_utf8(),
+        Some(literal) if inside.next() == Some('\'') => 2 + literal.len_utf8(),
         _ => 0,
     }
 }
@@ -228,7 +228,7 @@ mod tests {
             "h \"i \\\" j\" k r#\"l \" m\"# n br\"o\" p\n",
             "q '━' r '\\'' s 't u '\\u{1F600}' v"
         );
-        let code = blank(text);
+        let code = blank_non_code(text);
         assert_eq!(code.len(), text.len());
         let words: Vec<_> = code.split_whitespace().collect();
         assert_eq!(

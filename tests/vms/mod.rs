@@ -22,7 +22,7 @@ const UNIT: &str = include_str!("../../deploy/kagero.service");
 const CONFIG: &str = include_str!("../../deploy/config.yaml");
 
 /// Killed processes must be gone within this time.
-const ENDED_WITHIN: Duration = Duration::from_secs(30);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How many machines have the cluster's secret.
 pub const MACHINES: usize = 3;
@@ -47,28 +47,28 @@ impl Vms {
             files: tempfile::tempdir().unwrap(),
             nodes: Vec::new(),
         };
-        let operator = Self::space(0);
-        let ip = |words: &str| run("ip", words);
+        let operator = Self::namespace(0);
+        let ip = |arguments: &str| run("ip", arguments);
         ip(&format!("netns add {operator}"));
         ip(&format!("-n {operator} link add hub type bridge"));
         ip(&format!("-n {operator} address add 10.78.0.254/24 dev hub"));
         ip(&format!("-n {operator} link set hub up"));
         for machine in 1..=WORKER {
-            let (space, address) = (Self::space(machine), address(machine));
-            ip(&format!("netns add {space}"));
+            let (namespace, address) = (Self::namespace(machine), address(machine));
+            ip(&format!("netns add {namespace}"));
             ip(&format!(
-                "link add v{machine} netns {operator} type veth peer name eth0 netns {space}"
+                "link add v{machine} netns {operator} type veth peer name eth0 netns {namespace}"
             ));
             ip(&format!("-n {operator} link set v{machine} master hub up"));
-            ip(&format!("-n {space} address add {address}/24 dev eth0"));
-            ip(&format!("-n {space} link set eth0 up"));
-            ip(&format!("-n {space} link set lo up"));
+            ip(&format!("-n {namespace} address add {address}/24 dev eth0"));
+            ip(&format!("-n {namespace} link set eth0 up"));
+            ip(&format!("-n {namespace} link set lo up"));
         }
         vms
     }
 
     /// The network namespace of a machine, or of the operator (0). The names differ between test runs.
-    fn space(machine: usize) -> String {
+    fn namespace(machine: usize) -> String {
         let run = std::process::id();
         format!("kagero-{run}-{machine}")
     }
@@ -79,9 +79,9 @@ impl Vms {
     }
 
     /// Runs a program on the operator's machine, with this kubeconfig.
-    pub fn operator(&self, kubeconfig: &Path, program: &str, arguments: &[&str]) -> Output {
+    pub fn run_as_operator(&self, kubeconfig: &Path, program: &str, arguments: &[&str]) -> Output {
         Command::new("ip")
-            .args(["netns", "exec", &Self::space(0), program])
+            .args(["netns", "exec", &Self::namespace(0), program])
             .args(arguments)
             .env("HOME", self.files.path())
             .env("KUBECONFIG", kubeconfig)
@@ -98,33 +98,33 @@ impl Vms {
 
     /// Starts a node on the machine that has no secret. It gets the token as systemd's `LoadCredential` would pass it.
     pub fn start_worker(&mut self, token: &Path) {
-        let credentials = self.own(WORKER, "credentials");
+        let credentials = self.machine_file(WORKER, "credentials");
         fs::create_dir_all(&credentials).unwrap();
         fs::copy(token, credentials.join("kagero-token")).unwrap();
         self.start(WORKER, None);
     }
 
     /// A file or folder of a machine.
-    fn own(&self, machine: usize, name: &str) -> PathBuf {
+    fn machine_file(&self, machine: usize, name: &str) -> PathBuf {
         self.file(&format!("n{machine}.{name}"))
     }
 
     /// Writes `deploy/config.yaml` with this machine's settings.
     fn configure(&self, machine: usize, secret: Option<&Path>) -> PathBuf {
-        let seeds = (1..=MACHINES).map(|one| format!("{}:7443", address(one)));
+        let seeds = (1..=MACHINES).map(|seed| format!("{}:7443", address(seed)));
         let mut config: Value = serde_yaml_ng::from_str(CONFIG).unwrap();
-        let own = json!({
+        let settings = json!({
             "name": format!("n{machine}"),
             "listen": format!("{}:7443", address(machine)),
             "api": format!("{}:6443", address(machine)),
             "seeds": seeds.collect::<Vec<_>>(),
             "secret": secret,
             "runtime": "process",
-            "run-dir": self.own(machine, "run"),
-            "data-dir": self.own(machine, "data"),
+            "run-dir": self.machine_file(machine, "run"),
+            "data-dir": self.machine_file(machine, "data"),
         });
-        json_patch::merge(&mut config, &own);
-        let file = self.own(machine, "config.yaml");
+        json_patch::merge(&mut config, &settings);
+        let file = self.machine_file(machine, "config.yaml");
         fs::write(&file, serde_yaml_ng::to_string(&config).unwrap()).unwrap();
         file
     }
@@ -140,12 +140,12 @@ impl Vms {
             "/etc/kagero/config.yaml" => config.to_str().unwrap(),
             _ => word,
         });
-        let log = fs::File::create(self.own(machine, "log")).unwrap();
+        let log = fs::File::create(self.machine_file(machine, "log")).unwrap();
         let node = Command::new("ip")
-            .args(["netns", "exec", &Self::space(machine)])
+            .args(["netns", "exec", &Self::namespace(machine)])
             .args(command)
             .args(["--die-with-parent", "--machine-id", &format!("n{machine}")])
-            .env("CREDENTIALS_DIRECTORY", self.own(machine, "credentials"))
+            .env("CREDENTIALS_DIRECTORY", self.machine_file(machine, "credentials"))
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(log)
@@ -154,7 +154,7 @@ impl Vms {
     }
 
     /// Destroys all machines at once, with their files.
-    pub fn lose_all(&mut self) {
+    pub fn kill_all(&mut self) {
         for node in &self.nodes {
             signal(node.id(), Signal::KILL);
         }
@@ -179,40 +179,40 @@ impl Vms {
 
     /// Kills what outlives a machine's node, its pods and their keeper, and removes its files.
     fn wipe(&self, machine: usize) {
-        until("the machine has no processes", ENDED_WITHIN, || {
-            let pids = run("ip", &format!("netns pids {}", Self::space(machine)));
+        until("the machine has no processes", EXIT_TIMEOUT, || {
+            let pids = run("ip", &format!("netns pids {}", Self::namespace(machine)));
             for pid in pids.lines() {
                 signal(pid.parse().unwrap(), Signal::KILL);
             }
             pids.is_empty().then_some(()).ok_or(pids)
         });
         for kind in ["run", "data", "credentials"] {
-            let _ = fs::remove_dir_all(self.own(machine, kind));
+            let _ = fs::remove_dir_all(self.machine_file(machine, kind));
         }
     }
 
     /// What a node logged.
     pub fn log(&self, machine: usize) -> String {
-        fs::read_to_string(self.own(machine, "log")).unwrap()
+        fs::read_to_string(self.machine_file(machine, "log")).unwrap()
     }
 }
 
 impl Drop for Vms {
     fn drop(&mut self) {
-        self.lose_all();
+        self.kill_all();
         for machine in 0..=WORKER {
-            run("ip", &format!("netns delete {}", Self::space(machine)));
+            run("ip", &format!("netns delete {}", Self::namespace(machine)));
         }
     }
 }
 
 /// Returns what the program has printed.
-fn run(program: &str, words: &str) -> String {
-    let ran = Command::new(program)
-        .args(words.split(' '))
+fn run(program: &str, arguments: &str) -> String {
+    let output = Command::new(program)
+        .args(arguments.split(' '))
         .output()
         .unwrap();
-    let errors = String::from_utf8_lossy(&ran.stderr);
-    assert!(ran.status.success(), "{program} {words}: {errors}");
-    String::from_utf8(ran.stdout).unwrap()
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{program} {arguments}: {errors}");
+    String::from_utf8(output.stdout).unwrap()
 }

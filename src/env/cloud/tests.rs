@@ -63,7 +63,7 @@ fn within(seconds: u64) -> Timestamp {
 #[actix::test]
 async fn azure_reports_only_this_machines_events_and_acknowledges_them() {
     let fake = Server::start();
-    fake.state().slow_first = Some(Duration::from_millis(300));
+    fake.state().next_events_delay = Some(Duration::from_millis(300));
     let cloud = azure(&fake).await;
     assert_eq!(cloud.notice().await, Ok(None));
     cloud.acknowledge().await.unwrap();
@@ -98,7 +98,7 @@ async fn aws_announces_interruptions_and_risks_also_after_its_session_has_ended(
     fake.state().token += 1;
     fake.state().rebalance = Some(r#"{"noticeTime": "2026-11-05T08:22:00Z"}"#.to_owned());
     assert_eq!(cloud.notice().await, Ok(Some(Notice::AtRisk)));
-    fake.state().ends = [("n1".to_owned(), within(120))].into();
+    fake.state().terminations = [("n1".to_owned(), within(120))].into();
     let left = seconds(cloud.notice().await.unwrap());
     assert!((117..=120).contains(&left), "{left}");
 }
@@ -111,7 +111,7 @@ async fn google_gives_thirty_seconds_from_the_first_notice() {
     assert_eq!(cloud.notice().await, Ok(None));
     fake.state().maintenance = Some("MIGRATE_ON_HOST_MAINTENANCE");
     assert_eq!(cloud.notice().await, Ok(Some(Notice::AtRisk)));
-    fake.state().ends = [("n1".to_owned(), within(30))].into();
+    fake.state().terminations = [("n1".to_owned(), within(30))].into();
     let first = cloud.notice().await.unwrap();
     tokio::time::sleep(Duration::from_millis(20)).await;
     let second = cloud.notice().await.unwrap();
@@ -161,7 +161,7 @@ async fn only_a_machine_that_is_off_or_deleted_is_proven_dead() {
     for (cloud, id) in clouds(&fake).await {
         for (power, expected) in [
             (Runs::On, InstanceStatus::There),
-            (Runs::Between, InstanceStatus::There),
+            (Runs::Stopping, InstanceStatus::There),
             (Runs::Off, InstanceStatus::Gone),
         ] {
             fake.state().machines = [("n2".to_owned(), (None, power))].into();
@@ -207,10 +207,10 @@ async fn machines_of_pools_are_started_and_stopped() {
         ];
         assert_eq!(found, expected);
         assert!(!listed[0].size.is_empty() && !listed[0].size.contains('/'));
-        fake.state().full = true;
+        fake.state().is_full = true;
         let result = cloud.start(&listed[1]).await;
         assert!(matches!(result, Ok(Started::NoCapacity(_))), "{result:?}");
-        fake.state().full = false;
+        fake.state().is_full = false;
         assert_eq!(cloud.start(&listed[1]).await, Ok(Started::Yes));
         assert_eq!(fake.state().machines["n2"].1, Runs::On);
         cloud.stop(&listed[1]).await.unwrap();
@@ -243,13 +243,13 @@ async fn a_scale_set_grows_with_each_start_and_shrinks_with_a_stop() {
             with.count()
         };
         fake.state().machines = [("n1".to_owned(), (Some("main"), Runs::On))].into();
-        fake.state().set = Some(0);
+        fake.state().scale_set_size = Some(0);
         let empty = list().await;
         assert!(empty.iter().all(|one| one.power == Power::Place));
         assert!(empty.len() >= 5, "{empty:?}");
         let (one, other) = tokio::join!(cloud.start(&empty[0]), cloud.start(&empty[1]));
         assert_eq!((one, other), (Ok(Started::Yes), Ok(Started::Yes)));
-        assert_eq!(fake.state().set, Some(2));
+        assert_eq!(fake.state().scale_set_size, Some(2));
         assert_eq!(count(&list().await, Power::Awaited), 2);
         for name in ["batch-0", "batch-1"] {
             let made = (Some("batch"), Runs::On);
@@ -271,7 +271,7 @@ async fn a_scale_set_that_cannot_grow_says_why() {
     let fake = Server::start();
     for (cloud, _) in clouds(&fake).await {
         fake.state().machines = [("n1".to_owned(), (Some("main"), Runs::On))].into();
-        (fake.state().set, fake.state().full) = (Some(0), true);
+        (fake.state().scale_set_size, fake.state().is_full) = (Some(0), true);
         let next = async || {
             let machines = cloud.machines().await.unwrap().unwrap();
             let mut of_set = machines.into_iter().filter(|one| one.pool == "batch");
@@ -282,9 +282,9 @@ async fn a_scale_set_that_cannot_grow_says_why() {
         assert_eq!(awaited.power, Power::Awaited);
         let result = cloud.start(&awaited).await;
         assert!(matches!(result, Ok(Started::NoCapacity(_))), "{result:?}");
-        fake.state().full = false;
+        fake.state().is_full = false;
         assert_eq!(cloud.start(&awaited).await, Ok(Started::Yes));
-        assert_eq!(fake.state().set, Some(1), "it got no second machine");
+        assert_eq!(fake.state().scale_set_size, Some(1), "it got no second machine");
     }
 }
 
@@ -293,15 +293,15 @@ async fn a_machine_that_azure_could_not_make_is_started_like_one_that_is_off() {
     let fake = Server::start();
     let cloud = azure(&fake).await;
     fake.state().machines = [("batch-0".to_owned(), (Some("batch"), Runs::Off))].into();
-    (fake.state().set, fake.state().full) = (Some(1), true);
-    fake.state().refused.insert("batch-0".to_owned());
+    (fake.state().scale_set_size, fake.state().is_full) = (Some(1), true);
+    fake.state().failed_starts.insert("batch-0".to_owned());
     let machine = cloud.machines().await.unwrap().unwrap().remove(0);
     assert_eq!((&*machine.name, machine.power), ("batch-0", Power::Off));
     let status = cloud.instance_status(&machine.id, "boot").await;
     assert_eq!(status, Ok(InstanceStatus::There), "that is no proof");
     let result = cloud.start(&machine).await;
     assert!(matches!(result, Ok(Started::NoCapacity(_))), "{result:?}");
-    fake.state().full = false;
+    fake.state().is_full = false;
     assert_eq!(cloud.start(&machine).await, Ok(Started::Yes));
 }
 
@@ -339,11 +339,11 @@ async fn each_cloud_is_asked_at_its_own_addresses() {
         assert_eq!(cloud.start(&machines[1]).await, Ok(Started::Yes));
         assert!(state.borrow().started.contains("n2"), "{provider:?}");
         // Notices need no identity.
-        state.borrow_mut().is_closed = true;
+        state.borrow_mut().has_no_identity = true;
         state.borrow_mut().token += 1;
         let _ = cloud.instance_status(&own, "boot").await;
         assert!(cloud.instance_status(&own, "boot").await.is_err());
-        state.borrow_mut().ends = [("n1".to_owned(), within(30))].into();
+        state.borrow_mut().terminations = [("n1".to_owned(), within(30))].into();
         assert!(seconds(cloud.notice().await.unwrap()) <= 30);
     }
 }

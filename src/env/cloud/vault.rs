@@ -265,7 +265,7 @@ pub(crate) mod tests {
             assert_contains(vault.write("new").await.unwrap_err(), to_write);
             state.borrow_mut().vault.rights = Rights::Nothing;
             assert_contains(vault.read().await.unwrap_err(), to_read);
-            state.borrow_mut().is_closed = true;
+            state.borrow_mut().has_no_identity = true;
             assert_contains(vault.read().await.unwrap_err(), "this machine has no");
             let (other, _) = fake(&format!("{address}2"), "old");
             assert_contains(other.read().await.unwrap_err(), "NotFound");

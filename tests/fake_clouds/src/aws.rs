@@ -7,17 +7,17 @@ use bytes::Bytes;
 use hyper::Request;
 use serde_json::json;
 
-use crate::{Answer, Power, State, header, is_at, refuse, text_response};
+use crate::{Answer, Power, State, header, is_for_host, refuse, text_response};
 
 pub(crate) fn metadata(state: &mut State, caller: &str, request: &Request<Bytes>) -> Answer {
     let path = request.uri().path();
     if path == "/latest/api/token" {
         let ttl = header(request, "x-aws-ec2-metadata-token-ttl-seconds");
-        let is_good = ttl
+        let is_valid = ttl
             .parse()
             .is_ok_and(|ttl: u32| (1..=21_600).contains(&ttl));
         return match request.method().as_str() {
-            "PUT" if is_good => text_response(200, format!("t{}", state.token)),
+            "PUT" if is_valid => text_response(200, format!("t{}", state.token)),
             "PUT" => refuse(400, "Bad Request"),
             _ => refuse(405, "Not Allowed"),
         };
@@ -25,18 +25,18 @@ pub(crate) fn metadata(state: &mut State, caller: &str, request: &Request<Bytes>
     if header(request, "x-aws-ec2-metadata-token") != format!("t{}", state.token) {
         return refuse(401, "Unauthorized");
     }
-    let found = match path.trim_start_matches("/latest/") {
+    let body = match path.trim_start_matches("/latest/") {
         "dynamic/instance-identity/document" => Some(
             json!({"instanceId": format!("i-{caller}"), "region": "eu-west-1", "availabilityZone": "eu-west-1a",
                 "architecture": "x86_64"})
             .to_string(),
         ),
-        "meta-data/spot/instance-action" => state.end(caller).map(|at| {
+        "meta-data/spot/instance-action" => state.deliver_notice(caller).map(|at| {
             let at = at.strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
             json!({"action": "stop", "time": at}).to_string()
         }),
         "meta-data/events/recommendations/rebalance" => state.rebalance.clone(),
-        _ if state.is_closed => None,
+        _ if state.has_no_identity => None,
         "meta-data/iam/security-credentials/" => Some("kagero".to_owned()),
         "meta-data/iam/security-credentials/kagero" => Some(
             json!({"Code": "Success", "Type": "AWS-HMAC", "AccessKeyId": "me", "SecretAccessKey": "secret", "Token": "session",
@@ -45,7 +45,7 @@ pub(crate) fn metadata(state: &mut State, caller: &str, request: &Request<Bytes>
         ),
         _ => None,
     };
-    match found {
+    match body {
         Some(text) => text_response(200, text),
         None => text_response(404, "<html>404 - Not Found</html>"),
     }
@@ -65,37 +65,37 @@ fn error_response(code: &str) -> Answer {
 pub(crate) fn api(state: &mut State, request: &Request<Bytes>) -> Answer {
     let form = url::form_urlencoded::parse(request.body());
     let form: BTreeMap<_, _> = form.into_owned().collect();
-    let value = |name: &str| form.get(name).map_or("", String::as_str);
-    let service = if value("Version") == "2011-01-01" {
+    let parameter = |name: &str| form.get(name).map_or("", String::as_str);
+    let service = if parameter("Version") == "2011-01-01" {
         "autoscaling"
     } else {
         "ec2"
     };
-    if !is_at(request, &[&format!("{service}.eu-west-1.amazonaws.com")]) {
+    if !is_for_host(request, &[&format!("{service}.eu-west-1.amazonaws.com")]) {
         return refuse(404, "no such host");
     }
     if !is_signed(state, request, "eu-west-1", service) {
         return error_response("AuthFailure");
     }
     if service == "autoscaling" {
-        return scaling(state, &value);
+        return auto_scaling_api(state, &parameter);
     }
-    if value("Version") != "2016-11-15" {
+    if parameter("Version") != "2016-11-15" {
         return error_response("InvalidParameterValue");
     }
-    let id = value("InstanceId.1").trim_start_matches("i-");
+    let id = parameter("InstanceId.1").trim_start_matches("i-");
     if !id.is_empty() && !state.machines.contains_key(id) {
         return error_response("InvalidInstanceID.NotFound");
     }
-    match value("Action") {
+    match parameter("Action") {
         "StartInstances" if state.only_cloud_starts => error_response("IncorrectSpotRequestState"),
         "StartInstances" if state.start(id) => text_response(200, "<StartInstancesResponse/>"),
         "StartInstances" => error_response("InsufficientInstanceCapacity"),
         "StopInstances" => {
-            state.machines.get_mut(id).expect("it exists").1 = Power::Off;
+            state.machines.get_mut(id).expect("the machine exists").1 = Power::Off;
             text_response(200, "<StopInstancesResponse/>")
         }
-        "DescribeInstances" => text_response(200, described(state, id)),
+        "DescribeInstances" => text_response(200, describe_instances(state, id)),
         _ => error_response("InvalidAction"),
     }
 }
@@ -107,10 +107,10 @@ pub(crate) fn is_signed(
     region: &str,
     service: &str,
 ) -> bool {
-    let signed = header(request, "authorization");
-    !state.is_closed
-        && signed.contains("Credential=me/")
-        && signed.contains(&format!("/{region}/{service}/aws4_request"))
+    let authorization = header(request, "authorization");
+    !state.has_no_identity
+        && authorization.contains("Credential=me/")
+        && authorization.contains(&format!("/{region}/{service}/aws4_request"))
         && header(request, "x-amz-security-token") == "session"
         && header(request, "x-amz-content-sha256") == hash(request.body())
 }
@@ -125,7 +125,7 @@ fn hash(body: &[u8]) -> String {
 }
 
 /// EC2's list of instances: the one with this id, or without an id, all that belong to a pool.
-fn described(state: &State, id: &str) -> String {
+fn describe_instances(state: &State, id: &str) -> String {
     let mut text = String::from(
         "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<DescribeInstancesResponse xmlns=\"http://ec2.amazonaws.com/doc/2016-11-15/\"><requestId>r</requestId><reservationSet>",
     );
@@ -135,12 +135,12 @@ fn described(state: &State, id: &str) -> String {
         }
         let power = match power {
             Power::On => "<code>16</code><name>running</name>",
-            Power::Between => "<code>64</code><name>stopping</name>",
+            Power::Stopping => "<code>64</code><name>stopping</name>",
             Power::Off => "<code>80</code><name>stopped</name>",
         };
         let tags = pool.map(|pool| format!("<item><key>kagero-pool</key><value>{pool}</value></item><item><key>Name</key><value>{name}</value></item>"));
-        let set = "<item><key>aws:autoscaling:groupName</key><value>batch</value></item>";
-        let tags = tags.map(|tags| tags + if name.starts_with("batch") { set } else { "" });
+        let group_tag = "<item><key>aws:autoscaling:groupName</key><value>batch</value></item>";
+        let tags = tags.map(|tags| tags + if name.starts_with("batch") { group_tag } else { "" });
         write!(text, "<item><reservationId>r-1</reservationId><groupSet/><instancesSet><item><instanceId>i-{name}</instanceId>\
             <instanceState>{power}</instanceState><instanceType>t4g.small</instanceType><placement><availabilityZone>eu-west-1a</availabilityZone>\
             <tenancy>default</tenancy></placement><tagSet>{}</tagSet><hibernationOptions><configured>false</configured></hibernationOptions>\
@@ -150,18 +150,18 @@ fn described(state: &State, id: &str) -> String {
 }
 
 /// EC2 Auto Scaling, whose error format differs from EC2's.
-fn scaling<'a>(state: &mut State, value: &dyn Fn(&str) -> &'a str) -> Answer {
-    let refused = |code: &str| {
+fn auto_scaling_api<'a>(state: &mut State, parameter: &dyn Fn(&str) -> &'a str) -> Answer {
+    let scaling_error = |code: &str| {
         let error =
             format!("<Error><Type>Sender</Type><Code>{code}</Code><Message>no</Message></Error>");
         let text = format!("<ErrorResponse>{error}<RequestId>r</RequestId></ErrorResponse>");
         text_response(400, text)
     };
-    let all = value("Filters.member.1.Name") == "tag-key"
-        && value("Filters.member.1.Values.member.1") == "kagero-pool";
-    match (value("Action"), state.set) {
+    let asks_for_all_pools = parameter("Filters.member.1.Name") == "tag-key"
+        && parameter("Filters.member.1.Values.member.1") == "kagero-pool";
+    match (parameter("Action"), state.scale_set_size) {
         ("DescribeAutoScalingGroups", size)
-            if all || value("AutoScalingGroupNames.member.1") == "batch" =>
+            if asks_for_all_pools || parameter("AutoScalingGroupNames.member.1") == "batch" =>
         {
             let group = size.map(|size| {
                 format!("<member><AutoScalingGroupName>batch</AutoScalingGroupName><MinSize>0</MinSize><MaxSize>5</MaxSize>\
@@ -178,56 +178,56 @@ fn scaling<'a>(state: &mut State, value: &dyn Fn(&str) -> &'a str) -> Answer {
                 ),
             )
         }
-        ("SetDesiredCapacity", Some(_)) if value("AutoScalingGroupName") == "batch" => {
-            let wanted = value("DesiredCapacity").parse().ok();
-            let Some(wanted) = wanted.filter(|wanted| *wanted <= 5) else {
-                return refused("ValidationError");
+        ("SetDesiredCapacity", Some(_)) if parameter("AutoScalingGroupName") == "batch" => {
+            let capacity = parameter("DesiredCapacity").parse().ok();
+            let Some(capacity) = capacity.filter(|capacity| *capacity <= 5) else {
+                return scaling_error("ValidationError");
             };
-            state.set = Some(wanted);
+            state.scale_set_size = Some(capacity);
             text_response(200, "<SetDesiredCapacityResponse/>")
         }
-        ("DescribeScalingActivities", Some(_)) if value("AutoScalingGroupName") == "batch" => {
+        ("DescribeScalingActivities", Some(_)) if parameter("AutoScalingGroupName") == "batch" => {
             text_response(200, activities(state))
         }
         ("TerminateInstanceInAutoScalingGroup", Some(size))
-            if value("ShouldDecrementDesiredCapacity") == "true" =>
+            if parameter("ShouldDecrementDesiredCapacity") == "true" =>
         {
-            let id = value("InstanceId").trim_start_matches("i-");
+            let id = parameter("InstanceId").trim_start_matches("i-");
             if state.machines.remove(id).is_none() {
-                return refused("ValidationError");
+                return scaling_error("ValidationError");
             }
-            state.set = Some(size - 1);
+            state.scale_set_size = Some(size - 1);
             text_response(200, "<TerminateInstanceInAutoScalingGroupResponse/>")
         }
-        _ => refused("InvalidAction"),
+        _ => scaling_error("InvalidAction"),
     }
 }
 
 /// The scale set's activities: it has created a machine, deleted it, and is trying to create the next one.
 fn activities(state: &State) -> String {
-    let activity = |minute: u8, what: &str, code: &str, why: &str| {
-        let message = format!("<StatusMessage>{why}</StatusMessage>");
-        let message = if why.is_empty() { "" } else { &message };
+    let activity = |minute: u8, description: &str, code: &str, reason: &str| {
+        let message = format!("<StatusMessage>{reason}</StatusMessage>");
+        let message = if reason.is_empty() { "" } else { &message };
         format!(
             "<member><ActivityId>a{minute}</ActivityId><AutoScalingGroupName>batch</AutoScalingGroupName><Cause>c</Cause><Details>{{}}</Details>\
-            <Description>{what}</Description><Progress>50</Progress><StartTime>2026-11-05T08:{minute}:07.882Z</StartTime>\
+            <Description>{description}</Description><Progress>50</Progress><StartTime>2026-11-05T08:{minute}:07.882Z</StartTime>\
             <StatusCode>{code}</StatusCode>{message}</member>"
         )
     };
-    let full = "Could not launch Spot Instances. InsufficientInstanceCapacity - There is no Spot capacity available that matches your request. \
+    let no_capacity = "Could not launch Spot Instances. InsufficientInstanceCapacity - There is no Spot capacity available that matches your request. \
         Launching EC2 instance failed.";
-    let next = if state.full {
-        let what = format!("Launching a new EC2 instance.  Status Reason: {full}");
-        activity(22, &what, "Failed", full)
+    let next = if state.is_full {
+        let description = format!("Launching a new EC2 instance.  Status Reason: {no_capacity}");
+        activity(22, &description, "Failed", no_capacity)
     } else {
-        let what = "Launching a new EC2 instance: i-batch";
-        activity(22, what, "PreInService", "")
+        let description = "Launching a new EC2 instance: i-batch";
+        activity(22, description, "PreInService", "")
     };
     let deleted = activity(33, "Terminating EC2 instance: i-old", "Successful", "");
-    let made = activity(11, "Launching a new EC2 instance: i-old", "Successful", "");
+    let created = activity(11, "Launching a new EC2 instance: i-old", "Successful", "");
     format!(
         "<DescribeScalingActivitiesResponse xmlns=\"http://autoscaling.amazonaws.com/doc/2011-01-01/\"><DescribeScalingActivitiesResult>\
-        <Activities>{deleted}{next}{made}</Activities></DescribeScalingActivitiesResult><ResponseMetadata><RequestId>r</RequestId>\
+        <Activities>{deleted}{next}{created}</Activities></DescribeScalingActivitiesResult><ResponseMetadata><RequestId>r</RequestId>\
         </ResponseMetadata></DescribeScalingActivitiesResponse>"
     )
 }

@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use crate::{
-    Answer, Power, State, asks, header, json_response, origin, refuse, sent, text_response, with,
+    Answer, Power, State, has_query_pair, header, json_response, origin, refuse, json_body, text_response, with_header,
 };
 
 /// The subscription and resource group.
@@ -23,25 +23,25 @@ pub(crate) fn metadata(state: &mut State, caller: &str, request: &Request<Bytes>
     if header(request, "metadata") != "true" {
         return refuse(400, "Required metadata header not specified");
     }
-    let is_version = |version: &str| asks(request, &format!("api-version={version}"));
+    let is_version = |version: &str| has_query_pair(request, &format!("api-version={version}"));
     match (request.method().as_str(), request.uri().path()) {
         ("GET", "/metadata/instance/compute") if is_version("2021-02-01") => json_response(json!({
             "name": caller, "subscriptionId": "s1", "resourceGroupName": "rg", "azEnvironment": "AzurePublicCloud",
             "resourceId": format!("{GROUP}/providers/Microsoft.Compute/virtualMachines/{caller}"),
         })),
         ("GET", "/metadata/identity/oauth2/token") if is_version("2018-02-01") => {
-            if state.is_closed {
+            if state.has_no_identity {
                 return refuse(400, "Identity not found");
             }
-            let is_for_vaults = asks(request, "resource=https://vault.azure.net");
+            let is_for_vaults = has_query_pair(request, "resource=https://vault.azure.net");
             let audience = if is_for_vaults { "vault" } else { "t" };
             let token = format!("{audience}{}", state.token);
             json_response(json!({"access_token": token, "expires_on": "4000000000"}))
         }
         ("GET", "/metadata/scheduledevents") if is_version("2020-07-01") => {
-            state.end(caller);
+            state.deliver_notice(caller);
             // Every machine of a group receives the events of all machines in the group.
-            let ends = state.ends.iter().map(|(name, at)| {
+            let preemptions = state.terminations.iter().map(|(name, at)| {
                 event(
                     &format!("end-{name}"),
                     "Preempt",
@@ -50,11 +50,11 @@ pub(crate) fn metadata(state: &mut State, caller: &str, request: &Request<Bytes>
                     Some(*at),
                 )
             });
-            let events: Vec<_> = state.events.iter().cloned().chain(ends).collect();
+            let events: Vec<_> = state.events.iter().cloned().chain(preemptions).collect();
             json_response(json!({"DocumentIncarnation": 1, "Events": events}))
         }
         ("POST", "/metadata/scheduledevents") if is_version("2020-07-01") => {
-            let body = sent(request);
+            let body = json_body(request);
             let starts = body["StartRequests"].as_array().into_iter().flatten();
             let ids = starts.filter_map(|start| start["EventId"].as_str());
             state.acknowledged.extend(ids.map(str::to_owned));
@@ -71,41 +71,41 @@ pub(crate) fn api(state: &mut State, request: &Request<Bytes>) -> Answer {
     // Azure ignores the case of the group's name.
     let path = &request.uri().path().replace("/RG/", "/rg/");
     if let Some(name) = path.strip_prefix("/operations/") {
-        return json_response(if state.refused.contains(name) {
+        return json_response(if state.failed_starts.contains(name) {
             json!({"status": "Failed", "error": {"code": "AllocationFailed", "message": "no room"}})
         } else {
             json!({"status": "Succeeded"})
         });
     }
-    if !asks(request, "api-version=2022-03-01") {
+    if !has_query_pair(request, "api-version=2022-03-01") {
         return refuse(400, "InvalidApiVersionParameter");
     }
-    let sets = format!("{GROUP}/providers/Microsoft.Compute/virtualMachineScaleSets");
-    if let Some(rest) = path.strip_prefix(&sets) {
-        return scale_sets(state, request, rest, &sets);
+    let sets_path = format!("{GROUP}/providers/Microsoft.Compute/virtualMachineScaleSets");
+    if let Some(rest) = path.strip_prefix(&sets_path) {
+        return scale_sets_api(state, request, rest, &sets_path);
     }
-    let all = format!("{GROUP}/providers/Microsoft.Compute/virtualMachines");
-    let Some(rest) = path.strip_prefix(&all) else {
+    let machines_path = format!("{GROUP}/providers/Microsoft.Compute/virtualMachines");
+    let Some(rest) = path.strip_prefix(&machines_path) else {
         return refuse(404, "ResourceGroupNotFound");
     };
     if rest.is_empty() {
-        let single = state.machines.iter();
-        let single = single.filter(|(name, _)| !name.starts_with("batch"));
-        let machines = single.map(|(name, (pool, _))| {
+        let standalone = state.machines.iter();
+        let standalone = standalone.filter(|(name, _)| !name.starts_with("batch"));
+        let machines = standalone.map(|(name, (pool, _))| {
             let tags = pool.map(|pool| json!({ "kagero-pool": pool }));
-            json!({"id": format!("{all}/{name}"), "name": name, "tags": tags,
+            json!({"id": format!("{machines_path}/{name}"), "name": name, "tags": tags,
                 "properties": {"hardwareProfile": {"vmSize": "Standard_B2s"}}})
         });
         return json_response(json!({ "value": machines.collect::<Vec<_>>() }));
     }
     let mut parts = rest.trim_start_matches('/').split('/');
     let (name, verb) = (parts.next().unwrap_or_default(), parts.next());
-    machine(state, request, name, verb)
+    machine_api(state, request, name, verb)
 }
 
-fn machine(state: &mut State, request: &Request<Bytes>, name: &str, verb: Option<&str>) -> Answer {
+fn machine_api(state: &mut State, request: &Request<Bytes>, name: &str, verb: Option<&str>) -> Answer {
     // A scale set keeps a machine that it could not create. Such a machine has no power state.
-    let is_missing = name.starts_with("batch") && state.refused.contains(name);
+    let is_missing = name.starts_with("batch") && state.failed_starts.contains(name);
     let Some((_, power)) = state.machines.get_mut(name) else {
         return refuse(404, "ResourceNotFound");
     };
@@ -119,7 +119,7 @@ fn machine(state: &mut State, request: &Request<Bytes>, name: &str, verb: Option
         ("GET", Some("instanceView")) => {
             let code = match power {
                 Power::On => "running",
-                Power::Between => "deallocating",
+                Power::Stopping => "deallocating",
                 Power::Off => "deallocated",
             };
             let codes = [
@@ -133,7 +133,7 @@ fn machine(state: &mut State, request: &Request<Bytes>, name: &str, verb: Option
             // The request is always accepted; the operation reports its result later.
             state.start(name);
             let operation = format!("{}/operations/{name}", origin(request));
-            with(text_response(202, ""), "azure-asyncoperation", &operation)
+            with_header(text_response(202, ""), "azure-asyncoperation", &operation)
         }
         ("POST", Some("deallocate")) => {
             *power = Power::Off;
@@ -144,43 +144,43 @@ fn machine(state: &mut State, request: &Request<Bytes>, name: &str, verb: Option
 }
 
 /// The API of scale sets, including the machines that are listed only there.
-fn scale_sets(state: &mut State, request: &Request<Bytes>, rest: &str, sets: &str) -> Answer {
-    let Some(size) = state.set else {
+fn scale_sets_api(state: &mut State, request: &Request<Bytes>, rest: &str, sets_path: &str) -> Answer {
+    let Some(size) = state.scale_set_size else {
         return json_response(json!({ "value": [] }));
     };
-    let set = |size: usize| {
-        json!({"id": format!("{sets}/batch").replace("/rg/", "/RG/"), "name": "batch", "tags": {"kagero-pool": "batch"},
+    let scale_set = |size: usize| {
+        json!({"id": format!("{sets_path}/batch").replace("/rg/", "/RG/"), "name": "batch", "tags": {"kagero-pool": "batch"},
             "sku": {"name": "Standard_B2s", "tier": "Standard", "capacity": size}, "properties": {"orchestrationMode": "Uniform"}})
     };
     let parts: Vec<_> = rest.split('/').skip(1).collect();
     match (request.method().as_str(), parts.as_slice()) {
-        ("GET", []) => json_response(json!({ "value": [set(size)] })),
-        ("GET", ["batch"]) => json_response(set(size)),
+        ("GET", []) => json_response(json!({ "value": [scale_set(size)] })),
+        ("GET", ["batch"]) => json_response(scale_set(size)),
         ("PATCH", ["batch"]) => {
-            let sku = &sent(request)["sku"];
-            let is_whole = sku["name"] == "Standard_B2s" && sku["tier"] == "Standard";
-            let Some(wanted) = sku["capacity"].as_u64().filter(|_| is_whole) else {
+            let sku = &json_body(request)["sku"];
+            let is_complete = sku["name"] == "Standard_B2s" && sku["tier"] == "Standard";
+            let Some(capacity) = sku["capacity"].as_u64().filter(|_| is_complete) else {
                 return refuse(400, "InvalidParameter");
             };
-            state.set = Some(wanted as usize);
+            state.scale_set_size = Some(capacity as usize);
             // The request is always accepted; the operation reports its result later.
-            if state.full {
-                state.refused.insert("batch".to_owned());
+            if state.is_full {
+                state.failed_starts.insert("batch".to_owned());
             } else {
-                state.refused.remove("batch");
+                state.failed_starts.remove("batch");
             }
             let operation = format!("{}/operations/batch", origin(request));
-            let accepted = text_response(202, set(size).to_string());
-            with(accepted, "azure-asyncoperation", &operation)
+            let accepted = text_response(202, scale_set(size).to_string());
+            with_header(accepted, "azure-asyncoperation", &operation)
         }
         ("GET", ["batch", "virtualMachines"]) => {
             let machines = state.machines.keys();
             let machines = machines.filter(|name| name.starts_with("batch")).map(|name| {
-                json!({"id": format!("{sets}/batch/virtualMachines/{name}"), "name": name, "sku": {"name": "Standard_B2s"}})
+                json!({"id": format!("{sets_path}/batch/virtualMachines/{name}"), "name": name, "sku": {"name": "Standard_B2s"}})
             });
             json_response(json!({ "value": machines.collect::<Vec<_>>() }))
         }
-        (_, ["batch", "virtualMachines", name, verb]) => machine(state, request, name, Some(verb)),
+        (_, ["batch", "virtualMachines", name, verb]) => machine_api(state, request, name, Some(verb)),
         _ => refuse(404, "ResourceNotFound"),
     }
 }

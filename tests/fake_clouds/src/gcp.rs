@@ -4,7 +4,7 @@ use bytes::Bytes;
 use hyper::Request;
 use serde_json::{Value, json};
 
-use crate::{Answer, Power, State, asks, header, json_response, refuse, sent, text_response, with};
+use crate::{Answer, Power, State, has_query_pair, header, json_response, refuse, json_body, text_response, with_header};
 
 /// The project's URL, as it appears in links.
 const PROJECT: &str = "https://www.googleapis.com/compute/v1/projects/p";
@@ -18,29 +18,29 @@ pub(crate) fn metadata(state: &mut State, caller: &str, request: &Request<Bytes>
         "instance/zone" => "projects/7/zones/europe-west1-b".to_owned(),
         "project/project-id" => "p".to_owned(),
         "instance/name" => caller.to_owned(),
-        "instance/preempted" if state.end(caller).is_some() => "TRUE".to_owned(),
+        "instance/preempted" if state.deliver_notice(caller).is_some() => "TRUE".to_owned(),
         "instance/preempted" => "FALSE".to_owned(),
         "instance/maintenance-event" => state.maintenance.unwrap_or("NONE").to_owned(),
-        "instance/service-accounts/default/token" if !state.is_closed => {
+        "instance/service-accounts/default/token" if !state.has_no_identity => {
             let token = format!("t{}", state.token);
             json!({"access_token": token, "expires_in": 3_599, "token_type": "Bearer"}).to_string()
         }
         _ => return refuse(404, "not found"),
     };
-    with(text_response(200, text), "metadata-flavor", "Google")
+    with_header(text_response(200, text), "metadata-flavor", "Google")
 }
 
 fn instance(name: &str, (pool, power): &(Option<&str>, Power)) -> Value {
     let status = match power {
         Power::On => "RUNNING",
-        Power::Between => "STOPPING",
+        Power::Stopping => "STOPPING",
         Power::Off => "TERMINATED",
     };
     let labels = pool.map(|pool| json!({ "kagero-pool": pool }));
-    let made_by = "projects/7/zones/europe-west1-b/instanceGroupManagers/batch";
+    let creator = "projects/7/zones/europe-west1-b/instanceGroupManagers/batch";
     let items = name
         .starts_with("batch")
-        .then(|| json!([{"key": "created-by", "value": made_by}]));
+        .then(|| json!([{"key": "created-by", "value": creator}]));
     json!({"name": name, "status": status, "metadata": {"items": items.unwrap_or(json!([]))},
         "zone": format!("{PROJECT}/zones/europe-west1-b"),
         "machineType": format!("{PROJECT}/zones/europe-west1-b/machineTypes/e2-small"), "labels": labels.unwrap_or(json!({}))})
@@ -52,31 +52,31 @@ pub(crate) fn api(state: &mut State, request: &Request<Bytes>) -> Answer {
     }
     let path = request.uri().path();
     let path = path.trim_start_matches("/compute/v1/projects/p/");
-    if path == "aggregated/instances" && asks(request, "filter=labels.kagero-pool:*") {
-        let ours = state.machines.iter();
-        let ours = ours.filter(|(_, (pool, _))| pool.is_some());
-        let ours: Vec<_> = ours
+    if path == "aggregated/instances" && has_query_pair(request, "filter=labels.kagero-pool:*") {
+        let pooled = state.machines.iter();
+        let pooled = pooled.filter(|(_, (pool, _))| pool.is_some());
+        let pooled: Vec<_> = pooled
             .map(|(name, machine)| instance(name, machine))
             .collect();
         let empty = json!({"warning": {"code": "NO_RESULTS_ON_PAGE"}});
         return json_response(
-            json!({"items": {"zones/a": empty, "zones/europe-west1-b": {"instances": ours}}}),
+            json!({"items": {"zones/a": empty, "zones/europe-west1-b": {"instances": pooled}}}),
         );
     }
     if path == "aggregated/instanceGroupManagers" {
-        let all = |size| json!({ "instanceGroupManagers": [group(size)] });
-        let zone = state.set.map_or(json!({}), all);
+        let managers = |size| json!({ "instanceGroupManagers": [group(size)] });
+        let zone = state.scale_set_size.map_or(json!({}), managers);
         return json_response(json!({"items": {"zones/europe-west1-b": zone}}));
     }
     let Some(path) = path.strip_prefix("zones/europe-west1-b/") else {
         return refuse(404, "notFound");
     };
-    if let (Some(verb), Some(size)) = (path.strip_prefix("instanceGroupManagers/batch"), state.set)
+    if let (Some(verb), Some(size)) = (path.strip_prefix("instanceGroupManagers/batch"), state.scale_set_size)
     {
-        return batch(state, request, verb, size);
+        return instance_group_api(state, request, verb, size);
     }
     if let Some(name) = path.strip_prefix("operations/") {
-        return json_response(if state.refused.contains(name) {
+        return json_response(if state.failed_starts.contains(name) {
             let error = json!({"code": "ZONE_RESOURCE_POOL_EXHAUSTED", "message": "no room"});
             json!({"status": "DONE", "error": {"errors": [error]}})
         } else {
@@ -111,8 +111,8 @@ fn group(size: usize) -> Value {
 }
 
 /// The managed instance group.
-fn batch(state: &mut State, request: &Request<Bytes>, verb: &str, size: usize) -> Answer {
-    let done = json!({"status": "RUNNING", "selfLink": ""});
+fn instance_group_api(state: &mut State, request: &Request<Bytes>, verb: &str, size: usize) -> Answer {
+    let operation = json!({"status": "RUNNING", "selfLink": ""});
     match (request.method().as_str(), verb) {
         ("GET", "") => json_response(group(size)),
         ("POST", "/resize") => {
@@ -121,29 +121,29 @@ fn batch(state: &mut State, request: &Request<Bytes>, verb: &str, size: usize) -
             let Some(size) = size.and_then(|size| size.parse().ok()) else {
                 return refuse(400, "required");
             };
-            state.set = Some(size);
-            json_response(done)
+            state.scale_set_size = Some(size);
+            json_response(operation)
         }
         ("POST", "/listManagedInstances") => {
-            let there = state.machines.keys();
-            let there = there.filter(|name| name.starts_with("batch")).count();
-            let made = json!({"currentAction": "NONE", "instanceStatus": "RUNNING"});
+            let existing = state.machines.keys();
+            let existing = existing.filter(|name| name.starts_with("batch")).count();
+            let running = json!({"currentAction": "NONE", "instanceStatus": "RUNNING"});
             let error = json!({"code": "ZONE_RESOURCE_POOL_EXHAUSTED", "message": "no room"});
-            let errors = if state.full { vec![error] } else { vec![] };
+            let errors = if state.is_full { vec![error] } else { vec![] };
             let attempt = json!({"errors": {"errors": errors}});
-            let wanted = json!({"currentAction": "CREATING", "lastAttempt": attempt});
-            let machines = (0..size).map(|number| if number < there { &made } else { &wanted });
+            let creating = json!({"currentAction": "CREATING", "lastAttempt": attempt});
+            let machines = (0..size).map(|number| if number < existing { &running } else { &creating });
             json_response(json!({ "managedInstances": machines.collect::<Vec<_>>() }))
         }
         ("POST", "/deleteInstances") => {
-            let body = sent(request);
+            let body = json_body(request);
             let name = body["instances"][0].as_str();
             let name = name.and_then(|name| name.strip_prefix("zones/europe-west1-b/instances/"));
             if name.and_then(|name| state.machines.remove(name)).is_none() {
                 return refuse(400, "invalid");
             }
-            state.set = Some(size - 1);
-            json_response(done)
+            state.scale_set_size = Some(size - 1);
+            json_response(operation)
         }
         _ => refuse(404, "notFound"),
     }

@@ -29,7 +29,7 @@ pub enum Power {
     /// It runs, or is starting.
     On,
     /// It is stopping.
-    Between,
+    Stopping,
     /// It is stopped.
     Off,
 }
@@ -40,9 +40,9 @@ pub struct State {
     /// Each machine's pool and power state.
     pub machines: BTreeMap<String, (Option<&'static str>, Power)>,
     /// The announced termination time of each machine that has one.
-    pub ends: BTreeMap<String, Timestamp>,
+    pub terminations: BTreeMap<String, Timestamp>,
     /// Machines that have received their termination notice.
-    pub heard: BTreeSet<String>,
+    pub notified: BTreeSet<String>,
     /// Additional scheduled events of Azure: see [`azure::event`].
     pub events: Vec<Value>,
     /// The rebalance recommendation that AWS returns.
@@ -50,25 +50,25 @@ pub struct State {
     /// The maintenance event that Google Cloud returns.
     pub maintenance: Option<&'static str>,
     /// The target size of the scale set `batch`, if it exists. Its machines have names that begin with `batch`.
-    pub set: Option<usize>,
+    pub scale_set_size: Option<usize>,
     /// Azure's events that were acknowledged.
     pub acknowledged: Vec<String>,
     /// Status codes with which the next requests to a metadata service fail.
     pub failures: Vec<u16>,
     /// The delay of the next request for Azure's events. The code that serves the fake does the waiting.
-    pub slow_first: Option<Duration>,
+    pub next_events_delay: Option<Duration>,
     /// The number of the currently valid token; all clouds share it.
     pub token: u32,
     /// The machines have no identity, so they may not use the API.
-    pub is_closed: bool,
+    pub has_no_identity: bool,
     /// The cloud has no capacity, so no machine can be started.
-    pub full: bool,
+    pub is_full: bool,
     /// Only EC2 itself may start machines.
     pub only_cloud_starts: bool,
     /// Machines that were started through the API.
     pub started: BTreeSet<String>,
     /// Machines whose last start failed for lack of capacity. Azure and Google report that only later.
-    pub refused: BTreeSet<String>,
+    pub failed_starts: BTreeSet<String>,
     /// The cluster's secret.
     pub vault: vaults::Vault,
 }
@@ -76,8 +76,8 @@ pub struct State {
 /// Whether a request is for the metadata service, which runs on the machine's own host.
 pub fn is_metadata(request: &Request<Bytes>) -> bool {
     let path = request.uri().path();
-    let starts = ["/metadata/", "/latest/", "/computeMetadata/"];
-    starts.iter().any(|start| path.starts_with(start))
+    let prefixes = ["/metadata/", "/latest/", "/computeMetadata/"];
+    prefixes.iter().any(|prefix| path.starts_with(prefix))
 }
 
 impl State {
@@ -98,19 +98,19 @@ impl State {
             _ => {}
         }
         let path = request.uri().path();
-        let local = "169.254.169.254";
+        let link_local = "169.254.169.254";
         match path.split('/').nth(1) {
-            Some("metadata") if is_at(request, &[local]) => azure::metadata(self, caller, request),
-            Some("latest") if is_at(request, &[local, "[fd00:ec2::254]"]) => {
+            Some("metadata") if is_for_host(request, &[link_local]) => azure::metadata(self, caller, request),
+            Some("latest") if is_for_host(request, &[link_local, "[fd00:ec2::254]"]) => {
                 aws::metadata(self, caller, request)
             }
-            Some("computeMetadata") if is_at(request, &["metadata.google.internal"]) => {
+            Some("computeMetadata") if is_for_host(request, &["metadata.google.internal"]) => {
                 gcp::metadata(self, caller, request)
             }
-            Some("subscriptions" | "operations") if is_at(request, &["management.azure.com"]) => {
+            Some("subscriptions" | "operations") if is_for_host(request, &["management.azure.com"]) => {
                 azure::api(self, request)
             }
-            Some("compute") if is_at(request, &["compute.googleapis.com"]) => {
+            Some("compute") if is_for_host(request, &["compute.googleapis.com"]) => {
                 gcp::api(self, request)
             }
             Some("") if request.method() == "POST" => aws::api(self, request),
@@ -119,22 +119,22 @@ impl State {
     }
 
     /// Returns this machine's termination time, and records that the machine has received the notice.
-    fn end(&mut self, caller: &str) -> Option<Timestamp> {
-        let end = self.ends.get(caller).copied();
-        if end.is_some() {
-            self.heard.insert(caller.to_owned());
+    fn deliver_notice(&mut self, caller: &str) -> Option<Timestamp> {
+        let deadline = self.terminations.get(caller).copied();
+        if deadline.is_some() {
+            self.notified.insert(caller.to_owned());
         }
-        end
+        deadline
     }
 
     /// Starts an existing machine, if the cloud has capacity.
     fn start(&mut self, name: &str) -> bool {
-        if self.full {
-            self.refused.insert(name.to_owned());
+        if self.is_full {
+            self.failed_starts.insert(name.to_owned());
             return false;
         }
-        self.refused.remove(name);
-        let (_, power) = self.machines.get_mut(name).expect("it exists");
+        self.failed_starts.remove(name);
+        let (_, power) = self.machines.get_mut(name).expect("the machine exists");
         if *power != Power::On {
             *power = Power::On;
             self.started.insert(name.to_owned());
@@ -144,12 +144,12 @@ impl State {
 
     /// Whether the API's token is the newest one.
     fn is_allowed(&self, request: &Request<Bytes>) -> bool {
-        !self.is_closed && header(request, "authorization") == format!("Bearer t{}", self.token)
+        !self.has_no_identity && header(request, "authorization") == format!("Bearer t{}", self.token)
     }
 }
 
 /// Whether a request went to one of these hosts. This cannot be checked for requests over loopback.
-fn is_at(request: &Request<Bytes>, hosts: &[&str]) -> bool {
+fn is_for_host(request: &Request<Bytes>, hosts: &[&str]) -> bool {
     let host = request.uri().host();
     host.is_none_or(|host| hosts.contains(&host))
 }
@@ -169,14 +169,14 @@ fn header<'a>(request: &'a Request<Bytes>, name: &str) -> &'a str {
     value.unwrap_or_default()
 }
 
-/// Whether a part of the query is exactly this.
-fn asks(request: &Request<Bytes>, query: &str) -> bool {
-    let all = request.uri().query().unwrap_or_default();
-    all.split('&').any(|part| part == query)
+/// Whether the query contains this `name=value` pair.
+fn has_query_pair(request: &Request<Bytes>, pair: &str) -> bool {
+    let query = request.uri().query().unwrap_or_default();
+    query.split('&').any(|part| part == pair)
 }
 
 /// The request's body as JSON; null if it is not JSON.
-fn sent(request: &Request<Bytes>) -> Value {
+fn json_body(request: &Request<Bytes>) -> Value {
     serde_json::from_slice(request.body()).unwrap_or_default()
 }
 
@@ -191,11 +191,11 @@ fn json_response(value: Value) -> Answer {
 }
 
 /// An error response.
-pub fn refuse(code: u16, why: &str) -> Answer {
-    text_response(code, json!({ "error": why }).to_string())
+pub fn refuse(code: u16, message: &str) -> Answer {
+    text_response(code, json!({ "error": message }).to_string())
 }
 
-fn with(mut answer: Answer, name: &'static str, value: &str) -> Answer {
+fn with_header(mut answer: Answer, name: &'static str, value: &str) -> Answer {
     let value = HeaderValue::from_str(value).expect("names and addresses fit into headers");
     answer
         .headers_mut()
@@ -216,13 +216,13 @@ mod tests {
     fn a_metadata_service_answers_at_its_own_address_and_with_its_header_only() {
         const EVENTS: &str = "/metadata/scheduledevents?api-version=2020-07-01";
         let mut state = State::default();
-        let mut ask = |host: &str, header| {
+        let mut status_code = |host: &str, header| {
             let request = get(&format!("{host}{EVENTS}"), header);
             state.answer("n1", &request).status().as_u16()
         };
-        assert_eq!(ask("http://169.254.169.254", ("metadata", "true")), 200);
-        assert_eq!(ask("", ("metadata", "true")), 200, "over loopback");
-        assert_eq!(ask("http://example.com", ("metadata", "true")), 404);
-        assert_eq!(ask("http://169.254.169.254", ("accept", "*/*")), 400);
+        assert_eq!(status_code("http://169.254.169.254", ("metadata", "true")), 200);
+        assert_eq!(status_code("", ("metadata", "true")), 200, "over loopback");
+        assert_eq!(status_code("http://example.com", ("metadata", "true")), 404);
+        assert_eq!(status_code("http://169.254.169.254", ("accept", "*/*")), 400);
     }
 }

@@ -20,19 +20,19 @@ use fake_clouds::{Answer, State, server};
 use hyper::Request;
 use jiff::Timestamp;
 
-const NOTICE: Duration = Duration::from_secs(30);
+const NOTICE_PERIOD: Duration = Duration::from_secs(30);
 
 fn answer(state: &mut State, machine: &str, folder: &Path, request: &Request<Bytes>) -> Answer {
     let announced = fs::metadata(folder.join(format!("{machine}.announced")));
     let at = announced.and_then(|file| file.modified()).ok();
-    let end = at.and_then(|at| Timestamp::try_from(at + NOTICE).ok());
-    state.ends = end
-        .map(|end| (machine.to_owned(), end))
+    let deadline = at.and_then(|at| Timestamp::try_from(at + NOTICE_PERIOD).ok());
+    state.terminations = deadline
+        .map(|deadline| (machine.to_owned(), deadline))
         .into_iter()
         .collect();
     let answer = state.answer(machine, request);
     let time_file = folder.join("told");
-    if state.heard.contains(machine) && !time_file.exists() {
+    if state.notified.contains(machine) && !time_file.exists() {
         let now = Timestamp::now().as_millisecond().to_string();
         fs::write(time_file, now).expect("the folder is the test's own");
     }
@@ -46,14 +46,14 @@ async fn main() {
     let listener =
         std::net::TcpListener::bind("169.254.169.254:80").expect("the machine's address");
     let state = State {
-        is_closed: true,
+        has_no_identity: true,
         ..State::default()
     };
     let state = Arc::new(Mutex::new(state));
-    let answers = move |request: Request<Bytes>| {
+    let handler = move |request: Request<Bytes>| {
         let mut state = state.lock().expect("nobody panicked");
         let answer = answer(&mut state, &machine, Path::new(&folder), &request);
         std::future::ready(answer)
     };
-    server::serve(listener, answers).await;
+    server::serve(listener, handler).await;
 }

@@ -32,15 +32,15 @@ impl Server {
     /// Starts a server with an empty state.
     pub fn start() -> Self {
         let listener = StdListener::bind("127.0.0.1:0").expect("a free port");
-        let address = listener.local_addr().expect("it is bound");
+        let address = listener.local_addr().expect("the listener is bound");
         let state = Arc::new(Mutex::new(State::default()));
         let shared = state.clone();
         let answer = move |request: Request<Bytes>| {
             let state = shared.clone();
             async move {
                 if request.uri().path() == "/metadata/scheduledevents" {
-                    let slow = lock(&state).slow_first.take();
-                    tokio::time::sleep(slow.unwrap_or_default()).await;
+                    let delay = lock(&state).next_events_delay.take();
+                    tokio::time::sleep(delay.unwrap_or_default()).await;
                 }
                 lock(&state).answer("n1", &request)
             }
@@ -74,7 +74,7 @@ where
     A: Fn(Request<Bytes>) -> F + Clone + Send + 'static,
     F: Future<Output = Answer> + Send,
 {
-    listener.set_nonblocking(true).expect("a listener can");
+    listener.set_nonblocking(true).expect("a listener can be non-blocking");
     let listener = TcpListener::from_std(listener).expect("inside a runtime");
     loop {
         let (stream, _) = listener.accept().await.expect("a connection");

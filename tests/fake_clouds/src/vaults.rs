@@ -7,7 +7,7 @@ use bytes::Bytes;
 use hyper::Request;
 use serde_json::json;
 
-use crate::{Answer, State, asks, header, json_response, refuse, sent};
+use crate::{Answer, State, has_query_pair, header, json_response, refuse, json_body};
 
 /// The secret's address in each cloud. Their region and project differ from the machine's own.
 pub const ADDRESSES: [&str; 3] = [
@@ -71,7 +71,7 @@ pub(crate) fn azure(state: &mut State, request: &Request<Bytes>) -> Answer {
     if header(request, "authorization") != format!("Bearer vault{}", state.token) {
         return refuse(401, "AKV10022: Invalid audience");
     }
-    if !asks(request, "api-version=7.4") {
+    if !has_query_pair(request, "api-version=7.4") {
         return refuse(400, "BadParameter");
     }
     match (request.method().as_str(), request.uri().path()) {
@@ -79,7 +79,7 @@ pub(crate) fn azure(state: &mut State, request: &Request<Bytes>) -> Answer {
             .vault
             .read(|text| json_response(json!({ "value": text }))),
         ("PUT", "/secrets/kagero") if is_json(request) => {
-            state.vault.write(sent(request)["value"].as_str())
+            state.vault.write(json_body(request)["value"].as_str())
         }
         _ => refuse(404, "SecretNotFound"),
     }
@@ -96,7 +96,7 @@ pub(crate) fn aws(state: &mut State, request: &Request<Bytes>) -> Answer {
     {
         return refuse(404, "UnknownOperationException");
     }
-    let (body, vault) = (sent(request), &mut state.vault);
+    let (body, vault) = (json_body(request), &mut state.vault);
     if body["SecretId"] != "shop/kagero" {
         return refuse(400, "ResourceNotFoundException");
     }
@@ -126,7 +126,7 @@ pub(crate) fn gcp(state: &mut State, request: &Request<Bytes>) -> Answer {
             .vault
             .read(|text| json_response(json!({"payload": {"data": BASE64_STANDARD.encode(text)}}))),
         ("POST", Some(":addVersion")) if is_json(request) => {
-            let body = sent(request);
+            let body = json_body(request);
             let data = body["payload"]["data"].as_str();
             let bytes = data.and_then(|data| BASE64_STANDARD.decode(data).ok());
             let text = bytes.and_then(|bytes| String::from_utf8(bytes).ok());

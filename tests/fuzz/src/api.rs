@@ -14,7 +14,7 @@ use actix_web::test::TestRequest;
 use serde_json::{Value, json};
 
 use crate::support::client::{self, TABLE};
-use crate::support::{Backend, GoBack, Keep};
+use crate::support::{Backend, RestoreState, SaveState};
 
 /// The content type of an object.
 pub const JSON: &str = "application/json";
@@ -24,7 +24,7 @@ const IDLE_TURNS: usize = 200;
 /// How many bytes of an open stream are read.
 const STREAM_BYTES_MAX: usize = 4 << 20;
 
-type Sent = Pin<Box<dyn Future<Output = Answer>>>;
+type AnswerFuture = Pin<Box<dyn Future<Output = Answer>>>;
 
 /// An answer.
 pub struct Answer {
@@ -36,7 +36,7 @@ pub struct Answer {
 pub struct Api {
     system: SystemRunner,
     backend: Addr<Backend>,
-    send: Box<dyn Fn(TestRequest) -> Sent>,
+    send: Box<dyn Fn(TestRequest) -> AnswerFuture>,
 }
 
 impl Answer {
@@ -47,17 +47,17 @@ impl Answer {
     }
 }
 
-/// Calls `ask` with this thread's application, after resetting the state to undo all earlier writes.
-pub fn with_api<T>(ask: impl FnOnce(&Api) -> T) -> T {
+/// Calls `action` with this thread's application, after resetting the state to undo all earlier writes.
+pub fn with_api<T>(action: impl FnOnce(&Api) -> T) -> T {
     thread_local! {
         // Never dropped, because actix-web would use other thread-local variables that may be gone by then.
         static API: OnceCell<ManuallyDrop<Api>> = const { OnceCell::new() };
     }
     API.with(|api| {
         let api = api.get_or_init(|| ManuallyDrop::new(Api::start()));
-        let restored = api.system.block_on(api.backend.send(GoBack));
+        let restored = api.system.block_on(api.backend.send(RestoreState));
         restored.expect("the backend runs as long as the thread");
-        ask(api)
+        action(api)
     })
 }
 
@@ -66,13 +66,13 @@ impl Api {
         let system = actix_rt::System::new();
         let (backend, api) = system.block_on(client::start());
         let api = Rc::new(api);
-        let send = move |request: TestRequest| -> Sent {
+        let send = move |request: TestRequest| -> AnswerFuture {
             let api = Rc::clone(&api);
             Box::pin(async move {
                 let response = actix_service::Service::call(&*api, request.to_request()).await;
                 let response = response.expect("the application answers its own errors");
                 let code = response.status().as_u16();
-                let body = read(response.into_body()).await;
+                let body = read_body(response.into_body()).await;
                 Answer { code, body }
             })
         };
@@ -81,22 +81,22 @@ impl Api {
             backend,
             send: Box::new(send),
         };
-        for (path, object) in objects() {
-            let made = api.ask("POST", path, JSON, object.to_string().as_bytes());
-            assert_eq!(made.code, 201, "{}", made.json());
+        for (path, object) in initial_objects() {
+            let created = api.request("POST", path, JSON, object.to_string().as_bytes());
+            assert_eq!(created.code, 201, "{}", created.json());
         }
-        let kept = api.system.block_on(api.backend.send(Keep));
-        kept.expect("the backend runs");
+        let saved = api.system.block_on(api.backend.send(SaveState));
+        saved.expect("the backend runs");
         api
     }
 
     /// Sends one request. An invalid method, URI or header value gives 400 without reaching the application.
-    pub fn ask(&self, method: &str, uri: &str, content_type: &str, body: &[u8]) -> Answer {
-        self.ask_as(method, uri, content_type, "", body)
+    pub fn request(&self, method: &str, uri: &str, content_type: &str, body: &[u8]) -> Answer {
+        self.request_accepting(method, uri, content_type, "", body)
     }
 
-    /// Like `ask`, with an `Accept` header.
-    pub fn ask_as(
+    /// Like `request`, with an `Accept` header.
+    pub fn request_accepting(
         &self,
         method: &str,
         uri: &str,
@@ -104,16 +104,16 @@ impl Api {
         accept: &str,
         body: &[u8],
     ) -> Answer {
-        let bad = || Answer {
+        let bad_request = || Answer {
             code: 400,
             body: Vec::new(),
         };
         let Ok(method) = Method::from_bytes(method.as_bytes()) else {
-            return bad();
+            return bad_request();
         };
         let headers = [content_type, accept].map(HeaderValue::from_str);
         let ([Ok(content_type), Ok(accept)], Ok(_)) = (headers, uri.parse::<Uri>()) else {
-            return bad();
+            return bad_request();
         };
         let mut request = TestRequest::with_uri(uri).method(method);
         request = request.insert_header(("content-type", content_type));
@@ -134,14 +134,14 @@ impl Api {
     }
 
     /// Checks an object that the API accepted: it can be read, printed, and written back unchanged.
-    pub fn is_sound(&self, uri: &str) {
-        let got = self.ask("GET", uri, JSON, b"");
-        assert_eq!(got.code, 200, "{uri}");
-        let object = got.json();
-        let table = self.ask_as("GET", uri, JSON, TABLE, b"");
+    pub fn assert_round_trip(&self, uri: &str) {
+        let fetched = self.request("GET", uri, JSON, b"");
+        assert_eq!(fetched.code, 200, "{uri}");
+        let object = fetched.json();
+        let table = self.request_accepting("GET", uri, JSON, TABLE, b"");
         assert_eq!(table.code, 200, "{uri}");
         assert_eq!(table.json()["kind"], "Table", "{uri}");
-        let put = self.ask("PUT", uri, JSON, &got.body);
+        let put = self.request("PUT", uri, JSON, &fetched.body);
         // Some resources do not support PUT.
         if put.code != 405 {
             assert_eq!(put.code, 200, "{}\nof {object}", put.json());
@@ -151,9 +151,9 @@ impl Api {
 }
 
 /// Reads a body to its end, or until it turns out to be an open stream.
-async fn read(mut body: BoxBody) -> Vec<u8> {
-    let mut read = Vec::new();
-    while read.len() < STREAM_BYTES_MAX {
+async fn read_body(mut body: BoxBody) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    while bytes.len() < STREAM_BYTES_MAX {
         let piece = std::future::poll_fn(|cx| Pin::new(&mut body).poll_next(cx));
         let idle = async {
             for _ in 0..IDLE_TURNS {
@@ -163,18 +163,18 @@ async fn read(mut body: BoxBody) -> Vec<u8> {
         tokio::select! {
             biased;
             piece = piece => match piece {
-                Some(Ok(piece)) => read.extend_from_slice(&piece),
-                Some(Err(error)) => panic!("an answer breaks off: {error}"),
+                Some(Ok(piece)) => bytes.extend_from_slice(&piece),
+                Some(Err(error)) => panic!("a response body breaks off: {error}"),
                 None => break,
             },
             () = idle => break,
         }
     }
-    read
+    bytes
 }
 
 /// The initial objects beside the namespace `default`: the path at which each is created, and its content.
-fn objects() -> [(&'static str, Value); 6] {
+fn initial_objects() -> [(&'static str, Value); 6] {
     let labels = json!({"app": "web", "tier": "front"});
     let spec = json!({
         "terminationGracePeriodSeconds": 2,

@@ -17,11 +17,11 @@ pub fn run(data: &[u8]) {
         _ => "application/yaml",
     };
     with_api(|api| {
-        let made = api.ask("POST", &collection, content_type, data);
-        if made.code == 201 {
-            let made = made.json();
-            let name = made["metadata"]["name"].as_str().expect("it has a name");
-            api.is_sound(&format!("{collection}/{name}"));
+        let created = api.request("POST", &collection, content_type, data);
+        if created.code == 201 {
+            let created = created.json();
+            let name = created["metadata"]["name"].as_str().expect("a created object has a name");
+            api.assert_round_trip(&format!("{collection}/{name}"));
         }
     });
 }
@@ -29,10 +29,10 @@ pub fn run(data: &[u8]) {
 /// The first kind that the input names.
 fn kind(data: &[u8]) -> &'static Kind {
     let text = String::from_utf8_lossy(&data[..data.len().min(KIND_BYTES_MAX)]);
-    let named = registry::kinds().iter();
-    let named = named.filter_map(|kind| Some((text.find(kind.kind)?, kind)));
-    let first = named.min_by_key(|(at, _)| *at).map(|(_, kind)| kind);
-    first.unwrap_or_else(|| registry::find("", "v1", "configmaps").expect("it is served"))
+    let mentions = registry::kinds().iter();
+    let mentions = mentions.filter_map(|kind| Some((text.find(kind.kind)?, kind)));
+    let first = mentions.min_by_key(|(at, _)| *at).map(|(_, kind)| kind);
+    first.unwrap_or_else(|| registry::find("", "v1", "configmaps").expect("ConfigMaps are served"))
 }
 
 /// The API path at which objects of a kind are created.

@@ -20,12 +20,12 @@ pub fn run(data: &[u8]) {
         "a": 1, "b": -2.5, "s": "web-1", "l": [3, 1, 2], "m": {"k": "v", "x-y": [1, {"z": null}]},
         "t": "2026-01-01T00:00:00Z", "d": "90s", "q": "1.5Gi", "ip": "10.0.0.1", "url": "https://a:1/b?c", "no": null,
     });
-    let before = json!({"a": 2, "l": []});
-    let compute = || {
-        let variables = [("self", object(&value)), ("oldSelf", object(&before))];
+    let old_value = json!({"a": 2, "l": []});
+    let evaluate = || {
+        let variables = [("self", object(&value)), ("oldSelf", object(&old_value))];
         let mut steps = STEPS_MAX;
-        let computed = program.run(BTreeMap::from(variables), &mut steps);
-        (computed.is_ok(), steps)
+        let result = program.run(BTreeMap::from(variables), &mut steps);
+        (result.is_ok(), steps)
     };
-    assert_eq!(compute(), compute(), "{text}");
+    assert_eq!(evaluate(), evaluate(), "{text}");
 }

@@ -30,24 +30,24 @@ pub fn run(data: &[u8]) {
     // Such a rule may rightly refuse an object that is written back unchanged: `self > oldSelf`.
     let has_transition_rule = schema.to_string().contains("oldSelf");
     with_api(|api| {
-        let defined = api.ask("POST", DEFINITIONS, JSON, definition.to_string().as_bytes());
+        let defined = api.request("POST", DEFINITIONS, JSON, definition.to_string().as_bytes());
         if defined.code != 201 {
             return;
         }
-        api.is_sound(&format!("{DEFINITIONS}/things.example.com"));
+        api.assert_round_trip(&format!("{DEFINITIONS}/things.example.com"));
         let object = format!("{THINGS}/t");
         for line in lines {
             let (format, body) = line.split_once(' ').unwrap_or_default();
             let answer = if format == "create" {
-                api.ask("POST", THINGS, JSON, body.as_bytes())
+                api.request("POST", THINGS, JSON, body.as_bytes())
             } else {
                 let (content_type, query) = content_type_and_query(format);
                 let uri = format!("{object}{query}");
-                api.ask("PATCH", &uri, &content_type, body.as_bytes())
+                api.request("PATCH", &uri, &content_type, body.as_bytes())
             };
-            let exists = || api.ask("GET", &object, "", b"").code == 200;
+            let exists = || api.request("GET", &object, "", b"").code == 200;
             if [200, 201].contains(&answer.code) && !has_transition_rule && exists() {
-                api.is_sound(&object);
+                api.assert_round_trip(&object);
             }
         }
     });

@@ -22,9 +22,9 @@ static MEMORY: Cap<System> = Cap::new(System, usize::MAX);
 
 static TARGET: OnceLock<Target> = OnceLock::new();
 
-fn choose() -> Target {
-    let wanted = std::env::var("KAGERO_FUZZ").unwrap_or_default();
-    let found = TARGETS.iter().find(|(name, _)| *name == wanted);
+fn choose_target() -> Target {
+    let target_name = std::env::var("KAGERO_FUZZ").unwrap_or_default();
+    let found = TARGETS.iter().find(|(name, _)| *name == target_name);
     let names = TARGETS.map(|(name, _)| name).join(", ");
     found
         .unwrap_or_else(|| panic!("KAGERO_FUZZ must be one of {names}"))
@@ -32,10 +32,10 @@ fn choose() -> Target {
 }
 
 fuzz_target!(|data: &[u8]| {
-    let target = TARGET.get_or_init(choose);
-    let allowed = MEMORY_BYTES_MAX + MEMORY_PER_BYTE_MAX * data.len();
+    let target = TARGET.get_or_init(choose_target);
+    let allowed_bytes = MEMORY_BYTES_MAX + MEMORY_PER_BYTE_MAX * data.len();
     // Setting the limit cannot fail, because it is never below the allocated size.
-    let _ = MEMORY.set_limit(MEMORY.allocated() + allowed);
+    let _ = MEMORY.set_limit(MEMORY.allocated() + allowed_bytes);
     target(data);
     let _ = MEMORY.set_limit(usize::MAX);
 });

@@ -11,7 +11,7 @@ use crate::body::collection;
 pub fn run(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     let mut lines = text.lines();
-    let (plural, below) = lines
+    let (plural, subpath) = lines
         .next()
         .unwrap_or_default()
         .split_once('/')
@@ -19,21 +19,21 @@ pub fn run(data: &[u8]) {
     let Some(kind) = registry::kinds().iter().find(|kind| kind.plural == plural) else {
         return;
     };
-    let name = below.split('/').next().unwrap_or_default();
-    let object = format!("{}/{name}", collection(kind));
-    let patched = format!("{}/{below}", collection(kind));
+    let name = subpath.split('/').next().unwrap_or_default();
+    let object_path = format!("{}/{name}", collection(kind));
+    let patch_path = format!("{}/{subpath}", collection(kind));
     with_api(|api| {
-        let mut taken = false;
+        let mut was_patched = false;
         for line in lines {
             let (format, patch) = line.split_once(' ').unwrap_or_default();
             let (content_type, query) = content_type_and_query(format);
-            let uri = format!("{patched}{query}");
-            let answer = api.ask("PATCH", &uri, &content_type, patch.as_bytes());
-            taken |= answer.code == 200;
+            let uri = format!("{patch_path}{query}");
+            let answer = api.request("PATCH", &uri, &content_type, patch.as_bytes());
+            was_patched |= answer.code == 200;
         }
         // An object that is being deleted is gone after a patch removes its last finalizer.
-        if taken && api.ask("GET", &object, "", b"").code != 404 {
-            api.is_sound(&object);
+        if was_patched && api.request("GET", &object_path, "", b"").code != 404 {
+            api.assert_round_trip(&object_path);
         }
     });
 }

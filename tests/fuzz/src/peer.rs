@@ -27,31 +27,31 @@ pub fn run(data: &[u8]) {
     };
     match kind_byte {
         // Everything that is sent over a connection, beginning with the greeting.
-        b'c' => connection(rest),
+        b'c' => fuzz_connection(rest),
         // One message, of either direction.
-        b'd' => message::<FromDialler>(rest),
-        b'l' => message::<FromListener>(rest),
+        b'd' => fuzz_message::<FromDialler>(rest),
+        b'l' => fuzz_message::<FromListener>(rest),
         // The payload of a log entry.
-        b'e' => entry(rest),
+        b'e' => fuzz_entry(rest),
         // A snapshot of the store without its checksum.
-        b's' => snapshot(rest),
+        b's' => fuzz_snapshot(rest),
         // An object of the archive.
-        b'o' => object(rest),
+        b'o' => fuzz_object(rest),
         _ => {}
     }
 }
 
 /// How many turns of the event loop the tasks of a closed connection get to finish; otherwise they would accumulate.
-const LAST_TURNS: usize = 4;
+const CLEANUP_TURNS: usize = 4;
 
 /// Runs a future on the thread's event loop.
 fn block_on<T>(work: impl Future<Output = T>) -> T {
     let work = async {
-        let done = work.await;
-        for _ in 0..LAST_TURNS {
+        let output = work.await;
+        for _ in 0..CLEANUP_TURNS {
             tokio::task::yield_now().await;
         }
-        done
+        output
     };
     thread_local! {
         static SYSTEM: OnceCell<SystemRunner> = const { OnceCell::new() };
@@ -60,59 +60,59 @@ fn block_on<T>(work: impl Future<Output = T>) -> T {
 }
 
 /// The local end of a connection whose other end has sent these pieces and was then closed.
-async fn written(pieces: &[&[u8]]) -> DuplexStream {
+async fn stream_with(pieces: &[&[u8]]) -> DuplexStream {
     let bytes = pieces.iter().map(|piece| piece.len()).sum::<usize>();
     // Enough capacity for the data and for the responses.
-    let (near, mut far) = duplex(bytes + 1);
+    let (local, mut remote) = duplex(bytes + 1);
     for piece in pieces {
-        far.write_all(piece).await.expect("there is room");
+        remote.write_all(piece).await.expect("there is room");
     }
-    near
+    local
 }
 
-fn connection(written_bytes: &[u8]) {
+fn fuzz_connection(written_bytes: &[u8]) {
     block_on(async {
-        let stream = written(&[written_bytes]).await;
+        let stream = stream_with(&[written_bytes]).await;
         if let Ok(greeted) = greet(Box::new(stream)).await {
-            read_all(greeted.outbox, greeted.inbox).await;
+            assert_messages_round_trip(greeted.outbox, greeted.inbox).await;
         }
     });
 }
 
-fn message<M: Serialize + DeserializeOwned + Debug>(body: &[u8]) {
+fn fuzz_message<M: Serialize + DeserializeOwned + Debug>(body: &[u8]) {
     block_on(async {
         let header = (body.len() as u32).to_be_bytes();
-        let stream = written(&[&header, body]).await;
+        let stream = stream_with(&[&header, body]).await;
         let (outbox, inbox) = frames::open::<(), M>(Box::new(stream));
-        read_all(outbox, inbox).await;
+        assert_messages_round_trip(outbox, inbox).await;
     });
 }
 
 /// Checks that each message is the same after it was encoded and decoded again.
-async fn read_all<S, M>(_outbox: Outbox<S>, mut inbox: Inbox<M>)
+async fn assert_messages_round_trip<S, M>(_outbox: Outbox<S>, mut inbox: Inbox<M>)
 where
     M: Serialize + DeserializeOwned + Debug,
 {
     while let Some(Ok(message)) = inbox.next().await {
-        let sent_on = rmp_serde::to_vec_named(&message).expect("what was read can be written");
-        let again: M = rmp_serde::from_slice(&sent_on).expect("what was written can be read");
-        let once_more = rmp_serde::to_vec_named(&again).expect("it was written before");
-        assert_eq!(once_more, sent_on, "{message:?}");
+        let encoded = rmp_serde::to_vec_named(&message).expect("what was read can be written");
+        let decoded: M = rmp_serde::from_slice(&encoded).expect("what was written can be read");
+        let encoded_again = rmp_serde::to_vec_named(&decoded).expect("the message was encoded before");
+        assert_eq!(encoded_again, encoded, "{message:?}");
     }
 }
 
-fn entry(payload: &[u8]) {
+fn fuzz_entry(payload: &[u8]) {
     let Ok(command) = Command::decode(payload) else {
         return;
     };
-    let again = Command::decode(&command.encode()).expect("what was written can be read");
-    assert_eq!(again.encode(), command.encode(), "{command:?}");
+    let decoded = Command::decode(&command.encode()).expect("what was written can be read");
+    assert_eq!(decoded.encode(), command.encode(), "{command:?}");
     let mut store = Store::new();
     store.apply(&command);
     assert_round_trip(&store);
 }
 
-fn snapshot(body: &[u8]) {
+fn fuzz_snapshot(body: &[u8]) {
     let sealed = [body, &checksum(body).to_le_bytes()].concat();
     if let Ok(store) = Store::restore(&sealed) {
         assert_accepts_a_write(store);
@@ -154,19 +154,19 @@ fn assert_accepts_a_write(mut store: Store) {
 /// Checks that a store is the same after encoding and restoring its snapshot.
 fn assert_round_trip(store: &Store) {
     let snapshot = store.snapshot().encode();
-    let again = Store::restore(&snapshot).expect("what was written can be read");
-    assert_eq!(again.view().digest(), store.view().digest());
-    assert_eq!(again.snapshot().encode(), snapshot);
+    let decoded = Store::restore(&snapshot).expect("what was written can be read");
+    assert_eq!(decoded.view().digest(), store.view().digest());
+    assert_eq!(decoded.snapshot().encode(), snapshot);
 }
 
 /// An object store with a single object, which it returns for every name.
-struct Single {
+struct SingleObjectStore {
     name: String,
     content: Bytes,
 }
 
 #[async_trait(?Send)]
-impl Objects for Single {
+impl Objects for SingleObjectStore {
     fn url(&self) -> &'static str {
         "fuzz://"
     }
@@ -190,17 +190,17 @@ impl Objects for Single {
 }
 
 /// Reads an object of the archive; the first line of the data is its name.
-fn object(data: &[u8]) {
+fn fuzz_object(data: &[u8]) {
     let end = data.iter().position(|byte| *byte == b'\n');
     let (name, content) = data.split_at(end.unwrap_or(data.len()));
     let content = Bytes::copy_from_slice(content.get(1..).unwrap_or_default());
     if let Ok((header, body)) = archive::decode(&content) {
-        let written = archive::encode(&header, body.clone()).concat();
-        let again = archive::decode(&written.into()).expect("what was written can be read");
-        assert_eq!(again, (header, body));
+        let encoded = archive::encode(&header, body.clone()).concat();
+        let decoded = archive::decode(&encoded.into()).expect("what was written can be read");
+        assert_eq!(decoded, (header, body));
     }
     let name = String::from_utf8_lossy(name).into_owned();
-    let archive = Archive::new(Rc::new(Single { name, content }));
+    let archive = Archive::new(Rc::new(SingleObjectStore { name, content }));
     block_on(async {
         let _ = archive.claims().await;
         let _ = archive.claim_of(0).await;
@@ -225,7 +225,7 @@ mod tests {
         std::fs::write(corpus.join(name), [&[kind_byte], content].concat()).unwrap();
     }
 
-    fn sent<M: Serialize + DeserializeOwned>(message: Value) -> Vec<u8> {
+    fn encode_as<M: Serialize + DeserializeOwned>(message: Value) -> Vec<u8> {
         rmp_serde::to_vec_named(&serde_json::from_value::<M>(message).unwrap()).unwrap()
     }
 
@@ -333,7 +333,7 @@ mod tests {
     #[test]
     #[ignore = "writes the corpus' first inputs anew"]
     fn write_what_peers_send() {
-        let mut wire = sent::<Value>(json!({"protocol": 1, "from": null}));
+        let mut wire = encode_as::<Value>(json!({"protocol": 1, "from": null}));
         wire = [
             b"\xffkagero\x02".as_slice(),
             &(wire.len() as u32).to_be_bytes(),
@@ -341,14 +341,14 @@ mod tests {
         ]
         .concat();
         for (name, message) in from_dialler() {
-            let body = sent::<FromDialler>(message);
+            let body = encode_as::<FromDialler>(message);
             wire.extend((body.len() as u32).to_be_bytes());
             wire.extend(&body);
             write(name, b'd', &body);
         }
         write("connection", b'c', &wire);
         for (name, message) in from_listener() {
-            write(name, b'l', &sent::<FromListener>(message));
+            write(name, b'l', &encode_as::<FromListener>(message));
         }
         let command: Command = serde_json::from_value(command()).unwrap();
         write("entry", b'e', &command.encode());
@@ -364,11 +364,11 @@ mod tests {
                             "timeMs": 5, "node": "n1"});
         let header: Header = serde_json::from_value(header).unwrap();
         let object = archive::encode(&header, snapshot).concat();
-        let named = |name: &str, content: &[u8]| [name.as_bytes(), b"\n", content].concat();
+        let with_name = |name: &str, content: &[u8]| [name.as_bytes(), b"\n", content].concat();
         write(
             "kept-snapshot",
             b'o',
-            &named(&header.name().path(), &object),
+            &with_name(&header.name().path(), &object),
         );
         let claim = json!({"cluster": CLUSTER, "generation": 0, "purpose": "formation", "founder": 1, "node": "n1",
                            "address": "a:1", "machine": "m", "seeds": ["a:1"], "time": "2026-01-01T00:00:00Z"});
@@ -376,7 +376,7 @@ mod tests {
         write(
             "claim",
             b'o',
-            &named(
+            &with_name(
                 "generations/00000000000000000000.json",
                 claim.to_string().as_bytes(),
             ),
@@ -389,7 +389,7 @@ mod tests {
         write(
             "node-list",
             b'o',
-            &named(&name.path(), node_list.to_string().as_bytes()),
+            &with_name(&name.path(), node_list.to_string().as_bytes()),
         );
     }
 }

@@ -50,19 +50,19 @@ pub fn run(data: &[u8]) {
     for volume in volumes(&context).0.into_iter().flatten() {
         if let VolumeContent::Files(files) = volume.content {
             let paths = files.iter().map(|file| file.path.as_str());
-            paths.for_each(stays_inside);
+            paths.for_each(assert_inside_volume);
         }
     }
-    for one in init_containers(&assignment).chain(main_containers(&assignment)) {
-        if let Ok(spec) = container(&context, &pod, "sandbox", one, 0).0 {
+    for pod_container in init_containers(&assignment).chain(main_containers(&assignment)) {
+        if let Ok(spec) = container(&context, &pod, "sandbox", pod_container, 0).0 {
             let paths = spec.mounts.iter().map(|mount| mount.sub_path.as_str());
-            paths.for_each(stays_inside);
+            paths.for_each(assert_inside_volume);
         }
     }
 }
 
 /// Asserts that a path, of a file or of a mount, does not lead out of its volume.
-fn stays_inside(path: &str) {
-    let leads_out = path.starts_with('/') || path.split('/').any(|part| part == "..");
-    assert!(!leads_out, "{path:?}");
+fn assert_inside_volume(path: &str) {
+    let escapes = path.starts_with('/') || path.split('/').any(|part| part == "..");
+    assert!(!escapes, "{path:?}");
 }

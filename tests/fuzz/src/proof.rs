@@ -31,6 +31,6 @@ pub fn run(data: &[u8]) {
         assert_eq!(keys.claims(token), None);
     }
     let now = SystemTime::UNIX_EPOCH + Duration::from_secs(1_800_000_000);
-    let judged = Authorities::new(&secret, Realm::Api).verify_client(data, now);
-    assert!(judged.problem.is_some(), "nobody has signed it: {judged:?}");
+    let verified = Authorities::new(&secret, Realm::Api).verify_client(data, now);
+    assert!(verified.problem.is_some(), "an unsigned certificate was accepted: {verified:?}");
 }

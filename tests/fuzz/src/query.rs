@@ -10,7 +10,7 @@ use serde_json::Value;
 use crate::api::{Answer, Api, with_api};
 
 /// Maximum number of pages of a list that are read.
-const PIECES_MAX: usize = 20;
+const PAGES_MAX: usize = 20;
 
 /// Sends the request.
 pub fn run(data: &[u8]) {
@@ -27,16 +27,16 @@ pub fn run(data: &[u8]) {
         .unwrap_or_default();
     let accept = lines.next().unwrap_or_default();
     with_api(|api| {
-        let answer = api.ask_as(method, uri, "", accept, b"");
+        let answer = api.request_accepting(method, uri, "", accept, b"");
         if method == "GET" {
-            read_on(api, uri, accept, answer);
+            read_remaining_pages(api, uri, accept, answer);
         }
     });
 }
 
 /// Reads the remaining pages of a list.
-fn read_on(api: &Api, uri: &str, accept: &str, mut answer: Answer) {
-    for _ in 0..PIECES_MAX {
+fn read_remaining_pages(api: &Api, uri: &str, accept: &str, mut answer: Answer) {
+    for _ in 0..PAGES_MAX {
         let list: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
         let Some(token) = list["metadata"]["continue"]
             .as_str()
@@ -47,7 +47,7 @@ fn read_on(api: &Api, uri: &str, accept: &str, mut answer: Answer) {
         // If a parameter is repeated, the first one counts.
         let (path, query) = uri.split_once('?').unwrap_or((uri, ""));
         let next = format!("{path}?continue={token}&{query}");
-        answer = api.ask_as("GET", &next, "", accept, b"");
+        answer = api.request_accepting("GET", &next, "", accept, b"");
         assert_eq!(
             answer.code,
             200,

@@ -50,7 +50,7 @@ impl SimCloud {
         let running_entry = |name| (name, (Some(POOL), Power::On));
         let state = State {
             machines: machines.into_iter().map(running_entry).collect(),
-            is_closed: !reports_state,
+            has_no_identity: !reports_state,
             ..State::default()
         };
         Self(Rc::new(Inner {
@@ -70,7 +70,7 @@ impl SimCloud {
         self.clear_notice(machine);
         let start = Timestamp::from_second(START_SECONDS).expect("a constant within jiff's range");
         let mut state = self.0.state.borrow_mut();
-        state.ends.insert(machine.to_owned(), start + deadline);
+        state.terminations.insert(machine.to_owned(), start + deadline);
     }
 
     /// Marks a machine as stopped, and removes its termination notice.
@@ -87,8 +87,8 @@ impl SimCloud {
 
     fn clear_notice(&self, machine: &str) {
         let mut state = self.0.state.borrow_mut();
-        state.ends.remove(machine);
-        state.heard.remove(machine);
+        state.terminations.remove(machine);
+        state.notified.remove(machine);
         state.started.remove(machine);
         self.0.notices_received.borrow_mut().remove(machine);
     }
@@ -106,7 +106,7 @@ impl SimCloud {
 
     /// Whether a termination is announced.
     pub fn is_announced(&self, machine: &str) -> bool {
-        self.0.state.borrow().ends.contains_key(machine)
+        self.0.state.borrow().terminations.contains_key(machine)
     }
 
     /// When the machine's process first learned of the notice, in simulated time.
@@ -139,7 +139,7 @@ impl SimCloud {
     fn answer(&self, machine: &str, request: &Request<Bytes>) -> Answer {
         let mut state = self.0.state.borrow_mut();
         let answer = state.answer(machine, request);
-        if state.heard.contains(machine) {
+        if state.notified.contains(machine) {
             let now = turmoil::sim_elapsed().expect("nodes live inside the simulated world only");
             let mut received = self.0.notices_received.borrow_mut();
             received.entry(machine.to_owned()).or_insert(now);
@@ -168,7 +168,7 @@ impl CloudConnection {
             refuse(503, "out of order for a moment")
         } else {
             let is_full = rng.random_range(0..100) < NO_CAPACITY_PERCENT;
-            self.cloud.0.state.borrow_mut().full = is_full;
+            self.cloud.0.state.borrow_mut().is_full = is_full;
             self.cloud.answer(&self.name, request)
         };
         self.wait_for_latency(&mut rng).await;

@@ -51,8 +51,8 @@ async fn attach_and_port_forward() -> Outcome {
 #[ignore = "needs a cluster"]
 async fn a_reflector_lists_and_follows() -> Outcome {
     let maps = Api::<ConfigMap>::default_namespaced(Client::try_default().await?);
-    let (ours, names) = (Config::default().labels("task=kube"), ["k1", "k2", "k3"]);
-    for config in [ours.clone().page_size(2), ours.streaming_lists()] {
+    let (selected, names) = (Config::default().labels("task=kube"), ["k1", "k2", "k3"]);
+    for config in [selected.clone().page_size(2), selected.streaming_lists()] {
         for name in names {
             let map = json!({"metadata": {"name": name, "labels": {"task": "kube"}}});
             maps.create(&PostParams::default(), &from_value(map)?)
