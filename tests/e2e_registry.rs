@@ -145,7 +145,7 @@ fn an_image_is_pulled_on_other_nodes_and_survives_the_node_that_it_was_pushed_to
     let delete_image_names =
         "kubectl --kubeconfig config -n kube-system delete configmaps -l kagero.dev/pushed-image";
     shell_ok(format!(
-        "{KAGERO} kubeconfig --secret secret --server {} > config; {kubectl}",
+        "{KAGERO} kubeconfig --secret secret --server {} > config; {delete_image_names}",
         voter.api
     ));
     assert_contains(

@@ -77,7 +77,7 @@ async fn an_autoscaler_can_be_used_in_both_versions() {
     let change = json!({"spec": {"targetCPUUtilizationPercentage": 70}});
     patch(&api, &format!("{v1_uri}/web"), MERGE, &change).await;
     let v2_uri = v1_uri.replace("v1", "v2");
-    let stored = get(&api, &format!("{newer}/web")).await.json();
+    let stored = get(&api, &format!("{v2_uri}/web")).await.json();
     let target = &stored["spec"]["metrics"][0]["resource"]["target"];
     assert_eq!(target["averageUtilization"], 70, "{stored}");
     assert_eq!(stored["spec"].get("targetCPUUtilizationPercentage"), None);
