@@ -58,7 +58,7 @@ enum Command {
 }
 
 fn main() -> Result<ExitCode> {
-    let held = match Cli::parse().command {
+    let has_passed = match Cli::parse().command {
         Command::List => list()?,
         Command::Run(run) => {
             if let Err(problem) = run.check() {
@@ -75,7 +75,7 @@ fn main() -> Result<ExitCode> {
         Command::Chaos(chaos) => sim::chaos::run(&chaos)?,
         Command::BenchCore(bench) => bench_core::run(&bench)?,
     };
-    Ok(if held {
+    Ok(if has_passed {
         ExitCode::SUCCESS
     } else {
         ExitCode::FAILURE

@@ -470,7 +470,7 @@ impl World {
                 let soft_state = &state.as_ref()?.soft_state;
                 Some((soft_state, process.metrics.indexes()))
             });
-            trace.stands(name, soft_state);
+            trace.set_columns(name, soft_state);
         }
     }
 

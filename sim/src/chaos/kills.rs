@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 
-use super::settle::until_whole;
+use super::settle::wait_until_complete;
 use super::status_probe::StatusProbe;
 use super::testbed::Testbed;
 use crate::clients::Environment;
@@ -24,7 +24,7 @@ pub(super) async fn kill_leaders(
     times: u64,
 ) -> Result<()> {
     for _ in 0..times {
-        until_whole(testbed, status_probe).await?;
+        wait_until_complete(testbed, status_probe).await?;
         testbed.sleep_random(KILL_INTERVAL_MS.0..=KILL_INTERVAL_MS.1).await;
         testbed.restart_exited()?;
         let survey = status_probe.take_survey(testbed, &[].into()).await?;

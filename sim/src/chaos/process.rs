@@ -15,9 +15,9 @@ use crate::world::API_PORT;
 
 const PEER_PORT: u16 = 7443;
 /// The file with the cluster's secret, among the run's files.
-pub(super) const SECRET: &str = "secret";
+pub(super) const SECRET_FILE: &str = "secret";
 /// The log line that contains the Raft identity.
-const STARTS: &str = "incarnation starts";
+const INCARNATION_LOG_MESSAGE: &str = "incarnation starts";
 
 /// A process that was started and is not known to have exited.
 #[derive(Debug)]
@@ -56,16 +56,16 @@ impl Process {
         let log = files.join(format!("{name}-{process}.log"));
         let seeds = (1..=3).map(|seed| format!("{}:{PEER_PORT}", address(seed)));
         let seeds: Vec<String> = seeds.collect();
-        let here = |port: u16| format!("{}:{port}", address(*number));
+        let endpoint = |port: u16| format!("{}:{port}", address(*number));
         let child = Command::new("ip")
             .args(["netns", "exec", &name])
             .arg(kagero)
             .args(["run", "--runtime", "process"])
             .arg("--secret")
-            .arg(files.join(SECRET))
+            .arg(files.join(SECRET_FILE))
             .args(["--name", &name, "--machine-id", &name])
             .args(["--boot-id", &format!("{name}-{boot}")])
-            .args(["--listen", &here(PEER_PORT), "--api", &here(API_PORT)])
+            .args(["--listen", &endpoint(PEER_PORT), "--api", &endpoint(API_PORT)])
             .args(["--seeds", &seeds.join(",")])
             .arg("--run-dir")
             .arg(files.join(format!("{name}.run")))
@@ -86,14 +86,14 @@ impl Process {
     /// Its Raft identity, if it has logged it.
     pub(super) fn incarnation(&mut self) -> Result<Option<&str>> {
         if self.incarnation.is_none() {
-            self.incarnation = incarnation(&self.log()?);
+            self.incarnation = parse_incarnation(&self.log()?);
         }
         Ok(self.incarnation.as_deref())
     }
 
     /// The content of its log.
     pub(super) fn log(&self) -> Result<String> {
-        let bytes = fs::read(&self.log).context("its log is ours")?;
+        let bytes = fs::read(&self.log).context("cannot read the process's log")?;
         Ok(String::from_utf8_lossy(&bytes).into_owned())
     }
 
@@ -103,7 +103,7 @@ impl Process {
         let id = id.context("a process has an id")?;
         match kill_process(id, signal) {
             Err(error) if error != rustix::io::Errno::SRCH => {
-                Err(error).context("it cannot be signalled")
+                Err(error).context("cannot signal the process")
             }
             _ => Ok(()),
         }
@@ -112,19 +112,19 @@ impl Process {
     /// Kills it and waits until it is gone.
     pub(super) fn kill(mut self) -> Result<()> {
         self.signal(Signal::KILL)?;
-        self.child.wait().context("it cannot be waited for")?;
+        self.child.wait().context("cannot wait for the process")?;
         Ok(())
     }
 
     /// Its exit status, if it has ended.
-    pub(super) fn ended(&mut self) -> Result<Option<ExitStatus>> {
-        self.child.try_wait().context("it cannot be waited for")
+    pub(super) fn exit_status(&mut self) -> Result<Option<ExitStatus>> {
+        self.child.try_wait().context("cannot wait for the process")
     }
 }
 
 /// Finds the Raft identity in a log, without the terminal's colour codes.
-fn incarnation(log: &str) -> Option<String> {
-    let line = log.lines().find(|line| line.contains(STARTS))?;
+fn parse_incarnation(log: &str) -> Option<String> {
+    let line = log.lines().find(|line| line.contains(INCARNATION_LOG_MESSAGE))?;
     let (_, id) = line.split_once(" id=")?;
     id.split_whitespace().next().map(str::to_owned)
 }
@@ -137,7 +137,7 @@ mod tests {
     fn the_log_contains_the_raft_identity() {
         let log = "2026-11-22T05:56:53Z  INFO kagero::cli::run: starting name=n1 runtime=\"process\"\n\
                    2026-11-22T05:56:53Z  INFO kagero::node: incarnation starts name=\"n1\" id=f4cf09d8ca0b6127 address=\"x\"\n";
-        assert_eq!(incarnation(log).as_deref(), Some("f4cf09d8ca0b6127"));
-        assert_eq!(incarnation(""), None);
+        assert_eq!(parse_incarnation(log).as_deref(), Some("f4cf09d8ca0b6127"));
+        assert_eq!(parse_incarnation(""), None);
     }
 }

@@ -13,9 +13,9 @@ use tokio::task::LocalSet;
 
 use super::kills::kill_leaders;
 use super::network::Network;
-use super::schedule::{KINDS, draw};
-use super::settle::{Clients, settle, until_whole};
-use super::status_probe::{StatusProbe, follow};
+use super::schedule::{KIND_NAMES, draw};
+use super::settle::{Clients, settle, wait_until_complete};
+use super::status_probe::{StatusProbe, poll_status};
 use super::storm::Storm;
 use super::testbed::Testbed;
 use super::witness::Witnesses;
@@ -25,7 +25,7 @@ use crate::clients::{self, Environment};
 /// Number of machines: three voters and two standbys.
 const MACHINES: usize = 5;
 /// Directory for the processes' files, in memory and visible only to this run.
-const FILES: &str = "/run/chaos";
+const FILES_DIRECTORY: &str = "/run/chaos";
 
 /// Runs one seed. An error means that the run itself did not work; violations by the cluster are in the result.
 pub(super) fn run(args: &ChaosArgs, kagero: &Path) -> Result<RunResult> {
@@ -39,19 +39,19 @@ pub(super) fn run(args: &ChaosArgs, kagero: &Path) -> Result<RunResult> {
     LocalSet::new().block_on(&runtime, async {
         tokio::select! {
             result = play(args, kagero) => result,
-            gone = parent_exited() => Err(gone),
+            error = parent_exited() => Err(error),
         }
     })
 }
 
 /// Waits until the process that started this one has ended.
 async fn parent_exited() -> anyhow::Error {
-    let watched = async {
+    let read_stdin = async {
         let stdin = std::io::stdin().as_fd().try_clone_to_owned()?;
         let mut pipe = tokio::net::unix::pipe::Receiver::from_owned_fd(stdin)?;
         pipe.read_u8().await
     };
-    match watched.await {
+    match read_stdin.await {
         Ok(_) => anyhow!("unexpected input: a run reads nothing from standard input"),
         Err(error) => anyhow!("the process that started this run has ended: {error}"),
     }
@@ -65,10 +65,10 @@ async fn play(args: &ChaosArgs, kagero: &Path) -> Result<RunResult> {
         .status()
         .await?;
     ensure!(mounted.success(), "cannot mount a folder in memory");
-    std::fs::create_dir(FILES)?;
+    std::fs::create_dir(FILES_DIRECTORY)?;
     let network = Network::create(MACHINES).await?;
-    let testbed = Testbed::new(args.seed, MACHINES, network, kagero, Path::new(FILES))?;
-    let failure = chaos(args, &testbed).await.err();
+    let testbed = Testbed::new(args.seed, MACHINES, network, kagero, Path::new(FILES_DIRECTORY))?;
+    let failure = inject_and_check(args, &testbed).await.err();
     let failure = failure.map(|error| format!("{error:#}"));
     if failure.is_some() {
         testbed
@@ -85,12 +85,12 @@ async fn play(args: &ChaosArgs, kagero: &Path) -> Result<RunResult> {
     })
 }
 
-async fn chaos(args: &ChaosArgs, testbed: &Testbed) -> Result<()> {
+async fn inject_and_check(args: &ChaosArgs, testbed: &Testbed) -> Result<()> {
     let mut status_probe = StatusProbe::default();
     for number in 1..=MACHINES {
         testbed.start(number)?;
     }
-    until_whole(testbed, &mut status_probe)
+    wait_until_complete(testbed, &mut status_probe)
         .await
         .context("at first")?;
     testbed.note("the cluster is complete");
@@ -101,7 +101,7 @@ async fn chaos(args: &ChaosArgs, testbed: &Testbed) -> Result<()> {
     };
     tokio::task::spawn_local(clients::probe::probe(testbed.clone()));
     for name in testbed.machines() {
-        tokio::task::spawn_local(follow(testbed.clone(), name));
+        tokio::task::spawn_local(poll_status(testbed.clone(), name));
     }
     match args.scenario {
         Scenario::Storm => {
@@ -116,9 +116,9 @@ async fn chaos(args: &ChaosArgs, testbed: &Testbed) -> Result<()> {
     testbed.note("all faults are over");
     settle(testbed, &mut status_probe, clients).await?;
     if args.scenario == Scenario::Storm {
-        let wanted: Vec<String> = KINDS.iter().map(|kind| format!("fault: {kind}")).collect();
+        let required_counters: Vec<String> = KIND_NAMES.iter().map(|kind| format!("fault: {kind}")).collect();
         let coverage = testbed.coverage();
-        let missing = coverage.missing(wanted.iter().map(String::as_str));
+        let missing = coverage.missing(required_counters.iter().map(String::as_str));
         if !missing.is_empty() {
             bail!("never happened: {}", missing.join(", "));
         }

@@ -13,13 +13,13 @@ use rand::{Rng, SeedableRng};
 use crate::world::faults::Target;
 
 /// Separates the schedule's random numbers from those of the clients, which use the same seed.
-const STREAM: u64 = 0xfa17_5c4e_d01e_0003;
+const SEED_SALT: u64 = 0xfa17_5c4e_d01e_0003;
 /// Pause between two faults; they overlap often.
-const PAUSE_MS: (u64, u64) = (500, 3_500);
+const FAULT_INTERVAL_MS: (u64, u64) = (500, 3_500);
 /// Duration of a fault: from less than an election to more than the 10 s after which a silent voter is replaced.
-const LAST_MS: (u64, u64) = (200, 12_000);
+const FAULT_DURATION_MS: (u64, u64) = (200, 12_000);
 /// Added one-way latency of a slow link: from an intercontinental latency up to half an election timeout.
-const SLOW_MS: (u32, u32) = (20, 200);
+const ADDED_LATENCY_MS: (u32, u32) = (20, 200);
 /// Percentage of packets lost, each way. TCP turns these losses into delays.
 const LOSS_PERCENT: (u32, u32) = (5, 30);
 
@@ -64,12 +64,12 @@ impl Kind {
 }
 
 /// The names of all kinds; a run must have seen each.
-pub(super) const KINDS: [&str; 9] = [
+pub(super) const KIND_NAMES: [&str; 9] = [
     "lose", "restart", "stop", "pause", "slow", "lossy", "cut-off", "mute", "deaf",
 ];
 
 /// The shortest storm, in seconds, that always has time for the first round.
-pub(super) const SECONDS_MIN: u64 = (KINDS.len() as u64 * PAUSE_MS.1).div_ceil(1_000);
+pub(super) const SECONDS_MIN: u64 = (KIND_NAMES.len() as u64 * FAULT_INTERVAL_MS.1).div_ceil(1_000);
 
 /// A single fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,7 +83,7 @@ pub(super) struct Planned {
     /// Duration in milliseconds; 0 if the fault has none.
     pub(super) for_ms: u64,
     /// Whether it is the first of its kind, which is never left out.
-    pub(super) first: bool,
+    pub(super) is_first: bool,
 }
 
 impl fmt::Display for Planned {
@@ -106,50 +106,50 @@ impl fmt::Display for Planned {
 
 /// Draws the schedule of a seed, ordered by time.
 pub(super) fn draw(seed: u64, machines: u8, seconds: u64) -> Vec<Planned> {
-    let mut chance = StdRng::seed_from_u64(seed ^ STREAM);
+    let mut rng = StdRng::seed_from_u64(seed ^ SEED_SALT);
     let mut faults = Vec::new();
     let mut at_ms = 0;
     loop {
-        let first = faults.is_empty();
-        for kind in round(&mut chance) {
-            at_ms += chance.random_range(PAUSE_MS.0..=PAUSE_MS.1);
+        let is_first = faults.is_empty();
+        for kind in draw_round(&mut rng) {
+            at_ms += rng.random_range(FAULT_INTERVAL_MS.0..=FAULT_INTERVAL_MS.1);
             if at_ms > seconds * 1_000 {
                 return faults;
             }
             // The cube makes short faults frequent, also those that end before any node notices.
-            let part: f64 = chance.random();
-            let lasting = LAST_MS.0 + (part.powi(3) * (LAST_MS.1 - LAST_MS.0) as f64) as u64;
+            let fraction: f64 = rng.random();
+            let duration_ms = FAULT_DURATION_MS.0 + (fraction.powi(3) * (FAULT_DURATION_MS.1 - FAULT_DURATION_MS.0) as f64) as u64;
             faults.push(Planned {
                 at_ms,
                 kind,
-                target: target(&mut chance, machines),
-                for_ms: if kind == Kind::Restart { 0 } else { lasting },
-                first,
+                target: draw_target(&mut rng, machines),
+                for_ms: if kind == Kind::Restart { 0 } else { duration_ms },
+                is_first,
             });
         }
     }
 }
 
 /// Each kind once, in random order.
-fn round(chance: &mut StdRng) -> [Kind; KINDS.len()] {
+fn draw_round(rng: &mut StdRng) -> [Kind; KIND_NAMES.len()] {
     let mut kinds = [
         Kind::Lose,
         Kind::Restart,
         Kind::Stop,
         Kind::Pause,
-        Kind::Slow(chance.random_range(SLOW_MS.0..=SLOW_MS.1)),
-        Kind::Lossy(chance.random_range(LOSS_PERCENT.0..=LOSS_PERCENT.1)),
+        Kind::Slow(rng.random_range(ADDED_LATENCY_MS.0..=ADDED_LATENCY_MS.1)),
+        Kind::Lossy(rng.random_range(LOSS_PERCENT.0..=LOSS_PERCENT.1)),
         Kind::CutOff,
         Kind::Mute,
         Kind::Deaf,
     ];
-    kinds.shuffle(chance);
+    kinds.shuffle(rng);
     kinds
 }
 
-fn target(chance: &mut StdRng, machines: u8) -> Target {
-    let number = chance.random_range(0..machines);
-    match chance.random_range(0..100_u32) {
+fn draw_target(rng: &mut StdRng, machines: u8) -> Target {
+    let number = rng.random_range(0..machines);
+    match rng.random_range(0..100_u32) {
         0..40 => Target::Leader,
         40..70 => Target::Follower(number),
         70..85 => Target::Learner(number),
@@ -167,9 +167,9 @@ mod tests {
     fn the_shortest_storm_of_any_seed_has_every_kind() {
         for seed in 0..200 {
             let faults = draw(seed, 5, SECONDS_MIN);
-            let first = faults.iter().filter(|planned| planned.first);
+            let first = faults.iter().filter(|planned| planned.is_first);
             let kinds: BTreeSet<&str> = first.map(|planned| planned.kind.name()).collect();
-            assert_eq!(kinds, BTreeSet::from(KINDS), "seed {seed}");
+            assert_eq!(kinds, BTreeSet::from(KIND_NAMES), "seed {seed}");
             assert!(faults.is_sorted_by_key(|planned| planned.at_ms));
         }
     }

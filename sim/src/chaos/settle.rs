@@ -13,7 +13,7 @@ use tokio::task::JoinHandle;
 use super::status_probe::StatusProbe;
 use super::testbed::Testbed;
 use super::witness::{Witnesses, parse_list};
-use crate::checkers::liveness::WHOLE_MAX;
+use crate::checkers::liveness::COMPLETE_TIMEOUT;
 use crate::checkers::{acknowledged, judge_history, liveness, watches};
 use crate::clients::{CONFIG_MAPS, Environment};
 use crate::history::applied::State;
@@ -23,14 +23,14 @@ use crate::run::scenarios::steps::ready_nodes;
 const MEMBERS: usize = 5;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Watchers and witnesses must have received the last change within this time; they reconnect every few seconds.
-const CAUGHT_UP_MAX: Duration = Duration::from_secs(40);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(40);
 /// Attempts at the last write, because a client may still have a broken connection to a complete cluster.
-const ATTEMPTS: usize = 10;
+const LAST_WRITE_ATTEMPTS: usize = 10;
 
 /// Waits until all nodes are Ready and all voters and standbys exist.
-pub(super) async fn until_whole(testbed: &Testbed, status_probe: &mut StatusProbe) -> Result<()> {
+pub(super) async fn wait_until_complete(testbed: &Testbed, status_probe: &mut StatusProbe) -> Result<()> {
     let began = testbed.elapsed();
-    let mut last = String::from("no leader answers");
+    let mut last_state = String::from("no leader answers");
     loop {
         testbed.restart_exited()?;
         if let Some(broken) = testbed.broken() {
@@ -38,18 +38,18 @@ pub(super) async fn until_whole(testbed: &Testbed, status_probe: &mut StatusProb
         }
         if let Some(survey) = status_probe.take_survey(testbed, &BTreeSet::new()).await? {
             let ready = ready_nodes(&testbed.client(&survey.status.leader)).await;
-            if survey.is_whole(MEMBERS) && ready.len() == testbed.len() {
+            if survey.is_complete(MEMBERS) && ready.len() == testbed.len() {
                 let (leader, voters) = (&survey.status.leader, survey.voters());
                 testbed.meter().on_all_voters_running(leader, voters, testbed.elapsed());
                 return Ok(());
             }
             let members = survey.status.members.iter();
-            let members = members.map(|of| format!("{} {} {}", of.name, of.incarnation, of.role));
+            let members = members.map(|member| format!("{} {} {}", member.name, member.incarnation, member.role));
             let members: Vec<String> = members.collect();
-            last = format!("members: {}; Ready: {ready:?}", members.join(", "));
+            last_state = format!("members: {}; Ready: {ready:?}", members.join(", "));
         }
-        if testbed.elapsed() > began + WHOLE_MAX {
-            bail!("the cluster is not complete after {WHOLE_MAX:?}: {last}");
+        if testbed.elapsed() > began + COMPLETE_TIMEOUT {
+            bail!("the cluster is not complete after {COMPLETE_TIMEOUT:?}: {last_state}");
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -71,25 +71,25 @@ pub(super) async fn settle(
     status_probe: &mut StatusProbe,
     clients: Clients,
 ) -> Result<()> {
-    let faults_ended = testbed.elapsed();
-    until_whole(testbed, status_probe).await?;
-    liveness::check(Some(faults_ended), testbed.elapsed())?;
+    let faults_ended_at = testbed.elapsed();
+    wait_until_complete(testbed, status_probe).await?;
+    liveness::check(Some(faults_ended_at), testbed.elapsed())?;
     testbed.note("whole again");
     testbed.stop_writing();
     for writer in clients.writers {
         writer.await.context("a client panicked")?;
     }
-    let last = last_write(testbed).await?;
-    testbed.applied_history().note_revision(last);
+    let last_revision = last_write(testbed).await?;
+    testbed.applied_history().note_revision(last_revision);
     let began = testbed.elapsed();
-    while !(clients.witnesses.have_seen(last) && have_caught_up(testbed)) {
-        if testbed.elapsed() > began + CAUGHT_UP_MAX {
-            let what = if clients.witnesses.have_seen(last) {
+    while !(clients.witnesses.have_seen(last_revision) && have_caught_up(testbed)) {
+        if testbed.elapsed() > began + CATCH_UP_TIMEOUT {
+            let problem = if clients.witnesses.have_seen(last_revision) {
                 "a watcher did not catch up"
             } else {
                 "no witness saw everything, so nothing can be judged"
             };
-            bail!("{what} within {CAUGHT_UP_MAX:?} of the last write");
+            bail!("{problem} within {CATCH_UP_TIMEOUT:?} of the last write");
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -117,8 +117,8 @@ pub(super) async fn settle(
 
 /// Makes the last write of the run; returns its revision.
 async fn last_write(testbed: &Testbed) -> Result<u64> {
-    let mut why = None;
-    for attempt in 0..ATTEMPTS {
+    let mut last_error = None;
+    for attempt in 0..LAST_WRITE_ATTEMPTS {
         let object = json!({
             "apiVersion": "v1",
             "kind": "ConfigMap",
@@ -132,11 +132,11 @@ async fn last_write(testbed: &Testbed) -> Result<u64> {
                 let revision = revision.and_then(|revision| revision.parse().ok());
                 return revision.context("the last write has no revision");
             }
-            Err(error) => why = Some(error),
+            Err(error) => last_error = Some(error),
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    Err(anyhow!("a complete cluster accepts no write: {why:?}"))
+    Err(anyhow!("a complete cluster accepts no write: {last_error:?}"))
 }
 
 fn have_caught_up(testbed: &Testbed) -> bool {
@@ -153,16 +153,16 @@ async fn check_all_machines(testbed: &Testbed) -> Result<()> {
             .with_context(|| format!("on {name}"))?;
         let (revision, objects) = parse_list(&list).context("a list without revisions")?;
         let seen = objects_at_end(testbed);
-        let other = |(key, state): &(&String, &State)| seen.get(*key) != Some(*state);
-        let unseen = objects.iter().find(other);
+        let differs = |(key, state): &(&String, &State)| seen.get(*key) != Some(*state);
+        let unseen = objects.iter().find(differs);
         ensure!(
             unseen.is_none(),
             "{name} lists what no witness saw: {unseen:?}"
         );
-        let gone = seen.keys().find(|key| !objects.contains_key(*key));
+        let unlisted = seen.keys().find(|key| !objects.contains_key(*key));
         ensure!(
-            gone.is_none(),
-            "{name} does not list {gone:?}, which no witness saw deleted"
+            unlisted.is_none(),
+            "{name} does not list {unlisted:?}, which no witness saw deleted"
         );
         testbed.applied_history().note_revision(revision);
     }

@@ -18,8 +18,8 @@ use crate::clients::Environment;
 use crate::world::faults::Target;
 
 /// Timeout of a request; a machine that takes longer is skipped.
-const DEADLINE: Duration = Duration::from_millis(400);
-const STATUS: &str = "/kagero/v1/status";
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(400);
+const STATUS_PATH: &str = "/kagero/v1/status";
 
 /// Asks the machines, and remembers the cluster and its leaders.
 #[derive(Default)]
@@ -38,7 +38,7 @@ pub(super) struct ClusterSurvey {
 
 /// The cluster's status from one machine, if it answers in time.
 pub(super) async fn status(client: &Client) -> Option<ClusterStatus> {
-    let reported = client.clone().with_deadline(DEADLINE).get(STATUS).await;
+    let reported = client.clone().with_deadline(REQUEST_TIMEOUT).get(STATUS_PATH).await;
     serde_json::from_value(reported.ok()?).ok()
 }
 
@@ -47,16 +47,16 @@ impl StatusProbe {
     pub(super) async fn take_survey(
         &mut self,
         testbed: &Testbed,
-        hampered: &BTreeSet<String>,
+        faulty_machines: &BTreeSet<String>,
     ) -> Result<Option<ClusterSurvey>> {
-        let asked = testbed.running().into_iter();
-        let asked = asked.filter(|name| !hampered.contains(name));
-        let clients: Vec<Client> = asked.map(|name| testbed.client(&name)).collect();
+        let healthy_machines = testbed.running().into_iter();
+        let healthy_machines = healthy_machines.filter(|name| !faulty_machines.contains(name));
+        let clients: Vec<Client> = healthy_machines.map(|name| testbed.client(&name)).collect();
         let reported = join_all(clients.iter().map(status)).await;
         let mut newest: Option<ClusterStatus> = None;
         for status in reported.into_iter().flatten() {
             self.check(&status)?;
-            let leader_term = |of: &ClusterStatus| (of.epoch, of.term);
+            let leader_term = |report: &ClusterStatus| (report.epoch, report.term);
             if newest
                 .as_ref()
                 .is_none_or(|known| leader_term(known) < leader_term(&status))
@@ -86,7 +86,7 @@ impl StatusProbe {
             status.epoch,
             status.recovery
         );
-        if let Some(leader) = status.members.iter().find(|of| of.role == "leader") {
+        if let Some(leader) = status.members.iter().find(|member| member.role == "leader") {
             let id = u64::from_str_radix(&leader.incarnation, 16);
             let id = PeerId(id.context("an incarnation is 16 hex digits")?);
             self.leaders.add(status.epoch, status.term, id)?;
@@ -95,53 +95,53 @@ impl StatusProbe {
     }
 }
 
-fn votes(member: &MemberStatus) -> bool {
+fn is_voter(member: &MemberStatus) -> bool {
     member.role == "leader" || member.role == "voter"
 }
 
 impl ClusterSurvey {
     /// Whether this member's process still runs; a later process of the same node does not count.
-    fn runs(&self, member: &MemberStatus) -> bool {
+    fn is_running(&self, member: &MemberStatus) -> bool {
         self.running.get(&member.name) == Some(&member.incarnation)
     }
 
     /// Names of the voters, incoming and outgoing ones.
     pub(super) fn voters(&self) -> BTreeSet<String> {
-        let voters = self.status.members.iter().filter(|member| votes(member));
+        let voters = self.status.members.iter().filter(|member| is_voter(member));
         voters.map(|member| member.name.clone()).collect()
     }
 
     /// Whether there are as many voters as wanted, and all of them run.
-    pub(super) fn is_full(&self) -> bool {
+    pub(super) fn has_all_voters(&self) -> bool {
         let members = &self.status.members;
-        let voters: Vec<_> = members.iter().filter(|member| votes(member)).collect();
-        voters.len() == self.status.voters_wanted && voters.iter().all(|member| self.runs(member))
+        let voters: Vec<_> = members.iter().filter(|member| is_voter(member)).collect();
+        voters.len() == self.status.voters_wanted && voters.iter().all(|member| self.is_running(member))
     }
 
-    /// Whether [`Self::is_full`] holds, the cluster has this many members, and all of them run.
-    pub(super) fn is_whole(&self, members: usize) -> bool {
+    /// Whether [`Self::has_all_voters`] holds, the cluster has this many members, and all of them run.
+    pub(super) fn is_complete(&self, members: usize) -> bool {
         let all = &self.status.members;
-        self.is_full() && all.len() == members && all.iter().all(|member| self.runs(member))
+        self.has_all_voters() && all.len() == members && all.iter().all(|member| self.is_running(member))
     }
 
     /// Whether a fault may be injected into this machine too: at most one voter may be unable to work. In a joint
     /// configuration, incoming and outgoing voters count together, so that each half keeps a majority however the
     /// change ends.
-    pub(super) fn is_safe(&self, machine: &str, hampered: &BTreeSet<String>) -> bool {
+    pub(super) fn is_safe(&self, machine: &str, faulty_machines: &BTreeSet<String>) -> bool {
         let members = &self.status.members;
-        let able = |member: &MemberStatus| {
-            self.runs(member) && member.name != machine && !hampered.contains(&member.name)
+        let can_work = |member: &MemberStatus| {
+            self.is_running(member) && member.name != machine && !faulty_machines.contains(&member.name)
         };
-        let voters: Vec<_> = members.iter().filter(|member| votes(member)).collect();
-        let unable = voters.iter().filter(|member| !able(member)).count();
-        voters.len() >= self.status.voters_wanted && unable <= 1
+        let voters: Vec<_> = members.iter().filter(|member| is_voter(member)).collect();
+        let impaired_voters = voters.iter().filter(|member| !can_work(member)).count();
+        voters.len() >= self.status.voters_wanted && impaired_voters <= 1
     }
 
     /// Resolves a target to the machine that currently has its role or number.
     pub(super) fn find(&self, target: Target) -> Option<String> {
         let members = &self.status.members;
         let names_where = |wanted: &dyn Fn(&MemberStatus) -> bool| -> Vec<String> {
-            let running = members.iter().filter(|member| self.runs(member));
+            let running = members.iter().filter(|member| self.is_running(member));
             let wanted = running.filter(|member| wanted(member));
             wanted.map(|member| member.name.clone()).collect()
         };
@@ -152,25 +152,25 @@ impl ClusterSurvey {
                 (names_where(&|member| member.role == "learner"), number)
             }
             Target::Machine(number) => {
-                let wanted = format!("n{number}");
-                let name = self.running.keys().find(|name| **name == wanted);
+                let machine_name = format!("n{number}");
+                let name = self.running.keys().find(|name| **name == machine_name);
                 return name.cloned();
             }
             // Each fault of `sim chaos` hits one machine.
             Target::Machines(_) => return None,
         };
-        let at = usize::from(number).checked_rem(all.len())?;
-        Some(all[at].clone())
+        let index = usize::from(number).checked_rem(all.len())?;
+        Some(all[index].clone())
     }
 }
 
 /// Polls a machine's status and reports it to the meter, which detects when a lost voter has been replaced. Never
 /// returns. Each machine has its own task, so that a machine that does not answer does not delay the others.
-pub(super) async fn follow(testbed: Testbed, name: String) {
-    const ROUND: Duration = Duration::from_millis(50);
+pub(super) async fn poll_status(testbed: Testbed, name: String) {
+    const POLL_INTERVAL: Duration = Duration::from_millis(50);
     let client = testbed.client(&name);
     loop {
-        tokio::time::sleep(ROUND).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         if !testbed.meter().is_degraded() {
             continue;
         }
@@ -180,7 +180,7 @@ pub(super) async fn follow(testbed: Testbed, name: String) {
         match testbed.incarnations() {
             Ok(running) => {
                 let survey = ClusterSurvey { status, running };
-                if survey.is_full() {
+                if survey.has_all_voters() {
                     let (leader, voters) = (&survey.status.leader, survey.voters());
                     testbed.meter().on_all_voters_running(leader, voters, testbed.elapsed());
                 }
@@ -227,7 +227,7 @@ mod tests {
         }
     }
 
-    const THREE: [(&str, &str, &str); 4] = [
+    const MEMBERS: [(&str, &str, &str); 4] = [
         ("n1", "a", "leader"),
         ("n2", "b", "voter"),
         ("n3", "c", "voter"),
@@ -241,8 +241,8 @@ mod tests {
     #[test]
     fn one_voter_may_have_a_fault_and_never_two() {
         let all = [("n1", "a"), ("n2", "b"), ("n3", "c"), ("n4", "d")];
-        let survey = survey(&THREE, &all);
-        assert!(survey.is_full() && survey.is_whole(4));
+        let survey = survey(&MEMBERS, &all);
+        assert!(survey.has_all_voters() && survey.is_complete(4));
         assert!(survey.is_safe("n1", &names(&[])));
         assert!(survey.is_safe("n1", &names(&["n4"])));
         assert!(survey.is_safe("n4", &names(&["n1"])));
@@ -251,11 +251,11 @@ mod tests {
 
     #[test]
     fn a_voter_with_a_new_process_counts_as_dead() {
-        let again = [("n1", "a"), ("n2", "b2"), ("n3", "c"), ("n4", "d")];
-        let survey = survey(&THREE, &again);
-        assert!(!survey.is_full());
+        let restarted = [("n1", "a"), ("n2", "b2"), ("n3", "c"), ("n4", "d")];
+        let survey = survey(&MEMBERS, &restarted);
+        assert!(!survey.has_all_voters());
         assert!(!survey.is_safe("n3", &names(&[])));
-        assert!(survey.is_safe("n2", &names(&[])), "it votes for nobody");
+        assert!(survey.is_safe("n2", &names(&[])), "n2 already counts as dead");
         assert_eq!(survey.find(Target::Follower(0)).as_deref(), Some("n3"));
         assert_eq!(survey.find(Target::Leader).as_deref(), Some("n1"));
     }

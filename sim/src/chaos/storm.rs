@@ -15,19 +15,19 @@ use super::testbed::Testbed;
 use crate::clients::Environment;
 
 /// How often to check what is due.
-const TICK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A fault that is not the first of its kind is left out after this time.
-const WAIT: Duration = Duration::from_secs(8);
+const SKIP_TIMEOUT: Duration = Duration::from_secs(8);
 /// How much longer than planned the storm may last while the first faults of their kinds wait. A silent voter is
 /// replaced after 10 s, and this may happen to three voters in a row.
-const OVERTIME: Duration = Duration::from_secs(90);
+const OVERTIME_MAX: Duration = Duration::from_secs(90);
 
 /// A fault that has begun and not ended.
-struct Active {
+struct ActiveFault {
     kind: Kind,
     number: usize,
     name: String,
-    until: Duration,
+    ends_at: Duration,
 }
 
 /// The state of a running storm.
@@ -37,9 +37,9 @@ pub(super) struct Storm<'a> {
     began: Duration,
     seconds: u64,
     /// Faults that have not begun, latest first.
-    due: Vec<Planned>,
+    upcoming: Vec<Planned>,
     waiting: Vec<Planned>,
-    active: Vec<Active>,
+    active: Vec<ActiveFault>,
 }
 
 impl<'a> Storm<'a> {
@@ -55,7 +55,7 @@ impl<'a> Storm<'a> {
             status_probe,
             began: testbed.elapsed(),
             seconds,
-            due: schedule.into_iter().rev().collect(),
+            upcoming: schedule.into_iter().rev().collect(),
             waiting: Vec::new(),
             active: Vec::new(),
         }
@@ -63,25 +63,25 @@ impl<'a> Storm<'a> {
 
     /// Injects faults until all of them have ended.
     pub(super) async fn inject_all(mut self) -> Result<()> {
-        let over = Duration::from_secs(self.seconds);
+        let planned_end = Duration::from_secs(self.seconds);
         loop {
             self.testbed.restart_exited()?;
             if let Some(broken) = self.testbed.broken() {
                 bail!("{broken}");
             }
-            self.undo().await?;
-            self.collect();
+            self.end_expired_faults().await?;
+            self.queue_due_faults();
             if !self.waiting.is_empty() {
-                self.begin_one().await?;
+                self.begin_first_safe_fault().await?;
             }
-            if self.due.is_empty() && self.waiting.is_empty() && self.active.is_empty() {
+            if self.upcoming.is_empty() && self.waiting.is_empty() && self.active.is_empty() {
                 return Ok(());
             }
-            if self.now() > over + OVERTIME {
+            if self.now() > planned_end + OVERTIME_MAX {
                 let waiting: Vec<String> = self.waiting.iter().map(Planned::to_string).collect();
                 bail!("these faults never became safe: {waiting:?}");
             }
-            tokio::time::sleep(TICK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -89,50 +89,50 @@ impl<'a> Storm<'a> {
         self.testbed.elapsed().saturating_sub(self.began)
     }
 
-    fn hampered(&self) -> BTreeSet<String> {
+    fn faulty_machines(&self) -> BTreeSet<String> {
         let active = self.active.iter();
         active.map(|active| active.name.clone()).collect()
     }
 
     /// Moves due faults to `waiting`, and leaves out those that waited for too long.
-    fn collect(&mut self) {
+    fn queue_due_faults(&mut self) {
         let now = self.now();
-        let at = |planned: &Planned| Duration::from_millis(planned.at_ms);
-        while let Some(next) = self.due.pop_if(|next| at(next) <= now) {
+        let due_at = |planned: &Planned| Duration::from_millis(planned.at_ms);
+        while let Some(next) = self.upcoming.pop_if(|next| due_at(next) <= now) {
             self.waiting.push(next);
         }
         let testbed = self.testbed;
         self.waiting.retain(|planned| {
-            let stays = planned.first || now < at(planned) + WAIT;
-            if !stays {
+            let should_keep = planned.is_first || now < due_at(planned) + SKIP_TIMEOUT;
+            if !should_keep {
                 testbed.count(&format!("left out: {}", planned.kind.name()), 1);
                 testbed.note(&format!("left out: {planned}"));
             }
-            stays
+            should_keep
         });
     }
 
     /// Begins the first waiting fault that is safe, if there is one.
-    async fn begin_one(&mut self) -> Result<()> {
-        let hampered = self.hampered();
+    async fn begin_first_safe_fault(&mut self) -> Result<()> {
+        let faulty_machines = self.faulty_machines();
         let Some(survey) = self
             .status_probe
-            .take_survey(self.testbed, &hampered)
+            .take_survey(self.testbed, &faulty_machines)
             .await?
         else {
             return Ok(());
         };
         let victim = |planned: &Planned, survey: &ClusterSurvey| {
             let name = survey.find(planned.target)?;
-            let may = !hampered.contains(&name) && survey.is_safe(&name, &hampered);
-            may.then_some(name)
+            let can_inject = !faulty_machines.contains(&name) && survey.is_safe(&name, &faulty_machines);
+            can_inject.then_some(name)
         };
         let mut found = self.waiting.iter().enumerate();
-        let found = found.find_map(|(at, planned)| Some((at, victim(planned, &survey)?)));
-        let Some((at, name)) = found else {
+        let found = found.find_map(|(index, planned)| Some((index, victim(planned, &survey)?)));
+        let Some((index, name)) = found else {
             return Ok(());
         };
-        let planned = self.waiting.remove(at);
+        let planned = self.waiting.remove(index);
         self.begin(&planned, &name).await
     }
 
@@ -151,48 +151,48 @@ impl<'a> Storm<'a> {
             }
             Kind::Stop => testbed.stop(number).await?,
             Kind::Pause => testbed.pause(number, true)?,
-            Kind::Slow(ms) => testbed.set_line(number, |line| line.slow_ms = ms).await?,
+            Kind::Slow(ms) => testbed.set_link_faults(number, |link| link.slow_ms = ms).await?,
             Kind::Lossy(percent) => {
                 testbed
-                    .set_line(number, |line| line.loss_percent = percent)
+                    .set_link_faults(number, |link| link.loss_percent = percent)
                     .await?;
             }
             Kind::CutOff => {
-                let cut = testbed.set_line(number, |line| (line.mute, line.deaf) = (true, true));
+                let cut = testbed.set_link_faults(number, |link| (link.mute, link.deaf) = (true, true));
                 cut.await?;
             }
-            Kind::Mute => testbed.set_line(number, |line| line.mute = true).await?,
-            Kind::Deaf => testbed.set_line(number, |line| line.deaf = true).await?,
+            Kind::Mute => testbed.set_link_faults(number, |link| link.mute = true).await?,
+            Kind::Deaf => testbed.set_link_faults(number, |link| link.deaf = true).await?,
         }
         if planned.kind != Kind::Restart {
-            self.active.push(Active {
+            self.active.push(ActiveFault {
                 kind: planned.kind,
                 number,
                 name: name.to_owned(),
-                until: self.now() + Duration::from_millis(planned.for_ms),
+                ends_at: self.now() + Duration::from_millis(planned.for_ms),
             });
         }
         Ok(())
     }
 
-    async fn undo(&mut self) -> Result<()> {
+    async fn end_expired_faults(&mut self) -> Result<()> {
         let now = self.now();
-        while let Some(at) = self.active.iter().position(|active| active.until <= now) {
-            let Active {
+        while let Some(index) = self.active.iter().position(|active| active.ends_at <= now) {
+            let ActiveFault {
                 kind, number, name, ..
-            } = self.active.remove(at);
+            } = self.active.remove(index);
             let testbed = self.testbed;
             testbed.note(&format!("{} of {name} is over", kind.name()));
             match kind {
                 Kind::Restart | Kind::Stop => testbed.start(number)?,
                 Kind::Pause => testbed.pause(number, false)?,
                 Kind::Lose => {
-                    testbed.set_line(number, |line| line.dead = false).await?;
+                    testbed.set_link_faults(number, |link| link.dead = false).await?;
                     testbed.start(number)?;
                 }
                 Kind::Slow(_) | Kind::Lossy(_) | Kind::CutOff | Kind::Mute | Kind::Deaf => {
                     testbed
-                        .set_line(number, |line| *line = super::network::LinkFaults::default())
+                        .set_link_faults(number, |link| *link = super::network::LinkFaults::default())
                         .await?;
                 }
             }

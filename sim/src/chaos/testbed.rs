@@ -22,7 +22,7 @@ use tokio::time::Instant;
 
 use super::meter::Meter;
 use super::network::{LinkFaults, Network, address, namespace};
-use super::process::{Process, SECRET, Start};
+use super::process::{Process, SECRET_FILE, Start};
 use crate::checkers::acknowledged::Acknowledged;
 use crate::clients::Environment;
 use crate::history::History;
@@ -32,13 +32,13 @@ use crate::world::API_PORT;
 
 /// A process must stop within this time after SIGTERM: it transfers its leadership and stops its container runtime
 /// first.
-const STOP_MAX: Duration = Duration::from_secs(15);
+const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 /// How often to check whether the process has stopped.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The cluster's secret. It need not be confidential, because the machines' network exists only during the run.
 const SECRET_TEXT: &str = "machines that share one machine have no secrets";
 /// File name of the timeline, which is stored beside the processes' logs.
-const TIMELINE: &str = "timeline.txt";
+const TIMELINE_FILE: &str = "timeline.txt";
 
 /// Shared handle to a run.
 #[derive(Clone)]
@@ -55,7 +55,7 @@ struct Inner {
     files: PathBuf,
     /// The machines by number, from 1.
     machines: RefCell<BTreeMap<usize, Machine>>,
-    chance: RefCell<StdRng>,
+    rng: RefCell<StdRng>,
     coverage: RefCell<Coverage>,
     history: RefCell<History>,
     applied_history: RefCell<AppliedHistory>,
@@ -72,7 +72,7 @@ struct Machine {
     process: Option<Process>,
     processes: usize,
     boots: usize,
-    line: LinkFaults,
+    link_faults: LinkFaults,
 }
 
 impl Testbed {
@@ -84,7 +84,7 @@ impl Testbed {
         kagero: &Path,
         files: &Path,
     ) -> Result<Self> {
-        let secret = files.join(SECRET);
+        let secret = files.join(SECRET_FILE);
         fs::write(&secret, SECRET_TEXT)?;
         let credentials = Credentials::administrator(&read_secret(&secret)?)?;
         let numbers = 1..=machines;
@@ -95,7 +95,7 @@ impl Testbed {
             kagero: kagero.to_owned(),
             files: files.to_owned(),
             machines: RefCell::new(numbers.map(|n| (n, Machine::default())).collect()),
-            chance: RefCell::new(StdRng::seed_from_u64(seed)),
+            rng: RefCell::new(StdRng::seed_from_u64(seed)),
             coverage: RefCell::default(),
             history: RefCell::default(),
             applied_history: RefCell::default(),
@@ -179,7 +179,7 @@ impl Testbed {
 
     /// Kills a machine's process (SIGKILL).
     pub(super) fn kill(&self, number: usize) -> Result<()> {
-        let process = self.take(number)?;
+        let process = self.take_process(number)?;
         self.meter().on_death(&namespace(number), self.elapsed());
         process.kill()?;
         self.note(&format!("{} was killed", namespace(number)));
@@ -189,7 +189,7 @@ impl Testbed {
     /// Loses a machine, which counts as another boot when it returns.
     pub(super) async fn lose(&self, number: usize) -> Result<()> {
         // Cut the link first: the peers of a lost machine must see silence, not closed connections.
-        self.set_line(number, |line| line.dead = true).await?;
+        self.set_link_faults(number, |link| link.dead = true).await?;
         self.kill(number)?;
         let mut machines = self.inner.machines.borrow_mut();
         machines.get_mut(&number).context("no such machine")?.boots += 1;
@@ -198,24 +198,24 @@ impl Testbed {
 
     /// Asks a machine's process to stop (SIGTERM) and waits until it has.
     pub(super) async fn stop(&self, number: usize) -> Result<()> {
-        let mut process = self.take(number)?;
-        let asked = Instant::now();
+        let mut process = self.take_process(number)?;
+        let signalled_at = Instant::now();
         process.signal(Signal::TERM)?;
         let status = loop {
-            if let Some(status) = process.ended()? {
+            if let Some(status) = process.exit_status()? {
                 break status;
             }
-            if asked.elapsed() > STOP_MAX {
+            if signalled_at.elapsed() > STOP_TIMEOUT {
                 process.kill()?;
                 bail!(
-                    "{} did not stop within {STOP_MAX:?} of SIGTERM",
+                    "{} did not stop within {STOP_TIMEOUT:?} of SIGTERM",
                     namespace(number)
                 );
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         };
         self.meter().on_exit(&namespace(number), self.elapsed());
-        let took = asked.elapsed();
+        let took = signalled_at.elapsed();
         self.note(&format!(
             "{} stopped after {took:?}: {status}",
             namespace(number)
@@ -231,46 +231,46 @@ impl Testbed {
         let machines = self.inner.machines.borrow();
         let process = machines[&number].process.as_ref();
         let signal = if paused { Signal::STOP } else { Signal::CONT };
-        process.context("it does not run")?.signal(signal)
+        process.context("the machine has no process")?.signal(signal)
     }
 
     /// Changes the faults of a machine's network link.
-    pub(super) async fn set_line(
+    pub(super) async fn set_link_faults(
         &self,
         number: usize,
         change: impl FnOnce(&mut LinkFaults),
     ) -> Result<()> {
-        let line = {
+        let link_faults = {
             let mut machines = self.inner.machines.borrow_mut();
             let machine = machines.get_mut(&number).context("no such machine")?;
-            change(&mut machine.line);
-            machine.line
+            change(&mut machine.link_faults);
+            machine.link_faults
         };
-        self.inner.network.set(number, line).await
+        self.inner.network.set(number, link_faults).await
     }
 
     /// Restarts processes that ended by themselves, as a service manager does. A panic is an error.
     pub(super) fn restart_exited(&self) -> Result<()> {
-        let mut ended = Vec::new();
+        let mut exited = Vec::new();
         for (number, machine) in self.inner.machines.borrow_mut().iter_mut() {
             let Some(process) = &mut machine.process else {
                 continue;
             };
-            let Some(status) = process.ended()? else {
+            let Some(status) = process.exit_status()? else {
                 continue;
             };
             let log = process.log()?;
-            if let Some(panic) = panic(&log) {
+            if let Some(panic) = find_panic(&log) {
                 bail!("{} panicked: {panic}", namespace(*number));
             }
-            let last = log.lines().last().unwrap_or_default().to_owned();
+            let last_line = log.lines().last().unwrap_or_default().to_owned();
             if status.code().is_none() {
-                bail!("{} ended by itself, {status}: {last}", namespace(*number));
+                bail!("{} ended by itself, {status}: {last_line}", namespace(*number));
             }
             machine.process = None;
-            ended.push((*number, format!("{status}: {last}")));
+            exited.push((*number, format!("{status}: {last_line}")));
         }
-        for (number, exit_status) in ended {
+        for (number, exit_status) in exited {
             self.meter().on_exit(&namespace(number), self.elapsed());
             self.note(&format!(
                 "{} ended by itself, {exit_status}",
@@ -286,7 +286,7 @@ impl Testbed {
     pub(super) fn check_panics(&self) -> Result<()> {
         for path in self.logs()? {
             let log = fs::read(&path)?;
-            if let Some(panic) = panic(&String::from_utf8_lossy(&log)) {
+            if let Some(panic) = find_panic(&String::from_utf8_lossy(&log)) {
                 bail!("{} contains a panic: {panic}", path.display());
             }
         }
@@ -326,22 +326,22 @@ impl Testbed {
             fs::copy(&path, directory.join(name))?;
         }
         let timeline = self.inner.timeline.borrow();
-        fs::write(directory.join(TIMELINE), timeline.as_bytes())?;
+        fs::write(directory.join(TIMELINE_FILE), timeline.as_bytes())?;
         Ok(())
     }
 
-    fn take(&self, number: usize) -> Result<Process> {
+    fn take_process(&self, number: usize) -> Result<Process> {
         let mut machines = self.inner.machines.borrow_mut();
         let machine = machines.get_mut(&number).context("no such machine")?;
-        machine.process.take().context("it does not run")
+        machine.process.take().context("the machine has no process")
     }
 }
 
 /// Finds a panic in a log and returns its location and message.
-fn panic(log: &str) -> Option<String> {
+fn find_panic(log: &str) -> Option<String> {
     let mut lines = log.lines().skip_while(|line| !line.contains("panicked at"));
-    let (place, why) = (lines.next()?, lines.next().unwrap_or_default());
-    Some(format!("{place} {why}"))
+    let (location, message) = (lines.next()?, lines.next().unwrap_or_default());
+    Some(format!("{location} {message}"))
 }
 
 impl Environment for Testbed {
@@ -351,18 +351,18 @@ impl Environment for Testbed {
 
     fn running(&self) -> Vec<String> {
         let machines = self.inner.machines.borrow();
-        let running = machines.iter().filter(|(_, of)| of.process.is_some());
+        let running = machines.iter().filter(|(_, machine)| machine.process.is_some());
         running.map(|(number, _)| namespace(*number)).collect()
     }
 
     fn client(&self, node: &str) -> Client {
         let number = (1..=self.len()).find(|number| namespace(*number) == node);
-        let host = address(number.expect("clients ask machines that there are"));
+        let host = address(number.expect("clients ask only existing machines"));
         Client::new(self.inner.clients.clone(), format!("{host}:{API_PORT}"))
     }
 
-    fn chance(&self, range: RangeInclusive<u64>) -> u64 {
-        self.inner.chance.borrow_mut().random_range(range)
+    fn draw_from(&self, range: RangeInclusive<u64>) -> u64 {
+        self.inner.rng.borrow_mut().random_range(range)
     }
 
     fn writing(&self) -> bool {
@@ -411,11 +411,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_panic_is_reported_with_place_and_message() {
+    fn a_panic_is_reported_with_location_and_message() {
         let log = "INFO starting\n\nthread 'main' (38) panicked at src/raft/snapshot.rs:42:9:\n\
                    nobody has applied what is not committed\nstack backtrace:\n";
-        let found = panic(log).unwrap();
+        let found = find_panic(log).unwrap();
         assert!(found.ends_with("snapshot.rs:42:9: nobody has applied what is not committed"));
-        assert_eq!(panic("INFO starting\nINFO stopping\n"), None);
+        assert_eq!(find_panic("INFO starting\nINFO stopping\n"), None);
     }
 }

@@ -24,7 +24,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::testbed::Testbed;
-use crate::clients::watchers::line;
+use crate::clients::watchers::parse_event;
 use crate::clients::{CONFIG_MAPS, Environment};
 use crate::history::applied::{Change, Content, State};
 use crate::history::{Chain, Leg, Line};
@@ -32,13 +32,13 @@ use crate::history::{Chain, Leg, Line};
 /// Number of witnesses; each begins at another machine.
 const WITNESSES: usize = 3;
 /// The watcher number of the first witness. It is high so that witnesses and other watchers have different numbers.
-const FIRST_NUMBER: usize = 100;
+const FIRST_WATCHER_NUMBER: usize = 100;
 /// How often to check whether witnesses should end.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// A connection that was silent for this long may be dead; the witness then asks another machine.
-const SILENCE_MAX: Duration = Duration::from_secs(3);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Pause between two connections.
-const PAUSE: Duration = Duration::from_millis(50);
+const RECONNECT_DELAY: Duration = Duration::from_millis(50);
 
 /// The witnesses of a run.
 pub(super) struct Witnesses {
@@ -61,7 +61,7 @@ impl Witnesses {
                 seen: BTreeMap::new(),
                 position: position.clone(),
             };
-            witness.begin().await?;
+            witness.list_initial_objects().await?;
             witnesses.positions.push(position);
             let task = tokio::task::spawn_local(witness.run());
             witnesses.tasks.push(task);
@@ -114,7 +114,7 @@ impl Witness {
         machines[(self.number + attempt) % machines.len()].clone()
     }
 
-    async fn begin(&mut self) -> Result<()> {
+    async fn list_initial_objects(&mut self) -> Result<()> {
         let list = self.testbed.client(&self.node(0)).get(CONFIG_MAPS).await?;
         let (revision, objects) = parse_list(&list).context("a list without revisions")?;
         for (name, state) in &objects {
@@ -133,25 +133,25 @@ impl Witness {
 
     async fn run(mut self) {
         let mut chain = Chain {
-            watcher: FIRST_NUMBER + self.number,
+            watcher: FIRST_WATCHER_NUMBER + self.number,
             selector: None,
             legs: Vec::new(),
         };
         let mut attempt = 0;
         while self.testbed.watching() {
-            let leg = self.leg(attempt).await;
+            let leg = self.watch_once(attempt).await;
             chain.legs.push(leg);
             attempt += 1;
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RECONNECT_DELAY).await;
         }
         self.testbed.history().chains.push(chain);
     }
 
-    async fn leg(&mut self, attempt: usize) -> Leg {
+    async fn watch_once(&mut self, attempt: usize) -> Leg {
         let (node, after) = (self.node(attempt), self.position.get());
         let path =
             format!("{CONFIG_MAPS}?watch=true&allowWatchBookmarks=true&resourceVersion={after}");
-        let client = self.testbed.client(&node).with_deadline(SILENCE_MAX);
+        let client = self.testbed.client(&node).with_deadline(IDLE_TIMEOUT);
         let mut leg = Leg {
             node,
             after: Some(after),
@@ -159,20 +159,20 @@ impl Witness {
             gone: None,
         };
         match client.watch(&path).await {
-            Ok(lines) => self.read(lines, &mut leg).await,
-            Err(error) => self.refused(error.code()),
+            Ok(lines) => self.read_events(lines, &mut leg).await,
+            Err(error) => self.on_refused(error.code()),
         }
         leg
     }
 
     /// Handles a rejected watch: this machine's history begins later, but another machine may still have the changes.
-    fn refused(&self, code: Option<u16>) {
+    fn on_refused(&self, code: Option<u16>) {
         if code == Some(410) {
             self.testbed.count("witness: 410 Gone", 1);
         }
     }
 
-    async fn read(&mut self, mut lines: Lines, leg: &mut Leg) {
+    async fn read_events(&mut self, mut lines: Lines, leg: &mut Leg) {
         let mut last_received = Instant::now();
         while self.testbed.watching() {
             match lines.next(POLL_INTERVAL).await {
@@ -180,22 +180,22 @@ impl Witness {
                     last_received = Instant::now();
                     if event["type"] == "ERROR" {
                         let code = event["object"]["code"].as_u64();
-                        return self.refused(code.and_then(|code| code.try_into().ok()));
+                        return self.on_refused(code.and_then(|code| code.try_into().ok()));
                     }
-                    let Some(line) = line(&event) else {
-                        let what = format!("a witness was sent {event}");
-                        return self.testbed.report_broken(what);
+                    let Some(line) = parse_event(&event) else {
+                        let message = format!("a witness was sent {event}");
+                        return self.testbed.report_broken(message);
                     };
-                    self.take(&line);
+                    self.apply_event(&line);
                     leg.lines.push(line);
                 }
-                Err(ClientError::Deadline { .. }) if last_received.elapsed() < SILENCE_MAX => {}
+                Err(ClientError::Deadline { .. }) if last_received.elapsed() < IDLE_TIMEOUT => {}
                 Ok(None) | Err(_) => return,
             }
         }
     }
 
-    fn take(&mut self, line: &Line) {
+    fn apply_event(&mut self, line: &Line) {
         let (name, revision, current) = match line {
             Line::Added(name, revision, content) | Line::Modified(name, revision, content) => {
                 let state = State {
@@ -224,8 +224,8 @@ impl Witness {
 
     fn record_change(&self, change: Change) {
         let node = format!("witness {}", self.number);
-        if let Err(differs) = self.testbed.applied_history().add_shown(&node, change) {
-            self.testbed.report_broken(differs.to_string());
+        if let Err(error) = self.testbed.applied_history().add_watched_change(&node, change) {
+            self.testbed.report_broken(error.to_string());
         }
     }
 }
@@ -260,9 +260,9 @@ mod tests {
     #[test]
     fn witnesses_that_contradict_each_other_are_found() {
         let mut applied_history = AppliedHistory::default();
-        assert_eq!(applied_history.add_shown("0", written(4, "x")), Ok(true));
-        assert_eq!(applied_history.add_shown("1", written(4, "x")), Ok(false));
-        assert!(applied_history.add_shown("1", written(4, "y")).is_err());
+        assert_eq!(applied_history.add_watched_change("0", written(4, "x")), Ok(true));
+        assert_eq!(applied_history.add_watched_change("1", written(4, "x")), Ok(false));
+        assert!(applied_history.add_watched_change("1", written(4, "y")).is_err());
     }
 
     #[test]
@@ -279,7 +279,7 @@ mod tests {
             answer: Answer::Written(revision, content(mark)),
         };
         let mut applied_history = AppliedHistory::default();
-        applied_history.add_shown("0", written(4, "x")).unwrap();
+        applied_history.add_watched_change("0", written(4, "x")).unwrap();
         applied_history.note_revision(9);
         let mut history = History::default();
         history.operations.push(create(4, "x"));

@@ -59,10 +59,10 @@ impl Acknowledged {
     /// Excuses the writes between two revisions, because a restore's record says that they may be lost. Returns their
     /// number.
     pub fn excuse(&mut self, after: Revision, before: Revision) -> usize {
-        let may_be_lost = |at: &Revision| *at > after && *at < before;
+        let may_be_lost = |revision: &Revision| *revision > after && *revision < before;
         let (excused, kept): (Excused, Excused) = std::mem::take(&mut self.0)
             .into_iter()
-            .partition(|(at, _)| may_be_lost(at));
+            .partition(|(revision, _)| may_be_lost(revision));
         self.0 = kept;
         let count = excused.len();
         self.1.extend(excused);
@@ -123,18 +123,18 @@ mod tests {
             Err(DurabilityError::Lost { names })
         );
         assert!(acknowledged.add("c", Some(5)).is_err());
-        assert_eq!(acknowledged.excuse(3, 5), 1, "a, at 4");
-        let nothing = json!({ "items": [] });
-        assert_eq!(acknowledged.missing(&nothing), [5, 4]);
+        assert_eq!(acknowledged.excuse(3, 5), 1, "only a, at revision 4, is excused");
+        let empty_list = json!({ "items": [] });
+        assert_eq!(acknowledged.missing(&empty_list), [5, 4]);
         let names = vec!["c".to_owned()];
         assert_eq!(
-            check(&acknowledged, &nothing),
+            check(&acknowledged, &empty_list),
             Err(DurabilityError::Lost { names })
         );
         assert_eq!(
             acknowledged.excuse(5, 9),
             0,
-            "what is in the snapshot is promised"
+            "a write in the snapshot is not excused"
         );
         assert!(acknowledged.add("d", None).is_err());
     }

@@ -30,14 +30,14 @@ impl Addresses {
     /// Checks all running pods. Returns their number if they have changed and are on several machines, otherwise 0.
     pub fn observe(&mut self, world: &World) -> Result<u64, SharedAddress> {
         let machines = world.machines();
-        let now = machines.map(|name| (name.to_owned(), world.machine(name).addresses()));
-        let now: BTreeMap<_, _> = now.filter(|(_, pods)| !pods.is_empty()).collect();
-        if now == self.last {
+        let current = machines.map(|name| (name.to_owned(), world.machine(name).addresses()));
+        let current: BTreeMap<_, _> = current.filter(|(_, pods)| !pods.is_empty()).collect();
+        if current == self.last {
             return Ok(0);
         }
-        self.last = now;
+        self.last = current;
         let mut epochs = world.cluster_views().into_values();
-        if epochs.any(|known| known.soft_state.cluster.epoch > 0) {
+        if epochs.any(|view| view.soft_state.cluster.epoch > 0) {
             return Ok(0);
         }
         check(&self.last)
@@ -71,13 +71,13 @@ mod tests {
     #[test]
     fn two_pods_with_the_same_address_are_found() {
         let address = |last: u8| IpAddr::from([10, 42, 0, last]);
-        let of = |name: &str, pods: &[u8]| {
+        let machine_with = |name: &str, pods: &[u8]| {
             let pods: Vec<_> = pods.iter().copied().map(address).collect();
             (name.to_owned(), pods)
         };
-        assert_eq!(check(&[of("a", &[2, 3])].into()), Ok(0), "one machine");
-        assert_eq!(check(&[of("a", &[2, 3]), of("b", &[4])].into()), Ok(3));
-        let shared = |first: &str, second: &str| {
+        assert_eq!(check(&[machine_with("a", &[2, 3])].into()), Ok(0), "pods of a single machine are not counted");
+        assert_eq!(check(&[machine_with("a", &[2, 3]), machine_with("b", &[4])].into()), Ok(3));
+        let shared_error = |first: &str, second: &str| {
             let (first, second) = (first.to_owned(), second.to_owned());
             let address = address(2);
             Err(SharedAddress {
@@ -87,9 +87,9 @@ mod tests {
             })
         };
         assert_eq!(
-            check(&[of("a", &[2, 3]), of("b", &[2])].into()),
-            shared("a", "b")
+            check(&[machine_with("a", &[2, 3]), machine_with("b", &[2])].into()),
+            shared_error("a", "b")
         );
-        assert_eq!(check(&[of("a", &[2, 2])].into()), shared("a", "a"));
+        assert_eq!(check(&[machine_with("a", &[2, 2])].into()), shared_error("a", "a"));
     }
 }

@@ -9,7 +9,7 @@ use kagero::store::HistoryBounds;
 use crate::world::Plan;
 
 /// For lagging members a leader keeps up to this many times as much log as otherwise.
-const KEPT_FOR_LAGGARDS: usize = 4;
+const LAGGING_MEMBER_LOG_FACTOR: usize = 4;
 /// Size that the log adds to each entry's payload; the limit for uncommitted entries counts only payloads.
 const ENTRY_OVERHEAD_BYTES: usize = 64;
 /// Smallest payload that clients and controllers of the simulation propose.
@@ -18,7 +18,7 @@ const PAYLOAD_BYTES_MIN: usize = 256;
 const RECORD_OVERHEAD_BYTES: u64 = 256;
 /// A snapshot also contains the outcomes of the newest proposals, a few numbers each. There is at most one outcome per
 /// revision, plus the same number for proposals that changed nothing.
-const OUTCOMES_BYTES_A_REVISION: u64 = 128;
+const OUTCOME_BYTES_PER_REVISION: u64 = 128;
 
 /// The maximum sizes of a node's memory, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,25 +31,26 @@ pub struct Bounds {
 
 impl Bounds {
     /// The bounds of a simulated node in its published state.
-    pub fn of(plan: &Plan, known: &ClusterView) -> Self {
-        let view = &known.view;
+    pub fn of(plan: &Plan, cluster_view: &ClusterView) -> Self {
+        let view = &cluster_view.view;
         let records = view.len() as u64 * RECORD_OVERHEAD_BYTES;
-        let snapshot = view.value_bytes() + records + view.revision() * OUTCOMES_BYTES_A_REVISION;
-        let leads = known.soft_state.leads.then_some(snapshot);
-        Self::of_config(&plan.consensus, plan.watch_history, leads)
+        let snapshot = view.value_bytes() + records + view.revision() * OUTCOME_BYTES_PER_REVISION;
+        let leader_snapshot_bytes = cluster_view.soft_state.leads.then_some(snapshot);
+        Self::of_config(&plan.consensus, plan.watch_history, leader_snapshot_bytes)
     }
 
-    /// Computes the bounds from the configuration. For a leader, `leads` is the maximum size of its snapshot. A leader
-    /// keeps that many additional bytes of log, so that a member can continue from the log after it got the snapshot.
-    fn of_config(config: &Config, history: HistoryBounds, leads: Option<u64>) -> Self {
-        let kept = leads.map_or(config.log_bytes_kept as u64, |snapshot| {
-            (KEPT_FOR_LAGGARDS * config.log_bytes_kept) as u64 + snapshot
+    /// Computes the bounds from the configuration. For a leader, `leader_snapshot_bytes` is the maximum size of its
+    /// snapshot. A leader keeps that many additional bytes of log, so that a member can continue from the log after it
+    /// got the snapshot.
+    fn of_config(config: &Config, history: HistoryBounds, leader_snapshot_bytes: Option<u64>) -> Self {
+        let kept_bytes = leader_snapshot_bytes.map_or(config.log_bytes_kept as u64, |snapshot| {
+            (LAGGING_MEMBER_LOG_FACTOR * config.log_bytes_kept) as u64 + snapshot
         });
-        let cap = config.uncommitted_bytes_max;
-        let uncommitted = cap + cap / PAYLOAD_BYTES_MIN * ENTRY_OVERHEAD_BYTES;
+        let payload_limit = config.uncommitted_bytes_max;
+        let uncommitted = payload_limit + payload_limit / PAYLOAD_BYTES_MIN * ENTRY_OVERHEAD_BYTES;
         Self {
             history: history.bytes_max as u64,
-            log: kept + uncommitted as u64,
+            log: kept_bytes + uncommitted as u64,
         }
     }
 }
@@ -57,7 +58,7 @@ impl Bounds {
 /// A node exceeds a bound.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{node} keeps {bytes} bytes of {what}, more than {max}")]
-pub struct TooMuch {
+pub struct BoundExceeded {
     /// The node.
     pub node: String,
     /// The name of the bound.
@@ -69,14 +70,14 @@ pub struct TooMuch {
 }
 
 /// Checks the sizes of a node's watch history and log, in bytes.
-pub fn check(node: &str, (history, log): (u64, u64), bounds: &Bounds) -> Result<(), TooMuch> {
+pub fn check(node: &str, (history, log): (u64, u64), bounds: &Bounds) -> Result<(), BoundExceeded> {
     let bounds = [
         ("watch history", history, bounds.history),
         ("log", log, bounds.log),
     ];
     match bounds.into_iter().find(|(_, bytes, max)| bytes > max) {
         None => Ok(()),
-        Some((what, bytes, max)) => Err(TooMuch {
+        Some((what, bytes, max)) => Err(BoundExceeded {
             node: node.to_owned(),
             what,
             bytes,
@@ -89,7 +90,7 @@ pub fn check(node: &str, (history, log): (u64, u64), bounds: &Bounds) -> Result<
 mod tests {
     use super::*;
 
-    fn bounds(leads: Option<u64>) -> Bounds {
+    fn bounds(leader_snapshot_bytes: Option<u64>) -> Bounds {
         let config = Config {
             log_bytes_kept: 1_000,
             uncommitted_bytes_max: 512 + 128,
@@ -99,7 +100,7 @@ mod tests {
             events_max: 10,
             bytes_max: 2_000,
         };
-        Bounds::of_config(&config, history, leads)
+        Bounds::of_config(&config, history, leader_snapshot_bytes)
     }
 
     #[test]

@@ -20,8 +20,8 @@ pub struct SecondCluster {
 
 impl Clusters {
     /// Checks which cluster a node belongs to.
-    pub fn observe(&mut self, node: &str, known: &ClusterView) -> Result<(), SecondCluster> {
-        self.add(node, known.soft_state.cluster.id)
+    pub fn observe(&mut self, node: &str, cluster_view: &ClusterView) -> Result<(), SecondCluster> {
+        self.add(node, cluster_view.soft_state.cluster.id)
     }
 
     fn add(&mut self, node: &str, second: u64) -> Result<(), SecondCluster> {

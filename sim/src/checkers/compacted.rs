@@ -47,21 +47,21 @@ pub struct Excused {
 pub fn check(
     chains: &[Chain],
     applied_history: &AppliedHistory,
-    kept: HistoryBounds,
+    history_bounds: HistoryBounds,
 ) -> Result<Excused, Refused> {
     let mut excused = Excused::default();
     let legs = chains.iter().flat_map(|chain| &chain.legs);
     for (leg, floor) in legs.filter_map(|leg| Some((leg, leg.gone?))) {
-        judge(leg, floor, applied_history, kept, &mut excused)?;
+        check_refusal(leg, floor, applied_history, history_bounds, &mut excused)?;
     }
     Ok(excused)
 }
 
-fn judge(
+fn check_refusal(
     leg: &Leg,
     floor: Revision,
     applied_history: &AppliedHistory,
-    kept: HistoryBounds,
+    history_bounds: HistoryBounds,
     excused: &mut Excused,
 ) -> Result<(), Refused> {
     let weight = applied_history.weight_since(leg.after.unwrap_or_default());
@@ -78,13 +78,13 @@ fn judge(
     if after >= floor {
         return Err(refused("the server had all changes that were asked for"));
     }
-    let begun = first_revision(epoch_of(floor));
-    if floor == begun && applied_history.initial_states().contains_key(&begun) {
+    let epoch_start = first_revision(epoch_of(floor));
+    if floor == epoch_start && applied_history.initial_states().contains_key(&epoch_start) {
         excused.by_epoch += 1;
     } else if applied_history.floors().contains(&floor) {
         excused.by_snapshot += 1;
-    } else if weight.events * 100 > kept.events_max * MARGIN_PERCENT
-        || weight.bytes * 100 > kept.bytes_max * MARGIN_PERCENT
+    } else if weight.events * 100 > history_bounds.events_max * MARGIN_PERCENT
+        || weight.bytes * 100 > history_bounds.bytes_max * MARGIN_PERCENT
     {
         excused.by_bounds += 1;
     } else {
@@ -97,17 +97,17 @@ fn judge(
 
 #[cfg(test)]
 mod tests {
-    use super::super::fixtures::{initial_state, made};
+    use super::super::fixtures::{initial_state, history_with_changes};
     use super::*;
 
-    const BEGUN: Revision = 1 << 40;
-    const KEPT: HistoryBounds = HistoryBounds {
+    const EPOCH_1_START: Revision = 1 << 40;
+    const BOUNDS: HistoryBounds = HistoryBounds {
         events_max: 1_000,
         bytes_max: 1 << 20,
     };
 
     fn applied_history() -> AppliedHistory {
-        let mut applied_history = made(&[
+        let mut applied_history = history_with_changes(&[
             (2, "a", None, Some("1")),
             (3, "b", None, Some("2")),
             (4, "a", Some((2, "1")), Some("3")),
@@ -132,43 +132,43 @@ mod tests {
 
     #[test]
     fn a_410_needs_a_later_snapshot_or_epoch() {
-        let why = |after, floor, applied_history: &AppliedHistory| {
-            check(&expired_chain(after, floor), applied_history, KEPT)
+        let verdict = |after, floor, applied_history: &AppliedHistory| {
+            check(&expired_chain(after, floor), applied_history, BOUNDS)
                 .map_err(|refused| refused.why)
         };
         let by_snapshot = Excused {
             by_snapshot: 1,
             ..Excused::default()
         };
-        assert_eq!(why(Some(2), 3, &applied_history()), Ok(by_snapshot));
-        let later = "the server had all changes that were asked for";
-        assert_eq!(why(Some(3), 3, &applied_history()), Err(later));
-        assert_eq!(why(Some(4), 3, &applied_history()), Err(later));
-        let room = "no replica's history begins there, and the history was not full";
-        assert_eq!(why(Some(2), 4, &applied_history()), Err(room));
-        let initial = "a watch from the current state needs no history";
-        assert_eq!(why(None, 3, &applied_history()), Err(initial));
-        assert_eq!(why(Some(4), BEGUN, &applied_history()), Err(room));
-        let mut later = applied_history();
+        assert_eq!(verdict(Some(2), 3, &applied_history()), Ok(by_snapshot));
+        let had_all = "the server had all changes that were asked for";
+        assert_eq!(verdict(Some(3), 3, &applied_history()), Err(had_all));
+        assert_eq!(verdict(Some(4), 3, &applied_history()), Err(had_all));
+        let not_full = "no replica's history begins there, and the history was not full";
+        assert_eq!(verdict(Some(2), 4, &applied_history()), Err(not_full));
+        let needs_no_history = "a watch from the current state needs no history";
+        assert_eq!(verdict(None, 3, &applied_history()), Err(needs_no_history));
+        assert_eq!(verdict(Some(4), EPOCH_1_START, &applied_history()), Err(not_full));
+        let mut with_epoch = applied_history();
         assert_eq!(
-            later.add_initial_state("n1", BEGUN, initial_state(&[])),
+            with_epoch.add_initial_state("n1", EPOCH_1_START, initial_state(&[])),
             Ok(true)
         );
         let by_epoch = Excused {
             by_epoch: 1,
             ..Excused::default()
         };
-        assert_eq!(why(Some(4), BEGUN, &later), Ok(by_epoch));
-        assert_eq!(why(Some(4), BEGUN + 1, &later), Err(room));
+        assert_eq!(verdict(Some(4), EPOCH_1_START, &with_epoch), Ok(by_epoch));
+        assert_eq!(verdict(Some(4), EPOCH_1_START + 1, &with_epoch), Err(not_full));
     }
 
     #[test]
     fn a_410_from_a_bounded_history_needs_a_full_history() {
-        let bytes = KEPT.bytes_max * MARGIN_PERCENT / 100;
+        let bytes = BOUNDS.bytes_max * MARGIN_PERCENT / 100;
         // Each object contains its mark twice.
         let mark = "x".repeat(bytes / 4);
         let mark = mark.as_str();
-        let applied_history = made(&[
+        let applied_history = history_with_changes(&[
             (2, "a", None, Some(mark)),
             (3, "a", Some((2, mark)), Some(mark)),
             (4, "a", Some((3, mark)), Some("small")),
@@ -179,12 +179,12 @@ mod tests {
             ..Excused::default()
         };
         assert_eq!(
-            check(&expired_chain(Some(2), 3), &applied_history, KEPT),
+            check(&expired_chain(Some(2), 3), &applied_history, BOUNDS),
             Ok(by_bounds)
         );
         assert!(
-            check(&expired_chain(Some(3), 4), &applied_history, KEPT).is_err(),
-            "half as much"
+            check(&expired_chain(Some(3), 4), &applied_history, BOUNDS).is_err(),
+            "half as many bytes do not fill the history"
         );
     }
 }

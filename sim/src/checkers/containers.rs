@@ -27,7 +27,7 @@ pub fn check(
     machine: &str,
     stop: &Stop,
     may_stop: bool,
-    known: &BTreeMap<String, ClusterView>,
+    views: &BTreeMap<String, ClusterView>,
 ) -> Result<(), Killed> {
     let killed = |why| Killed {
         machine: machine.to_owned(),
@@ -38,7 +38,7 @@ pub fn check(
     if !may_stop {
         return Err(killed("although that machine had no fault"));
     }
-    if is_wanted_by_leader(stop, known) {
+    if is_wanted_by_leader(stop, views) {
         return Err(killed("which the leader still wants"));
     }
     Ok(())
@@ -46,11 +46,11 @@ pub fn check(
 
 /// Whether the newest leader still wants the container. Without a leader of the newest term this is false: an earlier
 /// leader, deposed or paused, may not know what its successor decided.
-pub fn is_wanted_by_leader(stop: &Stop, known: &BTreeMap<String, ClusterView>) -> bool {
-    let leader_term = |known: &ClusterView| (known.soft_state.cluster.epoch, known.soft_state.term);
-    let newest = known.values().map(leader_term).max();
-    let mut leading = known.values().filter(|known| known.soft_state.leads);
-    let leader = leading.find(|known| Some(leader_term(known)) == newest);
+pub fn is_wanted_by_leader(stop: &Stop, views: &BTreeMap<String, ClusterView>) -> bool {
+    let leader_term = |view: &ClusterView| (view.soft_state.cluster.epoch, view.soft_state.term);
+    let newest = views.values().map(leader_term).max();
+    let mut leading = views.values().filter(|view| view.soft_state.leads);
+    let leader = leading.find(|view| Some(leader_term(view)) == newest);
     leader.is_some_and(|leader| is_wanted(&leader.view, stop))
 }
 
@@ -61,13 +61,13 @@ fn is_wanted(view: &View, stop: &Stop) -> bool {
         return false;
     };
     let pod: Value = serde_json::from_slice(&record.value).unwrap_or_default();
-    let ended = matches!(
+    let has_ended = matches!(
         pod["status"]["phase"].as_str(),
         Some("Failed" | "Succeeded")
     );
     pod["metadata"]["uid"] == stop.pod.uid.as_str()
         && pod["metadata"]["deletionTimestamp"].is_null()
-        && !ended
+        && !has_ended
 }
 
 #[cfg(test)]
@@ -75,7 +75,7 @@ mod tests {
     use kagero::agent::PodRef;
     use serde_json::json;
 
-    use super::super::fixtures::{known, store};
+    use super::super::fixtures::{cluster_view, store};
     use super::*;
 
     fn stop(uid: &str) -> Stop {
@@ -97,46 +97,46 @@ mod tests {
             "metadata": { "uid": "1", "deletionTimestamp": deletion },
             "status": { "phase": phase },
         });
-        let with = store(&[("pods/default/web", &pod.to_string())]);
+        let store_with_pod = store(&[("pods/default/web", &pod.to_string())]);
         let stale = store(&[]);
         // A leader of an earlier term, whose store does not have the pod, must not matter.
         BTreeMap::from([
-            ("n1".to_owned(), known(1, (7, true), &with)),
-            ("n2".to_owned(), known(2, (6, true), &stale)),
+            ("n1".to_owned(), cluster_view(1, (7, true), &store_with_pod)),
+            ("n2".to_owned(), cluster_view(2, (6, true), &stale)),
         ])
     }
 
-    fn why(stop: &Stop, may_stop: bool, known: &BTreeMap<String, ClusterView>) -> &'static str {
-        check("n3", stop, may_stop, known).map_or_else(|killed| killed.why, |()| "")
+    fn violation_reason(stop: &Stop, may_stop: bool, views: &BTreeMap<String, ClusterView>) -> &'static str {
+        check("n3", stop, may_stop, views).map_or_else(|killed| killed.why, |()| "")
     }
 
     #[test]
     fn ending_a_wanted_container_or_one_without_a_fault_is_found() {
         let wanted = views_with_pod("Running", Value::Null);
-        let quiet = "although that machine had no fault";
-        assert_eq!(why(&stop("1"), false, &wanted), quiet);
+        let no_fault = "although that machine had no fault";
+        assert_eq!(violation_reason(&stop("1"), false, &wanted), no_fault);
         assert_eq!(
-            why(&stop("1"), true, &wanted),
+            violation_reason(&stop("1"), true, &wanted),
             "which the leader still wants"
         );
-        assert_eq!(why(&stop("2"), true, &wanted), "", "of a pod before");
-        assert_eq!(why(&stop("2"), false, &wanted), quiet);
+        assert_eq!(violation_reason(&stop("2"), true, &wanted), "", "a container of an earlier pod may stop");
+        assert_eq!(violation_reason(&stop("2"), false, &wanted), no_fault);
     }
 
     #[test]
     fn a_leader_of_an_earlier_term_does_not_count() {
         let mut wanted = views_with_pod("Running", Value::Null);
-        let follows = known(3, (8, false), &store(&[]));
-        wanted.insert("n3".to_owned(), follows);
-        assert_eq!(why(&stop("1"), true, &wanted), "");
+        let follower = cluster_view(3, (8, false), &store(&[]));
+        wanted.insert("n3".to_owned(), follower);
+        assert_eq!(violation_reason(&stop("1"), true, &wanted), "");
     }
 
     #[test]
     fn an_unwanted_container_may_end_where_a_fault_was() {
         let deleted = views_with_pod("Running", json!("2026-11-22T00:00:00Z"));
         let failed = views_with_pod("Failed", Value::Null);
-        for known in [deleted, failed, BTreeMap::new()] {
-            assert_eq!(why(&stop("1"), true, &known), "");
+        for views in [deleted, failed, BTreeMap::new()] {
+            assert_eq!(violation_reason(&stop("1"), true, &views), "");
         }
     }
 }

@@ -13,9 +13,9 @@ use kagero::raft::PeerId;
 #[derive(Debug, Default)]
 pub struct Ends {
     /// Epochs that had a leader.
-    led: BTreeSet<u64>,
+    epochs_with_leader: BTreeSet<u64>,
     /// The epoch of each process's replica; without a replica, the newest epoch when the process was first seen.
-    belongs: BTreeMap<PeerId, u64>,
+    epoch_by_process: BTreeMap<PeerId, u64>,
 }
 
 /// Why a process ended itself.
@@ -39,8 +39,8 @@ const REASONS: [(&str, Reason); 3] = [
 impl Reason {
     /// Finds the reason in the product's message.
     pub fn of(message: &str) -> Option<Self> {
-        let known = REASONS.iter().find(|(phrase, _)| message.contains(phrase));
-        known.map(|(_, reason)| *reason)
+        let matching = REASONS.iter().find(|(phrase, _)| message.contains(phrase));
+        matching.map(|(_, reason)| *reason)
     }
 
     /// The name of the coverage counter.
@@ -69,49 +69,49 @@ pub struct GaveUp {
 
 impl Ends {
     /// Records a node's epoch, and whether it leads.
-    pub fn observe(&mut self, known: &ClusterView) {
-        let soft_state = &known.soft_state;
+    pub fn observe(&mut self, cluster_view: &ClusterView) {
+        let soft_state = &cluster_view.soft_state;
         self.add(soft_state.id, soft_state.cluster.epoch, soft_state.leads);
     }
 
     fn add(&mut self, id: PeerId, epoch: u64, leads: bool) {
-        self.belongs.insert(id, epoch);
+        self.epoch_by_process.insert(id, epoch);
         if leads {
-            self.led.insert(epoch);
+            self.epochs_with_leader.insert(epoch);
         }
     }
 
     /// Records a running process, which may have no replica.
     pub fn observe_process(&mut self, id: PeerId) {
-        let newest = self.newest().unwrap_or_default();
-        self.belongs.entry(id).or_insert(newest);
+        let newest_epoch = self.newest_epoch().unwrap_or_default();
+        self.epoch_by_process.entry(id).or_insert(newest_epoch);
     }
 
-    fn newest(&self) -> Option<u64> {
-        self.led.last().copied()
+    fn newest_epoch(&self) -> Option<u64> {
+        self.epochs_with_leader.last().copied()
     }
 
     /// Checks a process that ended itself.
     pub fn check(&self, node: &str, id: PeerId, reason: &str) -> Result<Reason, GaveUp> {
-        let epoch = self.belongs.get(&id).copied().unwrap_or_default();
+        let epoch = self.epoch_by_process.get(&id).copied().unwrap_or_default();
         let gave_up = |why| GaveUp {
             node: node.to_owned(),
             epoch,
             why,
             reason: reason.to_owned(),
         };
-        let known = Reason::of(reason).ok_or_else(|| gave_up("for an unknown reason"))?;
-        match known {
-            Reason::Stillborn if self.led.contains(&epoch) => {
+        let parsed_reason = Reason::of(reason).ok_or_else(|| gave_up("for an unknown reason"))?;
+        match parsed_reason {
+            Reason::Stillborn if self.epochs_with_leader.contains(&epoch) => {
                 Err(gave_up("which had a leader, contrary to the reason"))
             }
-            Reason::Overtaken if self.newest() < Some(epoch) => {
+            Reason::Overtaken if self.newest_epoch() < Some(epoch) => {
                 Err(gave_up("but neither it nor a later epoch had a leader"))
             }
-            Reason::Superseded if self.newest() <= Some(epoch) => {
+            Reason::Superseded if self.newest_epoch() <= Some(epoch) => {
                 Err(gave_up("but no later epoch had a leader"))
             }
-            known => Ok(known),
+            parsed_reason => Ok(parsed_reason),
         }
     }
 }
@@ -142,19 +142,19 @@ mod tests {
         ends.add(ONE, 0, true);
         ends.observe_process(OTHER);
         ends.add(PeerId(3), 1, false);
-        assert!(ends.check("n1", ONE, SUPERSEDED).is_err(), "nobody led");
+        assert!(ends.check("n1", ONE, SUPERSEDED).is_err(), "epoch 1 had no leader yet");
         ends.add(PeerId(3), 1, true);
         assert_eq!(ends.check("n1", ONE, SUPERSEDED), Ok(Reason::Superseded));
         assert_eq!(ends.check("n2", OTHER, SUPERSEDED), Ok(Reason::Superseded));
-        assert!(ends.check("n1", ONE, STILLBORN).is_err(), "it was led");
+        assert!(ends.check("n1", ONE, STILLBORN).is_err(), "epoch 0 had a leader");
         ends.add(ONE, 1, false);
         assert!(
             ends.check("n1", ONE, SUPERSEDED).is_err(),
-            "it went on there"
+            "the process belongs to the newest epoch"
         );
         ends.observe_process(PeerId(4));
         assert!(ends.check("n4", PeerId(4), SUPERSEDED).is_err());
         ends.observe_process(OTHER);
-        assert!(ends.check("n2", OTHER, SUPERSEDED).is_ok(), "as it was");
+        assert!(ends.check("n2", OTHER, SUPERSEDED).is_ok(), "a process keeps its first epoch");
     }
 }

@@ -14,11 +14,11 @@ use kagero::store::{
 use serde_json::json;
 
 use crate::clients::contenders::{MARK, POOL};
-use crate::history::applied::{AppliedHistory, Content, InitialState, State, WATCHED};
+use crate::history::applied::{AppliedHistory, Content, InitialState, State, WATCHED_PREFIX};
 use crate::history::{Answer, Moment, Operation, Request};
 
 /// One change: its revision, the object's name, the old mark with its revision, and the new mark.
-pub(super) type Made<'a> = (
+pub(super) type TestChange<'a> = (
     Revision,
     &'a str,
     Option<(Revision, &'a str)>,
@@ -47,17 +47,17 @@ pub(super) fn record(revision: Revision, mark: &str) -> Record {
 }
 
 /// A history with these changes. Changes of the same revision must be adjacent.
-pub(super) fn made(changes: &[Made<'_>]) -> AppliedHistory {
+pub(super) fn history_with_changes(changes: &[TestChange<'_>]) -> AppliedHistory {
     let mut applied_history = AppliedHistory::default();
-    let event = |(revision, name, was, is): &Made<'_>| Event {
+    let event = |(revision, name, previous, current): &TestChange<'_>| Event {
         revision: *revision,
-        key: Arc::from(format!("{WATCHED}{name}")),
-        previous: was.map(|(since, mark)| record(since, mark)),
-        current: is.map(|mark| record(*revision, mark)),
+        key: Arc::from(format!("{WATCHED_PREFIX}{name}")),
+        previous: previous.map(|(since, mark)| record(since, mark)),
+        current: current.map(|mark| record(*revision, mark)),
     };
     for changes in changes.chunk_by(|one, next| one.0 == next.0) {
         let events: Vec<Event> = changes.iter().map(event).collect();
-        applied_history.add("n1", &events).expect("made once");
+        applied_history.add("n1", &events).expect("each revision is added once");
     }
     applied_history
 }
@@ -112,13 +112,13 @@ pub(super) fn store(objects: &[(&str, &str)]) -> Store {
                 operations: vec![put],
             },
         });
-        assert_eq!(applied.events.len(), 1, "each is a change");
+        assert_eq!(applied.events.len(), 1, "each put changes one key");
     }
     store
 }
 
 /// The published state of a node with this store and term; `leads` is true for the leader.
-pub(super) fn known(id: u64, (term, leads): (Term, bool), store: &Store) -> ClusterView {
+pub(super) fn cluster_view(id: u64, (term, leads): (Term, bool), store: &Store) -> ClusterView {
     let soft_state = SoftState {
         cluster: ClusterId { id: 7, epoch: 0 },
         id: PeerId(id),

@@ -7,13 +7,13 @@ use crate::world::edges::FORGED;
 /// The leader stored data that a worker forged.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0} contains what a worker said about another node's pod")]
-pub struct Believed(String);
+pub struct ForgeryStored(String);
 
 /// Checks the objects that have changed between two states.
-pub fn check(before: &View, now: &View) -> Result<(), Believed> {
-    for (key, record) in now.changes_since(before) {
+pub fn check(before: &View, after: &View) -> Result<(), ForgeryStored> {
+    for (key, record) in after.changes_since(before) {
         if record.is_some_and(|record| String::from_utf8_lossy(&record.value).contains(FORGED)) {
-            return Err(Believed(key.to_owned()));
+            return Err(ForgeryStored(key.to_owned()));
         }
     }
     Ok(())
@@ -46,6 +46,6 @@ mod tests {
             check(&empty, &store.view())
         };
         assert_eq!(put(1, "Evicted"), Ok(()));
-        assert_eq!(put(2, FORGED), Err(Believed("pods/default/web".to_owned())));
+        assert_eq!(put(2, FORGED), Err(ForgeryStored("pods/default/web".to_owned())));
     }
 }

@@ -18,14 +18,14 @@ use kagero::actors::protocol::messages::RecoveryRecord;
 use kagero::store::Revision;
 
 use crate::clients::contenders::MARK;
-use crate::history::applied::{AppliedHistory, Content, WATCHED};
-use crate::history::epochs::{EpochStart, Origin, Stamp, Whole, epoch_of, first_revision, is_own};
+use crate::history::applied::{AppliedHistory, Content, WATCHED_PREFIX};
+use crate::history::epochs::{EpochStart, Origin, Fingerprint, StoreFingerprints, epoch_of, first_revision, is_written_at_epoch_start};
 use crate::history::{Answer, Operation, Request};
 
 /// An epoch began with a wrong state.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("epoch {epoch} began wrongly: {why}: {key:?}; expected the state at {base:?}")]
-pub struct Wrong {
+pub struct WrongInitialState {
     /// The epoch.
     pub epoch: u64,
     /// What is wrong.
@@ -60,34 +60,34 @@ pub enum Begun {
 pub fn check(
     applied_history: &AppliedHistory,
     operations: &[Operation],
-) -> Result<Vec<Begun>, Wrong> {
+) -> Result<Vec<Begun>, WrongInitialState> {
     let beginnings = applied_history.beginnings().iter();
-    let judged = beginnings.map(|(begun, beginning)| {
+    let results = beginnings.map(|(epoch_start, beginning)| {
         let judge = Judge {
             applied_history,
             operations,
-            epoch: epoch_of(*begun),
+            epoch: epoch_of(*epoch_start),
             beginning,
-            base: base(applied_history, *begun, beginning)?,
+            base: base(applied_history, *epoch_start, beginning)?,
         };
         judge.check()
     });
-    judged.collect()
+    results.collect()
 }
 
 /// The revision up to which the newest epoch must have kept all changes.
-pub fn kept_up_to(applied_history: &AppliedHistory) -> Option<Result<Revision, Wrong>> {
-    let (begun, beginning) = applied_history.beginnings().last_key_value()?;
-    Some(base(applied_history, *begun, beginning).map(|base| base.revision))
+pub fn kept_up_to(applied_history: &AppliedHistory) -> Option<Result<Revision, WrongInitialState>> {
+    let (epoch_start, beginning) = applied_history.beginnings().last_key_value()?;
+    Some(base(applied_history, *epoch_start, beginning).map(|base| base.revision))
 }
 
 fn base(
     applied_history: &AppliedHistory,
-    begun: Revision,
+    epoch_start: Revision,
     beginning: &EpochStart,
-) -> Result<Base, Wrong> {
-    let wrong = |why| Wrong {
-        epoch: epoch_of(begun),
+) -> Result<Base, WrongInitialState> {
+    let wrong = |why| WrongInitialState {
+        epoch: epoch_of(epoch_start),
         why,
         key: String::new(),
         base: None,
@@ -105,11 +105,11 @@ fn base(
             if committed < applied_history.newest_revision(from, winner(record)) {
                 return Err(wrong("its winner had applied more than the record says"));
             }
-            (recovered(applied_history, record, committed), from)
+            (recovery_base(applied_history, record, committed), from)
         }
         _ => return Err(wrong("it must have exactly one record")),
     };
-    if base.revision >= begun || epoch_of(base.revision) != from {
+    if base.revision >= epoch_start || epoch_of(base.revision) != from {
         return Err(wrong(
             "its record's revision does not belong to the previous epoch",
         ));
@@ -119,11 +119,11 @@ fn base(
 
 fn winner(record: &RecoveryRecord) -> &str {
     let mut members = record.members.iter();
-    let won = members.find(|member| member.name == record.winner && member.dead.is_empty());
-    won.map_or("", |winner| winner.incarnation.as_str())
+    let found = members.find(|member| member.name == record.winner && member.dead.is_empty());
+    found.map_or("", |winner| winner.incarnation.as_str())
 }
 
-fn recovered(
+fn recovery_base(
     applied_history: &AppliedHistory,
     record: &RecoveryRecord,
     committed: Revision,
@@ -131,10 +131,10 @@ fn recovered(
     let (from, last) = (record.from_epoch, record.last_index);
     let reached = applied_history.last_applied(from, record.last_term, last);
     let (index, revision) = reached.unwrap_or((0, first_revision(from)));
-    let survivors = record.members.iter().filter(|of| of.dead.is_empty());
+    let survivors = record.members.iter().filter(|member| member.dead.is_empty());
     // A lone survivor's commit index is the newest known; with several survivors another may have had a higher one.
-    let alone = (survivors.count() == 1).then_some(record.commit_index);
-    let tail = last.saturating_sub(index.max(alone.unwrap_or_default()));
+    let lone_commit_index = (survivors.count() == 1).then_some(record.commit_index);
+    let tail = last.saturating_sub(index.max(lone_commit_index.unwrap_or_default()));
     Base {
         revision: committed.max(revision),
         tail,
@@ -150,8 +150,8 @@ struct Judge<'a> {
 }
 
 impl Judge<'_> {
-    fn wrong(&self, why: &'static str, key: &str) -> Wrong {
-        Wrong {
+    fn wrong(&self, why: &'static str, key: &str) -> WrongInitialState {
+        WrongInitialState {
             epoch: self.epoch,
             why,
             key: key.to_owned(),
@@ -159,63 +159,63 @@ impl Judge<'_> {
         }
     }
 
-    fn check(&self) -> Result<Begun, Wrong> {
+    fn check(&self) -> Result<Begun, WrongInitialState> {
         let Base { revision, tail } = self.base;
-        let begun = first_revision(self.epoch);
-        for (key, stamp) in &self.beginning.whole {
-            if stamp.changed == begun && !is_own(key, self.epoch) {
+        let epoch_start = first_revision(self.epoch);
+        for (key, fingerprint) in &self.beginning.store {
+            if fingerprint.changed == epoch_start && !is_written_at_epoch_start(key, self.epoch) {
                 return Err(self.wrong("this key must not change when an epoch begins", key));
             }
         }
-        let mut held = self.applied_history.whole_at(revision);
-        let mut first = None;
+        let mut expected = self.applied_history.store_at(revision);
+        let mut verdict = None;
         // The rest of the log may begin with entries that other nodes committed, so try each revision in the tail.
         for up_to in revision..=revision + tail {
-            if up_to > revision && !self.applied_history.advance(&mut held, up_to) {
+            if up_to > revision && !self.applied_history.advance(&mut expected, up_to) {
                 break;
             }
-            match self.compare(&held, up_to) {
+            match self.compare(&expected, up_to) {
                 Ok(()) if matches!(self.beginning.origins[0], Origin::Restore(_)) => {
                     return Ok(Begun::Restored);
                 }
-                Ok(()) if self.is_all(&held) => return Ok(Begun::Recovered),
-                Ok(()) => first = Some(Ok(Begun::RecoveredMore)),
+                Ok(()) if self.equals_exactly(&expected) => return Ok(Begun::Recovered),
+                Ok(()) => verdict = Some(Ok(Begun::RecoveredMore)),
                 Err(wrong) => {
-                    first.get_or_insert(Err(wrong));
+                    verdict.get_or_insert(Err(wrong));
                 }
             }
         }
-        first.expect("there is a first state to compare with")
+        verdict.expect("there is a first state to compare with")
     }
 
     /// All keys except those that the epoch itself wrote when it began.
-    fn inherited(&self) -> impl Iterator<Item = (&str, &Stamp)> {
-        let begun = first_revision(self.epoch);
-        let whole = self.beginning.whole.iter();
-        let whole = whole.map(|(key, stamp)| (&**key, stamp));
-        whole.filter(move |(_, stamp)| stamp.changed != begun)
+    fn inherited(&self) -> impl Iterator<Item = (&str, &Fingerprint)> {
+        let epoch_start = first_revision(self.epoch);
+        let store = self.beginning.store.iter();
+        let store = store.map(|(key, fingerprint)| (&**key, fingerprint));
+        store.filter(move |(_, fingerprint)| fingerprint.changed != epoch_start)
     }
 
     /// Whether the epoch began with exactly this state.
-    fn is_all(&self, held: &Whole) -> bool {
-        let same = |(key, stamp): (&str, &Stamp)| held.get(key) == Some(stamp);
-        let there = |key| self.beginning.whole.contains_key(key);
-        self.inherited().all(same) && held.keys().all(there)
+    fn equals_exactly(&self, expected: &StoreFingerprints) -> bool {
+        let is_same = |(key, fingerprint): (&str, &Fingerprint)| expected.get(key) == Some(fingerprint);
+        let is_present = |key| self.beginning.store.contains_key(key);
+        self.inherited().all(is_same) && expected.keys().all(is_present)
     }
 
     /// Compares the initial state with the store at a revision; the rest of the tail may follow.
-    fn compare(&self, held: &Whole, up_to: Revision) -> Result<(), Wrong> {
+    fn compare(&self, expected: &StoreFingerprints, up_to: Revision) -> Result<(), WrongInitialState> {
         let last = self.base.revision + self.base.tail;
-        let mut more = BTreeSet::new();
-        for (key, stamp) in self.inherited() {
-            if held.get(key) == Some(stamp) {
+        let mut uncommitted_revisions = BTreeSet::new();
+        for (key, fingerprint) in self.inherited() {
+            if expected.get(key) == Some(fingerprint) {
                 continue;
             }
-            if stamp.changed > last {
+            if fingerprint.changed > last {
                 return Err(self.wrong("this key is newer than the log", key));
             }
-            if stamp.changed <= up_to {
-                let why = if held.contains_key(key) {
+            if fingerprint.changed <= up_to {
+                let why = if expected.contains_key(key) {
                     "this key has a wrong value"
                 } else {
                     "this key did not exist"
@@ -225,29 +225,29 @@ impl Judge<'_> {
             if !self.may_be_written(key, up_to) {
                 return Err(self.wrong("no client asked for this write", key));
             }
-            more.insert(stamp.changed);
+            uncommitted_revisions.insert(fingerprint.changed);
         }
-        let mut room = last - up_to - more.len() as u64;
-        for key in held.keys() {
-            if self.beginning.whole.contains_key(key) {
+        let mut entries_left = last - up_to - uncommitted_revisions.len() as u64;
+        for key in expected.keys() {
+            if self.beginning.store.contains_key(key) {
                 continue;
             }
-            if room == 0 || !self.may_be_deleted(key, up_to) {
+            if entries_left == 0 || !self.may_be_deleted(key, up_to) {
                 return Err(self.wrong("this key is lost", key));
             }
-            room -= 1;
+            entries_left -= 1;
         }
         Ok(())
     }
 
     /// All requests for this object, including those that concern several objects.
     fn requests_for<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Operation> {
-        let asked = self.operations.iter();
-        asked.filter(move |of| of.name == name || of.name.is_empty())
+        let operations = self.operations.iter();
+        operations.filter(move |operation| operation.name == name || operation.name.is_empty())
     }
 
     fn may_be_written(&self, key: &str, up_to: Revision) -> bool {
-        let Some(name) = key.strip_prefix(WATCHED) else {
+        let Some(name) = key.strip_prefix(WATCHED_PREFIX) else {
             return true;
         };
         let Some(state) = self.beginning.watched.get(name) else {
@@ -259,10 +259,10 @@ impl Judge<'_> {
             return state.content.data.get("number").map(String::as_str) == number;
         }
         let mut bases: Vec<Content> = Vec::new();
-        if let Some(was) = self.applied_history.at(up_to).get(name) {
-            bases.push((*was.content).clone());
+        if let Some(previous) = self.applied_history.at(up_to).get(name) {
+            bases.push((*previous.content).clone());
         }
-        bases.extend(self.requests_for(name).filter_map(|of| match &of.request {
+        bases.extend(self.requests_for(name).filter_map(|operation| match &operation.request {
             Request::Create { content } | Request::Update { content, .. } => Some(content.clone()),
             _ => None,
         }));
@@ -274,8 +274,8 @@ impl Judge<'_> {
     /// Whether some of the clients' patches turn one content into the other.
     fn is_patched(&self, name: &str, base: &Content, content: &Content) -> bool {
         let patched = |key: &String, value: &String| {
-            self.requests_for(name).any(|of| {
-                matches!(&of.request, Request::Patch { member, value: new, .. } if member == key && new == value)
+            self.requests_for(name).any(|operation| {
+                matches!(&operation.request, Request::Patch { member, value: new, .. } if member == key && new == value)
             })
         };
         let mut data = content.data.iter();
@@ -288,12 +288,12 @@ impl Judge<'_> {
     /// Whether a client asked for this deletion. A deletion of several objects is planned from the committed state
     /// only, so the labels at `up_to` count.
     fn may_be_deleted(&self, key: &str, up_to: Revision) -> bool {
-        let Some(name) = key.strip_prefix(WATCHED) else {
+        let Some(name) = key.strip_prefix(WATCHED_PREFIX) else {
             return true;
         };
-        let there = self.applied_history.at(up_to);
-        let labels = there.get(name).map(|state| &state.content.labels);
-        let deletes = |of: &Operation| match &of.request {
+        let objects = self.applied_history.at(up_to);
+        let labels = objects.get(name).map(|state| &state.content.labels);
+        let deletes = |operation: &Operation| match &operation.request {
             Request::Delete => true,
             Request::DeleteAll { label, value } => {
                 labels.is_some_and(|labels| labels.get(label) == Some(value))
@@ -301,8 +301,8 @@ impl Judge<'_> {
             _ => false,
         };
         // A successful response counts too, because it may have come from the new epoch.
-        let done = |of: &Operation| matches!(of.answer, Answer::Unknown | Answer::Deleted);
-        self.requests_for(name).any(|of| deletes(of) && done(of))
+        let may_have_succeeded = |operation: &Operation| matches!(operation.answer, Answer::Unknown | Answer::Deleted);
+        self.requests_for(name).any(|operation| deletes(operation) && may_have_succeeded(operation))
     }
 }
 

@@ -5,29 +5,29 @@ use std::sync::Arc;
 use kagero::actors::protocol::messages::{RecoveryMember, RestoreRecord};
 use kagero::raft::PeerId;
 
-use super::super::fixtures::{content, initial_state, made, operation, record};
+use super::super::fixtures::{content, initial_state, history_with_changes, operation, record};
 use super::*;
-use crate::history::epochs::Reach;
+use crate::history::epochs::AppliedProgress;
 
-const BEGUN: Revision = 1 << 40;
+const EPOCH_1_START: Revision = 1 << 40;
 /// The log entry of revision 0; each later revision is one entry.
-const EMPTY: u64 = 10;
+const INDEX_OF_REVISION_0: u64 = 10;
 
 type Objects<'a> = &'a [(&'a str, Revision, &'a str)];
 
 /// `a` is created at revision 2 and replaced at 4, `b` is created at 3 and deleted at 5; all in term 2.
 fn applied_history() -> AppliedHistory {
-    let mut applied_history = made(&[
+    let mut applied_history = history_with_changes(&[
         (2, "a", None, Some("1")),
         (3, "b", None, Some("2")),
         (4, "a", Some((2, "1")), Some("3")),
         (5, "b", Some((3, "2")), None),
     ]);
     for revision in 1..=5 {
-        applied_history.reach(Reach {
+        applied_history.record_progress(AppliedProgress {
             epoch: 0,
             term: 2,
-            applied: EMPTY + revision,
+            applied: INDEX_OF_REVISION_0 + revision,
             revision,
         });
     }
@@ -44,7 +44,7 @@ fn restore(revision: Revision) -> Origin {
         age_seconds: 0,
         from_epoch: 0,
         last_term: 2,
-        last_index: EMPTY + revision,
+        last_index: INDEX_OF_REVISION_0 + revision,
         revision,
         skipped: Vec::new(),
         may_be_lost: String::new(),
@@ -69,7 +69,7 @@ fn recovery(last_term: u64, last_index: u64) -> Origin {
         winner: "n1".to_owned(),
         last_term,
         last_index,
-        commit_index: EMPTY + 4,
+        commit_index: INDEX_OF_REVISION_0 + 4,
         may_be_lost: String::new(),
         members: vec![
             member("n1", PeerId(1), ""),
@@ -79,16 +79,16 @@ fn recovery(last_term: u64, last_index: u64) -> Origin {
 }
 
 fn beginning(origin: Origin, objects: Objects<'_>) -> EpochStart {
-    let key = |name: &str| -> Arc<str> { Arc::from(format!("{WATCHED}{name}")) };
-    let stamp = |revision, mark| Stamp::of(&record(revision, mark));
-    let mut whole: Whole = objects
+    let key = |name: &str| -> Arc<str> { Arc::from(format!("{WATCHED_PREFIX}{name}")) };
+    let fingerprint = |revision, mark| Fingerprint::of(&record(revision, mark));
+    let mut store: StoreFingerprints = objects
         .iter()
-        .map(|(name, revision, mark)| (key(name), stamp(*revision, mark)))
+        .map(|(name, revision, mark)| (key(name), fingerprint(*revision, mark)))
         .collect();
     let own = Arc::from("kagero-generation-began/1");
-    whole.insert(own, stamp(BEGUN, "own"));
+    store.insert(own, fingerprint(EPOCH_1_START, "own"));
     EpochStart {
-        whole,
+        store,
         watched: initial_state(objects),
         origins: vec![origin],
         committed: Some(4),
@@ -102,8 +102,8 @@ fn judge(
 ) -> Result<Begun, String> {
     let mut applied_history = applied_history;
     applied_history
-        .begin("n1", BEGUN, beginning)
-        .expect("the first");
+        .begin("n1", EPOCH_1_START, beginning)
+        .expect("the epoch begins only once");
     let judged = check(&applied_history, operations).map_err(|wrong| wrong.why.to_owned())?;
     Ok(judged[0])
 }
@@ -116,16 +116,16 @@ fn restored(revision: Revision, objects: Objects<'_>) -> Result<Begun, String> {
     )
 }
 
-fn recovered(last: (u64, u64), asked: &[Operation], objects: Objects<'_>) -> Result<Begun, String> {
+fn recovered(last: (u64, u64), operations: &[Operation], objects: Objects<'_>) -> Result<Begun, String> {
     let (term, index) = last;
     judge(
         applied_history(),
-        asked,
+        operations,
         beginning(recovery(term, index), objects),
     )
 }
 
-fn why(why: &str) -> Result<Begun, String> {
+fn error_with(why: &str) -> Result<Begun, String> {
     Err(why.to_owned())
 }
 
@@ -134,103 +134,103 @@ fn a_restored_state_must_match_its_record_exactly() {
     let (a, b) = (("a", 4, "3"), ("b", 3, "2"));
     assert_eq!(restored(4, &[a, b]), Ok(Begun::Restored));
     assert_eq!(restored(5, &[a]), Ok(Begun::Restored));
-    assert_eq!(restored(4, &[a]), why("this key is lost"));
+    assert_eq!(restored(4, &[a]), error_with("this key is lost"));
     assert_eq!(
         restored(5, &[a, b]),
-        why("this key did not exist"),
-        "revived"
+        error_with("this key did not exist"),
+        "a deleted key must not return"
     );
     assert_eq!(
         restored(4, &[("a", 2, "1"), b]),
-        why("this key has a wrong value")
+        error_with("this key has a wrong value")
     );
     assert_eq!(
         restored(4, &[a, ("b", 3, "9")]),
-        why("this key has a wrong value")
+        error_with("this key has a wrong value")
     );
     let more = restored(4, &[a, b, ("c", 6, "9")]);
-    assert_eq!(more, why("this key is newer than the log"));
-    let own = restored(4, &[a, b, ("c", BEGUN, "9")]);
-    assert_eq!(own, why("this key must not change when an epoch begins"));
+    assert_eq!(more, error_with("this key is newer than the log"));
+    let own = restored(4, &[a, b, ("c", EPOCH_1_START, "9")]);
+    assert_eq!(own, error_with("this key must not change when an epoch begins"));
 }
 
 #[test]
 fn an_epoch_must_have_exactly_one_correct_record() {
-    let mut none = beginning(restore(4), &[("a", 4, "3"), ("b", 3, "2")]);
-    none.origins.clear();
-    let wrong = why("it must have exactly one record");
-    assert_eq!(judge(applied_history(), &[], none), wrong);
-    let future = restored(BEGUN + 4, &[]);
+    let mut without_record = beginning(restore(4), &[("a", 4, "3"), ("b", 3, "2")]);
+    without_record.origins.clear();
+    let wrong = error_with("it must have exactly one record");
+    assert_eq!(judge(applied_history(), &[], without_record), wrong);
+    let future = restored(EPOCH_1_START + 4, &[]);
     let other = "its record's revision does not belong to the previous epoch";
-    assert_eq!(future, why(other));
-    let mut silent = beginning(recovery(2, EMPTY + 5), &[("a", 4, "3")]);
-    silent.committed = None;
-    let wrong = why("its record does not say what was committed");
-    assert_eq!(judge(applied_history(), &[], silent), wrong);
+    assert_eq!(future, error_with(other));
+    let mut without_commit = beginning(recovery(2, INDEX_OF_REVISION_0 + 5), &[("a", 4, "3")]);
+    without_commit.committed = None;
+    let wrong = error_with("its record does not say what was committed");
+    assert_eq!(judge(applied_history(), &[], without_commit), wrong);
     let mut knew_more = applied_history();
-    knew_more.hold(PeerId(2), 5);
-    let good = beginning(recovery(2, EMPTY + 5), &[("a", 4, "3")]);
+    knew_more.record_process_revision(PeerId(2), 5);
+    let good = beginning(recovery(2, INDEX_OF_REVISION_0 + 5), &[("a", 4, "3")]);
     let judged = judge(knew_more, &[], good.clone());
-    assert_eq!(judged, Ok(Begun::Recovered), "another knew more");
+    assert_eq!(judged, Ok(Begun::Recovered), "a member other than the winner may have applied more");
     let mut knew_more = applied_history();
-    knew_more.hold(PeerId(1), 5);
-    let wrong = why("its winner had applied more than the record says");
+    knew_more.record_process_revision(PeerId(1), 5);
+    let wrong = error_with("its winner had applied more than the record says");
     assert_eq!(judge(knew_more, &[], good), wrong);
 }
 
 #[test]
 fn a_recovery_must_keep_all_committed_entries_of_its_log() {
     let (a, b) = (("a", 4, "3"), ("b", 3, "2"));
-    let all = (2, EMPTY + 5);
+    let all = (2, INDEX_OF_REVISION_0 + 5);
     assert_eq!(recovered(all, &[], &[a]), Ok(Begun::Recovered));
-    let late = "this key did not exist";
+    let did_not_exist = "this key did not exist";
     assert_eq!(
         recovered(all, &[], &[a, b]),
-        why(late),
+        error_with(did_not_exist),
         "its log had the deletion"
     );
-    assert_eq!(recovered(all, &[], &[]), why("this key is lost"));
-    let before = (2, EMPTY + 4);
+    assert_eq!(recovered(all, &[], &[]), error_with("this key is lost"));
+    let before = (2, INDEX_OF_REVISION_0 + 4);
     assert_eq!(recovered(before, &[], &[a, b]), Ok(Begun::Recovered));
-    assert_eq!(recovered(before, &[], &[a]), why("this key is lost"));
+    assert_eq!(recovered(before, &[], &[a]), error_with("this key is lost"));
     // A log of an older term may lack what a later term committed at the same index.
-    let older = (1, EMPTY + 5);
+    let older = (1, INDEX_OF_REVISION_0 + 5);
     assert_eq!(recovered(older, &[], &[a]), Ok(Begun::Recovered));
     assert_eq!(recovered(older, &[], &[a, b]), Ok(Begun::Recovered));
-    assert_eq!(recovered(older, &[], &[b]), why("this key is lost"));
+    assert_eq!(recovered(older, &[], &[b]), error_with("this key is lost"));
 }
 
 #[test]
 fn uncommitted_changes_were_requested_and_fit_into_the_log() {
     let a = ("a", 4, "3");
-    let tail = (2, EMPTY + 7);
+    let tail = (2, INDEX_OF_REVISION_0 + 7);
     let create = |name| {
         let request = Request::Create {
             content: content("9"),
         };
         operation(name, 1, 2, request, Answer::Unknown)
     };
-    let with = [a, ("c", 6, "9")];
-    let true_now = recovered(tail, &[create("c")], &with);
-    assert_eq!(true_now, Ok(Begun::RecoveredMore));
-    let not_requested = why("no client asked for this write");
-    assert_eq!(recovered(tail, &[], &with), not_requested);
-    assert_eq!(recovered(tail, &[create("d")], &with), not_requested);
+    let with_c = [a, ("c", 6, "9")];
+    let took_effect = recovered(tail, &[create("c")], &with_c);
+    assert_eq!(took_effect, Ok(Begun::RecoveredMore));
+    let not_requested = error_with("no client asked for this write");
+    assert_eq!(recovered(tail, &[], &with_c), not_requested);
+    assert_eq!(recovered(tail, &[create("d")], &with_c), not_requested);
     let later = [a, ("c", 8, "9")];
     assert_eq!(
         recovered(tail, &[create("c")], &later),
-        why("this key is newer than the log")
+        error_with("this key is newer than the log")
     );
     let delete = |answer| operation("a", 1, 2, Request::Delete, answer);
     let deleted = recovered(tail, &[delete(Answer::Unknown)], &[]);
     assert_eq!(deleted, Ok(Begun::RecoveredMore));
     assert_eq!(
         recovered(tail, &[delete(Answer::Missing)], &[]),
-        why("this key is lost")
+        error_with("this key is lost")
     );
     assert_eq!(
-        recovered((2, EMPTY + 5), &[delete(Answer::Unknown)], &[]),
-        why("this key is lost"),
+        recovered((2, INDEX_OF_REVISION_0 + 5), &[delete(Answer::Unknown)], &[]),
+        error_with("this key is lost"),
         "the log had no room for it"
     );
 }

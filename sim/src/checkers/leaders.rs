@@ -25,8 +25,8 @@ pub struct TwoLeaders {
 
 impl Leaders {
     /// Checks a node that leads now.
-    pub fn observe(&mut self, known: &ClusterView) -> Result<(), TwoLeaders> {
-        let soft_state = &known.soft_state;
+    pub fn observe(&mut self, cluster_view: &ClusterView) -> Result<(), TwoLeaders> {
+        let soft_state = &cluster_view.soft_state;
         if soft_state.role == Role::Leader {
             self.add(soft_state.cluster.epoch, soft_state.term, soft_state.id)?;
         }
@@ -57,7 +57,7 @@ mod tests {
         let mut leaders = Leaders::default();
         assert_eq!(leaders.add(0, 1, PeerId(1)), Ok(()));
         assert_eq!(leaders.add(0, 2, PeerId(2)), Ok(()));
-        assert_eq!(leaders.add(1, 1, PeerId(3)), Ok(()), "another epoch");
+        assert_eq!(leaders.add(1, 1, PeerId(3)), Ok(()), "each epoch has its own terms");
         assert!(leaders.add(0, 1, PeerId(2)).is_err());
     }
 }

@@ -21,7 +21,7 @@ use crate::history::{Answer, Moment, Operation, Request};
 #[error(
     "not linearizable: {why}: {operation:?}, which took effect after revision {floor} and up to {ceiling}"
 )]
-pub struct Wrong {
+pub struct NotLinearizable {
     /// What is wrong.
     pub why: &'static str,
     /// The request.
@@ -44,18 +44,18 @@ struct Point {
 type StateHistory = Vec<Point>;
 
 /// Checks all requests.
-pub fn check(operations: &[Operation], applied_history: &AppliedHistory) -> Result<(), Wrong> {
+pub fn check(operations: &[Operation], applied_history: &AppliedHistory) -> Result<(), NotLinearizable> {
     let state_histories = state_histories(applied_history);
     let bounds = Bounds::new(operations);
     let judge = Judge {
         state_histories,
         applied_history,
     };
-    let mut claimed = BTreeSet::new();
+    let mut written_revisions = BTreeSet::new();
     let mut deletions: BTreeMap<&str, Vec<(Revision, Revision, &Operation)>> = BTreeMap::new();
     for operation in operations {
         let (floor, ceiling) = bounds.of(operation, applied_history.newest());
-        let wrong = |why| Wrong {
+        let wrong = |why| NotLinearizable {
             why,
             operation: Box::new(operation.clone()),
             floor,
@@ -63,18 +63,18 @@ pub fn check(operations: &[Operation], applied_history: &AppliedHistory) -> Resu
         };
         judge.check(operation, floor, ceiling).map_err(wrong)?;
         match &operation.answer {
-            Answer::Written(revision, _) if !claimed.insert(*revision) => {
+            Answer::Written(revision, _) if !written_revisions.insert(*revision) => {
                 return Err(wrong("two writes have the same revision"));
             }
             Answer::Deleted if operation.request == Request::Delete => {
-                let of = deletions.entry(&operation.name).or_default();
-                of.push((ceiling, floor, operation));
+                let object_deletions = deletions.entry(&operation.name).or_default();
+                object_deletions.push((ceiling, floor, operation));
             }
             _ => {}
         }
     }
-    for (name, asked) in deletions {
-        judge.check_deletions(name, asked)?;
+    for (name, acknowledged) in deletions {
+        judge.check_deletions(name, acknowledged)?;
     }
     judge.check_refused(operations)
 }
@@ -98,10 +98,10 @@ fn state_histories(applied_history: &AppliedHistory) -> BTreeMap<String, StateHi
         for (name, states) in &mut state_histories {
             let state = initial_state.get(name);
             let next = states.partition_point(|point| point.at <= *begun);
-            let was = next
+            let previous_content = next
                 .checked_sub(1)
                 .and_then(|last| states[last].content.as_ref());
-            if was.is_none() && state.is_none() {
+            if previous_content.is_none() && state.is_none() {
                 continue;
             }
             let point = Point {
@@ -120,7 +120,7 @@ struct Bounds {
     /// For each time of an answer, in order: the newest revision that any client knew by then.
     answered: Vec<(Moment, Revision)>,
     /// For each time at which a write was sent, in order: the oldest revision of all writes sent then or later.
-    later: Vec<(Moment, Revision)>,
+    later_writes: Vec<(Moment, Revision)>,
 }
 
 impl Bounds {
@@ -140,20 +140,20 @@ impl Bounds {
             newest = newest.max(*revision);
             *revision = newest;
         }
-        let mut later: Vec<(Moment, Revision)> = operations
+        let mut later_writes: Vec<(Moment, Revision)> = operations
             .iter()
             .filter_map(|operation| match &operation.answer {
                 Answer::Written(revision, _) => Some((operation.called, *revision)),
                 _ => None,
             })
             .collect();
-        later.sort_unstable();
+        later_writes.sort_unstable();
         let mut oldest = Revision::MAX;
-        for (_, revision) in later.iter_mut().rev() {
+        for (_, revision) in later_writes.iter_mut().rev() {
             oldest = oldest.min(*revision);
             *revision = oldest;
         }
-        Self { answered, later }
+        Self { answered, later_writes }
     }
 
     fn of(&self, operation: &Operation, newest: Revision) -> (Revision, Revision) {
@@ -164,9 +164,9 @@ impl Bounds {
             .checked_sub(1)
             .map_or(0, |last| self.answered[last].1);
         let after = self
-            .later
+            .later_writes
             .partition_point(|(at, _)| *at < operation.returned);
-        let next = self.later.get(after).map(|(_, revision)| revision - 1);
+        let next = self.later_writes.get(after).map(|(_, revision)| revision - 1);
         (floor, next.unwrap_or(newest))
     }
 }
@@ -192,25 +192,25 @@ impl Judge<'_> {
     /// Whether an epoch began with this state of an object. It is possible that no replica was seen applying this
     /// state: a survivor's log can have entries beyond those known to be committed, and they take effect too.
     fn is_initial_state(&self, name: &str, changed: Revision, content: &Content) -> bool {
-        let is = |state: &State| state.revision == changed && *state.content == *content;
+        let is_same = |state: &State| state.revision == changed && *state.content == *content;
         let mut initial_states = self.applied_history.initial_states().values();
-        initial_states.any(|initial_state| initial_state.get(name).is_some_and(is))
+        initial_states.any(|initial_state| initial_state.get(name).is_some_and(is_same))
     }
 
     /// Whether a condition was true for an object at some revision between two.
-    fn sometime(
+    fn was_ever_true(
         &self,
         name: &str,
         floor: Revision,
         ceiling: Revision,
-        held: impl Fn(Revision, Option<&Content>) -> bool,
+        condition: impl Fn(Revision, Option<&Content>) -> bool,
     ) -> bool {
         let (changed, content) = self.at(name, floor);
         let mut within = self
             .states_of(name)
             .iter()
             .filter(|point| point.at > floor && point.at <= ceiling);
-        held(changed, content) || within.any(|point| held(point.changed, point.content.as_deref()))
+        condition(changed, content) || within.any(|point| condition(point.changed, point.content.as_deref()))
     }
 
     fn check(
@@ -230,16 +230,16 @@ impl Judge<'_> {
                 self.check_written(name, *revision, content, request)
             }
             (Answer::Found(revision, content), _) => {
-                let (changed, held) = self.at(name, *revision);
-                let was = changed == *revision && held == Some(content);
-                if !was && !self.is_initial_state(name, *revision, content) {
+                let (changed, stored) = self.at(name, *revision);
+                let was_stored = changed == *revision && stored == Some(content);
+                if !was_stored && !self.is_initial_state(name, *revision, content) {
                     return Err("the object never had the content that was read");
                 }
                 if *revision > ceiling {
                     return Err("the object was read before it was written");
                 }
                 let read = |changed, _: Option<&Content>| changed == *revision;
-                let fresh = self.sometime(name, floor, ceiling, read);
+                let fresh = self.was_ever_true(name, floor, ceiling, read);
                 fresh.then_some(()).ok_or("a stale read")
             }
             (Answer::Listed(revision, items), _) => {
@@ -250,14 +250,14 @@ impl Judge<'_> {
             }
             (Answer::Missing, _) => {
                 let absent = |_, content: Option<&Content>| content.is_none();
-                let was = self.sometime(name, floor, ceiling, absent);
-                was.then_some(())
+                let is_possible = self.was_ever_true(name, floor, ceiling, absent);
+                is_possible.then_some(())
                     .ok_or("not found, but the object existed the whole time")
             }
             (Answer::Exists, _) => {
                 let present = |_, content: Option<&Content>| content.is_some();
-                let was = self.sometime(name, floor, ceiling, present);
-                was.then_some(())
+                let is_possible = self.was_ever_true(name, floor, ceiling, present);
+                is_possible.then_some(())
                     .ok_or("already exists, but the object was missing the whole time")
             }
             (
@@ -267,10 +267,10 @@ impl Judge<'_> {
                     base: Some(base), ..
                 },
             ) => {
-                let other =
+                let has_changed =
                     |changed, content: Option<&Content>| content.is_none() || changed != *base;
-                let was = self.sometime(name, floor, ceiling, other);
-                was.then_some(())
+                let is_possible = self.was_ever_true(name, floor, ceiling, has_changed);
+                is_possible.then_some(())
                     .ok_or("a conflict, but the object was at the base revision the whole time")
             }
             (Answer::Conflict, _) => Err("a conflict without a condition"),
@@ -284,15 +284,15 @@ impl Judge<'_> {
         content: &Content,
         request: &Request,
     ) -> Result<(), &'static str> {
-        let (changed, held) = self.at(name, revision);
-        if changed != revision || held != Some(content) {
+        let (changed, stored) = self.at(name, revision);
+        if changed != revision || stored != Some(content) {
             return Err("an acknowledged write is not in the replicas' history");
         }
-        let (previous, was) = self.at(name, revision - 1);
-        match (request, was) {
+        let (previous, previous_content) = self.at(name, revision - 1);
+        match (request, previous_content) {
             (Request::Create { content: wanted }, None) if wanted == content => Ok(()),
             (Request::Create { .. }, None) | (Request::Update { .. }, Some(_))
-                if !asked_for(request, content) =>
+                if !is_requested_content(request, content) =>
             {
                 Err("the written content is not what the client sent")
             }
@@ -308,8 +308,8 @@ impl Judge<'_> {
             ) if *base != previous => {
                 Err("a lost update: patched an object that was not at the base revision")
             }
-            (Request::Patch { member, value, .. }, Some(was)) => {
-                let mut wanted = was.clone();
+            (Request::Patch { member, value, .. }, Some(previous_content)) => {
+                let mut wanted = previous_content.clone();
                 wanted.data.insert(member.clone(), value.clone());
                 let same = wanted == *content;
                 same.then_some(())
@@ -328,7 +328,7 @@ impl Judge<'_> {
             .iter()
             .map(|(name, changed, content)| (name.as_str(), (*changed, content)))
             .collect();
-        let held: BTreeMap<&str, (Revision, &Content)> = self
+        let stored: BTreeMap<&str, (Revision, &Content)> = self
             .state_histories
             .keys()
             .filter_map(|name| {
@@ -337,7 +337,7 @@ impl Judge<'_> {
             })
             .filter(|(_, (_, content))| content.labels.get(POOL.0).is_some_and(|v| v == POOL.1))
             .collect();
-        (listed == held)
+        (listed == stored)
             .then_some(())
             .ok_or("a list differs from the store at its revision")
     }
@@ -347,9 +347,9 @@ impl Judge<'_> {
     fn check_deletions(
         &self,
         name: &str,
-        mut asked: Vec<(Revision, Revision, &Operation)>,
-    ) -> Result<(), Wrong> {
-        asked.sort_by_key(|(ceiling, floor, _)| (*ceiling, *floor));
+        mut acknowledged: Vec<(Revision, Revision, &Operation)>,
+    ) -> Result<(), NotLinearizable> {
+        acknowledged.sort_by_key(|(ceiling, floor, _)| (*ceiling, *floor));
         let mut removals: BTreeSet<Revision> = self
             .states_of(name)
             .iter()
@@ -363,10 +363,10 @@ impl Judge<'_> {
             })
             .map(|point| point.at)
             .collect();
-        for (ceiling, floor, operation) in asked {
+        for (ceiling, floor, operation) in acknowledged {
             let first = removals.range(floor + 1..).next().copied();
             let Some(removal) = first.filter(|removal| *removal <= ceiling) else {
-                return Err(Wrong {
+                return Err(NotLinearizable {
                     why: "a deletion was acknowledged but did not happen",
                     operation: Box::new(operation.clone()),
                     floor,
@@ -379,7 +379,7 @@ impl Judge<'_> {
     }
 
     /// Checks that no refused write took effect.
-    fn check_refused(&self, operations: &[Operation]) -> Result<(), Wrong> {
+    fn check_refused(&self, operations: &[Operation]) -> Result<(), NotLinearizable> {
         let contents = self
             .applied_history
             .all()
@@ -394,7 +394,7 @@ impl Judge<'_> {
         };
         match operations.iter().find(refused) {
             None => Ok(()),
-            Some(operation) => Err(Wrong {
+            Some(operation) => Err(NotLinearizable {
                 why: "a write was refused but took effect",
                 operation: Box::new(operation.clone()),
                 floor: 0,
@@ -404,7 +404,7 @@ impl Judge<'_> {
     }
 }
 
-fn asked_for(request: &Request, written: &Content) -> bool {
+fn is_requested_content(request: &Request, written: &Content) -> bool {
     matches!(request, Request::Create { content } | Request::Update { content, .. } if content == written)
 }
 

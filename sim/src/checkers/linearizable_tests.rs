@@ -1,11 +1,11 @@
 //! Correct and wrong histories of clients, compared with a handmade history of the store.
 
-use super::super::fixtures::{content, initial_state, made, operation};
+use super::super::fixtures::{content, initial_state, history_with_changes, operation};
 use super::*;
 
 /// `a` is created at revision 2 and replaced at 4, `b` is created at 3, `a` is deleted at 5.
 fn applied_history() -> AppliedHistory {
-    made(&[
+    history_with_changes(&[
         (2, "a", None, Some("1")),
         (3, "b", None, Some("2")),
         (4, "a", Some((2, "1")), Some("3")),
@@ -13,7 +13,7 @@ fn applied_history() -> AppliedHistory {
     ])
 }
 
-fn why(operations: &[Operation]) -> &'static str {
+fn violation(operations: &[Operation]) -> &'static str {
     match check(operations, &applied_history()) {
         Ok(()) => "",
         Err(wrong) => wrong.why,
@@ -50,7 +50,7 @@ fn history() -> Vec<Operation> {
     ]
 }
 
-fn with(operation: Operation) -> Vec<Operation> {
+fn history_and(operation: Operation) -> Vec<Operation> {
     let mut history = history();
     history.push(operation);
     history
@@ -58,21 +58,21 @@ fn with(operation: Operation) -> Vec<Operation> {
 
 #[test]
 fn a_good_history_holds() {
-    assert_eq!(why(&history()), "");
+    assert_eq!(violation(&history()), "");
     assert_eq!(
-        why(&with(operation("a", 8, 9, Request::Get, found(2, "1")))),
+        violation(&history_and(operation("a", 8, 9, Request::Get, found(2, "1")))),
         ""
     );
     assert_eq!(
-        why(&with(operation("a", 8, 9, Request::Get, found(4, "3")))),
+        violation(&history_and(operation("a", 8, 9, Request::Get, found(4, "3")))),
         ""
     );
     assert_eq!(
-        why(&with(operation("a", 11, 12, Request::Get, Answer::Missing))),
+        violation(&history_and(operation("a", 11, 12, Request::Get, Answer::Missing))),
         ""
     );
     assert_eq!(
-        why(&with(operation(
+        violation(&history_and(operation(
             "a",
             11,
             12,
@@ -82,18 +82,18 @@ fn a_good_history_holds() {
         ""
     );
     let late = Answer::Conflict;
-    assert_eq!(why(&with(operation("a", 8, 9, update("9", 2), late))), "");
+    assert_eq!(violation(&history_and(operation("a", 8, 9, update("9", 2), late))), "");
 }
 
 #[test]
 fn a_stale_read_is_found() {
     let stale = operation("a", 11, 12, Request::Get, found(2, "1"));
-    assert_eq!(why(&with(stale)), "a stale read");
+    assert_eq!(violation(&history_and(stale)), "a stale read");
     let too_late = operation("a", 2, 3, Request::Get, Answer::Missing);
-    assert_eq!(why(&with(too_late)), "", "it was open when the object came");
+    assert_eq!(violation(&history_and(too_late)), "", "the read overlapped the creation");
     let missing = operation("b", 11, 12, Request::Get, Answer::Missing);
     assert_eq!(
-        why(&with(missing)),
+        violation(&history_and(missing)),
         "not found, but the object existed the whole time"
     );
 }
@@ -104,29 +104,29 @@ fn reads_of_later_and_of_invented_contents_are_found() {
     // This read must be judged first: otherwise the later writes fail, because they come too late.
     let mut history = history();
     history.insert(0, future);
-    assert_eq!(why(&history), "the object was read before it was written");
-    let never = operation("a", 8, 9, Request::Get, found(2, "7"));
+    assert_eq!(violation(&history), "the object was read before it was written");
+    let invented = operation("a", 8, 9, Request::Get, found(2, "7"));
     assert_eq!(
-        why(&with(never)),
+        violation(&history_and(invented)),
         "the object never had the content that was read"
     );
 }
 
 #[test]
 fn a_lost_update_is_found() {
-    let blind = vec![
+    let wrong_base = vec![
         operation("a", 1, 4, create("1"), written(2, "1")),
         operation("a", 7, 10, update("3", 1), written(4, "3")),
     ];
-    assert!(why(&blind).starts_with("a lost update"));
+    assert!(violation(&wrong_base).starts_with("a lost update"));
     let lost = operation("c", 11, 12, create("8"), written(9, "8"));
     assert_eq!(
-        why(&with(lost)),
+        violation(&history_and(lost)),
         "a write did not take effect between request and answer"
     );
     let other = operation("b", 5, 6, create("2"), written(4, "2"));
     assert_eq!(
-        why(&[other]),
+        violation(&[other]),
         "an acknowledged write is not in the replicas' history"
     );
 }
@@ -138,7 +138,7 @@ fn writes_out_of_real_time_order_are_found() {
         operation("a", 3, 4, create("1"), written(2, "1")),
     ];
     assert_eq!(
-        why(&swapped),
+        violation(&swapped),
         "a write did not take effect between request and answer"
     );
 }
@@ -149,15 +149,15 @@ fn a_torn_list_is_found() {
     let list =
         |revision, items| operation("", 8, 9, Request::List, Answer::Listed(revision, items));
     let good = list(3, vec![item("a", 2, "1"), item("b", 3, "2")]);
-    assert_eq!(why(&with(good)), "");
+    assert_eq!(violation(&history_and(good)), "");
     let torn = list(3, vec![item("a", 4, "3"), item("b", 3, "2")]);
     assert_eq!(
-        why(&with(torn)),
+        violation(&history_and(torn)),
         "a list differs from the store at its revision"
     );
     let old = list(2, vec![item("a", 2, "1")]);
     assert_eq!(
-        why(&with(old)),
+        violation(&history_and(old)),
         "a list did not take effect between request and answer"
     );
 }
@@ -166,16 +166,16 @@ fn a_torn_list_is_found() {
 fn refusals_must_have_a_reason_and_no_effect() {
     let spurious = operation("b", 11, 12, update("9", 3), Answer::Conflict);
     assert_eq!(
-        why(&with(spurious)),
+        violation(&history_and(spurious)),
         "a conflict, but the object was at the base revision the whole time"
     );
     let absent = operation("c", 11, 12, create("9"), Answer::Exists);
     assert_eq!(
-        why(&with(absent)),
+        violation(&history_and(absent)),
         "already exists, but the object was missing the whole time"
     );
     let effect = operation("a", 1, 4, create("1"), Answer::Missing);
-    assert_eq!(why(&[effect]), "a write was refused but took effect");
+    assert_eq!(violation(&[effect]), "a write was refused but took effect");
 }
 
 #[test]
@@ -184,64 +184,64 @@ fn two_deletions_need_two_removals() {
         operation("a", 1, 2, Request::Delete, Answer::Deleted),
         operation("a", 3, 4, Request::Delete, Answer::Deleted),
     ];
-    assert_eq!(why(&twice[..1]), "");
+    assert_eq!(violation(&twice[..1]), "");
     assert_eq!(
-        why(&twice),
+        violation(&twice),
         "a deletion was acknowledged but did not happen"
     );
 }
 
 /// Epoch 1 began without the writes at revisions 3 and 4, and with a write to `c` that no replica was seen applying.
 fn check_in_later_epoch(operations: &[Operation]) -> &'static str {
-    const BEGUN: Revision = 1 << 40;
-    let mut applied_history = made(&[
+    const EPOCH_1_START: Revision = 1 << 40;
+    let mut applied_history = history_with_changes(&[
         (2, "a", None, Some("1")),
         (3, "b", None, Some("2")),
         (4, "a", Some((2, "1")), Some("3")),
-        (BEGUN + 1, "d", None, Some("5")),
+        (EPOCH_1_START + 1, "d", None, Some("5")),
     ]);
     assert!(!applied_history.gaps().is_empty());
     let objects = initial_state(&[("a", 2, "1"), ("c", 3, "4")]);
     assert_eq!(
-        applied_history.add_initial_state("n1", BEGUN, objects),
+        applied_history.add_initial_state("n1", EPOCH_1_START, objects),
         Ok(true)
     );
     assert_eq!(
         applied_history.gaps(),
         [(0, 2)],
-        "of those from the first seen on"
+        "only the gap before the first revision remains"
     );
     check(operations, &applied_history).map_or_else(|wrong| wrong.why, |()| "")
 }
 
 #[test]
 fn an_object_that_a_later_epoch_lost_does_not_return() {
-    const NEWS: Revision = (1 << 40) + 1;
-    let with = |later: &[Operation]| {
+    const FIRST_NEW_REVISION: Revision = (1 << 40) + 1;
+    let history_and = |later: &[Operation]| {
         let mut all = history();
         all.extend_from_slice(later);
         check_in_later_epoch(&all)
     };
     let read = |name, at, answer| operation(name, at, at + 1, Request::Get, answer);
-    let acknowledged = operation("d", 11, 12, create("5"), written(NEWS, "5"));
-    assert_eq!(with(&[]), "", "what was lost was true before");
+    let acknowledged = operation("d", 11, 12, create("5"), written(FIRST_NEW_REVISION, "5"));
+    assert_eq!(history_and(&[]), "", "the lost writes were valid in their epoch");
     let good = [
         acknowledged.clone(),
         read("a", 13, found(2, "1")),
         read("b", 13, Answer::Missing),
         read("c", 13, found(3, "4")),
     ];
-    assert_eq!(with(&good), "");
+    assert_eq!(history_and(&good), "");
     let lost = [acknowledged.clone(), read("a", 13, found(4, "3"))];
-    assert_eq!(with(&lost), "a stale read");
+    assert_eq!(history_and(&lost), "a stale read");
     let early = [read("b", 9, Answer::Missing), acknowledged.clone()];
     assert_eq!(
-        with(&early),
+        history_and(&early),
         "",
-        "whoever asked may have asked the later epoch"
+        "the later epoch may have answered the read"
     );
     let both = [acknowledged, read("b", 13, found(3, "2"))];
-    assert_eq!(with(&both), "a stale read");
+    assert_eq!(history_and(&both), "a stale read");
     assert_eq!(
         check_in_later_epoch(&[read("c", 1, found(3, "5"))]),
         "the object never had the content that was read"

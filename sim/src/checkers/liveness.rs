@@ -9,20 +9,20 @@ use std::time::Duration;
 /// machine needs up to 10 s to join. A silent member is replaced after 10 s. A member that was removed without being
 /// informed notices it after 5 s and joins again. Each membership change takes a round trip, plus one second in which
 /// the member shows that it keeps up. The limit is twice the sum.
-pub const WHOLE_MAX: Duration = Duration::from_secs(60);
+pub const COMPLETE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The cluster took too long to become complete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the cluster was complete only {took:?} after the last fault, more than {WHOLE_MAX:?}")]
+#[error("the cluster was complete only {took:?} after the last fault, more than {COMPLETE_TIMEOUT:?}")]
 pub struct TooSlow {
     /// The actual time.
     pub took: Duration,
 }
 
 /// Checks when the cluster was complete; `quiet_since` is the end of the last fault.
-pub fn check(quiet_since: Option<Duration>, whole_at: Duration) -> Result<(), TooSlow> {
-    let took = whole_at.saturating_sub(quiet_since.unwrap_or(whole_at));
-    if took <= WHOLE_MAX {
+pub fn check(quiet_since: Option<Duration>, complete_at: Duration) -> Result<(), TooSlow> {
+    let took = complete_at.saturating_sub(quiet_since.unwrap_or(complete_at));
+    if took <= COMPLETE_TIMEOUT {
         return Ok(());
     }
     Err(TooSlow { took })
@@ -33,12 +33,12 @@ pub fn check(quiet_since: Option<Duration>, whole_at: Duration) -> Result<(), To
 /// complete before any client sent a request. After a recovery it takes up to 3 s. A restore takes longest (1 to 10 s
 /// in 12 seeds of `everything_lost`), because it waits for the seed nodes, then loads a snapshot and claims an epoch in
 /// an object store that sometimes fails.
-pub const SERVED_MAX: Duration = Duration::from_secs(15);
+pub const SERVED_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// No write was acknowledged in time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "no client's write was acknowledged for {took:?} after the last fault, which is more than {SERVED_MAX:?}"
+    "no client's write was acknowledged for {took:?} after the last fault, which is more than {SERVED_TIMEOUT:?}"
 )]
 pub struct NotServed {
     /// The time without an acknowledged write.
@@ -56,7 +56,7 @@ pub fn check_served(
         return Ok(());
     };
     let took = served.unwrap_or(now).saturating_sub(since);
-    if took <= SERVED_MAX {
+    if took <= SERVED_TIMEOUT {
         return Ok(());
     }
     Err(NotServed { took })
@@ -64,7 +64,7 @@ pub fn check_served(
 
 /// The coverage counter for the time until clients were served again.
 pub fn within(took: Duration) -> &'static str {
-    const TIMES: [(u64, &str); 5] = [
+    const BUCKETS: [(u64, &str); 5] = [
         (250, "calm: served within 0.25 s"),
         (1_000, "calm: served within 1 s"),
         (3_000, "calm: served within 3 s"),
@@ -72,7 +72,7 @@ pub fn within(took: Duration) -> &'static str {
         (10_000, "calm: served within 10 s"),
     ];
     let fits = |(millis, _): &&(u64, &str)| took <= Duration::from_millis(*millis);
-    let found = TIMES.iter().find(fits);
+    let found = BUCKETS.iter().find(fits);
     found.map_or("calm: served later", |(_, name)| *name)
 }
 

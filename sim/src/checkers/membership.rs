@@ -36,52 +36,52 @@ impl Membership {
             return Ok(Vec::new());
         }
         let (epoch, term) = (soft_state.cluster.epoch, soft_state.term);
-        let now = &soft_state.configuration;
+        let current = &soft_state.configuration;
         let Some((last_epoch, last_term, last)) = &self.last else {
-            self.last = Some((epoch, term, now.clone()));
+            self.last = Some((epoch, term, current.clone()));
             return Ok(Vec::new());
         };
-        if (epoch, term) < (*last_epoch, *last_term) || Arc::ptr_eq(last, now) {
+        if (epoch, term) < (*last_epoch, *last_term) || Arc::ptr_eq(last, current) {
             return Ok(Vec::new());
         }
         // Compare only within a term: the previous leader may have had a configuration that it never replicated, so a
         // new leader may have an older one.
         let same_leader = (epoch, term) == (*last_epoch, *last_term);
-        let named = if same_leader {
-            changes(term, last, now)?
+        let change_names = if same_leader {
+            check_changes(term, last, current)?
         } else {
             Vec::new()
         };
-        self.last = Some((epoch, term, now.clone()));
-        Ok(named)
+        self.last = Some((epoch, term, current.clone()));
+        Ok(change_names)
     }
 }
 
 /// Names the changes between two observed configurations of one leader. There may be several changes between two
 /// checks, but at most one joint change: leaving a joint configuration takes a round trip, which is longer than a step.
-fn changes(
+fn check_changes(
     term: Term,
     before: &Configuration,
     after: &Configuration,
 ) -> Result<Vec<&'static str>, Unsafe> {
-    let mut named = Vec::new();
+    let mut change_names = Vec::new();
     if before.outgoing.is_empty() && !after.outgoing.is_empty() {
-        named.push("membership: joint change");
+        change_names.push("membership: joint change");
     }
     if after.voters.difference(&before.voters).next().is_some() {
-        named.push("membership: promotion");
+        change_names.push("membership: promotion");
     }
     if after.learners.difference(&before.learners).next().is_some() {
-        named.push("membership: learner added");
+        change_names.push("membership: learner added");
     }
-    let listens = |id: &PeerId| !after.learners.contains(id) && !after.voters.contains(id);
-    if before.learners.iter().any(listens) {
-        named.push("membership: learner removed");
+    let is_removed = |id: &PeerId| !after.learners.contains(id) && !after.voters.contains(id);
+    if before.learners.iter().any(is_removed) {
+        change_names.push("membership: learner removed");
     }
     if overlap(before, after) {
-        return Ok(named);
+        return Ok(change_names);
     }
-    let halves = |of: &Configuration| [of.voters.clone(), of.outgoing.clone()];
+    let halves = |configuration: &Configuration| [configuration.voters.clone(), configuration.outgoing.clone()];
     Err(Unsafe {
         term,
         before: halves(before),
@@ -92,18 +92,18 @@ fn changes(
 /// Whether every quorum of one configuration shares a voter with every quorum of the other. That is so if they share
 /// one set of voters (incoming or outgoing), because both quorums then contain a majority of this set.
 fn overlap(before: &Configuration, after: &Configuration) -> bool {
-    let halves = |of: &Configuration| {
-        let both = [of.voters.clone(), of.outgoing.clone()];
+    let halves = |configuration: &Configuration| {
+        let both = [configuration.voters.clone(), configuration.outgoing.clone()];
         both.into_iter().filter(|half| !half.is_empty())
     };
-    let mut mine = halves(before);
-    mine.any(|half| halves(after).any(|other| half == other || one_apart(&half, &other)))
+    let mut earlier_halves = halves(before);
+    earlier_halves.any(|half| halves(after).any(|other| half == other || differ_by_one_at_most(&half, &other)))
 }
 
 /// Whether two sets differ by one voter at most. Then their majorities always share a voter (dissertation 4.1).
-fn one_apart(one: &BTreeSet<PeerId>, other: &BTreeSet<PeerId>) -> bool {
-    let apart = one.symmetric_difference(other).count();
-    apart <= 1
+fn differ_by_one_at_most(one: &BTreeSet<PeerId>, other: &BTreeSet<PeerId>) -> bool {
+    let differences = one.symmetric_difference(other).count();
+    differences <= 1
 }
 
 #[cfg(test)]
@@ -125,10 +125,10 @@ mod tests {
         let three = configuration(&[1, 2, 3], &[], &[4]);
         let swapped = configuration(&[1, 2, 4], &[], &[]);
         let joint = configuration(&[1, 2, 4], &[1, 2, 3], &[]);
-        assert!(changes(1, &three, &swapped).is_err());
-        let named = ["membership: joint change", "membership: promotion"];
-        assert_eq!(changes(1, &three, &joint).unwrap(), named);
-        assert_eq!(changes(1, &joint, &swapped).unwrap(), [""; 0]);
+        assert!(check_changes(1, &three, &swapped).is_err());
+        let change_names = ["membership: joint change", "membership: promotion"];
+        assert_eq!(check_changes(1, &three, &joint).unwrap(), change_names);
+        assert_eq!(check_changes(1, &joint, &swapped).unwrap(), [""; 0]);
     }
 
     #[test]
@@ -136,11 +136,11 @@ mod tests {
         let without = configuration(&[1], &[], &[]);
         let with = configuration(&[1], &[], &[2]);
         assert_eq!(
-            changes(1, &without, &with).unwrap(),
+            check_changes(1, &without, &with).unwrap(),
             ["membership: learner added"]
         );
         assert_eq!(
-            changes(1, &with, &without).unwrap(),
+            check_changes(1, &with, &without).unwrap(),
             ["membership: learner removed"]
         );
     }

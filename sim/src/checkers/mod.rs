@@ -33,7 +33,7 @@ use kagero::actors::raft::cluster_view::ClusterView;
 
 use crate::history::History;
 use crate::history::applied::AppliedHistory;
-use crate::history::epochs::Reach;
+use crate::history::epochs::AppliedProgress;
 use crate::world::{Process, World};
 
 /// Replicas are compared only once in this many steps and at the end, because a digest reads the whole store. The
@@ -88,10 +88,10 @@ pub enum Broken {
     Services(#[from] services::Outdated),
     /// See [`policies`].
     #[error(transparent)]
-    Policies(#[from] policies::Open),
+    Policies(#[from] policies::NotIsolated),
     /// See [`bounded`].
     #[error(transparent)]
-    Bounded(#[from] bounded::TooMuch),
+    Bounded(#[from] bounded::BoundExceeded),
     /// See [`membership`].
     #[error(transparent)]
     Membership(#[from] membership::Unsafe),
@@ -122,54 +122,54 @@ pub(crate) fn judge_history(
 impl Checks {
     /// Checks the world between two steps.
     pub fn observe(&mut self, world: &World) -> Result<(), Broken> {
-        let mut looked: Result<(), Broken> = Ok(());
+        let mut result: Result<(), Broken> = Ok(());
         self.steps += 1;
-        let check_memory = self.steps.is_multiple_of(STEPS_PER_MEMORY_CHECK);
-        world.for_each_cluster_view(|node, known, process| {
-            if looked.is_ok() {
-                looked = self.check_node(world, node, known, process, check_memory);
+        let should_check_memory = self.steps.is_multiple_of(STEPS_PER_MEMORY_CHECK);
+        world.for_each_cluster_view(|node, view, process| {
+            if result.is_ok() {
+                result = self.check_node(world, node, view, process, should_check_memory);
             }
         });
-        looked?;
-        self.check_exits(world, check_memory)?;
-        for seen in self.unique.observe(world)? {
-            world.count(seen, 1);
+        result?;
+        self.check_exits(world, should_check_memory)?;
+        for counter in self.unique.observe(world)? {
+            world.count(counter, 1);
         }
         self.unique.on_loss(world.take_lost_unique());
-        let served = self.services.observe(world)?;
-        if served > 0 {
-            world.count("services: endpoints found right", served);
+        let correct_endpoints = self.services.observe(world)?;
+        if correct_endpoints > 0 {
+            world.count("services: endpoints found right", correct_endpoints);
         }
-        let connected = self.addresses.observe(world)?;
-        if connected > 0 {
-            world.count("addresses: pods of two machines compared", connected);
+        let compared_pods = self.addresses.observe(world)?;
+        if compared_pods > 0 {
+            world.count("addresses: pods of two machines compared", compared_pods);
         }
-        let denied = policies::check(world)?;
-        if denied > 0 {
-            world.count("policies: pairs of pods kept apart", denied);
+        let denied_pairs = policies::check(world)?;
+        if denied_pairs > 0 {
+            world.count("policies: pairs of pods kept apart", denied_pairs);
         }
         let stops = world.take_stops();
-        let compare = self.steps.is_multiple_of(STEPS_PER_COMPARISON);
-        if stops.is_empty() && !compare {
+        let should_compare = self.steps.is_multiple_of(STEPS_PER_COMPARISON);
+        if stops.is_empty() && !should_compare {
             return Ok(());
         }
-        let known = world.cluster_views();
+        let views = world.cluster_views();
         for (machine, stop) in stops {
             // A unique pod is stopped when its lease ends, even if it is healthy. A pod that the leader no longer wants
             // was stopped for a different reason.
             if stop.pod.unique {
-                let led = known.values().any(|known| known.soft_state.leads);
-                if !led || containers::is_wanted_by_leader(&stop, &known) {
+                let has_leader = views.values().any(|view| view.soft_state.leads);
+                if !has_leader || containers::is_wanted_by_leader(&stop, &views) {
                     self.unique.on_stop(&stop.pod);
                     world.count("unique: stopped for want of a lease", 1);
                 }
                 continue;
             }
             let may_stop = world.may_stop(&machine, stop.started);
-            containers::check(&machine, &stop, may_stop, &known)?;
+            containers::check(&machine, &stop, may_stop, &views)?;
         }
-        if compare {
-            replicas::check(&known)?;
+        if should_compare {
+            replicas::check(&views)?;
         }
         Ok(())
     }
@@ -179,45 +179,45 @@ impl Checks {
         &mut self,
         world: &World,
         node: &str,
-        known: &ClusterView,
+        cluster_view: &ClusterView,
         process: &Process,
-        check_memory: bool,
+        should_check_memory: bool,
     ) -> Result<(), Broken> {
-        self.clusters.observe(node, known)?;
-        self.leaders.observe(known)?;
-        self.ends.observe(known);
-        self.revisions.observe(node, known)?;
+        self.clusters.observe(node, cluster_view)?;
+        self.leaders.observe(cluster_view)?;
+        self.ends.observe(cluster_view);
+        self.revisions.observe(node, cluster_view)?;
         let (epoch, term, applied, revision) = process.metrics.reached();
         let mut applied_history = world.applied_history();
-        applied_history.reach(Reach {
+        applied_history.record_progress(AppliedProgress {
             epoch,
             term,
             applied,
             revision,
         });
-        applied_history.hold(known.soft_state.id, known.view.revision());
+        applied_history.record_process_revision(cluster_view.soft_state.id, cluster_view.view.revision());
         drop(applied_history);
-        for step in self.membership.observe(&known.soft_state)? {
-            world.count(step, 1);
+        for counter in self.membership.observe(&cluster_view.soft_state)? {
+            world.count(counter, 1);
         }
-        if check_memory {
-            let held = process.metrics.held_bytes();
-            bounded::check(node, held, &Bounds::of(world.plan(), known))?;
+        if should_check_memory {
+            let held_bytes = process.metrics.held_bytes();
+            bounded::check(node, held_bytes, &Bounds::of(world.plan(), cluster_view))?;
         }
         Ok(())
     }
 
     /// Checks processes that ended themselves.
-    fn check_exits(&mut self, world: &World, check_memory: bool) -> Result<(), Broken> {
-        let ends = world.take_self_exits();
-        if ends.is_empty() && !check_memory {
+    fn check_exits(&mut self, world: &World, should_check_memory: bool) -> Result<(), Broken> {
+        let exits = world.take_self_exits();
+        if exits.is_empty() && !should_check_memory {
             return Ok(());
         }
         let incarnations = world.incarnations();
         for id in incarnations.values() {
             self.ends.observe_process(*id);
         }
-        for (machine, message) in ends {
+        for (machine, message) in exits {
             let id = incarnations.get(&machine);
             let id = id.expect("it counts as running until the driver has started the next");
             let reason = self.ends.check(&machine, *id, &message)?;

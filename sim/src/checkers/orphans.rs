@@ -16,10 +16,10 @@ pub fn check(view: &View) -> Result<u64, Orphaned> {
         let object = serde_json::from_slice(&record.value).unwrap_or(Value::Null);
         (key.to_string(), object)
     });
-    judge(&objects.collect::<Vec<_>>())
+    check_owners(&objects.collect::<Vec<_>>())
 }
 
-fn judge(objects: &[(String, Value)]) -> Result<u64, Orphaned> {
+fn check_owners(objects: &[(String, Value)]) -> Result<u64, Orphaned> {
     let uids = objects
         .iter()
         .filter_map(|(_, object)| object["metadata"]["uid"].as_str());
@@ -52,8 +52,8 @@ mod tests {
             (name.to_owned(), json!({ "metadata": metadata }))
         };
         let mut objects = vec![object("set", &[]), object("pod", &["set", "gone"])];
-        assert_eq!(judge(&objects), Ok(1));
+        assert_eq!(check_owners(&objects), Ok(1));
         objects.push(object("other", &["gone"]));
-        assert_eq!(judge(&objects), Err(Orphaned("other".to_owned())));
+        assert_eq!(check_owners(&objects), Err(Orphaned("other".to_owned())));
     }
 }

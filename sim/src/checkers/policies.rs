@@ -13,7 +13,7 @@ use crate::world::World;
 /// One pod could connect to another.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("pod {from} can connect to pod {to} on {machine}, although a NetworkPolicy denies it")]
-pub struct Open {
+pub struct NotIsolated {
     /// The client.
     pub from: IpAddr,
     /// The server.
@@ -23,18 +23,18 @@ pub struct Open {
 }
 
 /// Checks all pairs of pods against the rules on the server's machine. Returns the number of pairs.
-pub fn check(world: &World) -> Result<u64, Open> {
+pub fn check(world: &World) -> Result<u64, NotIsolated> {
     if !world.plan().pod_network {
         return Ok(0);
     }
-    let on = |name| {
+    let pods_on = |name| {
         world
             .machine(name)
             .addresses()
             .into_iter()
             .map(move |pod| (name, pod))
     };
-    let pods: Vec<_> = world.machines().flat_map(on).collect();
+    let pods: Vec<_> = world.machines().flat_map(pods_on).collect();
     let mut pairs = 0;
     for &(machine, to) in &pods {
         for &(_, from) in pods.iter().filter(|(_, from)| *from != to) {
@@ -43,7 +43,7 @@ pub fn check(world: &World) -> Result<u64, Open> {
                 .with(|contents| is_allowed(contents.policies.as_ref(), from, to))
             {
                 let machine = machine.to_owned();
-                return Err(Open { from, to, machine });
+                return Err(NotIsolated { from, to, machine });
             }
             pairs += 1;
         }
@@ -53,14 +53,14 @@ pub fn check(world: &World) -> Result<u64, Open> {
 
 /// Whether the rules allow a connection to any port, as the kernel rules of `pod_network/policies.rs` would.
 fn is_allowed(rules: Option<&PodPolicies>, from: IpAddr, to: IpAddr) -> bool {
-    let names = |allowed: &Allowed| match &allowed.peers {
+    let matches_client = |allowed: &Allowed| match &allowed.peers {
         Peers::All => true,
         Peers::Pods(pods) => pods.contains(&from),
         Peers::Block { range, except } => {
             range.contains(from) && !except.iter().any(|part| part.contains(from))
         }
     };
-    let allows = |ingress: &BTreeSet<Allowed>| ingress.iter().any(names);
+    let allows = |ingress: &BTreeSet<Allowed>| ingress.iter().any(matches_client);
     rules.is_none_or(|rules| {
         let policy = rules.get(&to);
         policy.is_some_and(|policy| policy.ingress.as_ref().is_none_or(allows))

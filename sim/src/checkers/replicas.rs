@@ -16,16 +16,16 @@ pub struct Diverged {
 }
 
 /// Compares all replicas that are at the same revision.
-pub fn check(known: &BTreeMap<String, ClusterView>) -> Result<(), Diverged> {
+pub fn check(replicas: &BTreeMap<String, ClusterView>) -> Result<(), Diverged> {
     let mut by_revision: BTreeMap<Revision, BTreeMap<String, u64>> = BTreeMap::new();
-    let mut at: BTreeMap<Revision, usize> = BTreeMap::new();
-    for known in known.values() {
-        *at.entry(known.view.revision()).or_default() += 1;
+    let mut replicas_at: BTreeMap<Revision, usize> = BTreeMap::new();
+    for replica in replicas.values() {
+        *replicas_at.entry(replica.view.revision()).or_default() += 1;
     }
-    let compared = |known: &ClusterView| at[&known.view.revision()] > 1;
-    for (name, known) in known.iter().filter(|(_, known)| compared(known)) {
-        let digests = by_revision.entry(known.view.revision()).or_default();
-        digests.insert(name.clone(), known.view.digest());
+    let has_counterpart = |replica: &ClusterView| replicas_at[&replica.view.revision()] > 1;
+    for (name, replica) in replicas.iter().filter(|(_, replica)| has_counterpart(replica)) {
+        let digests = by_revision.entry(replica.view.revision()).or_default();
+        digests.insert(name.clone(), replica.view.digest());
     }
     for (revision, digests) in by_revision {
         let first = digests.values().next();
@@ -38,23 +38,23 @@ pub fn check(known: &BTreeMap<String, ClusterView>) -> Result<(), Diverged> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::fixtures::{known, store};
+    use super::super::fixtures::{cluster_view, store};
     use super::*;
 
     #[test]
     fn replicas_that_differ_at_one_revision_are_found() {
-        let follower = |id, objects| known(id, (1, false), &store(objects));
-        let all = |third| {
+        let follower = |id, objects| cluster_view(id, (1, false), &store(objects));
+        let views_with = |third| {
             BTreeMap::from([
                 ("n1".to_owned(), follower(1, &[("a", "1"), ("b", "2")])),
                 ("n2".to_owned(), follower(2, &[("a", "1")])),
                 ("n3".to_owned(), third),
             ])
         };
-        let good = all(follower(3, &[("a", "1"), ("b", "2")]));
-        assert_eq!(check(&good), Ok(()), "one is behind");
-        let value = check(&all(follower(3, &[("a", "1"), ("b", "3")])));
-        let key = check(&all(follower(3, &[("a", "1"), ("c", "2")])));
+        let good = views_with(follower(3, &[("a", "1"), ("b", "2")]));
+        assert_eq!(check(&good), Ok(()), "a lagging replica is not compared");
+        let value = check(&views_with(follower(3, &[("a", "1"), ("b", "3")])));
+        let key = check(&views_with(follower(3, &[("a", "1"), ("c", "2")])));
         for diverged in [value, key] {
             let Diverged { revision, digests } = diverged.expect_err("they differ");
             assert_eq!(revision, 2);

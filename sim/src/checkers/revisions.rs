@@ -24,12 +24,12 @@ pub struct WentBack {
 
 impl Revisions {
     /// Compares a node's published state with the previous one.
-    pub fn observe(&mut self, node: &str, known: &ClusterView) -> Result<(), WentBack> {
-        let soft_state = &known.soft_state;
+    pub fn observe(&mut self, node: &str, cluster_view: &ClusterView) -> Result<(), WentBack> {
+        let soft_state = &cluster_view.soft_state;
         self.add(
             node,
             soft_state.id,
-            (known.view.revision(), soft_state.term),
+            (cluster_view.view.revision(), soft_state.term),
         )
     }
 

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use kagero::store::Revision;
-use porcupine_rs::{CheckResult, Model, Operation as Searched, check_operations_timeout};
+use porcupine_rs::{CheckResult, Model, Operation as SearchOperation, check_operations_timeout};
 
 use super::linearizable::mark;
 use crate::history::applied::{AppliedHistory, Content};
@@ -49,7 +49,7 @@ impl Model for Object {
     fn step(states: &Self::State, (request, answer): &Self::Op) -> (bool, Self::State) {
         let mut next: Self::State = states
             .iter()
-            .filter_map(|was| follow(was, request, answer))
+            .filter_map(|previous| next_state(previous, request, answer))
             .collect();
         if *answer == Answer::Unknown {
             next.extend(states.iter().cloned());
@@ -58,23 +58,23 @@ impl Model for Object {
     }
 }
 
-/// The object's state after this request and answer; `None` if the answer is impossible in the state `was`.
-fn follow(was: &State, request: &Request, answer: &Answer) -> Option<State> {
-    let is = |base: Revision| was.as_ref().is_some_and(|(revision, _)| *revision == base);
-    let content = was.as_ref().map(|(_, content)| content);
-    let (possible, next) = match (request, answer) {
+/// The object's state after this request and answer; `None` if the answer is impossible in the state `previous`.
+fn next_state(previous: &State, request: &Request, answer: &Answer) -> Option<State> {
+    let is_at_revision = |base: Revision| previous.as_ref().is_some_and(|(revision, _)| *revision == base);
+    let content = previous.as_ref().map(|(_, content)| content);
+    let (is_possible, next) = match (request, answer) {
         (Request::DeleteAll { label, value }, _) => {
-            let has = |content: &Content| content.labels.get(label) == Some(value);
-            let left = was.clone().filter(|(_, content)| !has(content));
-            (true, left)
+            let has_label = |content: &Content| content.labels.get(label) == Some(value);
+            let remaining = previous.clone().filter(|(_, content)| !has_label(content));
+            (true, remaining)
         }
         (Request::Delete, Answer::Unknown) => (true, None),
         (Request::Create { content }, Answer::Written(revision, written)) => {
-            let possible = was.is_none() && content == written;
-            (possible, Some((*revision, written.clone())))
+            let is_possible = previous.is_none() && content == written;
+            (is_possible, Some((*revision, written.clone())))
         }
         (Request::Update { base, .. }, Answer::Written(revision, written)) => {
-            (is(*base), Some((*revision, written.clone())))
+            (is_at_revision(*base), Some((*revision, written.clone())))
         }
         (
             Request::Patch {
@@ -84,30 +84,30 @@ fn follow(was: &State, request: &Request, answer: &Answer) -> Option<State> {
             },
             Answer::Written(revision, written),
         ) => {
-            let based = base.is_none_or(is);
-            let patched = content.is_some_and(|content| {
+            let has_right_base = base.is_none_or(is_at_revision);
+            let is_patched = content.is_some_and(|content| {
                 let mut content = content.clone();
                 content.data.insert(member.clone(), value.clone());
                 content == *written
             });
-            (based && patched, Some((*revision, written.clone())))
+            (has_right_base && is_patched, Some((*revision, written.clone())))
         }
         (_, Answer::Found(revision, found)) => {
-            (is(*revision) && content == Some(found), was.clone())
+            (is_at_revision(*revision) && content == Some(found), previous.clone())
         }
-        (_, Answer::Deleted) => (was.is_some(), None),
-        (_, Answer::Missing) => (was.is_none(), None),
-        (_, Answer::Exists) => (was.is_some(), was.clone()),
+        (_, Answer::Deleted) => (previous.is_some(), None),
+        (_, Answer::Missing) => (previous.is_none(), None),
+        (_, Answer::Exists) => (previous.is_some(), previous.clone()),
         (
             Request::Update { base, .. }
             | Request::Patch {
                 base: Some(base), ..
             },
             _,
-        ) => (!is(*base), was.clone()),
+        ) => (!is_at_revision(*base), previous.clone()),
         _ => (false, None),
     };
-    possible.then_some(next)
+    is_possible.then_some(next)
 }
 
 /// The number of objects that were searched.
@@ -135,9 +135,9 @@ pub fn check(
             .iter()
             .filter(|operation| operation.name == name || concerns_all(operation))
             .collect();
-        let searched: Vec<Searched<Object>> = requests
+        let searched: Vec<SearchOperation<Object>> = requests
             .iter()
-            .filter_map(|operation| searched(operation, applied_history))
+            .filter_map(|operation| to_search_operation(operation, applied_history))
             .collect();
         match check_operations_timeout(&searched, SEARCH_TIMEOUT) {
             CheckResult::Ok => opinions.given += 1,
@@ -159,17 +159,17 @@ fn concerns_all(operation: &Operation) -> bool {
 
 /// Prepares a request for the search. A request without an answer never ends. If it is a write, its answer is taken
 /// from the replicas' history; if it is not there, the request is left out.
-fn searched(operation: &Operation, applied_history: &AppliedHistory) -> Option<Searched<Object>> {
+fn to_search_operation(operation: &Operation, applied_history: &AppliedHistory) -> Option<SearchOperation<Object>> {
     let moment = |at: u64| i64::try_from(at).expect("a run has few moments");
     let (mut answer, mut returned) = (operation.answer.clone(), moment(operation.returned));
     if answer == Answer::Unknown {
         returned = i64::MAX;
         match &operation.request {
             Request::Delete | Request::DeleteAll { .. } => {}
-            request => answer = carried_out(&operation.name, mark(request)?, applied_history)?,
+            request => answer = find_write_answer(&operation.name, mark(request)?, applied_history)?,
         }
     }
-    Some(Searched {
+    Some(SearchOperation {
         client_id: u32::try_from(operation.client).ok(),
         call_time: moment(operation.called),
         return_time: returned,
@@ -179,7 +179,7 @@ fn searched(operation: &Operation, applied_history: &AppliedHistory) -> Option<S
 }
 
 /// The change that wrote a mark into an object.
-fn carried_out(name: &str, mark: &str, applied_history: &AppliedHistory) -> Option<Answer> {
+fn find_write_answer(name: &str, mark: &str, applied_history: &AppliedHistory) -> Option<Answer> {
     let has_mark = |content: &Content| content.data.values().any(|value| value == mark);
     let mut changes = applied_history.all().filter(|change| change.name == name);
     changes.find_map(|change| {

@@ -1,13 +1,13 @@
 //! Histories that the search must refuse, and one that needs a search to be accepted.
 
-use super::super::fixtures::{content, made, operation};
+use super::super::fixtures::{content, history_with_changes, operation};
 use super::*;
 
 /// The result when the search found an order for the only object.
-const ONE: Opinions = Opinions { given: 1, none: 0 };
+const ONE_ORDER_FOUND: Opinions = Opinions { given: 1, none: 0 };
 
 fn applied_history() -> AppliedHistory {
-    made(&[
+    history_with_changes(&[
         (2, "a", None, Some("1")),
         (3, "a", Some((2, "1")), Some("2")),
     ])
@@ -43,7 +43,7 @@ fn overlapping_requests_may_take_effect_in_any_order() {
         get(9, 10, found(2, "1")),
         get(11, 12, found(3, "2")),
     ];
-    assert_eq!(check(&history, &applied_history()), Ok(ONE));
+    assert_eq!(check(&history, &applied_history()), Ok(ONE_ORDER_FOUND));
 }
 
 #[test]
@@ -62,14 +62,14 @@ fn a_stale_read_and_a_lost_update_have_no_order() {
 fn a_deletion_without_an_answer_may_have_happened_or_not() {
     let delete = operation("a", 9, 10, Request::Delete, Answer::Unknown);
     let found = || Answer::Found(2, content("1"));
-    let applied_history = made(&[(2, "a", None, Some("1"))]);
+    let applied_history = history_with_changes(&[(2, "a", None, Some("1"))]);
     let history = [
         create(),
         delete.clone(),
         get(11, 12, found()),
         get(13, 14, Answer::Missing),
     ];
-    assert_eq!(check(&history, &applied_history), Ok(ONE));
+    assert_eq!(check(&history, &applied_history), Ok(ONE_ORDER_FOUND));
     let undone = [
         create(),
         delete,

@@ -15,22 +15,22 @@ use serde_json::Value;
 use crate::world::World;
 
 /// The leader notices after 15 s that a machine has vanished, and all nodes learn it within the remaining 5 s.
-const GONE_MAX: Duration = Duration::from_secs(20);
+const STALE_ENDPOINT_TIMEOUT: Duration = Duration::from_secs(20);
 /// The leader's updates reach a node within milliseconds, unless the connection is slow or has to be reopened.
-const MISSING_MAX: Duration = Duration::from_secs(5);
+const MISSING_ENDPOINT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The checker runs once in this many steps.
-const STEPS: u64 = 20;
+const STEPS_PER_CHECK: u64 = 20;
 
 /// The wrong rules of each node, and since when they are wrong.
 #[derive(Debug, Default)]
 pub struct Services {
     steps: u64,
-    wrong: BTreeMap<Wrong, Duration>,
+    wrong: BTreeMap<WrongRule, Duration>,
 }
 
 /// A node's rules do not fit the pods.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Wrong {
+struct WrongRule {
     node: String,
     /// The leader's term. The time limit starts again with each new leader.
     term: Term,
@@ -57,62 +57,62 @@ impl Services {
     /// Compares all nodes' rules with the pods. Returns the number of correct endpoints.
     pub fn observe(&mut self, world: &World) -> Result<u64, Outdated> {
         self.steps += 1;
-        if !self.steps.is_multiple_of(STEPS) {
+        if !self.steps.is_multiple_of(STEPS_PER_CHECK) {
             return Ok(0);
         }
-        let known = world.cluster_views();
-        let leader = known.values().filter(|known| known.soft_state.leads);
-        let Some(leader) = leader.max_by_key(|known| known.soft_state.term) else {
+        let views = world.cluster_views();
+        let leader = views.values().filter(|view| view.soft_state.leads);
+        let Some(leader) = leader.max_by_key(|view| view.soft_state.term) else {
             self.wrong.clear();
             return Ok(0);
         };
         let term = leader.soft_state.term;
-        let living: BTreeSet<_> = world
+        let running_pods: BTreeSet<_> = world
             .machines()
             .flat_map(|name| world.machine(name).addresses())
             .collect();
-        let wanted: BTreeSet<_> = ready(&leader.view)
+        let expected_pods: BTreeSet<_> = ready_pod_addresses(&leader.view)
             .into_iter()
-            .filter(|pod| living.contains(pod))
+            .filter(|pod| running_pods.contains(pod))
             .collect();
-        let (mut wrong, mut right) = (BTreeSet::new(), 0);
-        for (node, known) in &known {
+        let (mut wrong, mut correct_count) = (BTreeSet::new(), 0);
+        for (node, view) in &views {
             let machine = world.machine(node);
-            let state = &known.soft_state;
+            let state = &view.soft_state;
             // A node that cannot answer still receives heartbeats, but the leader sends it no entries.
-            let is_out = machine.pause_switch().is_paused() || world.quiet_period().is_silenced(node);
-            if state.leader.is_none() || state.term != term || is_out {
+            let is_unreachable = machine.pause_switch().is_paused() || world.quiet_period().is_silenced(node);
+            if state.leader.is_none() || state.term != term || is_unreachable {
                 continue;
             }
-            let served = machine.endpoints();
-            let gone = served.iter().filter(|pod| !living.contains(*pod));
-            let is_reached = |pod: &&IpAddr| served.contains(pod) && has_route(world, node, **pod);
-            let missing = wanted.iter().filter(|pod| !is_reached(pod));
-            let one = |pod: &IpAddr, gone| Wrong {
+            let endpoints = machine.endpoints();
+            let gone = endpoints.iter().filter(|pod| !running_pods.contains(*pod));
+            let is_reached = |pod: &&IpAddr| endpoints.contains(pod) && has_route(world, node, **pod);
+            let missing = expected_pods.iter().filter(|pod| !is_reached(pod));
+            let wrong_rule = |pod: &IpAddr, gone| WrongRule {
                 node: node.clone(),
                 term,
                 pod: *pod,
                 gone,
             };
             let before = wrong.len();
-            wrong.extend(gone.map(|pod| one(pod, true)));
-            right += (served.len() - (wrong.len() - before)) as u64;
-            wrong.extend(missing.map(|pod| one(pod, false)));
+            wrong.extend(gone.map(|pod| wrong_rule(pod, true)));
+            correct_count += (endpoints.len() - (wrong.len() - before)) as u64;
+            wrong.extend(missing.map(|pod| wrong_rule(pod, false)));
         }
-        self.judge(wrong, world.elapsed())?;
-        Ok(right)
+        self.check_durations(wrong, world.elapsed())?;
+        Ok(correct_count)
     }
 
-    fn judge(&mut self, wrong: BTreeSet<Wrong>, now: Duration) -> Result<(), Outdated> {
+    fn check_durations(&mut self, wrong: BTreeSet<WrongRule>, now: Duration) -> Result<(), Outdated> {
         self.wrong.retain(|earlier, _| wrong.contains(earlier));
-        for one in wrong {
-            let since = *self.wrong.entry(one.clone()).or_insert(now);
+        for rule in wrong {
+            let since = *self.wrong.entry(rule.clone()).or_insert(now);
             let lasted = now.saturating_sub(since);
-            if lasted > if one.gone { GONE_MAX } else { MISSING_MAX } {
+            if lasted > if rule.gone { STALE_ENDPOINT_TIMEOUT } else { MISSING_ENDPOINT_TIMEOUT } {
                 return Err(Outdated {
-                    node: one.node,
-                    pod: one.pod,
-                    gone: one.gone,
+                    node: rule.node,
+                    pod: rule.pod,
+                    gone: rule.gone,
                     seconds: lasted.as_secs(),
                 });
             }
@@ -131,7 +131,7 @@ pub fn has_route(world: &World, node: &str, pod: IpAddr) -> bool {
 }
 
 /// The addresses of all ready pods behind Services.
-fn ready(view: &View) -> BTreeSet<IpAddr> {
+fn ready_pod_addresses(view: &View) -> BTreeSet<IpAddr> {
     let slices = view.range("endpointslices.discovery.k8s.io/");
     let slices =
         slices.filter_map(|(_, record)| serde_json::from_slice::<Value>(&record.value).ok());
@@ -139,8 +139,8 @@ fn ready(view: &View) -> BTreeSet<IpAddr> {
     for slice in slices {
         let endpoints = slice["endpoints"].as_array().into_iter().flatten();
         let ready = endpoints
-            .filter(|one| one["conditions"]["ready"] != false && one["targetRef"]["kind"] == "Pod");
-        pods.extend(ready.filter_map(|one| one["addresses"][0].as_str()?.parse::<IpAddr>().ok()));
+            .filter(|endpoint| endpoint["conditions"]["ready"] != false && endpoint["targetRef"]["kind"] == "Pod");
+        pods.extend(ready.filter_map(|endpoint| endpoint["addresses"][0].as_str()?.parse::<IpAddr>().ok()));
     }
     pods
 }
@@ -155,7 +155,7 @@ mod tests {
         let wrong = |term, gone| {
             let pod = IpAddr::from([10, 42, 0, 2]);
             let node = "n1".to_owned();
-            BTreeSet::from([Wrong {
+            BTreeSet::from([WrongRule {
                 node,
                 term,
                 pod,
@@ -163,18 +163,18 @@ mod tests {
             }])
         };
         let at = Duration::from_secs;
-        assert_eq!(services.judge(wrong(1, true), at(10)), Ok(()));
-        assert_eq!(services.judge(wrong(1, true), at(30)), Ok(()));
+        assert_eq!(services.check_durations(wrong(1, true), at(10)), Ok(()));
+        assert_eq!(services.check_durations(wrong(1, true), at(30)), Ok(()));
         assert_eq!(
-            services.judge(wrong(2, true), at(31)),
+            services.check_durations(wrong(2, true), at(31)),
             Ok(()),
-            "another leader"
+            "a new leader restarts the time limit"
         );
-        assert_eq!(services.judge(wrong(2, true), at(51)), Ok(()));
-        assert!(services.judge(wrong(2, true), at(52)).unwrap_err().gone);
-        assert_eq!(services.judge(wrong(2, false), at(60)), Ok(()));
-        assert_eq!(services.judge(BTreeSet::new(), at(64)), Ok(()));
-        assert_eq!(services.judge(wrong(2, false), at(66)), Ok(()));
-        assert!(!services.judge(wrong(2, false), at(72)).unwrap_err().gone);
+        assert_eq!(services.check_durations(wrong(2, true), at(51)), Ok(()));
+        assert!(services.check_durations(wrong(2, true), at(52)).unwrap_err().gone);
+        assert_eq!(services.check_durations(wrong(2, false), at(60)), Ok(()));
+        assert_eq!(services.check_durations(BTreeSet::new(), at(64)), Ok(()));
+        assert_eq!(services.check_durations(wrong(2, false), at(66)), Ok(()));
+        assert!(!services.check_durations(wrong(2, false), at(72)).unwrap_err().gone);
     }
 }

@@ -46,7 +46,7 @@ impl Unique {
             .map(|(name, machine)| (name, machine.running_unique()))
             .filter(|(_, pods)| !pods.is_empty())
             .collect();
-        self.see(&running)
+        self.check_running(&running)
     }
 
     /// Records that a node stopped a unique pod that the leader still wanted.
@@ -60,12 +60,12 @@ impl Unique {
         self.lost.extend(pods);
     }
 
-    fn see(&mut self, running: &[(&str, Vec<Name>)]) -> Result<Vec<&'static str>, RunsTwice> {
-        let mut now: BTreeMap<&Name, &str> = BTreeMap::new();
-        let mut seen = Vec::new();
+    fn check_running(&mut self, running: &[(&str, Vec<Name>)]) -> Result<Vec<&'static str>, RunsTwice> {
+        let mut machine_by_pod: BTreeMap<&Name, &str> = BTreeMap::new();
+        let mut counters = Vec::new();
         for (machine, pods) in running {
             for pod in pods {
-                let first = now.insert(pod, machine).filter(|first| first != machine);
+                let first = machine_by_pod.insert(pod, machine).filter(|first| first != machine);
                 if let Some(first) = first {
                     return Err(RunsTwice {
                         namespace: pod.0.clone(),
@@ -76,22 +76,22 @@ impl Unique {
                 }
             }
         }
-        for (pod, machine) in now {
+        for (pod, machine) in machine_by_pod {
             let last = self.last.get(pod);
             if last.is_some_and(|last| last == machine) && !self.stopped.contains(pod) {
                 continue;
             }
-            let moved = last.is_some_and(|last| last != machine);
-            let (by_node, by_loss) = (self.stopped.remove(pod), self.lost.remove(pod));
-            match (moved, by_node, by_loss) {
-                (true, true, _) => seen.push("unique: replaced after its node had stopped it"),
-                (true, false, true) => seen.push("unique: replaced after its machine was lost"),
-                (false, true, _) => seen.push("unique: started again where it was stopped"),
+            let has_moved = last.is_some_and(|last| last != machine);
+            let (was_stopped, was_lost) = (self.stopped.remove(pod), self.lost.remove(pod));
+            match (has_moved, was_stopped, was_lost) {
+                (true, true, _) => counters.push("unique: replaced after its node had stopped it"),
+                (true, false, true) => counters.push("unique: replaced after its machine was lost"),
+                (false, true, _) => counters.push("unique: started again where it was stopped"),
                 _ => {}
             }
             self.last.insert(pod.clone(), machine.to_owned());
         }
-        Ok(seen)
+        Ok(counters)
     }
 }
 
@@ -107,7 +107,7 @@ mod tests {
     fn unique_pod_that_runs_twice_is_found() {
         let mut unique = Unique::default();
         let both = [("n1", vec![pod("db-0")]), ("n2", vec![pod("db-1")])];
-        assert_eq!(unique.see(&both), Ok(Vec::new()));
+        assert_eq!(unique.check_running(&both), Ok(Vec::new()));
         let twice = [
             ("n1", vec![pod("db-0")]),
             ("n2", vec![pod("db-1"), pod("db-0")]),
@@ -118,12 +118,12 @@ mod tests {
             first: "n1".to_owned(),
             second: "n2".to_owned(),
         };
-        assert_eq!(unique.see(&twice), Err(found));
+        assert_eq!(unique.check_running(&twice), Err(found));
         let other = ("else".to_owned(), "db-0".to_owned());
         let namespaces = [("n1", vec![pod("db-0")]), ("n2", vec![other])];
-        assert_eq!(unique.see(&namespaces), Ok(Vec::new()));
+        assert_eq!(unique.check_running(&namespaces), Ok(Vec::new()));
         let containers = [("n1", vec![pod("db-0"), pod("db-0")])];
-        assert_eq!(unique.see(&containers), Ok(Vec::new()), "of one pod");
+        assert_eq!(unique.check_running(&containers), Ok(Vec::new()), "one pod may have two containers");
     }
 
     #[test]
@@ -135,18 +135,18 @@ mod tests {
             unique: true,
         };
         let mut unique = Unique::default();
-        let on = |machine: &'static str| [(machine, vec![pod("db-0")])];
-        unique.see(&on("n1")).unwrap();
+        let running_on = |machine: &'static str| [(machine, vec![pod("db-0")])];
+        unique.check_running(&running_on("n1")).unwrap();
         unique.on_stop(&stop);
-        assert_eq!(unique.see(&[]), Ok(Vec::new()));
+        assert_eq!(unique.check_running(&[]), Ok(Vec::new()));
         let again = "unique: started again where it was stopped";
-        assert_eq!(unique.see(&on("n1")), Ok(vec![again]));
+        assert_eq!(unique.check_running(&running_on("n1")), Ok(vec![again]));
         unique.on_stop(&stop);
         let replaced = "unique: replaced after its node had stopped it";
-        assert_eq!(unique.see(&on("n2")), Ok(vec![replaced]));
-        assert_eq!(unique.see(&on("n3")), Ok(Vec::new()), "as somebody wished");
+        assert_eq!(unique.check_running(&running_on("n2")), Ok(vec![replaced]));
+        assert_eq!(unique.check_running(&running_on("n3")), Ok(Vec::new()), "a requested move is not counted");
         unique.on_loss(vec![pod("db-0")]);
         let lost = "unique: replaced after its machine was lost";
-        assert_eq!(unique.see(&on("n1")), Ok(vec![lost]));
+        assert_eq!(unique.check_running(&running_on("n1")), Ok(vec![lost]));
     }
 }

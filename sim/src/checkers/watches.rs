@@ -24,8 +24,8 @@ use crate::history::{Chain, Leg, Line, Position};
 
 /// One of etcd's guarantees for watches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "this file's head says what they mean")]
-pub enum Promise {
+#[expect(missing_docs, reason = "the module's documentation explains them")]
+pub enum Guarantee {
     Filter,
     Ordered,
     Unique,
@@ -45,7 +45,7 @@ pub enum Promise {
 )]
 pub struct Broken {
     /// The guarantee.
-    pub promise: Promise,
+    pub promise: Guarantee,
     /// Number of the watcher.
     pub watcher: usize,
     /// The watcher's selector.
@@ -78,7 +78,7 @@ pub fn have_caught_up(
 ) -> bool {
     positions.values().all(|Position { selector, revision }| {
         let mut missed = applied_history.changes(*revision, applied_history.newest());
-        missed.all(|change| line(change, selector.as_ref()).is_none())
+        missed.all(|change| expected_event(change, selector.as_ref()).is_none())
     })
 }
 
@@ -87,10 +87,10 @@ fn selects(selector: Option<&(String, String)>, content: &Content) -> bool {
 }
 
 /// The event that a watcher should receive for a change, if any.
-fn line(change: &Change, selector: Option<&(String, String)>) -> Option<Line> {
+fn expected_event(change: &Change, selector: Option<&(String, String)>) -> Option<Line> {
     let selected = |state: &&State| selects(selector, &state.content);
-    let was = change.previous.as_ref().filter(selected);
-    let is = change.current.as_ref().filter(selected);
+    let previous = change.previous.as_ref().filter(selected);
+    let current = change.current.as_ref().filter(selected);
     let make = |kind: fn(String, Revision, Content) -> Line, state: &State| {
         kind(
             change.name.clone(),
@@ -98,15 +98,15 @@ fn line(change: &Change, selector: Option<&(String, String)>) -> Option<Line> {
             (*state.content).clone(),
         )
     };
-    match (was, is) {
+    match (previous, current) {
         (None, None) => None,
-        (None, Some(is)) => Some(make(Line::Added, is)),
-        (Some(_), Some(is)) => Some(make(Line::Modified, is)),
-        (Some(was), None) => Some(make(Line::Deleted, was)),
+        (None, Some(current)) => Some(make(Line::Added, current)),
+        (Some(_), Some(current)) => Some(make(Line::Modified, current)),
+        (Some(previous), None) => Some(make(Line::Deleted, previous)),
     }
 }
 
-fn parts(line: &Line) -> (Option<&str>, Revision) {
+fn name_and_revision(line: &Line) -> (Option<&str>, Revision) {
     match line {
         Line::Added(name, revision, _)
         | Line::Modified(name, revision, _)
@@ -139,47 +139,47 @@ impl<'a> Judge<'a> {
 
     fn check(mut self) -> Result<usize, Box<Broken>> {
         let mut lines = 0;
-        let mut begun = false;
+        let mut has_begun = false;
         for leg in &self.chain.legs {
             let mut initial = Vec::new();
-            for (at, line) in leg.lines.iter().enumerate() {
+            for (index, line) in leg.lines.iter().enumerate() {
                 lines += 1;
-                let wrong = |promise, due| self.wrong(leg, at, promise, due);
+                let wrong = |promise, due| self.wrong(leg, index, promise, due);
                 match (leg.after, line) {
-                    (Some(after), _) if !begun => {
+                    (Some(after), _) if !has_begun => {
                         self.begin(after);
-                        begun = true;
+                        has_begun = true;
                     }
-                    (None, Line::Added(..)) if !begun => {
+                    (None, Line::Added(..)) if !has_begun => {
                         initial.push(line);
                         continue;
                     }
-                    (None, Line::InitialEnd(revision)) if !begun => {
+                    (None, Line::InitialEnd(revision)) if !has_begun => {
                         self.check_initial(*revision, &initial)
                             .map_err(|(promise, due)| wrong(promise, due))?;
                         self.begin(*revision);
-                        begun = true;
+                        has_begun = true;
                         continue;
                     }
-                    (None, _) if !begun => return Err(wrong(Promise::IsCreate, None)),
+                    (None, _) if !has_begun => return Err(wrong(Guarantee::IsCreate, None)),
                     _ => {}
                 }
-                self.take(line, at == 0)
-                    .map_err(|(promise, due)| self.wrong(leg, at, promise, due))?;
+                self.check_event(line, index == 0)
+                    .map_err(|(promise, due)| self.wrong(leg, index, promise, due))?;
             }
         }
         Ok(lines)
     }
 
-    fn wrong(&self, leg: &Leg, at: usize, promise: Promise, due: Option<Line>) -> Box<Broken> {
+    fn wrong(&self, leg: &Leg, index: usize, promise: Guarantee, due: Option<Line>) -> Box<Broken> {
         Box::new(Broken {
             promise,
             watcher: self.chain.watcher,
             selector: self.chain.selector.clone(),
             node: leg.node.clone(),
             after: leg.after,
-            number: at + 1,
-            sent: leg.lines[at].clone(),
+            number: index + 1,
+            sent: leg.lines[index].clone(),
             due,
         })
     }
@@ -190,53 +190,53 @@ impl<'a> Judge<'a> {
             .changes(after, self.applied_history.newest());
         let selector = self.chain.selector.as_ref();
         self.due = changes
-            .filter_map(|change| line(change, selector))
+            .filter_map(|change| expected_event(change, selector))
             .collect();
         self.position = after;
     }
 
-    fn take(&mut self, line: &Line, first: bool) -> Result<(), (Promise, Option<Line>)> {
+    fn check_event(&mut self, line: &Line, is_first: bool) -> Result<(), (Guarantee, Option<Line>)> {
         let due = self.due.get(self.sent);
-        let (_, revision) = parts(line);
+        let (_, revision) = name_and_revision(line);
         if let Line::Bookmark(_) | Line::InitialEnd(_) = line {
-            let missed = due.filter(|due| parts(due).1 <= revision);
+            let missed = due.filter(|due| name_and_revision(due).1 <= revision);
             if missed.is_some() || revision < self.position {
-                return Err((Promise::Bookmarkable, missed.cloned()));
+                return Err((Guarantee::Bookmarkable, missed.cloned()));
             }
         } else if due == Some(line) {
             self.sent += 1;
         } else {
-            return Err((self.name(line, first), due.cloned()));
+            return Err((self.violated_guarantee(line, is_first), due.cloned()));
         }
         self.position = revision;
         Ok(())
     }
 
     /// The guarantee that a wrong event violates.
-    fn name(&self, line: &Line, first: bool) -> Promise {
-        let (name, revision) = parts(line);
-        let same = |due: &&Line| parts(due) == (name, revision);
+    fn violated_guarantee(&self, line: &Line, is_first: bool) -> Guarantee {
+        let (name, revision) = name_and_revision(line);
+        let is_same_change = |due: &&Line| name_and_revision(due) == (name, revision);
         if self.due[..self.sent].iter().any(|sent| sent == line) {
-            return Promise::Unique;
+            return Guarantee::Unique;
         }
         if revision < self.position {
-            return Promise::Ordered;
+            return Guarantee::Ordered;
         }
         match (
-            self.due[self.sent..].iter().find(same),
+            self.due[self.sent..].iter().find(is_same_change),
             self.due.get(self.sent),
         ) {
-            (None, _) => Promise::Filter,
+            (None, _) => Guarantee::Filter,
             (Some(due), Some(next)) if due == next => match (due, line) {
-                (Line::Deleted(..), Line::Deleted(..)) => Promise::PrevKv,
+                (Line::Deleted(..), Line::Deleted(..)) => Guarantee::PrevKv,
                 (Line::Added(..), Line::Added(..)) | (Line::Modified(..), Line::Modified(..)) => {
-                    Promise::Reliable
+                    Guarantee::Reliable
                 }
-                _ => Promise::IsCreate,
+                _ => Guarantee::IsCreate,
             },
-            (Some(_), Some(next)) if parts(next).1 == self.position => Promise::Atomic,
-            (Some(_), _) if first => Promise::Resumable,
-            (Some(_), _) => Promise::Reliable,
+            (Some(_), Some(next)) if name_and_revision(next).1 == self.position => Guarantee::Atomic,
+            (Some(_), _) if is_first => Guarantee::Resumable,
+            (Some(_), _) => Guarantee::Reliable,
         }
     }
 
@@ -245,10 +245,10 @@ impl<'a> Judge<'a> {
         &self,
         revision: Revision,
         sent: &[&Line],
-    ) -> Result<(), (Promise, Option<Line>)> {
-        let there = self.applied_history.at(revision);
+    ) -> Result<(), (Guarantee, Option<Line>)> {
+        let objects = self.applied_history.at(revision);
         let selector = self.chain.selector.as_ref();
-        let selected = there
+        let selected = objects
             .iter()
             .filter(|(_, state)| selects(selector, &state.content));
         let due: Vec<Line> = selected
@@ -258,10 +258,10 @@ impl<'a> Judge<'a> {
             })
             .collect();
         if let Some(due) = due.iter().find(|due| !sent.contains(due)) {
-            return Err((Promise::Reliable, Some(due.clone())));
+            return Err((Guarantee::Reliable, Some(due.clone())));
         }
         if due.len() != sent.len() {
-            return Err((Promise::Filter, None));
+            return Err((Guarantee::Filter, None));
         }
         Ok(())
     }

@@ -1,11 +1,11 @@
 //! One wrong chain for each guarantee.
 
-use super::super::fixtures::{content, made};
+use super::super::fixtures::{content, history_with_changes};
 use super::*;
 
 /// `a` and `b` are created, both are deleted in one revision, then `a` is created again and changed.
 fn applied_history() -> AppliedHistory {
-    made(&[
+    history_with_changes(&[
         (2, "a", None, Some("left")),
         (3, "b", None, Some("right")),
         (4, "a", Some((2, "left")), None),
@@ -28,7 +28,7 @@ fn deleted(name: &str, revision: Revision, mark: &str) -> Line {
 }
 
 /// All events after revision 1 for a watcher without a selector.
-fn all() -> Vec<Line> {
+fn all_events() -> Vec<Line> {
     vec![
         added("a", 2, "left"),
         added("b", 3, "right"),
@@ -49,7 +49,7 @@ fn leg(after: Option<Revision>, lines: Vec<Line>) -> Leg {
     }
 }
 
-fn judged(selector: Option<&str>, legs: Vec<Leg>) -> Option<Promise> {
+fn violated_by_legs(selector: Option<&str>, legs: Vec<Leg>) -> Option<Guarantee> {
     let chain = Chain {
         watcher: 0,
         selector: selector.map(|value| ("side".to_owned(), value.to_owned())),
@@ -60,18 +60,18 @@ fn judged(selector: Option<&str>, legs: Vec<Leg>) -> Option<Promise> {
         .map(|broken| broken.promise)
 }
 
-fn broken(lines: Vec<Line>) -> Option<Promise> {
-    judged(None, vec![leg(Some(1), lines)])
+fn violated_by_events(lines: Vec<Line>) -> Option<Guarantee> {
+    violated_by_legs(None, vec![leg(Some(1), lines)])
 }
 
 #[test]
 fn a_good_chain_holds_over_connections_and_selectors() {
-    assert_eq!(broken(all()), None);
-    let (one, other) = (all()[..2].to_vec(), all()[2..].to_vec());
+    assert_eq!(violated_by_events(all_events()), None);
+    let (one, other) = (all_events()[..2].to_vec(), all_events()[2..].to_vec());
     let mut marked = one;
     marked.push(Line::Bookmark(3));
     assert_eq!(
-        judged(None, vec![leg(Some(1), marked), leg(Some(3), other)]),
+        violated_by_legs(None, vec![leg(Some(1), marked), leg(Some(3), other)]),
         None
     );
     let left = vec![
@@ -80,70 +80,70 @@ fn a_good_chain_holds_over_connections_and_selectors() {
         added("a", 5, "left"),
         deleted("a", 6, "left"),
     ];
-    assert_eq!(judged(Some("left"), vec![leg(Some(1), left)]), None);
+    assert_eq!(violated_by_legs(Some("left"), vec![leg(Some(1), left)]), None);
     let initial = vec![
         added("b", 3, "right"),
         added("a", 2, "left"),
         Line::InitialEnd(3),
     ];
-    let rest = leg(Some(3), all()[2..].to_vec());
-    assert_eq!(judged(None, vec![leg(None, initial), rest]), None);
+    let rest = leg(Some(3), all_events()[2..].to_vec());
+    assert_eq!(violated_by_legs(None, vec![leg(None, initial), rest]), None);
 }
 
 #[test]
-fn each_broken_promise_is_found_by_its_name() {
-    let mut lines = all();
+fn each_violated_guarantee_is_reported_by_name() {
+    let mut lines = all_events();
     lines.remove(1);
-    assert_eq!(broken(lines), Some(Promise::Reliable));
+    assert_eq!(violated_by_events(lines), Some(Guarantee::Reliable));
 
-    let mut lines = all();
+    let mut lines = all_events();
     lines.insert(2, added("b", 3, "right"));
-    assert_eq!(broken(lines), Some(Promise::Unique));
+    assert_eq!(violated_by_events(lines), Some(Guarantee::Unique));
 
     let lines = vec![added("b", 3, "right")];
     let backwards = vec![
         leg(Some(2), lines),
         leg(Some(3), vec![added("a", 2, "left")]),
     ];
-    assert_eq!(judged(None, backwards), Some(Promise::Ordered));
+    assert_eq!(violated_by_legs(None, backwards), Some(Guarantee::Ordered));
 
-    let mut lines = all();
+    let mut lines = all_events();
     lines.remove(3);
-    assert_eq!(broken(lines), Some(Promise::Atomic));
+    assert_eq!(violated_by_events(lines), Some(Guarantee::Atomic));
 
     let gap = vec![
-        leg(Some(1), all()[..1].to_vec()),
-        leg(Some(2), all()[2..].to_vec()),
+        leg(Some(1), all_events()[..1].to_vec()),
+        leg(Some(2), all_events()[2..].to_vec()),
     ];
-    assert_eq!(judged(None, gap), Some(Promise::Resumable));
+    assert_eq!(violated_by_legs(None, gap), Some(Guarantee::Resumable));
 
     let lines = vec![added("a", 2, "left"), Line::Bookmark(3)];
-    assert_eq!(broken(lines), Some(Promise::Bookmarkable));
+    assert_eq!(violated_by_events(lines), Some(Guarantee::Bookmarkable));
 
     let unselected = vec![added("a", 2, "left"), added("b", 3, "right")];
     assert_eq!(
-        judged(Some("left"), vec![leg(Some(1), unselected)]),
-        Some(Promise::Filter)
+        violated_by_legs(Some("left"), vec![leg(Some(1), unselected)]),
+        Some(Guarantee::Filter)
     );
 
-    let mut lines = all();
+    let mut lines = all_events();
     lines[0] = modified("a", 2, "left");
-    assert_eq!(broken(lines), Some(Promise::IsCreate));
+    assert_eq!(violated_by_events(lines), Some(Guarantee::IsCreate));
 
-    let mut lines = all();
+    let mut lines = all_events();
     lines[2] = deleted("a", 4, "right");
-    assert_eq!(broken(lines), Some(Promise::PrevKv));
+    assert_eq!(violated_by_events(lines), Some(Guarantee::PrevKv));
 }
 
 #[test]
-fn initial_objects_of_no_revision_are_found() {
+fn initial_objects_that_match_no_revision_are_found() {
     let missing = vec![added("a", 2, "left"), Line::InitialEnd(3)];
     assert_eq!(
-        judged(None, vec![leg(None, missing)]),
-        Some(Promise::Reliable)
+        violated_by_legs(None, vec![leg(None, missing)]),
+        Some(Guarantee::Reliable)
     );
     let gone = vec![added("a", 2, "left"), Line::InitialEnd(4)];
-    assert_eq!(judged(None, vec![leg(None, gone)]), Some(Promise::Filter));
+    assert_eq!(violated_by_legs(None, vec![leg(None, gone)]), Some(Guarantee::Filter));
 }
 
 #[test]

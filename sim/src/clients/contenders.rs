@@ -19,7 +19,7 @@ const CONTENDERS: usize = 5;
 /// Number of objects that they share.
 const OBJECTS: u64 = 6;
 /// Pause between two requests of one contender.
-const PAUSE_MS: (u64, u64) = (20, 300);
+const REQUEST_INTERVAL_MS: (u64, u64) = (20, 300);
 /// The label of all these objects.
 pub const POOL: (&str, &str) = ("pool", "contended");
 /// The label by which some watchers select, with its values.
@@ -53,16 +53,16 @@ struct Contender<W> {
 impl<W: Environment> Contender<W> {
     async fn run(mut self) {
         while self.world.writing() {
-            let (name, request) = self.draw();
-            self.ask(name, request).await;
-            self.world.sleep_random(PAUSE_MS.0..=PAUSE_MS.1).await;
+            let (name, request) = self.draw_request();
+            self.send_and_record(name, request).await;
+            self.world.sleep_random(REQUEST_INTERVAL_MS.0..=REQUEST_INTERVAL_MS.1).await;
         }
     }
 
     fn content(&mut self) -> Content {
-        let side = usize::from(self.world.chance(0..=1) == 1);
+        let side = usize::from(self.world.draw_from(0..=1) == 1);
         let label = |key: &str, value: &str| (key.to_owned(), value.to_owned());
-        let mark = self.mark();
+        let mark = self.next_mark();
         Content {
             labels: BTreeMap::from([label(POOL.0, POOL.1), label(SIDE.0, SIDE.1[side])]),
             data: BTreeMap::from([label(MARK, &mark)]),
@@ -70,15 +70,15 @@ impl<W: Environment> Contender<W> {
     }
 
     /// A text that no other request writes.
-    fn mark(&mut self) -> String {
+    fn next_mark(&mut self) -> String {
         self.marks += 1;
         format!("{}-{}", self.number, self.marks)
     }
 
-    fn draw(&mut self) -> (String, Request) {
-        let name = format!("pool-{}", self.world.chance(0..=OBJECTS - 1));
+    fn draw_request(&mut self) -> (String, Request) {
+        let name = format!("pool-{}", self.world.draw_from(0..=OBJECTS - 1));
         let seen = self.seen.get(&name).map(|(revision, _)| *revision);
-        let kind = self.world.chance(0..=99);
+        let kind = self.world.draw_from(0..=99);
         let request = match (kind, seen) {
             (0..15, _) => Request::Create {
                 content: self.content(),
@@ -88,13 +88,13 @@ impl<W: Environment> Contender<W> {
                 base,
             },
             (35..55, _) => Request::Patch {
-                member: format!("m{}", self.world.chance(0..=2)),
-                value: self.mark(),
-                base: seen.filter(|_| self.world.chance(0..=1) == 1),
+                member: format!("m{}", self.world.draw_from(0..=2)),
+                value: self.next_mark(),
+                base: seen.filter(|_| self.world.draw_from(0..=1) == 1),
             },
             (55..62, _) => Request::Delete,
             (62, _) => {
-                let side = usize::from(self.world.chance(0..=1) == 1);
+                let side = usize::from(self.world.draw_from(0..=1) == 1);
                 let request = Request::DeleteAll {
                     label: SIDE.0.to_owned(),
                     value: SIDE.1[side].to_owned(),
@@ -107,11 +107,11 @@ impl<W: Environment> Contender<W> {
         (name, request)
     }
 
-    async fn ask(&mut self, name: String, request: Request) {
+    async fn send_and_record(&mut self, name: String, request: Request) {
         let (client, node) = random_machine(&self.world);
         let called = self.world.history().moment();
-        let answered = send(&client, &name, &request).await;
-        let answer = answered.unwrap_or_else(|error| refusal(&request, &error));
+        let result = send(&client, &name, &request).await;
+        let answer = result.unwrap_or_else(|error| answer_from_error(&request, &error));
         if let Answer::Written(revision, _) = &answer {
             self.world.measure_write(*revision);
         }
@@ -120,13 +120,13 @@ impl<W: Environment> Contender<W> {
                 self.seen.insert(name.clone(), (*revision, content.clone()));
             }
             // After half of the conflicts the contender keeps what it saw, and so tries an old revision again.
-            Answer::Conflict if self.world.chance(0..=1) == 1 => {}
+            Answer::Conflict if self.world.draw_from(0..=1) == 1 => {}
             Answer::Missing | Answer::Deleted | Answer::Conflict => {
                 self.seen.remove(&name);
             }
             _ => {}
         }
-        self.world.count(counted(&answer), 1);
+        self.world.count(counter_name(&answer), 1);
         let mut history = self.world.history();
         let returned = history.moment();
         history.operations.push(Operation {
@@ -141,7 +141,7 @@ impl<W: Environment> Contender<W> {
     }
 }
 
-fn counted(answer: &Answer) -> &'static str {
+fn counter_name(answer: &Answer) -> &'static str {
     match answer {
         Answer::Written(..) => "client: written",
         Answer::Deleted => "client: deleted",
@@ -184,7 +184,7 @@ async fn send(client: &Client, name: &str, request: &Request) -> Result<Answer, 
             client.delete(&path).await.map(|_| Answer::Deleted)
         }
         Request::Get => {
-            let (revision, content) = read(&client.get(&path).await?);
+            let (revision, content) = revision_and_content(&client.get(&path).await?);
             Ok(Answer::Found(revision, content))
         }
         Request::List => {
@@ -195,7 +195,7 @@ async fn send(client: &Client, name: &str, request: &Request) -> Result<Answer, 
 }
 
 /// Translates an error into an answer. Errors that do not prove what happened become `Unknown`.
-fn refusal(request: &Request, error: &ClientError) -> Answer {
+fn answer_from_error(request: &Request, error: &ClientError) -> Answer {
     match (error.code(), request) {
         (Some(404), _) => Answer::Missing,
         (Some(409), Request::Create { .. }) => Answer::Exists,
@@ -223,12 +223,12 @@ pub(super) fn revision(object: &Value) -> Revision {
     text.and_then(|text| text.parse().ok()).unwrap_or_default()
 }
 
-fn read(object: &Value) -> (Revision, Content) {
+fn revision_and_content(object: &Value) -> (Revision, Content) {
     (revision(object), Content::of(object))
 }
 
 fn written_answer(object: &Value) -> Answer {
-    let (revision, content) = read(object);
+    let (revision, content) = revision_and_content(object);
     Answer::Written(revision, content)
 }
 
@@ -236,7 +236,7 @@ fn listed_answer(list: &Value) -> Answer {
     let items = list["items"].as_array().into_iter().flatten();
     let item = |item: &Value| {
         let name = item["metadata"]["name"].as_str().unwrap_or_default();
-        let (revision, content) = read(item);
+        let (revision, content) = revision_and_content(item);
         (name.to_owned(), revision, content)
     };
     Answer::Listed(revision(list), items.map(item).collect())

@@ -23,7 +23,7 @@ pub(crate) trait Environment: Clone + 'static {
     /// An API client for this machine.
     fn client(&self, node: &str) -> Client;
     /// Draws a random number.
-    fn chance(&self, range: RangeInclusive<u64>) -> u64;
+    fn draw_from(&self, range: RangeInclusive<u64>) -> u64;
     /// Whether writers should continue.
     fn writing(&self) -> bool;
     /// Whether watchers should continue.
@@ -54,7 +54,7 @@ pub(crate) trait Environment: Clone + 'static {
 
     /// Sleeps for a random time, from a range of milliseconds.
     fn sleep_random(&self, millis: RangeInclusive<u64>) -> impl Future<Output = ()> {
-        tokio::time::sleep(Duration::from_millis(self.chance(millis)))
+        tokio::time::sleep(Duration::from_millis(self.draw_from(millis)))
     }
 }
 
@@ -71,7 +71,7 @@ impl Environment for World {
         self.client(node)
     }
 
-    fn chance(&self, range: RangeInclusive<u64>) -> u64 {
+    fn draw_from(&self, range: RangeInclusive<u64>) -> u64 {
         self.random_range(range)
     }
 

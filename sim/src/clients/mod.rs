@@ -14,7 +14,7 @@ use tokio::task::JoinHandle;
 pub(crate) use environment::Environment;
 
 /// Timeout of a request; longer than an election. A request that times out may or may not have taken effect.
-const DEADLINE: Duration = Duration::from_millis(2_500);
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(2_500);
 /// API path of the ConfigMaps.
 pub const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
@@ -28,7 +28,7 @@ pub(crate) fn start_writing(world: &impl Environment) -> Vec<JoinHandle<()>> {
 /// An API client for a random machine, with the machine's name.
 pub(crate) fn random_machine(world: &impl Environment) -> (Client, String) {
     let machines = world.machines();
-    let chosen = world.chance(0..=machines.len() as u64 - 1);
+    let chosen = world.draw_from(0..=machines.len() as u64 - 1);
     let name = machines[usize::try_from(chosen).expect("a handful of machines")].clone();
-    (world.client(&name).with_deadline(DEADLINE), name)
+    (world.client(&name).with_deadline(REQUEST_TIMEOUT), name)
 }

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use super::{DEADLINE, Environment};
+use super::{REQUEST_TIMEOUT, Environment};
 
 /// Pause between two rounds of writes, one to each running machine; this is the measurement's precision.
-const ROUND: Duration = Duration::from_millis(20);
+const PROBE_INTERVAL: Duration = Duration::from_millis(20);
 /// The probe writes Secrets, because the other clients neither read nor watch them.
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 
@@ -19,7 +19,7 @@ const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 pub(crate) async fn probe(world: impl Environment) {
     let mut round = 0_u64;
     loop {
-        tokio::time::sleep(ROUND).await;
+        tokio::time::sleep(PROBE_INTERVAL).await;
         let Some(outage) = world.outage() else {
             continue;
         };
@@ -36,7 +36,7 @@ async fn write(world: impl Environment, node: String, round: u64, outage: u64) {
         "kind": "Secret",
         "metadata": { "name": format!("probe-{node}-{round}") },
     });
-    let client = world.client(&node).with_deadline(DEADLINE);
+    let client = world.client(&node).with_deadline(REQUEST_TIMEOUT);
     // An error does not end the outage.
     if let Ok(written) = client.post(SECRETS, &object).await {
         world.measure_probe(outage, super::contenders::revision(&written));

@@ -23,17 +23,17 @@ use crate::history::{Chain, Leg, Line, Position};
 /// Number of watchers; the odd ones select by label.
 const WATCHERS: usize = 4;
 /// How long a watcher stays connected to one node.
-const STAY_MS: (u64, u64) = (500, 15_000);
+const CONNECTION_DURATION_MS: (u64, u64) = (500, 15_000);
 /// Pause between two connections.
-const PAUSE_MS: (u64, u64) = (10, 500);
+const RECONNECT_DELAY_MS: (u64, u64) = (10, 500);
 /// How often a watcher checks whether it should disconnect.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// A connection that was silent for this long may be dead (turmoil does not retransmit).
-const SILENCE_MAX: Duration = Duration::from_secs(5);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// One in this many chains begins at an old revision.
-const OLD_ONE_IN: u64 = 5;
+const OLD_START_ONE_IN: u64 = 5;
 /// How many revisions back such a chain begins at most.
-const OLD_REVISIONS: u64 = 400;
+const OLD_START_REVISIONS_MAX: u64 = 400;
 
 /// Starts the watchers; they stop when [`Environment::watching`] becomes false.
 pub(crate) fn start(world: &impl Environment) -> Vec<JoinHandle<()>> {
@@ -63,69 +63,69 @@ struct Watcher<W> {
 #[derive(PartialEq, Eq)]
 enum End {
     /// The watcher can continue at another node.
-    Left,
+    Resumable,
     /// The server's history begins after the watcher's revision, or the initial objects were incomplete.
-    Lost,
+    MustRestart,
 }
 
 impl<W: Environment> Watcher<W> {
     async fn run(mut self) {
         while self.world.watching() {
-            let chain = self.chain().await;
+            let chain = self.watch_chain().await;
             self.world.history().chains.push(chain);
-            self.world.sleep_random(PAUSE_MS.0..=PAUSE_MS.1).await;
+            self.world.sleep_random(RECONNECT_DELAY_MS.0..=RECONNECT_DELAY_MS.1).await;
         }
     }
 
     /// Watches until the watcher cannot continue, or the run ends.
-    async fn chain(&mut self) -> Chain {
+    async fn watch_chain(&mut self) -> Chain {
         let mut chain = Chain {
             watcher: self.number,
             selector: self.selector.clone(),
             legs: Vec::new(),
         };
-        self.position = self.begin().await;
+        self.position = self.choose_start_revision().await;
         self.note_position();
         while self.world.watching() {
-            let (leg, end) = self.leg().await;
+            let (leg, end) = self.watch_once().await;
             chain.legs.push(leg);
-            if end == End::Lost {
+            if end == End::MustRestart {
                 break;
             }
-            self.world.sleep_random(PAUSE_MS.0..=PAUSE_MS.1).await;
+            self.world.sleep_random(RECONNECT_DELAY_MS.0..=RECONNECT_DELAY_MS.1).await;
         }
         chain
     }
 
     /// Where a chain begins: at an old revision, at a list's revision or, with `None`, with the initial objects.
-    async fn begin(&mut self) -> Option<Revision> {
+    async fn choose_start_revision(&mut self) -> Option<Revision> {
         if let Some(position) = self.position
-            && self.world.chance(1..=OLD_ONE_IN) == 1
+            && self.world.draw_from(1..=OLD_START_ONE_IN) == 1
         {
-            let back = self.world.chance(1..=OLD_REVISIONS);
+            let back = self.world.draw_from(1..=OLD_START_REVISIONS_MAX);
             self.world.count("watch: begun in the past", 1);
             return Some(position.saturating_sub(back).max(1));
         }
-        if self.world.chance(0..=1) == 1 {
+        if self.world.draw_from(0..=1) == 1 {
             return None;
         }
         let (client, _) = random_machine(&self.world);
         let list = client
-            .get(&format!("{CONFIG_MAPS}?{}", self.selection()))
+            .get(&format!("{CONFIG_MAPS}?{}", self.selector_query()))
             .await;
         // A watch from revision 0, which a cluster has before its first write, begins with the initial objects.
         let listed = list.ok().map(|list| revision(&list));
         listed.filter(|revision| *revision > 0)
     }
 
-    fn selection(&self) -> String {
+    fn selector_query(&self) -> String {
         let selector = self.selector.as_ref();
         selector.map_or_else(String::new, |(label, value)| {
             format!("labelSelector={label}%3D{value}")
         })
     }
 
-    async fn leg(&mut self) -> (Leg, End) {
+    async fn watch_once(&mut self) -> (Leg, End) {
         let (client, node) = random_machine(&self.world);
         let mut leg = Leg {
             node,
@@ -137,20 +137,20 @@ impl<W: Environment> Watcher<W> {
             || "sendInitialEvents=true&resourceVersionMatch=NotOlderThan".to_owned(),
             |position| format!("resourceVersion={position}"),
         );
-        let seconds = self.world.chance(2..=20);
-        let selection = self.selection();
+        let seconds = self.world.draw_from(2..=20);
+        let selector_query = self.selector_query();
         let path = format!(
-            "{CONFIG_MAPS}?watch=true&allowWatchBookmarks=true&timeoutSeconds={seconds}&{from}&{selection}"
+            "{CONFIG_MAPS}?watch=true&allowWatchBookmarks=true&timeoutSeconds={seconds}&{from}&{selector_query}"
         );
         let end = match client.watch(&path).await {
-            Ok(lines) => self.read(lines, &mut leg).await,
-            Err(error) if error.code() == Some(410) => self.refused(&error.to_string(), &mut leg),
-            Err(_) => End::Left,
+            Ok(lines) => self.read_events(lines, &mut leg).await,
+            Err(error) if error.code() == Some(410) => self.on_gone(&error.to_string(), &mut leg),
+            Err(_) => End::Resumable,
         };
         self.world.count("watch: connections", 1);
         // A watcher without all initial objects has no revision from which it could continue.
         let end = if self.position.is_none() {
-            End::Lost
+            End::MustRestart
         } else {
             end
         };
@@ -158,45 +158,45 @@ impl<W: Environment> Watcher<W> {
     }
 
     /// Handles a 410 Gone. Its message ends with the oldest revision from which a watch can continue, in brackets.
-    fn refused(&self, message: &str, leg: &mut Leg) -> End {
+    fn on_gone(&self, message: &str, leg: &mut Leg) -> End {
         self.world.count("watch: 410 Gone", 1);
         // This server has applied all changes itself, so it dropped old ones only because its history is bounded.
-        let dropped = self.world.was_never_restored(&leg.node);
+        let is_due_to_bounds = self.world.was_never_restored(&leg.node);
         self.world
-            .count("watch: 410 from a floor of history", u64::from(dropped));
-        leg.gone = Some(floor(message).unwrap_or_default());
-        End::Lost
+            .count("watch: 410 from a floor of history", u64::from(is_due_to_bounds));
+        leg.gone = Some(parse_floor(message).unwrap_or_default());
+        End::MustRestart
     }
 
-    async fn read(&mut self, mut lines: Lines, leg: &mut Leg) -> End {
-        let stay = Duration::from_millis(self.world.chance(STAY_MS.0..=STAY_MS.1));
-        let leave = Instant::now() + stay;
+    async fn read_events(&mut self, mut lines: Lines, leg: &mut Leg) -> End {
+        let duration = Duration::from_millis(self.world.draw_from(CONNECTION_DURATION_MS.0..=CONNECTION_DURATION_MS.1));
+        let disconnect_at = Instant::now() + duration;
         let mut last_received = Instant::now();
-        while self.world.watching() && Instant::now() < leave {
+        while self.world.watching() && Instant::now() < disconnect_at {
             match lines.next(POLL_INTERVAL).await {
                 Ok(Some(event)) => {
                     last_received = Instant::now();
                     if event["type"] == "ERROR" {
                         let status = &event["object"];
                         if status["code"] != 410 {
-                            return End::Left;
+                            return End::Resumable;
                         }
                         let message = status["message"].as_str().unwrap_or_default();
-                        return self.refused(message, leg);
+                        return self.on_gone(message, leg);
                     }
-                    self.take(&event, leg);
+                    self.record_event(&event, leg);
                 }
-                Err(ClientError::Deadline { .. }) if last_received.elapsed() < SILENCE_MAX => {}
-                Ok(None) | Err(_) => return End::Left,
+                Err(ClientError::Deadline { .. }) if last_received.elapsed() < IDLE_TIMEOUT => {}
+                Ok(None) | Err(_) => return End::Resumable,
             }
         }
-        End::Left
+        End::Resumable
     }
 
-    fn take(&mut self, event: &Value, leg: &mut Leg) {
-        let Some(line) = line(event) else {
-            let what = format!("a watch was sent {event}");
-            return self.world.report_broken(what);
+    fn record_event(&mut self, event: &Value, leg: &mut Leg) {
+        let Some(line) = parse_event(event) else {
+            let message = format!("a watch was sent {event}");
+            return self.world.report_broken(message);
         };
         match &line {
             // A watcher that continues from revision 0, when nothing was ever written, receives the initial objects
@@ -227,12 +227,12 @@ impl<W: Environment> Watcher<W> {
 }
 
 /// The revision in a 410 Gone after which the server still has every change, if the message names one.
-pub(crate) fn floor(message: &str) -> Option<Revision> {
+pub(crate) fn parse_floor(message: &str) -> Option<Revision> {
     let (_, last) = message.rsplit_once('(')?;
     last.split_once(')')?.0.parse().ok()
 }
 
-pub(crate) fn line(event: &Value) -> Option<Line> {
+pub(crate) fn parse_event(event: &Value) -> Option<Line> {
     let object = &event["object"];
     let revision = revision(object);
     let name = || object["metadata"]["name"].as_str().map(str::to_owned);

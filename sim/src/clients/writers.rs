@@ -11,7 +11,7 @@ use super::{CONFIG_MAPS, Environment, random_machine};
 /// Number of writers, so that one that waits for a dead node does not stop all writes.
 const WRITERS: usize = 3;
 /// Pause between two writes of one writer.
-const PAUSE_MS: (u64, u64) = (50, 400);
+const WRITE_INTERVAL_MS: (u64, u64) = (50, 400);
 
 /// Starts the writers; they stop when [`Environment::writing`] becomes false.
 pub(crate) fn start(world: &impl Environment) -> Vec<JoinHandle<()>> {
@@ -45,7 +45,7 @@ async fn write(world: impl Environment, writer: usize) {
             }
             read_back(&world, &name).await;
         }
-        world.sleep_random(PAUSE_MS.0..=PAUSE_MS.1).await;
+        world.sleep_random(WRITE_INTERVAL_MS.0..=WRITE_INTERVAL_MS.1).await;
     }
 }
 
@@ -55,9 +55,9 @@ async fn read_back(world: &impl Environment, name: &str) {
     if let Err(error) = client.get(&format!("{CONFIG_MAPS}/{name}")).await
         && error.code() == Some(404)
     {
-        let from = client.address();
+        let address = client.address();
         world.report_broken(format!(
-            "stale read: {name} was acknowledged, and {from} says it does not exist"
+            "stale read: {name} was acknowledged, and {address} says it does not exist"
         ));
     }
 }

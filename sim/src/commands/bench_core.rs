@@ -19,7 +19,7 @@ use rand::rngs::StdRng;
 /// Payload of an entry: about the size of a store command with a small value.
 const PAYLOAD_BYTES: usize = 128;
 /// Simulated time per round.
-const ROUND: Duration = Duration::from_micros(10);
+const ROUND_DURATION: Duration = Duration::from_micros(10);
 
 /// Measure how many entries per second the consensus core commits, with three members on one thread.
 #[derive(Args)]
@@ -31,7 +31,7 @@ pub struct BenchArgs {
 
 struct Cluster {
     peers: Vec<Raft>,
-    wires: VecDeque<Envelope>,
+    in_flight: VecDeque<Envelope>,
     now: Duration,
     committed: u64,
 }
@@ -59,29 +59,29 @@ impl Cluster {
         };
         Self {
             peers: members.iter().map(peer).collect(),
-            wires: VecDeque::new(),
+            in_flight: VecDeque::new(),
             now: Duration::ZERO,
             committed: 0,
         }
     }
 
-    fn step(&mut self, at: usize, input: Input) {
-        let ready = self.peers[at].step(input, self.now);
-        self.take(at, ready);
+    fn step(&mut self, index: usize, input: Input) {
+        let ready = self.peers[index].step(input, self.now);
+        self.handle_ready(index, ready);
     }
 
-    fn take(&mut self, at: usize, ready: Ready) {
-        if self.peers[at].role() == Role::Leader {
+    fn handle_ready(&mut self, index: usize, ready: Ready) {
+        if self.peers[index].role() == Role::Leader {
             self.committed += ready.committed.len() as u64;
         }
-        self.wires.extend(ready.messages);
+        self.in_flight.extend(ready.messages);
     }
 
     /// Delivers messages until there are none left.
-    fn settle(&mut self) {
-        while let Some(envelope) = self.wires.pop_front() {
-            let at = envelope.to.0 as usize - 1;
-            self.step(at, Input::Message(envelope));
+    fn deliver_all(&mut self) {
+        while let Some(envelope) = self.in_flight.pop_front() {
+            let index = envelope.to.0 as usize - 1;
+            self.step(index, Input::Message(envelope));
         }
     }
 
@@ -96,10 +96,10 @@ impl Cluster {
     }
 
     fn tick(&mut self) {
-        for at in 0..self.peers.len() {
-            if self.peers[at].deadline() <= self.now {
-                self.step(at, Input::Tick);
-                self.settle();
+        for index in 0..self.peers.len() {
+            if self.peers[index].deadline() <= self.now {
+                self.step(index, Input::Tick);
+                self.deliver_all();
             }
         }
     }
@@ -118,9 +118,9 @@ fn measure(batch: usize, seconds: u64) -> f64 {
     let mut tag = 0;
     while began.elapsed() < Duration::from_secs(seconds) {
         tag += 1;
-        cluster.now += ROUND;
+        cluster.now += ROUND_DURATION;
         cluster.step(leader, Input::Propose(tag, vec![payload.clone(); batch]));
-        cluster.settle();
+        cluster.deliver_all();
         cluster.tick();
     }
     let commits = cluster.committed - before;

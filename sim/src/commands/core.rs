@@ -14,7 +14,7 @@ use sim::core::{Outcome, describe, play};
 use sim::measure::summary::{Summary, wall};
 
 /// How often progress is printed.
-const PROGRESS_EVERY: Duration = Duration::from_millis(200);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Run seeds of the core tier: only consensus core and store, thousands of clusters per minute.
 #[derive(Args)]
@@ -42,19 +42,19 @@ pub fn run(args: &CoreArgs) -> Result<bool> {
         .threads
         .unwrap_or_else(|| std::thread::available_parallelism().map_or(1, std::num::NonZero::get));
     let began = wall();
-    let shown = Mutex::new(began);
-    let on_terminal = std::io::stderr().is_terminal();
+    let last_printed_at = Mutex::new(began);
+    let is_terminal = std::io::stderr().is_terminal();
     let progress = |done: u64| {
-        let mut shown = shown.lock().expect("no holder of the lock panics");
-        if on_terminal && shown.elapsed() >= PROGRESS_EVERY {
-            *shown = wall();
-            let a_minute = per_minute(done, began.elapsed());
-            eprint!("\r{done} of {} runs, {a_minute:.0} per minute ", args.runs);
+        let mut last_printed_at = last_printed_at.lock().expect("no holder of the lock panics");
+        if is_terminal && last_printed_at.elapsed() >= PROGRESS_INTERVAL {
+            *last_printed_at = wall();
+            let runs_per_minute = per_minute(done, began.elapsed());
+            eprint!("\r{done} of {} runs, {runs_per_minute:.0} per minute ", args.runs);
         }
     };
     let seeds = args.seed..args.seed.saturating_add(args.runs);
     let batch = batch::run(seeds, threads, &progress);
-    if on_terminal {
+    if is_terminal {
         eprint!("\r\x1b[K");
     }
     report(args, &batch, began.elapsed())

@@ -12,7 +12,7 @@ use sim::measure::figures::{Distribution, Figure, Figures, Unit};
 use sim::run::batch::{Job, play_all};
 use sim::run::scenarios::{ALL, Scenario};
 
-use super::{bar, jobs_at_once, scenario};
+use super::{bar, parallel_jobs, scenario};
 
 /// Arguments of `sim measure`.
 #[derive(Args)]
@@ -51,24 +51,24 @@ pub fn measure(measure: &Measure) -> Result<bool> {
     let bar = std::io::stderr()
         .is_terminal()
         .then(|| bar(scenarios.len() * usize::try_from(measure.seeds).unwrap_or(usize::MAX)));
-    let mut all = Vec::new();
+    let mut results = Vec::new();
     for scenario in scenarios {
-        all.push(of(measure, scenario, bar.as_ref()));
+        results.push(measure_scenario(measure, scenario, bar.as_ref()));
     }
     if let Some(bar) = bar {
         bar.finish_and_clear();
     }
     let mut out = std::io::stdout().lock();
     if measure.json {
-        let all: Vec<Value> = all.iter().map(|one| in_json(measure, one)).collect();
-        writeln!(out, "{}", serde_json::to_string_pretty(&all)?)?;
+        let results: Vec<Value> = results.iter().map(|result| to_json(measure, result)).collect();
+        writeln!(out, "{}", serde_json::to_string_pretty(&results)?)?;
     } else {
-        write!(out, "{}", table(&all))?;
+        write!(out, "{}", table(&results))?;
     }
-    Ok(all.iter().all(|one| one.failed.is_empty()))
+    Ok(results.iter().all(|result| result.failed.is_empty()))
 }
 
-fn of(
+fn measure_scenario(
     measure: &Measure,
     scenario: &'static Scenario,
     bar: Option<&indicatif::ProgressBar>,
@@ -86,7 +86,7 @@ fn of(
         figures: Figures::default(),
         failed: Vec::new(),
     };
-    play_all(&jobs, jobs_at_once(measure.jobs), |job, played| {
+    play_all(&jobs, parallel_jobs(measure.jobs), |job, played| {
         if let Some(bar) = bar {
             bar.set_message(scenario.name);
             bar.inc(1);
@@ -114,16 +114,16 @@ fn with_unit(figure: Figure, value: u64) -> String {
 }
 
 /// Prints the distributions as a Markdown table.
-fn table(all: &[Measured]) -> String {
+fn table(results: &[Measured]) -> String {
     let mut text = String::from("| scenario | figure | samples | p50 | p99 | max |\n");
     text.push_str("|---|---|---:|---:|---:|---:|\n");
     for Measured {
         scenario, figures, ..
-    } in all
+    } in results
     {
-        for (figure, of) in figures.distributions() {
-            let Distribution { samples, .. } = of;
-            let [p50, p99, max] = [of.p50, of.p99, of.max].map(|value| with_unit(figure, value));
+        for (figure, distribution) in figures.distributions() {
+            let Distribution { samples, .. } = distribution;
+            let [p50, p99, max] = [distribution.p50, distribution.p99, distribution.max].map(|value| with_unit(figure, value));
             let (name, figure) = (scenario.name, figure.name());
             let row = [name, figure, &samples.to_string(), &p50, &p99, &max];
             text.extend(["| ", &row.join(" | "), " |\n"]);
@@ -132,8 +132,8 @@ fn table(all: &[Measured]) -> String {
     text
 }
 
-fn in_json(measure: &Measure, one: &Measured) -> Value {
-    let figure = |(figure, of): (Figure, Distribution)| {
+fn to_json(measure: &Measure, measured: &Measured) -> Value {
+    let figure = |(figure, distribution): (Figure, Distribution)| {
         let unit = match figure.unit() {
             Unit::Milliseconds => "ms",
             Unit::Count => "1",
@@ -141,18 +141,18 @@ fn in_json(measure: &Measure, one: &Measured) -> Value {
         json!({
             "figure": figure.name(),
             "unit": unit,
-            "samples": of.samples,
-            "p50": of.p50,
-            "p99": of.p99,
-            "max": of.max,
+            "samples": distribution.samples,
+            "p50": distribution.p50,
+            "p99": distribution.p99,
+            "max": distribution.max,
         })
     };
     json!({
-        "scenario": one.scenario.name,
+        "scenario": measured.scenario.name,
         "firstSeed": measure.seed,
         "seeds": measure.seeds,
-        "failed": one.failed,
-        "figures": one.figures.distributions().map(figure).collect::<Vec<_>>(),
+        "failed": measured.failed,
+        "figures": measured.figures.distributions().map(figure).collect::<Vec<_>>(),
     })
 }
 

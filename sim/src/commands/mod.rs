@@ -24,8 +24,8 @@ pub fn scenario(name: &str) -> Result<&'static Scenario, String> {
 }
 
 /// Number of parallel runs: as requested, or one per processor.
-fn jobs_at_once(asked: Option<usize>) -> usize {
-    asked.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, std::num::NonZero::get))
+fn parallel_jobs(requested: Option<usize>) -> usize {
+    requested.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, std::num::NonZero::get))
 }
 
 /// The progress bar of a batch.

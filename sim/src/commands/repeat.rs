@@ -37,25 +37,25 @@ pub fn repeat(repeat: &Repeat) -> Result<bool> {
         }
         return Ok(true);
     }
-    let (mut same, mut parted) = (0, 0);
+    let (mut identical, mut diverged) = (0, 0);
     for seed in repeat.seed..repeat.seed.saturating_add(repeat.seeds) {
-        if seed_repeats(repeat.scenario, seed)? {
-            same += 1;
+        if is_seed_repeatable(repeat.scenario, seed)? {
+            identical += 1;
         } else {
-            parted += 1;
+            diverged += 1;
         }
     }
     let name = repeat.scenario.name;
     let last = repeat.seed.saturating_add(repeat.seeds) - 1;
     println!(
-        "{name}: {same} passed, {parted} failed; seeds {} to {last}, each in two processes",
+        "{name}: {identical} passed, {diverged} failed; seeds {} to {last}, each in two processes",
         repeat.seed
     );
-    Ok(parted == 0)
+    Ok(diverged == 0)
 }
 
-fn seed_repeats(scenario: &Scenario, seed: u64) -> Result<bool> {
-    let (first, second) = (trace_of(scenario, seed)?, trace_of(scenario, seed)?);
+fn is_seed_repeatable(scenario: &Scenario, seed: u64) -> Result<bool> {
+    let (first, second) = (spawn_traced_run(scenario, seed)?, spawn_traced_run(scenario, seed)?);
     let read = |child: std::process::Child| -> Result<Vec<String>> {
         let output = child.wait_with_output()?;
         ensure!(
@@ -87,9 +87,9 @@ fn seed_repeats(scenario: &Scenario, seed: u64) -> Result<bool> {
     Ok(false)
 }
 
-fn trace_of(scenario: &Scenario, seed: u64) -> Result<std::process::Child> {
-    let own = std::env::current_exe().context("where this program is")?;
-    let mut command = Command::new(own);
+fn spawn_traced_run(scenario: &Scenario, seed: u64) -> Result<std::process::Child> {
+    let executable = std::env::current_exe().context("cannot find this program's path")?;
+    let mut command = Command::new(executable);
     command
         .args(["repeat", "--once", "--scenario", scenario.name, "--seed"])
         .arg(seed.to_string())

@@ -17,10 +17,10 @@ use sim::run::play::{Played, command, play_with};
 use sim::run::scenarios::{ALL, COVERING_SEEDS, Scenario};
 use sim::world::faults::Schedule;
 
-use super::{TAIL_LINES, bar, jobs_at_once, scenario};
+use super::{TAIL_LINES, bar, parallel_jobs, scenario};
 
 /// Without a progress bar, larger batches print their progress in steps of this many percent.
-const STEP_PERCENT: usize = 5;
+const PROGRESS_STEP_PERCENT: usize = 5;
 /// Batches of at most this size print one line per run.
 const LISTED_RUNS_MAX: usize = 50;
 /// A batch ends after this many failures, because more of them show nothing new.
@@ -57,7 +57,7 @@ pub struct Run {
 
 /// The combined results of all runs.
 #[derive(Default)]
-struct Sum {
+struct Totals {
     runs: usize,
     simulated: Duration,
     took: Duration,
@@ -78,8 +78,8 @@ impl Run {
     /// Checks combinations of options, which the parsers of single options cannot check.
     pub fn check(&self) -> Result<(), String> {
         if self.schedule.is_some() {
-            let scripted = |scenario: &&Scenario| scenario.plan(self.seed).schedule.is_empty();
-            if let Some(scenario) = self.scenarios().into_iter().find(scripted) {
+            let has_fixed_faults = |scenario: &&Scenario| scenario.plan(self.seed).schedule.is_empty();
+            if let Some(scenario) = self.scenarios().into_iter().find(has_fixed_faults) {
                 return Err(format!(
                     "--schedule: {} injects fixed faults; only scenarios with random faults accept a schedule",
                     scenario.name
@@ -87,8 +87,8 @@ impl Run {
             }
         }
         if let Some(path) = &self.trace {
-            let made = std::fs::File::create(path);
-            made.map_err(|error| format!("--trace: cannot write {}: {error}", path.display()))?;
+            let created = std::fs::File::create(path);
+            created.map_err(|error| format!("--trace: cannot write {}: {error}", path.display()))?;
         }
         Ok(())
     }
@@ -110,64 +110,64 @@ pub fn run(run: &Run) -> Result<bool> {
             })
         })
         .collect();
-    let sum = play(run, &jobs)?;
-    let mut held = sum.failed.is_empty();
+    let totals = play(run, &jobs)?;
+    let mut has_passed = totals.failed.is_empty();
     let last = jobs.last().map(|job| (job.scenario, job.seed));
-    let first_failed = sum
+    let first_failed = totals
         .failed
         .first()
         .map(|(scenario, seed, _)| (*scenario, *seed));
     if let Some((scenario, seed)) = first_failed {
-        explain(run, scenario, seed)?;
+        explain_failure(run, scenario, seed)?;
     } else if let (Some(_), Some((scenario, seed))) = (&run.trace, last) {
         write_trace(run, &play_with(scenario, seed, schedule, true))?;
     }
-    print_summary(run, &scenarios, &sum)?;
+    print_summary(run, &scenarios, &totals)?;
     // With an explicit schedule, a scenario is not required to reach its coverage counters.
     if run.schedule.is_none() && run.seeds >= COVERING_SEEDS {
-        held &= check_coverage(run, &scenarios, &sum);
+        has_passed &= check_coverage(run, &scenarios, &totals);
     }
-    Ok(held)
+    Ok(has_passed)
 }
 
 /// Prints the required coverage counters that each scenario did not reach. Returns true if none is missing.
-fn check_coverage(run: &Run, scenarios: &[&'static Scenario], sum: &Sum) -> bool {
-    let mut none = true;
+fn check_coverage(run: &Run, scenarios: &[&'static Scenario], totals: &Totals) -> bool {
+    let mut is_covered = true;
     for scenario in scenarios {
-        let missing = sum
-            .of(scenario)
+        let missing = totals
+            .coverage_of(scenario)
             .missing(scenario.covers.iter().copied())
             .join(", ");
         if !missing.is_empty() {
-            none = false;
+            is_covered = false;
             println!(
                 "{}: in {} seeds never happened: {missing}",
                 scenario.name, run.seeds
             );
         }
     }
-    none
+    is_covered
 }
 
-fn play(run: &Run, jobs: &[Job<'_>]) -> Result<Sum> {
+fn play(run: &Run, jobs: &[Job<'_>]) -> Result<Totals> {
     let bar = std::io::stderr().is_terminal().then(|| bar(jobs.len()));
     let began = wall();
-    let mut sum = Sum::default();
+    let mut totals = Totals::default();
     let mut failure = None;
-    play_all(jobs, jobs_at_once(run.jobs), |job, played| {
-        sum.add(job, &played);
-        let result = report(run, job, &played, jobs.len(), &sum, bar.as_ref());
+    play_all(jobs, parallel_jobs(run.jobs), |job, played| {
+        totals.add(job, &played);
+        let result = report(run, job, &played, jobs.len(), &totals, bar.as_ref());
         failure = result.err();
-        failure.is_none() && sum.failed.len() < FAILURES_MAX
+        failure.is_none() && totals.failed.len() < FAILURES_MAX
     });
     if let Some(bar) = bar {
         bar.finish_and_clear();
     }
-    sum.took = began.elapsed();
-    failure.map_or(Ok(sum), Err)
+    totals.took = began.elapsed();
+    failure.map_or(Ok(totals), Err)
 }
 
-impl Sum {
+impl Totals {
     fn add(&mut self, job: &Job<'_>, played: &Played) {
         self.runs += 1;
         self.simulated += played.simulated;
@@ -179,23 +179,23 @@ impl Sum {
     }
 
     /// The coverage of a scenario's runs.
-    fn of(&self, scenario: &Scenario) -> Coverage {
-        let of = self.coverage.get(scenario.name);
-        of.cloned().unwrap_or_default()
+    fn coverage_of(&self, scenario: &Scenario) -> Coverage {
+        let coverage = self.coverage.get(scenario.name);
+        coverage.cloned().unwrap_or_default()
     }
 
     /// The coverage of all runs.
-    fn whole(&self) -> Coverage {
-        let mut whole = Coverage::default();
-        self.coverage.values().for_each(|of| whole.merge(of));
-        whole
+    fn total_coverage(&self) -> Coverage {
+        let mut total_coverage = Coverage::default();
+        self.coverage.values().for_each(|coverage| total_coverage.merge(coverage));
+        total_coverage
     }
 
     fn faults(&self) -> u64 {
-        self.coverage.values().map(|of| of.sum("fault")).sum()
+        self.coverage.values().map(|coverage| coverage.sum("fault")).sum()
     }
 
-    fn figures(&self) -> String {
+    fn progress_message(&self) -> String {
         format!(
             "{:.2} h simulated, {} faults, {} failed",
             self.simulated.as_secs_f64() / 3_600.0,
@@ -210,8 +210,8 @@ fn report(
     run: &Run,
     job: &Job<'_>,
     played: &Played,
-    all: usize,
-    sum: &Sum,
+    total_runs: usize,
+    totals: &Totals,
     bar: Option<&ProgressBar>,
 ) -> Result<()> {
     let (name, seed) = (job.scenario.name, job.seed);
@@ -232,9 +232,9 @@ fn report(
             text,
             "repeat it with: {}{}",
             command(job.scenario, seed),
-            option(job.schedule)
+            schedule_option(job.schedule)
         )?;
-    } else if all <= LISTED_RUNS_MAX && bar.is_none() {
+    } else if total_runs <= LISTED_RUNS_MAX && bar.is_none() {
         writeln!(
             text,
             "{name} {seed}: held ({simulated:.1} s in {real:.2} s)"
@@ -243,24 +243,24 @@ fn report(
     let text = String::from_utf8(text).context("was written as text")?;
     if let Some(bar) = bar {
         bar.suspend(|| print!("{text}"));
-        bar.set_message(sum.figures());
+        bar.set_message(totals.progress_message());
         bar.inc(1);
     } else {
         print!("{text}");
-        let step = |runs: usize| runs * 100 / STEP_PERCENT / all.max(1);
-        if all > LISTED_RUNS_MAX && step(sum.runs) != step(sum.runs - 1) {
-            eprintln!("{}/{all}: {}", sum.runs, sum.figures());
+        let step = |runs: usize| runs * 100 / PROGRESS_STEP_PERCENT / total_runs.max(1);
+        if total_runs > LISTED_RUNS_MAX && step(totals.runs) != step(totals.runs - 1) {
+            eprintln!("{}/{total_runs}: {}", totals.runs, totals.progress_message());
         }
     }
     Ok(())
 }
 
-fn option(schedule: Option<&Schedule>) -> String {
+fn schedule_option(schedule: Option<&Schedule>) -> String {
     schedule.map_or_else(String::new, |schedule| format!(" --schedule '{schedule}'"))
 }
 
 /// Runs a failed seed again with a trace, prints the trace's end, and shrinks the schedule if requested.
-fn explain(run: &Run, scenario: &'static Scenario, seed: u64) -> Result<()> {
+fn explain_failure(run: &Run, scenario: &'static Scenario, seed: u64) -> Result<()> {
     let schedule = run.schedule.as_ref();
     let traced = play_with(scenario, seed, schedule, true);
     ensure!(
@@ -300,51 +300,51 @@ fn explain(run: &Run, scenario: &'static Scenario, seed: u64) -> Result<()> {
     println!(
         "repeat it with: {}{}",
         command(scenario, seed),
-        option(Some(&smallest))
+        schedule_option(Some(&smallest))
     );
     Ok(())
 }
 
 /// Prints the coverage of all runs and, if there are several scenarios, the faults of each. The last line is the
 /// summary that `tests/run` parses.
-fn print_summary(run: &Run, scenarios: &[&'static Scenario], sum: &Sum) -> Result<()> {
+fn print_summary(run: &Run, scenarios: &[&'static Scenario], totals: &Totals) -> Result<()> {
     let mut out = std::io::stdout().lock();
-    write!(out, "{}", sum.whole())?;
+    write!(out, "{}", totals.total_coverage())?;
     if scenarios.len() > 1 {
         for scenario in scenarios {
-            writeln!(out, "{}", faults_of(scenario, sum))?;
+            writeln!(out, "{}", fault_summary(scenario, totals))?;
         }
     }
-    for (scenario, seed, failure) in &sum.failed {
+    for (scenario, seed, failure) in &totals.failed {
         let first = failure.lines().next().unwrap_or_default();
         writeln!(out, "failed: {} {seed}: {first}", scenario.name)?;
     }
     let name = match scenarios {
         [one] => one.name.to_owned(),
-        several if several.len() == ALL.len() => "every scenario".to_owned(),
-        several => format!("{} scenarios", several.len()),
+        selected if selected.len() == ALL.len() => "every scenario".to_owned(),
+        selected => format!("{} scenarios", selected.len()),
     };
     let summary = Summary {
         first: run.seed,
         seeds: run.seeds,
-        passed: (sum.runs - sum.failed.len()) as u64,
-        failed: sum.failed.len() as u64,
-        simulated: sum.simulated,
-        took: sum.took,
+        passed: (totals.runs - totals.failed.len()) as u64,
+        failed: totals.failed.len() as u64,
+        simulated: totals.simulated,
+        took: totals.took,
     };
-    writeln!(out, "{name}: {summary}, {} faults", sum.faults())?;
+    writeln!(out, "{name}: {summary}, {} faults", totals.faults())?;
     Ok(())
 }
 
 /// The faults of a scenario in one line: `leader_lost: 20 faults: lose 20`.
-fn faults_of(scenario: &Scenario, sum: &Sum) -> String {
-    let coverage = sum.of(scenario);
-    let named = coverage.iter();
-    let faults: Vec<String> = named
+fn fault_summary(scenario: &Scenario, totals: &Totals) -> String {
+    let coverage = totals.coverage_of(scenario);
+    let counters = coverage.iter();
+    let faults: Vec<String> = counters
         .filter_map(|(name, times)| Some(format!("{} {times}", name.strip_prefix("fault: ")?)))
         .collect();
-    let (all, each) = (coverage.sum("fault"), faults.join(", "));
-    format!("{}: {all} faults: {each}", scenario.name)
+    let (total, by_kind) = (coverage.sum("fault"), faults.join(", "));
+    format!("{}: {total} faults: {by_kind}", scenario.name)
 }
 
 fn write_trace(run: &Run, played: &Played) -> Result<()> {

@@ -35,11 +35,11 @@ impl Batch {
         self.simulated += outcome.simulated;
         self.recovered_in_max = self.recovered_in_max.max(outcome.recovered_in);
         self.steps += outcome.steps;
-        let earlier = |failure: &Failure| {
-            let known = self.failure.as_ref();
-            known.is_none_or(|known| failure.seed < known.seed)
+        let is_earlier = |failure: &Failure| {
+            let recorded = self.failure.as_ref();
+            recorded.is_none_or(|recorded| failure.seed < recorded.seed)
         };
-        if let Some(failure) = outcome.failure.filter(earlier) {
+        if let Some(failure) = outcome.failure.filter(is_earlier) {
             self.failure = Some(failure);
         }
     }
@@ -49,7 +49,7 @@ impl Batch {
         if self.runs < COVERED_FROM_RUNS || self.failure.is_some() {
             return Vec::new();
         }
-        self.coverage.never()
+        self.coverage.never_reached()
     }
 }
 

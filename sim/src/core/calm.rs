@@ -8,43 +8,43 @@ use kagero::raft::PeerId;
 use super::world::World;
 
 /// Maximum time from the last fault until everything works: thirty election timeouts.
-const HEALTHY_WITHIN: Duration = Duration::from_secs(3);
+const HEALTHY_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often to check whether everything works.
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 /// A client writes once in this many checks.
-const WRITE_EVERY: u64 = 5;
+const CHECKS_PER_WRITE: u64 = 5;
 
 impl World {
     /// Waits until everything works; returns how long that took.
-    pub(super) fn calm(&mut self) -> Duration {
+    pub(super) fn wait_until_healthy(&mut self) -> Duration {
         let began = self.now;
         self.end_faults();
         self.end_requests();
         let before = self.history.committed_up_to();
-        let mut looks = 0;
+        let mut checks = 0;
         while self.failure.is_none() && !self.has_reached_step_limit() {
             if self.history.committed_up_to() > before && self.is_healthy() {
                 break;
             }
-            if self.now.saturating_sub(began) > HEALTHY_WITHIN {
-                let description = self.describe();
+            if self.now.saturating_sub(began) > HEALTHY_TIMEOUT {
+                let description = self.describe_peers();
                 self.fail(
                     "liveness",
-                    format!("not well after {HEALTHY_WITHIN:?}\n{description}"),
+                    format!("not well after {HEALTHY_TIMEOUT:?}\n{description}"),
                 );
                 break;
             }
-            looks += 1;
-            if looks % WRITE_EVERY == 0
+            checks += 1;
+            if checks % CHECKS_PER_WRITE == 0
                 && let Some(leader) = self.leader()
             {
                 self.write(leader, 1);
             }
             let until = self.now + CHECK_INTERVAL;
-            self.pass(until);
+            self.run_until(until);
         }
         self.audit();
-        self.compare();
+        self.check_final_state();
         self.now.saturating_sub(began)
     }
 
@@ -64,12 +64,12 @@ impl World {
         };
         let log = leader.raft.log();
         let configuration = log.configuration();
-        let done = log.commit() == log.last()
+        let is_settled = log.commit() == log.last()
             && log.last_term() == leader.raft.term()
             && !configuration.is_joint()
             && configuration.is_voter(leader.raft.id());
         let members = configuration.members().filter_map(|id| self.peers.get(&id));
-        done && self.clients.reads.open(|id| configuration.is_member(id)) == 0
+        is_settled && self.clients.reads.pending_count(|id| configuration.is_member(id)) == 0
             && members.into_iter().all(|peer| {
                 peer.machine.applied == leader.machine.applied
                     && peer.raft.leader() == leader.raft.leader()
@@ -77,7 +77,7 @@ impl World {
     }
 
     /// Checks that no acknowledged write is lost, and that the leader's store equals the model.
-    fn compare(&mut self) {
+    fn check_final_state(&mut self) {
         let Some((id, leader)) = self
             .leader()
             .and_then(|id| Some((id, self.peers.get(&id)?)))
@@ -86,21 +86,21 @@ impl World {
         };
         let applied = (leader.machine.applied, &leader.machine.store);
         let compared = self.state.compare(id, &leader.machine.store);
-        let kept = self
+        let durability = self
             .clients
             .acknowledged
             .check(&self.state.model, &self.history, applied);
-        for (property, verdict) in [("state_machine", compared), ("acknowledged", kept)] {
+        for (property, verdict) in [("state_machine", compared), ("acknowledged", durability)] {
             if let Err(text) = verdict {
                 self.fail(property, text);
             }
         }
     }
 
-    fn describe(&self) -> String {
+    fn describe_peers(&self) -> String {
         let peers = self.peers.values();
-        let lines = peers.map(|peer| format!("{:?}", peer.raft.status(peer.seen)));
-        let reads = format!("{} reads are open", self.clients.reads.open(|_| true));
+        let lines = peers.map(|peer| format!("{:?}", peer.raft.status(peer.local_time)));
+        let reads = format!("{} reads are open", self.clients.reads.pending_count(|_| true));
         lines.chain([reads]).collect::<Vec<_>>().join("\n")
     }
 }

@@ -1,6 +1,6 @@
 //! [`Clients`]: write through a presumed leader, retry under the same proposal id, read from any peer, and watch.
 //!
-//! A write is acknowledged when the peer that accepted it applies the entry with its index and term, not earlier. The
+//! A write is acknowledged when the peer that accepted it applies the entry with its index and term, not earlier.
 //! The checkers compare the cluster's later state with the responses that clients received.
 
 use std::collections::BTreeMap;
@@ -13,13 +13,13 @@ use rand::seq::{IndexedRandom, IteratorRandom};
 
 use super::checkers::acknowledged::Acknowledged;
 use super::checkers::reads::Reads;
-use super::checkers::{Cause, Verdict, Why, watches};
+use super::checkers::{Cause, Verdict, CauseKind, watches};
 use super::coverage::Mark;
 use super::peer::Machine;
 use super::world::World;
 
 /// Number of commands in a burst; together they exceed the limit for uncommitted bytes.
-const BURST: usize = 24;
+const BURST_COMMANDS: usize = 24;
 /// The keys that clients write.
 const KEYS: [&str; 6] = ["a", "a/1", "a/2", "b/1", "b/2", "c"];
 
@@ -34,7 +34,7 @@ struct Write {
 pub struct Clients {
     next: u64,
     /// Writes that are not acknowledged, by their number.
-    open: BTreeMap<u64, Write>,
+    unacknowledged: BTreeMap<u64, Write>,
     proposed: BTreeMap<Tag, Vec<u64>>,
     waiting: BTreeMap<(PeerId, Index), Vec<(Term, u64)>>,
     pub(super) reads: Reads,
@@ -42,7 +42,7 @@ pub struct Clients {
 }
 
 impl Clients {
-    fn number(&mut self) -> u64 {
+    fn next_number(&mut self) -> u64 {
         self.next += 1;
         self.next
     }
@@ -62,10 +62,10 @@ impl World {
         };
         match self.rng.random_range(0..100) {
             0..40 => {
-                let near = self.self_declared_leader().unwrap_or(peer);
-                let to = if self.chance(800) { near } else { peer };
+                let likely_leader = self.self_declared_leader().unwrap_or(peer);
+                let to = if self.chance(800) { likely_leader } else { peer };
                 let count = if self.chance(60) {
-                    BURST
+                    BURST_COMMANDS
                 } else {
                     self.rng.random_range(1..4)
                 };
@@ -85,31 +85,31 @@ impl World {
 
     /// Proposes new commands to a peer.
     pub(super) fn write(&mut self, to: PeerId, count: usize) {
-        let numbers: Vec<u64> = (0..count).map(|_| self.invent()).collect();
+        let numbers: Vec<u64> = (0..count).map(|_| self.new_command()).collect();
         self.propose(to, numbers);
     }
 
     fn propose(&mut self, to: PeerId, numbers: Vec<u64>) {
-        let leads = self
+        let is_leader = self
             .peers
             .get(&to)
             .is_some_and(|p| p.raft.leader() == Some(to));
-        self.coverage.mark_if(Mark::ProposedToFollower, !leads);
-        let tag = self.clients.number();
-        let open = &self.clients.open;
-        let payloads = numbers.iter().filter_map(|number| open.get(number));
+        self.coverage.mark_if(Mark::ProposedToFollower, !is_leader);
+        let tag = self.clients.next_number();
+        let unacknowledged = &self.clients.unacknowledged;
+        let payloads = numbers.iter().filter_map(|number| unacknowledged.get(number));
         let payloads: Vec<Bytes> = payloads.map(|write| write.command.clone()).collect();
         let count = payloads.len();
         self.clients.proposed.insert(tag, numbers);
         self.step(
             to,
             Input::Propose(tag, payloads),
-            Cause::new(Why::Propose(count)),
+            Cause::new(CauseKind::Propose(count)),
         );
     }
 
     fn retry(&mut self, peer: PeerId) {
-        let Some(number) = self.clients.open.keys().copied().choose(&mut self.rng) else {
+        let Some(number) = self.clients.unacknowledged.keys().copied().choose(&mut self.rng) else {
             return;
         };
         let to = self.self_declared_leader().unwrap_or(peer);
@@ -118,8 +118,8 @@ impl World {
     }
 
     /// Creates a command: it writes one or two keys, sometimes only if a key is still as a client may have seen it.
-    fn invent(&mut self) -> u64 {
-        let number = self.clients.number();
+    fn new_command(&mut self) -> u64 {
+        let number = self.clients.next_number();
         let mut keys = KEYS.choose_multiple(&mut self.rng, 2).copied();
         let (first, second) = (keys.next().unwrap_or("a"), keys.next());
         let second = second.filter(|_| self.rng.random_ratio(1, 4));
@@ -136,10 +136,10 @@ impl World {
         let mut compare = Vec::new();
         if self.rng.random_ratio(1, 3) {
             let seen = self.state.model.rows.get(first).map_or(0, |row| row.1);
-            let off = u64::from(self.rng.random_ratio(1, 3));
+            let revision_offset = u64::from(self.rng.random_ratio(1, 3));
             compare.push(Compare {
                 key: first.to_owned(),
-                mod_revision: seen + off,
+                mod_revision: seen + revision_offset,
             });
         }
         let id = ProposalId {
@@ -156,16 +156,16 @@ impl World {
             transaction,
         };
         let command = command.encode();
-        self.clients.open.insert(number, Write { id, command });
+        self.clients.unacknowledged.insert(number, Write { id, command });
         number
     }
 
     /// Asks a peer for a linearizable read.
     pub(super) fn read(&mut self, peer: PeerId) {
-        let tag = self.clients.number();
+        let tag = self.clients.next_number();
         let floor = (self.history.committed_up_to(), self.state.model.revision);
-        self.clients.reads.ask(tag, peer, floor);
-        self.step(peer, Input::Read(tag), Cause::new(Why::Other));
+        self.clients.reads.on_request(tag, peer, floor);
+        self.step(peer, Input::Read(tag), Cause::new(CauseKind::Other));
     }
 
     fn watch(&mut self, peer: PeerId) {
@@ -219,20 +219,20 @@ impl World {
         if let Some(Applied { outcome, events }) = applied {
             let conflict = matches!(outcome, Outcome::Conflict { .. });
             self.coverage.mark_if(Mark::Conflicted, conflict);
-            let older = matches!(outcome, Outcome::Committed { revision } if *revision < self.state.model.revision);
+            let is_older = matches!(outcome, Outcome::Committed { revision } if *revision < self.state.model.revision);
             self.coverage
-                .mark_if(Mark::Repeated, events.is_empty() && older);
+                .mark_if(Mark::Repeated, events.is_empty() && is_older);
         }
         let Some(waiting) = self.clients.waiting.remove(&(peer, index)) else {
             return Ok(());
         };
-        for (wanted, number) in waiting {
-            if wanted != term {
+        for (proposed_term, number) in waiting {
+            if proposed_term != term {
                 self.coverage.mark(Mark::ProposalLost);
                 continue;
             }
             // If it is missing, another peer has already acknowledged this write, and this is a repeat.
-            if let Some(write) = self.clients.open.remove(&number) {
+            if let Some(write) = self.clients.unacknowledged.remove(&number) {
                 self.coverage.mark(Mark::Acknowledged);
                 let at = (index, term);
                 self.clients.acknowledged.acknowledge(
@@ -254,7 +254,7 @@ impl World {
 
     /// Handles a peer's answers to reads.
     pub(super) fn on_reads(&mut self, peer: PeerId, answers: Vec<Answer<Index>>) -> Verdict {
-        let leads = self
+        let is_leader = self
             .peers
             .get(&peer)
             .is_some_and(|p| p.raft.leader() == Some(peer));
@@ -264,8 +264,8 @@ impl World {
                 self.coverage.mark(Mark::ReadRefused);
             }
             self.coverage
-                .mark_if(Mark::ReadForwarded, answer.is_ok() && !leads);
-            self.clients.reads.answer(tag, peer, answer.ok())?;
+                .mark_if(Mark::ReadForwarded, answer.is_ok() && !is_leader);
+            self.clients.reads.on_answer(tag, peer, answer.ok())?;
         }
         if let Some(Machine { store, applied, .. }) = self.peers.get(&peer).map(|p| &p.machine) {
             let now = (*applied, store.revision());

@@ -164,8 +164,8 @@ impl Coverage {
 
     /// Adds the counts of another run.
     pub fn merge(&mut self, other: &Self) {
-        for (mine, other) in self.0.iter_mut().zip(&other.0) {
-            *mine += other;
+        for (count, other) in self.0.iter_mut().zip(&other.0) {
+            *count += other;
         }
     }
 
@@ -176,7 +176,7 @@ impl Coverage {
     }
 
     /// Descriptions of the events that never happened.
-    pub fn never(&self) -> Vec<&'static str> {
+    pub fn never_reached(&self) -> Vec<&'static str> {
         let rows = self.rows().filter(|row| row.3 == 0);
         rows.map(|row| row.2).collect()
     }

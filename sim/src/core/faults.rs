@@ -14,7 +14,7 @@ use kagero::raft::{
 use rand::Rng;
 use rand::seq::{IndexedRandom, IteratorRandom};
 
-use super::checkers::{Cause, Why, is_quorum};
+use super::checkers::{Cause, CauseKind, is_quorum};
 use super::coverage::Mark;
 use super::network::Event;
 use super::peer::Clock;
@@ -28,7 +28,7 @@ pub const PEERS_MAX: u64 = 9;
 
 impl World {
     /// Injects the faults that are due now.
-    pub(super) fn disturb(&mut self) {
+    pub(super) fn inject_faults(&mut self) {
         if self.chance(self.weather.crashes) {
             self.crash();
         }
@@ -36,13 +36,13 @@ impl World {
             self.pause();
         }
         if self.chance(self.weather.changes) {
-            self.change();
+            self.change_membership();
         }
         if self.weather.planned {
             self.plan_if_due();
         }
         if self.chance(self.weather.transfers) {
-            self.order_transfer();
+            self.request_transfer();
         }
         if self.chance(self.weather.transfers) {
             self.report_unreachable();
@@ -56,7 +56,7 @@ impl World {
             self.cut.clear();
         }
         if self.chance(self.weather.jumps) {
-            self.jump();
+            self.jump_clock();
         }
         if self.chance(self.weather.foreign_messages) {
             self.misdeliver();
@@ -66,18 +66,18 @@ impl World {
         }
     }
 
-    fn order_transfer(&mut self) {
+    fn request_transfer(&mut self) {
         if let (Some(from), Some(to)) = (self.self_declared_leader(), self.any_running()) {
             self.coverage.mark(Mark::TransferAsked);
-            self.step(from, Input::Transfer(to), Cause::new(Why::Other));
+            self.step(from, Input::Transfer(to), Cause::new(CauseKind::Other));
         }
     }
 
     /// Reports to a peer that another peer is unreachable. The report may be wrong, as with a real transport.
     fn report_unreachable(&mut self) {
-        if let (Some(seer), Some(gone)) = (self.any_running(), self.any_running()) {
+        if let (Some(observer), Some(unreachable_peer)) = (self.any_running(), self.any_running()) {
             self.coverage.mark(Mark::GoneFalse);
-            self.step(seer, Input::Unreachable(gone), Cause::new(Why::Other));
+            self.step(observer, Input::Unreachable(unreachable_peer), Cause::new(CauseKind::Other));
         }
     }
 
@@ -95,27 +95,27 @@ impl World {
             }
             return;
         }
-        let few = self.rng.random_range(1..=2);
-        let away = peers.choose_multiple(&mut self.rng, few).copied();
-        let mut away: BTreeSet<PeerId> = away.collect();
+        let isolated_count = self.rng.random_range(1..=2);
+        let isolated = peers.choose_multiple(&mut self.rng, isolated_count).copied();
+        let mut isolated: BTreeSet<PeerId> = isolated.collect();
         // An isolated leader writes entries that others must replace later.
         if self.chance(500)
             && let Some(leader) = self.self_declared_leader()
         {
-            away = [leader].into();
+            isolated = [leader].into();
         }
         self.coverage.mark(Mark::CutOff);
-        self.note(|_| format!("cut off {away:?}"));
+        self.note(|_| format!("cut off {isolated:?}"));
         let is_reported = self.chance(300);
         for from in &peers {
             for to in &peers {
-                if away.contains(from) == away.contains(to) {
+                if isolated.contains(from) == isolated.contains(to) {
                     continue;
                 }
                 self.cut.insert((*from, *to));
                 if is_reported && self.chance(500) && !self.peers[from].paused {
                     self.coverage.mark(Mark::GoneFalse);
-                    self.step(*from, Input::Unreachable(*to), Cause::new(Why::Other));
+                    self.step(*from, Input::Unreachable(*to), Cause::new(CauseKind::Other));
                 }
             }
         }
@@ -129,9 +129,9 @@ impl World {
         if !self.survives_without(victim) {
             return;
         }
-        let leads = self.peers[&victim].raft.role() == Role::Leader;
+        let is_leader = self.peers[&victim].raft.role() == Role::Leader;
         self.coverage.mark(Mark::Crashed);
-        self.coverage.mark_if(Mark::CrashedLeader, leads);
+        self.coverage.mark_if(Mark::CrashedLeader, is_leader);
         self.note(|_| format!("n{} dies", victim.0));
         self.peers.remove(&victim);
         self.dead.insert(victim);
@@ -139,7 +139,7 @@ impl World {
         for peer in self.peers.keys().copied().collect::<Vec<_>>() {
             if self.chance(400) && !self.peers[&peer].paused {
                 self.coverage.mark(Mark::GoneTrue);
-                self.step(peer, Input::Unreachable(victim), Cause::new(Why::Other));
+                self.step(peer, Input::Unreachable(victim), Cause::new(CauseKind::Other));
             }
         }
         if self.weather.planned && self.next_peer <= PEERS_MAX {
@@ -157,18 +157,18 @@ impl World {
 
     /// Whether every configuration in a log, or in a message in flight, keeps a living quorum without this peer.
     fn survives_without(&self, victim: PeerId) -> bool {
-        let lives = |peer: PeerId| peer != victim && self.peers.contains_key(&peer);
-        let keeps = |configuration: &Configuration| {
-            configuration.voters.is_empty() || is_quorum(configuration, lives)
+        let is_alive = |peer: PeerId| peer != victim && self.peers.contains_key(&peer);
+        let keeps_quorum = |configuration: &Configuration| {
+            configuration.voters.is_empty() || is_quorum(configuration, is_alive)
         };
         let mut logs = self.peers.values().map(|peer| peer.raft.log());
-        let mut flying = self.queue.messages();
+        let mut in_flight = self.queue.messages();
         let inboxes = self.peers.values().flat_map(|peer| &peer.inbox);
-        logs.all(|log| log.configurations().all(|(_, c)| keeps(c)))
-            && flying.all(|envelope| configurations_in(envelope).all(keeps))
+        logs.all(|log| log.configurations().all(|(_, c)| keeps_quorum(c)))
+            && in_flight.all(|envelope| configurations_in(envelope).all(keeps_quorum))
             && inboxes
                 .into_iter()
-                .all(|envelope| configurations_in(envelope).all(keeps))
+                .all(|envelope| configurations_in(envelope).all(keeps_quorum))
     }
 
     fn pause(&mut self) {
@@ -181,9 +181,9 @@ impl World {
             return;
         };
         peer.paused = true;
-        let leads = peer.raft.role() == Role::Leader;
+        let is_leader = peer.raft.role() == Role::Leader;
         self.coverage.mark(Mark::Paused);
-        self.coverage.mark_if(Mark::PausedLeader, leads);
+        self.coverage.mark_if(Mark::PausedLeader, is_leader);
         self.queue.push(self.now + pause, Event::Resume(id));
     }
 
@@ -197,46 +197,46 @@ impl World {
         let inbox = std::mem::take(&mut peer.inbox);
         self.coverage.mark(Mark::Resumed);
         self.note(|_| format!("n{} goes on", id.0));
-        let clock_first = self.chance(500);
-        if clock_first {
-            self.step(id, Input::Tick, Cause::new(Why::Tick));
+        let ticks_first = self.chance(500);
+        if ticks_first {
+            self.step(id, Input::Tick, Cause::new(CauseKind::Tick));
         }
         for envelope in inbox {
             self.deliver(envelope);
         }
-        self.step(id, Input::Tick, Cause::new(Why::Tick));
+        self.step(id, Input::Tick, Cause::new(CauseKind::Tick));
     }
 
-    fn jump(&mut self) {
-        let by = self.random_up_to(JUMP_MAX);
-        let ahead = self.chance(600);
+    fn jump_clock(&mut self) {
+        let distance = self.random_up_to(JUMP_MAX);
+        let is_ahead = self.chance(600);
         let Some(id) = self.any_running() else {
             return;
         };
-        let (now, from) = (self.now, ELECTION_TIMEOUT);
+        let (now, jump_back_max) = (self.now, ELECTION_TIMEOUT);
         let Some(peer) = self.peers.get_mut(&id) else {
             return;
         };
-        let (read, per_mille) = (peer.clock.local(now), peer.clock.per_mille());
-        let to = if ahead {
-            read + by
+        let (reading, per_mille) = (peer.clock.local(now), peer.clock.per_mille());
+        let to = if is_ahead {
+            reading + distance
         } else {
-            read.saturating_sub(by.min(from))
+            reading.saturating_sub(distance.min(jump_back_max))
         };
         peer.clock.set(now, to, per_mille);
-        peer.wake_at = peer.clock.reaches(peer.raft.deadline()).max(now);
-        let mark = if ahead {
+        peer.wake_at = peer.clock.true_time_of(peer.raft.deadline()).max(now);
+        let mark = if is_ahead {
             Mark::ClockAhead
         } else {
             Mark::ClockBack
         };
         self.coverage.mark(mark);
-        self.note(|_| format!("n{}'s clock jumps from {read:?} to {to:?}", id.0));
+        self.note(|_| format!("n{}'s clock jumps from {reading:?} to {to:?}", id.0));
     }
 
     /// Delivers a message to the wrong peer, as happens when an address is reused.
     fn misdeliver(&mut self) {
-        let Some(envelope) = self.some_message() else {
+        let Some(envelope) = self.random_message() else {
             return;
         };
         let Some(to) = self.any_running() else {
@@ -250,7 +250,7 @@ impl World {
 
     /// Delivers a message of another cluster or epoch: either a modified copy of a real message, or a malicious one.
     fn forge(&mut self) {
-        let Some(mut envelope) = self.some_message() else {
+        let Some(mut envelope) = self.random_message() else {
             return;
         };
         let Some(peer) = self.peers.get(&envelope.to).filter(|peer| !peer.paused) else {
@@ -294,29 +294,29 @@ impl World {
             _ => None,
         };
         let cause = Cause {
-            why: Why::Foreign,
+            why: CauseKind::Foreign,
             from: Some(envelope.from),
             writes_after,
         };
         self.step(to, Input::Message(envelope), cause);
     }
 
-    fn some_message(&mut self) -> Option<Envelope> {
-        let under_way = self.queue.messages().count();
-        let at = self.rng.random_range(0..under_way.max(1));
+    fn random_message(&mut self) -> Option<Envelope> {
+        let in_flight_count = self.queue.messages().count();
+        let at = self.rng.random_range(0..in_flight_count.max(1));
         self.queue.messages().nth(at).cloned()
     }
 
     /// Ends every fault: repairs the network, continues all paused peers, and corrects all clocks.
     pub(super) fn end_faults(&mut self) {
         self.note(|_| "calm".into());
-        self.weather = self.weather.calm();
+        self.weather = self.weather.without_faults();
         self.cut.clear();
         for id in self.peers.keys().copied().collect::<Vec<_>>() {
             if let Some(peer) = self.peers.get_mut(&id) {
-                let read = peer.seen;
-                peer.clock = Clock::new(self.now, read, 1_000);
-                peer.wake_at = peer.clock.reaches(peer.raft.deadline()).max(self.now);
+                let reading = peer.local_time;
+                peer.clock = Clock::new(self.now, reading, 1_000);
+                peer.wake_at = peer.clock.true_time_of(peer.raft.deadline()).max(self.now);
             }
             self.resume(id);
         }
@@ -328,7 +328,7 @@ fn configurations_in(envelope: &Envelope) -> impl Iterator<Item = &Configuration
         Message::Append { entries, .. } => entries.as_slice(),
         _ => &[],
     };
-    let carried = match &envelope.message {
+    let snapshot_configuration = match &envelope.message {
         Message::Chunk(chunk) => chunk.configuration.as_ref(),
         _ => None,
     };
@@ -336,5 +336,5 @@ fn configurations_in(envelope: &Envelope) -> impl Iterator<Item = &Configuration
         Payload::Configuration(configuration) => Some(configuration),
         Payload::Empty | Payload::Command(_) => None,
     });
-    entries.chain(carried)
+    entries.chain(snapshot_configuration)
 }

@@ -66,7 +66,7 @@ pub struct Committed {
 /// Everything that is remembered about a run.
 #[derive(Debug)]
 pub struct History {
-    held: BTreeMap<PeerId, PeerLog>,
+    logs: BTreeMap<PeerId, PeerLog>,
     /// The candidate that got a peer's vote, by peer and term.
     pub votes: BTreeMap<(PeerId, Term), PeerId>,
     configurations: BTreeMap<(Index, Term), Configuration>,
@@ -80,7 +80,7 @@ impl History {
     pub fn new(bootstrap_configuration: Configuration) -> Self {
         let first = (BOOTSTRAP_INDEX, BOOTSTRAP_TERM);
         Self {
-            held: BTreeMap::new(),
+            logs: BTreeMap::new(),
             votes: BTreeMap::new(),
             configurations: [(first, bootstrap_configuration.clone())].into(),
             // The first one is the empty configuration of a peer that has just joined.
@@ -94,12 +94,12 @@ impl History {
 
     /// Records a new peer.
     pub fn begin(&mut self, peer: PeerId, raft: &Raft) {
-        self.held.insert(peer, PeerLog::new(raft.log().base()));
+        self.logs.insert(peer, PeerLog::new(raft.log().base()));
     }
 
     /// The log of a peer, alive or dead.
-    pub fn held(&self, peer: PeerId) -> Option<&PeerLog> {
-        self.held.get(&peer)
+    pub fn peer_log(&self, peer: PeerId) -> Option<&PeerLog> {
+        self.logs.get(&peer)
     }
 
     /// The highest index that any peer has returned as committed.
@@ -138,39 +138,39 @@ impl History {
         cause: &Cause,
         ready: &Ready,
     ) -> Written {
-        self.note_votes(peer, raft, before, ready);
-        let held = self
-            .held
+        self.record_votes(peer, raft, before, ready);
+        let peer_log = self
+            .logs
             .entry(peer)
             .or_insert_with(|| PeerLog::new(raft.log().base()));
         if let Some(Snapshot { index, .. }) = &ready.restore {
-            *held = PeerLog::new(*index);
+            *peer_log = PeerLog::new(*index);
         }
         let log = raft.log();
         let from = cause
             .writes_after
-            .map_or(held.last(), |after| after.min(held.last()))
-            .max(held.start)
+            .map_or(peer_log.last(), |after| after.min(peer_log.last()))
+            .max(peer_log.start)
             + 1;
         let mut replaced = None;
-        if log.last() < held.last() {
+        if log.last() < peer_log.last() {
             replaced = Some(log.last() + 1);
-            held.terms
-                .truncate((log.last().saturating_sub(held.start)) as usize);
+            peer_log.terms
+                .truncate((log.last().saturating_sub(peer_log.start)) as usize);
         }
         for index in from..=log.last() {
             let Some(entry) = log.get(index) else {
                 // The entry is already compacted. If it came in this very step, it is in `ready`.
                 let entry = ready.committed.iter().find(|entry| entry.index == index);
                 if let Some(entry) = entry {
-                    held.write(index, entry.term);
+                    peer_log.write(index, entry.term);
                 }
                 continue;
             };
-            if held.term(index).is_some_and(|term| term != entry.term) {
+            if peer_log.term(index).is_some_and(|term| term != entry.term) {
                 replaced = Some(replaced.map_or(index, |known: Index| known.min(index)));
             }
-            held.write(index, entry.term);
+            peer_log.write(index, entry.term);
             if let Payload::Configuration(configuration) = &entry.payload {
                 let key = (index, entry.term);
                 self.configurations
@@ -181,9 +181,9 @@ impl History {
         Written { from, replaced }
     }
 
-    fn note_votes(&mut self, peer: PeerId, raft: &Raft, before: &Before, ready: &Ready) {
-        let stands = matches!(raft.role(), Role::Candidate | Role::Leader);
-        if stands && raft.term() > before.term {
+    fn record_votes(&mut self, peer: PeerId, raft: &Raft, before: &Before, ready: &Ready) {
+        let is_candidate_or_leader = matches!(raft.role(), Role::Candidate | Role::Leader);
+        if is_candidate_or_leader && raft.term() > before.term {
             self.votes.entry((peer, raft.term())).or_insert(peer);
         }
         for envelope in &ready.messages {

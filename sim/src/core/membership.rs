@@ -7,7 +7,7 @@ use kagero::raft::{Candidate, Change, Input, Limits, PeerId, plan_membership};
 use rand::Rng;
 use rand::seq::IteratorRandom;
 
-use super::checkers::{Cause, Why};
+use super::checkers::{Cause, CauseKind};
 use super::coverage::Mark;
 use super::faults::PEERS_MAX;
 use super::world::{World, contact};
@@ -21,7 +21,7 @@ const PLAN_PER_MILLE: u32 = 200;
 
 impl World {
     /// Requests a random change from a peer that believes it is the leader. No such change may violate a property.
-    pub(super) fn change(&mut self) {
+    pub(super) fn change_membership(&mut self) {
         let Some(leader) = self.self_declared_leader() else {
             return;
         };
@@ -41,19 +41,19 @@ impl World {
             }
             _ => {
                 self.coverage.mark(Mark::VotersSet);
-                let only_near = self.rng.random::<bool>();
-                let fit = |peer: &PeerId| {
-                    let far = self.cut.contains(&(leader, *peer));
-                    self.peers.contains_key(peer) && !(only_near && far)
+                let only_reachable = self.rng.random::<bool>();
+                let is_eligible = |peer: &PeerId| {
+                    let is_cut_off = self.cut.contains(&(leader, *peer));
+                    self.peers.contains_key(peer) && !(only_reachable && is_cut_off)
                 };
-                let members: Vec<PeerId> = configuration.members().filter(fit).collect();
+                let members: Vec<PeerId> = configuration.members().filter(is_eligible).collect();
                 let size = self.rng.random_range(1..=5);
                 let voters = members.into_iter().choose_multiple(&mut self.rng, size);
                 Change::SetVoters(voters.into_iter().collect())
             }
         };
         let input = Input::Reconfigure(0, change);
-        self.step(leader, input, Cause::new(Why::Other));
+        self.step(leader, input, Cause::new(CauseKind::Other));
     }
 
     /// Sometimes asks the shipped membership plan for a change, as a real leader does.
@@ -70,10 +70,10 @@ impl World {
         let Some(node) = self.peers.get(&leader) else {
             return;
         };
-        let status = node.raft.status(node.seen);
+        let status = node.raft.status(node.local_time);
         let living = self.peers.keys().map(|peer| (*peer, false));
         let dead = self.dead.iter().map(|peer| (*peer, true));
-        let known: BTreeMap<PeerId, Candidate> = living
+        let candidates: BTreeMap<PeerId, Candidate> = living
             .chain(dead)
             .map(|(peer, proven_dead)| {
                 let candidate = Candidate {
@@ -91,13 +91,13 @@ impl World {
             member_silent_max: MEMBER_SILENT_MAX,
             ..Limits::default()
         };
-        if let Some(change) = plan_membership(&status, &known, VOTERS_WANTED, &limits) {
+        if let Some(change) = plan_membership(&status, &candidates, VOTERS_WANTED, &limits) {
             self.coverage.mark(Mark::Planned);
             let old = &status.configuration.voters;
             let promotes = matches!(&change, Change::SetVoters(new) if !new.is_subset(old));
             self.coverage.mark_if(Mark::Promoted, promotes);
             let input = Input::Reconfigure(0, change);
-            self.step(leader, input, Cause::new(Why::Plan));
+            self.step(leader, input, Cause::new(CauseKind::Plan));
         }
     }
 }

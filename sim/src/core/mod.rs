@@ -22,4 +22,4 @@ pub mod trace;
 mod weather;
 mod world;
 
-pub use run::{Failure, Outcome, command, describe, play, play_on};
+pub use run::{Failure, Outcome, command, describe, play, play_to_end};

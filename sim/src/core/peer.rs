@@ -10,36 +10,36 @@ use kagero::store::{Revision, Store};
 /// A clock that may run at a wrong rate and jump.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
-    since: Duration,
-    read: Duration,
+    set_at: Duration,
+    reading: Duration,
     per_mille: u32,
 }
 
 impl Clock {
-    /// A clock that shows `read` now and runs at `per_mille` thousandths of true time.
-    pub fn new(now: Duration, read: Duration, per_mille: u32) -> Self {
+    /// A clock that shows `reading` now and runs at `per_mille` thousandths of true time.
+    pub fn new(now: Duration, reading: Duration, per_mille: u32) -> Self {
         Self {
-            since: now,
-            read,
+            set_at: now,
+            reading,
             per_mille,
         }
     }
 
     /// What the clock shows at a true time.
     pub fn local(&self, now: Duration) -> Duration {
-        let passed = nanos(now.saturating_sub(self.since));
-        self.read + Duration::from_nanos(passed * u64::from(self.per_mille) / 1_000)
+        let passed = nanos(now.saturating_sub(self.set_at));
+        self.reading + Duration::from_nanos(passed * u64::from(self.per_mille) / 1_000)
     }
 
     /// The true time at which the clock shows `local`.
-    pub fn reaches(&self, local: Duration) -> Duration {
-        let missing = nanos(local.saturating_sub(self.read));
-        self.since + Duration::from_nanos((missing * 1_000).div_ceil(u64::from(self.per_mille)))
+    pub fn true_time_of(&self, local: Duration) -> Duration {
+        let remaining = nanos(local.saturating_sub(self.reading));
+        self.set_at + Duration::from_nanos((remaining * 1_000).div_ceil(u64::from(self.per_mille)))
     }
 
     /// Sets the clock and its rate.
-    pub fn set(&mut self, now: Duration, read: Duration, per_mille: u32) {
-        *self = Self::new(now, read, per_mille);
+    pub fn set(&mut self, now: Duration, reading: Duration, per_mille: u32) {
+        *self = Self::new(now, reading, per_mille);
     }
 
     /// The clock's rate; 1,000 is correct.
@@ -60,7 +60,7 @@ pub struct Machine {
     /// The last index applied.
     pub applied: Index,
     /// The revision at which its history begins: that of its snapshot, or 0.
-    pub begins: Revision,
+    pub history_start: Revision,
 }
 
 /// A living peer.
@@ -71,7 +71,7 @@ pub struct Peer {
     /// Its clock.
     pub clock: Clock,
     /// The latest time that the core was given; it never goes back.
-    pub seen: Duration,
+    pub local_time: Duration,
     /// Its state machine.
     pub machine: Machine,
     /// The true time of its next tick.

@@ -40,8 +40,8 @@ pub struct Outcome {
 pub const ASSERTION: &str = "assertion";
 
 thread_local! {
-    static RUNNING: Cell<Option<u64>> = const { Cell::new(None) };
-    static PANIC: RefCell<Option<String>> = const { RefCell::new(None) };
+    static RUNNING_SEED: Cell<Option<u64>> = const { Cell::new(None) };
+    static PANIC_MESSAGE: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
 /// Plays a seed. If there is a `sink`, it gets the timeline line by line.
@@ -53,23 +53,23 @@ pub fn play(seed: u64, sink: Option<Sink>) -> Outcome {
 /// other properties.
 ///
 /// Checkers change nothing, so the run itself is the same. Only a failed assertion ends it.
-pub fn play_on(seed: u64) -> Vec<Violation> {
+pub fn play_to_end(seed: u64) -> Vec<Violation> {
     let mut world = World::new(seed, None);
-    world.verdicts.alone = true;
+    world.verdicts.should_continue = true;
     run(&mut world, seed);
     world.verdicts.broken
 }
 
 fn run(world: &mut World, seed: u64) -> Outcome {
     install_panic_hook();
-    RUNNING.set(Some(seed));
+    RUNNING_SEED.set(Some(seed));
     let recovered_in = catch_unwind(AssertUnwindSafe(|| {
-        world.pass(world.weather.storm);
-        world.calm()
+        world.run_until(world.weather.storm);
+        world.wait_until_healthy()
     }));
-    RUNNING.set(None);
+    RUNNING_SEED.set(None);
     if recovered_in.is_err() {
-        let text = PANIC.take().unwrap_or_else(|| "without a text".into());
+        let text = PANIC_MESSAGE.take().unwrap_or_else(|| "without a text".into());
         world.fail(ASSERTION, text);
     }
     let at = world.now;
@@ -96,12 +96,12 @@ pub fn command(seed: u64) -> String {
 fn install_panic_hook() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
-        let usual = std::panic::take_hook();
+        let default_hook = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |panic| {
-            let Some(seed) = RUNNING.get() else {
-                return usual(panic);
+            let Some(seed) = RUNNING_SEED.get() else {
+                return default_hook(panic);
             };
-            PANIC.set(Some(panic.to_string().replace('\n', " ")));
+            PANIC_MESSAGE.set(Some(panic.to_string().replace('\n', " ")));
             if cfg!(panic = "abort") {
                 eprintln!(
                     "core seed {seed} FAILED: {panic}\nrepeat it with: {}",

@@ -44,9 +44,9 @@ pub fn step(
         let leader = raft
             .leader()
             .map_or("nobody".into(), |id| format!("n{}", id.0));
-        let (was, is) = (before.role, raft.role());
+        let (old_role, new_role) = (before.role, raft.role());
         lines.push(format!(
-            "{was:?} t{} ⇒ {is:?} t{} of {leader}",
+            "{old_role:?} t{} ⇒ {new_role:?} t{} of {leader}",
             before.term,
             raft.term()
         ));
@@ -68,14 +68,14 @@ pub fn step(
     }
     let sent = ready.messages.iter();
     lines.extend(sent.map(|envelope| format!("→ {}", show::envelope(envelope))));
-    let place = place(now, raft);
+    let line_prefix = line_prefix(now, raft);
     lines
         .into_iter()
-        .map(|text| format!("{place}  {text}"))
+        .map(|text| format!("{line_prefix}  {text}"))
         .collect()
 }
 
-fn place(now: Duration, raft: &Raft) -> String {
+fn line_prefix(now: Duration, raft: &Raft) -> String {
     let role = match raft.role() {
         Role::Follower => "f",
         Role::PreCandidate => "p",

@@ -104,7 +104,7 @@ impl Weather {
 
     /// The same run without faults, and with a fast network.
     #[must_use]
-    pub fn calm(&self) -> Self {
+    pub fn without_faults(&self) -> Self {
         Self {
             lost: 0,
             doubled: 0,

@@ -15,7 +15,7 @@ use rand::seq::IteratorRandom;
 use rand::{Rng, SeedableRng};
 
 use super::checkers::state_machine::{HISTORY_BOUNDS, StateMachine};
-use super::checkers::{Before, Cause, Checkers, Step, Verdicts, Violation, Why, is_quorum};
+use super::checkers::{Before, Cause, Checkers, Step, Verdicts, Violation, CauseKind, is_quorum};
 use super::clients::Clients;
 use super::coverage::{Coverage, Mark};
 use super::history::{History, PeerLog, Written};
@@ -29,11 +29,11 @@ pub const CLUSTER: ClusterId = ClusterId { id: 7, epoch: 3 };
 /// Minimum time between two ticks of a peer.
 const TICK_GAP_MIN: Duration = Duration::from_micros(500);
 /// How many steps lie between two checks of a whole log.
-const AUDIT_EVERY_STEPS: u64 = 64;
+const STEPS_PER_AUDIT: u64 = 64;
 /// Maximum number of steps; a run that needs more loops forever.
 const STEPS_MAX: u64 = 400_000;
 /// Maximum number of steps of a run that continues after violations; about twenty times the usual number.
-const STEPS_ALONE_MAX: u64 = 10_000;
+const STEPS_AFTER_VIOLATION_MAX: u64 = 10_000;
 
 /// The state of one run.
 pub struct World {
@@ -115,22 +115,22 @@ impl World {
         } else {
             1_000
         };
-        let read = Duration::from_micros(self.rng.random_range(0..1_000_000));
-        let clock = Clock::new(self.now, read, per_mille);
+        let reading = Duration::from_micros(self.rng.random_range(0..1_000_000));
+        let clock = Clock::new(self.now, reading, per_mille);
         let entropy = StdRng::seed_from_u64(self.rng.random());
-        let raft = Raft::new(self.config.clone(), id, CLUSTER, start, read, entropy);
+        let raft = Raft::new(self.config.clone(), id, CLUSTER, start, reading, entropy);
         self.note(|_| format!("n{} starts", id.0));
         self.history.begin(id, &raft);
         let machine = Machine {
             applied: raft.log().commit(),
             store: Store::new().with_history(HISTORY_BOUNDS),
-            begins: 0,
+            history_start: 0,
         };
         let peer = Peer {
-            wake_at: clock.reaches(raft.deadline()),
+            wake_at: clock.true_time_of(raft.deadline()),
             raft,
             clock,
-            seen: read,
+            local_time: reading,
             machine,
             paused: false,
             inbox: Vec::new(),
@@ -139,7 +139,7 @@ impl World {
     }
 
     /// Lets time pass until `end` or a failure, with requests and faults.
-    pub(super) fn pass(&mut self, end: Duration) {
+    pub(super) fn run_until(&mut self, end: Duration) {
         while self.failure.is_none() {
             let next = self.next_at().min(end);
             self.now = self.now.max(next);
@@ -158,10 +158,10 @@ impl World {
 
     /// Whether a run that continues after violations has reached its limit.
     pub(super) fn has_reached_step_limit(&self) -> bool {
-        self.verdicts.alone && self.steps > STEPS_ALONE_MAX
+        self.verdicts.should_continue && self.steps > STEPS_AFTER_VIOLATION_MAX
     }
 
-    /// Stops random requests and faults; only `calm` writes from now on.
+    /// Stops random requests and faults; only `wait_until_healthy` writes from now on.
     pub(super) fn end_requests(&mut self) {
         self.next_request = Duration::MAX;
         self.next_fault = Duration::MAX;
@@ -189,7 +189,7 @@ impl World {
         let due = |peer: &Peer| !peer.paused && peer.wake_at <= self.now;
         let due = self.peers.iter().filter(|(_, peer)| due(peer));
         for peer in due.map(|(id, _)| *id).collect::<Vec<_>>() {
-            self.step(peer, Input::Tick, Cause::new(Why::Tick));
+            self.step(peer, Input::Tick, Cause::new(CauseKind::Tick));
         }
         if self.next_request <= self.now {
             self.next_request = self.now + self.random_up_to(self.weather.request_gap_max);
@@ -197,13 +197,13 @@ impl World {
         }
         if self.next_fault <= self.now {
             self.next_fault = self.now + self.random_up_to(self.weather.fault_gap_max);
-            self.disturb();
+            self.inject_faults();
         }
     }
 
-    /// A random time between a tenth of `most` and `most`.
-    pub(super) fn random_up_to(&mut self, most: Duration) -> Duration {
-        let micros = most.as_micros() as u64;
+    /// A random time between a tenth of `max` and `max`.
+    pub(super) fn random_up_to(&mut self, max: Duration) -> Duration {
+        let micros = max.as_micros() as u64;
         Duration::from_micros(self.rng.random_range(micros / 10..=micros))
     }
 
@@ -225,9 +225,9 @@ impl World {
     /// Delivers a message to its receiver.
     pub(super) fn deliver(&mut self, envelope: Envelope) {
         let (why, writes_after) = match &envelope.message {
-            Message::TimeoutNow => (Why::TimeoutNow, None),
-            Message::Append { prev, .. } => (Why::Message, Some(*prev)),
-            _ => (Why::Message, None),
+            Message::TimeoutNow => (CauseKind::TimeoutNow, None),
+            Message::Append { prev, .. } => (CauseKind::Message, Some(*prev)),
+            _ => (CauseKind::Message, None),
         };
         let cause = Cause {
             why,
@@ -246,23 +246,23 @@ impl World {
             return;
         };
         self.steps += 1;
-        let what = self.sink.is_some().then(|| trace::input(&input)).flatten();
+        let input_text = self.sink.is_some().then(|| trace::input(&input)).flatten();
         let before = Before::of(&peer.raft);
         let counters = peer.raft.counters().clone();
-        peer.seen = peer.seen.max(peer.clock.local(self.now));
-        let ready = peer.raft.step(input, peer.seen);
-        let wake_at = peer.clock.reaches(peer.raft.deadline());
+        peer.local_time = peer.local_time.max(peer.clock.local(self.now));
+        let ready = peer.raft.step(input, peer.local_time);
+        let wake_at = peer.clock.true_time_of(peer.raft.deadline());
         peer.wake_at = wake_at.max(self.now + TICK_GAP_MIN);
         self.coverage.count_step(&counters, &peer.raft);
         if self.sink.is_some() {
-            self.trace_step(id, &before, what, &ready);
+            self.trace_step(id, &before, input_text, &ready);
         }
-        if let Err(violation) = self.perform(id, before, &cause, ready) {
+        if let Err(violation) = self.handle_ready(id, before, &cause, ready) {
             self.fail(violation.property, violation.text);
         }
     }
 
-    fn perform(
+    fn handle_ready(
         &mut self,
         id: PeerId,
         before: Before,
@@ -281,7 +281,7 @@ impl World {
                 state.compare_restored(id, store, snapshot, &self.history)
             });
             let verdict = restored.and_then(|verdict| verdict);
-            self.verdicts.take("state_machine", verdict)?;
+            self.verdicts.record("state_machine", verdict)?;
             self.on_restored(id, snapshot.index);
         }
         let Some(peer) = self.peers.get_mut(&id) else {
@@ -292,7 +292,7 @@ impl World {
             let (outcome, verdict) = self
                 .state
                 .apply(id, &mut peer.machine, entry, &self.history);
-            self.verdicts.take("state_machine", verdict)?;
+            self.verdicts.record("state_machine", verdict)?;
             self.history.commit(entry, term);
             applied.push(outcome);
         }
@@ -305,30 +305,30 @@ impl World {
             ready: &ready,
             written,
             now: self.now,
-            local: peer.seen,
+            local: peer.local_time,
             config: &self.config,
         };
         self.checkers
             .on_step(&step, &self.history, &mut self.verdicts)?;
-        if self.steps.is_multiple_of(AUDIT_EVERY_STEPS) {
+        if self.steps.is_multiple_of(STEPS_PER_AUDIT) {
             self.checkers.audit(id, &peer.raft, &mut self.verdicts)?;
         }
         self.count_written(id, &before, written);
         for (entry, outcome) in ready.committed.iter().zip(&applied) {
             let at = (entry.index, entry.term);
             let verdict = self.on_applied(id, at, outcome.as_ref());
-            self.verdicts.take("acknowledged", verdict)?;
+            self.verdicts.record("acknowledged", verdict)?;
         }
         for answer in ready.proposed {
             self.on_proposed(id, answer);
         }
         let verdict = self.on_reads(id, ready.reads);
-        self.verdicts.take("reads", verdict)?;
+        self.verdicts.record("reads", verdict)?;
         for envelope in ready.messages {
             self.send(envelope);
         }
         if ready.snapshot_wanted {
-            self.encode_later(id);
+            self.schedule_snapshot(id);
         }
         Ok(())
     }
@@ -344,29 +344,29 @@ impl World {
         let configuration = log.configuration();
         let changed = log.configuration_index() != before.configuration.0;
         let was_joint = self.history.configuration_before(before).is_joint();
-        let leads = peer.raft.role() == Role::Leader;
+        let is_leader = peer.raft.role() == Role::Leader;
         marks.mark_if(
             Mark::JointEntered,
-            changed && leads && configuration.is_joint(),
+            changed && is_leader && configuration.is_joint(),
         );
-        marks.mark_if(Mark::JointLeft, changed && leads && was_joint);
-        let led = before.role == Role::Leader;
-        let deposed = led && !leads && peer.raft.term() > before.term;
+        marks.mark_if(Mark::JointLeft, changed && is_leader && was_joint);
+        let was_leader = before.role == Role::Leader;
+        let deposed = was_leader && !is_leader && peer.raft.term() > before.term;
         marks.mark_if(Mark::Deposed, deposed);
-        let left = led && !leads && !deposed && !configuration.is_voter(id);
+        let has_retired = was_leader && !is_leader && !deposed && !configuration.is_voter(id);
         marks.mark_if(
             Mark::LeaderRetired,
-            left && log.configuration_index() <= log.commit(),
+            has_retired && log.configuration_index() <= log.commit(),
         );
-        if leads && log.commit() == before.commit && log.commit() < log.last() {
-            let held = |peer| self.history.held(peer).map_or(0, PeerLog::last);
-            let reached = log.commit() + 1;
-            let old = log
-                .term(reached)
+        if is_leader && log.commit() == before.commit && log.commit() < log.last() {
+            let last_index_of = |peer| self.history.peer_log(peer).map_or(0, PeerLog::last);
+            let next_index = log.commit() + 1;
+            let is_of_earlier_term = log
+                .term(next_index)
                 .is_some_and(|term| term < peer.raft.term());
             marks.mark_if(
                 Mark::OwnTermHeld,
-                old && is_quorum(configuration, |peer| held(peer) >= reached),
+                is_of_earlier_term && is_quorum(configuration, |peer| last_index_of(peer) >= next_index),
             );
         }
     }
@@ -391,8 +391,8 @@ impl World {
             self.random_up_to(self.weather.latency_max)
         };
         // An old TimeoutNow does most harm, so delay some.
-        let old_order = self.weather.very_late > 0 && envelope.message == Message::TimeoutNow;
-        if self.chance(self.weather.very_late) || old_order && self.chance(300) {
+        let may_delay_timeout_now = self.weather.very_late > 0 && envelope.message == Message::TimeoutNow;
+        if self.chance(self.weather.very_late) || may_delay_timeout_now && self.chance(300) {
             self.coverage.mark(Mark::VeryLate);
             latency += weather::ELECTION_TIMEOUT.mul_f64(self.rng.random_range(0.5..4.0));
         }
@@ -400,7 +400,7 @@ impl World {
         self.queue.push(self.now + latency, event);
     }
 
-    fn encode_later(&mut self, id: PeerId) {
+    fn schedule_snapshot(&mut self, id: PeerId) {
         self.coverage.mark(Mark::SnapshotWanted);
         let mut delay = Duration::from_micros(50);
         if self.chance(300) {
@@ -417,7 +417,7 @@ impl World {
         };
         let machine = &peer.machine;
         let (index, data) = (machine.applied, machine.store.snapshot().encode());
-        self.step(id, Input::Snapshot { index, data }, Cause::new(Why::Other));
+        self.step(id, Input::Snapshot { index, data }, Cause::new(CauseKind::Other));
     }
 
     /// True with a chance of `per_mille` in a thousand.
@@ -448,7 +448,7 @@ impl World {
     /// Records a violation; the run ends.
     pub(super) fn fail(&mut self, property: &'static str, text: String) {
         self.note(|_| format!("VIOLATED {property}: {text}"));
-        if let Err(violation) = self.verdicts.take(property, Err(text)) {
+        if let Err(violation) = self.verdicts.record(property, Err(text)) {
             self.failure.get_or_insert(violation);
         }
     }
@@ -477,11 +477,11 @@ impl World {
         }
     }
 
-    fn trace_step(&mut self, id: PeerId, before: &Before, what: Option<String>, ready: &Ready) {
+    fn trace_step(&mut self, id: PeerId, before: &Before, input_text: Option<String>, ready: &Ready) {
         let Some(peer) = self.peers.get(&id) else {
             return;
         };
-        for line in trace::step(self.now, &peer.raft, before, what, ready) {
+        for line in trace::step(self.now, &peer.raft, before, input_text, ready) {
             self.write_trace(&line);
         }
     }

@@ -20,14 +20,14 @@ use kagero::store::{Event, Record, Revision};
 use serde_json::Value;
 use tokio::sync::watch;
 
-use crate::clients::watchers::floor;
-use crate::history::epochs::{EpochStart, Fnv, Reach, Stamp, Whole, epoch_of, first_revision};
+use crate::clients::watchers::parse_floor;
+use crate::history::epochs::{EpochStart, Fnv, AppliedProgress, Fingerprint, StoreFingerprints, epoch_of, first_revision};
 use crate::world::World;
 
 /// Key prefix of the objects that clients write and watch.
-pub const WATCHED: &str = "configmaps/default/";
+pub const WATCHED_PREFIX: &str = "configmaps/default/";
 /// Pause before another attempt to watch a replica that refused because it is being replaced.
-const AGAIN_MS: u64 = 50;
+const WATCH_RETRY_DELAY_MS: u64 = 50;
 
 /// The part of a ConfigMap that checkers compare, beside its name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -79,7 +79,7 @@ pub struct Change {
 /// Two replicas applied different changes at the same revision.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{node} and {first} applied different changes at revision {revision}")]
-pub struct Differs {
+pub struct ChangesDiffer {
     /// The revision.
     pub revision: Revision,
     /// The replica that applied it first.
@@ -100,7 +100,7 @@ pub struct AppliedHistory {
     /// The revision after each log entry, by epoch and index; with the lowest term in which a replica was seen there.
     reached: BTreeMap<(u64, Index), (Term, Revision)>,
     /// The newest revision that each process was seen at, by epoch.
-    held: BTreeMap<(u64, PeerId), Revision>,
+    newest_by_process: BTreeMap<(u64, PeerId), Revision>,
     /// First revisions of replicas' histories that began with a snapshot.
     floors: BTreeSet<Revision>,
     /// The newest revision in any response to a client, even if no watched object changed at that revision.
@@ -116,7 +116,7 @@ struct Applied {
     digest: u64,
     changes: Vec<Change>,
     /// All keys that were changed, with their new records.
-    touched: Vec<Touch>,
+    key_changes: Vec<KeyChange>,
     weight: Weight,
 }
 
@@ -146,23 +146,23 @@ impl Weight {
 }
 
 /// A key with its new record; `None` if it was deleted.
-type Touch = (Arc<str>, Option<Stamp>);
+type KeyChange = (Arc<str>, Option<Fingerprint>);
 
 impl AppliedHistory {
     /// Adds changes that a replica applied, all of one revision. Returns whether they are new.
-    pub fn add(&mut self, node: &str, events: &[Event]) -> Result<bool, Differs> {
+    pub fn add(&mut self, node: &str, events: &[Event]) -> Result<bool, ChangesDiffer> {
         let Some(first) = events.first() else {
             return Ok(false);
         };
         let changes = events.iter().filter_map(change).collect();
-        let touch = |event: &Event| (event.key.clone(), event.current.as_ref().map(Stamp::of));
-        let touched = events.iter().map(touch).collect();
+        let key_change = |event: &Event| (event.key.clone(), event.current.as_ref().map(Fingerprint::of));
+        let key_changes = events.iter().map(key_change).collect();
         let weight = Weight::of(events);
         let applied = Applied {
             by: node.to_owned(),
             digest: digest(events),
             changes,
-            touched,
+            key_changes,
             weight,
         };
         self.insert(node, first.revision, applied)
@@ -170,7 +170,7 @@ impl AppliedHistory {
 
     /// Adds one change that a watcher received; a watcher does not see the other changes of that revision. Returns
     /// whether the change is new.
-    pub fn add_shown(&mut self, node: &str, change: Change) -> Result<bool, Differs> {
+    pub fn add_watched_change(&mut self, node: &str, change: Change) -> Result<bool, ChangesDiffer> {
         let mut digest = Fnv::default();
         digest.feed(format!("{change:?}").as_bytes());
         let revision = change.revision;
@@ -178,7 +178,7 @@ impl AppliedHistory {
             by: node.to_owned(),
             digest: digest.0,
             changes: vec![change],
-            touched: Vec::new(),
+            key_changes: Vec::new(),
             weight: Weight::default(),
         };
         self.insert(node, revision, applied)
@@ -189,12 +189,12 @@ impl AppliedHistory {
         node: &str,
         revision: Revision,
         applied: Applied,
-    ) -> Result<bool, Differs> {
+    ) -> Result<bool, ChangesDiffer> {
         if let Some(first) = self.revisions.get(&revision) {
             if first.digest == applied.digest {
                 return Ok(false);
             }
-            return Err(Differs {
+            return Err(ChangesDiffer {
                 revision,
                 first: first.by.clone(),
                 node: node.to_owned(),
@@ -210,14 +210,14 @@ impl AppliedHistory {
         node: &str,
         revision: Revision,
         initial_state: InitialState,
-    ) -> Result<bool, Differs> {
+    ) -> Result<bool, ChangesDiffer> {
         match self.initial_states.get(&revision) {
             None => {
                 self.initial_states.insert(revision, initial_state);
                 Ok(true)
             }
             Some(first) if *first == initial_state => Ok(false),
-            Some(_) => Err(Differs {
+            Some(_) => Err(ChangesDiffer {
                 revision,
                 first: "another".to_owned(),
                 node: node.to_owned(),
@@ -231,19 +231,19 @@ impl AppliedHistory {
         node: &str,
         revision: Revision,
         beginning: EpochStart,
-    ) -> Result<bool, Differs> {
+    ) -> Result<bool, ChangesDiffer> {
         if let Some(first) = self.beginnings.get(&revision)
             && *first != beginning
         {
-            return Err(Differs {
+            return Err(ChangesDiffer {
                 revision,
                 first: "another".to_owned(),
                 node: node.to_owned(),
             });
         }
-        let news = self.add_initial_state(node, revision, beginning.watched.clone())?;
+        let is_new = self.add_initial_state(node, revision, beginning.watched.clone())?;
         self.beginnings.insert(revision, beginning);
-        Ok(news)
+        Ok(is_new)
     }
 
     /// The whole state with which each later epoch began, by its first revision.
@@ -252,11 +252,11 @@ impl AppliedHistory {
     }
 
     /// Records how far a replica had applied its log.
-    pub fn reach(&mut self, reach: Reach) {
-        let entry = (reach.epoch, reach.applied);
-        let known = self.reached.entry(entry);
-        let (term, _) = known.or_insert((reach.term, reach.revision));
-        *term = reach.term.min(*term);
+    pub fn record_progress(&mut self, progress: AppliedProgress) {
+        let entry = (progress.epoch, progress.applied);
+        let slot = self.reached.entry(entry);
+        let (term, _) = slot.or_insert((progress.term, progress.revision));
+        *term = progress.term.min(*term);
     }
 
     /// The last log entry up to `index` that a replica was seen to have applied in a term up to `term`, with its
@@ -264,21 +264,21 @@ impl AppliedHistory {
     pub fn last_applied(&self, epoch: u64, term: Term, index: Index) -> Option<(Index, Revision)> {
         let mut entries = self.reached.range((epoch, 0)..=(epoch, index));
         entries
-            .rfind(|(_, (of, _))| *of <= term)
+            .rfind(|(_, (seen_term, _))| *seen_term <= term)
             .map(|((_, index), (_, revision))| (*index, *revision))
     }
 
     /// Records that a process showed this revision.
-    pub fn hold(&mut self, id: PeerId, revision: Revision) {
-        let held = self.held.entry((epoch_of(revision), id)).or_default();
-        *held = revision.max(*held);
+    pub fn record_process_revision(&mut self, id: PeerId, revision: Revision) {
+        let newest = self.newest_by_process.entry((epoch_of(revision), id)).or_default();
+        *newest = revision.max(*newest);
     }
 
     /// The newest revision of an epoch that a process showed; 0 if it showed none.
     pub fn newest_revision(&self, epoch: u64, incarnation: &str) -> Revision {
-        let of = (epoch, PeerId(u64::MIN))..=(epoch, PeerId(u64::MAX));
-        let mut held = self.held.range(of);
-        held.find(|((_, id), _)| id.to_string() == incarnation)
+        let range = (epoch, PeerId(u64::MIN))..=(epoch, PeerId(u64::MAX));
+        let mut processes = self.newest_by_process.range(range);
+        processes.find(|((_, id), _)| id.to_string() == incarnation)
             .map_or(0, |(_, revision)| *revision)
     }
 
@@ -302,22 +302,22 @@ impl AppliedHistory {
     }
 
     /// The whole store at a revision.
-    pub fn whole_at(&self, revision: Revision) -> Whole {
-        let begun = self.beginnings.range(..=revision).next_back();
-        let (begun, mut whole) = begun.map_or_else(Default::default, |(begun, beginning)| {
-            (*begun, beginning.whole.clone())
+    pub fn store_at(&self, revision: Revision) -> StoreFingerprints {
+        let epoch_start = self.beginnings.range(..=revision).next_back();
+        let (epoch_start, mut store) = epoch_start.map_or_else(Default::default, |(epoch_start, beginning)| {
+            (*epoch_start, beginning.store.clone())
         });
-        for (_, applied) in self.revisions.range(begun..=revision) {
-            touch(&mut whole, &applied.touched);
+        for (_, applied) in self.revisions.range(epoch_start..=revision) {
+            apply_key_changes(&mut store, &applied.key_changes);
         }
-        whole
+        store
     }
 
     /// Turns the store at the previous revision into the store at this one; false if no replica was seen applying it.
-    pub fn advance(&self, whole: &mut Whole, revision: Revision) -> bool {
+    pub fn advance(&self, store: &mut StoreFingerprints, revision: Revision) -> bool {
         let applied = self.revisions.get(&revision);
         applied
-            .map(|applied| touch(whole, &applied.touched))
+            .map(|applied| apply_key_changes(store, &applied.key_changes))
             .is_some()
     }
 
@@ -329,18 +329,18 @@ impl AppliedHistory {
     /// The watched objects at a revision, by name.
     pub fn at(&self, revision: Revision) -> BTreeMap<&str, &State> {
         let initial_state = self.initial_states.range(..=revision).next_back();
-        let (begun, initial_state) = initial_state.unzip();
+        let (epoch_start, initial_state) = initial_state.unzip();
         let initial_state = initial_state.into_iter().flatten();
-        let mut there: BTreeMap<&str, &State> = initial_state
+        let mut objects: BTreeMap<&str, &State> = initial_state
             .map(|(name, state)| (name.as_str(), state))
             .collect();
-        for change in self.changes(begun.copied().unwrap_or_default(), revision) {
+        for change in self.changes(epoch_start.copied().unwrap_or_default(), revision) {
             match &change.current {
-                Some(state) => there.insert(&change.name, state),
-                None => there.remove(change.name.as_str()),
+                Some(state) => objects.insert(&change.name, state),
+                None => objects.remove(change.name.as_str()),
             };
         }
-        there
+        objects
     }
 
     /// The changes of watched objects after one revision and up to another, in order.
@@ -363,8 +363,8 @@ impl AppliedHistory {
         let mut gaps = Vec::new();
         let mut last = 0;
         for revision in self.revisions.keys() {
-            let begun = revision - 1;
-            let is_epoch_start = begun > last && self.initial_states.contains_key(&begun);
+            let epoch_start = revision - 1;
+            let is_epoch_start = epoch_start > last && self.initial_states.contains_key(&epoch_start);
             if *revision != last + 1 && !is_epoch_start {
                 gaps.push((last, *revision));
             }
@@ -385,11 +385,11 @@ impl AppliedHistory {
     }
 }
 
-fn touch(whole: &mut Whole, touched: &[Touch]) {
-    for (key, stamp) in touched {
-        match stamp {
-            Some(stamp) => whole.insert(key.clone(), *stamp),
-            None => whole.remove(key),
+fn apply_key_changes(store: &mut StoreFingerprints, key_changes: &[KeyChange]) {
+    for (key, fingerprint) in key_changes {
+        match fingerprint {
+            Some(fingerprint) => store.insert(key.clone(), *fingerprint),
+            None => store.remove(key),
         };
     }
 }
@@ -404,7 +404,7 @@ pub(crate) fn state(record: &Record) -> State {
 }
 
 fn change(event: &Event) -> Option<Change> {
-    let name = event.key.strip_prefix(WATCHED)?;
+    let name = event.key.strip_prefix(WATCHED_PREFIX)?;
     Some(Change {
         revision: event.revision,
         name: name.to_owned(),
@@ -436,34 +436,34 @@ pub(crate) async fn tap(
     world: World,
     node: String,
     watch: Recipient<Watch>,
-    known: watch::Receiver<Option<ClusterView>>,
+    cluster_view: watch::Receiver<Option<ClusterView>>,
 ) {
-    let initial_states = tap_initial_states(&world, &node, known.clone());
-    tokio::join!(tap_changes(&world, &node, watch, known), initial_states);
+    let initial_states = tap_initial_states(&world, &node, cluster_view.clone());
+    tokio::join!(tap_changes(&world, &node, watch, cluster_view), initial_states);
 }
 
 async fn tap_initial_states(
     world: &World,
     node: &str,
-    mut known: watch::Receiver<Option<ClusterView>>,
+    mut cluster_view: watch::Receiver<Option<ClusterView>>,
 ) {
     loop {
         if let Some(ClusterView {
             view, soft_state, ..
-        }) = &*known.borrow_and_update()
+        }) = &*cluster_view.borrow_and_update()
         {
             let epoch = soft_state.cluster.epoch;
-            let begun = first_revision(epoch);
-            if begun > 0 && view.revision() == begun {
+            let epoch_start = first_revision(epoch);
+            if epoch_start > 0 && view.revision() == epoch_start {
                 let beginning = EpochStart::of(view, epoch);
-                match world.applied_history().begin(node, begun, beginning) {
+                match world.applied_history().begin(node, epoch_start, beginning) {
                     Ok(true) => world.count("cluster: epoch begun", 1),
                     Ok(false) => {}
-                    Err(differs) => world.report_broken(differs.to_string()),
+                    Err(error) => world.report_broken(error.to_string()),
                 }
             }
         }
-        if known.changed().await.is_err() {
+        if cluster_view.changed().await.is_err() {
             return;
         }
     }
@@ -473,66 +473,66 @@ async fn tap_changes(
     world: &World,
     node: &str,
     watch: Recipient<Watch>,
-    mut known: watch::Receiver<Option<ClusterView>>,
+    mut cluster_view: watch::Receiver<Option<ClusterView>>,
 ) {
     loop {
-        let at = |known: &Option<ClusterView>| {
-            let known = known.as_ref()?;
-            let begun = first_revision(known.soft_state.cluster.epoch);
-            Some([begun, known.view.revision()])
+        let start_revisions = |cluster_view: &Option<ClusterView>| {
+            let cluster_view = cluster_view.as_ref()?;
+            let epoch_start = first_revision(cluster_view.soft_state.cluster.epoch);
+            Some([epoch_start, cluster_view.view.revision()])
         };
-        let Ok(Some(from)) = known
+        let Ok(Some(starts)) = cluster_view
             .wait_for(Option::is_some)
             .await
-            .map(|known| at(&known))
+            .map(|cluster_view| start_revisions(&cluster_view))
         else {
             return;
         };
         // The history of a replica that was there from the start reaches back to the epoch's beginning; one that
         // received a snapshot begins later. In that case ask again at once, without a pause: the process may end a
         // moment later, and a client may already know where its history begins.
-        let mut opened = false;
-        for after in from {
+        let mut is_opened = false;
+        for after in starts {
             let prefix = String::new();
             match watch.send(Watch { prefix, after }).await {
                 Ok(Ok(mut subscription)) => {
-                    opened = true;
-                    record(world, node, &subscription.backlog);
+                    is_opened = true;
+                    record_events(world, node, &subscription.backlog);
                     while let Some(batch) = subscription.events.recv().await {
-                        record(world, node, &batch);
+                        record_events(world, node, &batch);
                     }
                     break;
                 }
                 Ok(Err(status)) => {
-                    if let Some(floor) = floor(&status.message) {
+                    if let Some(floor) = parse_floor(&status.message) {
                         world.applied_history().add_floor(floor);
                     }
                 }
                 Err(_) => return,
             }
         }
-        if !opened {
-            tokio::time::sleep(std::time::Duration::from_millis(AGAIN_MS)).await;
+        if !is_opened {
+            tokio::time::sleep(std::time::Duration::from_millis(WATCH_RETRY_DELAY_MS)).await;
         }
     }
 }
 
-fn record(world: &World, node: &str, events: &[Event]) {
+fn record_events(world: &World, node: &str, events: &[Event]) {
     for transaction in events.chunk_by(|one, next| one.revision == next.revision) {
         match world.applied_history().add(node, transaction) {
-            Ok(true) => transaction.iter().for_each(|event| cover(world, event)),
+            Ok(true) => transaction.iter().for_each(|event| count_event(world, event)),
             Ok(false) => {}
-            Err(differs) => world.report_broken(differs.to_string()),
+            Err(error) => world.report_broken(error.to_string()),
         }
     }
 }
 
 /// Counts created, deleted and changed pods and nodes in the coverage.
-fn cover(world: &World, event: &Event) {
+fn count_event(world: &World, event: &Event) {
     let ready = |record: &Option<Record>| {
         let node: Value = serde_json::from_slice(&record.as_ref()?.value).ok()?;
         let conditions = node["status"]["conditions"].as_array()?;
-        let ready = conditions.iter().find(|one| one["type"] == "Ready")?;
+        let ready = conditions.iter().find(|condition| condition["type"] == "Ready")?;
         Some(ready["status"] == "True")
     };
     match event.key.split('/').next() {

@@ -10,16 +10,16 @@ use kagero::store::{Record, Revision, View};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::history::applied::{InitialState, WATCHED, state};
+use crate::history::applied::{InitialState, WATCHED_PREFIX, state};
 
 /// Number of low bits of a revision, below its epoch, as the store documents them.
 const EPOCH_BITS: u32 = 40;
 /// Key prefix, followed by an epoch. The value is the last revision that is certainly in the epoch's initial state.
-const BEGAN: &str = "kagero-generation-began/";
+const EPOCH_BEGAN_PREFIX: &str = "kagero-generation-began/";
 /// Key prefix, followed by a node's name. The value lists the pods that were bound to the node when an epoch began.
-const KNOWN_PODS: &str = "kagero-known-pods/";
+const KNOWN_PODS_PREFIX: &str = "kagero-known-pods/";
 /// Key prefix of the recovery and restore records, followed by their kind and epoch.
-const RECORD: &str = "configmaps/kube-system/kagero-";
+const RECORD_PREFIX: &str = "configmaps/kube-system/kagero-";
 
 /// The first revision of an epoch.
 pub fn first_revision(epoch: u64) -> Revision {
@@ -33,14 +33,14 @@ pub fn epoch_of(revision: Revision) -> u64 {
 
 /// Fingerprint of a key's record. It changes with every change of the key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Stamp {
+pub struct Fingerprint {
     /// The revision of its last change.
     pub changed: Revision,
     /// Hash of the whole record.
     pub digest: u64,
 }
 
-impl Stamp {
+impl Fingerprint {
     /// The fingerprint of a record.
     pub fn of(record: &Record) -> Self {
         let mut hash = Fnv::default();
@@ -56,7 +56,7 @@ impl Stamp {
 }
 
 /// Everything that a store holds, by key.
-pub type Whole = BTreeMap<Arc<str>, Stamp>;
+pub type StoreFingerprints = BTreeMap<Arc<str>, Fingerprint>;
 
 /// How an epoch began, as the product recorded it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,7 +71,7 @@ pub enum Origin {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EpochStart {
     /// The whole store.
-    pub whole: Whole,
+    pub store: StoreFingerprints,
     /// The objects that clients watch.
     pub watched: InitialState,
     /// The epoch's records; there must be one.
@@ -85,13 +85,13 @@ impl EpochStart {
     pub fn of(view: &View, epoch: u64) -> Self {
         let restore = record(view, "restore", epoch).map(Origin::Restore);
         let recovery = record(view, "recovery", epoch).map(Origin::Recovery);
-        let began = view.get(&format!("{BEGAN}{epoch}"));
-        let watched = view.range(WATCHED);
-        let name = |key: &str| key.strip_prefix(WATCHED).map(str::to_owned);
+        let began = view.get(&format!("{EPOCH_BEGAN_PREFIX}{epoch}"));
+        let watched = view.range(WATCHED_PREFIX);
+        let name = |key: &str| key.strip_prefix(WATCHED_PREFIX).map(str::to_owned);
         Self {
-            whole: view
+            store: view
                 .range("")
-                .map(|(key, record)| (Arc::from(key), Stamp::of(record)))
+                .map(|(key, record)| (Arc::from(key), Fingerprint::of(record)))
                 .collect(),
             watched: watched
                 .filter_map(|(key, record)| Some((name(key)?, state(record))))
@@ -103,23 +103,23 @@ impl EpochStart {
 }
 
 fn record<R: DeserializeOwned>(view: &View, kind: &str, epoch: u64) -> Option<R> {
-    let key = format!("{RECORD}{kind}-{epoch}");
+    let key = format!("{RECORD_PREFIX}{kind}-{epoch}");
     let object: Value = serde_json::from_slice(&view.get(&key)?.value).ok()?;
     serde_json::from_str(object["data"]["record.json"].as_str()?).ok()
 }
 
 /// Whether an epoch writes this key itself at its first revision: its records, and the nodes' known pods.
-pub fn is_own(key: &str, epoch: u64) -> bool {
-    let record = |kind| key == format!("{RECORD}{kind}-{epoch}");
-    key.starts_with(KNOWN_PODS)
-        || key == format!("{BEGAN}{epoch}")
+pub fn is_written_at_epoch_start(key: &str, epoch: u64) -> bool {
+    let record = |kind| key == format!("{RECORD_PREFIX}{kind}-{epoch}");
+    key.starts_with(KNOWN_PODS_PREFIX)
+        || key == format!("{EPOCH_BEGAN_PREFIX}{epoch}")
         || record("restore")
         || record("recovery")
 }
 
 /// How far a replica had applied its log at some moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Reach {
+pub struct AppliedProgress {
     /// The replica's epoch.
     pub epoch: u64,
     /// An upper bound of the term.

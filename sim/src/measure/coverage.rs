@@ -33,7 +33,7 @@ impl Coverage {
 
     /// Resets all counts of a group.
     pub fn forget(&mut self, group: &str) {
-        self.0.retain(|name, _| !is_of(name, group));
+        self.0.retain(|name, _| !is_in_group(name, group));
     }
 
     /// Adds all counts of another run.
@@ -54,19 +54,19 @@ impl Coverage {
 
     /// Those of the given names whose count is zero.
     pub fn missing<'a>(&self, names: impl IntoIterator<Item = &'a str>) -> Vec<&'a str> {
-        let missing = |name: &&str| self.of(name) == 0;
-        names.into_iter().filter(missing).collect()
+        let is_missing = |name: &&str| self.of(name) == 0;
+        names.into_iter().filter(is_missing).collect()
     }
 
     /// The sum of a group's counts.
     pub fn sum(&self, group: &str) -> u64 {
-        let counts = self.iter().filter(|(name, _)| is_of(name, group));
+        let counts = self.iter().filter(|(name, _)| is_in_group(name, group));
         counts.map(|(_, count)| count).sum()
     }
 }
 
-fn is_of(name: &str, group: &str) -> bool {
-    name.split_once(": ").is_some_and(|(of, _)| of == group)
+fn is_in_group(name: &str, group: &str) -> bool {
+    name.split_once(": ").is_some_and(|(prefix, _)| prefix == group)
 }
 
 /// Counts events from a given moment on, although each process counts from its own start.
@@ -104,9 +104,9 @@ impl Since {
 
 impl fmt::Display for Coverage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let widest = self.0.keys().map(String::len).max().unwrap_or_default();
+        let name_width = self.0.keys().map(String::len).max().unwrap_or_default();
         for (name, count) in &self.0 {
-            writeln!(f, "  {name:<widest$} {count:>10}")?;
+            writeln!(f, "  {name:<name_width$} {count:>10}")?;
         }
         Ok(())
     }

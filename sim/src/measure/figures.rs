@@ -84,7 +84,7 @@ impl Figures {
     /// Adds a time.
     pub fn time(&mut self, figure: Figure, took: Duration) {
         debug_assert_eq!(figure.unit(), Unit::Milliseconds);
-        let millis = u64::try_from(took.as_millis()).expect("hours fit");
+        let millis = u64::try_from(took.as_millis()).expect("the milliseconds of a run fit into a u64");
         self.0.entry(figure).or_default().push(millis);
     }
 
@@ -130,8 +130,8 @@ mod tests {
     #[test]
     fn percentiles_are_samples_by_rank() {
         let samples: Vec<u64> = (1..=200).rev().collect();
-        let of = distribution(&samples).unwrap();
-        assert_eq!((of.p50, of.p99, of.max), (100, 198, 200));
+        let many = distribution(&samples).unwrap();
+        assert_eq!((many.p50, many.p99, many.max), (100, 198, 200));
         let one = distribution(&[7]).unwrap();
         assert_eq!((one.samples, one.p50, one.p99, one.max), (1, 7, 7, 7));
         assert_eq!(distribution(&[]), None);

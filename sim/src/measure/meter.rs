@@ -24,12 +24,12 @@ pub(crate) struct Meter {
     figures: Figures,
     outages: Vec<Outage>,
     /// Since when fewer voters than wanted are alive.
-    degraded: Option<Duration>,
+    degraded_since: Option<Duration>,
     started: BTreeMap<PeerId, Duration>,
     acknowledged: BTreeMap<Revision, Duration>,
     /// The highest epoch and term known at any death.
     newest: LeaderTerm,
-    disaster: Option<Duration>,
+    disaster_at: Option<Duration>,
 }
 
 /// A time in which no write is served.
@@ -38,7 +38,7 @@ struct Outage {
     figure: Figure,
     since: Duration,
     /// Only a leader with a later epoch or term ends the outage.
-    past: LeaderTerm,
+    failed_term: LeaderTerm,
     /// The store's revision when such a leader began; only a later write ends the outage.
     leads_after: Option<Revision>,
 }
@@ -71,7 +71,7 @@ impl Meter {
 
     /// Whether [`Meter::observe`] must be called after each step.
     pub(crate) fn is_waiting(&self) -> bool {
-        self.degraded.is_some() || !self.outages.is_empty()
+        self.degraded_since.is_some() || !self.outages.is_empty()
     }
 
     /// Whether an acknowledged write could end an outage.
@@ -92,7 +92,7 @@ impl Meter {
         };
         self.newest = self.newest.max(term(newest));
         if newest.configuration.voters.contains(&id) {
-            self.degraded.get_or_insert(now);
+            self.degraded_since.get_or_insert(now);
         }
         if newest.leads && newest.id == id {
             self.begin(Figure::Failover, now, term(newest));
@@ -101,7 +101,7 @@ impl Meter {
 
     /// Records that a disaster happens now; lost writes are counted only after one.
     pub(crate) fn on_disaster(&mut self, now: Duration) {
-        self.disaster.get_or_insert(now);
+        self.disaster_at.get_or_insert(now);
     }
 
     /// Starts to measure a recovery. Call it when all preconditions of the recovery are met.
@@ -111,12 +111,12 @@ impl Meter {
         self.begin(Figure::RecoveryTime, now, (epoch, Term::MAX));
     }
 
-    fn begin(&mut self, figure: Figure, since: Duration, past: LeaderTerm) {
+    fn begin(&mut self, figure: Figure, since: Duration, failed_term: LeaderTerm) {
         self.outages.retain(|outage| outage.figure != figure);
         self.outages.push(Outage {
             figure,
             since,
-            past,
+            failed_term,
             leads_after: None,
         });
     }
@@ -126,11 +126,11 @@ impl Meter {
         self.acknowledged.insert(revision, now);
         let figures = &mut self.figures;
         self.outages.retain(|outage| {
-            let served = outage.leads_after.is_some_and(|after| revision > after);
-            if served {
+            let is_served = outage.leads_after.is_some_and(|after| revision > after);
+            if is_served {
                 figures.time(outage.figure, now.saturating_sub(outage.since));
             }
-            !served
+            !is_served
         });
     }
 
@@ -146,34 +146,34 @@ impl Meter {
             return;
         };
         for outage in &mut self.outages {
-            if term(soft_state) > outage.past {
+            if term(soft_state) > outage.failed_term {
                 outage.leads_after.get_or_insert(revision);
             }
         }
         let configuration = &soft_state.configuration;
         let voters = &configuration.voters;
-        let full = voters.len() == voters_wanted
+        let has_all_voters = voters.len() == voters_wanted
             && configuration.outgoing.is_empty()
             && voters.is_subset(alive);
-        let Some(since) = self.degraded.filter(|_| full) else {
+        let Some(since) = self.degraded_since.filter(|_| has_all_voters) else {
             return;
         };
-        self.degraded = None;
+        self.degraded_since = None;
         let starts = voters.iter().filter_map(|id| self.started.get(id));
-        let complete = starts.copied().fold(since, Duration::max);
+        let last_start = starts.copied().fold(since, Duration::max);
         let took = |from: Duration| now.saturating_sub(from);
         self.figures.time(Figure::FullRedundancy, took(since));
-        self.figures.time(Figure::Replacement, took(complete));
+        self.figures.time(Figure::Replacement, took(last_start));
     }
 
     /// Adds the recovery point and the number of lost writes, if there was a disaster.
     pub(crate) fn on_loss(&mut self, lost: &[Revision]) {
-        let Some(disaster) = self.disaster else {
+        let Some(disaster_at) = self.disaster_at else {
             return;
         };
         let acknowledged = lost.iter().filter_map(|lost| self.acknowledged.get(lost));
-        let oldest = acknowledged.min().copied().unwrap_or(disaster);
-        let age = disaster.saturating_sub(oldest);
+        let oldest = acknowledged.min().copied().unwrap_or(disaster_at);
+        let age = disaster_at.saturating_sub(oldest);
         self.figures.time(Figure::RecoveryPoint, age);
         self.figures.count(Figure::LostWrites, lost.len());
     }
@@ -212,7 +212,7 @@ mod tests {
 
     fn measured(meter: &Meter) -> Vec<(Figure, u64)> {
         let all = meter.figures().distributions();
-        all.map(|(figure, of)| (figure, of.max)).collect()
+        all.map(|(figure, distribution)| (figure, distribution.max)).collect()
     }
 
     #[test]
@@ -228,7 +228,7 @@ mod tests {
         let new = soft_state(2, 4, true, &[1, 2, 3]);
         meter.observe(at(1_600), &[(&new, 10)], &alive(&[2, 3]), 3);
         meter.on_acknowledged(at(1_610), 10);
-        assert_eq!(measured(&meter), [], "the last of the old leader's");
+        assert_eq!(measured(&meter), [], "the old leader committed this write");
         meter.on_acknowledged(at(1_640), 11);
         meter.on_acknowledged(at(1_700), 12);
         assert_eq!(measured(&meter), [(Figure::Failover, 640)]);
@@ -261,7 +261,7 @@ mod tests {
         after.term = 9;
         meter.observe(at(2_100), &[(&after, 9)], &alive(&[1]), 3);
         meter.on_acknowledged(at(2_150), 10);
-        assert_eq!(measured(&meter), [], "the same epoch");
+        assert_eq!(measured(&meter), [], "a write in the same epoch ends no recovery");
         after.cluster.epoch = 1;
         meter.observe(at(2_200), &[(&after, 1 << 40)], &alive(&[1]), 3);
         meter.on_acknowledged(at(2_250), (1 << 40) + 1);

@@ -68,7 +68,7 @@ impl Trace {
     }
 
     /// Sets a host's columns from its Raft state; `None` if it has no replica.
-    pub fn stands(&self, host: &str, soft_state: Option<(&SoftState, (u64, u64))>) {
+    pub fn set_columns(&self, host: &str, soft_state: Option<(&SoftState, (u64, u64))>) {
         self.with(|lines| {
             let Some((soft_state, (commit, applied))) = soft_state else {
                 lines.columns.remove(host);
@@ -112,7 +112,7 @@ struct Recorder {
 
 impl Recorder {
     /// Whether to record this: the program's own events, and turmoil's span around each host's turn.
-    fn wants(&self, metadata: &Metadata<'_>) -> bool {
+    fn should_record(&self, metadata: &Metadata<'_>) -> bool {
         if metadata.is_span() {
             return metadata.name() == "node";
         }
@@ -129,7 +129,7 @@ where
 {
     // Disabled events are not even formatted: turmoil, tokio and hyper log far more than the program under test.
     fn register_callsite(&self, metadata: &'static Metadata<'static>) -> Interest {
-        if self.wants(metadata) {
+        if self.should_record(metadata) {
             Interest::always()
         } else {
             Interest::never()
@@ -137,7 +137,7 @@ where
     }
 
     fn enabled(&self, metadata: &Metadata<'_>, _: Context<'_, S>) -> bool {
-        self.wants(metadata)
+        self.should_record(metadata)
     }
 
     fn on_new_span(&self, attributes: &Attributes<'_>, id: &Id, context: Context<'_, S>) {

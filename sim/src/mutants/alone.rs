@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use crate::core::checkers::PROPERTIES;
 
 /// Pairs of a property and a mutant that was made for it: the property must find it alone.
-pub(super) const MEANT: &[(&str, &str)] = &[
+pub(super) const TARGETED_MUTANTS: &[(&str, &str)] = &[
     ("acknowledged", "leader_gives_up_its_end"),
     ("append_only", "leader_gives_up_its_end"),
     ("bounds", "log_never_compacted"),
@@ -33,26 +33,26 @@ pub(super) const MEANT: &[(&str, &str)] = &[
 ];
 
 /// Properties that find no mutant alone, each with the reason why that is acceptable.
-pub(super) const SILENT: &[(&str, &str)] = &[];
+pub(super) const EXEMPT_PROPERTIES: &[(&str, &str)] = &[];
 
 /// After how many seeds each property found a mutant.
 pub(super) type Found = BTreeMap<String, u64>;
 
 /// What each property found, over all mutants.
 #[derive(Debug, Default)]
-pub(super) struct Alone {
+pub(super) struct FindingsByProperty {
     by_property: BTreeMap<String, Vec<(&'static str, u64)>>,
     missed: Vec<String>,
 }
 
 /// The properties that must find this mutant.
-pub(super) fn meant_to_find(mutant: &str) -> impl Iterator<Item = &'static str> {
-    let of = MEANT.iter().filter(move |(_, name)| *name == mutant);
-    of.map(|(property, _)| *property)
+pub(super) fn targeted_properties(mutant: &str) -> impl Iterator<Item = &'static str> {
+    let pairs = TARGETED_MUTANTS.iter().filter(move |(_, name)| *name == mutant);
+    pairs.map(|(property, _)| *property)
 }
 
 /// Parses the probe's output; `None` if the probe died.
-pub(super) fn read(output: &str) -> Option<Found> {
+pub(super) fn parse_probe_output(output: &str) -> Option<Found> {
     let lines = output.trim().strip_suffix("ended")?.lines();
     let lines = lines.filter(|line| !line.is_empty());
     lines
@@ -64,7 +64,7 @@ pub(super) fn read(output: &str) -> Option<Found> {
 }
 
 /// Formats the results for a cell of the table.
-pub(super) fn cell(found: &Found) -> String {
+pub(super) fn format_cell(found: &Found) -> String {
     let mut found: Vec<_> = found.iter().collect();
     found.sort_by_key(|(_, seed)| **seed);
     let words = found
@@ -73,14 +73,14 @@ pub(super) fn cell(found: &Found) -> String {
     words.collect::<Vec<_>>().join(", ")
 }
 
-impl Alone {
+impl FindingsByProperty {
     /// Adds the results of one mutant.
     pub(super) fn add(&mut self, mutant: &'static str, found: &Found) {
         for (property, seed) in found {
-            let by = self.by_property.entry(property.clone()).or_default();
-            by.push((mutant, *seed));
+            let mutants = self.by_property.entry(property.clone()).or_default();
+            mutants.push((mutant, *seed));
         }
-        for property in meant_to_find(mutant).filter(|property| !found.contains_key(*property)) {
+        for property in targeted_properties(mutant).filter(|property| !found.contains_key(*property)) {
             self.missed.push(format!(
                 "{property} did not find {mutant}, which was made for it"
             ));
@@ -108,15 +108,15 @@ impl Alone {
     }
 
     /// Lists the mutants that properties should have found but did not. `all` is true if every mutant was run.
-    pub(super) fn failures(&self, all: bool) -> Vec<String> {
+    pub(super) fn failures(&self, has_run_all: bool) -> Vec<String> {
         let mut failures = self.missed.clone();
-        let silent = |property: &str| SILENT.iter().any(|(name, _)| *name == property);
+        let is_exempt = |property: &str| EXEMPT_PROPERTIES.iter().any(|(name, _)| *name == property);
         for property in PROPERTIES {
             let found = self.by_property.contains_key(property);
-            if all && !found && !silent(property) {
+            if has_run_all && !found && !is_exempt(property) {
                 failures.push(format!("{property} finds no mutant alone"));
             }
-            if found && silent(property) {
+            if found && is_exempt(property) {
                 failures.push(format!("{property} finds mutants and is said to find none"));
             }
         }
@@ -131,29 +131,29 @@ mod tests {
 
     #[test]
     fn every_property_has_a_mutant_or_a_reason() {
-        for (property, mutant) in MEANT {
+        for (property, mutant) in TARGETED_MUTANTS {
             assert!(PROPERTIES.contains(property), "{property}");
             assert!(all().any(|known| known.name == *mutant), "{mutant}");
         }
         for property in PROPERTIES {
-            let named = MEANT
+            let is_listed = TARGETED_MUTANTS
                 .iter()
-                .chain(SILENT)
+                .chain(EXEMPT_PROPERTIES)
                 .any(|(name, _)| *name == property);
-            assert!(named, "{property}");
+            assert!(is_listed, "{property}");
         }
     }
 
     #[test]
     fn a_property_that_finds_nothing_is_reported() {
-        let found = read("votes 3\nelection_safety 7\nended\n").expect("well formed");
-        assert_eq!(cell(&found), "votes 3, election_safety 7");
-        assert_eq!(read("votes 3\n"), None, "the probe died");
-        let mut alone = Alone::default();
+        let found = parse_probe_output("votes 3\nelection_safety 7\nended\n").expect("well formed");
+        assert_eq!(format_cell(&found), "votes 3, election_safety 7");
+        assert_eq!(parse_probe_output("votes 3\n"), None, "the probe died");
+        let mut alone = FindingsByProperty::default();
         alone.add("double_vote", &found);
         assert!(alone.failures(false).is_empty());
         let failures = alone.failures(true);
-        assert_eq!(failures.len(), PROPERTIES.len() - 2 - SILENT.len());
+        assert_eq!(failures.len(), PROPERTIES.len() - 2 - EXEMPT_PROPERTIES.len());
         alone.add("no_pre_vote", &found);
         let expected = "pre_votes did not find no_pre_vote, which was made for it";
         assert_eq!(alone.failures(false), [expected]);

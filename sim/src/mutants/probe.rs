@@ -15,23 +15,23 @@ use std::sync::atomic::Ordering;
 fn main() {
     let mut arguments = std::env::args().skip(1);
     let mut number = || arguments.next().and_then(|budget| budget.parse().ok());
-    let budget: u64 = number().expect("the gate gives a budget");
+    let budget: u64 = number().expect("run.rs passes a budget");
     match arguments.next().as_deref() {
-        None => first(budget),
+        None => find_first_failure(budget),
         Some("--only") => {
-            let property = arguments.next().expect("the gate names a property");
-            only(budget, &property);
+            let property = arguments.next().expect("run.rs passes a property");
+            find_with_property(budget, &property);
         }
         Some("--alone") => {
-            let least = arguments.next().and_then(|least| least.parse().ok());
-            let meant: Vec<String> = arguments.collect();
-            alone(budget, least.expect("the gate says how many at least"), &meant);
+            let seeds_min = arguments.next().and_then(|seeds_min| seeds_min.parse().ok());
+            let targeted: Vec<String> = arguments.collect();
+            find_per_property(budget, seeds_min.expect("run.rs passes the minimum number of seeds"), &targeted);
         }
-        Some(other) => panic!("the gate does not say {other}"),
+        Some(other) => panic!("unknown argument {other}"),
     }
 }
 
-fn first(budget: u64) {
+fn find_first_failure(budget: u64) {
     for seed in 1..=budget {
         if let Some(failure) = core::play(seed, None).failure {
             let violation = failure.violation;
@@ -43,10 +43,10 @@ fn first(budget: u64) {
     println!("held");
 }
 
-fn only(budget: u64, property: &str) {
+fn find_with_property(budget: u64, property: &str) {
     kagero::ASSERTING.store(false, Ordering::Relaxed);
     for seed in 1..=budget {
-        let broken = core::play_on(seed);
+        let broken = core::play_to_end(seed);
         if let Some(violation) = broken.iter().find(|broken| broken.property == property) {
             let text = violation.text.replace('\n', " ");
             println!("caught {seed} {property} {text}");
@@ -56,15 +56,16 @@ fn only(budget: u64, property: &str) {
     println!("held");
 }
 
-/// Runs at least `least` seeds, and continues up to `budget` until all properties in `meant` have found the mutant.
-fn alone(budget: u64, least: u64, meant: &[String]) {
+/// Runs at least `seeds_min` seeds, and continues up to `budget` until all properties in `targeted` have found the
+/// mutant.
+fn find_per_property(budget: u64, seeds_min: u64, targeted: &[String]) {
     kagero::ASSERTING.store(false, Ordering::Relaxed);
     let mut found = BTreeMap::new();
     for seed in 1..=budget {
-        for violation in core::play_on(seed) {
+        for violation in core::play_to_end(seed) {
             found.entry(violation.property).or_insert(seed);
         }
-        if seed >= least && meant.iter().all(|meant| found.contains_key(meant.as_str())) {
+        if seed >= seeds_min && targeted.iter().all(|targeted| found.contains_key(targeted.as_str())) {
             break;
         }
     }

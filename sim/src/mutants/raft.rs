@@ -16,7 +16,7 @@ const MEMBERSHIP_PLAN: &str = "src/raft/membership_plan.rs";
 const TRANSFER: &str = "src/raft/transfer.rs";
 const FAULTS: &str = "sim/src/core/faults.rs";
 
-const fn one(
+const fn mutant(
     name: &'static str,
     about: &'static str,
     budget: u64,
@@ -32,7 +32,7 @@ const fn one(
 
 /// All mutants of the consensus core.
 pub const MUTANTS: &[Mutant] = &[
-    one(
+    mutant(
         "double_vote",
         "votes for everybody who asks in a term",
         200,
@@ -42,7 +42,7 @@ pub const MUTANTS: &[Mutant] = &[
             "let free = true;",
         )],
     ),
-    one(
+    mutant(
         "votes_for_shorter_log",
         "a vote does not ask for an up-to-date log",
         500,
@@ -52,7 +52,7 @@ pub const MUTANTS: &[Mutant] = &[
             "let granted = free;",
         )],
     ),
-    one(
+    mutant(
         "forgets_vote",
         "stepping down within a term forgets the vote",
         5_000,
@@ -62,7 +62,7 @@ pub const MUTANTS: &[Mutant] = &[
             "            self.refuse_readers();\n            self.vote = None;\n            self.role = RoleState::Follower;",
         )],
     ),
-    one(
+    mutant(
         "no_pre_vote",
         "stands for election without asking first",
         50,
@@ -72,7 +72,7 @@ pub const MUTANTS: &[Mutant] = &[
             "            self.campaign(false);",
         )],
     ),
-    one(
+    mutant(
         "no_check_quorum",
         "a leader that hears nobody leads on",
         500,
@@ -82,13 +82,13 @@ pub const MUTANTS: &[Mutant] = &[
             "if false {",
         )],
     ),
-    one(
+    mutant(
         "half_is_a_majority",
         "two of four decide",
         500,
         &[(QUORUM, "    voters / 2 + 1", "    voters.div_ceil(2)")],
     ),
-    one(
+    mutant(
         "joint_half_votes",
         "an election in a joint configuration asks the new half only",
         5_000,
@@ -98,7 +98,7 @@ pub const MUTANTS: &[Mutant] = &[
             "",
         )],
     ),
-    one(
+    mutant(
         "joint_half_commits",
         "a joint configuration commits by its new half only",
         2_000,
@@ -108,7 +108,7 @@ pub const MUTANTS: &[Mutant] = &[
             "            reached",
         )],
     ),
-    one(
+    mutant(
         "learners_count",
         "learners' acknowledgements count",
         1_000,
@@ -118,7 +118,7 @@ pub const MUTANTS: &[Mutant] = &[
             "        let all: BTreeSet<PeerId> = self.voters.union(&self.learners).copied().collect();\n        let reached = reached(&all, &matched);",
         )],
     ),
-    one(
+    mutant(
         "no_own_term_rule",
         "commits an earlier term's entry by counting copies",
         2_000,
@@ -128,7 +128,7 @@ pub const MUTANTS: &[Mutant] = &[
             "let news = reached > self.log.commit();",
         )],
     ),
-    one(
+    mutant(
         "commits_beyond_matched",
         "a follower commits what it was not shown to agree",
         5_000,
@@ -138,7 +138,7 @@ pub const MUTANTS: &[Mutant] = &[
             "            .commit_to(commit.min(self.log.last()).max(self.log.commit()));",
         )],
     ),
-    one(
+    mutant(
         "told_beyond_acknowledged",
         "a leader calls committed what a follower was sent, not what it has",
         500,
@@ -148,7 +148,7 @@ pub const MUTANTS: &[Mutant] = &[
             "let index = commit.min(self.progress.next - 1);",
         )],
     ),
-    one(
+    mutant(
         "counts_sent_as_held",
         "what was sent counts as acknowledged",
         100,
@@ -158,7 +158,7 @@ pub const MUTANTS: &[Mutant] = &[
             "                self.next = last + 1;\n                self.matched = last;\n            }",
         )],
     ),
-    one(
+    mutant(
         "accepts_conflicting_prev",
         "an append's predecessor need only exist",
         5_000,
@@ -168,7 +168,7 @@ pub const MUTANTS: &[Mutant] = &[
             "if self.log.term(prev).is_none() && prev >= self.log.commit() {",
         )],
     ),
-    one(
+    mutant(
         "old_append_shortens_log",
         "an append that came late cuts off what came after it",
         500,
@@ -178,7 +178,7 @@ pub const MUTANTS: &[Mutant] = &[
             "            self.admit(entry);\n        }\n        if matched >= self.commit.max(self.base) && matched < self.last() {\n            self.truncate_from(matched + 1);\n        }\n        matched\n",
         )],
     ),
-    one(
+    mutant(
         "replaces_committed",
         "a peer with any log may lead, and its followers give up what is committed",
         1_000,
@@ -195,7 +195,7 @@ pub const MUTANTS: &[Mutant] = &[
             ),
         ],
     ),
-    one(
+    mutant(
         "stale_term_accepted",
         "messages of earlier terms are heeded",
         200,
@@ -205,7 +205,7 @@ pub const MUTANTS: &[Mutant] = &[
             "Ordering::Less => self.on_message(envelope),",
         )],
     ),
-    one(
+    mutant(
         "later_term_ignored",
         "a later term is not taken over",
         200,
@@ -215,7 +215,7 @@ pub const MUTANTS: &[Mutant] = &[
             "                if changes_term && envelope.term == 0 {",
         )],
     ),
-    one(
+    mutant(
         "applies_out_of_order",
         "entries are handed out backwards",
         50,
@@ -225,7 +225,7 @@ pub const MUTANTS: &[Mutant] = &[
             "into.extend(self.entries.range(from..to).rev().cloned());",
         )],
     ),
-    one(
+    mutant(
         "skips_an_entry",
         "the first of three or more is not handed out",
         200,
@@ -235,7 +235,7 @@ pub const MUTANTS: &[Mutant] = &[
             "into.extend(self.entries.range(from + usize::from(to - from > 2)..to).cloned());",
         )],
     ),
-    one(
+    mutant(
         "acknowledges_before_commit",
         "entries are handed out as soon as they are in the log",
         50,
@@ -258,7 +258,7 @@ pub const MUTANTS: &[Mutant] = &[
             ),
         ],
     ),
-    one(
+    mutant(
         "leader_gives_up_its_end",
         "a leader drops what is last in its log when much is not committed",
         500,
@@ -275,7 +275,7 @@ pub const MUTANTS: &[Mutant] = &[
             ),
         ],
     ),
-    one(
+    mutant(
         "uncommitted_uncapped",
         "a leader takes proposals without end",
         1_000,
@@ -285,7 +285,7 @@ pub const MUTANTS: &[Mutant] = &[
             "if waiting > usize::MAX / 2 && bytes > self.config.uncommitted_bytes_max {",
         )],
     ),
-    one(
+    mutant(
         "window_without_end",
         "appends in flight are not counted",
         1_000,
@@ -302,7 +302,7 @@ pub const MUTANTS: &[Mutant] = &[
             ),
         ],
     ),
-    one(
+    mutant(
         "log_never_compacted",
         "what was applied stays in the log",
         200,
@@ -312,7 +312,7 @@ pub const MUTANTS: &[Mutant] = &[
             "        while self.base < self.handed.min(floor).min(1)",
         )],
     ),
-    one(
+    mutant(
         "laggard_holds_the_log",
         "a leader keeps everything for a member that lags",
         5_000,
@@ -322,7 +322,7 @@ pub const MUTANTS: &[Mutant] = &[
             "        self.log.compact(usize::MAX, bytes, applied.min(floor));",
         )],
     ),
-    one(
+    mutant(
         "lost_append_not_resent",
         "what a follower says it lacks is not sent again",
         500,
@@ -332,7 +332,7 @@ pub const MUTANTS: &[Mutant] = &[
             "            State::Replicate if prev > self.matched.max(u64::MAX / 2) => {",
         )],
     ),
-    one(
+    mutant(
         "messages_postpone_ticks",
         "a peer that hears messages never looks at its clock",
         1_000,
@@ -342,7 +342,7 @@ pub const MUTANTS: &[Mutant] = &[
             "next.min(self.now + self.tick_interval())",
         )],
     ),
-    one(
+    mutant(
         "stale_read_index",
         "a leader answers reads without asking a quorum",
         5_000,
@@ -352,13 +352,13 @@ pub const MUTANTS: &[Mutant] = &[
             "if false {",
         )],
     ),
-    one(
+    mutant(
         "reads_before_own_term",
         "a new leader answers before it knows what is committed",
         5_000,
         &[(READ, " || commit < leadership.first\n", "\n")],
     ),
-    one(
+    mutant(
         "read_joins_round",
         "a read joins the round that began before it",
         1_000,
@@ -368,7 +368,7 @@ pub const MUTANTS: &[Mutant] = &[
             "                return match &mut leadership.asked {\n                    Some(round) => round.readers.own.push(tag),\n                    None => leadership.readers.own.push(tag),\n                };",
         )],
     ),
-    one(
+    mutant(
         "late_read_answer",
         "an answer to an earlier batch answers a later one",
         5_000,
@@ -378,13 +378,13 @@ pub const MUTANTS: &[Mutant] = &[
             "        if batch > self.forwarding.batch {",
         )],
     ),
-    one(
+    mutant(
         "lost_read_not_asked_again",
         "a forwarded read whose answer was lost waits for ever",
         1_000,
         &[(NODE, "        self.retry_forwarded();\n", "")],
     ),
-    one(
+    mutant(
         "snapshot_replaces_newer_log",
         "an old snapshot is installed over a newer log",
         2_000,
@@ -401,7 +401,7 @@ pub const MUTANTS: &[Mutant] = &[
             ),
         ],
     ),
-    one(
+    mutant(
         "chunk_offset_unchecked",
         "pieces of a snapshot are put together as they come",
         500,
@@ -411,7 +411,7 @@ pub const MUTANTS: &[Mutant] = &[
             "                if (incoming.data.len() as u64) < chunk.total {",
         )],
     ),
-    one(
+    mutant(
         "lost_chunk_not_resent",
         "a lost piece of a snapshot is waited for, for ever",
         1_000,
@@ -421,7 +421,7 @@ pub const MUTANTS: &[Mutant] = &[
             "} else if now.saturating_sub(self.moved) >= config.election_timeout * 1_000 {",
         )],
     ),
-    one(
+    mutant(
         "snapshot_without_configuration",
         "a restored peer keeps the configuration it had",
         500,
@@ -431,7 +431,7 @@ pub const MUTANTS: &[Mutant] = &[
             "            self.base_configuration.clone(),",
         )],
     ),
-    one(
+    mutant(
         "two_changes_in_flight",
         "a change begins before the last one is committed",
         500,
@@ -441,7 +441,7 @@ pub const MUTANTS: &[Mutant] = &[
             "if configuration.is_joint() || self.log.commit() < leadership.first {",
         )],
     ),
-    one(
+    mutant(
         "change_before_own_term",
         "a change begins before an entry of the leader's term is committed",
         5_000,
@@ -451,7 +451,7 @@ pub const MUTANTS: &[Mutant] = &[
             "if configuration.is_joint() || !settled {",
         )],
     ),
-    one(
+    mutant(
         "leaves_joint_early",
         "a joint configuration is left before it is committed",
         500,
@@ -461,7 +461,7 @@ pub const MUTANTS: &[Mutant] = &[
             "if commit < leadership.first {\n            return;\n        }\n        let configuration = self.log.configuration();\n        if configuration.is_joint() {",
         )],
     ),
-    one(
+    mutant(
         "no_joint_consensus",
         "voters change at once",
         1_000,
@@ -471,7 +471,7 @@ pub const MUTANTS: &[Mutant] = &[
             "        next.voters = voters;",
         )],
     ),
-    one(
+    mutant(
         "removed_leader_stays",
         "a leader that was voted out leads on",
         2_000,
@@ -481,7 +481,7 @@ pub const MUTANTS: &[Mutant] = &[
             "        if configuration.is_voter(id) || !configuration.is_joint() {\n            return;",
         )],
     ),
-    one(
+    mutant(
         "promotes_at_once",
         "a member is promoted before it has caught up",
         1_000,
@@ -491,7 +491,7 @@ pub const MUTANTS: &[Mutant] = &[
             "        (caught_up || may_vote) && self.is_healthy(peer)",
         )],
     ),
-    one(
+    mutant(
         "caught_up_at_once",
         "one quick round counts as caught up",
         2_000,
@@ -501,7 +501,7 @@ pub const MUTANTS: &[Mutant] = &[
             "now.saturating_sub(since) >= Duration::ZERO",
         )],
     ),
-    one(
+    mutant(
         "epoch_unchecked",
         "messages of another epoch are heeded",
         500,
@@ -511,7 +511,7 @@ pub const MUTANTS: &[Mutant] = &[
             "if envelope.cluster.id != self.out.cluster.id {",
         )],
     ),
-    one(
+    mutant(
         "cluster_unchecked",
         "messages of another cluster are heeded",
         500,
@@ -521,7 +521,7 @@ pub const MUTANTS: &[Mutant] = &[
             "if envelope.cluster.epoch != self.out.cluster.epoch {",
         )],
     ),
-    one(
+    mutant(
         "recipient_unchecked",
         "messages for another incarnation are heeded",
         500,
@@ -531,7 +531,7 @@ pub const MUTANTS: &[Mutant] = &[
             "if envelope.from == self.out.id {",
         )],
     ),
-    one(
+    mutant(
         "id_reused",
         "a crashed peer comes back empty under its id (its caller's rule: the simulator is patched)",
         500,
@@ -541,7 +541,7 @@ pub const MUTANTS: &[Mutant] = &[
             "        self.start(victim, Start::Join);\n",
         )],
     ),
-    one(
+    mutant(
         "transfer_to_laggard",
         "leadership is handed to a peer that lacks entries",
         500,
@@ -551,7 +551,7 @@ pub const MUTANTS: &[Mutant] = &[
             "target.is_some()",
         )],
     ),
-    one(
+    mutant(
         "transfer_never_given_up",
         "a transfer to a peer that is silent never ends",
         10_000,

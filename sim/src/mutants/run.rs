@@ -13,14 +13,14 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow, bail};
 use clap::Args;
 
-use super::alone::{Alone, Found, SILENT, cell, meant_to_find, read};
+use super::alone::{FindingsByProperty, Found, EXEMPT_PROPERTIES, format_cell, targeted_properties, parse_probe_output};
 use super::{Mutant, all};
 use crate::core::checkers::PROPERTIES;
 
 /// Root of the repository.
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 /// Directories that are copied: the code to be changed, and the tests that find the bugs.
-const COPIED: [&str; 3] = ["src/raft", "src/store", "sim/src/core"];
+const COPIED_DIRECTORIES: [&str; 3] = ["src/raft", "src/store", "sim/src/core"];
 const MANIFEST: &str = include_str!("Cargo.toml.in");
 const PROBE: &str = include_str!("probe.rs");
 const LIBRARY: &str = include_str!("library.rs.in");
@@ -30,7 +30,7 @@ const UNMUTATED_SEEDS: u64 = 300;
 /// the mutant that was made for it by then, more seeds follow, up to the mutant's budget.
 const ALONE_SEEDS: u64 = 30;
 /// Time limit of a probe, for mutants that loop within one step.
-const PROBE_MAX: Duration = Duration::from_secs(300);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Put known bugs into the core and the store, one at a time; the core tier must find each within its budget.
 #[derive(Args)]
@@ -63,14 +63,14 @@ fn wall() -> Instant {
 
 /// Runs the mutants; true if each was found within its budget, and every property found one alone.
 pub fn run(args: &MutantsArgs) -> Result<bool> {
-    let wanted = |mutant: &&Mutant| {
+    let is_selected = |mutant: &&Mutant| {
         let only = args.only.as_ref();
         only.is_none_or(|only| mutant.name.contains(only.as_str()))
     };
-    let mutants: Vec<&Mutant> = all().filter(wanted).collect();
-    let crate_of_mutants = MutantBuild::prepare()?;
+    let mutants: Vec<&Mutant> = all().filter(is_selected).collect();
+    let build = MutantBuild::prepare()?;
     let began = wall();
-    crate_of_mutants.check_unmutated()?;
+    build.check_unmutated()?;
     let mut out = std::io::stdout().lock();
     writeln!(out, "without a mutant {UNMUTATED_SEEDS} seeds held\n")?;
     writeln!(
@@ -78,25 +78,25 @@ pub fn run(args: &MutantsArgs) -> Result<bool> {
         "| mutant | what is wrong | found by | after seeds | budget | each alone | s |"
     )?;
     writeln!(out, "|---|---|---|---|---|---|---|")?;
-    let (mut caught, mut alone) = (0, Alone::default());
+    let (mut caught, mut findings) = (0, FindingsByProperty::default());
     for mutant in &mutants {
-        let since = wall();
-        crate_of_mutants.place(Some(mutant))?;
-        let verdict = crate_of_mutants.build_and_probe(mutant.budget, args.property.as_deref())?;
+        let started_at = wall();
+        build.write_sources(Some(mutant))?;
+        let verdict = build.build_and_probe(mutant.budget, args.property.as_deref())?;
         caught += usize::from(matches!(verdict, Verdict::Caught { .. }));
         let built = !matches!(verdict, Verdict::Broken(_));
         let found = if built && args.property.is_none() {
-            crate_of_mutants.probe_alone(mutant)?
+            build.probe_alone(mutant)?
         } else {
             Found::new()
         };
         if args.property.is_none() {
-            alone.add(mutant.name, &found);
+            findings.add(mutant.name, &found);
         }
-        let took = since.elapsed().as_secs_f64();
+        let took = started_at.elapsed().as_secs_f64();
         writeln!(out, "{}", row(mutant, verdict, &found, took))?;
     }
-    crate_of_mutants.place(None)?;
+    build.write_sources(None)?;
     let took = began.elapsed().as_secs_f64();
     let count = mutants.len();
     if let Some(property) = &args.property {
@@ -106,11 +106,11 @@ pub fn run(args: &MutantsArgs) -> Result<bool> {
         )?;
         return Ok(caught > 0);
     }
-    writeln!(out, "\n{}", alone.table().join("\n"))?;
-    for (property, reason) in SILENT {
+    writeln!(out, "\n{}", findings.table().join("\n"))?;
+    for (property, reason) in EXEMPT_PROPERTIES {
         writeln!(out, "{property} finds none alone: {reason}")?;
     }
-    let failures = alone.failures(args.only.is_none());
+    let failures = findings.failures(args.only.is_none());
     for failure in &failures {
         writeln!(out, "FAILED: {failure}")?;
     }
@@ -131,8 +131,8 @@ fn row(mutant: &Mutant, verdict: Verdict, found: &Found, took: f64) -> String {
         budget,
         ..
     } = mutant;
-    let each = cell(found);
-    format!("| {name} | {about} | {by} | {seeds} | {budget} | {each} | {took:.0} |")
+    let by_property = format_cell(found);
+    format!("| {name} | {about} | {by} | {seeds} | {budget} | {by_property} | {took:.0} |")
 }
 
 /// The small crate in which mutants are built, with its sources.
@@ -147,8 +147,8 @@ impl MutantBuild {
         let root = Path::new(ROOT);
         let directory = root.join("target/mutants");
         let mut sources = Vec::new();
-        for below in COPIED {
-            read_rust(root, below, &mut sources)?;
+        for relative_path in COPIED_DIRECTORIES {
+            read_rust_files(root, relative_path, &mut sources)?;
         }
         let build = Self { directory, sources };
         build.write("Cargo.toml", MANIFEST)?;
@@ -163,7 +163,7 @@ impl MutantBuild {
     }
 
     /// Writes the sources, with a mutant's changes if there is one. Unchanged files are not written again.
-    fn place(&self, mutant: Option<&Mutant>) -> Result<()> {
+    fn write_sources(&self, mutant: Option<&Mutant>) -> Result<()> {
         for (path, text) in &self.sources {
             let patched = match mutant {
                 Some(mutant) => mutant.patched(path, text).map_err(|error| anyhow!(error))?,
@@ -174,8 +174,8 @@ impl MutantBuild {
         Ok(())
     }
 
-    fn write(&self, below: &str, text: &str) -> Result<()> {
-        let path = self.directory.join(below);
+    fn write(&self, relative_path: &str, text: &str) -> Result<()> {
+        let path = self.directory.join(relative_path);
         if fs::read_to_string(&path).is_ok_and(|known| known == text) {
             return Ok(());
         }
@@ -188,7 +188,7 @@ impl MutantBuild {
 
     /// Checks that the unchanged code passes, with its assertions and without.
     fn check_unmutated(&self) -> Result<()> {
-        self.place(None)?;
+        self.write_sources(None)?;
         match self.build_and_probe(UNMUTATED_SEEDS, None)? {
             Verdict::Held => {}
             Verdict::Caught { seeds, by, text } => {
@@ -197,11 +197,11 @@ impl MutantBuild {
             Verdict::Broken(text) => bail!("without any mutant: {text}"),
         }
         let seeds = UNMUTATED_SEEDS.to_string();
-        let printed = self.start(&[&seeds, "--alone", &seeds])?;
-        match read(&printed) {
+        let output = self.run_probe(&[&seeds, "--alone", &seeds])?;
+        match parse_probe_output(&output) {
             Some(found) if found.is_empty() => Ok(()),
-            Some(found) => bail!("without any mutant: {}", cell(&found)),
-            None => bail!("without any mutant the probe died: {printed}"),
+            Some(found) => bail!("without any mutant: {}", format_cell(&found)),
+            None => bail!("without any mutant the probe died: {output}"),
         }
     }
 
@@ -222,68 +222,68 @@ impl MutantBuild {
             .output()
             .context("cannot run cargo")?;
         if !built.status.success() {
-            let printed = String::from_utf8_lossy(&built.stderr);
-            let error = printed.lines().find(|line| line.starts_with("error"));
+            let output = String::from_utf8_lossy(&built.stderr);
+            let error = output.lines().find(|line| line.starts_with("error"));
             return Ok(Verdict::Broken(error.unwrap_or("it does not build").into()));
         }
         let budget = budget.to_string();
-        let printed = match only {
-            Some(property) => self.start(&[&budget, "--only", property])?,
-            None => self.start(&[&budget])?,
+        let output = match only {
+            Some(property) => self.run_probe(&[&budget, "--only", property])?,
+            None => self.run_probe(&[&budget])?,
         };
-        Ok(read_verdict(&printed))
+        Ok(parse_verdict(&output))
     }
 
     /// Runs the built probe again with assertions off; returns which property finds the mutant, after how many seeds.
     fn probe_alone(&self, mutant: &Mutant) -> Result<Found> {
-        let (budget, least) = (
+        let (budget, seeds_min) = (
             mutant.budget.max(ALONE_SEEDS).to_string(),
             ALONE_SEEDS.to_string(),
         );
-        let mut arguments = vec![budget.as_str(), "--alone", &least];
-        for property in meant_to_find(mutant.name) {
+        let mut arguments = vec![budget.as_str(), "--alone", &seeds_min];
+        for property in targeted_properties(mutant.name) {
             arguments.push(property);
         }
         // A probe that died has found nothing.
-        Ok(read(&self.start(&arguments)?).unwrap_or_default())
+        Ok(parse_probe_output(&self.run_probe(&arguments)?).unwrap_or_default())
     }
 
     /// Runs the probe; returns its output.
-    fn start(&self, arguments: &[&str]) -> Result<String> {
+    fn run_probe(&self, arguments: &[&str]) -> Result<String> {
         let child = Command::new(self.directory.join("target/debug/probe"))
             .args(arguments)
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
             .spawn()
             .context("cannot run the probe")?;
-        ended(child)
+        read_output(child)
     }
 }
 
 /// The output of a process, up to its end or to the time limit, when it is killed.
-fn ended(mut child: Child) -> Result<String> {
-    let mut stdout = child.stdout.take().context("it is piped")?;
+fn read_output(mut child: Child) -> Result<String> {
+    let mut stdout = child.stdout.take().context("the probe's output is piped")?;
     std::thread::scope(|scope| {
-        let (done, ends) = mpsc::channel();
+        let (sender, receiver) = mpsc::channel();
         scope.spawn(move || {
             let mut text = String::new();
             let read = stdout.read_to_string(&mut text).map(|_| text);
             // Sending fails only if the caller has stopped waiting for this thread.
-            let _ = done.send(read);
+            let _ = sender.send(read);
         });
-        let read = if let Ok(read) = ends.recv_timeout(PROBE_MAX) {
+        let read = if let Ok(read) = receiver.recv_timeout(PROBE_TIMEOUT) {
             read
         } else {
             child.kill().context("cannot end the probe")?;
-            ends.recv().context("the reader ends with the probe")?
+            receiver.recv().context("the reader ends with the probe")?
         };
         child.wait().context("cannot wait for the probe")?;
         read.context("cannot read the probe")
     })
 }
 
-fn read_verdict(printed: &str) -> Verdict {
-    let mut words = printed.trim().splitn(4, ' ');
+fn parse_verdict(output: &str) -> Verdict {
+    let mut words = output.trim().splitn(4, ' ');
     match (words.next(), words.next(), words.next()) {
         (Some("held"), None, None) => Verdict::Held,
         (Some("caught"), Some(seeds), Some(by)) => match seeds.parse() {
@@ -292,22 +292,22 @@ fn read_verdict(printed: &str) -> Verdict {
                 by: by.into(),
                 text: words.next().unwrap_or_default().into(),
             },
-            Err(_) => Verdict::Broken(printed.into()),
+            Err(_) => Verdict::Broken(output.into()),
         },
         _ => Verdict::Broken("the probe died or took too long".into()),
     }
 }
 
 /// Reads every Rust file below a directory, as pairs of path and content.
-fn read_rust(root: &Path, below: &str, into: &mut Vec<(String, String)>) -> Result<()> {
-    let directory = root.join(below);
+fn read_rust_files(root: &Path, relative_path: &str, into: &mut Vec<(String, String)>) -> Result<()> {
+    let directory = root.join(relative_path);
     let entries = fs::read_dir(&directory).with_context(|| directory.display().to_string())?;
     for entry in entries {
         let entry = entry?;
         let name = entry.file_name();
-        let path = format!("{below}/{}", name.to_string_lossy());
+        let path = format!("{relative_path}/{}", name.to_string_lossy());
         if entry.file_type()?.is_dir() {
-            read_rust(root, &path, into)?;
+            read_rust_files(root, &path, into)?;
         } else if entry
             .path()
             .extension()
@@ -330,8 +330,8 @@ mod tests {
     #[test]
     fn every_mutant_still_applies() {
         let mut sources = Vec::new();
-        for below in COPIED {
-            read_rust(Path::new(ROOT), below, &mut sources).unwrap();
+        for relative_path in COPIED_DIRECTORIES {
+            read_rust_files(Path::new(ROOT), relative_path, &mut sources).unwrap();
         }
         let mut names = BTreeSet::new();
         for mutant in all() {

@@ -21,17 +21,17 @@ pub struct Job<'a> {
     pub probed: bool,
 }
 
-/// Plays all jobs without traces, at most `at_once` in parallel. Calls `report` with each finished run, in any order,
-/// until it returns false.
+/// Plays all jobs without traces, at most `parallelism` in parallel. Calls `report` with each finished run, in any
+/// order, until it returns false.
 pub fn play_all(
     jobs: &[Job<'_>],
-    at_once: usize,
+    parallelism: usize,
     mut report: impl FnMut(&Job<'_>, Played) -> bool,
 ) {
     let next = AtomicUsize::new(0);
     let (sender, receiver) = mpsc::channel();
     std::thread::scope(|scope| {
-        for _ in 0..at_once.clamp(1, jobs.len().max(1)) {
+        for _ in 0..parallelism.clamp(1, jobs.len().max(1)) {
             let (sender, next) = (sender.clone(), &next);
             scope.spawn(move || {
                 while let Some(job) = jobs.get(next.fetch_add(1, Ordering::Relaxed)) {

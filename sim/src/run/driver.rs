@@ -37,7 +37,7 @@ const PEER_PORT: u16 = 7443;
 /// turmoil never frees the port of a refused connection, and panics when no port is free. With its default of 16,384
 /// ports, that happened in a simulated month.
 const PORTS: RangeInclusive<u16> = 10_000..=u16::MAX;
-const ZONE: &str = "topology.kubernetes.io/zone";
+const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 
 /// Runs a world until the scenario is done and the cluster has settled. The first error or violated property ends it.
 pub fn run<F>(world: &World, scenario: impl FnOnce(World) -> F) -> turmoil::Result
@@ -45,31 +45,31 @@ where
     F: Future<Output = turmoil::Result> + 'static,
 {
     let mut sim = build(world.plan(), world);
-    let (client, played) = (world.clone(), scenario(world.clone()));
+    let (client, scenario_future) = (world.clone(), scenario(world.clone()));
     sim.client(CLIENT, async move {
         let writers = clients::start_writing(&client);
         let watchers = clients::watchers::start(&client);
         if client.plan().probed {
             tokio::task::spawn_local(clients::probe::probe(client.clone()));
         }
-        played.await?;
+        scenario_future.await?;
         settle::settle(&client, writers, watchers).await
     });
     let mut checks = Checks::default();
-    let mut breaker = Breaker::default();
+    let mut fault_driver = FaultDriver::default();
     world.count(&format!("cloud: {:?}", world.cloud().provider()), 1);
     loop {
         world.set_elapsed(sim.elapsed());
-        breaker.do_all(&mut sim, world);
-        let waiting = |error| format!("{error}; waiting for {}", world.waiting_for());
-        let done = sim.step().map_err(waiting)?;
+        fault_driver.inject_due_faults(&mut sim, world);
+        let add_waiting_context = |error| format!("{error}; waiting for {}", world.waiting_for());
+        let is_done = sim.step().map_err(add_waiting_context)?;
         checks.observe(world)?;
         world.measure();
         world.update_trace_columns();
         if let Some(broken) = world.broken() {
             return Err(broken.into());
         }
-        if done {
+        if is_done {
             return Ok(());
         }
     }
@@ -124,7 +124,7 @@ async fn host(world: World, name: String, entropy: Entropy) -> turmoil::Result {
         workers: Workers::none(),
     };
     let options = options(plan, &name, machine_id, boot_id);
-    let worker = secure(&world, &mut env, &options).await?;
+    let worker = enable_tls(&world, &mut env, &options).await?;
     let node = node::start(env, options).await?;
     if let Some(worker) = worker {
         worker.stay(node.replicas.clone());
@@ -151,7 +151,7 @@ async fn host(world: World, name: String, entropy: Entropy) -> turmoil::Result {
 }
 
 /// Gives a node real TLS if the plan requires it. Every worker then acts as a compromised one (`forger.rs`).
-async fn secure(
+async fn enable_tls(
     world: &World,
     env: &mut Env,
     options: &Options,
@@ -174,14 +174,14 @@ async fn secure(
 
 /// The pods that the leader has placed on other nodes than this one.
 fn pods_of_others(world: &World, node: &str) -> Vec<Value> {
-    let known = world.cluster_views();
-    let leaders = known.values().filter(|known| known.soft_state.leads);
-    let pods = leaders.flat_map(|known| known.view.range("pods/"));
+    let views = world.cluster_views();
+    let leaders = views.values().filter(|view| view.soft_state.leads);
+    let pods = leaders.flat_map(|view| view.view.range("pods/"));
     let pods = pods.filter_map(|(_, record)| serde_json::from_slice::<Value>(&record.value).ok());
     let is_elsewhere = |pod: &Value| {
         pod["spec"]["nodeName"]
             .as_str()
-            .is_some_and(|on| on != node)
+            .is_some_and(|node_name| node_name != node)
     };
     let pods: Vec<_> = pods.filter(is_elsewhere).collect();
     world.count("worker: lied about a pod", pods.len() as u64);
@@ -204,7 +204,7 @@ fn options(plan: &Plan, name: &str, machine_id: String, boot_id: String) -> Opti
         init: false,
         labels: plan
             .zone(name)
-            .map(|zone| (ZONE.to_owned(), zone))
+            .map(|zone| (ZONE_LABEL.to_owned(), zone))
             .into_iter()
             .collect(),
         machine_id,
@@ -233,13 +233,13 @@ fn options(plan: &Plan, name: &str, machine_id: String, boot_id: String) -> Opti
 
 /// Injects the faults that scenarios asked for and those of the schedule.
 #[derive(Default)]
-struct Breaker {
+struct FaultDriver {
     links: Links,
     injector: Option<Injector>,
 }
 
-impl Breaker {
-    fn do_all(&mut self, sim: &mut turmoil::Sim<'_>, world: &World) {
+impl FaultDriver {
+    fn inject_due_faults(&mut self, sim: &mut turmoil::Sim<'_>, world: &World) {
         for fault in world.take_faults() {
             self.apply(sim, world, &fault);
         }

@@ -12,8 +12,8 @@ pub fn minimise(schedule: &Schedule, mut fails: impl FnMut(&Schedule) -> bool) -
     while !smallest.is_empty() {
         let size = smallest.len().div_ceil(parts);
         let starts = (0..smallest.len()).step_by(size);
-        let mut without = starts.map(|start| smallest.without(start..start + size));
-        if let Some(smaller) = without.find(|smaller| fails(smaller)) {
+        let mut candidates = starts.map(|start| smallest.without(start..start + size));
+        if let Some(smaller) = candidates.find(|smaller| fails(smaller)) {
             smallest = smaller;
             parts = parts.saturating_sub(1).max(2);
         } else if size == 1 {

@@ -65,14 +65,14 @@ pub fn play_job(job: &Job<'_>) -> Played {
 fn play_plan(scenario: &Scenario, plan: &Plan, traced: bool) -> Played {
     let began = wall();
     install_panic_hook();
-    RUNNING.set(command(scenario, plan.seed));
+    REPEAT_COMMAND.set(command(scenario, plan.seed));
     let simulate = |trace: &Trace| {
         let world = World::new(plan, trace);
-        let ran = catch_unwind(AssertUnwindSafe(|| {
+        let outcome = catch_unwind(AssertUnwindSafe(|| {
             let result = run(&world, |world| scenario.play(world));
             result.err().map(|error| error.to_string())
         }));
-        let failure = ran.unwrap_or_else(|panic| {
+        let failure = outcome.unwrap_or_else(|panic| {
             let text = panic.downcast_ref::<String>().map(String::as_str);
             let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
             Some(format!("panic: {}", text.unwrap_or("without a text")))
@@ -85,7 +85,7 @@ fn play_plan(scenario: &Scenario, plan: &Plan, traced: bool) -> Played {
     } else {
         (simulate(&Trace::none()), Vec::new())
     };
-    RUNNING.take();
+    REPEAT_COMMAND.take();
     Played {
         failure,
         lines,
@@ -98,7 +98,7 @@ fn play_plan(scenario: &Scenario, plan: &Plan, traced: bool) -> Played {
 
 thread_local! {
     /// The command that repeats this thread's run; empty if it runs nothing.
-    static RUNNING: RefCell<String> = const { RefCell::new(String::new()) };
+    static REPEAT_COMMAND: RefCell<String> = const { RefCell::new(String::new()) };
 }
 
 /// Prints the command that repeats the run before a panic ends the process, as it does in a release build.
@@ -108,10 +108,10 @@ fn install_panic_hook() {
         if !cfg!(panic = "abort") {
             return;
         }
-        let usual = std::panic::take_hook();
+        let default_hook = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |panic| {
-            usual(panic);
-            let command = RUNNING.with_borrow(Clone::clone);
+            default_hook(panic);
+            let command = REPEAT_COMMAND.with_borrow(Clone::clone);
             if !command.is_empty() {
                 eprintln!("FAILED: panic\nrepeat it with: {command}");
             }

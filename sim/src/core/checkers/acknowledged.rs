@@ -31,10 +31,10 @@ impl Acknowledged {
         history: &History,
     ) -> Verdict {
         let committed = history.committed_at(index).map(|c| &c.entry);
-        let same = committed.is_some_and(|entry| {
+        let is_committed = committed.is_some_and(|entry| {
             entry.term == term && entry.payload == Payload::Command(command.clone())
         });
-        ensure(same, || {
+        ensure(is_committed, || {
             format!("{id:?} was acknowledged at {index}@{term} and is not there")
         })?;
         let command = command.clone();
@@ -66,11 +66,11 @@ impl Acknowledged {
         } in &self.0
         {
             let committed = history.committed_at(*index).map(|c| c.entry.term);
-            let known = model.knows(*id) && committed == Some(*term) && *index <= applied;
+            let is_applied = model.knows(*id) && committed == Some(*term) && *index <= applied;
             let command = Command::decode(command).map_err(|error| format!("{id:?}: {error}"))?;
             // A command that was applied before yields no events.
-            let kept = known && copy.apply(&command).events.is_empty();
-            ensure(kept, || {
+            let is_kept = is_applied && copy.apply(&command).events.is_empty();
+            ensure(is_kept, || {
                 format!("{id:?}, acknowledged at {index}@{term}, is lost")
             })?;
         }
@@ -82,7 +82,7 @@ impl Acknowledged {
 mod tests {
     use kagero::store::{Operation, Transaction};
 
-    use super::super::fixtures::{history_with, refusal};
+    use super::super::fixtures::{history_with, violation_text};
     use super::*;
     use kagero::raft::Entry;
 
@@ -143,9 +143,9 @@ mod tests {
     #[test]
     fn acknowledgement_without_commit_is_refused() {
         let (_, verdict) = acknowledge_write(&history_with(&[1], &[]));
-        assert!(refusal(verdict).contains("is not there"));
+        assert!(violation_text(verdict).contains("is not there"));
         let (_, verdict) = acknowledge_write(&committed("another"));
-        assert!(refusal(verdict).contains("is not there"));
+        assert!(violation_text(verdict).contains("is not there"));
     }
 
     #[test]
@@ -153,11 +153,11 @@ mod tests {
         let history = committed("v");
         let (checker, _) = acknowledge_write(&history);
         let (model, store) = applied();
-        let forgot = checker.check(&Model::default(), &history, (2, &store));
-        assert!(refusal(forgot).contains("is lost"));
+        let forgotten = checker.check(&Model::default(), &history, (2, &store));
+        assert!(violation_text(forgotten).contains("is lost"));
         let behind = checker.check(&model, &history, (1, &store));
-        assert!(refusal(behind).contains("is lost"));
+        assert!(violation_text(behind).contains("is lost"));
         let unapplied = checker.check(&model, &history, (2, &Store::new()));
-        assert!(refusal(unapplied).contains("is lost"));
+        assert!(violation_text(unapplied).contains("is lost"));
     }
 }

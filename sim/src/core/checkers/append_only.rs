@@ -12,7 +12,7 @@ pub fn check(step: &Step<'_>) -> Verdict {
     let Some(replaced) = step.written.replaced else {
         return Ok(());
     };
-    ensure(!step.leads_on(), || {
+    ensure(!step.remained_leader(), || {
         format!("n{peer} leads and replaced its entry {replaced}")
     })?;
     ensure(replaced > before.commit, || {
@@ -25,39 +25,39 @@ pub fn check(step: &Step<'_>) -> Verdict {
 
 #[cfg(test)]
 mod tests {
-    use super::super::fixtures::{TestStep, entry, follower, leader, refusal};
+    use super::super::fixtures::{TestStep, entry, follower, leader, violation_text};
     use super::*;
 
     #[test]
     fn a_follower_may_replace_uncommitted_entries() {
-        let mut made = TestStep::of(follower(1, &[entry(2, 2, "a"), entry(3, 3, "b")], 2));
-        made.written.replaced = Some(3);
-        assert_eq!(check(&made.step()), Ok(()));
+        let mut test_step = TestStep::of(follower(1, &[entry(2, 2, "a"), entry(3, 3, "b")], 2));
+        test_step.written.replaced = Some(3);
+        assert_eq!(check(&test_step.step()), Ok(()));
         let appended = TestStep::wrote(leader(1, &[1, 2, 3]));
         assert_eq!(check(&appended.step()), Ok(()));
     }
 
     #[test]
     fn a_committed_entry_that_is_replaced_is_refused() {
-        let mut made = TestStep::of(follower(1, &[entry(2, 2, "a"), entry(3, 3, "b")], 2));
-        made.written.replaced = Some(2);
+        let mut test_step = TestStep::of(follower(1, &[entry(2, 2, "a"), entry(3, 3, "b")], 2));
+        test_step.written.replaced = Some(2);
         assert!(
-            refusal(check(&made.step()))
+            violation_text(check(&test_step.step()))
                 .contains("replaced entry 2, although entries up to 2 are committed")
         );
     }
 
     #[test]
     fn a_leader_that_replaces_entries_is_refused() {
-        let mut made = TestStep::of(leader(1, &[1, 2, 3]));
-        made.written.replaced = Some(2);
-        assert!(refusal(check(&made.step())).contains("leads and replaced"));
+        let mut test_step = TestStep::of(leader(1, &[1, 2, 3]));
+        test_step.written.replaced = Some(2);
+        assert!(violation_text(check(&test_step.step())).contains("leads and replaced"));
     }
 
     #[test]
     fn a_commit_index_that_goes_back_is_refused() {
-        let mut made = TestStep::of(follower(1, &[entry(2, 2, "a")], 2));
-        made.before.commit = 3;
-        assert!(refusal(check(&made.step())).contains("went back"));
+        let mut test_step = TestStep::of(follower(1, &[entry(2, 2, "a")], 2));
+        test_step.before.commit = 3;
+        assert!(violation_text(check(&test_step.step())).contains("went back"));
     }
 }

@@ -4,11 +4,11 @@
 
 use kagero::raft::Role;
 
-use super::{Step, Verdict, Why, ensure};
+use super::{Step, Verdict, CauseKind, ensure};
 
 /// For lagging members a leader keeps up to this many times as much log as usual, beside the size of the snapshot in
 /// transfer.
-const KEPT_FOR_LAGGARDS: usize = 4;
+const LAGGING_MEMBER_LOG_FACTOR: usize = 4;
 /// Size that the log adds to each entry's payload; the limit for uncommitted bytes counts only payloads.
 const ENTRY_OVERHEAD_BYTES: usize = 64;
 /// Largest payload in these runs, from a client or for a configuration of nine members.
@@ -21,30 +21,30 @@ const EXTRA_MESSAGES_MAX: usize = 4;
 pub fn check(step: &Step<'_>) -> Verdict {
     let (raft, log, config) = (step.raft, step.raft.log(), step.config);
     let (peer, usage) = (step.peer.0, raft.usage());
-    let leads = raft.role() == Role::Leader;
-    let kept = if leads || step.before.role == Role::Leader {
-        config.log_bytes_kept * KEPT_FOR_LAGGARDS + usage.snapshot_bytes
+    let is_leader = raft.role() == Role::Leader;
+    let kept_bytes_max = if is_leader || step.before.role == Role::Leader {
+        config.log_bytes_kept * LAGGING_MEMBER_LOG_FACTOR + usage.snapshot_bytes
     } else {
         config.log_bytes_kept
     };
-    ensure(log.committed_bytes() <= kept, || {
+    ensure(log.committed_bytes() <= kept_bytes_max, || {
         format!("n{peer} keeps {} committed bytes", log.committed_bytes())
     })?;
-    let followed = !leads && step.before.role != Role::Leader;
+    let was_follower = !is_leader && step.before.role != Role::Leader;
     ensure(log.base() <= log.commit(), || {
         format!("n{peer} compacted what is not committed: {}", log.base())
     })?;
     let entries = (log.commit() - log.base()) as usize;
-    ensure(!followed || entries <= config.log_entries_kept, || {
+    ensure(!was_follower || entries <= config.log_entries_kept, || {
         format!("n{peer} keeps {entries} committed entries")
     })?;
-    if let Why::Propose(payloads) = step.cause.why {
+    if let CauseKind::Propose(payloads) = step.cause.why {
         let accepted = step.ready.proposed.iter().any(|(_, answer)| answer.is_ok());
         // A batch above the limit is accepted if no other is uncommitted.
-        let cap = config.uncommitted_bytes_max.max(payloads * ENTRY_BYTES_MAX);
-        let cap = cap + payloads * ENTRY_OVERHEAD_BYTES;
+        let uncommitted_max = config.uncommitted_bytes_max.max(payloads * ENTRY_BYTES_MAX);
+        let uncommitted_max = uncommitted_max + payloads * ENTRY_OVERHEAD_BYTES;
         let uncommitted = log.uncommitted_bytes();
-        ensure(!accepted || uncommitted <= cap, || {
+        ensure(!accepted || uncommitted <= uncommitted_max, || {
             format!("n{peer} accepted a proposal and has {uncommitted} uncommitted bytes")
         })?;
     }
@@ -58,8 +58,8 @@ pub fn check(step: &Step<'_>) -> Verdict {
     })?;
     let members = log.configuration().contacts.len() + 1;
     let sent = step.ready.messages.len();
-    let most = (members + 1) * (config.inflight_messages_max + EXTRA_MESSAGES_MAX);
-    ensure(sent <= most, || {
+    let messages_max = (members + 1) * (config.inflight_messages_max + EXTRA_MESSAGES_MAX);
+    ensure(sent <= messages_max, || {
         format!("n{peer} sent {sent} messages in one step")
     })
 }
@@ -68,30 +68,30 @@ pub fn check(step: &Step<'_>) -> Verdict {
 mod tests {
     use kagero::raft::Message;
 
-    use super::super::fixtures::{TestStep, entry, follower, refusal};
+    use super::super::fixtures::{TestStep, entry, follower, violation_text};
     use super::*;
 
-    fn made() -> TestStep {
+    fn follower_step() -> TestStep {
         let entries = [entry(2, 2, "a"), entry(3, 2, "b"), entry(4, 2, "c")];
         TestStep::of(follower(1, &entries, 3))
     }
 
     #[test]
     fn a_log_within_its_bounds_is_accepted() {
-        let mut made = made();
-        assert_eq!(check(&made.step()), Ok(()));
-        made.config.log_entries_kept = 2;
-        assert_eq!(check(&made.step()), Ok(()), "two are committed and kept");
+        let mut test_step = follower_step();
+        assert_eq!(check(&test_step.step()), Ok(()));
+        test_step.config.log_entries_kept = 2;
+        assert_eq!(check(&test_step.step()), Ok(()), "two are committed and kept");
     }
 
     #[test]
     fn a_log_beyond_its_bounds_is_refused() {
-        let mut many = made();
+        let mut many = follower_step();
         many.config.log_entries_kept = 1;
-        assert!(refusal(check(&many.step())).contains("keeps 2 committed entries"));
-        let mut big = made();
+        assert!(violation_text(check(&many.step())).contains("keeps 2 committed entries"));
+        let mut big = follower_step();
         big.config.log_bytes_kept = 1;
-        assert!(refusal(check(&big.step())).contains("committed bytes"));
+        assert!(violation_text(check(&big.step())).contains("committed bytes"));
     }
 
     #[test]
@@ -99,23 +99,23 @@ mod tests {
         let entries: Vec<_> = (2..100)
             .map(|at| entry(at, 2, "0123456789 0123456789"))
             .collect();
-        let mut made = TestStep::of(follower(1, &entries, 1));
-        made.cause.why = Why::Propose(1);
-        made.config.uncommitted_bytes_max = 100;
-        assert_eq!(check(&made.step()), Ok(()), "refused");
-        made.ready.proposed.push((1, Ok((99, 2))));
-        assert!(refusal(check(&made.step())).contains("uncommitted bytes"));
+        let mut test_step = TestStep::of(follower(1, &entries, 1));
+        test_step.cause.why = CauseKind::Propose(1);
+        test_step.config.uncommitted_bytes_max = 100;
+        assert_eq!(check(&test_step.step()), Ok(()), "the proposal was not accepted");
+        test_step.ready.proposed.push((1, Ok((99, 2))));
+        assert!(violation_text(check(&test_step.step())).contains("uncommitted bytes"));
     }
 
     #[test]
     fn more_messages_than_windows_allow_are_refused() {
-        let mut made = made();
-        made.config.inflight_messages_max = 1;
-        let one = TestStep::sent(made.raft.clone(), 2, Message::TimeoutNow);
+        let mut test_step = follower_step();
+        test_step.config.inflight_messages_max = 1;
+        let single_message = TestStep::sent(test_step.raft.clone(), 2, Message::TimeoutNow);
         // The limit is five windows of five messages: for four members and, counted once more, the peer itself.
-        made.ready.messages = vec![one.ready.messages[0].clone(); 25];
-        assert_eq!(check(&made.step()), Ok(()));
-        made.ready.messages.push(one.ready.messages[0].clone());
-        assert!(refusal(check(&made.step())).contains("sent 26 messages"));
+        test_step.ready.messages = vec![single_message.ready.messages[0].clone(); 25];
+        assert_eq!(check(&test_step.step()), Ok(()));
+        test_step.ready.messages.push(single_message.ready.messages[0].clone());
+        assert!(violation_text(check(&test_step.step())).contains("sent 26 messages"));
     }
 }

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use kagero::raft::{Index, PeerId, Role, Term};
 
-use super::{Step, Verdict, Why, ensure, is_quorum};
+use super::{Step, Verdict, CauseKind, ensure, is_quorum};
 
 #[derive(Debug)]
-struct Leading {
+struct LeaderState {
     term: Term,
     since: Duration,
     configuration: (Index, Duration),
@@ -19,7 +19,7 @@ struct Leading {
 /// When each leader last heard from each peer, by the leader's own clock.
 #[derive(Debug, Default)]
 pub struct CheckQuorum {
-    leading: BTreeMap<PeerId, Leading>,
+    leading: BTreeMap<PeerId, LeaderState>,
 }
 
 impl CheckQuorum {
@@ -31,7 +31,7 @@ impl CheckQuorum {
             return Ok(());
         }
         let index = log.configuration_index();
-        let leading = self.leading.entry(step.peer).or_insert_with(|| Leading {
+        let leading = self.leading.entry(step.peer).or_insert_with(|| LeaderState {
             term: raft.term(),
             since: step.local,
             configuration: (index, step.local),
@@ -46,22 +46,22 @@ impl CheckQuorum {
         if let Some(from) = step.cause.from {
             leading.last_contact.insert(from, step.local);
         }
-        if !matches!(step.cause.why, Why::Tick) {
+        if !matches!(step.cause.why, CauseKind::Tick) {
             return Ok(());
         }
-        let mut bound = step.config.election_timeout + step.config.heartbeat;
+        let mut silence_max = step.config.election_timeout + step.config.heartbeat;
         if !step.config.idle_pause().is_zero() {
             // A member may answer at the start of a pause. Up to half a timeout after that pause, the leader may begin
             // a second one.
-            bound += 2 * step.config.idle_pause() + step.config.election_timeout / 2;
+            silence_max += 2 * step.config.idle_pause() + step.config.election_timeout / 2;
         }
-        let recent = |at: Duration| step.local.saturating_sub(at) <= bound;
-        if recent(leading.since) || recent(leading.configuration.1) {
+        let is_recent = |at: Duration| step.local.saturating_sub(at) <= silence_max;
+        if is_recent(leading.since) || is_recent(leading.configuration.1) {
             return Ok(());
         }
         let last_contact = |peer| {
             let at = leading.last_contact.get(&peer);
-            peer == step.peer || at.is_some_and(|at| recent(*at))
+            peer == step.peer || at.is_some_and(|at| is_recent(*at))
         };
         ensure(is_quorum(log.configuration(), last_contact), || {
             format!("n{} leads on and hears no quorum", step.peer.0)
@@ -71,19 +71,19 @@ impl CheckQuorum {
 
 #[cfg(test)]
 mod tests {
-    use super::super::fixtures::{TestStep, leader, refusal};
+    use super::super::fixtures::{TestStep, leader, violation_text};
     use super::*;
 
     fn step_at(checker: &mut CheckQuorum, millis: u64, from: Option<u64>) -> Verdict {
-        let mut made = TestStep::of(leader(1, &[1, 2, 3]));
-        made.now = Duration::from_millis(millis);
-        made.cause.from = from.map(PeerId);
-        made.cause.why = if from.is_some() {
-            Why::Message
+        let mut test_step = TestStep::of(leader(1, &[1, 2, 3]));
+        test_step.now = Duration::from_millis(millis);
+        test_step.cause.from = from.map(PeerId);
+        test_step.cause.why = if from.is_some() {
+            CauseKind::Message
         } else {
-            Why::Tick
+            CauseKind::Tick
         };
-        checker.on_step(&made.step())
+        checker.on_step(&test_step.step())
     }
 
     #[test]
@@ -101,6 +101,6 @@ mod tests {
         // The election timeout is 500 ms, and the heartbeat 50 ms.
         assert_eq!(step_at(&mut checker, 550, None), Ok(()));
         let unheard = step_at(&mut checker, 551, None);
-        assert!(refusal(unheard).contains("n1 leads on and hears no quorum"));
+        assert!(violation_text(unheard).contains("n1 leads on and hears no quorum"));
     }
 }

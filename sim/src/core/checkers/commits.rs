@@ -10,14 +10,14 @@ use crate::core::history::History;
 pub fn check(step: &Step<'_>, history: &History) -> Verdict {
     let (log, before) = (step.raft.log(), &step.before);
     let commit = log.commit();
-    let leads = step.raft.role() == Role::Leader || step.before.role == Role::Leader;
-    let same_term = step.raft.term() == before.term || step.was_elected();
-    if !leads || !same_term || commit == before.commit {
+    let is_leader = step.raft.role() == Role::Leader || step.before.role == Role::Leader;
+    let is_same_term = step.raft.term() == before.term || step.was_elected();
+    if !is_leader || !is_same_term || commit == before.commit {
         return Ok(());
     }
     let term = |index: Index| {
-        let held = history.held(step.peer)?;
-        held.term(index)
+        let peer_log = history.peer_log(step.peer)?;
+        peer_log.term(index)
     };
     ensure(term(commit) == Some(step.raft.term()), || {
         format!(
@@ -30,13 +30,13 @@ pub fn check(step: &Step<'_>, history: &History) -> Verdict {
     // The newest configuration from before the step decides for entries up to its own index. For later entries, a
     // configuration that became valid within the step may decide.
     let old = history.configuration_before(before);
-    let (at, _) = before.configuration;
-    let by_old = commit.min(at);
-    if by_old > before.commit {
-        judge(step, history, (by_old, term(by_old)), &[old])?;
+    let (configuration_index, _) = before.configuration;
+    let committed_by_old = commit.min(configuration_index);
+    if committed_by_old > before.commit {
+        check_quorum_has_entry(step, history, (committed_by_old, term(committed_by_old)), &[old])?;
     }
-    if commit > at {
-        judge(
+    if commit > configuration_index {
+        check_quorum_has_entry(
             step,
             history,
             (commit, term(commit)),
@@ -46,7 +46,7 @@ pub fn check(step: &Step<'_>, history: &History) -> Verdict {
     Ok(())
 }
 
-fn judge(
+fn check_quorum_has_entry(
     step: &Step<'_>,
     history: &History,
     (index, term): (Index, Option<Term>),
@@ -55,12 +55,12 @@ fn judge(
     let Some(term) = term else {
         return Ok(());
     };
-    let holds = |peer| {
-        let held = history.held(peer);
-        held.is_some_and(|held| held.has(index, term))
+    let has_entry = |peer| {
+        let peer_log = history.peer_log(peer);
+        peer_log.is_some_and(|peer_log| peer_log.has(index, term))
     };
-    let committed = configurations.iter().any(|c| is_quorum(c, holds));
-    ensure(committed, || {
+    let is_on_quorum = configurations.iter().any(|c| is_quorum(c, has_entry));
+    ensure(is_on_quorum, || {
         format!(
             "n{} committed {index}@{term}, which no quorum holds",
             step.peer.0
@@ -74,51 +74,51 @@ mod tests {
     use kagero::raft::{BOOTSTRAP_INDEX, Raft};
 
     use super::super::fixtures::{
-        TestStep, deliver, entry, follower, history_with, leader, refusal,
+        TestStep, deliver, entry, follower, history_with, leader, violation_text,
     };
     use super::*;
 
     /// n1 leads term 2 and has committed its first entry.
     fn committed() -> TestStep {
         let mut raft = leader(1, &[1, 2, 3]);
-        let held = Message::Appended {
+        let appended = Message::Appended {
             matched: 2,
             round: 0,
         };
-        deliver(&mut raft, 2, 2, held);
+        deliver(&mut raft, 2, 2, appended);
         assert_eq!(raft.log().commit(), 2);
-        let mut made = TestStep::of(raft);
-        made.before.commit = BOOTSTRAP_INDEX;
-        made
+        let mut test_step = TestStep::of(raft);
+        test_step.before.commit = BOOTSTRAP_INDEX;
+        test_step
     }
 
     /// A peer with one entry of this term.
-    fn holds(id: u64, term: Term) -> Raft {
+    fn follower_with_term(id: u64, term: Term) -> Raft {
         follower(id, &[entry(2, term, "a")], 1)
     }
 
     #[test]
     fn entry_on_a_quorum_may_be_committed() {
-        let made = committed();
-        let history = history_with(&[1, 2, 3], &[&made.raft, &holds(3, 2)]);
-        assert_eq!(check(&made.step(), &history), Ok(()));
+        let test_step = committed();
+        let history = history_with(&[1, 2, 3], &[&test_step.raft, &follower_with_term(3, 2)]);
+        assert_eq!(check(&test_step.step(), &history), Ok(()));
     }
 
     #[test]
     fn commit_without_quorum_is_refused() {
-        let made = committed();
+        let test_step = committed();
         // n2 has another entry at this index, n3 has none.
-        let history = history_with(&[1, 2, 3], &[&made.raft, &holds(2, 3)]);
-        let verdict = check(&made.step(), &history);
-        assert!(refusal(verdict).contains("committed 2@2, which no quorum holds"));
+        let history = history_with(&[1, 2, 3], &[&test_step.raft, &follower_with_term(2, 3)]);
+        let verdict = check(&test_step.step(), &history);
+        assert!(violation_text(verdict).contains("committed 2@2, which no quorum holds"));
     }
 
     #[test]
     fn an_earlier_terms_entry_is_not_counted() {
-        let made = committed();
+        let test_step = committed();
         // The leader's entry at this index is of an earlier term.
-        let history = history_with(&[1, 2, 3], &[&holds(1, 1), &holds(2, 1)]);
-        let verdict = check(&made.step(), &history);
-        assert!(refusal(verdict).contains("leads term 2 and committed 2 of term Some(1)"));
+        let history = history_with(&[1, 2, 3], &[&follower_with_term(1, 1), &follower_with_term(2, 1)]);
+        let verdict = check(&test_step.step(), &history);
+        assert!(violation_text(verdict).contains("leads term 2 and committed 2 of term Some(1)"));
     }
 }

@@ -27,7 +27,7 @@ pub fn check(step: &Step<'_>, history: &History) -> Verdict {
 
 #[cfg(test)]
 mod tests {
-    use super::super::fixtures::{TestStep, entry, history_with, leader, refusal};
+    use super::super::fixtures::{TestStep, entry, history_with, leader, violation_text};
     use super::*;
 
     /// Judges n1, which leads term 2 and has the entry 2@2, against a committed entry at index 2.
@@ -39,7 +39,7 @@ mod tests {
 
     #[test]
     fn leader_without_committed_entry_is_refused() {
-        assert!(refusal(verdict(1, 1)).contains("without entry 2, committed in term 1"));
+        assert!(violation_text(verdict(1, 1)).contains("without entry 2, committed in term 1"));
     }
 
     #[test]

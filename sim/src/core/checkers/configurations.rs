@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use kagero::raft::{Configuration, Index, PeerId, Role};
 
-use super::{Step, Verdict, Why, ensure, is_quorum};
+use super::{Step, Verdict, CauseKind, ensure, is_quorum};
 use crate::core::history::History;
 
 /// How long a peer must have been a member before its promotion; the same as `CAUGHT_UP_FOR` in `src/raft/progress.rs`.
 /// Clocks are correct in runs that follow the membership plan.
-const MEMBER_BEFORE_PROMOTION: Duration = Duration::from_secs(1);
+const PROMOTION_DELAY: Duration = Duration::from_secs(1);
 
 /// When each member was first seen in a configuration.
 #[derive(Debug, Default)]
@@ -26,16 +26,16 @@ impl Configurations {
         let log = step.raft.log();
         if step.ready.restore.is_some() {
             let known = log.configurations().next().map(|(_, known)| known);
-            let right = history.configuration_at(log.base());
-            ensure(known == Some(right), || {
+            let expected = history.configuration_at(log.base());
+            ensure(known == Some(expected), || {
                 format!("n{} restored and has another configuration", step.peer.0)
             })?;
         }
         let index = log.configuration_index();
         // A leader may also have stepped down because its own change removed it.
-        let retired = step.before.role == Role::Leader && step.before.term == step.raft.term();
-        let own = step.raft.role() == Role::Leader || retired;
-        if !own || index <= step.before.last {
+        let was_leader = step.before.role == Role::Leader && step.before.term == step.raft.term();
+        let is_own_change = step.raft.role() == Role::Leader || was_leader;
+        if !is_own_change || index <= step.before.last {
             return Ok(());
         }
         let new = log.configuration();
@@ -51,16 +51,16 @@ impl Configurations {
             .configurations()
             .filter(|(at, _)| *at > step.before.last)
         {
-            Self::follows(step, history, previous, (at, next))?;
+            Self::check_successor(step, history, previous, (at, next))?;
             previous = (at, next);
         }
-        if matches!(step.cause.why, Why::Plan) {
-            self.promoted(step, history, new)?;
+        if matches!(step.cause.why, CauseKind::Plan) {
+            self.check_promotions(step, history, new)?;
         }
         Ok(())
     }
 
-    fn follows(
+    fn check_successor(
         step: &Step<'_>,
         history: &History,
         (before, old): (Index, &Configuration),
@@ -70,10 +70,10 @@ impl Configurations {
         ensure(before <= commit, || {
             format!("n{peer}: two changes in flight, {before} and {at}")
         })?;
-        let held = history.held(step.peer);
-        let own =
-            held.and_then(|held| held.term(commit)) == Some(step.before.term) || step.was_elected();
-        ensure(own, || {
+        let peer_log = history.peer_log(step.peer);
+        let has_committed_in_term =
+            peer_log.and_then(|peer_log| peer_log.term(commit)) == Some(step.before.term) || step.was_elected();
+        ensure(has_committed_in_term, || {
             format!("n{peer}: change {at} before an entry of its own term was committed")
         })?;
         ensure(overlap(old, new), || {
@@ -81,21 +81,21 @@ impl Configurations {
         })
     }
 
-    fn promoted(&self, step: &Step<'_>, history: &History, new: &Configuration) -> Verdict {
+    fn check_promotions(&self, step: &Step<'_>, history: &History, new: &Configuration) -> Verdict {
         let old = history.configuration_before(&step.before);
         for peer in new.voters.difference(&old.voters) {
             let since = self.members_since.get(peer);
             let member_for = since.map_or(Duration::ZERO, |at| step.now.saturating_sub(*at));
             // The peer may lack as many entries as the leader keeps, plus one append of 64 entries in flight.
-            let has = history
-                .held(*peer)
+            let last_index = history
+                .peer_log(*peer)
                 .map_or(0, crate::core::history::PeerLog::last);
-            let lacks = step.before.commit.saturating_sub(has);
-            ensure(member_for >= MEMBER_BEFORE_PROMOTION, || {
+            let missing_entries = step.before.commit.saturating_sub(last_index);
+            ensure(member_for >= PROMOTION_DELAY, || {
                 format!("n{} was promoted after {member_for:?}", peer.0)
             })?;
-            ensure(lacks <= step.config.log_entries_kept as u64 + 64, || {
-                format!("n{} was promoted and lacks {lacks} entries", peer.0)
+            ensure(missing_entries <= step.config.log_entries_kept as u64 + 64, || {
+                format!("n{} was promoted and lacks {missing_entries} entries", peer.0)
             })?;
         }
         Ok(())
@@ -116,78 +116,78 @@ fn overlap(old: &Configuration, new: &Configuration) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::super::fixtures::{TestStep, history_with, leader, refusal, voters};
+    use super::super::fixtures::{TestStep, history_with, leader, violation_text, voters};
     use super::*;
     use kagero::raft::{Change, Input};
 
     /// n1, the only voter, has just added n2 as a learner.
-    fn changed() -> TestStep {
+    fn step_adding_learner() -> TestStep {
         let mut raft = leader(1, &[1]);
         let before = TestStep::of(raft.clone()).before;
         let change = Change::AddLearner(PeerId(2), bytes::Bytes::new());
         raft.step(Input::Reconfigure(0, change), Duration::from_secs(5));
-        let mut made = TestStep::of(raft);
-        made.before = before;
-        assert!(made.raft.log().configuration_index() > before.last);
-        made
+        let mut test_step = TestStep::of(raft);
+        test_step.before = before;
+        assert!(test_step.raft.log().configuration_index() > before.last);
+        test_step
     }
 
     #[test]
     fn a_change_after_the_last_is_committed_is_accepted() {
-        let made = changed();
-        let history = history_with(&[1], &[&made.raft]);
-        let verdict = Configurations::default().on_step(&made.step(), &history);
+        let test_step = step_adding_learner();
+        let history = history_with(&[1], &[&test_step.raft]);
+        let verdict = Configurations::default().on_step(&test_step.step(), &history);
         assert_eq!(verdict, Ok(()));
     }
 
     #[test]
     fn quorums_that_can_miss_each_other_are_refused() {
-        let made = changed();
-        let history = history_with(&[7, 8, 9], &[&made.raft]);
-        let verdict = Configurations::default().on_step(&made.step(), &history);
-        assert!(refusal(verdict).contains("can miss each other"));
+        let test_step = step_adding_learner();
+        let history = history_with(&[7, 8, 9], &[&test_step.raft]);
+        let verdict = Configurations::default().on_step(&test_step.step(), &history);
+        assert!(violation_text(verdict).contains("can miss each other"));
     }
 
     #[test]
     fn two_changes_in_flight_are_refused() {
-        let mut made = changed();
-        made.before.configuration.0 = made.raft.log().commit() + 1;
-        let history = history_with(&[1], &[&made.raft]);
-        let verdict = Configurations::default().on_step(&made.step(), &history);
-        assert!(refusal(verdict).contains("two changes in flight"));
+        let mut test_step = step_adding_learner();
+        test_step.before.configuration.0 = test_step.raft.log().commit() + 1;
+        let history = history_with(&[1], &[&test_step.raft]);
+        let verdict = Configurations::default().on_step(&test_step.step(), &history);
+        assert!(violation_text(verdict).contains("two changes in flight"));
     }
 
     #[test]
     fn a_change_before_the_leaders_own_entry_is_refused() {
-        let mut made = changed();
-        (made.before.term, made.before.role) = (1, Role::Leader);
-        let history = history_with(&[1], &[&made.raft]);
-        let mut step = made.step();
+        let mut test_step = step_adding_learner();
+        (test_step.before.term, test_step.before.role) = (1, Role::Leader);
+        let history = history_with(&[1], &[&test_step.raft]);
+        let mut step = test_step.step();
         // n1 led this term before the step too; only the entry at its commit index is of another term.
-        step.before.term = made.raft.term();
+        step.before.term = test_step.raft.term();
         let earlier_history = history_with(&[1], &[]);
         let verdict = Configurations::default().on_step(&step, &earlier_history);
-        assert!(refusal(verdict).contains("before an entry of its own term"));
+        assert!(violation_text(verdict).contains("before an entry of its own term"));
         assert_eq!(
             Configurations::default().on_step(&step, &history),
             Ok(()),
-            "with it, it may"
+            "a change is allowed after the leader's own entry"
         );
     }
 
     #[test]
     fn a_member_promoted_too_soon_is_refused() {
-        let mut made = changed();
-        made.cause.why = Why::Plan;
-        let history = history_with(&[1], &[&made.raft]);
+        let mut test_step = step_adding_learner();
+        test_step.cause.why = CauseKind::Plan;
+        let history = history_with(&[1], &[&test_step.raft]);
         let mut checker = Configurations::default();
-        checker.members_since.insert(PeerId(2), made.now);
+        checker.members_since.insert(PeerId(2), test_step.now);
         let both = voters(&[1, 2]);
-        let verdict = checker.promoted(&made.step(), &history, &both);
-        assert!(refusal(verdict).contains("n2 was promoted after 0ns"));
-        let since = made.now.saturating_sub(MEMBER_BEFORE_PROMOTION);
+        let verdict = checker.check_promotions(&test_step.step(), &history, &both);
+        assert!(violation_text(verdict).contains("n2 was promoted after 0ns"));
+        let since = test_step.now.saturating_sub(PROMOTION_DELAY);
         checker.members_since.insert(PeerId(2), since);
-        let verdict = checker.promoted(&made.step(), &history, &both);
+        let verdict = checker.check_promotions(&test_step.step(), &history, &both);
         assert_eq!(verdict, Ok(()));
     }
 

@@ -35,7 +35,7 @@ impl ElectionSafety {
 
 #[cfg(test)]
 mod tests {
-    use super::super::fixtures::{TestStep, history_with, leader, refusal};
+    use super::super::fixtures::{TestStep, history_with, leader, violation_text};
     use super::*;
 
     fn with_votes(ids: &[u64], votes: &[(u64, u64)]) -> History {
@@ -52,8 +52,8 @@ mod tests {
         let won = TestStep::elected(leader(1, &[1, 2, 3]));
         let mut checker = ElectionSafety::default();
         assert_eq!(checker.on_step(&won.step(), &history), Ok(()));
-        let led_on = TestStep::of(leader(1, &[1, 2, 3]));
-        assert_eq!(checker.on_step(&led_on.step(), &history), Ok(()));
+        let still_leader = TestStep::of(leader(1, &[1, 2, 3]));
+        assert_eq!(checker.on_step(&still_leader.step(), &history), Ok(()));
     }
 
     #[test]
@@ -64,7 +64,7 @@ mod tests {
         let first = checker.on_step(&TestStep::elected(one).step(), &history);
         assert_eq!(first, Ok(()));
         let second = checker.on_step(&TestStep::elected(other).step(), &history);
-        assert!(refusal(second).contains("two leaders: n1 and n2"));
+        assert!(violation_text(second).contains("two leaders: n1 and n2"));
     }
 
     #[test]
@@ -72,6 +72,6 @@ mod tests {
         let history = with_votes(&[1, 2, 3], &[(1, 1), (3, 2)]);
         let won = TestStep::elected(leader(1, &[1, 2, 3]));
         let verdict = ElectionSafety::default().on_step(&won.step(), &history);
-        assert!(refusal(verdict).contains("without a quorum's votes"));
+        assert!(violation_text(verdict).contains("without a quorum's votes"));
     }
 }

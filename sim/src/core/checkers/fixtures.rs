@@ -11,12 +11,12 @@ use kagero::raft::{
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
-use super::{Before, Cause, Step, Why};
+use super::{Before, Cause, Step, CauseKind};
 use crate::core::history::{History, Written};
 
 const CLUSTER: ClusterId = ClusterId { id: 7, epoch: 3 };
 /// A time at which every timeout of a new core has expired.
-const LATER: Duration = Duration::from_secs(5);
+const AFTER_ALL_TIMEOUTS: Duration = Duration::from_secs(5);
 
 /// A configuration with these voters and no other members.
 pub(super) fn voters(ids: &[u64]) -> Configuration {
@@ -56,13 +56,13 @@ pub(super) fn envelope(from: u64, to: u64, term: Term, message: Message) -> Enve
 /// Delivers a message to a core and ignores the answer.
 pub(super) fn deliver(raft: &mut Raft, from: u64, term: Term, message: Message) {
     let to = raft.id().0;
-    raft.step(Input::Message(envelope(from, to, term, message)), LATER);
+    raft.step(Input::Message(envelope(from, to, term, message)), AFTER_ALL_TIMEOUTS);
 }
 
 /// A voter that all others have elected: it leads term 2, whose first entry has index 2.
 pub(super) fn leader(id: u64, ids: &[u64]) -> Raft {
     let mut raft = new_voter(id, ids);
-    raft.step(Input::Tick, LATER);
+    raft.step(Input::Tick, AFTER_ALL_TIMEOUTS);
     for from in ids.iter().copied().filter(|from| *from != id) {
         let granted = Message::PreVoteReply {
             term: BOOTSTRAP_TERM,
@@ -102,7 +102,7 @@ pub(super) fn follower(id: u64, entries: &[Entry], commit: Index) -> Raft {
     assert_eq!(
         raft.log().last(),
         BOOTSTRAP_INDEX + entries.len() as Index,
-        "it took them"
+        "the follower appended the entries"
     );
     raft
 }
@@ -123,13 +123,13 @@ impl TestStep {
     pub(super) fn of(raft: Raft) -> Self {
         Self {
             before: Before::of(&raft),
-            cause: Cause::new(Why::Other),
+            cause: Cause::new(CauseKind::Other),
             ready: Ready::default(),
             written: Written {
                 from: raft.log().last() + 1,
                 replaced: None,
             },
-            now: LATER,
+            now: AFTER_ALL_TIMEOUTS,
             config: Config::default(),
             raft,
         }
@@ -137,24 +137,24 @@ impl TestStep {
 
     /// A step that made its peer a leader.
     pub(super) fn elected(raft: Raft) -> Self {
-        let mut made = Self::of(raft);
-        made.before.role = Role::Candidate;
-        made
+        let mut test_step = Self::of(raft);
+        test_step.before.role = Role::Candidate;
+        test_step
     }
 
     /// A step that wrote the whole log.
     pub(super) fn wrote(raft: Raft) -> Self {
-        let mut made = Self::of(raft);
-        made.written.from = made.raft.log().base() + 1;
-        made
+        let mut test_step = Self::of(raft);
+        test_step.written.from = test_step.raft.log().base() + 1;
+        test_step
     }
 
     /// A step that sent this message.
     pub(super) fn sent(raft: Raft, to: u64, message: Message) -> Self {
-        let mut made = Self::of(raft);
-        let (from, term) = (made.raft.id().0, made.raft.term());
-        made.ready.messages.push(envelope(from, to, term, message));
-        made
+        let mut test_step = Self::of(raft);
+        let (from, term) = (test_step.raft.id().0, test_step.raft.term());
+        test_step.ready.messages.push(envelope(from, to, term, message));
+        test_step
     }
 
     /// The step as checkers get it.
@@ -177,11 +177,11 @@ impl TestStep {
 pub(super) fn history_with(ids: &[u64], rafts: &[&Raft]) -> History {
     let mut history = History::new(voters(ids));
     for raft in rafts {
-        let newborn = new_voter(raft.id().0, ids);
-        history.begin(raft.id(), &newborn);
+        let fresh_voter = new_voter(raft.id().0, ids);
+        history.begin(raft.id(), &fresh_voter);
         let cause = Cause {
             writes_after: Some(BOOTSTRAP_INDEX),
-            ..Cause::new(Why::Message)
+            ..Cause::new(CauseKind::Message)
         };
         let before = Before::of(raft);
         history.observe(raft.id(), raft, &before, &cause, &Ready::default());
@@ -190,6 +190,6 @@ pub(super) fn history_with(ids: &[u64], rafts: &[&Raft]) -> History {
 }
 
 /// The text of a violation.
-pub(super) fn refusal(verdict: super::Verdict) -> String {
+pub(super) fn violation_text(verdict: super::Verdict) -> String {
     verdict.expect_err("this history must be refused")
 }

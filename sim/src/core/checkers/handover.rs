@@ -14,9 +14,9 @@ pub fn check(step: &Step<'_>, history: &History) -> Verdict {
     for envelope in &step.ready.messages {
         if envelope.message == Message::TimeoutNow {
             let log = step.raft.log();
-            let target = history.held(envelope.to);
-            let whole = target.is_some_and(|held| held.has(log.last(), log.last_term()));
-            ensure(whole, || {
+            let target = history.peer_log(envelope.to);
+            let has_whole_log = target.is_some_and(|peer_log| peer_log.has(log.last(), log.last_term()));
+            ensure(has_whole_log, || {
                 format!("n{} was sent TimeoutNow but lacks entries", envelope.to.0)
             })?;
         }
@@ -26,13 +26,13 @@ pub fn check(step: &Step<'_>, history: &History) -> Verdict {
 
 #[cfg(test)]
 mod tests {
-    use super::super::fixtures::{TestStep, entry, follower, history_with, leader, refusal};
+    use super::super::fixtures::{TestStep, entry, follower, history_with, leader, violation_text};
     use super::*;
 
     fn check_timeout_now(term: u64) -> Verdict {
-        let made = TestStep::sent(leader(1, &[1, 2, 3]), 2, Message::TimeoutNow);
+        let test_step = TestStep::sent(leader(1, &[1, 2, 3]), 2, Message::TimeoutNow);
         let target = follower(2, &[entry(2, term, "a")], 1);
-        check(&made.step(), &history_with(&[1, 2, 3], &[&target]))
+        check(&test_step.step(), &history_with(&[1, 2, 3], &[&target]))
     }
 
     #[test]
@@ -42,6 +42,6 @@ mod tests {
 
     #[test]
     fn a_peer_that_lacks_entries_may_not_get_a_timeout_now() {
-        assert!(refusal(check_timeout_now(1)).contains("n2 was sent TimeoutNow but lacks entries"));
+        assert!(violation_text(check_timeout_now(1)).contains("n2 was sent TimeoutNow but lacks entries"));
     }
 }

@@ -24,22 +24,22 @@ impl LogMatching {
             let Some(entry) = log.get(index) else {
                 continue;
             };
-            let before = log.term(index - 1);
-            let (known, known_before) = self
+            let previous_term = log.term(index - 1);
+            let (known, known_previous_term) = self
                 .known
                 .entry((index, entry.term))
-                .or_insert_with(|| (entry.clone(), before));
+                .or_insert_with(|| (entry.clone(), previous_term));
             ensure(known == entry && entry.index == index, || {
                 format!("n{}: two entries {index}@{}", step.peer.0, entry.term)
             })?;
-            let same = before.is_none() || known_before.is_none() || before == *known_before;
-            ensure(same, || {
+            let is_same = previous_term.is_none() || known_previous_term.is_none() || previous_term == *known_previous_term;
+            ensure(is_same, || {
                 format!(
-                    "n{}: {index}@{} follows term {before:?}, elsewhere {known_before:?}",
+                    "n{}: {index}@{} follows term {previous_term:?}, elsewhere {known_previous_term:?}",
                     step.peer.0, entry.term
                 )
             })?;
-            *known_before = known_before.or(before);
+            *known_previous_term = known_previous_term.or(previous_term);
         }
         Ok(())
     }
@@ -62,7 +62,7 @@ impl LogMatching {
 
 #[cfg(test)]
 mod tests {
-    use super::super::fixtures::{TestStep, entry, follower, refusal};
+    use super::super::fixtures::{TestStep, entry, follower, violation_text};
     use super::*;
 
     #[test]
@@ -89,7 +89,7 @@ mod tests {
         assert_eq!(checker.on_step(&one.step()), Ok(()));
         let other = TestStep::wrote(follower(2, &[entry(2, 2, "b")], 1));
         let verdict = checker.on_step(&other.step());
-        assert!(refusal(verdict).contains("two entries 2@2"));
+        assert!(violation_text(verdict).contains("two entries 2@2"));
     }
 
     #[test]
@@ -99,13 +99,13 @@ mod tests {
         assert_eq!(checker.on_step(&one.step()), Ok(()));
         let other = TestStep::wrote(follower(2, &[entry(2, 3, "b"), entry(3, 3, "c")], 1));
         let verdict = checker.on_step(&other.step());
-        assert!(refusal(verdict).contains("3@3 follows term Some(3), elsewhere Some(2)"));
+        assert!(violation_text(verdict).contains("3@3 follows term Some(3), elsewhere Some(2)"));
     }
 
     #[test]
     fn an_entry_without_an_observed_write_is_refused() {
         let raft = follower(1, &[entry(2, 2, "a")], 1);
         let verdict = LogMatching::default().audit(PeerId(1), &raft);
-        assert!(refusal(verdict).contains("2@2 is unknown"));
+        assert!(violation_text(verdict).contains("2@2 is unknown"));
     }
 }

@@ -71,19 +71,19 @@ pub const PROPERTIES: [&str; 18] = [
 #[derive(Debug, Default)]
 pub struct Verdicts {
     /// Whether the run continues after a violation.
-    pub alone: bool,
+    pub should_continue: bool,
     /// The first violation of each property, if the run continues.
     pub broken: Vec<Violation>,
 }
 
 impl Verdicts {
     /// Takes a checker's verdict; an error ends the run.
-    pub fn take(&mut self, property: &'static str, verdict: Verdict) -> Result<(), Violation> {
+    pub fn record(&mut self, property: &'static str, verdict: Verdict) -> Result<(), Violation> {
         let Err(text) = verdict else {
             return Ok(());
         };
         let violation = Violation { property, text };
-        if !self.alone {
+        if !self.should_continue {
             return Err(violation);
         }
         let mut known = self.broken.iter();
@@ -132,7 +132,7 @@ impl Before {
 
 /// The cause of a step.
 #[derive(Clone, Debug)]
-pub enum Why {
+pub enum CauseKind {
     /// Time passed.
     Tick,
     /// A message of this cluster for this peer.
@@ -153,7 +153,7 @@ pub enum Why {
 #[derive(Clone, Debug)]
 pub struct Cause {
     /// The kind of cause.
-    pub why: Why,
+    pub why: CauseKind,
     /// The sender, if it was a message.
     pub from: Option<PeerId>,
     /// Only entries after this index can have been written; `None` means only new entries at the end of the log.
@@ -162,7 +162,7 @@ pub struct Cause {
 
 impl Cause {
     /// A cause that is not a message.
-    pub fn new(why: Why) -> Self {
+    pub fn new(why: CauseKind) -> Self {
         Self {
             why,
             from: None,
@@ -201,22 +201,22 @@ impl Step<'_> {
     }
 
     /// Whether the peer led this term before and after the step.
-    pub fn leads_on(&self) -> bool {
+    pub fn remained_leader(&self) -> bool {
         self.raft.role() == Role::Leader
             && self.before.role == Role::Leader
             && self.before.term == self.raft.term()
     }
 }
 
-/// Whether the peers for which `yes` is true are a quorum. This does not use the core's own function, which is under
-/// test.
-pub fn is_quorum(configuration: &Configuration, yes: impl Fn(PeerId) -> bool) -> bool {
-    let of = |half: &BTreeSet<PeerId>| 2 * half.iter().filter(|id| yes(**id)).count() > half.len();
-    of(&configuration.voters) && (configuration.outgoing.is_empty() || of(&configuration.outgoing))
+/// Whether the peers for which `has_agreed` is true are a quorum. This does not use the core's own function, which is
+/// under test.
+pub fn is_quorum(configuration: &Configuration, has_agreed: impl Fn(PeerId) -> bool) -> bool {
+    let has_majority = |half: &BTreeSet<PeerId>| 2 * half.iter().filter(|id| has_agreed(**id)).count() > half.len();
+    has_majority(&configuration.voters) && (configuration.outgoing.is_empty() || has_majority(&configuration.outgoing))
 }
 
-fn ensure(holds: bool, otherwise: impl FnOnce() -> String) -> Verdict {
-    if holds { Ok(()) } else { Err(otherwise()) }
+fn ensure(holds: bool, describe_violation: impl FnOnce() -> String) -> Verdict {
+    if holds { Ok(()) } else { Err(describe_violation()) }
 }
 
 /// All checkers that judge single steps.
@@ -239,21 +239,21 @@ impl Checkers {
         history: &History,
         verdicts: &mut Verdicts,
     ) -> Result<(), Violation> {
-        verdicts.take("strangers", strangers::check(step))?;
-        verdicts.take("votes", self.votes.on_step(step))?;
-        verdicts.take("up_to_date", self.up_to_date.on_step(step))?;
-        verdicts.take("pre_votes", self.pre_votes.on_step(step, history))?;
-        let elected = self.election_safety.on_step(step, history);
-        verdicts.take("election_safety", elected)?;
-        verdicts.take("completeness", completeness::check(step, history))?;
-        verdicts.take("append_only", append_only::check(step))?;
-        verdicts.take("log_matching", self.log_matching.on_step(step))?;
-        verdicts.take("commits", commits::check(step, history))?;
-        let followed = self.configurations.on_step(step, history);
-        verdicts.take("configurations", followed)?;
-        verdicts.take("handover", handover::check(step, history))?;
-        verdicts.take("check_quorum", self.check_quorum.on_step(step))?;
-        verdicts.take("bounds", bounds::check(step))
+        verdicts.record("strangers", strangers::check(step))?;
+        verdicts.record("votes", self.votes.on_step(step))?;
+        verdicts.record("up_to_date", self.up_to_date.on_step(step))?;
+        verdicts.record("pre_votes", self.pre_votes.on_step(step, history))?;
+        let election_verdict = self.election_safety.on_step(step, history);
+        verdicts.record("election_safety", election_verdict)?;
+        verdicts.record("completeness", completeness::check(step, history))?;
+        verdicts.record("append_only", append_only::check(step))?;
+        verdicts.record("log_matching", self.log_matching.on_step(step))?;
+        verdicts.record("commits", commits::check(step, history))?;
+        let configuration_verdict = self.configurations.on_step(step, history);
+        verdicts.record("configurations", configuration_verdict)?;
+        verdicts.record("handover", handover::check(step, history))?;
+        verdicts.record("check_quorum", self.check_quorum.on_step(step))?;
+        verdicts.record("bounds", bounds::check(step))
     }
 
     /// Checks one whole log.
@@ -263,6 +263,6 @@ impl Checkers {
         raft: &Raft,
         verdicts: &mut Verdicts,
     ) -> Result<(), Violation> {
-        verdicts.take("log_matching", self.log_matching.audit(peer, raft))
+        verdicts.record("log_matching", self.log_matching.audit(peer, raft))
     }
 }

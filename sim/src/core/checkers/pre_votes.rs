@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kagero::raft::{Message, PeerId, Role, Term};
 
-use super::{Step, Verdict, Why, ensure, is_quorum};
+use super::{Step, Verdict, CauseKind, ensure, is_quorum};
 use crate::core::history::History;
 
 /// The peers that granted a pre-vote, by candidate and its term.
@@ -30,7 +30,7 @@ impl PreVotes {
         let (term, before) = (step.raft.term(), step.before.term);
         let becomes_candidate =
             matches!(step.raft.role(), Role::Candidate | Role::Leader) && term > before;
-        if !becomes_candidate || matches!(step.cause.why, Why::TimeoutNow) {
+        if !becomes_candidate || matches!(step.cause.why, CauseKind::TimeoutNow) {
             return Ok(());
         }
         let granted = self.granted.get(&(step.peer, before));
@@ -44,43 +44,43 @@ impl PreVotes {
 
 #[cfg(test)]
 mod tests {
-    use super::super::fixtures::{TestStep, history_with, leader, new_voter, refusal};
+    use super::super::fixtures::{TestStep, history_with, leader, new_voter, violation_text};
     use super::*;
 
-    fn becomes_candidate(why: Why) -> TestStep {
-        let mut made = TestStep::elected(leader(1, &[1, 2, 3]));
-        (made.before.term, made.cause.why) = (1, why);
-        made
+    fn becomes_candidate(why: CauseKind) -> TestStep {
+        let mut test_step = TestStep::elected(leader(1, &[1, 2, 3]));
+        (test_step.before.term, test_step.cause.why) = (1, why);
+        test_step
     }
 
-    fn grants(from: u64, term: Term) -> TestStep {
-        let yes = Message::PreVoteReply {
+    fn pre_vote_from(from: u64, term: Term) -> TestStep {
+        let grant = Message::PreVoteReply {
             term,
             granted: true,
         };
-        TestStep::sent(new_voter(from, &[1, 2, 3]), 1, yes)
+        TestStep::sent(new_voter(from, &[1, 2, 3]), 1, grant)
     }
 
     #[test]
     fn pre_votes_or_a_timeout_now_allow_a_candidacy() {
         let history = history_with(&[1, 2, 3], &[]);
         let mut checker = PreVotes::default();
-        let ordered = checker.on_step(&becomes_candidate(Why::TimeoutNow).step(), &history);
-        assert_eq!(ordered, Ok(()));
-        assert_eq!(checker.on_step(&grants(2, 1).step(), &history), Ok(()));
-        let encouraged = checker.on_step(&becomes_candidate(Why::Message).step(), &history);
-        assert_eq!(encouraged, Ok(()));
+        let on_timeout_now = checker.on_step(&becomes_candidate(CauseKind::TimeoutNow).step(), &history);
+        assert_eq!(on_timeout_now, Ok(()));
+        assert_eq!(checker.on_step(&pre_vote_from(2, 1).step(), &history), Ok(()));
+        let with_pre_votes = checker.on_step(&becomes_candidate(CauseKind::Message).step(), &history);
+        assert_eq!(with_pre_votes, Ok(()));
     }
 
     #[test]
     fn a_candidate_without_pre_votes_or_timeout_now_is_refused() {
         let history = history_with(&[1, 2, 3], &[]);
         let mut checker = PreVotes::default();
-        let alone = checker.on_step(&becomes_candidate(Why::Tick).step(), &history);
-        assert!(refusal(alone).contains("n1 stands in term 2 unasked"));
+        let without_pre_votes = checker.on_step(&becomes_candidate(CauseKind::Tick).step(), &history);
+        assert!(violation_text(without_pre_votes).contains("n1 stands in term 2 unasked"));
         // An answer for another term does not count.
-        assert_eq!(checker.on_step(&grants(2, 0).step(), &history), Ok(()));
-        let old = checker.on_step(&becomes_candidate(Why::Tick).step(), &history);
-        assert!(refusal(old).contains("unasked"));
+        assert_eq!(checker.on_step(&pre_vote_from(2, 0).step(), &history), Ok(()));
+        let old = checker.on_step(&becomes_candidate(CauseKind::Tick).step(), &history);
+        assert!(violation_text(old).contains("unasked"));
     }
 }

@@ -9,10 +9,10 @@ use kagero::store::Revision;
 use super::{Verdict, ensure};
 
 #[derive(Clone, Copy, Debug)]
-struct Asked {
+struct PendingRead {
     peer: PeerId,
-    floor: Index,
-    state: Revision,
+    min_index: Index,
+    min_revision: Revision,
 }
 
 /// An answered read that must wait until its peer has applied this index.
@@ -20,36 +20,37 @@ struct Asked {
 struct Waiting {
     tag: Tag,
     index: Index,
-    state: Revision,
+    min_revision: Revision,
 }
 
 /// Reads that are not finished.
 #[derive(Debug, Default)]
 pub struct Reads {
-    asked: BTreeMap<Tag, Asked>,
+    asked: BTreeMap<Tag, PendingRead>,
     waiting: BTreeMap<PeerId, Vec<Waiting>>,
 }
 
 impl Reads {
-    /// Records a read request. `floor` is the last committed index, and `state` the newest revision of any store.
-    pub fn ask(&mut self, tag: Tag, peer: PeerId, (floor, state): (Index, Revision)) {
-        self.asked.insert(tag, Asked { peer, floor, state });
+    /// Records a read request. `min_index` is the last committed index, and `min_revision` the newest revision of any
+    /// store.
+    pub fn on_request(&mut self, tag: Tag, peer: PeerId, (min_index, min_revision): (Index, Revision)) {
+        self.asked.insert(tag, PendingRead { peer, min_index, min_revision });
     }
 
     /// Checks the core's answer to a read.
-    pub fn answer(&mut self, tag: Tag, peer: PeerId, index: Option<Index>) -> Verdict {
+    pub fn on_answer(&mut self, tag: Tag, peer: PeerId, index: Option<Index>) -> Verdict {
         let Some(asked) = self.asked.remove(&tag) else {
             return Err(format!("n{} answered a read that nobody asked", peer.0));
         };
         let Some(index) = index else {
             return Ok(());
         };
-        ensure(index >= asked.floor, || {
-            let (peer, floor) = (peer.0, asked.floor);
-            format!("n{peer} read at {index}, and {floor} was committed before it was asked")
+        ensure(index >= asked.min_index, || {
+            let (peer, min_index) = (peer.0, asked.min_index);
+            format!("n{peer} read at {index}, and {min_index} was committed before it was asked")
         })?;
-        let state = asked.state;
-        let read = Waiting { tag, index, state };
+        let min_revision = asked.min_revision;
+        let read = Waiting { tag, index, min_revision };
         self.waiting.entry(peer).or_default().push(read);
         Ok(())
     }
@@ -59,18 +60,18 @@ impl Reads {
     pub fn serve(
         &mut self,
         peer: PeerId,
-        (applied, shown): (Index, Revision),
+        (applied, revision): (Index, Revision),
     ) -> Result<u64, String> {
         let Some(waiting) = self.waiting.get_mut(&peer) else {
             return Ok(0);
         };
         let served = waiting.extract_if(.., |read| read.index <= applied);
         let served: Vec<Waiting> = served.collect();
-        for Waiting { tag, state, .. } in &served {
-            ensure(shown >= *state, || {
+        for Waiting { tag, min_revision, .. } in &served {
+            ensure(revision >= *min_revision, || {
                 let peer = peer.0;
                 format!(
-                    "n{peer} serves read {tag} at revision {shown}, and {state} was there before it was asked"
+                    "n{peer} serves read {tag} at revision {revision}, and {min_revision} was there before it was asked"
                 )
             })?;
         }
@@ -83,16 +84,16 @@ impl Reads {
         self.waiting.remove(&peer);
     }
 
-    /// Number of reads without an answer, and of those that wait for a peer for which `must` is true.
-    pub fn open(&self, must: impl Fn(PeerId) -> bool) -> usize {
-        let waiting = self.waiting.iter().filter(|(peer, _)| must(**peer));
+    /// Number of reads without an answer, and of those that wait for a peer for which `is_relevant` is true.
+    pub fn pending_count(&self, is_relevant: impl Fn(PeerId) -> bool) -> usize {
+        let waiting = self.waiting.iter().filter(|(peer, _)| is_relevant(**peer));
         self.asked.len() + waiting.map(|(_, reads)| reads.len()).sum::<usize>()
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::fixtures::refusal;
+    use super::super::fixtures::violation_text;
     use super::*;
 
     const PEER: PeerId = PeerId(1);
@@ -100,39 +101,39 @@ mod tests {
     /// A read requested when index 5 was committed and the newest store had revision 3.
     fn asked() -> Reads {
         let mut reads = Reads::default();
-        reads.ask(9, PEER, (5, 3));
+        reads.on_request(9, PEER, (5, 3));
         reads
     }
 
     #[test]
     fn a_read_that_sees_all_earlier_commits_is_accepted() {
         let mut reads = asked();
-        assert_eq!(reads.answer(9, PEER, Some(6)), Ok(()));
-        assert_eq!(reads.serve(PEER, (5, 2)), Ok(0), "not yet");
-        assert_eq!(reads.open(|_| true), 1);
+        assert_eq!(reads.on_answer(9, PEER, Some(6)), Ok(()));
+        assert_eq!(reads.serve(PEER, (5, 2)), Ok(0), "index 6 is not applied yet");
+        assert_eq!(reads.pending_count(|_| true), 1);
         assert_eq!(reads.serve(PEER, (6, 3)), Ok(1));
-        assert_eq!(reads.open(|_| true), 0);
-        assert_eq!(asked().answer(9, PEER, None), Ok(()), "refused is answered");
+        assert_eq!(reads.pending_count(|_| true), 0);
+        assert_eq!(asked().on_answer(9, PEER, None), Ok(()), "a refusal counts as an answer");
     }
 
     #[test]
     fn a_read_index_below_the_commit_index_is_refused() {
-        let stale = asked().answer(9, PEER, Some(4));
-        assert!(refusal(stale).contains("n1 read at 4, and 5 was committed"));
+        let stale = asked().on_answer(9, PEER, Some(4));
+        assert!(violation_text(stale).contains("n1 read at 4, and 5 was committed"));
     }
 
     #[test]
     fn a_read_of_a_stale_state_is_refused() {
         let mut reads = asked();
-        assert_eq!(reads.answer(9, PEER, Some(5)), Ok(()));
+        assert_eq!(reads.on_answer(9, PEER, Some(5)), Ok(()));
         let stale = reads.serve(PEER, (5, 2)).map(|_| ());
-        assert!(refusal(stale).contains("serves read 9 at revision 2, and 3 was there"));
+        assert!(violation_text(stale).contains("serves read 9 at revision 2, and 3 was there"));
     }
 
     #[test]
     fn an_answer_without_a_request_is_refused() {
         let mut reads = asked();
-        assert_eq!(reads.answer(9, PEER, Some(5)), Ok(()));
-        assert!(refusal(reads.answer(9, PEER, Some(5))).contains("nobody asked"));
+        assert_eq!(reads.on_answer(9, PEER, Some(5)), Ok(()));
+        assert!(violation_text(reads.on_answer(9, PEER, Some(5))).contains("nobody asked"));
     }
 }

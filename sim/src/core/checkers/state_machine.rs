@@ -25,7 +25,7 @@ pub struct StateMachine {
     /// Every change, in order.
     pub changes: Vec<Change>,
     expected: Vec<Expected>,
-    empty: u64,
+    empty_digest: u64,
 }
 
 impl Default for StateMachine {
@@ -34,7 +34,7 @@ impl Default for StateMachine {
             model: Model::default(),
             changes: Vec::new(),
             expected: Vec::new(),
-            empty: Store::new().view().digest(),
+            empty_digest: Store::new().view().digest(),
         }
     }
 }
@@ -54,20 +54,20 @@ impl StateMachine {
         entry: &Entry,
         history: &History,
     ) -> (Option<Applied>, Verdict) {
-        let awaited = self.await_entry(peer, machine.applied, entry, history);
+        let order_verdict = self.check_next_entry(peer, machine.applied, entry, history);
         machine.applied = entry.index;
         let command = match &entry.payload {
             Payload::Command(bytes) => Command::decode(bytes).ok(),
             Payload::Empty | Payload::Configuration(_) => None,
         };
         let applied = command.map(|command| machine.store.apply(&command));
-        let verdict = awaited.and_then(|()| {
+        let verdict = order_verdict.and_then(|()| {
             self.compare_applied(peer, &machine.store, entry.index, applied.as_ref())
         });
         (applied, verdict)
     }
 
-    fn await_entry(
+    fn check_next_entry(
         &mut self,
         peer: PeerId,
         last: Index,
@@ -83,7 +83,7 @@ impl StateMachine {
                 let terms = (known.entry.term, entry.term);
                 format!("n{} applies another entry {at}: terms {terms:?}", peer.0)
             }),
-            None => self.expect(entry),
+            None => self.add_expected(entry),
         }
     }
 
@@ -107,11 +107,11 @@ impl StateMachine {
         let Some(Applied { events, .. }) = applied else {
             return Ok(());
         };
-        let same = events.len() == expected.changes.len()
-            && events.iter().zip(&expected.changes).all(equal);
-        ensure(same, || {
-            let both = (events, &expected.changes);
-            format!("n{}: entry {at} changed {both:?}", peer.0)
+        let is_same = events.len() == expected.changes.len()
+            && events.iter().zip(&expected.changes).all(event_equals_change);
+        ensure(is_same, || {
+            let compared = (events, &expected.changes);
+            format!("n{}: entry {at} changed {compared:?}", peer.0)
         })?;
         let digest = store.view().digest();
         if expected.digest == 0 {
@@ -121,9 +121,9 @@ impl StateMachine {
             format!("n{} holds another state after {at}", peer.0)
         })?;
         let usage = store.usage();
-        let bounded = usage.history_events <= HISTORY_BOUNDS.events_max
+        let is_bounded = usage.history_events <= HISTORY_BOUNDS.events_max
             && usage.history_bytes <= HISTORY_BOUNDS.bytes_max;
-        ensure(bounded, || {
+        ensure(is_bounded, || {
             format!("n{}'s watch history holds {usage:?}", peer.0)
         })
     }
@@ -134,7 +134,7 @@ impl StateMachine {
             .map_err(|error| format!("n{} was given a bad snapshot: {error}", peer.0))?
             .with_history(HISTORY_BOUNDS);
         Ok(Machine {
-            begins: store.revision(),
+            history_start: store.revision(),
             store,
             applied: snapshot.index,
         })
@@ -168,16 +168,16 @@ impl StateMachine {
     /// Compares a store with the model, row by row.
     pub fn compare(&self, peer: PeerId, store: &Store) -> Verdict {
         let view = store.view();
-        let same = view.revision() == self.model.revision
+        let is_same = view.revision() == self.model.revision
             && view.len() == self.model.rows.len()
             && view
                 .range("")
                 .zip(&self.model.rows)
-                .all(|((key, record), (expected, of))| key == expected && row(record) == *of);
-        ensure(same, || format!("n{}'s store is not the model", peer.0))
+                .all(|((key, record), (expected, model_row))| key == expected && row(record) == *model_row);
+        ensure(is_same, || format!("n{}'s store is not the model", peer.0))
     }
 
-    fn expect(&mut self, entry: &Entry) -> Verdict {
+    fn add_expected(&mut self, entry: &Entry) -> Verdict {
         let command = match &entry.payload {
             Payload::Command(bytes) => {
                 let command = Command::decode(bytes);
@@ -208,7 +208,7 @@ impl StateMachine {
     fn digest(&self, index: Index) -> u64 {
         let at = index.checked_sub(BOOTSTRAP_INDEX + 1);
         let expected = at.and_then(|at| self.expected.get(at as usize));
-        expected.map_or(self.empty, |expected| expected.digest)
+        expected.map_or(self.empty_digest, |expected| expected.digest)
     }
 }
 
@@ -224,7 +224,7 @@ pub fn row(record: &Record) -> Row {
 }
 
 /// Whether an event equals a change of the model.
-pub fn equal((event, change): (&Event, &Change)) -> bool {
+pub fn event_equals_change((event, change): (&Event, &Change)) -> bool {
     let (revision, key, old, new) = change;
     event.revision == *revision
         && *event.key == **key
@@ -237,7 +237,7 @@ mod tests {
     use bytes::Bytes;
     use kagero::store::{Operation, ProposalId, Transaction};
 
-    use super::super::fixtures::{entry, history_with, refusal};
+    use super::super::fixtures::{entry, history_with, violation_text};
     use super::*;
 
     const PEER: PeerId = PeerId(1);
@@ -268,7 +268,7 @@ mod tests {
         Machine {
             store: Store::new().with_history(HISTORY_BOUNDS),
             applied: BOOTSTRAP_INDEX,
-            begins: 0,
+            history_start: 0,
         }
     }
 
@@ -284,7 +284,7 @@ mod tests {
         (state, machine, history)
     }
 
-    fn applies(
+    fn apply_on_second_peer(
         state: &mut StateMachine,
         machine: &mut Machine,
         entry: &Entry,
@@ -299,7 +299,7 @@ mod tests {
         let (mut state, first, history) = applied(&entries);
         let mut other = empty_machine();
         for entry in &entries {
-            assert_eq!(applies(&mut state, &mut other, entry, &history), Ok(()));
+            assert_eq!(apply_on_second_peer(&mut state, &mut other, entry, &history), Ok(()));
         }
         assert_eq!(state.compare(PEER, &first.store), Ok(()));
         assert_eq!(state.compare(PeerId(2), &other.store), Ok(()));
@@ -309,15 +309,15 @@ mod tests {
     fn an_entry_left_out_is_refused() {
         let entries = [put(2, "x"), put(3, "y")];
         let (mut state, _, history) = applied(&entries);
-        let verdict = applies(&mut state, &mut empty_machine(), &entries[1], &history);
-        assert!(refusal(verdict).contains("n2 applies 3 after 1"));
+        let verdict = apply_on_second_peer(&mut state, &mut empty_machine(), &entries[1], &history);
+        assert!(violation_text(verdict).contains("n2 applies 3 after 1"));
     }
 
     #[test]
     fn another_entry_at_an_index_is_refused() {
         let (mut state, _, history) = applied(&[put(2, "x")]);
-        let verdict = applies(&mut state, &mut empty_machine(), &put(2, "y"), &history);
-        assert!(refusal(verdict).contains("applies another entry 2"));
+        let verdict = apply_on_second_peer(&mut state, &mut empty_machine(), &put(2, "y"), &history);
+        assert!(violation_text(verdict).contains("applies another entry 2"));
     }
 
     #[test]
@@ -330,9 +330,9 @@ mod tests {
         };
         odd.store
             .apply(&Command::decode(&bytes).expect("just encoded"));
-        let verdict = applies(&mut state, &mut odd, &put(2, "x"), &history);
-        assert!(refusal(verdict).contains("entry 2 came to"));
-        assert!(refusal(state.compare(PEER, &odd.store)).contains("is not the model"));
+        let verdict = apply_on_second_peer(&mut state, &mut odd, &put(2, "x"), &history);
+        assert!(violation_text(verdict).contains("entry 2 came to"));
+        assert!(violation_text(state.compare(PEER, &odd.store)).contains("is not the model"));
         assert!(state.compare(PEER, &Store::new()).is_err());
     }
 
@@ -345,27 +345,27 @@ mod tests {
             configuration: history.configuration_at(index).clone(),
             data: machine.store.snapshot().encode(),
         };
-        let judged = |snapshot: &Snapshot| {
+        let check_snapshot = |snapshot: &Snapshot| {
             let restored = StateMachine::restore(PEER, snapshot).expect("just encoded");
             state.compare_restored(PEER, &restored.store, snapshot, &history)
         };
-        assert_eq!(judged(&snapshot(3)), Ok(()));
-        assert!(refusal(judged(&snapshot(2))).contains("another state of 2"));
-        assert!(refusal(judged(&snapshot(4))).contains("not committed"));
+        assert_eq!(check_snapshot(&snapshot(3)), Ok(()));
+        assert!(violation_text(check_snapshot(&snapshot(2))).contains("another state of 2"));
+        assert!(violation_text(check_snapshot(&snapshot(4))).contains("not committed"));
         let early = Snapshot {
             term: 1,
             ..snapshot(3)
         };
-        assert!(refusal(judged(&early)).contains("3 of term 1"));
+        assert!(violation_text(check_snapshot(&early)).contains("3 of term 1"));
         let elsewhere = Snapshot {
             configuration: super::super::fixtures::voters(&[7]),
             ..snapshot(3)
         };
-        assert!(refusal(judged(&elsewhere)).contains("another configuration"));
-        let cut = Snapshot {
+        assert!(violation_text(check_snapshot(&elsewhere)).contains("another configuration"));
+        let truncated = Snapshot {
             data: Bytes::from_static(b"half"),
             ..snapshot(3)
         };
-        assert!(StateMachine::restore(PEER, &cut).is_err());
+        assert!(StateMachine::restore(PEER, &truncated).is_err());
     }
 }

@@ -2,15 +2,15 @@
 
 use kagero::raft::Role;
 
-use super::{Step, Verdict, Why, ensure};
+use super::{Step, Verdict, CauseKind, ensure};
 
 /// Checks the effect of such a message.
 pub fn check(step: &Step<'_>) -> Verdict {
-    if !matches!(step.cause.why, Why::Foreign) {
+    if !matches!(step.cause.why, CauseKind::Foreign) {
         return Ok(());
     }
     let (raft, before, log) = (step.raft, &step.before, step.raft.log());
-    let same = raft.term() == before.term
+    let is_unchanged = raft.term() == before.term
         && raft.role() == before.role
         && raft.leader() == before.leader
         && log.last() == before.last
@@ -18,8 +18,8 @@ pub fn check(step: &Step<'_>) -> Verdict {
         && step.written.replaced.is_none()
         && step.ready.restore.is_none();
     // A leader may send messages in any step, because a resend is due.
-    let silent = before.role == Role::Leader || step.ready.messages.is_empty();
-    ensure(same && silent, || {
+    let is_silent = before.role == Role::Leader || step.ready.messages.is_empty();
+    ensure(is_unchanged && is_silent, || {
         format!("n{} heeded a message that is not for it", step.peer.0)
     })
 }
@@ -28,28 +28,28 @@ pub fn check(step: &Step<'_>) -> Verdict {
 mod tests {
     use kagero::raft::Message;
 
-    use super::super::fixtures::{TestStep, new_voter, refusal};
+    use super::super::fixtures::{TestStep, new_voter, violation_text};
     use super::*;
 
-    fn shown() -> TestStep {
-        let mut made = TestStep::of(new_voter(1, &[1, 2, 3]));
-        made.cause.why = Why::Foreign;
-        made
+    fn foreign_step() -> TestStep {
+        let mut test_step = TestStep::of(new_voter(1, &[1, 2, 3]));
+        test_step.cause.why = CauseKind::Foreign;
+        test_step
     }
 
     #[test]
     fn ignoring_a_foreign_message_is_accepted() {
-        assert_eq!(check(&shown().step()), Ok(()));
+        assert_eq!(check(&foreign_step().step()), Ok(()));
     }
 
     #[test]
     fn a_change_or_an_answer_is_refused() {
-        let mut changed = shown();
+        let mut changed = foreign_step();
         changed.before.term = 0;
-        assert!(refusal(check(&changed.step())).contains("n1 heeded"));
+        assert!(violation_text(check(&changed.step())).contains("n1 heeded"));
         let mut answered = TestStep::sent(new_voter(1, &[1, 2, 3]), 2, Message::TimeoutNow);
-        assert_eq!(check(&answered.step()), Ok(()), "of its own cluster");
-        answered.cause.why = Why::Foreign;
-        assert!(refusal(check(&answered.step())).contains("n1 heeded"));
+        assert_eq!(check(&answered.step()), Ok(()), "a message of its own cluster may be answered");
+        answered.cause.why = CauseKind::Foreign;
+        assert!(violation_text(check(&answered.step())).contains("n1 heeded"));
     }
 }

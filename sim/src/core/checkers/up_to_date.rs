@@ -17,18 +17,18 @@ impl UpToDate {
     /// Checks requests for votes, and votes given.
     pub fn on_step(&mut self, step: &Step<'_>) -> Verdict {
         let log = step.raft.log();
-        let own = (log.last_term(), log.last());
+        let own_log_end = (log.last_term(), log.last());
         for envelope in &step.ready.messages {
             match envelope.message {
                 Message::Vote { .. } => {
                     let key = (step.peer, envelope.term);
-                    self.asked.entry(key).or_insert(own);
+                    self.asked.entry(key).or_insert(own_log_end);
                 }
                 Message::VoteReply { granted: true } => {
                     let asked = self.asked.get(&(envelope.to, envelope.term));
-                    ensure(asked.is_some_and(|asked| *asked >= own), || {
+                    ensure(asked.is_some_and(|asked| *asked >= own_log_end), || {
                         let (voter, to) = (step.peer.0, envelope.to.0);
-                        format!("n{voter} has {own:?} and votes for n{to}, which has {asked:?}")
+                        format!("n{voter} has {own_log_end:?} and votes for n{to}, which has {asked:?}")
                     })?;
                 }
                 _ => {}
@@ -40,41 +40,41 @@ impl UpToDate {
 
 #[cfg(test)]
 mod tests {
-    use super::super::fixtures::{TestStep, entry, follower, refusal};
+    use super::super::fixtures::{TestStep, entry, follower, violation_text};
     use super::*;
 
-    fn asks(id: u64, last_term: Term) -> TestStep {
+    fn vote_request(id: u64, last_term: Term) -> TestStep {
         let ask = Message::Vote {
             last: 0,
             last_term: 0,
             transfer: false,
         };
-        let mut made = TestStep::sent(follower(id, &[entry(2, last_term, "a")], 1), 1, ask);
-        made.ready.messages[0].term = 9;
-        made
+        let mut test_step = TestStep::sent(follower(id, &[entry(2, last_term, "a")], 1), 1, ask);
+        test_step.ready.messages[0].term = 9;
+        test_step
     }
 
     fn votes_for(to: u64) -> TestStep {
-        let own = follower(1, &[entry(2, 3, "a")], 1);
-        let mut made = TestStep::sent(own, to, Message::VoteReply { granted: true });
-        made.ready.messages[0].term = 9;
-        made
+        let voter = follower(1, &[entry(2, 3, "a")], 1);
+        let mut test_step = TestStep::sent(voter, to, Message::VoteReply { granted: true });
+        test_step.ready.messages[0].term = 9;
+        test_step
     }
 
     #[test]
     fn a_vote_for_an_equally_complete_log_is_accepted() {
         let mut checker = UpToDate::default();
-        assert_eq!(checker.on_step(&asks(2, 3).step()), Ok(()));
+        assert_eq!(checker.on_step(&vote_request(2, 3).step()), Ok(()));
         assert_eq!(checker.on_step(&votes_for(2).step()), Ok(()));
     }
 
     #[test]
     fn a_vote_for_a_less_complete_log_or_without_a_request_is_refused() {
         let mut checker = UpToDate::default();
-        assert_eq!(checker.on_step(&asks(2, 2).step()), Ok(()));
-        let lesser = checker.on_step(&votes_for(2).step());
-        assert!(refusal(lesser).contains("n1 has (3, 2) and votes for n2"));
+        assert_eq!(checker.on_step(&vote_request(2, 2).step()), Ok(()));
+        let shorter_log = checker.on_step(&votes_for(2).step());
+        assert!(violation_text(shorter_log).contains("n1 has (3, 2) and votes for n2"));
         let unasked = checker.on_step(&votes_for(3).step());
-        assert!(refusal(unasked).contains("votes for n3, which has None"));
+        assert!(violation_text(unasked).contains("votes for n3, which has None"));
     }
 }

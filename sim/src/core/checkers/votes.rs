@@ -23,17 +23,17 @@ impl Votes {
         })?;
         *known = term;
         if matches!(step.raft.role(), Role::Candidate | Role::Leader) {
-            self.give(step.peer, term, step.peer)?;
+            self.record_vote(step.peer, term, step.peer)?;
         }
         for envelope in &step.ready.messages {
             if envelope.message == (Message::VoteReply { granted: true }) {
-                self.give(step.peer, envelope.term, envelope.to)?;
+                self.record_vote(step.peer, envelope.term, envelope.to)?;
             }
         }
         Ok(())
     }
 
-    fn give(&mut self, voter: PeerId, term: Term, to: PeerId) -> Verdict {
+    fn record_vote(&mut self, voter: PeerId, term: Term, to: PeerId) -> Verdict {
         let given = *self.given.entry((voter, term)).or_insert(to);
         ensure(given == to, || {
             let (voter, given, to) = (voter.0, given.0, to.0);
@@ -44,21 +44,21 @@ impl Votes {
 
 #[cfg(test)]
 mod tests {
-    use super::super::fixtures::{TestStep, entry, follower, leader, new_voter, refusal};
+    use super::super::fixtures::{TestStep, entry, follower, leader, new_voter, violation_text};
     use super::*;
 
-    const YES: Message = Message::VoteReply { granted: true };
+    const VOTE_GRANTED: Message = Message::VoteReply { granted: true };
 
     #[test]
     fn repeating_the_same_vote_in_a_term_is_accepted() {
         let mut checker = Votes::default();
         for _ in 0..2 {
-            let voted = TestStep::sent(new_voter(1, &[1, 2, 3]), 2, YES);
+            let voted = TestStep::sent(new_voter(1, &[1, 2, 3]), 2, VOTE_GRANTED);
             assert_eq!(checker.on_step(&voted.step()), Ok(()));
         }
         let next_term = follower(1, &[entry(2, 2, "a")], 1);
         assert_eq!(
-            checker.on_step(&TestStep::sent(next_term, 3, YES).step()),
+            checker.on_step(&TestStep::sent(next_term, 3, VOTE_GRANTED).step()),
             Ok(())
         );
     }
@@ -66,14 +66,14 @@ mod tests {
     #[test]
     fn two_votes_in_a_term_are_refused() {
         let mut checker = Votes::default();
-        let once = checker.on_step(&TestStep::sent(new_voter(1, &[1, 2, 3]), 2, YES).step());
+        let once = checker.on_step(&TestStep::sent(new_voter(1, &[1, 2, 3]), 2, VOTE_GRANTED).step());
         assert_eq!(once, Ok(()));
-        let twice = checker.on_step(&TestStep::sent(new_voter(1, &[1, 2, 3]), 3, YES).step());
-        assert!(refusal(twice).contains("voted for n2 and n3 in term 1"));
+        let twice = checker.on_step(&TestStep::sent(new_voter(1, &[1, 2, 3]), 3, VOTE_GRANTED).step());
+        assert!(violation_text(twice).contains("voted for n2 and n3 in term 1"));
         // A leader has voted for itself.
         let mut checker = Votes::default();
-        let other = checker.on_step(&TestStep::sent(leader(1, &[1, 2, 3]), 3, YES).step());
-        assert!(refusal(other).contains("voted for n1 and n3 in term 2"));
+        let other = checker.on_step(&TestStep::sent(leader(1, &[1, 2, 3]), 3, VOTE_GRANTED).step());
+        assert!(violation_text(other).contains("voted for n1 and n3 in term 2"));
     }
 
     #[test]
@@ -81,7 +81,7 @@ mod tests {
         let mut checker = Votes::default();
         let known = checker.on_step(&TestStep::of(leader(1, &[1, 2, 3])).step());
         assert_eq!(known, Ok(()));
-        let reborn = checker.on_step(&TestStep::of(new_voter(1, &[1, 2, 3])).step());
-        assert!(refusal(reborn).contains("was in term 2 and is in 1"));
+        let restarted = checker.on_step(&TestStep::of(new_voter(1, &[1, 2, 3])).step());
+        assert!(violation_text(restarted).contains("was in term 2 and is in 1"));
     }
 }

@@ -7,7 +7,7 @@ use kagero::store::{Compacted, Event, HistoryBounds, Revision};
 
 use super::ensure;
 use super::model::{Change, Row};
-use super::state_machine::{HISTORY_BOUNDS, equal};
+use super::state_machine::{HISTORY_BOUNDS, event_equals_change};
 use crate::core::peer::Machine;
 
 /// Size of an event beside its key and previous value: the event itself and the headers of three allocations
@@ -26,16 +26,16 @@ pub fn check(
     let newest = store.revision();
     match store.history(after, prefix) {
         Ok(events) => {
-            let known = |change: &&Change| {
+            let is_selected = |change: &&Change| {
                 change.0 > after && change.0 <= newest && change.1.starts_with(prefix)
             };
-            let expected: Vec<&Change> = changes.iter().filter(known).collect();
-            let same = events.len() == expected.len()
+            let expected: Vec<&Change> = changes.iter().filter(is_selected).collect();
+            let is_same = events.len() == expected.len()
                 && events
                     .iter()
                     .zip(expected)
-                    .all(|(event, change)| equal((event, change)));
-            ensure(same, || {
+                    .all(|(event, change)| event_equals_change((event, change)));
+            ensure(is_same, || {
                 format!(
                     "n{}'s watch of {prefix:?} after {after} is not what changed",
                     peer.0
@@ -46,10 +46,10 @@ pub fn check(
         Err(Compacted { oldest }) => {
             let applied = changes.iter().take_while(|change| change.0 <= newest);
             let applied: Vec<&Change> = applied.collect();
-            let floor = floor(&applied, machine.begins, HISTORY_BOUNDS);
-            ensure(oldest == floor && after < floor, || {
+            let expected_floor = expected_floor(&applied, machine.history_start, HISTORY_BOUNDS);
+            ensure(oldest == expected_floor && after < expected_floor, || {
                 format!(
-                    "n{}'s history says it begins at {oldest}, asked {after}; within its bounds it is {floor}",
+                    "n{}'s history says it begins at {oldest}, asked {after}; within its bounds it is {expected_floor}",
                     peer.0
                 )
             })?;
@@ -61,19 +61,19 @@ pub fn check(
     }
 }
 
-/// The revision after which a history that began at `begins` must still have every change: it keeps as many of the
-/// newest whole transactions as its bounds allow.
-fn floor(changes: &[&Change], begins: Revision, bounds: HistoryBounds) -> Revision {
+/// The revision after which a history that began at `history_start` must still have every change: it keeps as many of
+/// the newest whole transactions as its bounds allow.
+fn expected_floor(changes: &[&Change], history_start: Revision, bounds: HistoryBounds) -> Revision {
     let (mut events, mut bytes) = (0, 0);
     let transactions = changes.chunk_by(|one, next| one.0 == next.0).rev();
-    for transaction in transactions.take_while(|changes| changes[0].0 > begins) {
+    for transaction in transactions.take_while(|changes| changes[0].0 > history_start) {
         events += transaction.len();
         bytes += transaction.iter().map(|change| cost(change)).sum::<usize>();
         if events > bounds.events_max || bytes > bounds.bytes_max {
             return transaction[0].0;
         }
     }
-    begins
+    history_start
 }
 
 fn cost((_, key, previous, _): &Change) -> usize {
@@ -92,7 +92,7 @@ mod tests {
     const PEER: PeerId = PeerId(1);
 
     /// A store with these bounds, in which a key was written `times` times, and the changes.
-    fn made(times: u64, bounds: HistoryBounds) -> (Machine, Vec<Change>) {
+    fn machine_with_writes(times: u64, bounds: HistoryBounds) -> (Machine, Vec<Change>) {
         let mut store = Store::new().with_history(bounds);
         let (mut model, mut changes) = (Model::default(), Vec::new());
         for sequence in 1..=times {
@@ -117,14 +117,14 @@ mod tests {
         let machine = Machine {
             store,
             applied: times + 1,
-            begins: 0,
+            history_start: 0,
         };
         (machine, changes)
     }
 
     #[test]
     fn correct_changes_and_a_justified_error_are_accepted() {
-        let (machine, changes) = made(40, HISTORY_BOUNDS);
+        let (machine, changes) = machine_with_writes(40, HISTORY_BOUNDS);
         assert_eq!(check(PEER, &machine, &changes, (40, "")), Ok(true));
         assert_eq!(check(PEER, &machine, &changes, (37, "a")), Ok(true));
         assert_eq!(check(PEER, &machine, &changes, (1, "")), Ok(false));
@@ -132,7 +132,7 @@ mod tests {
 
     #[test]
     fn a_change_left_out_or_invented_is_refused() {
-        let (machine, mut changes) = made(4, HISTORY_BOUNDS);
+        let (machine, mut changes) = machine_with_writes(4, HISTORY_BOUNDS);
         let gone = changes.remove(1);
         assert!(check(PEER, &machine, &changes, (0, "")).is_err());
         changes.insert(1, gone);
@@ -147,8 +147,8 @@ mod tests {
             events_max: 8,
             ..HISTORY_BOUNDS
         };
-        let (machine, changes) = made(10, bounds);
-        let error = check(PEER, &machine, &changes, (1, "")).expect_err("nothing had to go");
+        let (machine, changes) = machine_with_writes(10, bounds);
+        let error = check(PEER, &machine, &changes, (1, "")).expect_err("no event had to be dropped");
         assert!(
             error.contains("begins at 2, asked 1; within its bounds it is 0"),
             "{error}"
@@ -157,17 +157,17 @@ mod tests {
 
     #[test]
     fn a_restored_history_may_begin_at_its_snapshot() {
-        let (before, changes) = made(3, HISTORY_BOUNDS);
+        let (before, changes) = machine_with_writes(3, HISTORY_BOUNDS);
         let snapshot = before.store.snapshot().encode();
         let store = Store::restore(&snapshot).expect("just encoded");
         let mut machine = Machine {
             store: store.with_history(HISTORY_BOUNDS),
             applied: 4,
-            begins: 3,
+            history_start: 3,
         };
         assert_eq!(check(PEER, &machine, &changes, (2, "")), Ok(false));
         assert_eq!(check(PEER, &machine, &changes, (3, "")), Ok(true));
-        machine.begins = 0;
+        machine.history_start = 0;
         assert!(check(PEER, &machine, &changes, (2, "")).is_err());
     }
 
@@ -176,14 +176,14 @@ mod tests {
         let change = |revision: Revision| (revision, "a".to_owned(), None, None);
         let changes = [change(1), change(2), change(2), change(3)];
         let changes: Vec<&Change> = changes.iter().collect();
-        let most = |events_max| HistoryBounds {
+        let bounds_with = |events_max| HistoryBounds {
             events_max,
             bytes_max: usize::MAX,
         };
-        assert_eq!(floor(&changes, 0, most(4)), 0);
-        assert_eq!(floor(&changes, 0, most(3)), 1);
-        assert_eq!(floor(&changes, 0, most(2)), 2);
-        assert_eq!(floor(&changes, 0, most(1)), 2);
-        assert_eq!(floor(&changes, 2, most(4)), 2);
+        assert_eq!(expected_floor(&changes, 0, bounds_with(4)), 0);
+        assert_eq!(expected_floor(&changes, 0, bounds_with(3)), 1);
+        assert_eq!(expected_floor(&changes, 0, bounds_with(2)), 2);
+        assert_eq!(expected_floor(&changes, 0, bounds_with(1)), 2);
+        assert_eq!(expected_floor(&changes, 2, bounds_with(4)), 2);
     }
 }

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use super::everything_lost::newest;
+use super::everything_lost::newest_snapshot;
 use super::steps::wait_for_cluster;
 use super::until;
 use crate::world::{DriverAction, Plan, World};
@@ -22,22 +22,22 @@ pub(super) const COVERS: &[&str] = &[
 const MACHINES: usize = 5;
 /// Snapshot interval: longer than it takes to wait, load a snapshot and claim an epoch, because a newer snapshot would
 /// restart that.
-const INTERVAL: Duration = Duration::from_secs(30);
+const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(30);
 /// One-way latency of the object store, so that the answer to the claim comes late enough.
-const SLOW: Duration = Duration::from_millis(300);
+const STORE_LATENCY: Duration = Duration::from_millis(300);
 /// Higher latency, for runs in which the leader must reach the seed first: it contacts a returned machine within two
 /// seconds.
-const SLOWER: Duration = Duration::from_secs(2);
+const HIGH_STORE_LATENCY: Duration = Duration::from_secs(2);
 /// How often to check for the claim.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-const SEED: &str = "n1";
-const CLAIM: &str = "generations/00000000000000000001.json";
-const VOID: &str = "generations/00000000000000000001.void.json";
+const SEED_NODE: &str = "n1";
+const CLAIM_KEY: &str = "generations/00000000000000000001.json";
+const VOID_CLAIM_KEY: &str = "generations/00000000000000000001.void.json";
 
 pub(super) fn plan(seed: u64) -> Plan {
     Plan {
         seeds: 1,
-        snapshot_interval: Some(INTERVAL),
+        snapshot_interval: Some(SNAPSHOT_INTERVAL),
         ..Plan::of(seed, MACHINES)
     }
 }
@@ -48,41 +48,41 @@ pub(super) async fn play(world: World) -> turmoil::Result {
         (world.cluster_views().len() == MACHINES).then_some(())
     })
     .await;
-    until(&world, "a snapshot", async || newest(&world)).await;
-    world.allow_container_ends(SEED);
-    world.inflict(DriverAction::CutOff(SEED.to_owned()));
-    world.inflict(DriverAction::RestartProcess(SEED.to_owned()));
-    world.bucket().add_latency(SLOW);
+    until(&world, "a snapshot", async || newest_snapshot(&world)).await;
+    world.allow_container_ends(SEED_NODE);
+    world.inflict(DriverAction::CutOff(SEED_NODE.to_owned()));
+    world.inflict(DriverAction::RestartProcess(SEED_NODE.to_owned()));
+    world.bucket().add_latency(STORE_LATENCY);
     world.wait_for("a claim");
-    while world.bucket().content(CLAIM).is_none() {
+    while world.bucket().content(CLAIM_KEY).is_none() {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    let dies = world.random_range(0..=1) == 1;
-    if dies {
-        world.inflict(DriverAction::RestartProcess(SEED.to_owned()));
+    let founder_dies = world.random_range(0..=1) == 1;
+    if founder_dies {
+        world.inflict(DriverAction::RestartProcess(SEED_NODE.to_owned()));
     } else {
-        world.bucket().add_latency(SLOWER);
+        world.bucket().add_latency(HIGH_STORE_LATENCY);
     }
-    world.inflict(DriverAction::Heal(SEED.to_owned()));
-    let known = world.cluster_views();
-    let revisions = known.values().map(|known| known.view.revision());
+    world.inflict(DriverAction::Heal(SEED_NODE.to_owned()));
+    let views = world.cluster_views();
+    let revisions = views.values().map(|view| view.view.revision());
     let claimed_at = revisions.max().unwrap_or_default();
     until(&world, "the seed in the cluster that lives", async || {
-        let known = world.cluster_views();
-        let soft_state = &known.get(SEED)?.soft_state;
+        let views = world.cluster_views();
+        let soft_state = &views.get(SEED_NODE)?.soft_state;
         (soft_state.cluster.epoch == 0).then_some(())
     })
     .await;
     world.bucket().add_latency(Duration::ZERO);
     until(&world, "a void claim", async || {
-        world.bucket().content(VOID)
+        world.bucket().content(VOID_CLAIM_KEY)
     })
     .await;
     until(&world, "a snapshot since", async || {
-        let (_, header) = newest(&world)?;
+        let (_, header) = newest_snapshot(&world)?;
         (header.epoch == 0 && header.revision > claimed_at).then_some(())
     })
     .await;
-    world.count(COVERS[usize::from(dies)], 1);
+    world.count(COVERS[usize::from(founder_dies)], 1);
     Ok(())
 }

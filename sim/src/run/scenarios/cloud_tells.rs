@@ -13,7 +13,7 @@ use crate::world::{DriverAction, Plan, World};
 pub(super) const MACHINES: usize = 5;
 const PODS: usize = 6;
 /// Without the cloud, a replacement would take this long.
-const REPLACED_MS_MAX: u128 = 10_000;
+const REPLACEMENT_TIMEOUT_MS: u128 = 10_000;
 /// How long a living voter is cut off: several times what a permitted recovery takes.
 const CUT_OFF_MS: (u64, u64) = (15_000, 40_000);
 /// How long the survivor is alone after it leads again.
@@ -32,8 +32,8 @@ pub(super) fn plan(seed: u64) -> Plan {
 pub(super) async fn play(world: World) -> turmoil::Result {
     let api = world.client(&wait_for_cluster(&world).await);
     deploy(&world, &api, PODS).await?;
-    a_voter_is_replaced(&world).await?;
-    the_majority_is_recovered(&world).await?;
+    check_voter_replacement(&world).await?;
+    check_majority_recovery(&world).await?;
     let survivor = until(&world, "a leader", async || leader(&world)).await;
     let api = world.client(&survivor);
     until(&world, "all pods running again", async || {
@@ -43,30 +43,30 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     Ok(())
 }
 
-async fn voters(world: &World, of: &str) -> Option<Vec<String>> {
-    let voters = nodes_in_role(&world.client(of), &["leader", "voter"]).await?;
+async fn voters(world: &World, node: &str) -> Option<Vec<String>> {
+    let voters = nodes_in_role(&world.client(node), &["leader", "voter"]).await?;
     (voters.len() == 3).then_some(voters)
 }
 
-async fn a_voter_is_replaced(world: &World) -> turmoil::Result {
-    let (leader_then, before) = until(world, "three voters and two standbys", async || {
+async fn check_voter_replacement(world: &World) -> turmoil::Result {
+    let (first_leader, before) = until(world, "three voters and two standbys", async || {
         let leader = leader(world)?;
         let standbys = nodes_in_role(&world.client(&leader), &["learner"]).await?;
         let voters = voters(world, &leader).await?;
         (standbys.len() == 2).then_some((leader, voters))
     })
     .await;
-    let others: Vec<_> = before.iter().filter(|name| **name != leader_then).collect();
+    let others: Vec<_> = before.iter().filter(|name| **name != first_leader).collect();
     let lost = others[usize::from(world.random_range(0..=1) == 1)].clone();
     let since = world.elapsed();
     world.inflict(DriverAction::LoseMachine(lost.clone()));
     until(world, "another in the lost voter's place", async || {
-        let voters = voters(world, &leader_then).await?;
+        let voters = voters(world, &first_leader).await?;
         (!voters.contains(&lost)).then_some(())
     })
     .await;
     let took = world.elapsed().saturating_sub(since).as_millis();
-    if took >= REPLACED_MS_MAX {
+    if took >= REPLACEMENT_TIMEOUT_MS {
         return Err(
             format!("the replacement took {took} ms, although the cloud proved the death").into(),
         );
@@ -74,29 +74,29 @@ async fn a_voter_is_replaced(world: &World) -> turmoil::Result {
     world.inflict(DriverAction::ReturnMachine(lost));
     // A recovery counts only members, so all five machines must be members again with their current processes.
     until(world, "five members that live", async || {
-        let known = world.cluster_views();
-        let configuration = &known.get(&leader_then)?.soft_state.configuration;
-        let member = |name: &str| {
-            let known = known.get(name);
-            known.is_some_and(|known| configuration.is_member(known.soft_state.id))
+        let views = world.cluster_views();
+        let configuration = &views.get(&first_leader)?.soft_state.configuration;
+        let is_member = |name: &str| {
+            let view = views.get(name);
+            view.is_some_and(|view| configuration.is_member(view.soft_state.id))
         };
-        world.machines().all(member).then_some(())
+        world.machines().all(is_member).then_some(())
     })
     .await;
     Ok(())
 }
 
-async fn the_majority_is_recovered(world: &World) -> turmoil::Result {
+async fn check_majority_recovery(world: &World) -> turmoil::Result {
     let survivor = until(world, "a leader", async || leader(world)).await;
     let others = world.others(&survivor);
-    let lives = world.random_range(0..=1) == 1;
-    lose(world, &others, lives);
-    if lives {
+    let is_one_only_cut_off = world.random_range(0..=1) == 1;
+    lose(world, &others, is_one_only_cut_off);
+    if is_one_only_cut_off {
         world.sleep_random(CUT_OFF_MS.0..=CUT_OFF_MS.1).await;
-        let known = world.cluster_views();
-        if known
+        let views = world.cluster_views();
+        if views
             .values()
-            .any(|known| known.soft_state.cluster.epoch > 0)
+            .any(|view| view.soft_state.cluster.epoch > 0)
         {
             return Err("recovered while a member was not proven dead".into());
         }
@@ -104,12 +104,12 @@ async fn the_majority_is_recovered(world: &World) -> turmoil::Result {
         world.inflict(DriverAction::Heal(others[0].clone()));
     }
     world.measure_recovery();
-    let begun = until(world, "the survivor leads a new epoch", async || {
-        let known = world.cluster_views();
-        let soft_state = &known.get(&survivor)?.soft_state;
+    let new_epoch = until(world, "the survivor leads a new epoch", async || {
+        let views = world.cluster_views();
+        let soft_state = &views.get(&survivor)?.soft_state;
         // The epoch is higher than 1 if the object store failed during an earlier attempt, which used up its epoch.
-        let begun = soft_state.cluster.epoch;
-        (soft_state.leads && begun > 0).then_some(begun)
+        let new_epoch = soft_state.cluster.epoch;
+        (soft_state.leads && new_epoch > 0).then_some(new_epoch)
     })
     .await;
     world.sleep_random(ALONE_MS.0..=ALONE_MS.1).await;
@@ -117,13 +117,13 @@ async fn the_majority_is_recovered(world: &World) -> turmoil::Result {
         world.inflict(DriverAction::ReturnMachine(name));
     }
     until(world, "everybody in the new epoch", async || {
-        let known = world.cluster_views();
+        let views = world.cluster_views();
         let mut machines = world.machines();
         machines
             .all(|name| {
-                known
+                views
                     .get(name)
-                    .is_some_and(|known| known.soft_state.cluster.epoch == begun)
+                    .is_some_and(|view| view.soft_state.cluster.epoch == new_epoch)
             })
             .then_some(())
     })

@@ -12,58 +12,58 @@ use crate::world::{DriverAction, World};
 
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 /// Time from the change to the loss of the leader: before or after the change was pushed.
-const AFTER_MS: (u64, u64) = (0, 300);
+const LOSS_DELAY_MS: (u64, u64) = (0, 300);
 const AWAY_MS: (u64, u64) = (100, 20_000);
 
 pub(super) async fn play(world: World) -> turmoil::Result {
-    let leader_then = wait_for_cluster(&world).await;
-    let api = world.client(&leader_then);
-    let followers = world.others(&leader_then);
-    let on = &followers[usize::from(world.random_range(0..=1) == 1)];
-    create(&api, on).await?;
+    let first_leader = wait_for_cluster(&world).await;
+    let api = world.client(&first_leader);
+    let followers = world.others(&first_leader);
+    let pod_node = &followers[usize::from(world.random_range(0..=1) == 1)];
+    create_objects(&api, pod_node).await?;
     until(
         &world,
         "the pod running with what it refers to",
         async || {
             let pod = api.get(&format!("{PODS}/reader")).await.ok()?;
-            let whole =
-                file(&world, on, "colour")? == "red" && file(&world, on, "key")? == "hidden";
+            let has_files =
+                file(&world, pod_node, "colour")? == "red" && file(&world, pod_node, "key")? == "hidden";
             let environment = world
-                .machine(on)
+                .machine(pod_node)
                 .with(|contents| contents.environments.clone());
             let has_colour = |environment: &Vec<(String, String)>| {
                 let colour = ("COLOUR".to_owned(), "red".to_owned());
                 environment.contains(&colour)
             };
-            (is_running(&pod) && whole && environment.values().any(has_colour)).then_some(())
+            (is_running(&pod) && has_files && environment.values().any(has_colour)).then_some(())
         },
     )
     .await;
-    let containers = world.machine(on).running_containers();
+    let containers = world.machine(pod_node).running_containers();
 
-    change(&api, "green").await?;
+    set_colour(&api, "green").await?;
     until(&world, "the change in the pod", async || {
-        (file(&world, on, "colour")? == "green").then_some(())
+        (file(&world, pod_node, "colour")? == "green").then_some(())
     })
     .await;
 
-    change(&api, "blue").await?;
-    world.sleep_random(AFTER_MS.0..=AFTER_MS.1).await;
-    world.inflict(DriverAction::LoseMachine(leader_then.clone()));
+    set_colour(&api, "blue").await?;
+    world.sleep_random(LOSS_DELAY_MS.0..=LOSS_DELAY_MS.1).await;
+    world.inflict(DriverAction::LoseMachine(first_leader.clone()));
     until(&world, "the last change in the pod", async || {
-        leader(&world).filter(|leader| *leader != leader_then)?;
-        (file(&world, on, "colour")? == "blue").then_some(())
+        leader(&world).filter(|leader| *leader != first_leader)?;
+        (file(&world, pod_node, "colour")? == "blue").then_some(())
     })
     .await;
     world.sleep_random(AWAY_MS.0..=AWAY_MS.1).await;
-    world.inflict(DriverAction::ReturnMachine(leader_then));
-    if world.machine(on).running_containers() != containers {
+    world.inflict(DriverAction::ReturnMachine(first_leader));
+    if world.machine(pod_node).running_containers() != containers {
         return Err("the pod did not go on running".into());
     }
     Ok(())
 }
 
-async fn create(api: &Client, node: &str) -> turmoil::Result {
+async fn create_objects(api: &Client, node: &str) -> turmoil::Result {
     let colours = json!({
         "apiVersion": "v1", "kind": "ConfigMap",
         "metadata": { "name": "colours" }, "data": { "colour": "red" },
@@ -100,7 +100,7 @@ async fn create(api: &Client, node: &str) -> turmoil::Result {
     Ok(())
 }
 
-async fn change(api: &Client, colour: &str) -> Result<Value, Box<dyn std::error::Error>> {
+async fn set_colour(api: &Client, colour: &str) -> Result<Value, Box<dyn std::error::Error>> {
     let path = format!("{CONFIG_MAPS}/colours");
     let change = json!({ "data": { "colour": colour } });
     Ok(api.patch(&path, Patch::Merge, &change).await?)
@@ -116,7 +116,7 @@ fn file(world: &World, machine: &str, path: &str) -> Option<String> {
         _ => Vec::new(),
     };
     let all = volumes.into_values().flatten();
-    let found = |file: &File| file.path == path;
-    let file = all.flat_map(|volume| files(volume.content)).find(found)?;
+    let has_path = |file: &File| file.path == path;
+    let file = all.flat_map(|volume| files(volume.content)).find(has_path)?;
     String::from_utf8(file.content.to_vec()).ok()
 }

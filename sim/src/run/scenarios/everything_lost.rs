@@ -31,19 +31,19 @@ pub(super) const COVERS: &[&str] = &[
 
 const MACHINES: usize = 5;
 const PODS: usize = 6;
-const INTERVAL: Duration = Duration::from_secs(10);
+const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(10);
 /// Extra age that a snapshot may have: a failed save is repeated after 1, 2 and 4 s, and each of its steps takes 0.2 s
 /// at most.
-const SLACK: Duration = Duration::from_secs(10);
+const SNAPSHOT_AGE_SLACK: Duration = Duration::from_secs(10);
 /// Maximum time of a restore. Seed nodes wait up to 30 s for each other, and until nodes with a replica have been gone
 /// long enough. An attempt makes about ten requests, and one request in twenty-five fails. A failed attempt is repeated
 /// after some seconds, perhaps several times.
-const RESTORED_WITHIN: Duration = Duration::from_secs(90);
+const RESTORE_TIMEOUT: Duration = Duration::from_secs(90);
 /// The first revision of epoch 1; all revisions of epoch 0 are lower.
 const EPOCH_1_START: Revision = 1 << 40;
 /// The driver injects a fault within this time, at its next step.
-const DONE_WITHIN: Duration = Duration::from_millis(50);
-const STATUS: &str = "/kagero/v1/status";
+const INJECTION_DELAY: Duration = Duration::from_millis(50);
+const STATUS_PATH: &str = "/kagero/v1/status";
 
 pub(super) fn plan(seed: u64) -> Plan {
     let object = json!({
@@ -54,26 +54,26 @@ pub(super) fn plan(seed: u64) -> Plan {
     });
     let manifest = Manifest::new("all.yaml, document 1".to_owned(), object);
     Plan {
-        snapshot_interval: Some(INTERVAL),
+        snapshot_interval: Some(SNAPSHOT_INTERVAL),
         manifests: vec![manifest.expect("a ConfigMap is served")],
         ..Plan::of(seed, MACHINES)
     }
 }
 
 pub(super) async fn play(world: World) -> turmoil::Result {
-    let first = wait_for_cluster(&world).await;
-    deploy(&world, &world.client(&first), PODS).await?;
-    let deployed = world.cluster_views()[&first].view.revision();
+    let first_leader = wait_for_cluster(&world).await;
+    deploy(&world, &world.client(&first_leader), PODS).await?;
+    let deployed = world.cluster_views()[&first_leader].view.revision();
     until(&world, "the running pods are kept", async || {
-        (newest(&world)?.1.revision >= deployed).then_some(())
+        (newest_snapshot(&world)?.1.revision >= deployed).then_some(())
     })
     .await;
     let damages_snapshot = world.random_range(0..=2) == 0;
     if damages_snapshot {
         // Wait for a second snapshot that contains the pods, because the newest one will be damaged.
-        let (_, older) = newest(&world).expect("it was just seen");
+        let (_, older) = newest_snapshot(&world).expect("a snapshot was just seen");
         until(&world, "a later snapshot", async || {
-            (newest(&world)?.1.revision > older.revision).then_some(())
+            (newest_snapshot(&world)?.1.revision > older.revision).then_some(())
         })
         .await;
     }
@@ -82,26 +82,26 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     let lost_at = world.elapsed();
     let with_machines = world.random_range(0..=1) == 1;
     world.measure_disaster();
-    lose(&world, with_machines);
+    kill_all_processes(&world, with_machines);
     // Wait until all processes are dead; no cluster can form so soon.
-    tokio::time::sleep(DONE_WITHIN).await;
-    let kept = snapshot_headers(&world);
-    let damaged = newest(&world).filter(|_| damages_snapshot);
+    tokio::time::sleep(INJECTION_DELAY).await;
+    let snapshots = snapshot_headers(&world);
+    let damaged = newest_snapshot(&world).filter(|_| damages_snapshot);
     if let Some((name, _)) = &damaged {
         world.bucket().damage(name);
     }
     let began = bring_back(&world, with_machines).await;
-    let record = restored(&world).await;
+    let record = wait_for_restore(&world).await;
     let served_at = world.elapsed();
     let revision = record["revision"].as_u64().ok_or("no revision")?;
     let excused = world.acknowledged().excuse(revision, EPOCH_1_START);
-    let age = age_at(&record, &kept, lost_at)?;
+    let age = age_at(&record, &snapshots, lost_at)?;
     world.note(&format!(
         "recovery point {} ms, {excused} acknowledged writes; recovery time {} ms",
         age.as_millis(),
         served_at.saturating_sub(began).as_millis()
     ));
-    is_as_recorded(&record, age, damaged.as_ref())?;
+    check_restore_record(&record, age, damaged.as_ref())?;
     let leader = until(&world, "one leader", async || leader(&world)).await;
     let api = world.client(&leader).with_deadline(Duration::from_secs(10));
     until(&world, "all pods running again", async || {
@@ -113,7 +113,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
         api.get(&path).await.ok()
     })
     .await;
-    nothing_else_is_back(&world, &items(&api, CONFIG_MAPS).await?, revision)?;
+    check_unchanged_objects(&world, &items(&api, CONFIG_MAPS).await?, revision)?;
     if !with_machines && world.running_containers() != containers {
         return Err("the surviving containers changed".into());
     }
@@ -139,12 +139,12 @@ fn snapshot_headers(world: &World) -> BTreeMap<String, Header> {
 }
 
 /// The newest snapshot: its name and header.
-pub(super) fn newest(world: &World) -> Option<(String, Header)> {
-    let kept = snapshot_headers(world).into_iter();
-    kept.max_by_key(|(_, header)| header.name())
+pub(super) fn newest_snapshot(world: &World) -> Option<(String, Header)> {
+    let snapshots = snapshot_headers(world).into_iter();
+    snapshots.max_by_key(|(_, header)| header.name())
 }
 
-fn lose(world: &World, with_machines: bool) {
+fn kill_all_processes(world: &World, with_machines: bool) {
     let machines: Vec<String> = world.machines().map(str::to_owned).collect();
     for name in machines {
         world.inflict(if with_machines {
@@ -171,8 +171,8 @@ async fn bring_back(world: &World, with_machines: bool) -> Duration {
     world.elapsed()
 }
 
-/// Waits until the new epoch serves, at most [`RESTORED_WITHIN`], and returns its restore record.
-pub(super) async fn restored(world: &World) -> Value {
+/// Waits until the new epoch serves, at most [`RESTORE_TIMEOUT`], and returns its restore record.
+pub(super) async fn wait_for_restore(world: &World) -> Value {
     let began = world.elapsed();
     let record = until(world, "the restored cluster", async || {
         let leader = leader(world)?;
@@ -180,15 +180,15 @@ pub(super) async fn restored(world: &World) -> Value {
         if world.cluster_views()[&leader].soft_state.cluster.epoch == 0 {
             return None;
         }
-        let status = world.client(&leader).get(STATUS).await.ok()?;
+        let status = world.client(&leader).get(STATUS_PATH).await.ok()?;
         status.get("restore").cloned()
     })
     .await;
     world.note_can_serve();
     let took = world.elapsed().saturating_sub(began);
-    if took > RESTORED_WITHIN {
+    if took > RESTORE_TIMEOUT {
         world.report_broken(format!(
-            "a restore took {took:?}, more than {RESTORED_WITHIN:?}"
+            "a restore took {took:?}, more than {RESTORE_TIMEOUT:?}"
         ));
     }
     record
@@ -198,26 +198,26 @@ pub(super) async fn restored(world: &World) -> Value {
 /// exact.
 fn age_at(
     record: &Value,
-    kept: &BTreeMap<String, Header>,
+    snapshots: &BTreeMap<String, Header>,
     lost_at: Duration,
 ) -> Result<Duration, String> {
     let source = record["source"].as_str().unwrap_or_default();
-    let found = kept
+    let found = snapshots
         .iter()
         .find(|(name, _)| source.ends_with(name.as_str()));
     let (_, header) = found.ok_or_else(|| format!("no such snapshot: {record}"))?;
-    let taken = header.time_ms - START_SECONDS * 1_000;
-    let taken = u64::try_from(taken).map_err(|error| error.to_string())?;
-    Ok(lost_at.saturating_sub(Duration::from_millis(taken)))
+    let taken_at_ms = header.time_ms - START_SECONDS * 1_000;
+    let taken_at_ms = u64::try_from(taken_at_ms).map_err(|error| error.to_string())?;
+    Ok(lost_at.saturating_sub(Duration::from_millis(taken_at_ms)))
 }
 
 /// Checks that the record names the newest undamaged snapshot, and that the snapshot is not too old.
-fn is_as_recorded(
+fn check_restore_record(
     record: &Value,
     age: Duration,
     damaged: Option<&(String, Header)>,
 ) -> Result<(), String> {
-    let bound = if damaged.is_some() { 2 } else { 1 } * (INTERVAL + SLACK);
+    let bound = if damaged.is_some() { 2 } else { 1 } * (SNAPSHOT_INTERVAL + SNAPSHOT_AGE_SLACK);
     if age > bound {
         return Err(format!(
             "the restored state is {age:?} old, and may be {bound:?}: {record}"
@@ -227,9 +227,9 @@ fn is_as_recorded(
         .as_array()
         .map(Vec::as_slice)
         .unwrap_or_default();
-    let names = |name: &String| skipped.iter().any(|line| line.to_string().contains(name));
+    let is_skipped = |name: &String| skipped.iter().any(|line| line.to_string().contains(name));
     match damaged {
-        Some((name, _)) if !names(name) => Err(format!(
+        Some((name, _)) if !is_skipped(name) => Err(format!(
             "the record does not name the damaged snapshot {name}: {record}"
         )),
         None if !skipped.is_empty() => Err(format!(
@@ -240,7 +240,7 @@ fn is_as_recorded(
 }
 
 /// Checks that every object that did not change since the restore is as it was at the snapshot's revision.
-fn nothing_else_is_back(world: &World, found: &[Value], revision: Revision) -> Result<(), String> {
+fn check_unchanged_objects(world: &World, found: &[Value], revision: Revision) -> Result<(), String> {
     let applied_history = world.applied_history();
     if applied_history
         .gaps()
@@ -250,11 +250,11 @@ fn nothing_else_is_back(world: &World, found: &[Value], revision: Revision) -> R
         world.note("not compared with the snapshot's revision, because of a gap before it");
         return Ok(());
     }
-    let mut then: BTreeMap<&str, Revision> = BTreeMap::new();
+    let mut at_snapshot: BTreeMap<&str, Revision> = BTreeMap::new();
     for change in applied_history.changes(0, revision) {
         match &change.current {
-            Some(state) => drop(then.insert(&change.name, state.revision)),
-            None => drop(then.remove(change.name.as_str())),
+            Some(state) => drop(at_snapshot.insert(&change.name, state.revision)),
+            None => drop(at_snapshot.remove(change.name.as_str())),
         }
     }
     for object in found {
@@ -265,10 +265,10 @@ fn nothing_else_is_back(world: &World, found: &[Value], revision: Revision) -> R
         let version: Revision = version
             .parse()
             .map_err(|error| format!("{name}: {error}"))?;
-        if version < EPOCH_1_START && then.get(name) != Some(&version) {
-            let then = then.get(name);
+        if version < EPOCH_1_START && at_snapshot.get(name) != Some(&version) {
+            let at_snapshot = at_snapshot.get(name);
             return Err(format!(
-                "{name} of revision {version} is back; at revision {revision} it was {then:?}"
+                "{name} of revision {version} is back; at revision {revision} it was {at_snapshot:?}"
             ));
         }
     }

@@ -14,23 +14,23 @@ const MACHINES: usize = 10;
 const PODS: usize = 10;
 const VOTERS: usize = 3;
 /// Time between two losses.
-const INTERVAL: Duration = Duration::from_secs(20);
+const EVICTION_INTERVAL: Duration = Duration::from_secs(20);
 /// Number of losses: on average one for each of the ten machines.
 const EVICTIONS: usize = 10;
 /// How long a machine stays away; always longer than the interval, so that more than one is missing.
 const AWAY_MS: (u64, u64) = (21_000, 45_000);
 /// After the loss of its leader, the cluster must have another within this time.
-const SERVES_AGAIN: Duration = Duration::from_secs(5);
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) fn plan(seed: u64) -> Plan {
     Plan {
-        limit: INTERVAL * EVICTIONS as u32 + Duration::from_secs(180),
+        limit: EVICTION_INTERVAL * EVICTIONS as u32 + Duration::from_secs(180),
         ..Plan::of(seed, MACHINES)
     }
 }
 
 /// How long ahead a loss is announced: less than half of the 30 s that clouds give.
-const NOTICE: Duration = Duration::from_secs(12);
+const NOTICE_PERIOD: Duration = Duration::from_secs(12);
 
 pub(super) async fn play(world: World) -> turmoil::Result {
     evict(world, false).await
@@ -40,43 +40,43 @@ pub(super) async fn play_noticed(world: World) -> turmoil::Result {
     evict(world, true).await
 }
 
-async fn evict(world: World, announced: bool) -> turmoil::Result {
-    let first = wait_for_cluster(&world).await;
-    deploy(&world, &world.client(&first), PODS).await?;
+async fn evict(world: World, is_announced: bool) -> turmoil::Result {
+    let first_leader = wait_for_cluster(&world).await;
+    deploy(&world, &world.client(&first_leader), PODS).await?;
     for turn in 1..=EVICTIONS {
-        let next = tokio::time::Instant::now() + INTERVAL;
-        let leader_then = until(&world, "a leader", async || leader(&world)).await;
-        let voters = voters(&world, &leader_then)?;
+        let next_eviction_at = tokio::time::Instant::now() + EVICTION_INTERVAL;
+        let current_leader = until(&world, "a leader", async || leader(&world)).await;
+        let voters = voters(&world, &current_leader)?;
         let chosen = usize::try_from(world.random_range(0..=VOTERS as u64 - 1)).expect("one of three");
         let lost = voters[chosen].clone();
         if !keeps_majority_without(&world, &lost) {
             return Err(format!("eviction {turn}, of {lost}, would take the quorum").into());
         }
         let elections = world.raft_events("pre_vote");
-        if announced {
-            world.inflict(DriverAction::Announce(lost.clone(), NOTICE));
-            tokio::time::sleep(NOTICE).await;
+        if is_announced {
+            world.inflict(DriverAction::Announce(lost.clone(), NOTICE_PERIOD));
+            tokio::time::sleep(NOTICE_PERIOD).await;
             let leader = leader(&world).ok_or("no leader at the deadline")?;
             if self::voters(&world, &leader)?.contains(&lost) {
                 return Err(format!("{lost} still votes at its deadline").into());
             }
         }
         world.inflict(DriverAction::LoseMachine(lost.clone()));
-        tokio::task::spawn_local(come_back(world.clone(), lost.clone()));
-        tokio::time::sleep(SERVES_AGAIN).await;
-        if announced && world.raft_events("pre_vote") != elections {
+        tokio::task::spawn_local(return_machine_later(world.clone(), lost.clone()));
+        tokio::time::sleep(FAILOVER_TIMEOUT).await;
+        if is_announced && world.raft_events("pre_vote") != elections {
             return Err(
                 format!("an election around the end of {lost}, which was announced").into(),
             );
         }
-        let again = leader(&world).filter(|again| *again != lost);
-        let again =
-            again.ok_or_else(|| format!("no leader {SERVES_AGAIN:?} after eviction {turn}"))?;
+        let new_leader = leader(&world).filter(|new_leader| *new_leader != lost);
+        let new_leader =
+            new_leader.ok_or_else(|| format!("no leader {FAILOVER_TIMEOUT:?} after eviction {turn}"))?;
         world
-            .client(&again)
+            .client(&new_leader)
             .get("/api/v1/namespaces/default")
             .await?;
-        tokio::time::sleep_until(next).await;
+        tokio::time::sleep_until(next_eviction_at).await;
     }
     until(&world, "all machines back", async || {
         world
@@ -88,7 +88,7 @@ async fn evict(world: World, announced: bool) -> turmoil::Result {
     Ok(())
 }
 
-async fn come_back(world: World, lost: String) {
+async fn return_machine_later(world: World, lost: String) {
     world.sleep_random(AWAY_MS.0..=AWAY_MS.1).await;
     world.inflict(DriverAction::ReturnMachine(lost));
 }
@@ -100,6 +100,6 @@ fn voters(world: &World, leader: &str) -> Result<Vec<String>, String> {
         return Ok(alive);
     }
     Err(format!(
-        "of {voters} voters {alive:?} are alive, {INTERVAL:?} after the last eviction"
+        "of {voters} voters {alive:?} are alive, {EVICTION_INTERVAL:?} after the last eviction"
     ))
 }

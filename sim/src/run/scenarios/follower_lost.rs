@@ -11,16 +11,16 @@ const PODS: usize = 6;
 const AWAY_MS: (u64, u64) = (100, 30_000);
 
 pub(super) async fn play(world: World) -> turmoil::Result {
-    let leader_then = wait_for_cluster(&world).await;
-    let api = world.client(&leader_then);
+    let first_leader = wait_for_cluster(&world).await;
+    let api = world.client(&first_leader);
     deploy(&world, &api, PODS).await?;
-    let term = world.cluster_views()[&leader_then].soft_state.term;
-    let followers = world.others(&leader_then);
+    let term = world.cluster_views()[&first_leader].soft_state.term;
+    let followers = world.others(&first_leader);
     let lost = &followers[usize::from(world.random_range(0..=1) == 1)];
-    let kept: Vec<Vec<String>> = followers
+    let surviving_containers: Vec<Vec<String>> = followers
         .iter()
         .filter(|name| *name != lost)
-        .chain([&leader_then])
+        .chain([&first_leader])
         .map(|name| world.machine(name).running_containers())
         .collect();
 
@@ -31,18 +31,18 @@ pub(super) async fn play(world: World) -> turmoil::Result {
         all_running(&world, &api, PODS).await
     })
     .await;
-    if leader(&world).as_ref() != Some(&leader_then)
-        || world.cluster_views()[&leader_then].soft_state.term != term
+    if leader(&world).as_ref() != Some(&first_leader)
+        || world.cluster_views()[&first_leader].soft_state.term != term
     {
         return Err("the loss of a follower changed the leader".into());
     }
-    for containers in kept {
-        let running = |id: &String| {
+    for containers in surviving_containers {
+        let still_runs = |id: &String| {
             let machines = world.machines();
             let mut machines = machines.filter(|name| name != lost);
             machines.any(|name| world.machine(name).running_containers().contains(id))
         };
-        if !containers.iter().all(running) {
+        if !containers.iter().all(still_runs) {
             return Err("a follower's loss ended containers elsewhere".into());
         }
     }

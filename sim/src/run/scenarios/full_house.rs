@@ -18,20 +18,20 @@ use crate::world::{Plan, Storm, World};
 
 const MACHINES: (u64, u64) = (3, 6);
 /// A machine has 8 CPUs, so it takes two of these pods.
-const CPU: &str = "3";
+const CPU_REQUEST: &str = "3";
 const PODS_PER_MACHINE: usize = 2;
 /// How many extra pods the quota allows, because replacements start while the old pods are still terminating.
-const SPARE: usize = 2;
-/// How long the users evict pods. `EVICT_MS` is the pause between two attempts.
-const EVICTING: Duration = Duration::from_secs(20);
-const EVICT_MS: (u64, u64) = (0, 300);
+const SPARE_PODS: usize = 2;
+/// How long the users evict pods. `EVICTION_INTERVAL_MS` is the pause between two attempts.
+const EVICTION_PHASE: Duration = Duration::from_secs(20);
+const EVICTION_INTERVAL_MS: (u64, u64) = (0, 300);
 /// Longer than any back-off of the scheduler.
 const STABLE_FOR: Duration = Duration::from_secs(30);
 /// How often the pods are counted.
-const POLL_MS: u64 = 200;
+const POLL_INTERVAL_MS: u64 = 200;
 /// Time limit of a run. Forming the cluster and the evictions take at most 20 s each, the faults at most 90 s. Then the
 /// cluster has a minute to regain all members, and the pods another minute to run.
-const LIMIT: Duration = Duration::from_secs(420);
+const RUN_TIMEOUT: Duration = Duration::from_secs(420);
 
 const EVICTED: &str = "client: pod evicted";
 const EVICTION_REFUSED: &str = "client: eviction refused";
@@ -52,7 +52,7 @@ pub(super) const COVERS: &[&str] = &[
 pub(super) fn plan(seed: u64) -> Plan {
     let machines = MACHINES.0 + seed % (MACHINES.1 - MACHINES.0 + 1);
     Plan {
-        limit: LIMIT,
+        limit: RUN_TIMEOUT,
         schedule: draw(
             seed,
             &Shape::storm(u8::try_from(machines).expect("at most six")),
@@ -62,30 +62,30 @@ pub(super) fn plan(seed: u64) -> Plan {
 }
 
 pub(super) async fn play(world: World) -> turmoil::Result {
-    let first = wait_for_cluster(&world).await;
+    let first_leader = wait_for_cluster(&world).await;
     world.change_workload();
-    let api = world.client(&first);
+    let api = world.client(&first_leader);
     let machines = world.plan().nodes;
     // The pods with the lower priority fill all machines.
-    let (many, few) = (PODS_PER_MACHINE * machines, machines);
-    for (path, object) in rules(many, many + few + SPARE) {
+    let (low_count, high_count) = (PODS_PER_MACHINE * machines, machines);
+    for (path, object) in policy_objects(low_count, low_count + high_count + SPARE_PODS) {
         api.post(path, &object).await?;
     }
-    api.post(DEPLOYMENTS, &deployment("many", many, "")).await?;
+    api.post(DEPLOYMENTS, &deployment("many", low_count, "")).await?;
     until(&world, "full machines", async || {
         let ready = count(&api, "many", is_ready).await?;
-        (ready == many).then_some(())
+        (ready == low_count).then_some(())
     })
     .await;
-    let watcher = tokio::task::spawn_local(watch(world.clone(), many + few + SPARE));
-    evict(&world, many - 1).await;
+    let watcher = tokio::task::spawn_local(watch_quota(world.clone(), low_count + high_count + SPARE_PODS));
+    evict(&world, low_count - 1).await;
 
     world.start_faults();
     until(&world, "more important pods", async || {
         let (api, _) = random_machine(&world);
         // If an earlier response was lost, the Deployment already exists.
         let _ = api
-            .post(DEPLOYMENTS, &deployment("few", few, "important"))
+            .post(DEPLOYMENTS, &deployment("few", high_count, "important"))
             .await;
         api.get(&format!("{DEPLOYMENTS}/few")).await.ok()
     })
@@ -99,8 +99,8 @@ pub(super) async fn play(world: World) -> turmoil::Result {
         "all important pods running, and others in all places left",
         async || {
             let api = world.client(&leader(&world)?);
-            let important = count(&api, "few", is_running).await? == few;
-            let full = count(&api, "many", is_running).await? == many - few;
+            let important = count(&api, "few", is_running).await? == high_count;
+            let full = count(&api, "many", is_running).await? == low_count - high_count;
             (important && full).then_some(uids(&api).await?)
         },
     )
@@ -120,31 +120,31 @@ pub(super) async fn play(world: World) -> turmoil::Result {
 }
 
 /// Three users evict pods at the same time for a while. Nothing else disturbs the pods.
-async fn evict(world: &World, least: usize) {
-    let evictions = || tokio::task::spawn_local(keep_evicting(world.clone(), least));
+async fn evict(world: &World, min_available: usize) {
+    let evictions = || tokio::task::spawn_local(keep_evicting(world.clone(), min_available));
     let users: Vec<JoinHandle<()>> = std::iter::repeat_with(evictions).take(3).collect();
-    tokio::time::sleep(EVICTING).await;
+    tokio::time::sleep(EVICTION_PHASE).await;
     for user in users {
         user.abort();
     }
 }
 
-/// Evicts random ready pods through random nodes. At least `least` pods must always stay ready.
-async fn keep_evicting(world: World, least: usize) {
+/// Evicts random ready pods through random nodes. At least `min_available` pods must always stay ready.
+async fn keep_evicting(world: World, min_available: usize) {
     loop {
-        world.sleep_random(EVICT_MS.0..=EVICT_MS.1).await;
+        world.sleep_random(EVICTION_INTERVAL_MS.0..=EVICTION_INTERVAL_MS.1).await;
         let (api, _) = random_machine(&world);
         let Ok(pods) = pods(&api).await else {
             continue;
         };
         let ready: Vec<&Value> = pods.iter().filter(|pod| is_ready(pod)).collect();
-        if ready.len() < least {
-            world.report_broken(format!("evictions left {} pods of {least}", ready.len()));
+        if ready.len() < min_available {
+            world.report_broken(format!("evictions left {} pods of {min_available}", ready.len()));
         }
-        let Some(end) = ready.len().checked_sub(1) else {
+        let Some(last_index) = ready.len().checked_sub(1) else {
             continue;
         };
-        let chosen = usize::try_from(world.random_range(0..=end as u64)).expect("a handful");
+        let chosen = usize::try_from(world.random_range(0..=last_index as u64)).expect("a handful");
         let name = ready[chosen]["metadata"]["name"]
             .as_str()
             .expect("a name")
@@ -161,33 +161,33 @@ async fn keep_evicting(world: World, least: usize) {
 }
 
 /// Counts the pods until the scenario ends, and reports a violation if there are more than the quota allows.
-async fn watch(world: World, most: usize) {
+async fn watch_quota(world: World, quota: usize) {
     let mut preempted = 0;
     loop {
         let (api, _) = random_machine(&world);
         if let Ok(pods) = pods(&api).await {
-            let ended = |pod: &&Value| {
+            let has_ended = |pod: &&Value| {
                 matches!(
                     pod["status"]["phase"].as_str(),
                     Some("Succeeded" | "Failed")
                 )
             };
-            let living = pods.len() - pods.iter().filter(ended).count();
-            if living > most {
-                world.report_broken(format!("{living} pods, and the quota allows {most}"));
+            let living = pods.len() - pods.iter().filter(has_ended).count();
+            if living > quota {
+                world.report_broken(format!("{living} pods, and the quota allows {quota}"));
             }
-            let leave = |pod: &&Value| {
+            let is_preempted = |pod: &&Value| {
                 pod["status"]["conditions"]
                     .to_string()
                     .contains("PreemptionByScheduler")
             };
-            let leaving = pods.iter().filter(leave).count();
+            let leaving = pods.iter().filter(is_preempted).count();
             if leaving > preempted {
                 world.count(PREEMPTED, 1);
             }
             preempted = leaving;
         }
-        world.sleep_random(POLL_MS..=POLL_MS).await;
+        world.sleep_random(POLL_INTERVAL_MS..=POLL_INTERVAL_MS).await;
     }
 }
 
@@ -211,12 +211,12 @@ async fn uids(api: &Client) -> Option<Vec<String>> {
 }
 
 /// A PodDisruptionBudget for the low-priority pods, a ResourceQuota for all pods, and a PriorityClass.
-fn rules(many: usize, quota: usize) -> [(&'static str, Value); 3] {
+fn policy_objects(low_count: usize, quota: usize) -> [(&'static str, Value); 3] {
     let budget = json!({
         "apiVersion": "policy/v1",
         "kind": "PodDisruptionBudget",
         "metadata": { "name": "many" },
-        "spec": { "minAvailable": many - 1, "selector": { "matchLabels": { "app": "many" } } },
+        "spec": { "minAvailable": low_count - 1, "selector": { "matchLabels": { "app": "many" } } },
     });
     let quota = json!({
         "apiVersion": "v1",
@@ -241,7 +241,7 @@ fn rules(many: usize, quota: usize) -> [(&'static str, Value); 3] {
 }
 
 fn deployment(name: &str, replicas: usize, priority: &str) -> Value {
-    let resources = json!({ "requests": { "cpu": CPU } });
+    let resources = json!({ "requests": { "cpu": CPU_REQUEST } });
     let container = json!({ "name": "web", "image": "kagero.dev/web:1", "command": ["serve"], "resources": resources });
     json!({
         "apiVersion": "apps/v1",

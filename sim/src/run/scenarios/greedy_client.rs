@@ -17,19 +17,19 @@ use crate::world::World;
 
 const PODS: usize = 3;
 /// Number of greedy requests at once.
-const GREEDY: usize = 3;
+const GREEDY_TASKS: usize = 3;
 /// How long the greedy client continues.
-const LASTS: Duration = Duration::from_secs(5);
+const GREEDY_DURATION: Duration = Duration::from_secs(5);
 /// Pause between two requests of the ordinary client.
-const PAUSE: Duration = Duration::from_millis(10);
+const REQUEST_INTERVAL: Duration = Duration::from_millis(10);
 /// How many in a thousand of the ordinary client's requests must succeed.
 const SERVED_PER_MILLE: u64 = 999;
 /// Number of watches that each greedy task opens and never reads.
-const UNREAD: usize = 20;
+const UNREAD_WATCHES: usize = 20;
 /// Size of a large object, just below the limit (1 MiB of data).
 const LARGE_BYTES: usize = 1_000_000;
 /// Levels of nesting: one that parsers accept, and one far beyond.
-const LEVELS: [usize; 2] = [60, 60_000];
+const NESTING_LEVELS: [usize; 2] = [60, 60_000];
 
 /// Coverage counters that must not be zero after a batch of runs.
 pub(super) const COVERS: &[&str] = &[
@@ -48,33 +48,33 @@ pub(super) const COVERS: &[&str] = &[
 ];
 
 pub(super) async fn play(world: World) -> turmoil::Result {
-    let first = wait_for_cluster(&world).await;
-    deploy(&world, &world.client(&first), PODS).await?;
-    let term = world.cluster_views()[&first].soft_state.term;
-    let until_then = Instant::now() + LASTS;
-    for number in 0..GREEDY {
-        tokio::task::spawn_local(be_greedy(world.clone(), number, until_then));
+    let first_leader = wait_for_cluster(&world).await;
+    deploy(&world, &world.client(&first_leader), PODS).await?;
+    let term = world.cluster_views()[&first_leader].soft_state.term;
+    let ends_at = Instant::now() + GREEDY_DURATION;
+    for number in 0..GREEDY_TASKS {
+        tokio::task::spawn_local(send_greedy_requests(world.clone(), number, ends_at));
     }
-    let (mut asked, mut served) = (0_u64, 0_u64);
-    while Instant::now() < until_then {
+    let (mut sent, mut served) = (0_u64, 0_u64);
+    while Instant::now() < ends_at {
         let machines: Vec<_> = world.machines().collect();
         let at = world.random_range(0..=machines.len() as u64 - 1);
         let client = world.client(machines[usize::try_from(at)?]);
         let client = client.with_deadline(Duration::from_secs(1));
-        asked += 1;
-        match ordinary(&client, asked).await {
+        sent += 1;
+        match send_ordinary_request(&client, sent).await {
             Ok(_) => served += 1,
             Err(error) => world.note(&format!("an ordinary request failed: {error}")),
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(REQUEST_INTERVAL).await;
     }
-    if served * 1_000 < asked * SERVED_PER_MILLE {
-        return Err(format!("of {asked} ordinary requests only {served} succeeded").into());
+    if served * 1_000 < sent * SERVED_PER_MILLE {
+        return Err(format!("of {sent} ordinary requests only {served} succeeded").into());
     }
-    if leader(&world).as_ref() != Some(&first) || world.cluster_views()[&first].soft_state.term != term {
+    if leader(&world).as_ref() != Some(&first_leader) || world.cluster_views()[&first_leader].soft_state.term != term {
         return Err("a client's requests changed the leader".into());
     }
-    let api = world.client(&first);
+    let api = world.client(&first_leader);
     until(&world, "all pods running still", async || {
         all_running(&world, &api, PODS).await
     })
@@ -83,7 +83,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
 }
 
 /// An ordinary request: a small write, or a read.
-async fn ordinary(client: &Client, number: u64) -> Result<Value, ClientError> {
+async fn send_ordinary_request(client: &Client, number: u64) -> Result<Value, ClientError> {
     if number.is_multiple_of(2) {
         return client.get("/api/v1/namespaces/default/pods").await;
     }
@@ -92,7 +92,7 @@ async fn ordinary(client: &Client, number: u64) -> Result<Value, ClientError> {
     client.patch(&path, Patch::Merge, &change).await
 }
 
-async fn be_greedy(world: World, number: usize, until_then: Instant) {
+async fn send_greedy_requests(world: World, number: usize, ends_at: Instant) {
     let machines: Vec<_> = world.machines().map(str::to_owned).collect();
     let client = world.client(&machines[number % machines.len()]);
     let name = format!("greedy-{number}");
@@ -103,9 +103,9 @@ async fn be_greedy(world: World, number: usize, until_then: Instant) {
             "metadata": { "name": name, "labels": { "greedy": name } }, "data": data,
         })
     };
-    let unread = unread(&client).await;
+    let unread = open_unread_watches(&client).await;
     world.count("greedy: unread watch", unread.len() as u64);
-    while Instant::now() < until_then {
+    while Instant::now() < ends_at {
         let (counter, answer) = match world.random_range(0..=8) {
             0 => {
                 let large = object(json!({ "a": "x".repeat(LARGE_BYTES) }));
@@ -115,7 +115,7 @@ async fn be_greedy(world: World, number: usize, until_then: Instant) {
                 )
             }
             1 => {
-                let change = nested(LEVELS[usize::from(world.random_range(0..=1) == 1)]);
+                let change = nesting_patch(NESTING_LEVELS[usize::from(world.random_range(0..=1) == 1)]);
                 let answer = client.patch(&path, Patch::Json, &change).await;
                 ("greedy: deep patch", answer)
             }
@@ -133,7 +133,7 @@ async fn be_greedy(world: World, number: usize, until_then: Instant) {
             }
             4 => {
                 let pods = "/api/v1/namespaces/default/pods";
-                let answer = client.post(pods, &doubling(&name)).await;
+                let answer = client.post(pods, &pod_with_doubling_variables(&name)).await;
                 // Delete the pod, whether it was created or not, so that the next request can use its name.
                 drop(
                     client
@@ -146,7 +146,7 @@ async fn be_greedy(world: World, number: usize, until_then: Instant) {
                 let path = format!("{CONFIG_MAPS}?labelSelector=greedy%3D{name}");
                 ("greedy: whole collection", client.delete(&path).await)
             }
-            extension => extend(&client, &name, extension).await,
+            variant => churn_expensive_objects(&client, &name, variant).await,
         };
         world.count(counter, 1);
         let result = ["greedy: refused", "greedy: done"][usize::from(answer.is_ok())];
@@ -160,9 +160,9 @@ async fn be_greedy(world: World, number: usize, until_then: Instant) {
 }
 
 /// Opens watches that are never read.
-async fn unread(client: &Client) -> Vec<Lines> {
+async fn open_unread_watches(client: &Client) -> Vec<Lines> {
     let mut watches = Vec::new();
-    for _ in 0..UNREAD {
+    for _ in 0..UNREAD_WATCHES {
         let watch = client.watch(&format!("{CONFIG_MAPS}?watch=true")).await;
         watches.extend(watch);
     }
@@ -171,15 +171,15 @@ async fn unread(client: &Client) -> Vec<Lines> {
 
 /// Creates and deletes objects that are expensive for controllers or for other clients' requests: a Service with a
 /// large selector, a CustomResourceDefinition with many versions, or a slow admission policy.
-async fn extend(
+async fn churn_expensive_objects(
     client: &Client,
     name: &str,
-    which: u64,
+    variant: u64,
 ) -> (&'static str, Result<Value, ClientError>) {
     const CORE: &str = "/api/v1/namespaces/default";
     const ADMISSION: &str = "/apis/admissionregistration.k8s.io/v1";
     const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
-    let (counter, objects) = match which {
+    let (counter, objects) = match variant {
         6 => {
             let member = |n: u32| (format!("k{n}"), "v".into());
             let labels: serde_json::Map<_, _> = (0..100).map(member).collect();
@@ -246,14 +246,14 @@ async fn add_and_remove(
     answer = answer.and(client.get("/apis").await);
     for (path, object) in objects {
         let name = object["metadata"]["name"].as_str().unwrap_or_default();
-        let end = format!("{path}/{name}?gracePeriodSeconds=0");
-        drop(client.delete(&end).await);
+        let delete_path = format!("{path}/{name}?gracePeriodSeconds=0");
+        drop(client.delete(&delete_path).await);
     }
     answer
 }
 
 /// A JSON patch that copies an object into its own innermost part until it has this many levels.
-fn nested(levels: usize) -> Value {
+fn nesting_patch(levels: usize) -> Value {
     let (mut value, mut depth) = (json!({}), 1);
     while depth < levels.min(50) {
         value = json!({ "a": value });
@@ -269,7 +269,7 @@ fn nested(levels: usize) -> Value {
 }
 
 /// A pod whose last environment variable is 2^25 times as long as its first.
-fn doubling(name: &str) -> Value {
+fn pod_with_doubling_variables(name: &str) -> Value {
     let double =
         |n: u32| json!({ "name": format!("V{n}"), "value": format!("$(V{0})$(V{0})", n - 1) });
     let mut variables = vec![json!({ "name": "V0", "value": "xxxxxxxx" })];

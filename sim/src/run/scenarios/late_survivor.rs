@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use kagero::store::Revision;
 
-use super::everything_lost::{newest, restored};
+use super::everything_lost::{newest_snapshot, wait_for_restore};
 use super::steps::{wait_for_cluster, recover};
 use super::until;
 use crate::checkers::initial_states;
@@ -41,7 +41,7 @@ pub(super) fn plan(seed: u64) -> Plan {
 
 pub(super) async fn play(world: World) -> turmoil::Result {
     wait_for_cluster(&world).await;
-    let (first_snapshot, _) = until(&world, "a snapshot", async || newest(&world)).await;
+    let (first_snapshot, _) = until(&world, "a snapshot", async || newest_snapshot(&world)).await;
     world.inflict(DriverAction::LoseMachine(LATE_NODE.to_owned()));
     world.sleep_random(500..=3_000).await;
     world.inflict(DriverAction::ReturnMachine(LATE_NODE.to_owned()));
@@ -54,7 +54,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
         (has_replica && text.contains(&id)).then_some(())
     })
     .await;
-    let is_after_snapshot = newest(&world).map(|(name, _)| name) == Some(first_snapshot);
+    let is_after_snapshot = newest_snapshot(&world).map(|(name, _)| name) == Some(first_snapshot);
     for name in world.others(LATE_NODE) {
         world.inflict(DriverAction::RestartProcess(name));
     }
@@ -68,7 +68,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     if should_give_up {
         world.inflict(DriverAction::LoseMachine(LATE_NODE.to_owned()));
         world.measure_recovery();
-        let record = restored(&world).await;
+        let record = wait_for_restore(&world).await;
         let revision = record["revision"].as_u64().ok_or("no revision")?;
         world.acknowledged().excuse(revision, EPOCH_1_START);
         world.inflict(DriverAction::ReturnMachine(LATE_NODE.to_owned()));

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use kagero::store::Revision;
 
-use super::everything_lost::{newest, restored};
+use super::everything_lost::{newest_snapshot, wait_for_restore};
 use super::stateful::{create_stateful_set, delete_random_pod, wait_for_all_pods};
 use super::steps::{bring_back, deploy, wait_for_cluster, leader, lose, nodes_in_role, recover};
 use super::until;
@@ -103,7 +103,7 @@ async fn lose_everything(world: &World) -> turmoil::Result {
         .map(|known| known.view.revision())
         .max();
     until(world, "a snapshot with the running pods", async || {
-        (Some(newest(world)?.1.revision) >= running_revision).then_some(())
+        (Some(newest_snapshot(world)?.1.revision) >= running_revision).then_some(())
     })
     .await;
     let placements = current_placements(world);
@@ -115,7 +115,7 @@ async fn lose_everything(world: &World) -> turmoil::Result {
     }
     world.measure_disaster();
     world.measure_recovery();
-    let record = restored(world).await;
+    let record = wait_for_restore(world).await;
     let revision = record["revision"].as_u64().ok_or("no revision")?;
     world.acknowledged().excuse(revision, EPOCH_1_START);
     world.sleep_random(CUT_OFF_MS.0..=CUT_OFF_MS.1).await;
