@@ -11,7 +11,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use churn::{Churn, WARM_UP, resident_bytes};
-use kagero::env::allocator::tidy_up;
+use kagero::env::allocator::release_memory;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -52,7 +52,7 @@ fn a_burst_gives_its_memory_back() {
 )]
 fn an_idle_node_returns_the_memory_of_a_burst() {
     let mut churn = Churn::new();
-    tidy_up();
+    release_memory();
     let before = resident_bytes();
     let key = |n| format!("pods/default/burst-{n}");
     for n in 0..BURST {
@@ -63,10 +63,10 @@ fn an_idle_node_returns_the_memory_of_a_burst() {
         churn.delete(key(n));
     }
     let left = resident_bytes();
-    tidy_up();
+    release_memory();
     // mimalloc returns a page one second after it became free, at the next opportunity.
     sleep(Duration::from_millis(1_100));
-    tidy_up();
+    release_memory();
     let after = resident_bytes();
     println!("{before} → {height} → {left} → {after} bytes resident");
     assert!(after < before + (height - before) / 10, "{after} bytes");

@@ -41,7 +41,7 @@ use super::worker::agent::NodeAgent;
 use super::worker::session::{
     ANSWERS_MAX, GetCurrentLeader, LeaderSession, ReceivedFromLeader, SessionEnded, SessionOpened,
 };
-use crate::env::crowd::Crowd;
+use crate::env::crowd::ConnectionLimiter;
 use crate::env::frames::{Budget, ConnectionError, Inbox, Outbox, SendError};
 use crate::env::network::{Listener, Remote, Speaker};
 use crate::raft::{ClusterId, PeerId};
@@ -102,7 +102,7 @@ pub struct PeerRouter {
 pub async fn serve(mut listener: Box<dyn Listener>, peer_router: PeerRouter) {
     let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let budget = Budget::default();
-    let (strangers, workers) = (Crowd::new(STRANGERS_MAX), Crowd::new(WORKERS_MAX));
+    let [strangers, workers] = [STRANGERS_MAX, WORKERS_MAX].map(ConnectionLimiter::new);
     loop {
         let slot = slots.clone().acquire_owned().await;
         match listener.accept().await {

@@ -25,7 +25,7 @@ use super::edges::CLOSE_TIMEOUT;
 use super::{RuntimeChoice, USAGE, edges, machine, manifests, signals};
 use crate::actors::leader::manifests::Manifest;
 use crate::actors::raft::state_quota::{QUOTA_BYTES_MIN, default_quota};
-use crate::env::allocator::keep_tidy;
+use crate::env::allocator::release_memory_loop;
 use crate::env::bucket::{self, Bucket};
 use crate::env::objects::Objects;
 use crate::env::runtime::RuntimeOptions;
@@ -332,7 +332,7 @@ impl RunArgs {
         if let Some(worker) = worker {
             worker.stay(node.replicas.clone());
         }
-        tokio::task::spawn_local(keep_tidy());
+        tokio::task::spawn_local(release_memory_loop());
         info!(peer = %node.peer_address, api = %node.api_address, "listening");
         notify(&[NotifyState::Ready]);
         let mut ended = node.ended.clone();

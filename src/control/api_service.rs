@@ -68,7 +68,7 @@ impl Controller for ApiService {
         Service::PREFIX
     }
 
-    fn wanted(&self) -> Vec<ObjectKey> {
+    fn initial_keys(&self) -> Vec<ObjectKey> {
         vec![key()]
     }
 

@@ -81,7 +81,7 @@ impl Controller for Bootstrap {
         Namespace::PREFIX
     }
 
-    fn wanted(&self) -> Vec<ObjectKey> {
+    fn initial_keys(&self) -> Vec<ObjectKey> {
         let names = NAMESPACES.iter();
         names.map(|name| ObjectKey::new("", *name)).collect()
     }

@@ -19,7 +19,7 @@ use rand::RngCore;
 use serde_json::{Value, json};
 
 use super::patches::at_this_version;
-use super::replicas::share;
+use super::replicas::resolve_int_or_percent;
 use super::{Controller, Outcome, ReconcileError};
 use crate::resource::cache::pods::{is_active, is_ready};
 use crate::resource::cache::{Cached, Change, controller_of};
@@ -165,13 +165,13 @@ fn expected_and_healthy(
 ) -> (i32, i32) {
     if let Some(max_unavailable) = &spec.max_unavailable {
         let expected = expected_scale(cache, pods);
-        return (expected, (expected - share(max_unavailable, expected, true)).max(0));
+        return (expected, (expected - resolve_int_or_percent(max_unavailable, expected, true)).max(0));
     }
     match &spec.min_available {
         Some(IntOrString::Int(min_available)) => (pods.len() as i32, *min_available),
         Some(percent) => {
             let expected = expected_scale(cache, pods);
-            (expected, share(percent, expected, true))
+            (expected, resolve_int_or_percent(percent, expected, true))
         }
         None => (pods.len() as i32, 1),
     }

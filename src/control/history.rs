@@ -15,7 +15,7 @@ use super::Outcome;
 use super::claim::{Claimed, ControllerRefManager};
 use super::deployment::template_hash;
 use super::patches::{at_this_version, controller_reference};
-use super::pod_control::Maker;
+use super::pod_control::Workload;
 use crate::resource::cache::Cached;
 use crate::resource::request::names;
 use crate::resource::{Cache, ObjectKey, ResourceName};
@@ -39,7 +39,7 @@ pub(crate) struct History<'a> {
 /// None if it had to write something: the rest waits until the cache shows it. `collisions` is the `collisionCount` of the
 /// `T`'s status, which goes up if another object has the revision's name.
 pub(crate) fn sync<'a, T: Cached>(
-    maker: Maker,
+    maker: Workload,
     owner: &ControllerRefManager<'_>,
     cache: &'a Cache,
     template: &PodTemplateSpec,
@@ -97,7 +97,7 @@ fn template_patch(template: &PodTemplateSpec) -> Value {
 }
 
 fn new_revision(
-    maker: Maker,
+    maker: Workload,
     owner: &ObjectMeta,
     template: &PodTemplateSpec,
     name: &str,
@@ -153,7 +153,7 @@ impl<'a> History<'a> {
     /// by name.
     pub(crate) fn clean_up(
         &self,
-        maker: Maker,
+        maker: Workload,
         limit: Option<i32>,
         in_use: &BTreeSet<&str>,
         outcome: &mut Outcome,

@@ -30,7 +30,7 @@ impl Controller for Ingresses {
 
     fn keys_for(&self, change: &Change, _cache: &Cache) -> Vec<ObjectKey> {
         match change.prefix.as_str() {
-            Ingress::PREFIX | IngressClass::PREFIX | Node::PREFIX => self.wanted(),
+            Ingress::PREFIX | IngressClass::PREFIX | Node::PREFIX => self.initial_keys(),
             _ => Vec::new(),
         }
     }
@@ -39,7 +39,7 @@ impl Controller for Ingresses {
         IngressClass::PREFIX
     }
 
-    fn wanted(&self) -> Vec<ObjectKey> {
+    fn initial_keys(&self) -> Vec<ObjectKey> {
         vec![ObjectKey::new("", CLASS)]
     }
 

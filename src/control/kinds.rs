@@ -15,50 +15,50 @@ use crate::resource::{Cache, ObjectKey};
 /// Evaluates an expression of the type `T` for each cached kind in turn: `each_kind!(T => …)`.
 macro_rules! each_kind {
     ($t:ident => $body:expr) => {{
-        macro_rules! one {
+        macro_rules! visit {
             ($kind:ty) => {{
                 type $t = $kind;
                 $body
             }};
         }
-        one!(k8s_openapi::api::core::v1::Namespace);
-        one!(k8s_openapi::api::core::v1::Node);
-        one!(k8s_openapi::api::core::v1::Pod);
-        one!(crate::resource::cache::Partial<k8s_openapi::api::core::v1::ConfigMap>);
-        one!(crate::resource::cache::Partial<k8s_openapi::api::core::v1::Secret>);
-        one!(k8s_openapi::api::core::v1::ServiceAccount);
-        one!(k8s_openapi::api::apps::v1::ReplicaSet);
-        one!(k8s_openapi::api::apps::v1::Deployment);
-        one!(k8s_openapi::api::apps::v1::ControllerRevision);
-        one!(k8s_openapi::api::apps::v1::DaemonSet);
-        one!(k8s_openapi::api::apps::v1::StatefulSet);
-        one!(k8s_openapi::api::core::v1::ReplicationController);
-        one!(k8s_openapi::api::policy::v1::PodDisruptionBudget);
-        one!(k8s_openapi::api::batch::v1::CronJob);
-        one!(k8s_openapi::api::batch::v1::Job);
-        one!(k8s_openapi::api::coordination::v1::Lease);
-        one!(k8s_openapi::api::core::v1::Service);
-        one!(k8s_openapi::api::core::v1::Endpoints);
-        one!(k8s_openapi::api::discovery::v1::EndpointSlice);
-        one!(k8s_openapi::api::networking::v1::Ingress);
-        one!(k8s_openapi::api::networking::v1::IngressClass);
-        one!(k8s_openapi::api::core::v1::PersistentVolume);
-        one!(k8s_openapi::api::core::v1::PersistentVolumeClaim);
-        one!(k8s_openapi::api::storage::v1::StorageClass);
-        one!(k8s_openapi::api::scheduling::v1::PriorityClass);
-        one!(crate::resource::cache::Partial<k8s_openapi::api::networking::v1::NetworkPolicy>);
-        one!(k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler);
-        one!(crate::resource::cache::Partial<k8s_openapi::api::core::v1::LimitRange>);
-        one!(k8s_openapi::api::core::v1::ResourceQuota);
-        one!(crate::resource::cache::Partial<k8s_openapi::api::rbac::v1::Role>);
-        one!(crate::resource::cache::Partial<k8s_openapi::api::rbac::v1::RoleBinding>);
-        one!(k8s_openapi::api::rbac::v1::ClusterRole);
-        one!(crate::resource::cache::Partial<k8s_openapi::api::rbac::v1::ClusterRoleBinding>);
-        one!(k8s_openapi::api::networking::v1::ServiceCIDR);
-        one!(k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService);
-        one!(k8s_openapi::api::flowcontrol::v1::FlowSchema);
-        one!(crate::resource::cache::CustomDefinition);
-        one!(crate::resource::cache::CustomObject);
+        visit!(k8s_openapi::api::core::v1::Namespace);
+        visit!(k8s_openapi::api::core::v1::Node);
+        visit!(k8s_openapi::api::core::v1::Pod);
+        visit!(crate::resource::cache::Partial<k8s_openapi::api::core::v1::ConfigMap>);
+        visit!(crate::resource::cache::Partial<k8s_openapi::api::core::v1::Secret>);
+        visit!(k8s_openapi::api::core::v1::ServiceAccount);
+        visit!(k8s_openapi::api::apps::v1::ReplicaSet);
+        visit!(k8s_openapi::api::apps::v1::Deployment);
+        visit!(k8s_openapi::api::apps::v1::ControllerRevision);
+        visit!(k8s_openapi::api::apps::v1::DaemonSet);
+        visit!(k8s_openapi::api::apps::v1::StatefulSet);
+        visit!(k8s_openapi::api::core::v1::ReplicationController);
+        visit!(k8s_openapi::api::policy::v1::PodDisruptionBudget);
+        visit!(k8s_openapi::api::batch::v1::CronJob);
+        visit!(k8s_openapi::api::batch::v1::Job);
+        visit!(k8s_openapi::api::coordination::v1::Lease);
+        visit!(k8s_openapi::api::core::v1::Service);
+        visit!(k8s_openapi::api::core::v1::Endpoints);
+        visit!(k8s_openapi::api::discovery::v1::EndpointSlice);
+        visit!(k8s_openapi::api::networking::v1::Ingress);
+        visit!(k8s_openapi::api::networking::v1::IngressClass);
+        visit!(k8s_openapi::api::core::v1::PersistentVolume);
+        visit!(k8s_openapi::api::core::v1::PersistentVolumeClaim);
+        visit!(k8s_openapi::api::storage::v1::StorageClass);
+        visit!(k8s_openapi::api::scheduling::v1::PriorityClass);
+        visit!(crate::resource::cache::Partial<k8s_openapi::api::networking::v1::NetworkPolicy>);
+        visit!(k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler);
+        visit!(crate::resource::cache::Partial<k8s_openapi::api::core::v1::LimitRange>);
+        visit!(k8s_openapi::api::core::v1::ResourceQuota);
+        visit!(crate::resource::cache::Partial<k8s_openapi::api::rbac::v1::Role>);
+        visit!(crate::resource::cache::Partial<k8s_openapi::api::rbac::v1::RoleBinding>);
+        visit!(k8s_openapi::api::rbac::v1::ClusterRole);
+        visit!(crate::resource::cache::Partial<k8s_openapi::api::rbac::v1::ClusterRoleBinding>);
+        visit!(k8s_openapi::api::networking::v1::ServiceCIDR);
+        visit!(k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService);
+        visit!(k8s_openapi::api::flowcontrol::v1::FlowSchema);
+        visit!(crate::resource::cache::CustomDefinition);
+        visit!(crate::resource::cache::CustomObject);
     }};
 }
 
@@ -86,7 +86,7 @@ pub enum Owner {
 /// Looks up an owner.
 pub fn owner(cache: &Cache, namespace: &str, reference: &OwnerReference) -> Owner {
     let custom = cache.definition(&reference.api_version, &reference.kind);
-    let namespace = if is_without_namespace(custom, &reference.kind) {
+    let namespace = if is_cluster_scoped_owner(custom, &reference.kind) {
         ""
     } else if namespace.is_empty() {
         // A cluster-scoped object cannot have an owner in a namespace. As in Kubernetes, such a reference deletes nothing.
@@ -104,15 +104,15 @@ pub fn owner(cache: &Cache, namespace: &str, reference: &OwnerReference) -> Owne
             return state_of(cache.get::<T>(&key), &reference.uid);
         }
     });
-    let mut kept = cache::untyped_kinds(&reference.kind);
-    if let Some(row) = kept.find(|row| row.api_version() == reference.api_version) {
+    let mut untyped_rows = cache::untyped_kinds(&reference.kind);
+    if let Some(row) = untyped_rows.find(|row| row.api_version() == reference.api_version) {
         let key = CustomObject::key_of(row, namespace, &reference.name);
         return state_of(cache.get::<CustomObject>(&key), &reference.uid);
     }
     Owner::Present
 }
 
-fn is_without_namespace(custom: Option<&Arc<CustomDefinition>>, kind: &str) -> bool {
+fn is_cluster_scoped_owner(custom: Option<&Arc<CustomDefinition>>, kind: &str) -> bool {
     custom.map_or_else(
         || is_cluster_scoped(kind),
         |definition| !definition.is_namespaced(),
@@ -128,8 +128,8 @@ pub(crate) fn custom_owners(
     let keys = owners.iter().flat_map(|owner| {
         let definitions = cache.definitions_of(&owner.kind);
         let custom = definitions.map(|definition| definition.key(namespace, &owner.name));
-        let kept = cache::untyped_kinds(&owner.kind);
-        custom.chain(kept.map(|row| CustomObject::key_of(row, namespace, &owner.name)))
+        let untyped_rows = cache::untyped_kinds(&owner.kind);
+        custom.chain(untyped_rows.map(|row| CustomObject::key_of(row, namespace, &owner.name)))
     });
     keys.collect()
 }
@@ -138,7 +138,7 @@ fn state_of<T: Cached>(object: Option<&Arc<T>>, uid: &str) -> Owner {
     let meta = object.map(|object| object.meta());
     match meta.filter(|meta| meta.uid.as_deref() == Some(uid)) {
         None => Owner::Gone,
-        Some(meta) if is_waiting(meta) => Owner::Waiting,
+        Some(meta) if is_deleting_dependents(meta) => Owner::Waiting,
         Some(meta) if meta.deletion_timestamp.is_some() && has_finalizer(meta, ORPHAN) => {
             Owner::Orphaning
         }
@@ -147,7 +147,7 @@ fn state_of<T: Cached>(object: Option<&Arc<T>>, uid: &str) -> Owner {
 }
 
 /// Whether an object is being deleted in the foreground.
-pub(crate) fn is_waiting(meta: &ObjectMeta) -> bool {
+pub(crate) fn is_deleting_dependents(meta: &ObjectMeta) -> bool {
     meta.deletion_timestamp.is_some() && has_finalizer(meta, FOREGROUND)
 }
 
@@ -163,36 +163,36 @@ pub(crate) fn has_finalizer(meta: &ObjectMeta, name: &str) -> bool {
 pub(crate) fn any_dependent(
     cache: &Cache,
     uid: &str,
-    test: &dyn Fn(&OwnerReference) -> bool,
+    predicate: &dyn Fn(&OwnerReference) -> bool,
 ) -> bool {
     each_kind!(T => {
         let mut dependents = cache.dependents_of::<T>(uid);
-        if dependents.any(|(key, object)| depends(cache, key, object.meta(), uid, test)) {
+        if dependents.any(|(key, object)| is_dependent(cache, key, object.meta(), uid, predicate)) {
             return true;
         }
     });
     false
 }
 
-fn depends(
+fn is_dependent(
     cache: &Cache,
     key: &ObjectKey,
     meta: &ObjectMeta,
     uid: &str,
-    test: &dyn Fn(&OwnerReference) -> bool,
+    predicate: &dyn Fn(&OwnerReference) -> bool,
 ) -> bool {
     // A cluster-scoped object cannot depend on one in a namespace (`owner`).
-    let may = |r: &OwnerReference| {
+    let is_valid_scope = |r: &OwnerReference| {
         let custom = cache.definition(&r.api_version, &r.kind);
-        !key.namespace.is_empty() || is_without_namespace(custom, &r.kind)
+        !key.namespace.is_empty() || is_cluster_scoped_owner(custom, &r.kind)
     };
-    reference_to(meta, uid).is_some_and(|r| may(r) && test(r))
+    reference_to(meta, uid).is_some_and(|r| is_valid_scope(r) && predicate(r))
 }
 
 /// Whether any object that has this owner is itself being deleted in the foreground.
 pub(crate) fn any_waiting_dependent(cache: &Cache, uid: &str) -> bool {
     each_kind!(T => {
-        if cache.dependents_of::<T>(uid).any(|(_, object)| is_waiting(object.meta())) {
+        if cache.dependents_of::<T>(uid).any(|(_, object)| is_deleting_dependents(object.meta())) {
             return true;
         }
     });

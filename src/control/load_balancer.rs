@@ -22,9 +22,9 @@ const WRITER: Writer = Writer {
     user: "system:kagero:load-balancer-controller",
 };
 /// Label of nodes that get no traffic from outside; the same as in Kubernetes.
-const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
+const EXCLUDED_LABEL: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 /// Label of a Service that takes only the addresses of nodes with the same label.
-const POOL: &str = "kagero.dev/load-balancer-pool";
+const POOL_LABEL: &str = "kagero.dev/load-balancer-pool";
 /// The maximum number of addresses of a Service. Clients try only a few, and the status is sent to every watcher of
 /// Services.
 const ADDRESSES_MAX: usize = 100;
@@ -43,8 +43,8 @@ impl Controller for LoadBalancers {
             Service::PREFIX => vec![change.key.clone()],
             Node::PREFIX => {
                 let services = cache.list::<Service>();
-                let ours = services.filter(|(_, service)| is_ours(service));
-                ours.map(|(key, _)| key.clone()).collect()
+                let managed = services.filter(|(_, service)| is_managed(service));
+                managed.map(|(key, _)| key.clone()).collect()
             }
             EndpointSlice::PREFIX => owners::<Service>(change),
             _ => Vec::new(),
@@ -64,18 +64,18 @@ impl Controller for LoadBalancers {
     ) -> Result<Outcome, ReconcileError> {
         let mut outcome = Outcome::default();
         let service = cache.get::<Service>(key);
-        let Some(service) = service.filter(|service| is_ours(service)) else {
+        let Some(service) = service.filter(|service| is_managed(service)) else {
             return Ok(outcome);
         };
         let status = service.status.as_ref();
-        let given = status.and_then(|status| status.load_balancer.as_ref()?.ingress.as_ref());
-        let given = given.into_iter().flatten();
-        let given: Vec<_> = given
-            .map(|one| one.ip.clone().unwrap_or_default())
+        let current_ips = status.and_then(|status| status.load_balancer.as_ref()?.ingress.as_ref());
+        let current_ips = current_ips.into_iter().flatten();
+        let current_ips: Vec<_> = current_ips
+            .map(|ingress| ingress.ip.clone().unwrap_or_default())
             .collect();
-        let wanted = addresses(cache, service);
-        if given != wanted {
-            let ingress = wanted.iter().map(|ip| json!({"ip": ip, "ipMode": "VIP"}));
+        let desired_ips = addresses(cache, service);
+        if current_ips != desired_ips {
+            let ingress = desired_ips.iter().map(|ip| json!({"ip": ip, "ipMode": "VIP"}));
             let ingress: Vec<_> = ingress.collect();
             let status = json!({"loadBalancer": {"ingress": ingress}});
             outcome.write(WRITER.patch_status::<Service>(key, status));
@@ -84,7 +84,7 @@ impl Controller for LoadBalancers {
     }
 }
 
-fn is_ours(service: &Service) -> bool {
+fn is_managed(service: &Service) -> bool {
     let spec = service.spec.as_ref();
     spec.is_some_and(|spec| {
         spec.type_.as_deref() == Some("LoadBalancer") && spec.load_balancer_class.is_none()
@@ -96,28 +96,28 @@ fn addresses(cache: &Cache, service: &Service) -> Vec<String> {
     let is_local = spec.and_then(|s| s.external_traffic_policy.as_deref()) == Some("Local");
     // With the policy `Local`, a node without an endpoint would drop the traffic.
     let hosts = is_local.then(|| nodes_with_endpoints(cache, service));
-    let pool = service.metadata.labels.as_ref().and_then(|l| l.get(POOL));
+    let pool = service.metadata.labels.as_ref().and_then(|l| l.get(POOL_LABEL));
     let families = spec.and_then(|spec| spec.ip_families.as_deref());
     let families = families.unwrap_or_default();
     let has_family = |address: &IpAddr| {
         let family = if address.is_ipv4() { "IPv4" } else { "IPv6" };
-        families.is_empty() || families.iter().any(|one| one == family)
+        families.is_empty() || families.iter().any(|allowed| allowed == family)
     };
-    let mut found = BTreeSet::new();
+    let mut node_ips = BTreeSet::new();
     for (key, node) in cache.list::<Node>() {
         let labels = node.metadata.labels.as_ref();
         let label = |name| labels.and_then(|labels| labels.get(name));
-        let fits = is_ready(node)
-            && label(EXCLUDED).is_none()
-            && pool.is_none_or(|pool| label(POOL) == Some(pool))
+        let is_eligible = is_ready(node)
+            && label(EXCLUDED_LABEL).is_none()
+            && pool.is_none_or(|pool| label(POOL_LABEL) == Some(pool))
             && hosts.as_ref().is_none_or(|hosts| hosts.contains(&key.name));
-        if fits {
+        if is_eligible {
             let addresses = outside_addresses(node).filter_map(|text| text.parse().ok());
-            found.extend(addresses.filter(has_family));
+            node_ips.extend(addresses.filter(has_family));
         }
     }
-    let found = found.into_iter().take(ADDRESSES_MAX);
-    found.map(|address| address.to_string()).collect()
+    let node_ips = node_ips.into_iter().take(ADDRESSES_MAX);
+    node_ips.map(|address| address.to_string()).collect()
 }
 
 fn nodes_with_endpoints(cache: &Cache, service: &Service) -> BTreeSet<String> {
@@ -148,47 +148,47 @@ mod tests {
     }
 
     fn service(world: &mut World, name: &str, spec: Value, labels: Value) {
-        let mut all =
+        let mut merged_spec =
             json!({"type": "LoadBalancer", "selector": {"app": name}, "ports": [{"port": 80}]});
-        json_patch::merge(&mut all, &spec);
+        json_patch::merge(&mut merged_spec, &spec);
         let meta = json!({"name": name, "namespace": "default", "labels": labels});
-        world.create("services", json!({"metadata": meta, "spec": all}));
+        world.create("services", json!({"metadata": meta, "spec": merged_spec}));
     }
 
-    fn given(world: &World, name: &str) -> Vec<String> {
+    fn ingress_ips(world: &World, name: &str) -> Vec<String> {
         let service = world.get(&format!("services/default/{name}")).unwrap();
         let ingress = service["status"]["loadBalancer"]["ingress"].as_array();
         let ingress = ingress.into_iter().flatten();
         ingress
-            .map(|one| one["ip"].as_str().unwrap().to_owned())
+            .map(|entry| entry["ip"].as_str().unwrap().to_owned())
             .collect()
     }
 
     #[test]
-    fn a_balancer_has_the_addresses_of_fitting_nodes() {
+    fn a_load_balancer_has_the_addresses_of_eligible_nodes() {
         let mut world = World::new();
-        let inside = |address: &str| json!({"type": "InternalIP", "address": address});
-        let public = json!({"type": "ExternalIP", "address": "192.0.2.1"});
+        let internal_ip = |address: &str| json!({"type": "InternalIP", "address": address});
+        let external_ip = json!({"type": "ExternalIP", "address": "192.0.2.1"});
         node(
             &mut world,
             "n1",
-            json!([inside("10.0.0.1"), public]),
+            json!([internal_ip("10.0.0.1"), external_ip]),
             json!({}),
         );
         node(
             &mut world,
             "n2",
-            json!([inside("10.0.0.2")]),
-            json!({POOL: "edge"}),
+            json!([internal_ip("10.0.0.2")]),
+            json!({POOL_LABEL: "edge"}),
         );
         node(
             &mut world,
             "n3",
-            json!([inside("10.0.0.3")]),
-            json!({EXCLUDED: ""}),
+            json!([internal_ip("10.0.0.3")]),
+            json!({EXCLUDED_LABEL: ""}),
         );
         service(&mut world, "all", json!({}), json!({}));
-        service(&mut world, "edge", json!({}), json!({POOL: "edge"}));
+        service(&mut world, "edge", json!({}), json!({POOL_LABEL: "edge"}));
         service(
             &mut world,
             "other",
@@ -201,21 +201,21 @@ mod tests {
             json!({"externalTrafficPolicy": "Local"}),
             json!({}),
         );
-        let all: [&dyn Controller; 2] = [&EndpointSlices, &LoadBalancers];
-        world.settle(&all);
-        assert_eq!(given(&world, "all"), ["10.0.0.2", "192.0.2.1"]);
-        assert_eq!(given(&world, "edge"), ["10.0.0.2"]);
-        assert_eq!(given(&world, "other"), [""; 0]);
-        assert_eq!(given(&world, "local"), [""; 0], "no node has a pod");
+        let controllers: [&dyn Controller; 2] = [&EndpointSlices, &LoadBalancers];
+        world.settle(&controllers);
+        assert_eq!(ingress_ips(&world, "all"), ["10.0.0.2", "192.0.2.1"]);
+        assert_eq!(ingress_ips(&world, "edge"), ["10.0.0.2"]);
+        assert_eq!(ingress_ips(&world, "other"), [""; 0]);
+        assert_eq!(ingress_ips(&world, "local"), [""; 0], "no node has a pod");
         let pod = json!({"metadata": {"name": "p", "namespace": "default", "labels": {"app": "local"}},
             "spec": {"containers": [{"name": "c", "image": "i"}]}});
         world.create("pods", pod);
         world.run_pod("p", "n2");
         world.merge("pods/default/p", json!({"status": {"podIP": "10.42.0.2"}}));
-        world.settle(&all);
-        assert_eq!(given(&world, "local"), ["10.0.0.2"]);
+        world.settle(&controllers);
+        assert_eq!(ingress_ips(&world, "local"), ["10.0.0.2"]);
         world.merge("nodes//n2", json!({"status": {"conditions": []}}));
-        world.settle(&all);
-        assert_eq!(given(&world, "all"), ["192.0.2.1"]);
+        world.settle(&controllers);
+        assert_eq!(ingress_ips(&world, "all"), ["192.0.2.1"]);
     }
 }

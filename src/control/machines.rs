@@ -29,30 +29,30 @@ use crate::resource::cache::pods::is_terminated;
 use crate::resource::{Cache, ObjectKey, Request, Writer};
 
 pub use ledger::{Ledger, MonthLine, NAME, NAMESPACE};
-use pending::Waiting;
-pub use pending::waits_for_room;
+use pending::PendingRequests;
+pub use pending::waits_for_capacity;
 
 const COMPONENT: &str = "machine-controller";
 const WRITER: Writer = Writer {
     user: "system:kagero:machine-controller",
 };
-/// The back-off after a machine could not be started; doubled each time, up to [`PAUSE_MAX`]. A cloud that is out of
+/// The back-off after a machine could not be started; doubled each time, up to [`BACKOFF_MAX`]. A cloud that is out of
 /// capacity usually stays so for some minutes.
-const PAUSE_MIN: Duration = Duration::from_secs(60);
+const BACKOFF_MIN: Duration = Duration::from_secs(60);
 /// The first back-off after a timeout or an error of the cloud. Most such errors pass quickly.
-const ERROR_PAUSE_MIN: Duration = Duration::from_secs(10);
+const ERROR_BACKOFF_MIN: Duration = Duration::from_secs(10);
 /// The longest back-off. A cluster of three has no spare voter while it waits, and a request costs nothing.
-const PAUSE_MAX: Duration = Duration::from_secs(600);
+const BACKOFF_MAX: Duration = Duration::from_secs(600);
 /// The back-off after the cloud has answered that it starts the machine by itself.
-const BY_CLOUD_PAUSE: Duration = Duration::from_secs(3_600);
+const BY_CLOUD_BACKOFF: Duration = Duration::from_secs(3_600);
 /// A started machine is expected to join within this time. Until then no others are started for the same pods.
-const JOINS_WITHIN: SignedDuration = SignedDuration::from_mins(5);
+const JOIN_TIMEOUT: SignedDuration = SignedDuration::from_mins(5);
 /// A started machine counts as running for this long, even if the cloud still shows it as stopped.
-const SHOWN_WITHIN: SignedDuration = SignedDuration::from_mins(2);
+const LISTING_TIMEOUT: SignedDuration = SignedDuration::from_mins(2);
 /// The length of the termination notice for an idle machine. Its node gives up its vote in this time.
 const IDLE_NOTICE: SignedDuration = SignedDuration::from_secs(30);
 /// The Node of a machine that no longer exists stays for this long.
-const NODE_KEPT_FOR: SignedDuration = SignedDuration::from_mins(2);
+const NODE_GC_DELAY: SignedDuration = SignedDuration::from_mins(2);
 
 /// Whether a machine runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,13 +60,13 @@ pub enum Power {
     /// It runs, or is starting.
     On,
     /// It is stopping or hibernating, so its processes may still continue.
-    Between,
+    Stopping,
     /// It is stopped, and costs nothing but its disk.
     Off,
     /// Its scale set was told to add a machine, and creates it as soon as the cloud has capacity.
     Awaited,
     /// It does not exist, but its scale set can grow by one machine.
-    Place,
+    Placeholder,
 }
 
 /// A machine that belongs to a pool.
@@ -89,11 +89,11 @@ pub struct Machine {
 impl Machine {
     /// The scale set that must grow, so that this machine exists.
     pub fn set_to_grow(&self) -> Option<&str> {
-        self.set.as_deref().filter(|_| self.power == Power::Place)
+        self.set.as_deref().filter(|_| self.power == Power::Placeholder)
     }
 
     /// The scale set that should have made this machine already.
-    pub fn set_to_hurry(&self) -> Option<&str> {
+    pub fn set_to_retry(&self) -> Option<&str> {
         self.set.as_deref().filter(|_| self.power == Power::Awaited)
     }
 }
@@ -113,18 +113,18 @@ pub enum Started {
 
 /// How many machines of a pool shall run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Wish {
+pub struct PoolSize {
     /// The number that always runs.
-    pub least: usize,
+    pub min: usize,
     /// The maximum while pods wait for capacity.
-    pub most: usize,
+    pub max: usize,
 }
 
 /// The operator's settings for machines.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct MachineOptions {
     /// The pools, by name.
-    pub pools: BTreeMap<String, Wish>,
+    pub pools: BTreeMap<String, PoolSize>,
     /// Prices of an hour by size, in any currency; that of `default` for other sizes.
     pub prices: BTreeMap<String, f64>,
     /// Once a month has cost this much, no machine is started until the next one.
@@ -143,7 +143,7 @@ impl MachineOptions {
 
 /// What the cluster and the cloud look like now.
 #[derive(Clone, Copy)]
-pub struct Sight<'a> {
+pub struct FleetSnapshot<'a> {
     /// All objects.
     pub cache: &'a Cache,
     /// The machines of all pools.
@@ -157,11 +157,11 @@ pub struct Sight<'a> {
 }
 
 /// A Node with its key.
-type Joined<'a> = (&'a ObjectKey, &'a Node);
+type NodeRef<'a> = (&'a ObjectKey, &'a Node);
 
-impl<'a> Sight<'a> {
-    /// The Nodes that claim each machine, by its id.
-    fn nodes(&self) -> BTreeMap<&'a str, Vec<Joined<'a>>> {
+impl<'a> FleetSnapshot<'a> {
+    /// The Nodes that claim each machine, by the machine's id.
+    fn nodes(&self) -> BTreeMap<&'a str, Vec<NodeRef<'a>>> {
         let mut nodes: BTreeMap<&str, Vec<_>> = BTreeMap::new();
         for (key, node) in self.cache.list::<Node>() {
             if let Some(id) = machine_id(node) {
@@ -174,18 +174,18 @@ impl<'a> Sight<'a> {
 
 /// The Node of a machine, among the Nodes that claim it. A worker may lie about its machine to get another machine
 /// stopped. So if two ready Nodes claim the same machine, it has no Node.
-fn node_of<'a>(machine: &Machine, nodes: &BTreeMap<&str, Vec<Joined<'a>>>) -> Option<Joined<'a>> {
-    let claims = nodes.get(machine.id.as_str())?;
-    let mut ready = claims.iter().filter(|(_, node)| is_ready(node));
+fn node_of<'a>(machine: &Machine, nodes: &BTreeMap<&str, Vec<NodeRef<'a>>>) -> Option<NodeRef<'a>> {
+    let claimants = nodes.get(machine.id.as_str())?;
+    let mut ready = claimants.iter().filter(|(_, node)| is_ready(node));
     match (ready.next(), ready.next()) {
-        (None, _) => claims.first().copied(),
-        (one, None) => one.copied(),
+        (None, _) => claimants.first().copied(),
+        (only, None) => only.copied(),
         _ => None,
     }
 }
 
 /// A machine of a pool, and its Node if it has ever joined.
-type Member<'a> = (&'a Machine, Option<Joined<'a>>);
+type Member<'a> = (&'a Machine, Option<NodeRef<'a>>);
 
 /// An order for the cloud.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -196,7 +196,7 @@ pub enum Order {
     Stop(Machine),
 }
 
-/// The result of [`Fleet::look`].
+/// The result of [`Fleet::reconcile`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Orders {
     /// Orders for the cloud.
@@ -223,72 +223,73 @@ pub struct Fleet {
     /// The start attempts of each machine, until its node is ready.
     attempts: BTreeMap<String, Attempts>,
     /// Since when a machine of a scale set, which gets its id late, has run without being ready.
-    made: BTreeMap<String, Timestamp>,
+    unready_since: BTreeMap<String, Timestamp>,
     /// Since when a machine has had nothing to do.
-    idle: BTreeMap<String, Timestamp>,
+    idle_since: BTreeMap<String, Timestamp>,
     /// The last message reported for each pool, so that it is not repeated.
     last_message: BTreeMap<String, String>,
 }
 
 impl Fleet {
     /// Decides what to do now. `spent` is what the month has cost.
-    pub fn look(
+    pub fn reconcile(
         &mut self,
         options: &MachineOptions,
-        sight: Sight<'_>,
+        snapshot: FleetSnapshot<'_>,
         spent: f64,
         entropy: &mut dyn RngCore,
     ) -> Orders {
         let mut orders = Orders::default();
-        let exists = |id: &String| sight.machines.iter().any(|machine| machine.id == *id);
+        let now = snapshot.now;
+        let exists = |id: &String| snapshot.machines.iter().any(|machine| machine.id == *id);
         self.attempts.retain(|id, _| exists(id));
-        self.idle.retain(|id, _| exists(id));
-        self.made.retain(|id, _| exists(id));
-        let mut waiting = Waiting::of(sight.cache, sight.pending);
-        let nodes = sight.nodes();
-        let full = options.budget.filter(|budget| spent >= *budget);
-        for (name, wish) in &options.pools {
-            let machines = sight.machines.iter();
+        self.idle_since.retain(|id, _| exists(id));
+        self.unready_since.retain(|id, _| exists(id));
+        let mut pending = PendingRequests::of(snapshot.cache, snapshot.pending);
+        let nodes = snapshot.nodes();
+        let spent_budget = options.budget.filter(|budget| spent >= *budget);
+        for (name, size) in &options.pools {
+            let machines = snapshot.machines.iter();
             let machines = machines.filter(|machine| machine.pool == *name);
             let pool: Vec<_> = machines
                 .map(|machine| (machine, node_of(machine, &nodes)))
                 .collect();
-            let on = pool.iter().filter(|(one, _)| self.runs(one, sight.now));
-            let on = on.count();
+            let running = pool.iter().filter(|(m, _)| self.is_running(m, now));
+            let running = running.count();
             for (machine, node) in &pool {
                 if node.is_some_and(|(_, node)| is_ready(node)) {
                     self.attempts.remove(&machine.id);
-                    self.made.remove(&machine.id);
+                    self.unready_since.remove(&machine.id);
                 } else if machine.set.is_some() && machine.power == Power::On {
-                    self.made.entry(machine.id.clone()).or_insert(sight.now);
+                    self.unready_since.entry(machine.id.clone()).or_insert(now);
                 }
             }
-            let needed = waiting.machines(&pool, wish.most.saturating_sub(on));
+            let needed = pending.machines_needed(&pool, size.max.saturating_sub(running));
             let has_work = needed > 0;
-            let needed = needed.saturating_sub(self.joining(&pool, sight.now));
-            let wanted = wish.least.max(on + needed).min(wish.most);
-            if wanted > on {
-                let why = self.start(&pool, wanted - on, full, sight.now, &mut orders);
-                self.report_pool(name, why, sight.now, entropy, &mut orders);
+            let needed = needed.saturating_sub(self.count_joining(&pool, now));
+            let desired = size.min.max(running + needed).min(size.max);
+            if desired > running {
+                let why = self.start(&pool, desired - running, spent_budget, now, &mut orders);
+                self.report_pool(name, why, now, entropy, &mut orders);
             } else {
                 self.last_message.remove(name);
             }
             // Do not retry for a machine that is no longer needed, because it would cost money.
-            if full.is_none() && (has_work || on < wish.least) {
-                self.retry_awaited(&pool, sight.now, &mut orders);
+            if spent_budget.is_none() && (has_work || running < size.min) {
+                self.retry_awaited(&pool, now, &mut orders);
             }
             // A machine with a termination notice stops even if there is work again: its node takes no pods.
-            let idle = (needed == 0).then_some(options.idle);
-            let spare = on.saturating_sub(wish.least);
-            self.stop_idle(idle, &pool, spare, sight, &mut orders);
+            let idle_timeout = (needed == 0).then_some(options.idle);
+            let spare = running.saturating_sub(size.min);
+            self.stop_idle(idle_timeout, &pool, spare, snapshot, &mut orders);
         }
         orders
     }
 
     /// Whether a machine runs, or was just started.
-    fn runs(&self, machine: &Machine, now: Timestamp) -> bool {
-        let starts = |attempts: &Attempts| {
-            attempts.may_succeed && now.duration_since(attempts.last) < SHOWN_WITHIN
+    fn is_running(&self, machine: &Machine, now: Timestamp) -> bool {
+        let is_recent = |attempts: &Attempts| {
+            attempts.may_succeed && now.duration_since(attempts.last) < LISTING_TIMEOUT
         };
         match machine.power {
             Power::On => true,
@@ -297,24 +298,24 @@ impl Fleet {
                 let attempts = self.attempts.get(&machine.id);
                 attempts.is_none_or(|attempts| attempts.may_succeed)
             }
-            Power::Off | Power::Place => self.attempts.get(&machine.id).is_some_and(starts),
-            Power::Between => false,
+            Power::Off | Power::Placeholder => self.attempts.get(&machine.id).is_some_and(is_recent),
+            Power::Stopping => false,
         }
     }
 
     /// How many machines of a pool were started and will soon join.
-    fn joining(&self, pool: &[Member<'_>], now: Timestamp) -> usize {
-        let young = |machine: &Machine| {
+    fn count_joining(&self, pool: &[Member<'_>], now: Timestamp) -> usize {
+        let is_recent = |machine: &Machine| {
             let attempts = self.attempts.get(&machine.id);
             let since = attempts.map(|attempts| attempts.last);
-            let since = since.or_else(|| self.made.get(&machine.id).copied());
+            let since = since.or_else(|| self.unready_since.get(&machine.id).copied());
             machine.power == Power::Awaited
-                || since.is_some_and(|since| now.duration_since(since) < JOINS_WITHIN)
+                || since.is_some_and(|since| now.duration_since(since) < JOIN_TIMEOUT)
         };
-        let joins = pool
+        let joining = pool
             .iter()
-            .filter(|(machine, _)| self.runs(machine, now) && young(machine));
-        joins.count()
+            .filter(|(machine, _)| self.is_running(machine, now) && is_recent(machine));
+        joining.count()
     }
 
     /// Orders up to `count` machines. Returns why there are fewer.
@@ -322,19 +323,19 @@ impl Fleet {
         &mut self,
         pool: &[Member<'_>],
         count: usize,
-        full: Option<f64>,
+        spent_budget: Option<f64>,
         now: Timestamp,
         orders: &mut Orders,
     ) -> Option<String> {
-        if let Some(budget) = full {
+        if let Some(budget) = spent_budget {
             return Some(format!(
                 "the month's budget of {budget} is used up; no machine is started before the next month"
             ));
         }
-        let off = pool.iter().filter(|(machine, node)| {
+        let startable = pool.iter().filter(|(machine, node)| {
             let is_kept_off = node.is_some_and(|(_, node)| is_cordoned_by_hand(node));
-            let may_start = matches!(machine.power, Power::Off | Power::Place);
-            may_start && !is_kept_off && !self.runs(machine, now)
+            let may_start = matches!(machine.power, Power::Off | Power::Placeholder);
+            may_start && !is_kept_off && !self.is_running(machine, now)
         });
         let refused = self.refused_sets(pool);
         let is_due = |machine: &&Machine| match self.attempts.get(&machine.id) {
@@ -345,12 +346,12 @@ impl Fleet {
                 .is_none_or(|set| !refused.contains(set)),
         };
         let (due, backing_off): (Vec<_>, Vec<_>) =
-            off.map(|(machine, _)| *machine).partition(is_due);
+            startable.map(|(machine, _)| *machine).partition(is_due);
         for machine in due.iter().take(count) {
-            let failures = self.attempts.get(&machine.id).map_or(0, |one| one.failures);
+            let failures = self.attempts.get(&machine.id).map_or(0, |a| a.failures);
             let attempts = Attempts {
                 last: now,
-                next: now + PAUSE_MIN,
+                next: now + BACKOFF_MIN,
                 failures,
                 may_succeed: true,
                 no_capacity: false,
@@ -359,10 +360,10 @@ impl Fleet {
             orders.machines.push(Order::Start((*machine).clone()));
         }
         // Machines in back-off already have an Event with the reason, and stopping machines can soon be started.
-        let will_come =
-            |machine: &Machine| matches!(machine.power, Power::Between | Power::Awaited);
-        let will_come = pool.iter().any(|(machine, _)| will_come(machine));
-        if due.len() >= count || !backing_off.is_empty() || will_come {
+        let will_be_available =
+            |machine: &Machine| matches!(machine.power, Power::Stopping | Power::Awaited);
+        let will_be_available = pool.iter().any(|(machine, _)| will_be_available(machine));
+        if due.len() >= count || !backing_off.is_empty() || will_be_available {
             return None;
         }
         Some(
@@ -388,45 +389,45 @@ impl Fleet {
             return;
         }
         let message = format!("Pool {pool} should have more machines, but {why}");
-        let written = machine_event(None, Level::Warning, "PoolWaits", &message, now, entropy);
-        orders.writes.push(written);
+        let event = machine_event(None, Level::Warning, "PoolWaits", &message, now, entropy);
+        orders.writes.push(event);
         self.last_message.insert(pool.to_owned(), why);
     }
 
-    /// Stops at most `spare` machines that have been idle for `idle`. Each first gets a termination notice, so that its
+    /// Stops at most `spare` machines that have been idle for `idle_timeout`. Each first gets a termination notice, so that its
     /// node gives up leadership and its vote. A machine whose vote cannot move keeps running.
     fn stop_idle(
         &mut self,
-        idle: Option<Duration>,
+        idle_timeout: Option<Duration>,
         pool: &[Member<'_>],
         spare: usize,
-        sight: Sight<'_>,
+        snapshot: FleetSnapshot<'_>,
         orders: &mut Orders,
     ) {
-        let now = sight.now;
-        let mut dismissed = 0;
+        let now = snapshot.now;
+        let mut stopping = 0;
         for (machine, node) in pool {
-            let known = node.filter(|(_, node)| machine.power == Power::On && is_ready(node));
-            let Some((key, node)) = known.filter(|(key, _)| has_nothing_to_do(sight.cache, key))
+            let ready_node = node.filter(|(_, node)| machine.power == Power::On && is_ready(node));
+            let Some((key, node)) = ready_node.filter(|(key, _)| is_idle(snapshot.cache, key))
             else {
-                self.idle.remove(&machine.id);
+                self.idle_since.remove(&machine.id);
                 continue;
             };
-            let since = *self.idle.entry(machine.id.clone()).or_insert(now);
-            if dismissed == spare {
+            let since = *self.idle_since.entry(machine.id.clone()).or_insert(now);
+            if stopping == spare {
                 continue;
             }
             match eviction(node) {
-                Some(notice) if notice.deadline <= now && !sight.voters.contains(&key.name) => {
+                Some(notice) if notice.deadline <= now && !snapshot.voters.contains(&key.name) => {
                     orders.machines.push(Order::Stop((*machine).clone()));
-                    dismissed += 1;
+                    stopping += 1;
                 }
-                Some(_) => dismissed += 1,
-                None if idle
+                Some(_) => stopping += 1,
+                None if idle_timeout
                     .is_some_and(|idle| now.duration_since(since).unsigned_abs() >= idle) =>
                 {
                     orders.writes.extend(termination_notice(key, node, now));
-                    dismissed += 1;
+                    stopping += 1;
                 }
                 None => {}
             }
@@ -438,10 +439,10 @@ impl Fleet {
         &mut self,
         machine: &Machine,
         started: &Started,
-        sight: Sight<'_>,
+        snapshot: FleetSnapshot<'_>,
         entropy: &mut dyn RngCore,
     ) -> Option<Request> {
-        let now = sight.now;
+        let now = snapshot.now;
         let attempts = self.attempts.entry(machine.id.clone()).or_insert(Attempts {
             last: now,
             next: now,
@@ -451,16 +452,16 @@ impl Fleet {
         });
         attempts.may_succeed = *started == Started::Yes;
         attempts.no_capacity = matches!(started, Started::NoCapacity(_));
-        let doublings = 2_u32.pow(attempts.failures.min(9));
-        let pause = match started {
-            Started::ByCloud(_) => BY_CLOUD_PAUSE,
-            Started::Failed(_) => (ERROR_PAUSE_MIN * doublings).min(PAUSE_MAX),
-            Started::Yes | Started::NoCapacity(_) => (PAUSE_MIN * doublings).min(PAUSE_MAX),
+        let factor = 2_u32.pow(attempts.failures.min(9));
+        let backoff = match started {
+            Started::ByCloud(_) => BY_CLOUD_BACKOFF,
+            Started::Failed(_) => (ERROR_BACKOFF_MIN * factor).min(BACKOFF_MAX),
+            Started::Yes | Started::NoCapacity(_) => (BACKOFF_MIN * factor).min(BACKOFF_MAX),
         };
         // Machines that were evicted together shall not all come back at the same moment.
-        let pause = pause.mul_f64(entropy.random_range(0.75..1.25));
-        attempts.next = now + pause;
-        let again = match pause.as_secs() {
+        let backoff = backoff.mul_f64(entropy.random_range(0.75..1.25));
+        attempts.next = now + backoff;
+        let retry_text = match backoff.as_secs() {
             seconds @ ..60 => format!("trying again in {seconds} s"),
             seconds => format!("trying again in {} min", seconds.div_ceil(60)),
         };
@@ -476,7 +477,7 @@ impl Fleet {
             Started::NoCapacity(why) => (
                 Level::Warning,
                 "NoCapacity",
-                format!("The cloud has no room for machine {name}, {again}: {why}"),
+                format!("The cloud has no room for machine {name}, {retry_text}: {why}"),
             ),
             Started::ByCloud(why) => (
                 Level::Normal,
@@ -486,10 +487,10 @@ impl Fleet {
             Started::Failed(why) => (
                 Level::Warning,
                 "MachineNotStarted",
-                format!("Cannot start machine {name}, {again}: {why}"),
+                format!("Cannot start machine {name}, {retry_text}: {why}"),
             ),
         };
-        let node = node_of(machine, &sight.nodes()).map(|(_, node)| &node.metadata);
+        let node = node_of(machine, &snapshot.nodes()).map(|(_, node)| &node.metadata);
         Some(machine_event(node, level, reason, &message, now, entropy))
     }
 }
@@ -502,14 +503,14 @@ pub fn machine_id(node: &Node) -> Option<&String> {
 
 /// The Nodes that have been silent for a while, with the ids of their machines and boots. If a machine no longer exists, its
 /// Node can go.
-pub fn silent_nodes(cache: &Cache, now: Timestamp) -> Vec<(ObjectKey, String, String)> {
+pub fn unready_nodes(cache: &Cache, now: Timestamp) -> Vec<(ObjectKey, String, String)> {
     let nodes = cache.list::<Node>();
-    let silent = nodes.filter(|(_, node)| {
+    let unready = nodes.filter(|(_, node)| {
         let ready = condition(node, "Ready");
         let since = ready.and_then(|ready| ready.last_transition_time.as_ref());
-        !is_ready(node) && since.is_some_and(|since| now.duration_since(since.0) >= NODE_KEPT_FOR)
+        !is_ready(node) && since.is_some_and(|since| now.duration_since(since.0) >= NODE_GC_DELAY)
     });
-    let ids = silent.filter_map(|(key, node)| {
+    let ids = unready.filter_map(|(key, node)| {
         let info = node.status.as_ref()?.node_info.as_ref()?;
         Some((key.clone(), info.machine_id.clone(), info.boot_id.clone()))
     });
@@ -517,7 +518,7 @@ pub fn silent_nodes(cache: &Cache, now: Timestamp) -> Vec<(ObjectKey, String, St
 }
 
 /// Deletes the Node of a machine that no longer exists, and writes an Event about that.
-pub fn bury(
+pub fn delete_node(
     cache: &Cache,
     key: &ObjectKey,
     now: Timestamp,
@@ -545,13 +546,13 @@ pub fn bury(
 /// Whether an operator cordoned the node: then its machine stays off.
 fn is_cordoned_by_hand(node: &Node) -> bool {
     let annotations = node.metadata.annotations.as_ref();
-    let by = annotations.and_then(|all| all.get(CORDONED));
+    let cordon_annotation = annotations.and_then(|all| all.get(CORDONED));
     let is_cordoned = node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true);
-    is_cordoned && by.map(String::as_str) != Some("true")
+    is_cordoned && cordon_annotation.map(String::as_str) != Some("true")
 }
 
 /// Whether a node has only DaemonSet pods and pods that have ended.
-fn has_nothing_to_do(cache: &Cache, node: &ObjectKey) -> bool {
+fn is_idle(cache: &Cache, node: &ObjectKey) -> bool {
     let mut pods = cache.pods_on(&node.name);
     pods.all(|(_, pod)| {
         let owner = controller_of(&pod.metadata);
@@ -580,7 +581,7 @@ fn machine_event(
     now: Timestamp,
     entropy: &mut dyn RngCore,
 ) -> Request {
-    let all = ObjectMeta {
+    let ledger_meta = ObjectMeta {
         name: Some(NAME.to_owned()),
         namespace: Some(NAMESPACE.to_owned()),
         ..ObjectMeta::default()
@@ -589,7 +590,7 @@ fn machine_event(
         component: COMPONENT,
         api_version: "v1",
         kind: if node.is_some() { "Node" } else { "ConfigMap" },
-        meta: node.unwrap_or(&all),
+        meta: node.unwrap_or(&ledger_meta),
     };
     event(source, level, reason, message, now, entropy)
 }

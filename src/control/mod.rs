@@ -155,7 +155,7 @@ pub trait Controller: Send + Sync {
     /// The store's prefix of the kind that its keys name. A new leader reconciles all objects of this kind.
     fn prefix(&self) -> &'static str;
     /// Keys that a new leader reconciles even if their objects do not exist.
-    fn wanted(&self) -> Vec<ObjectKey> {
+    fn initial_keys(&self) -> Vec<ObjectKey> {
         Vec::new()
     }
     /// Returns what to write now so that the object comes closer to its spec. Idempotent: once the cache shows the

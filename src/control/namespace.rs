@@ -28,7 +28,7 @@ const WRITER: Writer = Writer {
 const DELETES_MAX: usize = 1_000;
 /// How long an object may stay after it should be gone, before the namespace reports it. Objects that are deleted
 /// normally are gone by then, and cause no write of the namespace's status.
-const HELD_AFTER: SignedDuration = SignedDuration::from_secs(2);
+const STUCK_REPORT_DELAY: SignedDuration = SignedDuration::from_secs(2);
 /// The maximum number of finalizers named in a condition. Clients may invent as many as there are objects.
 const FINALIZERS_NAMED_MAX: usize = 20;
 
@@ -47,8 +47,8 @@ impl Controller for NamespaceDeletion {
             return vec![change.key.clone()];
         }
         let key = ObjectKey::new("", &change.key.namespace);
-        let ends = cache.get::<Namespace>(&key).is_some_and(|n| is_ending(n));
-        ends.then_some(key).into_iter().collect()
+        let should_reconcile = cache.get::<Namespace>(&key).is_some_and(|n| is_terminating(n));
+        should_reconcile.then_some(key).into_iter().collect()
     }
 
     fn prefix(&self) -> &'static str {
@@ -64,24 +64,24 @@ impl Controller for NamespaceDeletion {
     ) -> Result<Outcome, ReconcileError> {
         let mut outcome = Outcome::default();
         let namespace = cache.get::<Namespace>(key);
-        let Some(namespace) = namespace.filter(|namespace| is_ending(namespace)) else {
+        let Some(namespace) = namespace.filter(|namespace| is_terminating(namespace)) else {
             return Ok(outcome);
         };
-        let mut left = Left::default();
-        delete_all::<Pod>(cache, &key.name, now, &mut left, &mut outcome);
-        if left.objects == 0 {
-            each_kind!(T => delete_all::<T>(cache, &key.name, now, &mut left, &mut outcome));
+        let mut remaining = Remaining::default();
+        delete_all::<Pod>(cache, &key.name, now, &mut remaining, &mut outcome);
+        if remaining.objects == 0 {
+            each_kind!(T => delete_all::<T>(cache, &key.name, now, &mut remaining, &mut outcome));
         }
-        if left.objects == 0 {
+        if remaining.objects == 0 {
             finalize(key, namespace, &mut outcome);
         } else {
-            report_remaining(key, namespace, &left, now, &mut outcome);
+            report_remaining(key, namespace, &remaining, now, &mut outcome);
         }
         Ok(outcome)
     }
 }
 
-fn is_ending(namespace: &Namespace) -> bool {
+fn is_terminating(namespace: &Namespace) -> bool {
     namespace.metadata.deletion_timestamp.is_some()
 }
 
@@ -90,17 +90,17 @@ const FINALIZERS_COUNTED_MAX: usize = 100;
 
 /// What a namespace that is being deleted still contains.
 #[derive(Debug, Default)]
-struct Left {
+struct Remaining {
     /// The number of all objects.
     objects: usize,
     /// Objects that should be gone, counted by resource.
-    held: BTreeMap<String, usize>,
+    stuck: BTreeMap<String, usize>,
     /// The finalizers that hold them, with the number of objects that have each.
     finalizers: BTreeMap<String, usize>,
 }
 
-impl Left {
-    fn count_held<T: Cached>(&mut self, key: &ObjectKey, meta: &ObjectMeta) {
+impl Remaining {
+    fn count_stuck<T: Cached>(&mut self, key: &ObjectKey, meta: &ObjectMeta) {
         let prefix = if T::PREFIX == CustomObject::PREFIX {
             CustomObject::names(key).0
         } else {
@@ -108,7 +108,7 @@ impl Left {
         };
         // As Kubernetes writes it: `configmaps.`, `deployments.apps`.
         let (plural, group) = prefix.split_once('.').unwrap_or((prefix, ""));
-        *self.held.entry(format!("{plural}.{group}")).or_default() += 1;
+        *self.stuck.entry(format!("{plural}.{group}")).or_default() += 1;
         for finalizer in meta.finalizers.iter().flatten() {
             if let Some(count) = self.finalizers.get_mut(finalizer) {
                 *count += 1;
@@ -124,13 +124,13 @@ fn delete_all<T: Cached>(
     cache: &Cache,
     namespace: &str,
     now: Timestamp,
-    left: &mut Left,
+    remaining: &mut Remaining,
     outcome: &mut Outcome,
 ) {
     for (key, object) in cache.in_namespace::<T>(namespace) {
-        left.objects += 1;
+        remaining.objects += 1;
         let meta = object.meta();
-        let Some(end) = &meta.deletion_timestamp else {
+        let Some(deletion_time) = &meta.deletion_timestamp else {
             if outcome.writes.len() < DELETES_MAX {
                 let deletion = Deletion {
                     propagation_policy: Some("Background".into()),
@@ -140,9 +140,9 @@ fn delete_all<T: Cached>(
             }
             continue;
         };
-        match Duration::try_from(end.0 + HELD_AFTER - now) {
+        match Duration::try_from(deletion_time.0 + STUCK_REPORT_DELAY - now) {
             Ok(wait) if !wait.is_zero() => outcome.requeue_within(wait),
-            _ => left.count_held::<T>(key, meta),
+            _ => remaining.count_stuck::<T>(key, meta),
         }
     }
 }
@@ -151,7 +151,7 @@ fn delete_all<T: Cached>(
 fn report_remaining(
     key: &ObjectKey,
     namespace: &Namespace,
-    left: &Left,
+    remaining: &Remaining,
     now: Timestamp,
     outcome: &mut Outcome,
 ) {
@@ -159,16 +159,16 @@ fn report_remaining(
         .status
         .as_ref()
         .and_then(|s| s.conditions.as_ref());
-    if stored.is_none() && left.held.is_empty() {
+    if stored.is_none() && remaining.stuck.is_empty() {
         return;
     }
-    let resources = left.held.iter();
+    let resources = remaining.stuck.iter();
     let resources = resources.map(|(name, count)| format!("{name} has {count} resource instances"));
-    let more = left.finalizers.len().saturating_sub(FINALIZERS_NAMED_MAX);
-    let finalizers = left.finalizers.iter().take(FINALIZERS_NAMED_MAX);
+    let unnamed_count = remaining.finalizers.len().saturating_sub(FINALIZERS_NAMED_MAX);
+    let finalizers = remaining.finalizers.iter().take(FINALIZERS_NAMED_MAX);
     let finalizers = finalizers
         .map(|(name, count)| format!("{name} in {count} resource instances"))
-        .chain((more > 0).then(|| format!("{more} more")));
+        .chain((unnamed_count > 0).then(|| format!("{unnamed_count} more")));
     let conditions = [
         (
             "NamespaceContentRemaining",
@@ -183,16 +183,16 @@ fn report_remaining(
             finalizers.collect::<Vec<_>>(),
         ),
     ];
-    let conditions = conditions.map(|(kind, reason, intro, what): (_, _, _, Vec<String>)| {
+    let conditions = conditions.map(|(kind, reason, intro, items): (_, _, _, Vec<String>)| {
         let current = stored.into_iter().flatten().find(|c| c.type_ == kind);
-        let (status, reason, message) = if what.is_empty() {
+        let (status, reason, message) = if items.is_empty() {
             (
                 "False",
                 "ContentRemoved",
                 "All content successfully removed".to_owned(),
             )
         } else {
-            ("True", reason, format!("{intro}: {}", what.join(", ")))
+            ("True", reason, format!("{intro}: {}", items.join(", ")))
         };
         let since = current.filter(|c| c.status == status);
         let since = since.and_then(|c| c.last_transition_time.clone());
@@ -215,12 +215,12 @@ fn report_remaining(
 /// for one request, the rest expire later and do not delay the deletion.
 fn finalize(key: &ObjectKey, namespace: &Namespace, outcome: &mut Outcome) {
     let events = ResourceName::new("", "v1", "events");
-    let all = Verb::DeleteCollection {
+    let delete_collection = Verb::DeleteCollection {
         label_selector: String::new(),
         field_selector: String::new(),
         deletion: Deletion::default(),
     };
-    outcome.write(WRITER.request(events, &key.name, None, all));
+    outcome.write(WRITER.request(events, &key.name, None, delete_collection));
     let meta = &namespace.metadata;
     let object = json!({
         "apiVersion": "v1",

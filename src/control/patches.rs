@@ -40,16 +40,16 @@ pub(crate) fn set_owners(meta: &ObjectMeta, owners: &[OwnerReference]) -> Value 
 }
 
 /// A patch that takes finalizers away, if the object has not changed since it was read.
-pub(crate) fn without_finalizers(meta: &ObjectMeta, done: &[&str]) -> Value {
+pub(crate) fn without_finalizers(meta: &ObjectMeta, removed: &[&str]) -> Value {
     let finalizers = meta.finalizers.iter().flatten();
-    let others: Vec<_> = finalizers.filter(|f| !done.contains(&f.as_str())).collect();
+    let remaining: Vec<_> = finalizers.filter(|f| !removed.contains(&f.as_str())).collect();
     let mut metadata = at_this_version(meta);
-    let others = if others.is_empty() {
+    let remaining = if remaining.is_empty() {
         Value::Null
     } else {
-        json!(others)
+        json!(remaining)
     };
-    metadata.insert("finalizers".into(), others);
+    metadata.insert("finalizers".into(), remaining);
     json!({ "metadata": metadata })
 }
 

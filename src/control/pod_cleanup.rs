@@ -22,7 +22,7 @@ const WRITER: Writer = Writer {
 };
 
 /// The prefix of a node's name in a key, because a key can also be a Job's UID.
-const NODE: &str = "node ";
+const NODE_OWNER_PREFIX: &str = "node ";
 
 /// The controller of pods without a node.
 #[derive(Debug, Default)]
@@ -42,7 +42,7 @@ impl Controller for PodCleanup {
     fn owner(&self, change: &Change, cache: &Cache) -> Option<String> {
         match change.prefix.as_str() {
             Node::PREFIX if cache.get::<Node>(&change.key).is_none() => {
-                Some(format!("{NODE}{}", change.key.name))
+                Some(format!("{NODE_OWNER_PREFIX}{}", change.key.name))
             }
             Job::PREFIX if change.deletion_progressed => Some(change.uid.clone()),
             _ => None,
@@ -50,7 +50,7 @@ impl Controller for PodCleanup {
     }
 
     fn dependents(&self, owner: &str, cache: &Cache, last: Option<&ObjectKey>) -> Vec<ObjectKey> {
-        match owner.strip_prefix(NODE) {
+        match owner.strip_prefix(NODE_OWNER_PREFIX) {
             Some(node) => next_keys(cache.pod_summaries_on(node, last).map(|(key, _)| key)),
             None => next_keys(cache.owned_keys::<Pod>(owner, last)),
         }
@@ -103,7 +103,7 @@ mod tests {
     use crate::control::world::World;
 
     #[test]
-    fn pods_go_with_their_node_and_others_stay() {
+    fn pods_of_a_missing_node_are_deleted_and_others_stay() {
         let mut world = World::new();
         world.create("nodes", json!({"metadata": {"name": "n1"}}));
         for (name, node) in [("a", json!("n1")), ("b", json!("gone")), ("c", json!(null))] {

@@ -28,7 +28,7 @@ const POD_EVENTS_MAX: usize = 25;
 
 /// A kind of workload and its controller.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Maker {
+pub(crate) struct Workload {
     /// The user that creates and deletes the pods.
     pub(crate) writer: Writer,
     /// The controller's name in Events, e.g. `replicaset-controller`.
@@ -41,7 +41,7 @@ pub(crate) struct Maker {
 
 /// One workload, which creates and deletes pods.
 pub(crate) struct PodControl<'a> {
-    maker: Maker,
+    workload: Workload,
     key: &'a ObjectKey,
     meta: &'a ObjectMeta,
     now: Timestamp,
@@ -54,14 +54,14 @@ pub(crate) struct PodControl<'a> {
 
 impl<'a> PodControl<'a> {
     pub(crate) fn new(
-        maker: Maker,
+        workload: Workload,
         key: &'a ObjectKey,
         meta: &'a ObjectMeta,
         now: Timestamp,
         entropy: &'a mut dyn RngCore,
     ) -> Self {
         Self {
-            maker,
+            workload,
             key,
             meta,
             now,
@@ -79,9 +79,9 @@ impl<'a> PodControl<'a> {
     }
 
     /// A name with this start that no pod in the namespace has.
-    pub(crate) fn free_name(&mut self, cache: &Cache, start: &str) -> String {
+    pub(crate) fn unused_name(&mut self, cache: &Cache, name_prefix: &str) -> String {
         loop {
-            let name = names::generate(start, self.entropy);
+            let name = names::generate(name_prefix, self.entropy);
             let key = ObjectKey::new(&self.key.namespace, &name);
             if cache.get::<Pod>(&key).is_none() {
                 return name;
@@ -90,11 +90,11 @@ impl<'a> PodControl<'a> {
     }
 
     /// A pod of the template with a name of its own, made from the workload's.
-    pub(crate) fn generated(&mut self, cache: &Cache, template: Option<&PodTemplateSpec>) -> Value {
-        let start = format!("{}-", self.key.name);
-        let name = self.free_name(cache, &start);
+    pub(crate) fn pod_with_generated_name(&mut self, cache: &Cache, template: Option<&PodTemplateSpec>) -> Value {
+        let name_prefix = format!("{}-", self.key.name);
+        let name = self.unused_name(cache, &name_prefix);
         let mut pod = self.pod(template, &name);
-        pod["metadata"]["generateName"] = start.into();
+        pod["metadata"]["generateName"] = name_prefix.into();
         pod
     }
 
@@ -108,8 +108,8 @@ impl<'a> PodControl<'a> {
             annotations: meta.and_then(|m| m.annotations.clone()),
             finalizers: meta.and_then(|m| m.finalizers.clone()),
             owner_references: Some(vec![controller_reference(
-                self.maker.api_version,
-                self.maker.kind,
+                self.workload.api_version,
+                self.workload.kind,
                 self.meta,
             )]),
             ..ObjectMeta::default()
@@ -128,7 +128,7 @@ impl<'a> PodControl<'a> {
         self.created += 1;
         let namespace = &self.key.namespace;
         let create = self
-            .maker
+            .workload
             .writer
             .create(ResourceName::of::<Pod>(), namespace, pod);
         self.write(create, "SuccessfulCreate", &message, outcome);
@@ -144,7 +144,7 @@ impl<'a> PodControl<'a> {
     ) {
         let message = format!("Deleted pod: {}", key.name);
         let delete = self
-            .maker
+            .workload
             .writer
             .delete_as::<Pod>(key, &pod.metadata, deletion);
         self.write(delete, "SuccessfulDelete", &message, outcome);
@@ -162,9 +162,9 @@ impl<'a> PodControl<'a> {
     /// An Event about the workload.
     pub(crate) fn event(&mut self, level: Level, reason: &str, message: &str) -> Request {
         let source = EventSource {
-            component: self.maker.component,
-            api_version: self.maker.api_version,
-            kind: self.maker.kind,
+            component: self.workload.component,
+            api_version: self.workload.api_version,
+            kind: self.workload.kind,
             meta: self.meta,
         };
         event(source, level, reason, message, self.now, self.entropy)
@@ -172,7 +172,7 @@ impl<'a> PodControl<'a> {
 }
 
 /// Whether a namespace is being deleted, and so refuses new objects.
-pub(crate) fn is_ending(cache: &Cache, namespace: &str) -> bool {
+pub(crate) fn is_namespace_terminating(cache: &Cache, namespace: &str) -> bool {
     let namespace = cache.get::<Namespace>(&ObjectKey::new("", namespace));
     namespace.is_some_and(|n| n.metadata.deletion_timestamp.is_some())
 }

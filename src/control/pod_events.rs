@@ -78,17 +78,17 @@ pub fn pod_events(changes: &[Event], now: Timestamp, entropy: &mut dyn RngCore) 
 
 fn transitions(before: Option<&Pod>, pod: &Pod) -> Vec<EventContent> {
     let mut contents = Vec::new();
-    let goes = |pod: &Pod| pod.metadata.deletion_timestamp.is_some();
-    let goes_now = goes(pod) && !before.is_some_and(goes);
+    let is_terminating = |pod: &Pod| pod.metadata.deletion_timestamp.is_some();
+    let is_newly_terminating = is_terminating(pod) && !before.is_some_and(is_terminating);
     let earlier = before.into_iter().flat_map(Pod::containers);
     // A map, because a client may write any number of containers.
     let earlier: BTreeMap<&str, _> = earlier.map(|c| (c.name.as_str(), c)).collect();
     for container in pod.containers() {
         let earlier = earlier.get(container.name.as_str()).copied();
-        contents.extend(start(earlier, container));
-        contents.extend(failed_start(earlier, container));
-        contents.extend(wait(earlier, container, &pod.metadata));
-        if goes_now && is_running(container) {
+        contents.extend(started_event(earlier, container));
+        contents.extend(failed_start_event(earlier, container));
+        contents.extend(waiting_event(earlier, container, &pod.metadata));
+        if is_newly_terminating && is_running(container) {
             let message = format!("Stopping container {}", container.name);
             contents.push((Level::Normal, "Killing", message));
         }
@@ -104,47 +104,47 @@ fn is_running(container: &ContainerStatus) -> bool {
     state(container).is_some_and(|state| state.running.is_some())
 }
 
-fn start(earlier: Option<&ContainerStatus>, container: &ContainerStatus) -> Option<EventContent> {
+fn started_event(earlier: Option<&ContainerStatus>, container: &ContainerStatus) -> Option<EventContent> {
     // A container that ended between two reports was started too.
-    let instance = |c: &ContainerStatus| c.container_id.clone();
-    let id = instance(container)?;
-    let known = earlier.and_then(instance) == Some(id);
+    let id_of = |c: &ContainerStatus| c.container_id.clone();
+    let id = id_of(container)?;
+    let is_same_instance = earlier.and_then(id_of) == Some(id);
     let message = || format!("Started container {}", container.name);
-    (!known).then(|| (Level::Normal, "Started", message()))
+    (!is_same_instance).then(|| (Level::Normal, "Started", message()))
 }
 
 /// The last termination of a container, if the container could not be started at all.
 fn start_error(container: &ContainerStatus) -> Option<&ContainerStateTerminated> {
-    let ends = [container.state.as_ref(), container.last_state.as_ref()];
-    let mut ends = ends.into_iter().flatten();
-    let end = ends.find_map(|state| state.terminated.as_ref())?;
-    (end.reason.as_deref() == Some("StartError")).then_some(end)
+    let states = [container.state.as_ref(), container.last_state.as_ref()];
+    let mut states = states.into_iter().flatten();
+    let terminated = states.find_map(|state| state.terminated.as_ref())?;
+    (terminated.reason.as_deref() == Some("StartError")).then_some(terminated)
 }
 
-fn failed_start(
+fn failed_start_event(
     earlier: Option<&ContainerStatus>,
     container: &ContainerStatus,
 ) -> Option<EventContent> {
-    let end = start_error(container)?;
-    if earlier.and_then(start_error) == Some(end) {
+    let terminated = start_error(container)?;
+    if earlier.and_then(start_error) == Some(terminated) {
         return None;
     }
-    let why = end.message.as_deref().unwrap_or_default();
+    let why = terminated.message.as_deref().unwrap_or_default();
     let message = format!("Error: failed to start container {}: {why}", container.name);
     Some((Level::Warning, "Failed", message))
 }
 
-fn wait(
+fn waiting_event(
     earlier: Option<&ContainerStatus>,
     container: &ContainerStatus,
     pod: &ObjectMeta,
 ) -> Option<EventContent> {
     let waiting = |c| state(c).and_then(|state: &ContainerState| state.waiting.as_ref());
-    let now = waiting(container)?;
-    if earlier.and_then(waiting) == Some(now) {
+    let current = waiting(container)?;
+    if earlier.and_then(waiting) == Some(current) {
         return None;
     }
-    Some(match reason_of(now) {
+    Some(match reason_of(current) {
         "CrashLoopBackOff" => {
             let text = |text: &Option<String>| text.clone().unwrap_or_default();
             let (name, namespace, uid) = (text(&pod.name), text(&pod.namespace), text(&pod.uid));
@@ -156,7 +156,7 @@ fn wait(
         }
         // It may be the image of a volume. Then the message names it.
         "ImagePullBackOff" => {
-            let reported = now.message.as_deref().unwrap_or_default();
+            let reported = current.message.as_deref().unwrap_or_default();
             let reported = reported.split(": ").next().unwrap_or_default();
             let message = if reported.starts_with("Back-off pulling image") {
                 reported.to_owned()
@@ -166,7 +166,7 @@ fn wait(
             (Level::Normal, "BackOff", message)
         }
         "ErrImagePull" => {
-            let (image, why) = (&container.image, now.message.as_deref()?);
+            let (image, why) = (&container.image, current.message.as_deref()?);
             let message = if why.starts_with("Failed to pull image") {
                 why.to_owned()
             } else {
@@ -176,7 +176,7 @@ fn wait(
         }
         // Without a message there is no error.
         _ => {
-            let message = format!("Error: {}", now.message.as_deref()?);
+            let message = format!("Error: {}", current.message.as_deref()?);
             (Level::Warning, "Failed", message)
         }
     })
@@ -269,20 +269,20 @@ mod tests {
 
     #[test]
     fn a_stop_is_reported_when_the_pod_is_deleted() {
-        let stays = pod(running("r://a"));
-        let mut goes = stays.clone();
-        goes["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:30Z");
+        let live = pod(running("r://a"));
+        let mut terminating = live.clone();
+        terminating["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:30Z");
         assert_eq!(
-            events_between(Some(&stays), &goes),
+            events_between(Some(&live), &terminating),
             ["Normal Killing: Stopping container c"]
         );
-        assert!(events_between(Some(&goes), &goes).is_empty());
+        assert!(events_between(Some(&terminating), &terminating).is_empty());
     }
 
     #[test]
     fn a_container_error_becomes_an_event_when_it_changes() {
-        let begins = pod(waiting("ContainerCreating", None));
-        assert!(events_between(None, &begins).is_empty());
+        let creating = pod(waiting("ContainerCreating", None));
+        assert!(events_between(None, &creating).is_empty());
         let cases = [
             (
                 "ErrImagePull",
@@ -322,9 +322,9 @@ mod tests {
             ),
         ];
         for (reason, message, expected) in cases {
-            let now = pod(waiting(reason, Some(message)));
-            assert_eq!(events_between(Some(&begins), &now), [expected]);
-            assert!(events_between(Some(&now), &now).is_empty());
+            let current = pod(waiting(reason, Some(message)));
+            assert_eq!(events_between(Some(&creating), &current), [expected]);
+            assert!(events_between(Some(&current), &current).is_empty());
         }
     }
 
@@ -364,9 +364,9 @@ mod tests {
             previous: None,
             current: current.map(record),
         };
-        let runs = pod(running("r://a"));
+        let running_pod = pod(running("r://a"));
         let changes = [
-            change("nodes//p", Some(&runs)),
+            change("nodes//p", Some(&running_pod)),
             change("pods/default/p", None),
         ];
         let mut entropy = StdRng::seed_from_u64(1);

@@ -46,8 +46,8 @@ impl<K: Ord + Clone> Default for WorkQueue<K> {
 impl<K: Ord + Clone> WorkQueue<K> {
     /// Work on this key as soon as possible. A key in work is handed out again after [`done`](Self::done).
     pub fn add(&mut self, key: K) {
-        if let Some(again) = self.busy.get_mut(&key) {
-            *again = true;
+        if let Some(is_dirty) = self.busy.get_mut(&key) {
+            *is_dirty = true;
         } else if self.queued.insert(key.clone()) {
             self.ready.push_back(key);
         }
@@ -69,9 +69,9 @@ impl<K: Ord + Clone> WorkQueue<K> {
     /// Half of the back-off is jitter, so that keys that failed together do not come back together.
     pub fn add_failed(&mut self, key: K, now: Duration, entropy: &mut dyn RngCore) {
         let failures = self.failures.entry(key.clone()).or_default();
-        let whole = (BACKOFF_FIRST * 2_u32.pow(*failures)).min(BACKOFF_MAX);
+        let backoff = (BACKOFF_FIRST * 2_u32.pow(*failures)).min(BACKOFF_MAX);
         *failures = (*failures + 1).min(FAILURES_COUNTED_MAX);
-        let delay = whole / 2 + whole.mul_f64(entropy.random_range(0.0..0.5));
+        let delay = backoff / 2 + backoff.mul_f64(entropy.random_range(0.0..0.5));
         self.add_at(key, now + delay);
     }
 

@@ -40,14 +40,14 @@ impl Controller for ResourceQuotas {
             return Vec::new();
         }
         let quotas = cache.in_namespace::<ResourceQuota>(&change.key.namespace);
-        let counts = |quota: &ResourceQuota| {
+        let counts_kind = |quota: &ResourceQuota| {
             let hard = quota.spec.as_ref().and_then(|spec| spec.hard.as_ref());
             let mut names = hard.into_iter().flatten().map(|(name, _)| name);
             names.any(|name| counts_for(&change.prefix, name))
         };
         let is_own = |key: &ObjectKey| change.prefix == ResourceQuota::PREFIX && *key == change.key;
-        let concerned = quotas.filter(|(key, quota)| is_own(key) || counts(quota));
-        concerned.map(|(key, _)| key.clone()).collect()
+        let affected = quotas.filter(|(key, quota)| is_own(key) || counts_kind(quota));
+        affected.map(|(key, _)| key.clone()).collect()
     }
 
     fn prefix(&self) -> &'static str {
@@ -72,7 +72,7 @@ impl Controller for ResourceQuotas {
             .collect();
         each_kind!(T => if hard.keys().any(|name| counts_for(T::PREFIX, name)) {
             let objects = cache.in_namespace::<T>(&key.namespace).map(|(key, _)| key);
-            count(cache, quota, T::PREFIX, &mut objects.into_iter(), now, &mut used, &mut outcome);
+            add_usage(cache, quota, T::PREFIX, &mut objects.into_iter(), now, &mut used, &mut outcome);
         });
         let used = used.into_iter().map(|(name, sum)| {
             let text = text(&name, sum);
@@ -84,7 +84,7 @@ impl Controller for ResourceQuotas {
         };
         if quota.status.clone().unwrap_or_default() != status {
             // If anything was counted since the cache was filled, the quota has changed, and this write fails.
-            let status = replacing(quota, json!(status));
+            let status = as_merge_patch(quota, json!(status));
             let patch = json!({"metadata": at_this_version(&quota.metadata), "status": status});
             outcome.write(WRITER.patch::<ResourceQuota>(key, patch).on("status"));
         }
@@ -93,7 +93,7 @@ impl Controller for ResourceQuotas {
 }
 
 /// Adds what the objects of one kind use.
-fn count(
+fn add_usage(
     cache: &Cache,
     quota: &ResourceQuota,
     prefix: &str,
@@ -113,9 +113,9 @@ fn count(
         if !is_in_scope(quota, object) {
             continue;
         }
-        let (amounts, changes) = usage(prefix, object, now);
-        if let Some(left) = changes {
-            outcome.requeue_within(left);
+        let (amounts, changes_after) = usage(prefix, object, now);
+        if let Some(delay) = changes_after {
+            outcome.requeue_within(delay);
         }
         for (name, amount) in amounts {
             if let Some(sum) = used.get_mut(&name) {
@@ -126,7 +126,7 @@ fn count(
 }
 
 /// The status as a merge patch, which removes only what it names.
-fn replacing(quota: &ResourceQuota, mut status: Value) -> Value {
+fn as_merge_patch(quota: &ResourceQuota, mut status: Value) -> Value {
     let before = quota.status.clone().unwrap_or_default();
     for (part, before) in [("hard", before.hard), ("used", before.used)] {
         let before: BTreeMap<_, _> = before.unwrap_or_default();
@@ -180,7 +180,7 @@ mod tests {
         assert_eq!(
             used(&world)["requests.cpu"],
             "1500m",
-            "its own write counts it"
+            "a pod is counted when it is created"
         );
         world.remove("pods/default/before");
         world.merge(
@@ -197,9 +197,9 @@ mod tests {
      {
         let labels = json!({"a": "b"});
         let template = crate::control::world::template(&labels, "i:1");
-        let none = json!({"replicas": 0, "template": template});
-        let with = |selector: Value| {
-            let mut spec = none.clone();
+        let empty_spec = json!({"replicas": 0, "template": template});
+        let spec_with = |selector: Value| {
+            let mut spec = empty_spec.clone();
             spec["selector"] = selector;
             spec
         };
@@ -214,12 +214,12 @@ mod tests {
             (
                 "replicasets.apps",
                 "count/replicasets.apps",
-                with(json!({"matchLabels": labels})),
+                spec_with(json!({"matchLabels": labels})),
             ),
             (
                 "replicationcontrollers",
                 "replicationcontrollers",
-                with(labels.clone()),
+                spec_with(labels.clone()),
             ),
         ] {
             let mut world = World::new();
@@ -253,9 +253,9 @@ mod tests {
         let mut world = World::new();
         world.create("resourcequotas", quota(&json!({"pods": "3"})));
         world.settle(&[&ResourceQuotas]);
-        let meddled =
+        let wrong_status =
             json!({"status": {"hard": {"pods": "9", "services": "1"}, "used": {"pods": "7"}}});
-        world.merge("resourcequotas/default/q", meddled);
+        world.merge("resourcequotas/default/q", wrong_status);
         world.settle(&[&ResourceQuotas]);
         let stored = world.get("resourcequotas/default/q").unwrap();
         assert_eq!(
@@ -274,9 +274,9 @@ mod tests {
         world.delete("pods/default/p", "Background");
         world.settle(&[&ResourceQuotas]);
         assert_eq!(used(&world)["pods"], "1");
-        let again =
+        let outcome =
             ResourceQuotas.reconcile(&world.cache, &key("q"), world.now, &mut world.entropy);
-        world.pass(again.unwrap().requeue_after.unwrap());
+        world.pass(outcome.unwrap().requeue_after.unwrap());
         world.settle(&[&ResourceQuotas]);
         assert_eq!(used(&world)["pods"], "0");
     }

@@ -18,9 +18,9 @@ use rand::RngCore;
 use serde_json::{Value, json};
 
 use super::claim::{Claims, ControllerRefManager, adopters, is_orphan, managers};
-use super::notice::{announced, brings_volume, grace_seconds};
+use super::notice::{notice_of, brings_volume, grace_seconds};
 use super::patches::omit_zero;
-use super::pod_control::{BURST_PODS_MAX, Maker, PodControl, is_ending, owners_on};
+use super::pod_control::{BURST_PODS_MAX, Workload, PodControl, is_namespace_terminating, owners_on};
 use super::replicas::{available_in, deletion_order};
 use super::{Adopters, Controller, Outcome, ReconcileError};
 use crate::resource::cache::nodes::eviction;
@@ -33,7 +33,7 @@ use crate::resource::{Cache, Deletion, ObjectKey, Request, Status, Verb, Writer}
 pub const WRITER: Writer = Writer {
     user: "system:kagero:replicaset-controller",
 };
-const MAKER: Maker = Maker {
+const WORKLOAD: Workload = Workload {
     writer: WRITER,
     component: "replicaset-controller",
     api_version: "apps/v1",
@@ -43,17 +43,17 @@ const MAKER: Maker = Maker {
 /// node refuses would stay for ever.
 const FAILED_KEPT_MAX: usize = 20;
 /// How many deleted pods that a finalizer holds a ReplicaSet may have, in addition to its wanted pods.
-const HELD_SPARE: usize = 100;
-/// If more than this many pods that were created within [`FAILURES_COUNT_FOR`] have failed, the next ones are created
+const HELD_EXTRA_MAX: usize = 100;
+/// If more than this many pods that were created within [`FAILURE_WINDOW`] have failed, the next ones are created
 /// slowly. The same cause may make any number of pods fail, and each pod costs the cluster some writes.
-const FAILURES_FREE: usize = 5;
-const FAILURES_COUNT_FOR: Duration = Duration::from_secs(600);
+const FAILURES_BEFORE_THROTTLE: usize = 5;
+const FAILURE_WINDOW: Duration = Duration::from_secs(600);
 /// How many pods are then created at once.
 const FAILURE_BURST: usize = 10;
 /// None are created while the newest failed pod is younger than this.
-const FAILURE_PAUSE: Duration = Duration::from_secs(10);
+const FAILURE_DELAY: Duration = Duration::from_secs(10);
 /// The template may name a node that has a termination notice. This is the pause between two checks of that node.
-const PINNED_RETRY: Duration = Duration::from_secs(5);
+const PINNED_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// The controller of ReplicaSets.
 #[derive(Debug, Default)]
@@ -64,13 +64,13 @@ pub struct ReplicaSets;
 pub struct ReplicationControllers;
 
 /// The fields of a spec that describe the wanted pods.
-struct Wanted<'a> {
+struct DesiredPods<'a> {
     replicas: i32,
     min_ready: Duration,
     template: Option<&'a PodTemplateSpec>,
 }
 
-/// The numbers in its status.
+/// The numbers in a set's status.
 #[derive(PartialEq, Eq)]
 struct Counts {
     replicas: i32,
@@ -78,29 +78,29 @@ struct Counts {
     ready: i32,
     available: i32,
     observed_generation: Option<i64>,
-    /// It has the condition [`FAILURE`].
-    fails: bool,
+    /// It has the condition [`FAILURE_CONDITION`].
+    has_failure: bool,
 }
 
 /// The condition of a set that misses pods because one could not be created.
-const FAILURE: &str = "ReplicaFailure";
+const FAILURE_CONDITION: &str = "ReplicaFailure";
 
 /// A kind that keeps a number of equal pods.
 trait Replicated: Claims {
-    const MAKER: Maker;
-    fn wanted(&self) -> Option<Wanted<'_>>;
+    const WORKLOAD: Workload;
+    fn desired(&self) -> Option<DesiredPods<'_>>;
     fn counts(&self) -> Option<Counts>;
 }
 
 macro_rules! replicated {
-    ($kind:ident, $controller:ident, $maker:expr) => {
+    ($kind:ident, $controller:ident, $workload:expr) => {
         impl Replicated for $kind {
-            const MAKER: Maker = $maker;
+            const WORKLOAD: Workload = $workload;
 
-            fn wanted(&self) -> Option<Wanted<'_>> {
+            fn desired(&self) -> Option<DesiredPods<'_>> {
                 let spec = self.spec.as_ref()?;
                 let seconds = u64::try_from(spec.min_ready_seconds.unwrap_or_default());
-                Some(Wanted {
+                Some(DesiredPods {
                     replicas: spec.replicas.unwrap_or(1),
                     min_ready: Duration::from_secs(seconds.unwrap_or_default()),
                     template: spec.template.as_ref(),
@@ -111,7 +111,7 @@ macro_rules! replicated {
                 let status = self.status.as_ref()?;
                 let mut conditions = status.conditions.iter().flatten();
                 Some(Counts {
-                    fails: conditions.any(|condition| condition.type_ == FAILURE),
+                    has_failure: conditions.any(|condition| condition.type_ == FAILURE_CONDITION),
                     replicas: status.replicas,
                     labeled: status.fully_labeled_replicas.unwrap_or_default(),
                     ready: status.ready_replicas.unwrap_or_default(),
@@ -123,7 +123,7 @@ macro_rules! replicated {
 
         impl Controller for $controller {
             fn name(&self) -> &'static str {
-                $kind::MAKER.component
+                $kind::WORKLOAD.component
             }
 
             fn keys_for(&self, change: &Change, cache: &Cache) -> Vec<ObjectKey> {
@@ -131,7 +131,7 @@ macro_rules! replicated {
                     $kind::PREFIX => vec![change.key.clone()],
                     Pod::PREFIX => managers::<$kind>(change),
                     // The node may have got a termination notice, or lost it.
-                    Node::PREFIX => owners_on($kind::MAKER.kind, change, cache),
+                    Node::PREFIX => owners_on($kind::WORKLOAD.kind, change, cache),
                     _ => Vec::new(),
                 }
             }
@@ -166,11 +166,11 @@ macro_rules! replicated {
     };
 }
 
-replicated!(ReplicaSet, ReplicaSets, MAKER);
+replicated!(ReplicaSet, ReplicaSets, WORKLOAD);
 replicated!(
     ReplicationController,
     ReplicationControllers,
-    Maker {
+    Workload {
         writer: Writer {
             user: "system:kagero:replication-controller",
         },
@@ -190,10 +190,10 @@ fn reconcile<T: Replicated>(
     let Some(set) = cache.get::<T>(key) else {
         return Ok(outcome);
     };
-    let wanted = set
-        .wanted()
+    let desired = set
+        .desired()
         .ok_or_else(|| ReconcileError::no_spec::<T>(key))?;
-    let owner = ControllerRefManager::of(T::MAKER.writer, key, &**set)?;
+    let owner = ControllerRefManager::of(T::WORKLOAD.writer, key, &**set)?;
     let mut pods = owner.claim::<Pod>(cache, is_active, &mut outcome);
     if !outcome.writes.is_empty() {
         // Adopting and releasing pods comes first: a second write to the same version would conflict.
@@ -201,38 +201,38 @@ fn reconcile<T: Replicated>(
     }
     let failed = failed(&pods);
     // Past its grace period, only a finalizer keeps a pod.
-    let ended = |pod: &Pod| {
+    let is_past_grace = |pod: &Pod| {
         pod.metadata
             .deletion_timestamp
             .as_ref()
             .is_some_and(|at| at.0 < now)
     };
-    let held = pods.iter().filter(|(_, pod)| ended(pod)).count();
+    let held = pods.iter().filter(|(_, pod)| is_past_grace(pod)).count();
     pods.retain(|(_, pod)| is_active(pod));
-    let mut doomed = BTreeSet::new();
-    if set.meta().deletion_timestamp.is_none() && !is_ending(cache, &key.namespace) {
+    let mut deleted = BTreeSet::new();
+    if set.meta().deletion_timestamp.is_none() && !is_namespace_terminating(cache, &key.namespace) {
         for (key, pod) in failed.iter().skip(FAILED_KEPT_MAX).take(BURST_PODS_MAX) {
-            let delete = T::MAKER.writer.delete::<Pod>(key, &pod.metadata);
+            let delete = T::WORKLOAD.writer.delete::<Pod>(key, &pod.metadata);
             outcome.write(delete);
         }
-        let mut pause = Pause::after(&failed, now);
+        let mut throttle = Throttle::after(&failed, now);
         // A finalizer may hold pods forever. They are replaced, but only up to a limit.
-        let most = usize::try_from(wanted.replicas).unwrap_or_default() + HELD_SPARE;
-        if held > most {
-            pause.burst = 0;
+        let held_max = usize::try_from(desired.replicas).unwrap_or_default() + HELD_EXTRA_MAX;
+        if held > held_max {
+            throttle.burst = 0;
         }
-        let mut control = PodControl::new(T::MAKER, key, set.meta(), now, entropy);
-        doomed = scale(
+        let mut control = PodControl::new(T::WORKLOAD, key, set.meta(), now, entropy);
+        deleted = scale(
             cache,
-            &wanted,
+            &desired,
             &pods,
-            &pause,
+            &throttle,
             now,
             &mut control,
             &mut outcome,
         );
     }
-    update_status(key, &**set, &wanted, &pods, &doomed, now, &mut outcome);
+    update_status(key, &**set, &desired, &pods, &deleted, now, &mut outcome);
     Ok(outcome)
 }
 
@@ -241,39 +241,39 @@ fn failed<'a>(pods: &[(&'a ObjectKey, &'a Arc<Pod>)]) -> Vec<(&'a ObjectKey, &'a
     let has_failed = |pod: &Pod| phase(pod) == "Failed" && !is_terminating(pod);
     let failed = pods.iter().copied().filter(|(_, pod)| has_failed(pod));
     let mut failed: Vec<_> = failed.collect();
-    failed.sort_by_key(|(key, pod)| (Reverse(created(pod)), *key));
+    failed.sort_by_key(|(key, pod)| (Reverse(creation_time(pod)), *key));
     failed
 }
 
-fn created(pod: &Pod) -> Timestamp {
-    let created = pod.metadata.creation_timestamp.as_ref();
-    created.map_or(Timestamp::UNIX_EPOCH, |created| created.0)
+fn creation_time(pod: &Pod) -> Timestamp {
+    let creation_time = pod.metadata.creation_timestamp.as_ref();
+    creation_time.map_or(Timestamp::UNIX_EPOCH, |creation_time| creation_time.0)
 }
 
 /// How fast pods are created after others have failed.
-struct Pause {
+struct Throttle {
     /// How many pods at once.
     burst: usize,
     /// How long to wait before that.
     wait: Duration,
 }
 
-impl Pause {
+impl Throttle {
     fn after(failed: &[(&ObjectKey, &Arc<Pod>)], now: Timestamp) -> Self {
-        let age = |pod: &Pod| Duration::try_from(now - created(pod)).unwrap_or_default();
+        let age = |pod: &Pod| Duration::try_from(now - creation_time(pod)).unwrap_or_default();
         let recent = failed
             .iter()
-            .take_while(|(_, pod)| age(pod) < FAILURES_COUNT_FOR);
-        let mut pause = Self {
+            .take_while(|(_, pod)| age(pod) < FAILURE_WINDOW);
+        let mut throttle = Self {
             burst: BURST_PODS_MAX,
             wait: Duration::ZERO,
         };
-        if recent.count() > FAILURES_FREE {
-            let newest = failed.first().map_or(FAILURE_PAUSE, |(_, pod)| age(pod));
-            pause.burst = FAILURE_BURST;
-            pause.wait = FAILURE_PAUSE.saturating_sub(newest);
+        if recent.count() > FAILURES_BEFORE_THROTTLE {
+            let newest = failed.first().map_or(FAILURE_DELAY, |(_, pod)| age(pod));
+            throttle.burst = FAILURE_BURST;
+            throttle.wait = FAILURE_DELAY.saturating_sub(newest);
         }
-        pause
+        throttle
     }
 }
 
@@ -281,53 +281,53 @@ impl Pause {
 /// become ready. Returns the names of the deleted pods.
 fn scale<'a>(
     cache: &Cache,
-    target: &Wanted<'_>,
+    target: &DesiredPods<'_>,
     pods: &[(&'a ObjectKey, &'a Arc<Pod>)],
-    pause: &Pause,
+    throttle: &Throttle,
     now: Timestamp,
     control: &mut PodControl<'_>,
     outcome: &mut Outcome,
 ) -> BTreeSet<&'a ObjectKey> {
-    let wanted = usize::try_from(target.replicas).unwrap_or_default();
-    let leaves = |pod: &Pod| announced(cache, pod).is_some();
+    let desired = usize::try_from(target.replicas).unwrap_or_default();
+    let has_notice = |pod: &Pod| notice_of(cache, pod).is_some();
     let (leaving, staying): (Vec<_>, Vec<_>) =
-        pods.iter().copied().partition(|(_, pod)| leaves(pod));
-    let missing = wanted.saturating_sub(staying.len());
-    if missing > 0 && is_pinned_to_leaving(cache, target.template) {
+        pods.iter().copied().partition(|(_, pod)| has_notice(pod));
+    let missing = desired.saturating_sub(staying.len());
+    if missing > 0 && is_pinned_to_draining_node(cache, target.template) {
         // Each new pod would have to leave at once, and would be missing again.
-        outcome.requeue_within(PINNED_RETRY);
-    } else if missing > 0 && !pause.wait.is_zero() {
-        outcome.requeue_within(pause.wait);
+        outcome.requeue_within(PINNED_RETRY_DELAY);
+    } else if missing > 0 && !throttle.wait.is_zero() {
+        outcome.requeue_within(throttle.wait);
     } else {
-        for _ in 0..missing.min(pause.burst) {
+        for _ in 0..missing.min(throttle.burst) {
             if control.is_full() {
                 break;
             }
-            let pod = control.generated(cache, target.template);
+            let pod = control.pod_with_generated_name(cache, target.template);
             control.create(pod, outcome);
         }
     }
     let serving = staying.iter().filter(|(_, pod)| is_ready(pod)).count();
-    let spare = (serving + leaving.len()).saturating_sub(wanted);
-    let excess = staying.len().saturating_sub(wanted).min(BURST_PODS_MAX);
-    let going = first_to_go(&leaving, spare).into_iter();
-    let going = going.chain(first_to_go(&staying, excess));
-    let mut doomed = BTreeSet::new();
-    for (pod_key, pod) in going.take(BURST_PODS_MAX) {
-        let end = announced(cache, pod);
+    let spare = (serving + leaving.len()).saturating_sub(desired);
+    let excess = staying.len().saturating_sub(desired).min(BURST_PODS_MAX);
+    let victims = pods_to_delete(&leaving, spare).into_iter();
+    let victims = victims.chain(pods_to_delete(&staying, excess));
+    let mut deleted = BTreeSet::new();
+    for (pod_key, pod) in victims.take(BURST_PODS_MAX) {
+        let notice = notice_of(cache, pod);
         let deletion = Deletion {
-            grace_period_seconds: end
+            grace_period_seconds: notice
                 .map(|eviction| grace_seconds(pod, &eviction, now, brings_volume(cache, pod))),
             ..Deletion::default()
         };
         control.delete(pod_key, pod, deletion, outcome);
-        doomed.insert(pod_key);
+        deleted.insert(pod_key);
     }
-    doomed
+    deleted
 }
 
 /// Whether the template itself names a node, bypassing the scheduler, and that node has a termination notice.
-fn is_pinned_to_leaving(cache: &Cache, template: Option<&PodTemplateSpec>) -> bool {
+fn is_pinned_to_draining_node(cache: &Cache, template: Option<&PodTemplateSpec>) -> bool {
     let pod = template.and_then(|t| t.spec.as_ref());
     let node = pod.and_then(|pod| pod.node_name.as_deref());
     let node = node.and_then(|node| cache.get::<Node>(&ObjectKey::new("", node)));
@@ -335,20 +335,20 @@ fn is_pinned_to_leaving(cache: &Cache, template: Option<&PodTemplateSpec>) -> bo
 }
 
 /// The first `count` pods in order of deletion. There may be a hundred thousand pods, and usually none is deleted.
-fn first_to_go<'a>(
+fn pods_to_delete<'a>(
     pods: &[(&'a ObjectKey, &'a Arc<Pod>)],
     count: usize,
 ) -> Vec<(&'a ObjectKey, &'a Arc<Pod>)> {
     if count == 0 {
         return Vec::new();
     }
-    let mut mates = BTreeMap::<Option<&str>, usize>::new();
+    let mut pods_per_node = BTreeMap::<Option<&str>, usize>::new();
     for (_, pod) in pods {
-        *mates.entry(node_name(pod)).or_default() += 1;
+        *pods_per_node.entry(node_name(pod)).or_default() += 1;
     }
-    let ranked = |pod: &'a Arc<Pod>| (&**pod, mates[&node_name(pod)]);
+    let with_rank = |pod: &'a Arc<Pod>| (&**pod, pods_per_node[&node_name(pod)]);
     let mut order = pods.to_vec();
-    order.sort_by(|a, b| deletion_order(ranked(a.1), ranked(b.1)));
+    order.sort_by(|a, b| deletion_order(with_rank(a.1), with_rank(b.1)));
     order.truncate(count);
     order
 }
@@ -358,13 +358,13 @@ fn first_to_go<'a>(
 fn update_status<T: Replicated>(
     key: &ObjectKey,
     set: &T,
-    wanted: &Wanted<'_>,
+    desired: &DesiredPods<'_>,
     pods: &[(&ObjectKey, &Arc<Pod>)],
-    doomed: &BTreeSet<&ObjectKey>,
+    deleted: &BTreeSet<&ObjectKey>,
     now: Timestamp,
     outcome: &mut Outcome,
 ) {
-    let template = wanted.template.and_then(|t| t.metadata.as_ref());
+    let template = desired.template.and_then(|t| t.metadata.as_ref());
     let template_labels = template.and_then(|m| m.labels.clone()).unwrap_or_default();
     let (mut labeled, mut ready, mut available) = (0, 0, 0);
     for (pod_key, pod) in pods {
@@ -372,20 +372,20 @@ fn update_status<T: Replicated>(
         let mut labels = pod.metadata.labels.iter().flatten();
         let mut expected = template_labels.iter();
         labeled += i32::from(expected.all(|label| labels.any(|other| other == label)));
-        if doomed.contains(pod_key) {
+        if deleted.contains(pod_key) {
             continue;
         }
         ready += i32::from(is_ready(pod));
-        match available_in(pod, wanted.min_ready, now) {
+        match available_in(pod, desired.min_ready, now) {
             Some(Duration::ZERO) => available += 1,
             Some(left) => outcome.requeue_within(left),
             None => {}
         }
     }
     let before = set.counts();
-    let is_whole = pods.len() as i32 >= wanted.replicas;
+    let has_all_pods = pods.len() as i32 >= desired.replicas;
     let counts = Counts {
-        fails: !is_whole && before.as_ref().is_some_and(|before| before.fails),
+        has_failure: !has_all_pods && before.as_ref().is_some_and(|before| before.has_failure),
         replicas: pods.len() as i32,
         labeled,
         ready,
@@ -400,16 +400,16 @@ fn update_status<T: Replicated>(
             "availableReplicas": omit_zero(available),
             "observedGeneration": counts.observed_generation,
         });
-        if !counts.fails {
+        if !counts.has_failure {
             status["conditions"] = Value::Null;
         }
-        outcome.write(T::MAKER.writer.patch_status::<T>(key, status));
+        outcome.write(T::WORKLOAD.writer.patch_status::<T>(key, status));
     }
 }
 
 /// Records in a set's status that one of its pods was refused, unless the status already shows that. `event` is the
 /// Event that was planned for the pod's creation.
-pub fn refused(
+pub fn failure_condition_patch(
     cache: &Cache,
     event: &Request,
     refusal: &Status,
@@ -426,23 +426,23 @@ pub fn refused(
         _ => return None,
     };
     let condition = json!({
-        "type": FAILURE,
+        "type": FAILURE_CONDITION,
         "status": "True",
         "reason": reason,
         "message": refusal.message,
         "lastTransitionTime": time::text(now),
     });
     match set["kind"].as_str()? {
-        ReplicaSet::KIND => note::<ReplicaSet>(cache, &key, &condition),
-        ReplicationController::KIND => note::<ReplicationController>(cache, &key, &condition),
+        ReplicaSet::KIND => add_condition::<ReplicaSet>(cache, &key, &condition),
+        ReplicationController::KIND => add_condition::<ReplicationController>(cache, &key, &condition),
         _ => None,
     }
 }
 
-fn note<T: Replicated>(cache: &Cache, key: &ObjectKey, condition: &Value) -> Option<Request> {
-    let fails = cache.get::<T>(key)?.counts().is_some_and(|c| c.fails);
+fn add_condition<T: Replicated>(cache: &Cache, key: &ObjectKey, condition: &Value) -> Option<Request> {
+    let has_failure = cache.get::<T>(key)?.counts().is_some_and(|c| c.has_failure);
     let status = json!({ "conditions": [condition] });
-    (!fails).then(|| T::MAKER.writer.patch_status::<T>(key, status))
+    (!has_failure).then(|| T::WORKLOAD.writer.patch_status::<T>(key, status))
 }
 
 #[cfg(test)]

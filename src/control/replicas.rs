@@ -27,14 +27,14 @@ pub(crate) fn available_in(pod: &Pod, min_ready: Duration, now: Timestamp) -> Op
 }
 
 /// A number, or a percentage of `replicas`.
-pub(crate) fn share(value: &IntOrString, replicas: i32, round_up: bool) -> i32 {
+pub(crate) fn resolve_int_or_percent(value: &IntOrString, replicas: i32, round_up: bool) -> i32 {
     let percent: i64 = match value {
         IntOrString::Int(number) => return (*number).max(0),
         IntOrString::String(text) => text.trim_end_matches('%').parse().unwrap_or(0),
     };
     let hundredths = i64::from(replicas).saturating_mul(percent.max(0));
-    let whole = hundredths / 100 + i64::from(round_up && hundredths % 100 != 0);
-    i32::try_from(whole).unwrap_or(i32::MAX)
+    let rounded = hundredths / 100 + i64::from(round_up && hundredths % 100 != 0);
+    i32::try_from(rounded).unwrap_or(i32::MAX)
 }
 
 fn restarts(pod: &Pod) -> i32 {
@@ -61,16 +61,16 @@ fn phase_rank(pod: &Pod) -> u8 {
 }
 
 /// Which of two replicas is deleted first (`Less`), as Kubernetes' `ActivePodsWithRanks` has it: unassigned, pending,
-/// not ready, cheaper to delete, on the fuller node (`mates` counts replicas on the same node), ready for less long,
+/// not ready, cheaper to delete, on the fuller node (`colocated` counts replicas on the same node), ready for less long,
 /// restarted more often, younger. Ends with the name, so that the order is total.
 pub(crate) fn deletion_order(a: (&Pod, usize), b: (&Pod, usize)) -> Ordering {
-    let ((a, a_mates), (b, b_mates)) = (a, b);
+    let ((a, a_colocated), (b, b_colocated)) = (a, b);
     is_bound(a)
         .cmp(&is_bound(b))
         .then_with(|| phase_rank(a).cmp(&phase_rank(b)))
         .then_with(|| is_ready(a).cmp(&is_ready(b)))
         .then_with(|| deletion_cost(a).cmp(&deletion_cost(b)))
-        .then_with(|| b_mates.cmp(&a_mates))
+        .then_with(|| b_colocated.cmp(&a_colocated))
         .then_with(|| ready_since(b).cmp(&ready_since(a)))
         .then_with(|| restarts(b).cmp(&restarts(a)))
         .then_with(|| {

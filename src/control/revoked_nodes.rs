@@ -21,8 +21,8 @@ const WRITER: Writer = Writer {
 pub struct RevokedNodes;
 
 /// The ConfigMap that lists revoked names and tokens.
-fn list() -> ObjectKey {
-    let (_, key) = split_key(REVOKED).expect("it has a prefix, a namespace and a name");
+fn revocation_list_key() -> ObjectKey {
+    let (_, key) = split_key(REVOKED).expect("the key has a prefix, a namespace and a name");
     key
 }
 
@@ -34,7 +34,7 @@ impl Controller for RevokedNodes {
     fn keys_for(&self, change: &Change, cache: &Cache) -> Vec<ObjectKey> {
         match change.prefix.as_str() {
             Node::PREFIX => vec![change.key.clone()],
-            Partial::<ConfigMap>::PREFIX if change.key == list() => {
+            Partial::<ConfigMap>::PREFIX if change.key == revocation_list_key() => {
                 let workers = cache.list::<Node>();
                 let workers = workers.filter(|(_, node)| join_token(node).is_some());
                 workers.map(|(key, _)| key.clone()).collect()
@@ -59,7 +59,7 @@ impl Controller for RevokedNodes {
         let Some((node, token)) = node.and_then(|node| Some((node, join_token(node)?))) else {
             return Ok(outcome);
         };
-        let list = cache.get::<Partial<ConfigMap>>(&list());
+        let list = cache.get::<Partial<ConfigMap>>(&revocation_list_key());
         let revoked = Revoked::read(list.map(|list| &**list.json()));
         if !revoked.nodes.contains(&key.name) && !revoked.tokens.contains(&token) {
             return Ok(outcome);
@@ -82,7 +82,7 @@ mod tests {
     use crate::resource::cache::nodes::CONTACT;
 
     #[test]
-    fn revoked_workers_go_and_members_stay() {
+    fn revoked_workers_are_deleted_and_members_stay() {
         let mut world = World::new();
         world.create("namespaces", json!({"metadata": {"name": "kube-system"}}));
         for (name, token) in [

@@ -40,9 +40,9 @@ impl Controller for Roles {
             Partial::<ClusterRoleBinding>::PREFIX => vec![change.key.clone()],
             ClusterRole::PREFIX => {
                 let all = cache.list::<ClusterRole>();
-                let gather = all.filter(|(_, role)| role.aggregation_rule.is_some());
-                let gather = gather.map(|(key, _)| key.clone());
-                gather.chain([change.key.clone()]).collect()
+                let aggregated = all.filter(|(_, role)| role.aggregation_rule.is_some());
+                let aggregated = aggregated.map(|(key, _)| key.clone());
+                aggregated.chain([change.key.clone()]).collect()
             }
             _ => Vec::new(),
         }
@@ -52,7 +52,7 @@ impl Controller for Roles {
         ClusterRole::PREFIX
     }
 
-    fn wanted(&self) -> Vec<ObjectKey> {
+    fn initial_keys(&self) -> Vec<ObjectKey> {
         let roles = common::ROLES.iter().map(|role| role.name);
         let bindings = common::BINDINGS.iter().map(|binding| binding.name);
         let names = roles.chain(bindings);
@@ -67,27 +67,27 @@ impl Controller for Roles {
         entropy: &mut dyn RngCore,
     ) -> Result<Outcome, ReconcileError> {
         let mut outcome = Outcome::default();
-        let wanted = common::ROLES.iter().find(|role| role.name == key.name);
-        match (cache.get::<ClusterRole>(key), wanted) {
-            (None, Some(wanted)) => {
+        let default_role = common::ROLES.iter().find(|role| role.name == key.name);
+        match (cache.get::<ClusterRole>(key), default_role) {
+            (None, Some(default_role)) => {
                 let resource = ResourceName::of::<ClusterRole>();
-                outcome.write(WRITER.create(resource, "", wanted.object()));
+                outcome.write(WRITER.create(resource, "", default_role.object()));
             }
-            (Some(role), wanted) if role.metadata.deletion_timestamp.is_none() => {
-                let mut is_whole = true;
+            (Some(role), default_role) if role.metadata.deletion_timestamp.is_none() => {
+                let mut is_complete = true;
                 let rules = if role.aggregation_rule.is_some() {
-                    let rules = gathered(cache, key, role);
-                    is_whole = rules.len() <= ITEMS_MAX;
+                    let rules = aggregated_rules(cache, key, role);
+                    is_complete = rules.len() <= ITEMS_MAX;
                     rules.into_iter().take(ITEMS_MAX).collect()
                 } else {
-                    let wanted = wanted.filter(|_| is_kept(&role.metadata));
-                    completed(rules(role), wanted.map(common::Role::rules))
+                    let default_role = default_role.filter(|_| is_auto_updated(&role.metadata));
+                    with_missing_rules(rules(role), default_role.map(common::Role::rules))
                 };
                 if rules != self::rules(role) {
                     let version = &role.metadata.resource_version;
                     let patch = json!({"metadata": {"resourceVersion": version}, "rules": rules});
                     let patch = WRITER.patch::<ClusterRole>(key, patch);
-                    if is_whole {
+                    if is_complete {
                         outcome.write(patch);
                     } else {
                         outcome.write_with_event(patch, too_many_rules(role, now, entropy));
@@ -96,18 +96,18 @@ impl Controller for Roles {
             }
             _ => {}
         }
-        let wanted = common::BINDINGS.iter().find(|one| one.name == key.name);
-        if let Some(wanted) = wanted
+        let default_binding = common::BINDINGS.iter().find(|binding| binding.name == key.name);
+        if let Some(default_binding) = default_binding
             && cache.get::<Partial<ClusterRoleBinding>>(key).is_none()
         {
             let resource = ResourceName::of::<Partial<ClusterRoleBinding>>();
-            outcome.write(WRITER.create(resource, "", wanted.object()));
+            outcome.write(WRITER.create(resource, "", default_binding.object()));
         }
         Ok(outcome)
     }
 }
 
-fn is_kept(meta: &ObjectMeta) -> bool {
+fn is_auto_updated(meta: &ObjectMeta) -> bool {
     let setting = meta
         .annotations
         .as_ref()
@@ -117,19 +117,19 @@ fn is_kept(meta: &ObjectMeta) -> bool {
 
 /// The rules of a role, as `resource/rbac.rs` reads them.
 fn rules(role: &ClusterRole) -> Vec<Rule> {
-    let read = |stored: &k8s_openapi::api::rbac::v1::PolicyRule| Rule {
+    let convert = |stored: &k8s_openapi::api::rbac::v1::PolicyRule| Rule {
         verbs: stored.verbs.clone(),
         api_groups: stored.api_groups.clone().unwrap_or_default(),
         resources: stored.resources.clone().unwrap_or_default(),
         resource_names: stored.resource_names.clone().unwrap_or_default(),
         urls: stored.non_resource_urls.clone().unwrap_or_default(),
     };
-    role.rules.iter().flatten().map(read).collect()
+    role.rules.iter().flatten().map(convert).collect()
 }
 
-/// These rules, and those of `wanted` that are missing.
-fn completed(mut rules: Vec<Rule>, wanted: Option<Vec<Rule>>) -> Vec<Rule> {
-    for rule in wanted.into_iter().flatten() {
+/// These rules, and those of `required` that are missing.
+fn with_missing_rules(mut rules: Vec<Rule>, required: Option<Vec<Rule>>) -> Vec<Rule> {
+    for rule in required.into_iter().flatten() {
         if !rules.contains(&rule) {
             rules.push(rule);
         }
@@ -159,10 +159,10 @@ fn too_many_rules(role: &ClusterRole, now: Timestamp, entropy: &mut dyn RngCore)
 
 /// The rules of all ClusterRoles that the role's selectors match, in the order of their names. The result is cut at
 /// [`ITEMS_MAX`] plus one, because thousands of roles that aggregate each other would fill the memory.
-fn gathered(cache: &Cache, key: &ObjectKey, role: &ClusterRole) -> Vec<Rule> {
+fn aggregated_rules(cache: &Cache, key: &ObjectKey, role: &ClusterRole) -> Vec<Rule> {
     let selectors = role.aggregation_rule.as_ref();
     let selectors = selectors.and_then(|rule| rule.cluster_role_selectors.as_ref());
-    let (mut all, mut known) = (Vec::new(), BTreeSet::new());
+    let (mut collected, mut seen) = (Vec::new(), BTreeSet::new());
     for selector in selectors.into_iter().flatten() {
         for (_, other) in cache
             .list::<ClusterRole>()
@@ -172,16 +172,16 @@ fn gathered(cache: &Cache, key: &ObjectKey, role: &ClusterRole) -> Vec<Rule> {
                 continue;
             }
             for rule in rules(other) {
-                if all.len() > ITEMS_MAX {
-                    return all;
+                if collected.len() > ITEMS_MAX {
+                    return collected;
                 }
-                if known.insert(rule.clone()) {
-                    all.push(rule);
+                if seen.insert(rule.clone()) {
+                    collected.push(rule);
                 }
             }
         }
     }
-    all
+    collected
 }
 
 /// An RBAC object with the labels and annotations of the default objects.
@@ -213,7 +213,7 @@ mod tests {
     use crate::resource::rbac::{Access, Policy, User};
 
     /// Whether the stored roles allow this request for a member of a group.
-    fn may(world: &World, group: &str, access: &Access<'_>) -> bool {
+    fn is_allowed(world: &World, group: &str, access: &Access<'_>) -> bool {
         let user = User::new("u", &[group]);
         Policy::of(&world.view()).allows(&user, access)
     }
@@ -242,9 +242,9 @@ mod tests {
             "selfsubjectaccessreviews",
             "",
         );
-        assert!(!may(&world, "system:authenticated", &review));
+        assert!(!is_allowed(&world, "system:authenticated", &review));
         world.settle(&[&Roles]);
-        assert!(may(&world, "system:authenticated", &review));
+        assert!(is_allowed(&world, "system:authenticated", &review));
     }
 
     #[test]
@@ -285,13 +285,13 @@ mod tests {
         ];
         for (verb, group, resource, expected) in table {
             let access = Access::to(verb, group, resource, "default");
-            let allowed = ["view", "edit", "admin"].map(|role| may(&world, role, &access));
+            let allowed = ["view", "edit", "admin"].map(|role| is_allowed(&world, role, &access));
             assert_eq!(allowed, expected, "{verb} {resource}");
         }
         world.remove("clusterroles.rbac.authorization.k8s.io//frogs");
         world.settle(&[&Roles]);
         let frogs = Access::to("get", "pond", "frogs", "default");
-        assert!(!may(&world, "admin", &frogs), "a rule goes with its role");
+        assert!(!is_allowed(&world, "admin", &frogs), "a rule is removed with its role");
     }
 
     #[test]

@@ -23,10 +23,10 @@ const WRITER: Writer = Writer {
     user: "system:kagero:root-ca-publisher",
 };
 /// The namespace that gets a new authority first when the secret changes. All others follow it.
-const FIRST: &str = "kube-system";
+const SYSTEM_NAMESPACE: &str = "kube-system";
 /// The ConfigMap from which API servers behind APIServices learn how to recognise this API. Kubernetes' library for such
 /// servers reads it.
-const FOR_EXTENSIONS: &str = "extension-apiserver-authentication";
+const EXTENSION_AUTH_CONFIG_MAP: &str = "extension-apiserver-authentication";
 /// How often the stored authority is compared with the secret.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -67,11 +67,11 @@ impl Controller for RootCa {
     fn keys_for(&self, change: &Change, cache: &Cache) -> Vec<ObjectKey> {
         match change.prefix.as_str() {
             Namespace::PREFIX => vec![change.key.clone()],
-            Partial::<ConfigMap>::PREFIX if change.key.name == FOR_EXTENSIONS => {
+            Partial::<ConfigMap>::PREFIX if change.key.name == EXTENSION_AUTH_CONFIG_MAP => {
                 vec![ObjectKey::new("", &*change.key.namespace)]
             }
             Partial::<ConfigMap>::PREFIX if change.key.name == ROOT_CA => {
-                if change.key.namespace == FIRST {
+                if change.key.namespace == SYSTEM_NAMESPACE {
                     let all = cache.list::<Namespace>();
                     return all.map(|(key, _)| key.clone()).collect();
                 }
@@ -99,17 +99,17 @@ impl Controller for RootCa {
         if namespace.metadata.deletion_timestamp.is_some() {
             return Ok(outcome);
         }
-        if key.name == FIRST {
+        if key.name == SYSTEM_NAMESPACE {
             enable_tokens(cache, &mut outcome);
             sync_extension_authentication(cache, &authorities, &mut outcome);
             outcome.requeue_within(CHECK_INTERVAL);
         }
-        let about = "The authority of the API's certificates";
-        let place = ObjectKey::new(&*key.name, ROOT_CA);
-        keep(
+        let description = "The authority of the API's certificates";
+        let map_key = ObjectKey::new(&*key.name, ROOT_CA);
+        ensure_config_map(
             cache,
-            &place,
-            about,
+            &map_key,
+            description,
             json!({"ca.crt": authorities}),
             &mut outcome,
         );
@@ -118,42 +118,42 @@ impl Controller for RootCa {
 }
 
 /// Creates a ConfigMap with just this data, or restores it.
-fn keep(cache: &Cache, place: &ObjectKey, about: &str, data: Value, outcome: &mut Outcome) {
-    let Some(map) = cache.get::<Partial<ConfigMap>>(place) else {
+fn ensure_config_map(cache: &Cache, map_key: &ObjectKey, description: &str, data: Value, outcome: &mut Outcome) {
+    let Some(map) = cache.get::<Partial<ConfigMap>>(map_key) else {
         let resource = ResourceName::of::<Partial<ConfigMap>>();
         let map = json!({
             "apiVersion": "v1",
             "kind": "ConfigMap",
             "metadata": {
-                "name": place.name,
-                "namespace": place.namespace,
-                "annotations": {"kubernetes.io/description": about},
+                "name": map_key.name,
+                "namespace": map_key.namespace,
+                "annotations": {"kubernetes.io/description": description},
             },
             "data": data,
         });
-        outcome.write(WRITER.create(resource, &place.namespace, map));
+        outcome.write(WRITER.create(resource, &map_key.namespace, map));
         return;
     };
     let stored: Value = serde_json::from_slice(map.json()).unwrap_or_default();
     if stored["data"] != data {
-        let others = stored["data"].as_object().into_iter().flatten();
-        let others: Vec<_> = others
+        let extra_entries = stored["data"].as_object().into_iter().flatten();
+        let extra_entries: Vec<_> = extra_entries
             .filter(|(name, _)| data.get(name).is_none())
             .collect();
         let mut patch = data.clone();
-        for (name, _) in others {
+        for (name, _) in extra_entries {
             patch[name] = Value::Null;
         }
         let patch = json!({ "data": patch });
-        outcome.write(WRITER.patch::<Partial<ConfigMap>>(place, patch));
+        outcome.write(WRITER.patch::<Partial<ConfigMap>>(map_key, patch));
     }
 }
 
 /// Writes the ConfigMap for servers behind APIServices: the certificate by which they authenticate this API, and the
 /// headers that carry the user's name. Also creates a role that lets their accounts read it.
 fn sync_extension_authentication(cache: &Cache, authorities: &str, outcome: &mut Outcome) {
-    let place = ObjectKey::new(FIRST, FOR_EXTENSIONS);
-    let about = "How API servers behind APIServices recognise users";
+    let map_key = ObjectKey::new(SYSTEM_NAMESPACE, EXTENSION_AUTH_CONFIG_MAP);
+    let description = "How API servers behind APIServices recognise users";
     let data = json!({
         "client-ca-file": authorities,
         "requestheader-client-ca-file": authorities,
@@ -162,17 +162,17 @@ fn sync_extension_authentication(cache: &Cache, authorities: &str, outcome: &mut
         "requestheader-group-headers": json!(["X-Remote-Group"]).to_string(),
         "requestheader-extra-headers-prefix": json!(["X-Remote-Extra-"]).to_string(),
     });
-    keep(cache, &place, about, data, outcome);
-    let role = ObjectKey::new(FIRST, format!("{FOR_EXTENSIONS}-reader"));
+    ensure_config_map(cache, &map_key, description, data, outcome);
+    let role = ObjectKey::new(SYSTEM_NAMESPACE, format!("{EXTENSION_AUTH_CONFIG_MAP}-reader"));
     if cache.get::<Partial<Role>>(&role).is_none() {
         let object = json!({
             "apiVersion": "rbac.authorization.k8s.io/v1",
             "kind": "Role",
-            "metadata": {"name": role.name, "namespace": FIRST},
-            "rules": [{"apiGroups": [""], "resources": ["configmaps"], "resourceNames": [FOR_EXTENSIONS],
+            "metadata": {"name": role.name, "namespace": SYSTEM_NAMESPACE},
+            "rules": [{"apiGroups": [""], "resources": ["configmaps"], "resourceNames": [EXTENSION_AUTH_CONFIG_MAP],
                 "verbs": ["get", "list", "watch"]}],
         });
-        outcome.write(WRITER.create(ResourceName::of::<Partial<Role>>(), FIRST, object));
+        outcome.write(WRITER.create(ResourceName::of::<Partial<Role>>(), SYSTEM_NAMESPACE, object));
     }
 }
 
@@ -203,7 +203,7 @@ mod tests {
         world.create("namespaces", json!({"metadata": {"name": "mine"}}));
         world.settle(&[&bootstrap, &RootCa::default()]);
         let key = "configmaps/mine/kube-root-ca.crt";
-        assert!(world.get(key).is_none(), "without a secret there is none");
+        assert!(world.get(key).is_none(), "without a secret there is no ConfigMap");
         world.settle(&[&bootstrap, &root_ca]);
         let wanted = json!({"ca.crt": "PEM"});
         assert_eq!(world.get(key).unwrap()["data"], wanted);

@@ -32,7 +32,7 @@ const ROUNDS_MAX: usize = 300;
 
 /// The keys that a controller reconciles when a leader starts.
 fn first_keys(controller: &dyn Controller, cache: &Cache) -> BTreeSet<ObjectKey> {
-    let mut keys: BTreeSet<_> = controller.wanted().into_iter().collect();
+    let mut keys: BTreeSet<_> = controller.initial_keys().into_iter().collect();
     each_kind!(T => if T::PREFIX == controller.prefix() {
         keys.extend(cache.list::<T>().map(|(key, _)| key.clone()));
     });
@@ -181,13 +181,13 @@ impl World {
     /// Reconciles all keys until no controller has anything to do.
     pub fn settle(&mut self, controllers: &[&dyn Controller]) {
         for _ in 0..ROUNDS_MAX {
-            let mut busy = false;
+            let mut has_written = false;
             for controller in controllers {
                 for key in first_keys(*controller, &self.cache) {
-                    busy |= self.reconcile(*controller, &key);
+                    has_written |= self.reconcile(*controller, &key);
                 }
             }
-            if !busy {
+            if !has_written {
                 return;
             }
         }

@@ -2,7 +2,7 @@
 //!
 //! mimalloc returns free pages only while memory is allocated: once in 10,000 allocations that its fast path cannot
 //! serve. An idle node allocates too rarely for that: after 120,000 objects had been created and deleted, a store and
-//! its cache still held 42 MB, of which 18 were in use. A direct call into mimalloc would need `unsafe`, so [`tidy_up`]
+//! its cache still held 42 MB, of which 18 were in use. A direct call into mimalloc would need `unsafe`, so [`release_memory`]
 //! allocates until mimalloc returns its pages.
 
 use std::hint::black_box;
@@ -12,24 +12,24 @@ use tokio::time::sleep;
 
 /// This many allocations always make mimalloc return pages: its option `generic_collect` is 10,000, and it is checked
 /// every 1,000. They take 0.3 ms.
-const REQUESTS: usize = 11_000;
+const ALLOCATIONS: usize = 11_000;
 /// More than mimalloc's fast path serves (`MI_SMALL_SIZE_MAX`, 1 KiB).
-const REQUEST_BYTES: usize = 2 << 10;
+const ALLOCATION_BYTES: usize = 2 << 10;
 
 /// How often a node returns memory.
-const INTERVAL: Duration = Duration::from_secs(10);
+const RELEASE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Returns this thread's unused memory to the operating system.
-pub fn tidy_up() {
-    for _ in 0..REQUESTS {
-        black_box(Vec::<u8>::with_capacity(REQUEST_BYTES));
+pub fn release_memory() {
+    for _ in 0..ALLOCATIONS {
+        black_box(Vec::<u8>::with_capacity(ALLOCATION_BYTES));
     }
 }
 
-/// Calls [`tidy_up`] on this thread every 10 s, for ever.
-pub async fn keep_tidy() {
+/// Calls [`release_memory`] on this thread every 10 s, for ever.
+pub async fn release_memory_loop() {
     loop {
-        sleep(INTERVAL).await;
-        tidy_up();
+        sleep(RELEASE_INTERVAL).await;
+        release_memory();
     }
 }

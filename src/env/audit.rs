@@ -13,13 +13,13 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 /// The most lines in the queue: a few seconds of a busy node, about 1 MiB.
-const WAITING_MAX: usize = 4_096;
+const QUEUE_LINES_MAX: usize = 4_096;
 /// The most bytes in the queue. Annotations of admission policies may make lines long.
-const WAITING_BYTES_MAX: usize = 8 << 20;
+const QUEUE_BYTES_MAX: usize = 8 << 20;
 /// The most lines about unauthenticated clients in each period. journald drops all lines of a service after 10,000 in
 /// 30 s, so an attacker could otherwise suppress the records of other requests.
-const STRANGERS_LINES_MAX: u64 = 100;
-const STRANGERS_PERIOD: Duration = Duration::from_secs(10);
+const ANONYMOUS_LINES_MAX: u64 = 100;
+const ANONYMOUS_PERIOD: Duration = Duration::from_secs(10);
 
 /// Which requests get a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -37,10 +37,10 @@ pub struct AuditLog {
     pub level: AuditLevel,
     lines: SyncSender<String>,
     /// The bytes of the queued lines.
-    waiting: Arc<AtomicUsize>,
-    missing: Rc<Cell<u64>>,
+    queued_bytes: Arc<AtomicUsize>,
+    dropped: Rc<Cell<u64>>,
     /// The start of the current period, and the number of unauthenticated requests in it.
-    strangers: Rc<Cell<(Duration, u64)>>,
+    anonymous_period: Rc<Cell<(Duration, u64)>>,
 }
 
 impl AuditLog {
@@ -50,11 +50,11 @@ impl AuditLog {
         reason = "it only writes what it is given, and the simulation has no such log"
     )]
     pub fn new(level: AuditLevel, mut out: impl Write + Send + 'static) -> Self {
-        let (lines, next) = sync_channel::<String>(WAITING_MAX);
-        let waiting = Arc::new(AtomicUsize::new(0));
-        let bytes = waiting.clone();
+        let (lines, receiver) = sync_channel::<String>(QUEUE_LINES_MAX);
+        let queued_bytes = Arc::new(AtomicUsize::new(0));
+        let bytes = queued_bytes.clone();
         std::thread::spawn(move || {
-            for line in next {
+            for line in receiver {
                 bytes.fetch_sub(line.len(), Ordering::Relaxed);
                 // The pipe is closed, so the log has no reader any more.
                 if out.write_all(line.as_bytes()).is_err() {
@@ -65,44 +65,44 @@ impl AuditLog {
         Self {
             level,
             lines,
-            waiting,
-            missing: Rc::default(),
-            strangers: Rc::default(),
+            queued_bytes,
+            dropped: Rc::default(),
+            anonymous_period: Rc::default(),
         }
     }
 
     /// Like [`Self::write`], for an unauthenticated client. These lines are rate-limited; the first line of the next
     /// period reports how many were dropped.
-    pub fn write_of_stranger(&self, mut line: Value, now: Duration) {
-        let (mut began, mut count) = self.strangers.get();
-        if now.saturating_sub(began) >= STRANGERS_PERIOD {
-            if count > STRANGERS_LINES_MAX {
-                line["strangersLeftOut"] = json!(count - STRANGERS_LINES_MAX);
+    pub fn write_anonymous(&self, mut line: Value, now: Duration) {
+        let (mut period_start, mut count) = self.anonymous_period.get();
+        if now.saturating_sub(period_start) >= ANONYMOUS_PERIOD {
+            if count > ANONYMOUS_LINES_MAX {
+                line["strangersLeftOut"] = json!(count - ANONYMOUS_LINES_MAX);
             }
-            (began, count) = (now, 0);
+            (period_start, count) = (now, 0);
         }
-        self.strangers.set((began, count + 1));
-        if count < STRANGERS_LINES_MAX {
+        self.anonymous_period.set((period_start, count + 1));
+        if count < ANONYMOUS_LINES_MAX {
             self.write(line);
         }
     }
 
     /// Queues a line. `line` must be a JSON object.
     pub fn write(&self, mut line: Value) {
-        let missing = self.missing.get();
-        if missing > 0 {
-            line["missingBefore"] = json!(missing);
+        let dropped = self.dropped.get();
+        if dropped > 0 {
+            line["missingBefore"] = json!(dropped);
         }
         let line = format!("{line}\n");
         let bytes = line.len();
         // Counted before it is sent, because the other thread may be faster.
-        let waiting = self.waiting.fetch_add(bytes, Ordering::Relaxed);
-        let has_room = waiting + bytes <= WAITING_BYTES_MAX;
+        let queued_bytes = self.queued_bytes.fetch_add(bytes, Ordering::Relaxed);
+        let has_room = queued_bytes + bytes <= QUEUE_BYTES_MAX;
         let is_sent = has_room && self.lines.try_send(line).is_ok();
         if !is_sent {
-            self.waiting.fetch_sub(bytes, Ordering::Relaxed);
+            self.queued_bytes.fetch_sub(bytes, Ordering::Relaxed);
         }
-        self.missing.set(if is_sent { 0 } else { missing + 1 });
+        self.dropped.set(if is_sent { 0 } else { dropped + 1 });
     }
 }
 
@@ -120,9 +120,9 @@ mod tests {
     use super::*;
 
     /// A writer that accepts one line each time the test allows it.
-    struct Slow(Receiver<()>, Sender<String>);
+    struct SlowWriter(Receiver<()>, Sender<String>);
 
-    impl Write for Slow {
+    impl Write for SlowWriter {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
             let _ = self.0.recv();
             let line = String::from_utf8_lossy(bytes).into_owned();
@@ -137,15 +137,15 @@ mod tests {
 
     #[test]
     fn slow_reader_is_told_how_many_lines_are_missing() {
-        let ((go, wait), (sender, written)) = (channel(), channel());
-        let log = AuditLog::new(AuditLevel::All, Slow(wait, sender));
+        let ((permit_sender, permits), (sender, written)) = (channel(), channel());
+        let log = AuditLog::new(AuditLevel::All, SlowWriter(permits, sender));
         // One line is being written, at most.
-        let all = WAITING_MAX + 10;
-        (0..all).for_each(|number| log.write(json!({ "number": number })));
-        drop(go);
+        let total = QUEUE_LINES_MAX + 10;
+        (0..total).for_each(|number| log.write(json!({ "number": number })));
+        drop(permit_sender);
         let first = written.recv().unwrap();
         assert_eq!(first, "{\"number\":0}\n");
-        let kept = 1 + written.iter().take(WAITING_MAX - 1).count();
+        let kept = 1 + written.iter().take(QUEUE_LINES_MAX - 1).count();
         // By now the queue has space again.
         log.write(json!({}));
         let last = written
@@ -155,21 +155,21 @@ mod tests {
         let last: Value = serde_json::from_str(&last).unwrap();
         let missing = last["missingBefore"].as_u64().unwrap() as usize;
         assert!(
-            (9..=10).contains(&missing) && kept + missing >= all - 1,
+            (9..=10).contains(&missing) && kept + missing >= total - 1,
             "{missing}"
         );
     }
 
     #[test]
     fn unauthenticated_clients_cannot_fill_the_log() {
-        let ((go, wait), (sender, written)) = (channel(), channel());
-        drop(go);
-        let log = AuditLog::new(AuditLevel::All, Slow(wait, sender));
-        for _ in 0..STRANGERS_LINES_MAX + 7 {
-            log.write_of_stranger(json!({}), Duration::ZERO);
+        let ((permit_sender, permits), (sender, written)) = (channel(), channel());
+        drop(permit_sender);
+        let log = AuditLog::new(AuditLevel::All, SlowWriter(permits, sender));
+        for _ in 0..ANONYMOUS_LINES_MAX + 7 {
+            log.write_anonymous(json!({}), Duration::ZERO);
         }
-        log.write_of_stranger(json!({}), STRANGERS_PERIOD);
-        let last = written.iter().nth(STRANGERS_LINES_MAX as usize).unwrap();
+        log.write_anonymous(json!({}), ANONYMOUS_PERIOD);
+        let last = written.iter().nth(ANONYMOUS_LINES_MAX as usize).unwrap();
         assert_eq!(last, "{\"strangersLeftOut\":7}\n");
     }
 }

@@ -31,7 +31,7 @@ const PART_BYTES: usize = 8 << 20;
 /// The most parts that are transferred at the same time. One connection to a store carries 50 to 100 MB/s.
 const PARTS_MAX: usize = 4;
 /// Prefixes of the environment variables for credentials, regions and endpoints.
-const VARIABLES: [&str; 3] = ["AWS_", "AZURE_", "GOOGLE_"];
+const VARIABLE_PREFIXES: [&str; 3] = ["AWS_", "AZURE_", "GOOGLE_"];
 /// The supported URL schemes.
 const SCHEMES: [&str; 4] = ["file", "s3", "az", "gs"];
 
@@ -53,15 +53,15 @@ pub enum BucketError {
 
 /// Parses the URL of an object store. Only checks its form.
 pub fn parse(text: &str) -> Result<Url, BucketError> {
-    let wrong = || BucketError::Url(text.to_owned());
-    let url = Url::parse(text).map_err(|_| wrong())?;
-    let place = if url.scheme() == "file" {
+    let invalid_url = || BucketError::Url(text.to_owned());
+    let url = Url::parse(text).map_err(|_| invalid_url())?;
+    let has_location = if url.scheme() == "file" {
         url.host_str().is_none() && url.path().len() > 1
     } else {
         url.host_str().is_some_and(|bucket| !bucket.is_empty())
     };
-    let good = SCHEMES.contains(&url.scheme()) && place && url.query().is_none();
-    good.then_some(url).ok_or_else(wrong)
+    let is_valid = SCHEMES.contains(&url.scheme()) && has_location && url.query().is_none();
+    is_valid.then_some(url).ok_or_else(invalid_url)
 }
 
 /// An object store of the crate `object_store`, below a path.
@@ -75,11 +75,11 @@ pub struct Bucket {
 impl Bucket {
     /// Opens the store at a URL. Does not connect yet.
     pub fn open(text: &str) -> Result<Self, BucketError> {
-        // Variables that are not valid Unicode are skipped; they cannot be among [`VARIABLES`].
-        let text_only = |(name, value): (OsString, OsString)| {
+        // Variables that are not valid Unicode are skipped; they cannot be among [`VARIABLE_PREFIXES`].
+        let to_strings = |(name, value): (OsString, OsString)| {
             Some((name.into_string().ok()?, value.into_string().ok()?))
         };
-        Self::open_with(text, std::env::vars_os().filter_map(text_only))
+        Self::open_with(text, std::env::vars_os().filter_map(to_strings))
     }
 
     /// Like [`Self::open`], with the given environment variables.
@@ -88,24 +88,24 @@ impl Bucket {
         variables: impl Iterator<Item = (String, String)>,
     ) -> Result<Self, BucketError> {
         let url = parse(text)?;
-        let mut in_folder = None;
+        let mut root_folder = None;
         let store: Arc<dyn ObjectStore> = if url.scheme() == "file" {
             let folder = url.to_file_path();
             let folder: PathBuf = folder.map_err(|()| BucketError::Url(text.to_owned()))?;
             if !folder.is_dir() {
                 return Err(BucketError::NoFolder(folder.display().to_string()));
             }
-            in_folder = Some(folder.clone());
+            root_folder = Some(folder.clone());
             Arc::new(LocalFileSystem::new_with_prefix(folder)?.with_fsync(true))
         } else {
             install_tls();
-            let named = |name: &str| VARIABLES.iter().any(|prefix| name.starts_with(prefix));
-            let bounds = [
+            let is_store_variable = |name: &str| VARIABLE_PREFIXES.iter().any(|prefix| name.starts_with(prefix));
+            let timeouts = [
                 ("timeout", REQUEST_TIMEOUT),
                 ("connect_timeout", CONNECT_TIMEOUT),
             ];
-            let bounds = bounds.map(|(key, value)| (key.to_owned(), value.to_owned()));
-            let options = variables.filter(|(name, _)| named(name)).chain(bounds);
+            let timeouts = timeouts.map(|(key, value)| (key.to_owned(), value.to_owned()));
+            let options = variables.filter(|(name, _)| is_store_variable(name)).chain(timeouts);
             let (store, path) = parse_url_opts(&url, options)?;
             Arc::new(PrefixStore::new(store, path))
         };
@@ -113,23 +113,23 @@ impl Bucket {
         Ok(Self {
             url,
             store,
-            folder: in_folder,
+            folder: root_folder,
         })
     }
 
     /// Returns an error if the folder of a `file://` store has vanished (it was probably unmounted). Otherwise the
     /// store would seem empty, and the folder would be created on the wrong file system.
-    async fn is_there(&self, operation: &'static str, name: &str) -> Result<(), ObjectsError> {
+    async fn check_mounted(&self, operation: &'static str, name: &str) -> Result<(), ObjectsError> {
         let Some(folder) = &self.folder else {
             return Ok(());
         };
-        let found = tokio::fs::metadata(folder).await;
+        let metadata = tokio::fs::metadata(folder).await;
         let missing = |reason: &dyn std::fmt::Display| {
             let reason = format!("the folder does not exist any more ({reason}); is it mounted?");
             self.error(operation, name, &reason)
         };
-        match found {
-            Ok(found) if found.is_dir() => Ok(()),
+        match metadata {
+            Ok(metadata) if metadata.is_dir() => Ok(()),
             Ok(_) => Err(missing(&"no folder")),
             Err(error) => Err(missing(&error)),
         }
@@ -149,7 +149,7 @@ impl Objects for Bucket {
     }
 
     async fn create(&self, name: &str, pieces: Vec<Bytes>) -> Result<bool, ObjectsError> {
-        self.is_there("write", name).await?;
+        self.check_mounted("write", name).await?;
         let payload: PutPayload = pieces.into_iter().collect();
         let path = Path::from(name);
         let put = self.store.put_opts(&path, payload, PutMode::Create.into());
@@ -161,25 +161,25 @@ impl Objects for Bucket {
     }
 
     async fn read(&self, name: &str, bytes_max: u64) -> Result<Option<Bytes>, ObjectsError> {
-        self.is_there("read", name).await?;
-        let got = match self.store.get(&Path::from(name)).await {
-            Ok(got) => got,
+        self.check_mounted("read", name).await?;
+        let response = match self.store.get(&Path::from(name)).await {
+            Ok(response) => response,
             Err(Error::NotFound { .. }) => return Ok(None),
             Err(error) => return Err(self.error("read", name, &error)),
         };
-        let bytes = got.meta.size;
+        let bytes = response.meta.size;
         if bytes > bytes_max {
             let reason =
                 format!("it has {bytes} bytes, more than the expected maximum of {bytes_max}");
             return Err(self.error("read", name, &reason));
         }
-        let read = got.bytes().await;
+        let read = response.bytes().await;
         read.map(Some)
             .map_err(|error| self.error("read", name, &error))
     }
 
     async fn upload(&self, name: &str, mut pieces: Pieces) -> Result<u64, ObjectsError> {
-        self.is_there("write", name).await?;
+        self.check_mounted("write", name).await?;
         let upload = self.store.put_multipart(&Path::from(name)).await;
         let upload = upload.map_err(|error| self.error("write", name, &error))?;
         let mut parts = WriteMultipart::new_with_chunk_size(upload, PART_BYTES);
@@ -211,10 +211,10 @@ impl Objects for Bucket {
     }
 
     async fn download(&self, name: &str) -> Result<Option<Pieces>, ObjectsError> {
-        self.is_there("read", name).await?;
+        self.check_mounted("read", name).await?;
         let path = Path::from(name);
         let size = match self.store.head(&path).await {
-            Ok(found) => found.size,
+            Ok(meta) => meta.size,
             Err(Error::NotFound { .. }) => return Ok(None),
             Err(error) => return Err(self.error("read", name, &error)),
         };
@@ -229,7 +229,7 @@ impl Objects for Bucket {
     }
 
     async fn list(&self, folder: &str) -> Result<Vec<String>, ObjectsError> {
-        self.is_there("list", folder).await?;
+        self.check_mounted("list", folder).await?;
         let objects = self.store.list(Some(&Path::from(folder)));
         let names = objects.map_ok(|object| object.location.to_string());
         let names: Result<Vec<String>, Error> = names.take(LISTED_MAX + 1).try_collect().await;
@@ -244,7 +244,7 @@ impl Objects for Bucket {
     }
 
     async fn delete(&self, name: &str) -> Result<(), ObjectsError> {
-        self.is_there("delete", name).await?;
+        self.check_mounted("delete", name).await?;
         match self.store.delete(&Path::from(name)).await {
             Ok(()) | Err(Error::NotFound { .. }) => Ok(()),
             Err(error) => Err(self.error("delete", name, &error)),
@@ -279,11 +279,11 @@ mod tests {
             "s3:///p",
             "gs://b?x=y",
         ] {
-            let refused = parse(bad).unwrap_err().to_string();
-            assert!(refused.contains(&format!("`{bad}`")), "{refused}");
+            let error = parse(bad).unwrap_err().to_string();
+            assert!(error.contains(&format!("`{bad}`")), "{error}");
         }
-        let refused = Bucket::open("file:///nowhere/at/all").err().unwrap();
-        assert_eq!(refused.to_string(), "no such folder: /nowhere/at/all");
+        let error = Bucket::open("file:///nowhere/at/all").err().unwrap();
+        assert_eq!(error.to_string(), "no such folder: /nowhere/at/all");
     }
 
     #[test]
@@ -298,8 +298,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_missing_folder_is_an_error_and_is_not_recreated() {
-        let place = tempfile::tempdir().unwrap();
-        let folder = place.path().join("kept");
+        let temp_dir = tempfile::tempdir().unwrap();
+        let folder = temp_dir.path().join("kept");
         std::fs::create_dir(&folder).unwrap();
         let bucket = Bucket::open(&format!("file://{}", folder.display())).unwrap();
         assert!(bucket.create("a", vec![Bytes::new()]).await.unwrap());
@@ -310,9 +310,9 @@ mod tests {
             bucket.list("").await.err(),
             bucket.delete("a").await.err(),
         ];
-        for refused in results {
-            let refused = refused.unwrap().to_string();
-            assert!(refused.contains("is it mounted?"), "{refused}");
+        for error in results {
+            let error = error.unwrap().to_string();
+            assert!(error.contains("is it mounted?"), "{error}");
         }
         assert!(!folder.exists());
     }
@@ -324,36 +324,36 @@ mod tests {
         let piece = |byte: u8| Ok(Bytes::from(vec![byte; PART_BYTES / 2 + 1]));
         let cut_off = Err(io::Error::other("the disk is gone"));
         let pieces = stream::iter([piece(1), piece(2), piece(3), cut_off]);
-        let refused = bucket
+        let error = bucket
             .upload("v/1", pieces.boxed_local())
             .await
             .unwrap_err();
         assert!(
-            refused.to_string().contains("the disk is gone"),
-            "{refused}"
+            error.to_string().contains("the disk is gone"),
+            "{error}"
         );
         assert!(bucket.download("v/1").await.unwrap().is_none());
         let pieces = stream::iter([piece(1), piece(2), piece(3)]);
         let bytes = bucket.upload("v/1", pieces.boxed_local()).await.unwrap();
-        let found = bucket.download("v/1").await.unwrap().unwrap();
-        let found: Vec<Bytes> = found.try_collect().await.unwrap();
-        let (found, third) = (found.concat(), PART_BYTES / 2 + 1);
-        assert_eq!((found.len(), bytes), (3 * third, 3 * third as u64));
+        let downloaded = bucket.download("v/1").await.unwrap().unwrap();
+        let downloaded: Vec<Bytes> = downloaded.try_collect().await.unwrap();
+        let (downloaded, third) = (downloaded.concat(), PART_BYTES / 2 + 1);
+        assert_eq!((downloaded.len(), bytes), (3 * third, 3 * third as u64));
         let ends = [0, third - 1, third, 2 * third, 3 * third - 1];
-        assert_eq!(ends.map(|index| found[index]), [1, 1, 2, 3, 3]);
+        assert_eq!(ends.map(|index| downloaded[index]), [1, 1, 2, 3, 3]);
     }
 
     /// Checks the guarantees that the archive relies on. Most importantly, an object is never overwritten; claims
     /// depend on that.
-    async fn keeps_what_was_written_first(bucket: &Bucket) {
+    async fn assert_never_overwrites(bucket: &Bucket) {
         let pieces = |text: &'static str| vec![Bytes::from_static(b"> "), text.into()];
         assert!(bucket.create("a/2", pieces("two")).await.unwrap());
         assert!(bucket.create("a/b/1", pieces("one")).await.unwrap());
         assert!(!bucket.create("a/2", pieces("three")).await.unwrap());
         assert_eq!(bucket.read("a/2", 5).await.unwrap().unwrap(), "> two");
         assert_eq!(bucket.read("a/3", 5).await.unwrap(), None);
-        let refused = bucket.read("a/2", 4).await.unwrap_err().to_string();
-        assert!(refused.contains("it has 5 bytes"), "{refused}");
+        let error = bucket.read("a/2", 4).await.unwrap_err().to_string();
+        assert!(error.contains("it has 5 bytes"), "{error}");
         assert_eq!(bucket.list("a/").await.unwrap(), ["a/2", "a/b/1"]);
         assert_eq!(bucket.list("c/").await.unwrap(), [""; 0]);
         bucket.delete("a/2").await.unwrap();
@@ -365,7 +365,7 @@ mod tests {
     async fn a_folder_keeps_what_was_written_first() {
         let folder = tempfile::tempdir().unwrap();
         let url = format!("file://{}", folder.path().display());
-        keeps_what_was_written_first(&Bucket::open(&url).unwrap()).await;
+        assert_never_overwrites(&Bucket::open(&url).unwrap()).await;
     }
 
     /// A client for the test server, with this key.
@@ -387,24 +387,24 @@ mod tests {
     async fn a_bucket_keeps_what_was_written_first() {
         let server = Server::start("kept", "me");
         let bucket = client(&server, "me");
-        keeps_what_was_written_first(&bucket).await;
-        assert_eq!(server.keys(), ["one/a/b/1"], "below the URL's path");
+        assert_never_overwrites(&bucket).await;
+        assert_eq!(server.keys(), ["one/a/b/1"], "keys are below the URL's path");
     }
 
     #[actix::test]
     async fn a_bucket_that_refuses_is_an_error_that_names_it() {
         let server = Server::start("kept", "me");
-        let stranger = client(&server, "somebody");
+        let unauthorized = client(&server, "somebody");
         let results = [
-            stranger.create("a", vec![Bytes::new()]).await.err(),
-            stranger.read("a", 9).await.err(),
-            stranger.list("a/").await.err(),
-            stranger.delete("a").await.err(),
+            unauthorized.create("a", vec![Bytes::new()]).await.err(),
+            unauthorized.read("a", 9).await.err(),
+            unauthorized.list("a/").await.err(),
+            unauthorized.delete("a").await.err(),
         ];
-        for refused in results {
-            let refused = refused.unwrap().to_string();
-            assert!(refused.contains("s3://kept/one"), "{refused}");
-            assert!(refused.contains("AccessDenied"), "{refused}");
+        for error in results {
+            let error = error.unwrap().to_string();
+            assert!(error.contains("s3://kept/one"), "{error}");
+            assert!(error.contains("AccessDenied"), "{error}");
         }
         assert_eq!(server.keys(), [""; 0]);
     }

@@ -7,7 +7,7 @@ use std::path::Path;
 use crate::agent::Usage;
 
 /// Reads cgroup v1, which has separate hierarchies for CPU and memory.
-pub(super) fn of_v1(cpuacct: &Path, memory: &Path) -> Option<Usage> {
+pub(super) fn read_v1(cpuacct: &Path, memory: &Path) -> Option<Usage> {
     let nanos = fs::read_to_string(cpuacct.join("cpuacct.usage")).ok()?;
     Some(Usage {
         cpu_nanos: nanos.trim().parse().ok()?,
@@ -16,7 +16,7 @@ pub(super) fn of_v1(cpuacct: &Path, memory: &Path) -> Option<Usage> {
 }
 
 /// Reads cgroup v2.
-pub(super) fn of_v2(group: &Path) -> Option<Usage> {
+pub(super) fn read_v2(group: &Path) -> Option<Usage> {
     let stat = fs::read_to_string(group.join("cpu.stat")).ok()?;
     Some(Usage {
         cpu_nanos: field(&stat, "usage_usec")? * 1_000,
@@ -43,14 +43,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn working_set_leaves_the_idle_cache_out() {
+    fn working_set_excludes_the_inactive_file_cache() {
         let dir = tempfile::tempdir().unwrap();
         let write = |name: &str, text: &str| fs::write(dir.path().join(name), text).unwrap();
         write("cpu.stat", "usage_usec 1500\nuser_usec 1\n");
         write("memory.current", "1000\n");
         write("memory.stat", "anon 1\ninactive_file 300\n");
-        let usage = of_v2(dir.path()).unwrap();
+        let usage = read_v2(dir.path()).unwrap();
         assert_eq!((usage.cpu_nanos, usage.memory_bytes), (1_500_000, 700));
-        assert_eq!(of_v1(dir.path(), dir.path()), None);
+        assert_eq!(read_v1(dir.path(), dir.path()), None);
     }
 }

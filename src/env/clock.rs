@@ -20,7 +20,7 @@ pub trait Clock {
 pub struct SystemClock {
     origin: tokio::time::Instant,
     /// The time since boot when `origin` was taken.
-    booted: Duration,
+    uptime_at_origin: Duration,
 }
 
 impl SystemClock {
@@ -28,7 +28,7 @@ impl SystemClock {
     pub fn new() -> Self {
         Self {
             origin: tokio::time::Instant::now(),
-            booted: boot_time(),
+            uptime_at_origin: boot_time(),
         }
     }
 }
@@ -54,7 +54,7 @@ impl Clock for SystemClock {
 
     /// Tests may move tokio's clock forward; the result must not fall behind it.
     fn since_boot(&self) -> Duration {
-        boot_time().max(self.booted + self.now())
+        boot_time().max(self.uptime_at_origin + self.now())
     }
 }
 

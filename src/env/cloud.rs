@@ -46,7 +46,7 @@ pub enum InstanceStatus {
     /// The cloud does not know. This proves nothing.
     Unknown,
     /// The machine exists, or may come back in the same state.
-    There,
+    Exists,
     /// The machine was stopped, so none of its processes will ever send a message again.
     Gone,
     /// The machine no longer exists. This proves the same, and it will never come back.
@@ -57,9 +57,9 @@ impl InstanceStatus {
     /// The status that follows from a machine's power state. `power` is `None` if the machine no longer exists.
     fn of(power: Option<Power>) -> Self {
         match power {
-            None | Some(Power::Awaited | Power::Place) => Self::Deleted,
+            None | Some(Power::Awaited | Power::Placeholder) => Self::Deleted,
             Some(Power::Off) => Self::Gone,
-            Some(Power::On | Power::Between) => Self::There,
+            Some(Power::On | Power::Stopping) => Self::Exists,
         }
     }
 
@@ -80,7 +80,7 @@ pub trait Cloud {
     /// The current notice about this machine, if there is one. Called every second.
     async fn notice(&self) -> Result<Option<Notice>, CloudError>;
     /// The status of one boot of a machine, identified by the ids that its node was started with. No supported cloud
-    /// distinguishes boots, so a machine that was stopped and started again counts as `There`.
+    /// distinguishes boots, so a machine that was stopped and started again counts as `Exists`.
     ///
     /// This is only called for members that do not respond. A voter that is gone is replaced at once, and recovery
     /// after the loss of a majority counts it as dead.

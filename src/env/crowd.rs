@@ -1,4 +1,4 @@
-//! [`Crowd`]: limits how many unauthenticated connections are served at once.
+//! [`ConnectionLimiter`]: limits how many unauthenticated connections are served at once.
 //!
 //! A new connection is never refused, because early clients could then lock out all others. Instead, the address with
 //! the most connections loses its oldest one. This does not help against an attacker who has as many addresses as the
@@ -13,48 +13,48 @@ use std::rc::Rc;
 use futures::future::{AbortHandle, Abortable};
 
 /// The connections of one port.
-pub struct Crowd(Rc<RefCell<Places>>);
+pub struct ConnectionLimiter(Rc<RefCell<Connections>>);
 
-/// Invariants: `taken` is the number of connections in `addresses`, and each address has at least one.
-struct Places {
-    most: usize,
-    taken: usize,
-    next: u64,
+/// Invariants: `count` is the number of connections in `addresses`, and each address has at least one.
+struct Connections {
+    limit: usize,
+    count: usize,
+    last_number: u64,
     /// Each address' connections, in the order of their arrival.
     addresses: BTreeMap<IpAddr, BTreeMap<u64, AbortHandle>>,
 }
 
 /// Counts one connection until it is dropped.
-pub struct Place {
-    places: Rc<RefCell<Places>>,
+pub struct ConnectionGuard {
+    connections: Rc<RefCell<Connections>>,
     from: IpAddr,
     number: u64,
 }
 
-impl Crowd {
-    /// Creates an empty set that holds at most `most` connections.
-    pub fn new(most: usize) -> Self {
-        Self(Rc::new(RefCell::new(Places {
-            most,
-            taken: 0,
-            next: 0,
+impl ConnectionLimiter {
+    /// Creates an empty set that holds at most `limit` connections.
+    pub fn new(limit: usize) -> Self {
+        Self(Rc::new(RefCell::new(Connections {
+            limit,
+            count: 0,
+            last_number: 0,
             addresses: BTreeMap::new(),
         })))
     }
 
-    /// Adds a connection that can be closed with `end`. At the limit, closes another connection.
-    pub fn enter(&self, from: IpAddr, end: AbortHandle) -> Place {
-        let mut places = self.0.borrow_mut();
-        if places.taken >= places.most {
-            places.close_one();
+    /// Adds a connection that can be closed with `abort_handle`. At the limit, closes another connection.
+    pub fn enter(&self, from: IpAddr, abort_handle: AbortHandle) -> ConnectionGuard {
+        let mut connections = self.0.borrow_mut();
+        if connections.count >= connections.limit {
+            connections.close_one();
         }
-        places.taken += 1;
-        places.next += 1;
-        let number = places.next;
-        let own = places.addresses.entry(from).or_default();
-        own.insert(number, end);
-        Place {
-            places: self.0.clone(),
+        connections.count += 1;
+        connections.last_number += 1;
+        let number = connections.last_number;
+        let of_address = connections.addresses.entry(from).or_default();
+        of_address.insert(number, abort_handle);
+        ConnectionGuard {
+            connections: self.0.clone(),
             from,
             number,
         }
@@ -66,50 +66,50 @@ impl Crowd {
         from: IpAddr,
         work: F,
     ) -> impl Future<Output = Option<F::Output>> + use<F> {
-        let (end, registration) = AbortHandle::new_pair();
-        let place = self.enter(from, end);
+        let (abort_handle, registration) = AbortHandle::new_pair();
+        let guard = self.enter(from, abort_handle);
         async move {
-            let done = Abortable::new(work, registration).await;
-            drop(place);
-            done.ok()
+            let result = Abortable::new(work, registration).await;
+            drop(guard);
+            result.ok()
         }
     }
 
-    /// Whether the limit is not reached yet, or some address has more than `few` connections.
-    pub fn has_room(&self, few: usize) -> bool {
-        let places = self.0.borrow();
-        places.taken < places.most || places.addresses.values().any(|own| own.len() > few)
+    /// Whether the limit is not reached yet, or some address has more than `per_address` connections.
+    pub fn has_room(&self, per_address: usize) -> bool {
+        let connections = self.0.borrow();
+        connections.count < connections.limit || connections.addresses.values().any(|of_address| of_address.len() > per_address)
     }
 }
 
-impl Places {
+impl Connections {
     fn close_one(&mut self) {
-        let oldest = self.addresses.iter().filter_map(|(from, own)| {
-            let number = *own.keys().next()?;
-            Some((Reverse(own.len()), number, *from))
+        let oldest = self.addresses.iter().filter_map(|(from, of_address)| {
+            let number = *of_address.keys().next()?;
+            Some((Reverse(of_address.len()), number, *from))
         });
         let Some((_, number, from)) = oldest.min() else {
             return;
         };
-        if let Some(end) = self.remove(from, number) {
-            end.abort();
+        if let Some(abort_handle) = self.remove(from, number) {
+            abort_handle.abort();
         }
     }
 
     fn remove(&mut self, from: IpAddr, number: u64) -> Option<AbortHandle> {
-        let own = self.addresses.get_mut(&from)?;
-        let end = own.remove(&number)?;
-        if own.is_empty() {
+        let of_address = self.addresses.get_mut(&from)?;
+        let abort_handle = of_address.remove(&number)?;
+        if of_address.is_empty() {
             self.addresses.remove(&from);
         }
-        self.taken -= 1;
-        Some(end)
+        self.count -= 1;
+        Some(abort_handle)
     }
 }
 
-impl Drop for Place {
+impl Drop for ConnectionGuard {
     fn drop(&mut self) {
-        self.places.borrow_mut().remove(self.from, self.number);
+        self.connections.borrow_mut().remove(self.from, self.number);
     }
 }
 
@@ -121,15 +121,15 @@ mod tests {
 
     #[tokio::test]
     async fn the_address_with_the_most_connections_loses_its_oldest() {
-        let crowd = Crowd::new(3);
+        let limiter = ConnectionLimiter::new(3);
         let [modest, greedy, late] = [1_u8, 2, 3].map(|last| IpAddr::from([10, 0, 0, last]));
         let [first, second, third, fourth] =
-            [modest, greedy, greedy, late].map(|from| crowd.admit(from, ready(())));
-        assert!(crowd.has_room(0) && !crowd.has_room(1));
+            [modest, greedy, greedy, late].map(|from| limiter.admit(from, ready(())));
+        assert!(limiter.has_room(0) && !limiter.has_room(1));
         assert_eq!(second.await, None);
-        for stays in [first, third, fourth] {
-            assert_eq!(stays.await, Some(()));
+        for kept in [first, third, fourth] {
+            assert_eq!(kept.await, Some(()));
         }
-        assert!(crowd.0.borrow().addresses.is_empty());
+        assert!(limiter.0.borrow().addresses.is_empty());
     }
 }

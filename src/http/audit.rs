@@ -111,7 +111,7 @@ pub(super) fn record<B: MessageBody>(
     let is_anonymous =
         response.request().extensions().get::<Identity>() == Some(&Identity::anybody());
     if code == 401 || is_anonymous {
-        audit.write_of_stranger(line, context.now());
+        audit.write_anonymous(line, context.now());
     } else {
         audit.write(line);
     }

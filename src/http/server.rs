@@ -30,7 +30,7 @@ use super::context::Context;
 use super::state::State;
 use super::upgrade::Upgrade;
 use crate::actors::protocol::messages::Consistency;
-use crate::env::crowd::{Crowd, Place};
+use crate::env::crowd::{ConnectionLimiter, ConnectionGuard};
 use crate::env::network::{BoxStream, Listener, Remote};
 use crate::env::timers;
 use crate::env::turns::{Turn, Turns};
@@ -68,7 +68,7 @@ pub fn connections_max(open_files: Option<u64>) -> usize {
 /// Serves the API until dropped. Must run inside a `LocalSet` (any actix system, or a simulated host).
 pub async fn serve(mut listener: Box<dyn Listener>, state: State) {
     let connections = Connections::new(state.connections_max);
-    let strangers = Crowd::new(UNAUTHENTICATED_MAX);
+    let strangers = ConnectionLimiter::new(UNAUTHENTICATED_MAX);
     let turns = Turns::new(state.clock.clone());
     let context = web::Data::new(Context::new(state));
     let factory = map_config(application(context.clone()), |()| AppConfig::default());
@@ -144,7 +144,7 @@ async fn serve_requests(
     application: Rc<impl Application>,
     stream: BoxStream,
     peer: Remote,
-    (slot, place): (ConnectionSlot, Option<Place>),
+    (slot, place): (ConnectionSlot, Option<ConnectionGuard>),
     heads: Heads,
     turn: Turn,
 ) {

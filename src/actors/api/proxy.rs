@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use crate::actors::membership::joiner::Joiner;
 use crate::actors::membership::joiner::apis::FindApis;
 use crate::actors::raft::cluster_view::ClusterView;
-use crate::env::crowd::Crowd;
+use crate::env::crowd::ConnectionLimiter;
 use crate::env::network::{BoxStream, Listener, Network, Remote};
 use crate::raft::ClusterId;
 
@@ -39,7 +39,7 @@ pub struct ApiProxy {
     cluster: watch::Receiver<Option<ClusterId>>,
     joiner: Addr<Joiner>,
     /// The connection slots of the forwarded clients.
-    slots: Crowd,
+    slots: ConnectionLimiter,
 }
 
 impl ApiProxy {
@@ -52,7 +52,7 @@ impl ApiProxy {
         cluster: watch::Receiver<Option<ClusterId>>,
         joiner: Addr<Joiner>,
     ) -> Self {
-        let slots = Crowd::new(CLIENTS_MAX);
+        let slots = ConnectionLimiter::new(CLIENTS_MAX);
         Self {
             listener,
             network,

@@ -505,7 +505,7 @@ impl Handler<CacheGrew> for ControllerHost {
 /// Creates a controller's initial queue.
 fn initial_queue(controller: &dyn Controller) -> WorkQueue<ObjectKey> {
     let mut queue = WorkQueue::default();
-    for key in controller.wanted() {
+    for key in controller.initial_keys() {
         queue.add(key);
     }
     queue

@@ -17,8 +17,8 @@ use super::informer::{CacheBegan, CacheChanged, CacheEnded, CacheGrew};
 use crate::actors::metrics::MachineMetrics;
 use crate::actors::protocol::messages::Submit;
 use crate::control::machines::{
-    Fleet, Ledger, Machine, MachineOptions, Order, Power, Sight, Started, bury, silent_nodes,
-    waits_for_room,
+    Fleet, Ledger, Machine, MachineOptions, Order, Power, FleetSnapshot, Started, delete_node, unready_nodes,
+    waits_for_capacity,
 };
 use crate::env::clock::Clock;
 use crate::env::cloud::{Cloud, CloudError, InstanceStatus};
@@ -106,7 +106,7 @@ impl Leading {
     fn apply_changes(&mut self, cache: Cache, changes: &[Change]) {
         for change in changes.iter().filter(|change| change.prefix == Pod::PREFIX) {
             let pod = cache.get::<Pod>(&change.key);
-            if pod.is_some_and(|pod| waits_for_room(pod)) {
+            if pod.is_some_and(|pod| waits_for_capacity(pod)) {
                 self.pending.insert(change.key.clone());
             } else {
                 self.pending.remove(&change.key);
@@ -178,7 +178,7 @@ impl MachineKeeper {
         let cache = cache.map(|leading| &leading.cache);
         let now = self.deps.clock.wall();
         let silent = cache
-            .map(|cache| silent_nodes(cache, now))
+            .map(|cache| unready_nodes(cache, now))
             .unwrap_or_default();
         let has_pools = !self.deps.options.pools.is_empty();
         let (cloud, leadership) = (self.deps.cloud.clone(), self.leadership);
@@ -231,14 +231,14 @@ impl MachineKeeper {
             writes.push(ledger.write(&leading.cache));
             leading.written = (now, running);
         }
-        let sight = Sight {
+        let sight = FleetSnapshot {
             cache: &leading.cache,
             machines,
             pending: &leading.pending,
             voters: &voters(),
             now,
         };
-        let orders = leading.fleet.look(options, sight, ledger.cost(), entropy);
+        let orders = leading.fleet.reconcile(options, sight, ledger.cost(), entropy);
         writes.extend(orders.writes);
         for order in &orders.machines {
             if let Order::Stop(machine) = order {
@@ -255,7 +255,7 @@ impl MachineKeeper {
             return;
         };
         let now = self.deps.clock.wall();
-        let sight = Sight {
+        let sight = FleetSnapshot {
             cache: &Cache::default(),
             machines,
             pending: &BTreeSet::new(),
@@ -264,7 +264,7 @@ impl MachineKeeper {
         };
         let spent = (self.deps.spent)(now);
         let entropy = &mut self.deps.entropy;
-        let orders = fleet.look(&self.deps.options, sight, spent, entropy);
+        let orders = fleet.reconcile(&self.deps.options, sight, spent, entropy);
         if !orders.machines.is_empty() {
             tracing::warn!("there is no leader: this node starts machines itself");
         }
@@ -386,7 +386,7 @@ impl Handler<MachinesListed> for MachineKeeper {
                     node = node.name,
                     "removing a node whose machine was deleted"
                 );
-                writes.extend(bury(&leading.cache, node, now, entropy));
+                writes.extend(delete_node(&leading.cache, node, now, entropy));
             }
         }
         match listed.machines {
@@ -435,7 +435,7 @@ impl Handler<StartFinished> for MachineKeeper {
             _ if was_leaderless => (&mut forgotten, &empty),
             _ => return,
         };
-        let sight = Sight {
+        let sight = FleetSnapshot {
             cache,
             machines: &[],
             pending: &no_pods,

@@ -148,7 +148,7 @@ impl PolicyKeeper {
             }
         };
         if self.sent != wanted || !self.has_sent {
-            self.data_plane.limit(wanted.clone()).await;
+            self.data_plane.set_policies(wanted.clone()).await;
             (self.sent, self.has_sent) = (wanted, true);
         }
     }

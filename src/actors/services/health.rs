@@ -13,7 +13,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use crate::env::crowd::Crowd;
+use crate::env::crowd::ConnectionLimiter;
 use crate::env::network::{BoxStream, Listener, Network};
 use crate::resource::ObjectKey;
 
@@ -100,7 +100,7 @@ async fn accept(
     service: &ObjectKey,
     pods: &watch::Receiver<usize>,
 ) {
-    let crowd = Crowd::new(CLIENTS_MAX);
+    let crowd = ConnectionLimiter::new(CLIENTS_MAX);
     while let Ok((stream, from)) = listener.accept().await {
         let answer = answer(service, *pods.borrow());
         tokio::task::spawn_local(crowd.admit(from.address.ip(), async move {

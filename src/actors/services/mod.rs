@@ -105,10 +105,10 @@ impl ServiceProxy {
                     let Some(news) = news else { return };
                     let changes = self.update(&news).await;
                     if is_first || !changes.services.is_empty() {
-                        data_plane.serve(changes.services).await;
+                        data_plane.update_services(changes.services).await;
                     }
                     if is_first || !changes.names.is_empty() {
-                        data_plane.name(changes.names).await;
+                        data_plane.update_names(changes.names).await;
                     }
                     is_first = false;
                 }

@@ -10,7 +10,7 @@ use tokio::time::{Duration, sleep};
 use crate::actors::testing::host::{Host, env, eventually, options};
 use crate::actors::testing::network::Wires;
 use crate::actors::testing::objects::MemoryObjectStore;
-use crate::control::machines::Wish;
+use crate::control::machines::PoolSize;
 use crate::env::cloud::{Cloud, CloudError, InstanceStatus, Machine, Notice, Power, Started};
 use crate::node::Options;
 
@@ -42,7 +42,7 @@ impl Cloud for FakeCloud {
         Ok(if gone.contains(machine_id) {
             InstanceStatus::Gone
         } else {
-            InstanceStatus::There
+            InstanceStatus::Exists
         })
     }
 
@@ -254,7 +254,7 @@ async fn remaining_node_starts_the_machines_that_the_cloud_took() {
         FakeCloud::default(),
         MemoryObjectStore::default(),
     );
-    let all = Wish { least: 3, most: 3 };
+    let all = PoolSize { min: 3, max: 3 };
     let wish = |options: &mut Options| {
         options.machines.pools = [("main".to_owned(), all)].into();
         options.auto_recover = true;

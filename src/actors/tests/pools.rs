@@ -10,7 +10,7 @@ use tokio::time::{Duration, sleep};
 
 use crate::actors::testing::host::{Host, env, eventually, obtain, options};
 use crate::actors::testing::network::Wires;
-use crate::control::machines::{MachineOptions, Wish};
+use crate::control::machines::{MachineOptions, PoolSize};
 use crate::env::clock::{Clock, SystemClock};
 use crate::env::cloud::{Cloud, CloudError, InstanceStatus, Machine, Notice, Power, Started};
 use crate::node::Options;
@@ -46,7 +46,7 @@ impl Cloud for FakeCloud {
     }
 
     async fn instance_status(&self, _: &str, _: &str) -> Result<InstanceStatus, CloudError> {
-        Ok(InstanceStatus::There)
+        Ok(InstanceStatus::Exists)
     }
 
     async fn machines(&self) -> Result<Option<Vec<Machine>>, CloudError> {
@@ -81,7 +81,7 @@ async fn start(wires: &Wires, cloud: &Rc<FakeCloud>, number: u16) -> Host {
         machine_id: format!("test:///n{number}"),
         cpu_millis: u64::from(number) * 1_000,
         machines: MachineOptions {
-            pools: [("batch".to_owned(), Wish { least: 0, most: 1 })].into(),
+            pools: [("batch".to_owned(), PoolSize { min: 0, max: 1 })].into(),
             prices: [("large".to_owned(), PRICE)].into(),
             budget: None,
             idle: IDLE,

@@ -18,7 +18,7 @@ pub use super::volume_support::Dependencies;
 use super::volume_support::folder_of;
 use crate::actors::protocol::messages::{Consistency, Read, Watch};
 use crate::control::Level;
-use crate::control::volumes::local_path::{self, FolderAction, folder_action, is_ordered_here};
+use crate::control::volumes::local_path::{self, FolderAction, folder_action, should_provision};
 use crate::resource::cache::storage::{RESTORE, class_name, mark};
 use crate::store::Record;
 
@@ -186,7 +186,7 @@ impl Keeper {
         let Ok(claim) = serde_json::from_slice::<PersistentVolumeClaim>(json) else {
             return Ok(());
         };
-        if !is_ordered_here(&claim, &self.deps.node) {
+        if !should_provision(&claim, &self.deps.node) {
             return Ok(());
         }
         let volume = local_path::volume_name(&claim.metadata);
@@ -200,7 +200,7 @@ impl Keeper {
         let size = local_path::claimed_size(&claim, &class);
         let made = self.deps.runtime.make_folder(&folder, size).await;
         let path = made.map_err(|error| error.to_string())?;
-        let volume = local_path::volume(&claim, &class, &self.deps.node, &path);
+        let volume = local_path::create_volume_request(&claim, &class, &self.deps.node, &path);
         self.deps.submit(volume).await.map(drop)
     }
 
@@ -219,7 +219,7 @@ impl Keeper {
             removed.map_err(|error| error.to_string())?;
         }
         self.deps
-            .submit(local_path::let_go(&volume))
+            .submit(local_path::remove_finalizer_request(&volume))
             .await
             .map(drop)
     }

@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep};
 use super::volume_support::{Dependencies, folder_of};
 use crate::control::Level;
 use crate::control::volumes::local_path::{
-    self, is_leaving, is_ordered_here, saved_object, saved_volumes,
+    self, pending_move_mark, should_provision, saved_object, saved_volumes,
 };
 use crate::env::objects::Objects;
 use crate::env::volumes::VolumeStore;
@@ -106,7 +106,7 @@ impl Moves {
     /// Starts this node's part of a volume's move, if it has one.
     pub(super) fn reconcile(&self, volume: &PersistentVolume) {
         let name = volume.metadata.name.clone().unwrap_or_default();
-        if let Some(mark) = is_leaving(volume, &self.deps.node) {
+        if let Some(mark) = pending_move_mark(volume, &self.deps.node) {
             let moves = self.clone();
             let job = format!("save {name} {mark}");
             self.begin(job, async move { moves.save(&name, mark).await });
@@ -185,7 +185,7 @@ impl Moves {
     async fn leaving(&self, name: &str, mark: u64) -> Option<(View, PersistentVolume)> {
         let view = self.deps.view().await?;
         let volume = read_volume(&view, name)?;
-        (is_leaving(&volume, &self.deps.node) == Some(mark)).then_some((view, volume))
+        (pending_move_mark(&volume, &self.deps.node) == Some(mark)).then_some((view, volume))
     }
 
     /// Whether the claim is no longer used by any pod. If it is still used, waits briefly before it returns.
@@ -253,7 +253,7 @@ impl Moves {
     /// Records in the store that the volume is saved. Returns false if the move was cancelled meanwhile.
     async fn note_saved(&self, name: &str, mark: u64) -> bool {
         while let Some((_, volume)) = self.leaving(name, mark).await {
-            match self.deps.submit(local_path::saved(&volume, mark)).await {
+            match self.deps.submit(local_path::saved_request(&volume, mark)).await {
                 Ok(true) => return true,
                 Ok(false) => {}
                 Err(error) => {
@@ -323,7 +323,7 @@ impl Moves {
             if failures == FAILURES_MAX {
                 failures = 0;
                 // This node may lack disk space or an object store. Another node may have both.
-                let given_back = self.deps.submit(local_path::give_back(&claim)).await;
+                let given_back = self.deps.submit(local_path::deselect_node_request(&claim)).await;
                 if let Err(error) = given_back {
                     tracing::warn!(%key, error, "cannot ask for another node for a volume");
                 }
@@ -338,7 +338,7 @@ impl Moves {
         let path = format!("persistentvolumeclaims/{}/{}", key.namespace, key.name);
         let mut claim: PersistentVolumeClaim = read(&view, &path)?;
         claim.metadata.resource_version = Some(view.get(&path)?.mod_revision.to_string());
-        let is_wanted = is_ordered_here(&claim, &self.deps.node)
+        let is_wanted = should_provision(&claim, &self.deps.node)
             && mark(&claim.metadata, RESTORE) == Some(wanted);
         is_wanted.then_some((view, claim))
     }
@@ -376,7 +376,7 @@ impl Moves {
             path
         };
         let path = path.map_err(|error| error.to_string())?;
-        let made = local_path::volume(claim, &class, &self.deps.node, &path);
+        let made = local_path::create_volume_request(claim, &class, &self.deps.node, &path);
         self.deps.submit(made).await.map(drop)
     }
 

@@ -14,7 +14,7 @@ use serde::Deserialize;
 
 use crate::actors::protocol::wire::Contact;
 use crate::actors::replica::{Objects, Replica};
-use crate::env::data_plane::mode::{PodNetworkInfo, PodNetworkMode, way};
+use crate::env::data_plane::mode::{PodNetworkInfo, PodNetworkMode, transport};
 use crate::env::data_plane::{DataPlane, Machines};
 
 /// The fields of a Node that routing needs.
@@ -145,7 +145,7 @@ pub async fn keep_routes(mut replica: Replica, own: String, data_plane: Rc<dyn D
         }
         let machines = others(here, mode, routed_nodes.values().copied());
         if applied.as_ref() != Some(&machines) {
-            data_plane.reach(machines.clone()).await;
+            data_plane.set_routes(machines.clone()).await;
             applied = Some(machines);
         }
     }
@@ -178,7 +178,7 @@ fn others<'a>(
         if here.addresses().any(|own| own == address) {
             continue;
         }
-        let way = way([(mode, own), (info.mode, address)], key);
+        let way = transport([(mode, own), (info.mode, address)], key);
         for range in routed.ranges() {
             let peer = match (way, routed.address_in(range.family(), here)) {
                 (Way::Direct, Some(address)) => (address, way),

@@ -8,10 +8,10 @@ use anyhow::Context;
 use clap::{Args, ValueEnum};
 use tracing::{info, warn};
 
-use crate::control::machines::{MachineOptions, Wish};
+use crate::control::machines::{MachineOptions, PoolSize};
 use crate::env::Env;
-use crate::env::cloud::detect::{self, DMI, Provider};
-use crate::env::cloud::shutdown::{SCHEDULED, WithShutdown, is_shutting_down};
+use crate::env::cloud::detect::{self, DMI_PATH, Provider};
+use crate::env::cloud::shutdown::{SCHEDULE_PATH, WithShutdown, is_shutting_down};
 use crate::node::Node;
 use crate::resource::request::names;
 
@@ -47,7 +47,7 @@ pub struct CloudArgs {
     /// How many machines of each pool shall run: always, or from always to while pods wait for room. The leader starts those
     /// that the cloud has taken, and stops idle ones. A machine's pool is its tag `kagero-pool`. All nodes need the same value
     #[arg(long, env = "KAGERO_MACHINES", value_name = "POOL=N[-M],…", value_delimiter = ',', value_parser = pool)]
-    pub machines: Vec<(String, Wish)>,
+    pub machines: Vec<(String, PoolSize)>,
     /// What an hour of a machine costs, by its size or `default`, in any currency: for `kagero status --cost`
     #[arg(long, env = "KAGERO_MACHINE_PRICES", value_name = "SIZE=PRICE,…", value_delimiter = ',', value_parser = price)]
     pub machine_prices: Vec<(String, f64)>,
@@ -88,7 +88,7 @@ impl CloudArgs {
         given: Option<String>,
     ) -> anyhow::Result<Option<String>> {
         let provider = match self.cloud {
-            CloudChoice::Auto if given.is_none() => detect::provider(Path::new(DMI)),
+            CloudChoice::Auto if given.is_none() => detect::provider(Path::new(DMI_PATH)),
             CloudChoice::Auto | CloudChoice::None => None,
             CloudChoice::Azure => Some(Provider::Azure),
             CloudChoice::Aws => Some(Provider::Aws),
@@ -110,25 +110,25 @@ impl CloudArgs {
         }
         if given.is_none() {
             let (cloud, clock) = (env.cloud.clone(), env.clock.clone());
-            env.cloud = Rc::new(WithShutdown::new(cloud, clock, Path::new(SCHEDULED)));
+            env.cloud = Rc::new(WithShutdown::new(cloud, clock, Path::new(SCHEDULE_PATH)));
         }
         Ok(given.or(id))
     }
 }
 
 /// Parses how many machines of a pool shall run: `main=3` or `batch=0-20`.
-fn pool(text: &str) -> Result<(String, Wish), String> {
+fn pool(text: &str) -> Result<(String, PoolSize), String> {
     let wrong = || format!("`{text}` is neither POOL=N nor POOL=N-M, e.g. main=3 or batch=0-20");
     let (name, wish) = text.split_once('=').ok_or_else(wrong)?;
-    let (least, most) = wish.split_once('-').unwrap_or((wish, wish));
+    let (min, max) = wish.split_once('-').unwrap_or((wish, wish));
     let number = |text: &str| text.trim().parse().map_err(|_| wrong());
-    let (least, most) = (number(least)?, number(most)?);
+    let (min, max) = (number(min)?, number(max)?);
     // Google's labels allow only these characters.
     let is_label = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "-_".contains(c);
-    if name.is_empty() || !name.chars().all(is_label) || least > most {
+    if name.is_empty() || !name.chars().all(is_label) || min > max {
         return Err(wrong());
     }
-    Ok((name.to_owned(), Wish { least, most }))
+    Ok((name.to_owned(), PoolSize { min, max }))
 }
 
 /// Parses a price: `Standard_B2s=1.3`.
@@ -209,7 +209,7 @@ mod tests {
 
     #[test]
     fn pools_have_a_number_or_a_range() {
-        let wish = |least, most| Wish { least, most };
+        let wish = |min, max| PoolSize { min, max };
         assert_eq!(pool("main=3"), Ok(("main".to_owned(), wish(3, 3))));
         assert_eq!(pool("batch=0-20"), Ok(("batch".to_owned(), wish(0, 20))));
         for wrong in ["3", "main", "main=", "=3", "main=3-1", "main=-1", "Main=1"] {

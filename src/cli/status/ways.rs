@@ -7,7 +7,7 @@ use kagero_pod_network::Way;
 use serde_json::Value;
 
 use crate::actors::protocol::wire::Contact;
-use crate::env::data_plane::mode::{PodNetworkMode, is_public, way};
+use crate::env::data_plane::mode::{PodNetworkMode, is_public, transport};
 use crate::env::data_plane::{OVERLAY_PORT, WIREGUARD_PORT};
 use crate::resource::cache::nodes::CONTACT;
 
@@ -25,7 +25,7 @@ pub(super) fn describe(nodes: &[Value]) -> String {
     let ends = || sorts.values().flatten().copied();
     let pairs = ends().flat_map(|one| ends().map(move |other| [one, other]));
     let pairs = pairs.filter(|[one, other]| one.1 != other.1);
-    let lines: BTreeSet<_> = pairs.map(|pair| line(way(pair, None))).collect();
+    let lines: BTreeSet<_> = pairs.map(|pair| line(transport(pair, None))).collect();
     lines.into_iter().collect()
 }
 

@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 
 use super::claim::{ControllerRefManager, adopters, is_orphan, managers};
 use super::history::{self, History, REVISION_LABEL};
-use super::pod_control::{Maker, PodControl, is_ending};
+use super::pod_control::{Workload, PodControl, is_namespace_terminating};
 use super::replicas::available_in;
 use super::{Adopters, Controller, Outcome, ReconcileError};
 use crate::resource::cache::nodes::eviction;
@@ -35,7 +35,7 @@ const COMPONENT: &str = "daemonset-controller";
 const WRITER: Writer = Writer {
     user: "system:kagero:daemonset-controller",
 };
-const MAKER: Maker = Maker {
+const MAKER: Workload = Workload {
     writer: WRITER,
     component: COMPONENT,
     api_version: "apps/v1",
@@ -115,7 +115,7 @@ impl Controller for DaemonSets {
         };
         let daemon_pods = DaemonPods::new(cache, key, set, spec, &history, pods, now);
         let mut control = PodControl::new(MAKER, key, &set.metadata, now, entropy);
-        if !is_ending(cache, &key.namespace) {
+        if !is_namespace_terminating(cache, &key.namespace) {
             daemon_pods.sync_pods(&mut control, &mut outcome);
             if outcome.writes.is_empty() {
                 daemon_pods.rolling_update(&mut control, &mut outcome);
@@ -304,7 +304,7 @@ impl<'a> DaemonPods<'a> {
 
     /// A pod that only this node can run.
     fn new_pod(&self, node: &str, control: &mut PodControl<'_>) -> Value {
-        let mut pod = control.generated(self.cache, Some(&self.spec.template));
+        let mut pod = control.pod_with_generated_name(self.cache, Some(&self.spec.template));
         member(&mut pod["metadata"], "labels")[REVISION_LABEL] = json!(self.hash);
         let spec = self.spec.template.spec.clone().map(with_tolerations);
         pod["spec"] = json!(spec);

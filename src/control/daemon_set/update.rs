@@ -3,7 +3,7 @@
 use super::{DaemonPods, NodePods, OwnedPod};
 use crate::control::Outcome;
 use crate::control::pod_control::PodControl;
-use crate::control::replicas::share;
+use crate::control::replicas::resolve_int_or_percent;
 use crate::resource::Deletion;
 
 impl DaemonPods<'_> {
@@ -14,8 +14,8 @@ impl DaemonPods<'_> {
         let nodes = self.nodes.values().filter(|node_pods| node_pods.should_run).count() as i32;
         let surge = rolling.and_then(|r| r.max_surge.as_ref());
         let unavailable = rolling.and_then(|r| r.max_unavailable.as_ref());
-        let surge = surge.map_or(0, |surge| share(surge, nodes, true));
-        let unavailable = unavailable.map_or(1, |unavailable| share(unavailable, nodes, true));
+        let surge = surge.map_or(0, |surge| resolve_int_or_percent(surge, nodes, true));
+        let unavailable = unavailable.map_or(1, |unavailable| resolve_int_or_percent(unavailable, nodes, true));
         let min_unavailable = i32::from(surge == 0);
         (surge as usize, unavailable.max(min_unavailable) as usize)
     }

@@ -19,7 +19,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use rand::RngCore;
 
 use super::claim::{Claimed, ControllerRefManager, adopters, is_orphan, managers};
-use super::replicas::share;
+use super::replicas::resolve_int_or_percent;
 use super::{Adopters, Controller, EventSource, Level, Outcome, ReconcileError, event};
 use crate::resource::cache::templates::HASH_LABEL;
 use crate::resource::cache::{Cached, Change, controller_of};
@@ -229,8 +229,8 @@ fn bounds(spec: &DeploymentSpec, replicas: i32) -> (i32, i32) {
     let unavailable = rolling.and_then(|r| r.max_unavailable.as_ref());
     // Kubernetes' default.
     let quarter = IntOrString::String("25%".into());
-    let surge = share(surge.unwrap_or(&quarter), replicas, true);
-    let unavailable = share(unavailable.unwrap_or(&quarter), replicas, false);
+    let surge = resolve_int_or_percent(surge.unwrap_or(&quarter), replicas, true);
+    let unavailable = resolve_int_or_percent(unavailable.unwrap_or(&quarter), replicas, false);
     if surge == 0 && unavailable == 0 {
         return (0, 1.min(replicas));
     }

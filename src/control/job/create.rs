@@ -69,7 +69,7 @@ impl JobSync<'_> {
             if control.is_full() {
                 return;
             }
-            let pod = control.generated(self.cache, Some(&self.spec.template));
+            let pod = control.pod_with_generated_name(self.cache, Some(&self.spec.template));
             control.create(with_tracking_finalizer(pod), outcome);
         }
     }
@@ -149,7 +149,7 @@ impl JobSync<'_> {
     ) -> Value {
         let host = format!("{}-{index}", self.key.name);
         let prefix = format!("{host}-");
-        let name = control.free_name(self.cache, &prefix);
+        let name = control.unused_name(self.cache, &prefix);
         let mut pod = with_tracking_finalizer(control.pod(Some(&self.spec.template), &name));
         let metadata = &mut pod["metadata"];
         metadata["generateName"] = prefix.into();

@@ -24,7 +24,7 @@ use serde_json::{Value, json};
 use super::claim::{Claimed, ControllerRefManager, adopters, is_orphan, managers};
 use super::kinds::has_finalizer;
 use super::patches::omit_zero;
-use super::pod_control::{BURST_PODS_MAX, Maker, PodControl, is_ending};
+use super::pod_control::{BURST_PODS_MAX, Workload, PodControl, is_namespace_terminating};
 use super::{Adopters, Controller, Level, Outcome, ReconcileError};
 use crate::resource::cache::pods::{is_active, is_ready, is_terminated, is_terminating};
 use crate::resource::cache::{Cached, Change};
@@ -33,7 +33,7 @@ use crate::resource::{Cache, Deletion, ObjectKey, PatchType, Request, ResourceNa
 use tally::Tally;
 
 const COMPONENT: &str = "job-controller";
-const MAKER: Maker = Maker {
+const MAKER: Workload = Workload {
     writer: WRITER,
     component: COMPONENT,
     api_version: "batch/v1",
@@ -107,7 +107,7 @@ impl Controller for Jobs {
             now,
         };
         let mut control = PodControl::new(MAKER, key, &job.metadata, now, entropy);
-        if job.metadata.deletion_timestamp.is_some() || is_ending(cache, &key.namespace) {
+        if job.metadata.deletion_timestamp.is_some() || is_namespace_terminating(cache, &key.namespace) {
             job_sync.release_all(&mut outcome);
         } else if let Some(finished) = job_sync.condition("Complete").or(job_sync.condition("Failed")) {
             job_sync.clean_up(finished, &mut control, &mut outcome);

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use jiff::Timestamp;
 
-use super::{Attempts, Fleet, Member, Order, Orders, PAUSE_MIN, Power, is_cordoned_by_hand};
+use super::{Attempts, Fleet, Member, Order, Orders, BACKOFF_MIN, Power, is_cordoned_by_hand};
 
 impl Fleet {
     /// Repeats the order for each scale set's next overdue machine, with the same back-off as for other machines.
@@ -15,22 +15,22 @@ impl Fleet {
         now: Timestamp,
         orders: &mut Orders,
     ) {
-        let mut asked = BTreeSet::new();
+        let mut seen_sets = BTreeSet::new();
         let awaited = pool.iter().filter_map(|(machine, _)| {
-            let set = machine.set_to_hurry()?;
-            asked.insert(set).then_some(*machine)
+            let set = machine.set_to_retry()?;
+            seen_sets.insert(set).then_some(*machine)
         });
         for machine in awaited {
-            let first = Attempts {
+            let first_attempt = Attempts {
                 last: now,
-                next: now + PAUSE_MIN,
+                next: now + BACKOFF_MIN,
                 failures: 0,
                 may_succeed: true,
                 no_capacity: false,
             };
-            let attempts = self.attempts.entry(machine.id.clone()).or_insert(first);
+            let attempts = self.attempts.entry(machine.id.clone()).or_insert(first_attempt);
             if attempts.next <= now {
-                attempts.next = now + PAUSE_MIN;
+                attempts.next = now + BACKOFF_MIN;
                 orders.machines.push(Order::Start(machine.clone()));
             }
         }

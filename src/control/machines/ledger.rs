@@ -110,33 +110,33 @@ impl Ledger {
         stopped: &BTreeSet<String>,
         now: Timestamp,
     ) {
-        let passed = now.duration_since(self.until);
-        let is_continued = self.until != Timestamp::default() && passed <= GAP_MAX;
-        let seconds = if is_continued && passed.is_positive() {
-            passed.as_secs_f64()
+        let elapsed = now.duration_since(self.until);
+        let is_continued = self.until != Timestamp::default() && elapsed <= GAP_MAX;
+        let seconds = if is_continued && elapsed.is_positive() {
+            elapsed.as_secs_f64()
         } else {
             0.0
         };
         let month = month_of(now);
         if month != self.month {
-            let before = (!self.month.is_empty()).then(|| self.cost());
+            let last_month_cost = (!self.month.is_empty()).then(|| self.cost());
             *self = Self {
                 month,
-                last_month: before,
+                last_month: last_month_cost,
                 on: std::mem::take(&mut self.on),
                 ..Self::default()
             };
         }
         self.until = now;
         self.budget = options.budget;
-        let on = machines.iter().filter(|machine| {
+        let running = machines.iter().filter(|machine| {
             machine.power == Power::On && options.pools.contains_key(&machine.pool)
         });
         for line in self.sizes.values_mut() {
             line.running = 0;
         }
         let mut ids = BTreeSet::new();
-        for machine in on {
+        for machine in running {
             let line = self.sizes.entry(machine.size.clone()).or_default();
             line.price = options.price(&machine.size);
             line.running += 1;
@@ -144,8 +144,8 @@ impl Ledger {
             line.cost += seconds / 3_600.0 * line.price;
             ids.insert(machine.id.clone());
         }
-        let lost = self.on.difference(&ids);
-        self.evictions += lost.filter(|id| !stopped.contains(*id)).count() as u64;
+        let no_longer_running = self.on.difference(&ids);
+        self.evictions += no_longer_running.filter(|id| !stopped.contains(*id)).count() as u64;
         self.interrupted_pod_minutes += interrupted as f64 * seconds / 60.0;
         self.on = ids;
     }

@@ -16,7 +16,7 @@ use crate::resource::{Cache, ObjectKey};
 const PODS_MAX_DEFAULT: u64 = 110;
 /// Parts of the scheduler's messages that name problems which another machine can solve. Other problems, such as a
 /// selector that no node matches, would remain.
-const REMEDIED: [&str; 7] = [
+const CAPACITY_PROBLEMS: [&str; 7] = [
     "Insufficient ",
     "Too many pods",
     "node.kubernetes.io/not-ready",
@@ -27,27 +27,27 @@ const REMEDIED: [&str; 7] = [
 ];
 
 /// Whether a pod has no node, and a further machine may help it.
-pub fn waits_for_room(pod: &Pod) -> bool {
-    let scheduled = condition(pod, "PodScheduled").filter(|one| one.status == "False");
-    let why = scheduled.and_then(|one| one.message.as_deref());
-    let remedied = |why: &str| REMEDIED.iter().any(|part| why.contains(part));
-    node_name(pod).is_none() && is_active(pod) && why.is_some_and(remedied)
+pub fn waits_for_capacity(pod: &Pod) -> bool {
+    let scheduled = condition(pod, "PodScheduled").filter(|condition| condition.status == "False");
+    let why = scheduled.and_then(|condition| condition.message.as_deref());
+    let is_capacity_problem = |why: &str| CAPACITY_PROBLEMS.iter().any(|part| why.contains(part));
+    node_name(pod).is_none() && is_active(pod) && why.is_some_and(is_capacity_problem)
 }
 
 /// What the waiting pods request.
-pub(super) struct Waiting(Vec<Requests>);
+pub(super) struct PendingRequests(Vec<Requests>);
 
-impl Waiting {
+impl PendingRequests {
     pub(super) fn of(cache: &Cache, pending: &BTreeSet<ObjectKey>) -> Self {
         let pods = pending.iter().filter_map(|key| cache.get::<Pod>(key));
-        let pods = pods.filter(|pod| waits_for_room(pod));
+        let pods = pods.filter(|pod| waits_for_capacity(pod));
         Self(pods.filter_map(|pod| requests(pod).ok()).collect())
     }
 
-    /// How many more machines of a pool the pods need, at most `room`. Pods that fit there are not counted for the next
+    /// How many more machines of a pool the pods need, at most `limit`. Pods that fit there are not counted for the next
     /// pool. If no machine of the pool has ever joined, only one is started first.
-    pub(super) fn machines(&mut self, pool: &[Member<'_>], room: usize) -> usize {
-        if self.0.is_empty() || room == 0 {
+    pub(super) fn machines_needed(&mut self, pool: &[Member<'_>], limit: usize) -> usize {
+        if self.0.is_empty() || limit == 0 {
             return 0;
         }
         let nodes = pool.iter().filter_map(|(_, node)| *node);
@@ -56,16 +56,16 @@ impl Waiting {
             self.0.clear();
             return 1;
         };
-        let fits = |one: &Requests| one.cpu_millis <= cpu && one.memory_bytes <= memory;
-        let (here, elsewhere): (Vec<_>, _) = self.0.drain(..).partition(fits);
-        self.0 = elsewhere;
+        let fits = |request: &Requests| request.cpu_millis <= cpu && request.memory_bytes <= memory;
+        let (fitting, too_large): (Vec<_>, _) = self.0.drain(..).partition(fits);
+        self.0 = too_large;
         let sum =
-            |of: fn(&Requests) -> u64| here.iter().map(|one| u128::from(of(one))).sum::<u128>();
-        let share = |used: u128, each: u64| used.div_ceil(u128::from(each.max(1)));
-        let machines = share(sum(|one| one.cpu_millis), cpu)
-            .max(share(sum(|one| one.memory_bytes), memory))
-            .max(share(here.len() as u128, pods));
-        usize::try_from(machines).unwrap_or(usize::MAX).min(room)
+            |amount_of: fn(&Requests) -> u64| fitting.iter().map(|request| u128::from(amount_of(request))).sum::<u128>();
+        let machines_for = |used: u128, per_machine: u64| used.div_ceil(u128::from(per_machine.max(1)));
+        let machines = machines_for(sum(|request| request.cpu_millis), cpu)
+            .max(machines_for(sum(|request| request.memory_bytes), memory))
+            .max(machines_for(fitting.len() as u128, pods));
+        usize::try_from(machines).unwrap_or(usize::MAX).min(limit)
     }
 }
 

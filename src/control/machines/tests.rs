@@ -1,4 +1,4 @@
-//! A cluster whose machines come and go: wake-ups, pauses, budgets, pools that grow and shrink, and the ledger.
+//! A cluster whose machines come and go: restarts, back-off, budgets, pools that grow and shrink, and the ledger.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use crate::resource::Verb;
 use crate::store::{Operation, Store};
 
 /// A cluster, its cloud, and the leader that watches both.
-struct Stage {
+struct Fixture {
     world: World,
     machines: Vec<Machine>,
     fleet: Fleet,
@@ -20,7 +20,7 @@ struct Stage {
 }
 
 /// A pool of three machines that run, `main`, and one of four that are off, `batch`.
-fn stage(pools: &[(&str, usize, usize)]) -> Stage {
+fn fixture(pools: &[(&str, usize, usize)]) -> Fixture {
     let machine = |pool: &str, number: usize, power| Machine {
         id: format!("cloud://{pool}{number}"),
         name: format!("{pool}{number}"),
@@ -31,15 +31,15 @@ fn stage(pools: &[(&str, usize, usize)]) -> Stage {
     };
     let main = (1..=3).map(|number| machine("main", number, Power::On));
     let batch = (1..=4).map(|number| machine("batch", number, Power::Off));
-    let wishes = pools
+    let sizes = pools
         .iter()
-        .map(|&(name, least, most)| (name.to_owned(), Wish { least, most }));
-    let mut stage = Stage {
+        .map(|&(name, min, max)| (name.to_owned(), PoolSize { min, max }));
+    let mut fixture = Fixture {
         world: World::new(),
         machines: main.chain(batch).collect(),
         fleet: Fleet::default(),
         options: MachineOptions {
-            pools: wishes.collect(),
+            pools: sizes.collect(),
             prices: BTreeMap::from([("small".to_owned(), 2.0)]),
             budget: None,
             idle: Duration::from_secs(600),
@@ -47,25 +47,25 @@ fn stage(pools: &[(&str, usize, usize)]) -> Stage {
         voters: BTreeSet::new(),
         spent: 0.0,
     };
-    stage
+    fixture
         .world
         .create("namespaces", json!({"metadata": {"name": NAMESPACE}}));
     for name in ["main1", "main2", "main3"] {
-        stage.join(name);
+        fixture.join(name);
     }
-    stage
+    fixture
 }
 
-impl Stage {
+impl Fixture {
     /// The machine's node is ready, with two CPUs.
     fn join(&mut self, name: &str) {
         let annotations = json!({ INCARNATION: "0a" });
         let node = json!({"metadata": {"name": name, "annotations": annotations}, "spec": {}});
         self.world.create("nodes", node);
-        self.ready(name, true);
+        self.set_ready(name, true);
     }
 
-    fn ready(&mut self, name: &str, ready: bool) {
+    fn set_ready(&mut self, name: &str, ready: bool) {
         let status = if ready { "True" } else { "Unknown" };
         let since = self.world.now.to_string();
         let condition = json!({"type": "Ready", "status": status, "lastTransitionTime": since});
@@ -78,7 +78,7 @@ impl Stage {
     }
 
     /// A pod that has no node, for this reason.
-    fn pend(&mut self, name: &str, cpu: &str, why: &str) {
+    fn add_pending_pod(&mut self, name: &str, cpu: &str, why: &str) {
         let requests = json!({"requests": {"cpu": cpu}});
         let container = json!({"name": "c", "image": "i", "resources": requests});
         let pod = json!({"metadata": {"name": name, "namespace": "default"}, "spec": {"containers": [container]}});
@@ -88,7 +88,7 @@ impl Stage {
         self.world.merge(&format!("pods/default/{name}"), status);
     }
 
-    fn power(&mut self, name: &str, power: Power) {
+    fn set_power(&mut self, name: &str, power: Power) {
         let mut machines = self.machines.iter_mut();
         let machine = machines.find(|machine| machine.name == name);
         machine.unwrap().power = power;
@@ -96,14 +96,14 @@ impl Stage {
 
     /// Runs one check of the leader. Returns the names of machines with `+` or `-`, and the reasons of Events. Starts
     /// succeed at once if the cloud has capacity.
-    fn look(&mut self, room: bool) -> Vec<String> {
+    fn reconcile(&mut self, has_capacity: bool) -> Vec<String> {
         let (machines, voters) = (self.machines.clone(), self.voters.clone());
         let pods = self.world.pods().into_iter();
         let pending =
             pods.filter(|(_, pod)| crate::resource::cache::pods::node_name(pod).is_none());
         let pending = pending.map(|(key, _)| key).collect();
         let cache = self.world.cache.clone();
-        let sight = Sight {
+        let snapshot = FleetSnapshot {
             cache: &cache,
             machines: &machines,
             pending: &pending,
@@ -111,37 +111,37 @@ impl Stage {
             now: self.world.now,
         };
         let entropy = &mut self.world.entropy;
-        let orders = self.fleet.look(&self.options, sight, self.spent, entropy);
+        let orders = self.fleet.reconcile(&self.options, snapshot, self.spent, entropy);
         let mut writes = orders.writes;
-        let mut done = Vec::new();
+        let mut actions = Vec::new();
         for order in orders.machines {
             match order {
                 Order::Start(machine) => {
-                    let started = if room {
+                    let started = if has_capacity {
                         Started::Yes
                     } else {
                         Started::NoCapacity("sold out".to_owned())
                     };
                     let entropy = &mut self.world.entropy;
-                    writes.extend(self.fleet.on_started(&machine, &started, sight, entropy));
-                    done.push(format!("+{}", machine.name));
-                    if room && machine.power != Power::Awaited {
-                        self.power(&machine.name, Power::On);
+                    writes.extend(self.fleet.on_started(&machine, &started, snapshot, entropy));
+                    actions.push(format!("+{}", machine.name));
+                    if has_capacity && machine.power != Power::Awaited {
+                        self.set_power(&machine.name, Power::On);
                     }
                 }
                 Order::Stop(machine) => {
-                    done.push(format!("-{}", machine.name));
-                    self.power(&machine.name, Power::Off);
+                    actions.push(format!("-{}", machine.name));
+                    self.set_power(&machine.name, Power::Off);
                 }
             }
         }
         for write in writes {
             if let Verb::Create(event) = &write.verb {
-                done.extend(event["reason"].as_str().map(str::to_owned));
+                actions.extend(event["reason"].as_str().map(str::to_owned));
             }
             self.world.submit(&write);
         }
-        done
+        actions
     }
 
     fn pass(&mut self, seconds: u64) {
@@ -150,266 +150,266 @@ impl Stage {
 }
 
 #[test]
-fn taken_machine_is_started_again_with_growing_pauses() {
-    let mut stage = stage(&[("main", 3, 3)]);
-    assert_eq!(stage.look(true), [""; 0], "all run");
-    stage.power("main2", Power::Between);
-    stage.ready("main2", false);
-    assert_eq!(stage.look(false), [""; 0], "it is still stopping");
-    stage.power("main2", Power::Off);
-    let mut pauses = Vec::new();
-    let mut since = stage.world.now;
+fn an_evicted_machine_is_restarted_with_growing_back_off() {
+    let mut fixture = fixture(&[("main", 3, 3)]);
+    assert_eq!(fixture.reconcile(true), [""; 0], "all machines run");
+    fixture.set_power("main2", Power::Stopping);
+    fixture.set_ready("main2", false);
+    assert_eq!(fixture.reconcile(false), [""; 0], "main2 is still stopping");
+    fixture.set_power("main2", Power::Off);
+    let mut delays = Vec::new();
+    let mut since = fixture.world.now;
     for _ in 0..480 {
-        if stage.look(false).contains(&"+main2".to_owned()) {
-            let now = stage.world.now;
-            pauses.push(now.duration_since(since).as_secs());
+        if fixture.reconcile(false).contains(&"+main2".to_owned()) {
+            let now = fixture.world.now;
+            delays.push(now.duration_since(since).as_secs());
             since = now;
         }
-        stage.pass(30);
+        fixture.pass(30);
     }
-    assert!(pauses[0] == 0 && pauses[1] <= 90, "{pauses:?}");
+    assert!(delays[0] == 0 && delays[1] <= 90, "{delays:?}");
     assert!(
-        pauses.windows(2).all(|pair| pair[0] <= pair[1] * 2),
-        "{pauses:?}"
+        delays.windows(2).all(|pair| pair[0] <= pair[1] * 2),
+        "{delays:?}"
     );
     assert!(
-        pauses.len() < 36 && pauses.iter().all(|pause| *pause <= 780),
-        "{pauses:?}"
+        delays.len() < 36 && delays.iter().all(|delay| *delay <= 780),
+        "{delays:?}"
     );
-    stage.pass(4_500);
-    assert_eq!(stage.look(true), ["+main2", "MachineStarting"]);
-    assert_eq!(stage.look(true), [""; 0]);
+    fixture.pass(4_500);
+    assert_eq!(fixture.reconcile(true), ["+main2", "MachineStarting"]);
+    assert_eq!(fixture.reconcile(true), [""; 0]);
 }
 
 #[test]
 fn a_machine_that_was_cordoned_by_hand_stays_off() {
-    let mut stage = stage(&[("main", 3, 3)]);
-    stage
+    let mut fixture = fixture(&[("main", 3, 3)]);
+    fixture
         .world
         .patch("nodes//main1", json!({"spec": {"unschedulable": true}}));
-    stage.power("main1", Power::Off);
-    assert_eq!(stage.look(true), ["PoolWaits"]);
-    assert_eq!(stage.look(true), [""; 0], "said once");
-    let own = json!({"metadata": {"annotations": {CORDONED: "true"}}});
-    stage.world.patch("nodes//main1", own);
-    assert_eq!(stage.look(true), ["+main1", "MachineStarting"]);
+    fixture.set_power("main1", Power::Off);
+    assert_eq!(fixture.reconcile(true), ["PoolWaits"]);
+    assert_eq!(fixture.reconcile(true), [""; 0], "the Event is not repeated");
+    let own_cordon = json!({"metadata": {"annotations": {CORDONED: "true"}}});
+    fixture.world.patch("nodes//main1", own_cordon);
+    assert_eq!(fixture.reconcile(true), ["+main1", "MachineStarting"]);
 }
 
 #[test]
 fn nothing_is_started_beyond_the_budget() {
-    let mut stage = stage(&[("main", 3, 3)]);
-    stage.options.budget = Some(5_000.0);
-    stage.spent = 5_000.0;
-    stage.power("main1", Power::Off);
-    assert_eq!(stage.look(true), ["PoolWaits"]);
-    stage.spent = 0.0;
-    assert_eq!(stage.look(true), ["+main1", "MachineStarting"]);
+    let mut fixture = fixture(&[("main", 3, 3)]);
+    fixture.options.budget = Some(5_000.0);
+    fixture.spent = 5_000.0;
+    fixture.set_power("main1", Power::Off);
+    assert_eq!(fixture.reconcile(true), ["PoolWaits"]);
+    fixture.spent = 0.0;
+    assert_eq!(fixture.reconcile(true), ["+main1", "MachineStarting"]);
 }
 
 #[test]
-fn waiting_pods_start_machines_and_idle_ones_go() {
-    let mut stage = stage(&[("batch", 0, 4)]);
+fn pending_pods_start_machines_and_idle_machines_are_stopped() {
+    let mut fixture = fixture(&[("batch", 0, 4)]);
     let why = "0/3 nodes are available: 3 Insufficient cpu.";
     let other = "0/3 nodes are available: 3 node(s) didn't match Pod's node affinity/selector.";
-    stage.pend("lost", "1", other);
-    assert_eq!(stage.look(true), [""; 0], "a machine would not help it");
+    fixture.add_pending_pod("lost", "1", other);
+    assert_eq!(fixture.reconcile(true), [""; 0], "a machine would not help this pod");
     for pod in ["a", "b", "c", "d", "e"] {
-        stage.pend(pod, "1", why);
+        fixture.add_pending_pod(pod, "1", why);
     }
     // No machine of this size has been seen yet, so only one is tried.
-    assert_eq!(stage.look(true), ["+batch1", "MachineStarting"]);
-    assert_eq!(stage.look(true), [""; 0], "it has not joined yet");
-    stage.join("batch1");
-    let started = stage.look(true);
+    assert_eq!(fixture.reconcile(true), ["+batch1", "MachineStarting"]);
+    assert_eq!(fixture.reconcile(true), [""; 0], "batch1 has not joined yet");
+    fixture.join("batch1");
+    let started = fixture.reconcile(true);
     assert_eq!(started.len(), 6, "three more for five pods: {started:?}");
     for name in ["batch2", "batch3", "batch4"] {
-        stage.join(name);
+        fixture.join(name);
     }
     for (pod, node) in [("a", 1), ("b", 1), ("c", 2), ("d", 2), ("e", 3)] {
-        stage.world.run_pod(pod, &format!("batch{node}"));
+        fixture.world.run_pod(pod, &format!("batch{node}"));
     }
-    assert_eq!(stage.look(true), [""; 0]);
-    stage.pass(599);
-    assert_eq!(stage.look(true), [""; 0]);
-    stage.pass(1);
-    assert_eq!(stage.look(true), [""; 0], "batch4 is told first");
-    let has_notice = |stage: &Stage, name: &str| {
-        let node = stage.world.get(&format!("nodes//{name}")).unwrap();
+    assert_eq!(fixture.reconcile(true), [""; 0]);
+    fixture.pass(599);
+    assert_eq!(fixture.reconcile(true), [""; 0]);
+    fixture.pass(1);
+    assert_eq!(fixture.reconcile(true), [""; 0], "batch4 gets a notice first");
+    let has_notice = |fixture: &Fixture, name: &str| {
+        let node = fixture.world.get(&format!("nodes//{name}")).unwrap();
         node["metadata"]["annotations"][EVICTION] != Value::Null
     };
-    assert!(has_notice(&stage, "batch4") && !has_notice(&stage, "batch3"));
-    stage.pass(30);
-    stage.voters.insert("batch4".to_owned());
-    assert_eq!(stage.look(true), [""; 0], "it still votes");
-    stage.voters.clear();
-    assert_eq!(stage.look(true), ["-batch4"]);
+    assert!(has_notice(&fixture, "batch4") && !has_notice(&fixture, "batch3"));
+    fixture.pass(30);
+    fixture.voters.insert("batch4".to_owned());
+    assert_eq!(fixture.reconcile(true), [""; 0], "batch4 still votes");
+    fixture.voters.clear();
+    assert_eq!(fixture.reconcile(true), ["-batch4"]);
     for pod in ["a", "b", "c", "d", "e"] {
-        stage.world.remove(&format!("pods/default/{pod}"));
+        fixture.world.remove(&format!("pods/default/{pod}"));
     }
-    assert_eq!(stage.look(true), [""; 0]);
-    stage.pass(600);
-    stage.look(true);
-    stage.pass(30);
-    assert_eq!(stage.look(true), ["-batch1", "-batch2", "-batch3"]);
+    assert_eq!(fixture.reconcile(true), [""; 0]);
+    fixture.pass(600);
+    fixture.reconcile(true);
+    fixture.pass(30);
+    assert_eq!(fixture.reconcile(true), ["-batch1", "-batch2", "-batch3"]);
 }
 
 #[test]
 fn a_start_counts_before_the_cloud_shows_it() {
-    let mut stage = stage(&[("batch", 1, 1)]);
-    assert_eq!(stage.look(true), ["+batch1", "MachineStarting"]);
-    stage.power("batch1", Power::Off);
-    stage.pass(30);
-    assert_eq!(stage.look(true), [""; 0], "a second one would be too many");
-    stage.pass(120);
-    assert_eq!(stage.look(true).len(), 2, "nothing came of it");
+    let mut fixture = fixture(&[("batch", 1, 1)]);
+    assert_eq!(fixture.reconcile(true), ["+batch1", "MachineStarting"]);
+    fixture.set_power("batch1", Power::Off);
+    fixture.pass(30);
+    assert_eq!(fixture.reconcile(true), [""; 0], "a second one would be too many");
+    fixture.pass(120);
+    assert_eq!(fixture.reconcile(true).len(), 2, "the start is retried");
 }
 
 /// The pool `batch` as a scale set without machines, and a pod that needs one.
-fn scale_set() -> Stage {
-    let mut stage = stage(&[("main", 3, 3), ("batch", 0, 4)]);
+fn scale_set() -> Fixture {
+    let mut fixture = fixture(&[("main", 3, 3), ("batch", 0, 4)]);
     for name in ["batch1", "batch2", "batch3", "batch4"] {
-        stage.power(name, Power::Place);
+        fixture.set_power(name, Power::Placeholder);
     }
-    let batch = stage.machines.iter_mut().filter(|one| one.pool == "batch");
+    let batch = fixture.machines.iter_mut().filter(|one| one.pool == "batch");
     batch.for_each(|machine| machine.set = Some("batch".to_owned()));
-    assert_eq!(stage.look(true), [""; 0]);
-    stage.pend("a", "1", "0/3 nodes are available: 3 Insufficient cpu.");
-    stage
+    assert_eq!(fixture.reconcile(true), [""; 0]);
+    fixture.add_pending_pod("a", "1", "0/3 nodes are available: 3 Insufficient cpu.");
+    fixture
 }
 
 #[test]
 fn a_scale_set_gets_as_many_machines_as_pods_need_also_while_it_waits_for_room() {
-    let mut stage = scale_set();
-    assert_eq!(stage.look(true), ["+batch1", "MachineStarting"]);
+    let mut fixture = scale_set();
+    assert_eq!(fixture.reconcile(true), ["+batch1", "MachineStarting"]);
     // The set has accepted it, and there is no machine for an hour.
-    stage.power("batch1", Power::Awaited);
-    assert_eq!(stage.look(true), [""; 0], "it makes it now");
+    fixture.set_power("batch1", Power::Awaited);
+    assert_eq!(fixture.reconcile(true), [""; 0], "the set is creating the machine");
     let mut actions = Vec::new();
     for _ in 0..120 {
-        stage.pass(30);
-        let done = stage.look(false);
-        assert!(!done.contains(&"+batch2".to_owned()), "too many: {done:?}");
-        actions.extend(done);
+        fixture.pass(30);
+        let new_actions = fixture.reconcile(false);
+        assert!(!new_actions.contains(&"+batch2".to_owned()), "too many: {new_actions:?}");
+        actions.extend(new_actions);
     }
     let count = actions.iter().filter(|one| *one == "NoCapacity").count();
     assert!(
         (7..=11).contains(&count),
-        "with growing pauses: {actions:?}"
+        "the back-off grows: {actions:?}"
     );
     // The cloud has capacity again, but no Event is written before the machine exists.
-    stage.pass(4_500);
-    assert_eq!(stage.look(true), ["+batch1"]);
+    fixture.pass(4_500);
+    assert_eq!(fixture.reconcile(true), ["+batch1"]);
     // The machine is finally created, with a new id.
-    stage.machines.retain(|machine| machine.name != "batch1");
-    stage.power("batch2", Power::On);
-    assert_eq!(stage.look(true), [""; 0], "it has not joined yet");
-    stage.pass(310);
-    assert_eq!(stage.look(true).len(), 2, "it never joined");
+    fixture.machines.retain(|machine| machine.name != "batch1");
+    fixture.set_power("batch2", Power::On);
+    assert_eq!(fixture.reconcile(true), [""; 0], "batch2 has not joined yet");
+    fixture.pass(310);
+    assert_eq!(fixture.reconcile(true).len(), 2, "batch2 never joined");
 }
 
 #[test]
 fn a_scale_set_without_room_is_not_asked_for_ever_more_machines() {
-    let mut stage = scale_set();
+    let mut fixture = scale_set();
     // Azure keeps a machine that it could not make.
-    stage.power("batch1", Power::Off);
-    assert_eq!(stage.look(false), ["+batch1", "NoCapacity"]);
+    fixture.set_power("batch1", Power::Off);
+    assert_eq!(fixture.reconcile(false), ["+batch1", "NoCapacity"]);
     for _ in 0..120 {
-        stage.pass(30);
-        let done = stage.look(false);
-        let others = done
+        fixture.pass(30);
+        let actions = fixture.reconcile(false);
+        let starts_another = actions
             .iter()
             .any(|one| one.starts_with("+batch") && one != "+batch1");
-        assert!(!others, "{done:?}");
+        assert!(!starts_another, "{actions:?}");
     }
 }
 
 #[test]
 fn a_machine_that_two_nodes_claim_is_not_stopped() {
-    let mut stage = stage(&[("main", 0, 3)]);
-    stage.join("liar");
+    let mut fixture = fixture(&[("main", 0, 3)]);
+    fixture.join("liar");
     let claim = json!({"status": {"nodeInfo": {"machineID": "cloud://main1"}}});
-    stage.world.merge("nodes//liar", claim);
-    stage.look(true);
-    stage.pass(600);
-    stage.look(true);
-    stage.pass(30);
-    assert_eq!(stage.look(true), ["-main2", "-main3"]);
+    fixture.world.merge("nodes//liar", claim);
+    fixture.reconcile(true);
+    fixture.pass(600);
+    fixture.reconcile(true);
+    fixture.pass(30);
+    assert_eq!(fixture.reconcile(true), ["-main2", "-main3"]);
 }
 
 #[test]
 fn a_pod_that_fits_no_machine_starts_none() {
-    let mut stage = stage(&[("batch", 0, 4)]);
-    stage.join("batch1");
-    stage.pend("huge", "64", "0/3 nodes are available: 3 Insufficient cpu.");
-    assert_eq!(stage.look(true), [""; 0]);
+    let mut fixture = fixture(&[("batch", 0, 4)]);
+    fixture.join("batch1");
+    fixture.add_pending_pod("huge", "64", "0/3 nodes are available: 3 Insufficient cpu.");
+    assert_eq!(fixture.reconcile(true), [""; 0]);
 }
 
 #[test]
-fn the_node_of_a_deleted_machine_goes() {
-    let mut stage = stage(&[]);
-    stage.ready("main1", false);
-    let silent = |stage: &Stage| silent_nodes(&stage.world.cache, stage.world.now);
-    assert_eq!(silent(&stage), []);
-    stage.pass(120);
+fn the_node_of_a_deleted_machine_is_deleted() {
+    let mut fixture = fixture(&[]);
+    fixture.set_ready("main1", false);
+    let unready = |fixture: &Fixture| unready_nodes(&fixture.world.cache, fixture.world.now);
+    assert_eq!(unready(&fixture), []);
+    fixture.pass(120);
     let ids = ("cloud://main1".to_owned(), "b".to_owned());
     let key = ObjectKey::new("", "main1");
-    assert_eq!(silent(&stage), [(key.clone(), ids.0, ids.1)]);
-    let (cache, now) = (stage.world.cache.clone(), stage.world.now);
-    for write in bury(&cache, &key, now, &mut stage.world.entropy) {
-        stage.world.submit(&write);
+    assert_eq!(unready(&fixture), [(key.clone(), ids.0, ids.1)]);
+    let (cache, now) = (fixture.world.cache.clone(), fixture.world.now);
+    for write in delete_node(&cache, &key, now, &mut fixture.world.entropy) {
+        fixture.world.submit(&write);
     }
-    assert_eq!(stage.world.get("nodes//main1"), None);
-    let alive = bury(
+    assert_eq!(fixture.world.get("nodes//main1"), None);
+    let writes = delete_node(
         &cache,
         &ObjectKey::new("", "main2"),
         now,
-        &mut stage.world.entropy,
+        &mut fixture.world.entropy,
     );
-    assert_eq!(alive, [], "it is ready");
+    assert_eq!(writes, [], "a ready Node is not deleted");
 }
 
 #[test]
 fn the_ledger_counts_hours_evictions_and_months_over_a_change_of_leaders() {
-    let mut stage = stage(&[("main", 3, 3)]);
-    stage.world.now = "2026-12-31T22:00:00Z".parse().unwrap();
+    let mut fixture = fixture(&[("main", 3, 3)]);
+    fixture.world.now = "2026-12-31T22:00:00Z".parse().unwrap();
     let mut stopped = BTreeSet::new();
-    let add = |stage: &mut Stage, interrupted, stopped: &BTreeSet<String>| {
-        let mut ledger = Ledger::read(&stage.world.cache);
-        let now = stage.world.now;
-        ledger.add(&stage.options, &stage.machines, interrupted, stopped, now);
-        let write = ledger.write(&stage.world.cache);
-        stage.world.submit(&write);
+    let add = |fixture: &mut Fixture, interrupted, stopped: &BTreeSet<String>| {
+        let mut ledger = Ledger::read(&fixture.world.cache);
+        let now = fixture.world.now;
+        ledger.add(&fixture.options, &fixture.machines, interrupted, stopped, now);
+        let write = ledger.write(&fixture.world.cache);
+        fixture.world.submit(&write);
         ledger
     };
-    assert!(add(&mut stage, 0, &stopped).cost() < 1e-9);
-    stage.pass(1_800);
-    let ledger = add(&mut stage, 4, &stopped);
+    assert!(add(&mut fixture, 0, &stopped).cost() < 1e-9);
+    fixture.pass(1_800);
+    let ledger = add(&mut fixture, 4, &stopped);
     // Three machines for half an hour at 2 an hour.
     assert!((ledger.cost() - 3.0).abs() < 1e-9, "{ledger:?}");
     assert!((ledger.interrupted_pod_minutes - 120.0).abs() < 1e-9);
-    stage.power("main1", Power::Off);
-    stage.power("main2", Power::Off);
+    fixture.set_power("main1", Power::Off);
+    fixture.set_power("main2", Power::Off);
     stopped.insert("cloud://main2".to_owned());
-    stage.pass(1_800);
-    let ledger = add(&mut stage, 0, &stopped);
+    fixture.pass(1_800);
+    let ledger = add(&mut fixture, 0, &stopped);
     assert_eq!(ledger.evictions, 1, "the other was stopped by the leader");
     assert!((ledger.cost() - 4.0).abs() < 1e-9, "{ledger:?}");
     let key = "configmaps/kube-system/kagero-machines";
-    let value = stage.world.get(key).unwrap().to_string().into();
+    let value = fixture.world.get(key).unwrap().to_string().into();
     let mut member = Store::new();
     let key = key.to_owned();
     member.begin_epoch(1, &[Operation::Put { key, value }]);
     let spent = |now| Ledger::spent(&member.view(), now);
-    assert!((spent(stage.world.now) - 4.0).abs() < 1e-9);
-    stage.pass(3_600);
-    assert!(spent(stage.world.now) < 1e-9, "it is the next month");
-    let ledger = add(&mut stage, 0, &stopped);
+    assert!((spent(fixture.world.now) - 4.0).abs() < 1e-9);
+    fixture.pass(3_600);
+    assert!(spent(fixture.world.now) < 1e-9, "the next month starts at zero");
+    let ledger = add(&mut fixture, 0, &stopped);
     assert_eq!((&*ledger.month, ledger.evictions), ("2027-01", 0));
     assert_eq!(ledger.last_month, Some(4.0));
-    stage.pass(7_200);
-    let ledger = add(&mut stage, 0, &stopped);
+    fixture.pass(7_200);
+    let ledger = add(&mut fixture, 0, &stopped);
     assert!(
         ledger.cost() <= 2.0 + 1e-9,
-        "nobody looked for two hours: {ledger:?}"
+        "two hours without a leader are not counted: {ledger:?}"
     );
 }

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::*;
 use crate::control::world::World;
 
-const AT: &str = "namespaces//shop";
+const NAMESPACE_KEY: &str = "namespaces//shop";
 
 /// A namespace with a pod, a Deployment and a ConfigMap that a finalizer holds, just deleted.
 fn world() -> World {
@@ -23,12 +23,12 @@ fn world() -> World {
     let mut held = meta("held");
     held["finalizers"] = json!(["example.com/hold"]);
     world.create("configmaps", json!({ "metadata": held }));
-    world.delete(AT, "Background");
+    world.delete(NAMESPACE_KEY, "Background");
     world
 }
 
 fn conditions(world: &World) -> Vec<(String, String)> {
-    let conditions = world.get(AT).unwrap()["status"]["conditions"].clone();
+    let conditions = world.get(NAMESPACE_KEY).unwrap()["status"]["conditions"].clone();
     let conditions = conditions.as_array().cloned().unwrap_or_default();
     let text = |value: &Value| value.as_str().unwrap().to_owned();
     let all = conditions.iter();
@@ -37,11 +37,11 @@ fn conditions(world: &World) -> Vec<(String, String)> {
 }
 
 #[test]
-fn object_held_by_a_finalizer_is_named_and_the_rest_goes() {
+fn object_held_by_a_finalizer_is_reported_and_the_others_are_deleted() {
     let mut world = world();
     world.settle(&[&NamespaceDeletion]);
     assert!(world.get("deployments.apps/shop/d").is_none());
-    assert_eq!(conditions(&world), [], "it may yet go by itself");
+    assert_eq!(conditions(&world), [], "nothing is reported before the delay");
     let outcome = NamespaceDeletion.reconcile(
         &world.cache,
         &ObjectKey::new("", "shop"),
@@ -60,7 +60,7 @@ fn object_held_by_a_finalizer_is_named_and_the_rest_goes() {
         conditions(&world),
         expected.map(|message| ("True".to_owned(), message.to_owned()))
     );
-    let phase = world.get(AT).unwrap()["status"]["phase"].clone();
+    let phase = world.get(NAMESPACE_KEY).unwrap()["status"]["phase"].clone();
     assert_eq!(phase, "Terminating");
 
     world.patch(
@@ -69,7 +69,7 @@ fn object_held_by_a_finalizer_is_named_and_the_rest_goes() {
     );
     world.end_pods();
     world.settle(&[&NamespaceDeletion]);
-    assert!(world.get(AT).is_none());
+    assert!(world.get(NAMESPACE_KEY).is_none());
 }
 
 #[test]
@@ -80,7 +80,7 @@ fn many_finalizers_are_counted_and_not_all_named() {
         let meta = json!({"name": format!("c{n}"), "namespace": "shop", "finalizers": [format!("example.com/f{n}")]});
         world.create("configmaps", json!({ "metadata": meta }));
     }
-    world.delete(AT, "Background");
+    world.delete(NAMESPACE_KEY, "Background");
     world.settle(&[&NamespaceDeletion]);
     world.pass(Duration::from_secs(3));
     world.settle(&[&NamespaceDeletion]);

@@ -18,9 +18,9 @@ use crate::resource::{Cache, Deletion, ObjectKey};
 const COMPONENT: &str = "taint-eviction-controller";
 /// Time from a node's transition to not ready until its pods are evicted. The transition follows 10 s of silence, so
 /// pods are replaced 15 s after the last heartbeat: time enough for a process to restart or for the network to recover.
-const EVICT_AFTER: Duration = Duration::from_secs(5);
+const EVICTION_DELAY: Duration = Duration::from_secs(5);
 /// While no node at all is ready, nothing is evicted; this is the pause until the next check.
-const HELD_BACK_RETRY: Duration = Duration::from_secs(5);
+const OUTAGE_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// Evicts pods that do not tolerate the node's NoExecute taints, or no longer do.
 ///
@@ -37,52 +37,52 @@ pub(super) fn evict(
     entropy: &mut dyn RngCore,
     outcome: &mut Outcome,
 ) {
-    let nobody_ready = || !cache.list::<Node>().any(|(_, n)| is_ready(n));
-    let held_back = !health.is_ready() && nobody_ready();
-    let is_ours = |taint: &Taint| matches!(taint.key.as_str(), NOT_READY | UNREACHABLE);
+    let is_no_node_ready = || !cache.list::<Node>().any(|(_, n)| is_ready(n));
+    let is_full_outage = !health.is_ready() && is_no_node_ready();
+    let is_health_taint = |taint: &Taint| matches!(taint.key.as_str(), NOT_READY | UNREACHABLE);
     // The node's condition decides, not this controller's own taints: an outdated taint must not evict pods, and a
     // taint that cannot be written must not prevent their replacement.
-    let own = health.taint.map(|key| own_taint(node, key));
-    let others = taints(node).iter().filter(|taint| !is_ours(taint));
-    for taint in others.chain(&own).filter(|t| t.effect == NO_EXECUTE) {
-        let ours = is_ours(taint);
-        if ours && held_back {
-            outcome.requeue_within(HELD_BACK_RETRY);
+    let current_health_taint = health.taint.map(|key| health_taint(node, key));
+    let other_taints = taints(node).iter().filter(|taint| !is_health_taint(taint));
+    for taint in other_taints.chain(&current_health_taint).filter(|t| t.effect == NO_EXECUTE) {
+        let is_for_health = is_health_taint(taint);
+        if is_for_health && is_full_outage {
+            outcome.requeue_within(OUTAGE_RETRY_DELAY);
             continue;
         }
         let added = taint.time_added.as_ref().map_or(now, |time| time.0);
-        let start = if ours {
+        let start = if is_for_health {
             health.since.unwrap_or(added)
         } else {
             added
         };
         let elapsed = Duration::try_from(now.duration_since(start)).unwrap_or_default();
-        let concerned = |pod: &Pod| !is_terminated(pod) || ours && waits_for_node(pod);
+        let is_affected = |pod: &Pod| !is_terminated(pod) || is_for_health && waits_for_node(pod);
         let pods = cache.pods_on(&key.name);
-        for (pod_key, pod) in pods.filter(|(_, pod)| concerned(pod)) {
+        for (pod_key, pod) in pods.filter(|(_, pod)| is_affected(pod)) {
             if outcome.is_full() {
                 return;
             }
-            match tolerated_for(pod, taint, ours) {
+            match tolerated_for(pod, taint, is_for_health) {
                 None => {}
                 Some(tolerated_for) if tolerated_for > elapsed => {
                     outcome.requeue_within(tolerated_for.saturating_sub(elapsed));
                 }
-                Some(_) => remove(pod_key, pod, ours, now, entropy, outcome),
+                Some(_) => delete_pod(pod_key, pod, is_for_health, now, entropy, outcome),
             }
         }
     }
 }
 
 /// The taint that a node has for its health, or will get.
-fn own_taint(node: &Node, key: &str) -> Taint {
-    let is_it = |taint: &&Taint| taint.key == key && taint.effect == NO_EXECUTE;
-    let new = || Taint {
+fn health_taint(node: &Node, key: &str) -> Taint {
+    let is_match = |taint: &&Taint| taint.key == key && taint.effect == NO_EXECUTE;
+    let new_taint = || Taint {
         key: key.to_owned(),
         effect: NO_EXECUTE.to_owned(),
         ..Taint::default()
     };
-    taints(node).iter().find(is_it).cloned().unwrap_or_else(new)
+    taints(node).iter().find(is_match).cloned().unwrap_or_else(new_taint)
 }
 
 /// Whether the pod stays until its node reports that it is completely removed. This applies to a unique pod that is
@@ -92,14 +92,14 @@ fn waits_for_node(pod: &Pod) -> bool {
 }
 
 /// How long the pod tolerates the taint; `None` for ever.
-fn tolerated_for(pod: &Pod, taint: &Taint, ours: bool) -> Option<Duration> {
+fn tolerated_for(pod: &Pod, taint: &Taint, is_for_health: bool) -> Option<Duration> {
     let seconds = |s: i64| Duration::from_secs(u64::try_from(s).unwrap_or_default());
-    let mut covering = tolerations(pod, taint).peekable();
-    if covering.peek().is_none() {
-        return Some(if ours { EVICT_AFTER } else { Duration::ZERO });
+    let mut matching = tolerations(pod, taint).peekable();
+    if matching.peek().is_none() {
+        return Some(if is_for_health { EVICTION_DELAY } else { Duration::ZERO });
     }
     // The shortest limit counts; a toleration without a limit does not change it (core/v1 `Toleration`).
-    covering
+    matching
         .filter_map(|t| t.toleration_seconds)
         .min()
         .map(seconds)
@@ -107,7 +107,7 @@ fn tolerated_for(pod: &Pod, taint: &Taint, ours: bool) -> Option<Duration> {
 
 /// Deletes a pod. On a node that is not ready, the pod gets no grace period, even if it is being deleted already,
 /// because no agent can confirm that it has ended. On other nodes it is deleted as a client would do it.
-fn remove(
+fn delete_pod(
     key: &ObjectKey,
     pod: &Pod,
     node_is_lost: bool,
@@ -116,8 +116,8 @@ fn remove(
     outcome: &mut Outcome,
 ) {
     // If the grace period is 0 already, a finalizer holds the pod, and deleting it again changes nothing.
-    let is_asked = pod.metadata.deletion_grace_period_seconds == Some(0);
-    if is_terminating(pod) && (is_asked || !node_is_lost) {
+    let is_force_deleted = pod.metadata.deletion_grace_period_seconds == Some(0);
+    if is_terminating(pod) && (is_force_deleted || !node_is_lost) {
         return;
     }
     let deletion = Deletion {

@@ -35,7 +35,7 @@ const WRITER: Writer = Writer {
 const NO_SCHEDULE: &str = "NoSchedule";
 const NO_EXECUTE: &str = "NoExecute";
 /// Reason of a pod's `Ready` condition if this controller set it to false.
-const MARK: &str = "NodeNotReady";
+const NOT_READY_REASON: &str = "NodeNotReady";
 
 /// The controller of nodes.
 #[derive(Debug, Default)]
@@ -58,14 +58,14 @@ impl Controller for NodeLifecycle {
         let key = pod.and_then(|pod| node_name(pod));
         let key = key.map(|node| ObjectKey::new("", node));
         // A pod may be marked as not ready after its node is already ready again.
-        let marked = pod.is_some_and(|pod| is_marked(pod));
-        let concerned = |node: &Node| {
-            marked
+        let is_pod_marked = pod.is_some_and(|pod| is_marked(pod));
+        let needs_reconcile = |node: &Node| {
+            is_pod_marked
                 || !Health::of(node).is_ready()
                 || nodes::eviction(node).is_some()
                 || taints(node).iter().any(|t| t.effect == NO_EXECUTE)
         };
-        key.filter(|key| cache.get::<Node>(key).is_some_and(|node| concerned(node)))
+        key.filter(|key| cache.get::<Node>(key).is_some_and(|node| needs_reconcile(node)))
             .into_iter()
             .collect()
     }
@@ -90,9 +90,9 @@ impl Controller for NodeLifecycle {
             sync_taints(key, node, &health, now, entropy, &mut outcome);
         }
         if health.is_ready() {
-            restore_pods(cache, key, now, &mut outcome);
+            restore_pod_readiness(cache, key, now, &mut outcome);
         } else {
-            mark_pods(cache, key, now, entropy, &mut outcome);
+            mark_pods_not_ready(cache, key, now, entropy, &mut outcome);
         }
         // A pod may have to go for both reasons. The termination notice comes first, because it gives the pod its grace
         // period.
@@ -141,13 +141,13 @@ fn sync_taints(
     outcome: &mut Outcome,
 ) {
     let wanted = wanted_taints(node, health);
-    let ours = |taint: &Taint| MANAGED.contains(&taint.key.as_str());
-    let is = |taint: &Taint, (key, effect)| taint.key == key && taint.effect == effect;
+    let is_managed = |taint: &Taint| MANAGED.contains(&taint.key.as_str());
+    let has_key_and_effect = |taint: &Taint, (key, effect)| taint.key == key && taint.effect == effect;
     let before = taints(node);
     let mut after = before.to_vec();
-    after.retain(|taint| !ours(taint) || wanted.iter().any(|&w| is(taint, w)));
+    after.retain(|taint| !is_managed(taint) || wanted.iter().any(|&w| has_key_and_effect(taint, w)));
     for &(key, effect) in &wanted {
-        if !after.iter().any(|taint| is(taint, (key, effect))) {
+        if !after.iter().any(|taint| has_key_and_effect(taint, (key, effect))) {
             after.push(Taint {
                 key: key.into(),
                 effect: effect.into(),
@@ -163,12 +163,12 @@ fn sync_taints(
     }
     let patch = json!({"metadata": at_this_version(&node.metadata), "spec": {"taints": after}});
     let patch = WRITER.patch::<Node>(key, patch);
-    let sick = |taints: &[Taint]| {
+    let has_health_taint = |taints: &[Taint]| {
         taints
             .iter()
             .any(|t| matches!(t.key.as_str(), NOT_READY | UNREACHABLE))
     };
-    let event_reason = match (sick(before), sick(&after)) {
+    let event_reason = match (has_health_taint(before), has_health_taint(&after)) {
         (false, true) => "NodeNotReady",
         (true, false) => "NodeReady",
         _ => return outcome.write(patch),
@@ -216,7 +216,7 @@ fn wanted_taints(node: &Node, health: &Health) -> Vec<(&'static str, &'static st
 }
 
 /// Marks the pods of a node that is not ready as not ready, because the node cannot report it.
-fn mark_pods(
+fn mark_pods_not_ready(
     cache: &Cache,
     node: &ObjectKey,
     now: Timestamp,
@@ -231,28 +231,28 @@ fn mark_pods(
         let condition = json!({
             "type": "Ready",
             "status": "False",
-            "reason": MARK,
+            "reason": NOT_READY_REASON,
             "message": format!("Node {} is not ready", node.name),
             "lastTransitionTime": time::text(now),
         });
-        let mark = WRITER.merge_status::<Pod>(key, json!({ "conditions": [condition] }));
+        let patch = WRITER.merge_status::<Pod>(key, json!({ "conditions": [condition] }));
         let source = pod_source(COMPONENT, pod);
         let event = event(
             source,
             Level::Warning,
-            MARK,
+            NOT_READY_REASON,
             "Node is not ready",
             now,
             entropy,
         );
-        outcome.write_with_event(mark, event);
+        outcome.write_with_event(patch, event);
     }
 }
 
 /// Removes the marks from the pods of a node that is ready again. The node itself may have nothing new to report, if
 /// its session never broke. The patch applies only to the state that was read, because the node may report at the same
 /// time.
-fn restore_pods(cache: &Cache, node: &ObjectKey, now: Timestamp, outcome: &mut Outcome) {
+fn restore_pod_readiness(cache: &Cache, node: &ObjectKey, now: Timestamp, outcome: &mut Outcome) {
     let pods = cache.pods_on(&node.name);
     for (key, pod) in pods.filter(|(_, pod)| is_marked(pod) && is_ready_without_mark(pod)) {
         if outcome.is_full() {
@@ -282,7 +282,7 @@ fn restore_pods(cache: &Cache, node: &ObjectKey, now: Timestamp, outcome: &mut O
 /// Whether this controller marked the pod as not ready, and its node has not reported otherwise since.
 fn is_marked(pod: &Pod) -> bool {
     let ready = condition(pod, "Ready");
-    ready.is_some_and(|c| c.status == "False" && c.reason.as_deref() == Some(MARK))
+    ready.is_some_and(|c| c.status == "False" && c.reason.as_deref() == Some(NOT_READY_REASON))
         && !is_terminated(pod)
 }
 

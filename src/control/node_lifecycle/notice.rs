@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::{Level, Outcome, WRITER, event, pod_source};
 use crate::control::EventSource;
-use crate::control::notice::{brings_volume, grace_seconds, latest};
+use crate::control::notice::{brings_volume, grace_seconds, deletion_deadline};
 use crate::control::patches::at_this_version;
 use crate::resource::cache::nodes::{EVICTION, eviction};
 use crate::resource::cache::pods::is_active;
@@ -33,18 +33,18 @@ pub(super) fn cordon(
 ) -> bool {
     let eviction = eviction(node);
     let annotations = node.metadata.annotations.as_ref();
-    let noted = annotations.is_some_and(|all| all.contains_key(CORDONED));
+    let has_annotation = annotations.is_some_and(|all| all.contains_key(CORDONED));
     let is_cordoned = node.spec.as_ref().and_then(|s| s.unschedulable) == Some(true);
     let (event_reason, message) = match &eviction {
-        Some(eviction) if !noted => {
-            let by = eviction.deadline;
+        Some(eviction) if !has_annotation => {
+            let deadline = eviction.deadline;
             let message = format!(
-                "The machine of node {} will be terminated by {by}",
+                "The machine of node {} will be terminated by {deadline}",
                 key.name
             );
             ("NodeEvicting", message)
         }
-        None if noted => {
+        None if has_annotation => {
             let message = format!(
                 "The machine of node {} will not be terminated any more",
                 key.name
@@ -55,7 +55,7 @@ pub(super) fn cordon(
     };
     let mut metadata = at_this_version(&node.metadata);
     let mut patch = json!({});
-    let remark = match (&eviction, is_cordoned) {
+    let annotation_value = match (&eviction, is_cordoned) {
         (Some(_), true) => json!("false"),
         (Some(_), false) => {
             patch["spec"] = json!({ "unschedulable": true });
@@ -72,7 +72,7 @@ pub(super) fn cordon(
             Value::Null
         }
     };
-    let mut annotations = json!({ CORDONED: remark });
+    let mut annotations = json!({ CORDONED: annotation_value });
     if eviction.is_none() {
         // If the annotation is still there, it was a notice for an earlier incarnation.
         annotations[EVICTION] = Value::Null;
@@ -108,11 +108,11 @@ pub(super) fn evict(
             return;
         }
         let brings_volume = brings_volume(cache, pod);
-        let left = latest(pod, &eviction, brings_volume).duration_since(now);
-        if let Ok(left) = Duration::try_from(left)
-            && !left.is_zero()
+        let time_left = deletion_deadline(pod, &eviction, brings_volume).duration_since(now);
+        if let Ok(time_left) = Duration::try_from(time_left)
+            && !time_left.is_zero()
         {
-            outcome.requeue_within(left);
+            outcome.requeue_within(time_left);
             continue;
         }
         let grace = grace_seconds(pod, &eviction, now, brings_volume);

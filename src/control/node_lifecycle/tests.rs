@@ -68,12 +68,12 @@ fn taints_follow_the_condition_and_leave_others_alone() {
     set_ready(&mut world, "n1", "Unknown");
     world.settle(&[&NodeLifecycle]);
     let gpu = "gpu:NoSchedule".to_owned();
-    let both = |key: &str| [format!("{key}:NoSchedule"), format!("{key}:NoExecute")];
-    let [a, b] = both("node.kubernetes.io/unreachable");
+    let both_effects = |key: &str| [format!("{key}:NoSchedule"), format!("{key}:NoExecute")];
+    let [a, b] = both_effects("node.kubernetes.io/unreachable");
     assert_eq!(taints(&world, "n1"), [gpu.clone(), a, b]);
     set_ready(&mut world, "n1", "False");
     world.settle(&[&NodeLifecycle]);
-    let [a, b] = both("node.kubernetes.io/not-ready");
+    let [a, b] = both_effects("node.kubernetes.io/not-ready");
     assert_eq!(taints(&world, "n1"), [gpu.clone(), a, b]);
     set_ready(&mut world, "n1", "True");
     world.settle(&[&NodeLifecycle]);
@@ -123,20 +123,20 @@ fn pods_of_a_silent_node_are_replaced_five_seconds_after_its_transition() {
         "replicasets.apps",
         json!({"metadata": {"name": "web", "namespace": "default"}, "spec": spec}),
     );
-    let both: [&dyn Controller; 2] = [&NodeLifecycle, &ReplicaSets];
-    world.settle(&both);
+    let controllers: [&dyn Controller; 2] = [&NodeLifecycle, &ReplicaSets];
+    world.settle(&controllers);
     world.run_pods();
     let before = world.names::<Pod>();
     set_ready(&mut world, "n1", "Unknown");
-    world.settle(&both);
+    world.settle(&controllers);
     let pod = world.get(&format!("pods/default/{}", before[0])).unwrap();
     assert_eq!(pod["status"]["conditions"][0]["reason"], "NodeNotReady");
     assert_eq!(requeue_after(&mut world), Some(Duration::from_secs(5)));
     world.pass(Duration::from_millis(4_900));
-    world.settle(&both);
+    world.settle(&controllers);
     assert_eq!(world.names::<Pod>(), before);
     world.pass(Duration::from_millis(100));
-    world.settle(&both);
+    world.settle(&controllers);
     let after = world.names::<Pod>();
     assert_eq!(after.len(), 2);
     assert!(
@@ -245,7 +245,7 @@ fn a_late_mark_is_removed_too_unless_a_readiness_gate_fails() {
 }
 
 #[test]
-fn tolerations_decide_how_long() {
+fn tolerations_decide_when_a_pod_is_evicted() {
     let mut world = world(&["n1", "n2"]);
     let toleration = |seconds: Value| json!([{"key": "node.kubernetes.io/unreachable", "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": seconds}]);
     add_pod(&mut world, "ever", toleration(Value::Null));
@@ -270,7 +270,7 @@ fn taint_evicts_on_time_and_taint_removed_in_time() {
     add_pod(&mut world, "a", toleration(5));
     add_pod(&mut world, "b", toleration(25));
     let full = json!([{"key": "full", "value": "yes", "effect": "NoExecute"}]);
-    let mut left_after = |taints: &Value, seconds: u64| {
+    let mut pods_after = |taints: &Value, seconds: u64| {
         world.patch("nodes//n1", json!({"spec": {"taints": taints}}));
         world.settle(&[&NodeLifecycle]);
         world.pass(Duration::from_secs(seconds));
@@ -278,29 +278,29 @@ fn taint_evicts_on_time_and_taint_removed_in_time() {
         world.end_pods();
         world.names::<Pod>()
     };
-    assert_eq!(left_after(&full, 4), ["a", "b"]);
-    assert_eq!(left_after(&Value::Null, 60), ["a", "b"]);
-    assert_eq!(left_after(&full, 5), ["b"]);
-    assert_eq!(left_after(&Value::Null, 60), ["b"]);
-    assert!(left_after(&full, 25).is_empty());
+    assert_eq!(pods_after(&full, 4), ["a", "b"]);
+    assert_eq!(pods_after(&Value::Null, 60), ["a", "b"]);
+    assert_eq!(pods_after(&full, 5), ["b"]);
+    assert_eq!(pods_after(&Value::Null, 60), ["b"]);
+    assert!(pods_after(&full, 25).is_empty());
 }
 
 /// A pod that was not deleted stays, and shows how it ended.
 #[test]
-fn a_unique_pod_that_is_over_does_not_wait_for_a_lost_node() {
+fn a_terminated_unique_pod_does_not_wait_for_a_lost_node() {
     let mut world = world(&["n1", "n2"]);
     let owner = json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "db", "uid": "s", "controller": true});
     for name in ["asked", "left"] {
         add_pod(&mut world, name, json!([]));
-        let over = json!({"metadata": {"ownerReferences": [owner]}, "status": {"phase": "Failed"}});
-        world.merge(&format!("pods/default/{name}"), over);
+        let failed = json!({"metadata": {"ownerReferences": [owner]}, "status": {"phase": "Failed"}});
+        world.merge(&format!("pods/default/{name}"), failed);
     }
     world.delete("pods/default/asked", "Background");
     world.settle(&[&NodeLifecycle]);
     assert_eq!(
         world.names::<Pod>(),
         ["asked", "left"],
-        "its node says when"
+        "the pod waits for its node's report"
     );
     set_ready(&mut world, "n1", "Unknown");
     world.settle(&[&NodeLifecycle]);
@@ -334,11 +334,11 @@ fn a_users_taint_evicts_at_once_but_with_grace() {
         json!({"spec": {"taints": [{"key": "out", "effect": "NoExecute"}]}}),
     );
     world.settle(&[&NodeLifecycle]);
-    let going = |name: &str| {
+    let is_terminating = |name: &str| {
         let pod = world.get(&format!("pods/default/{name}")).unwrap();
         !pod["metadata"]["deletionTimestamp"].is_null()
     };
-    assert!(going("a") && !going("b"));
+    assert!(is_terminating("a") && !is_terminating("b"));
 }
 
 #[test]
@@ -364,7 +364,7 @@ fn a_changed_pod_queues_its_node_only_if_the_controller_may_have_to_act() {
 
 /// The controller's own taints cannot always be written, because an object's size is limited.
 #[test]
-fn pods_of_a_silent_node_go_also_if_it_cannot_be_tainted() {
+fn pods_of_a_silent_node_are_evicted_even_if_it_cannot_be_tainted() {
     let mut world = world(&["n1", "n2"]);
     add_pod(&mut world, "a", json!([]));
     set_ready(&mut world, "n1", "Unknown");
@@ -386,22 +386,22 @@ fn a_node_with_thousands_of_pods_is_cleared_in_batches() {
     for n in 0..1_500 {
         add_pod(&mut world, &format!("p{n:04}"), json!([]));
     }
-    let announced = TerminationNotice {
+    let notice = TerminationNotice {
         incarnation: "0a".into(),
         since: world.now,
         deadline: world.now + Duration::from_secs(1),
     };
-    let annotations = json!({INCARNATION: "0a", EVICTION: announced.encode()});
+    let annotations = json!({INCARNATION: "0a", EVICTION: notice.encode()});
     let node = ObjectKey::new("", "n1");
     // Once because of a termination notice, once because the node is silent.
-    for silent in [false, true] {
-        let patch = if silent {
+    for is_unreachable in [false, true] {
+        let patch = if is_unreachable {
             json!({"metadata": {"annotations": null}})
         } else {
             json!({"metadata": {"annotations": annotations}})
         };
         world.merge("nodes//n1", patch);
-        if silent {
+        if is_unreachable {
             set_ready(&mut world, "n1", "Unknown");
             world.pass(Duration::from_secs(10));
         }

@@ -65,7 +65,7 @@ fn a_pod_of_another_namespace_is_not_a_replica() {
     }]);
     world.create("pods", fake);
     world.settle(&[&ReplicaSets]);
-    assert_eq!(world.pods().len(), 2, "none is one too many");
+    assert_eq!(world.pods().len(), 2, "no pod is deleted as surplus");
     assert_eq!(status(&world)["replicas"], 1);
 }
 
@@ -131,15 +131,15 @@ fn counts_ready_and_available_pods() {
 }
 
 #[test]
-fn replaces_pods_that_ended_or_are_asked_to_go() {
+fn replaces_failed_and_terminating_pods() {
     let mut world = world(2);
     let names = world.names::<Pod>();
     world.merge(
         &format!("pods/default/{}", names[0]),
         json!({"status": {"phase": "Failed"}}),
     );
-    let going = json!({"metadata": {"deletionTimestamp": world.now, "finalizers": ["x/y"]}});
-    world.merge(&format!("pods/default/{}", names[1]), going);
+    let terminating = json!({"metadata": {"deletionTimestamp": world.now, "finalizers": ["x/y"]}});
+    world.merge(&format!("pods/default/{}", names[1]), terminating);
     world.settle(&[&ReplicaSets]);
     assert_eq!(world.names::<Pod>().len(), 4);
     assert_eq!(status(&world)["replicas"], 2);
@@ -170,7 +170,7 @@ fn pods_that_fail_again_and_again_are_replaced_slowly_and_cleaned_up() {
     );
     world.pass(Duration::from_secs(10));
     world.reconcile(&ReplicaSets, &key("web"));
-    assert_eq!(world.names::<Pod>().len(), 30, "ten are tried");
+    assert_eq!(world.names::<Pod>().len(), 30, "only ten new pods are created");
     fail_all(&mut world);
     world.settle(&[&ReplicaSets]);
     assert_eq!(world.names::<Pod>().len(), 20);
@@ -195,25 +195,25 @@ fn replicaset_adopt_release() {
     let uid = world.create("replicasets.apps", set);
     world.settle(&[&ReplicaSets]);
     assert_eq!(world.names::<Pod>(), ["other", "stray"]);
-    let at = "pods/default/stray";
-    let owners = |world: &World| world.get(at).unwrap()["metadata"]["ownerReferences"].clone();
+    let store_key = "pods/default/stray";
+    let owners = |world: &World| world.get(store_key).unwrap()["metadata"]["ownerReferences"].clone();
     assert_eq!(owners(&world)[0]["uid"], uid);
     assert_eq!(status(&world)["replicas"], 1);
 
-    world.merge(at, json!({"metadata": {"labels": {"app": "debug"}}}));
+    world.merge(store_key, json!({"metadata": {"labels": {"app": "debug"}}}));
     world.settle(&[&ReplicaSets]);
     assert_eq!(owners(&world), Value::Null);
-    assert_eq!(world.names::<Pod>().len(), 3, "another takes its place");
+    assert_eq!(world.names::<Pod>().len(), 3, "the released pod is replaced");
 }
 
 #[test]
 fn replicaset_replace_patch() {
     let mut world = world(1);
-    let at = "replicasets.apps/default/web";
+    let store_key = "replicasets.apps/default/web";
     for (replicas, image) in [(2, "web:1"), (3, "web:2")] {
         let template = template(&json!({"app": "web"}), image);
         world.patch(
-            at,
+            store_key,
             json!({"spec": {"replicas": replicas, "template": template}}),
         );
         world.settle(&[&ReplicaSets]);
@@ -250,15 +250,15 @@ fn deletes_the_least_useful_pods_first() {
         );
         world.settle(&[&ReplicaSets]);
         let pod = world.get(&format!("pods/default/{}", names[gone]));
-        let going = pod.is_none_or(|p| !p["metadata"]["deletionTimestamp"].is_null());
-        assert!(going, "at {replicas} replicas pod {gone} should be gone");
+        let is_deleted = pod.is_none_or(|p| !p["metadata"]["deletionTimestamp"].is_null());
+        assert!(is_deleted, "at {replicas} replicas pod {gone} should be gone");
         world.end_pods();
         assert_eq!(world.names::<Pod>().len(), replicas);
     }
 }
 
 #[test]
-fn makes_no_pods_in_a_namespace_that_ends() {
+fn creates_no_pods_in_a_terminating_namespace() {
     let mut world = World::new();
     world.create("namespaces", json!({"metadata": {"name": "mine"}}));
     let spec = json!({
@@ -310,7 +310,7 @@ fn a_changed_pod_queues_its_owner_and_an_orphan_queues_its_adopters() {
 #[test]
 fn pods_of_a_large_template_are_made_few_at_a_time() {
     let mut world = World::new();
-    let mut add = |name: &str, variables: usize, bytes: usize| {
+    let mut count_created = |name: &str, variables: usize, bytes: usize| {
         let mut template = template(&json!({"app": name}), "web:1");
         let value = "v".repeat(bytes);
         let variable = |n: usize| json!({"name": format!("V{n}"), "value": value});
@@ -328,23 +328,23 @@ fn pods_of_a_large_template_are_made_few_at_a_time() {
             .filter(|w| w.request.resource.plural == "pods");
         pods.count()
     };
-    assert_eq!(add("usual", 5, 1), 500);
-    let large = add("large", 1_000, 1);
+    assert_eq!(count_created("usual", 5, 1), 500);
+    let large = count_created("large", 1_000, 1);
     assert!((10..40).contains(&large), "{large}");
-    let largest = add("largest", 1_000, 1_000);
+    let largest = count_created("largest", 1_000, 1_000);
     assert!((1..10).contains(&largest), "{largest}");
 }
 
 /// The pods would have to leave at once, and be replaced by others that have to leave too.
 #[test]
-fn makes_no_pods_for_a_named_node_that_is_about_to_go() {
+fn creates_no_pods_for_a_named_node_with_a_termination_notice() {
     let mut world = World::new();
-    let announced = TerminationNotice {
+    let notice = TerminationNotice {
         incarnation: "0a".into(),
         since: world.now,
         deadline: world.now + Duration::from_secs(600),
     };
-    let annotations = json!({INCARNATION: "0a", EVICTION: announced.encode()});
+    let annotations = json!({INCARNATION: "0a", EVICTION: notice.encode()});
     world.create(
         "nodes",
         json!({"metadata": {"name": "n1", "annotations": annotations}}),
@@ -363,7 +363,7 @@ fn makes_no_pods_for_a_named_node_that_is_about_to_go() {
 }
 
 #[test]
-fn replica_sets_that_may_adopt_a_pod_are_asked_some_at_a_time() {
+fn adopters_of_a_pod_are_found_in_batches() {
     let mut world = World::new();
     world.create("pods", pod("stray", json!({"app": "s0700"})));
     for n in 0..1_200 {
@@ -374,12 +374,12 @@ fn replica_sets_that_may_adopt_a_pod_are_asked_some_at_a_time() {
         world.create("replicasets.apps", json!({"metadata": meta, "spec": spec}));
     }
     let (mut last, mut found) = (None, Vec::new());
-    for pieces in 1.. {
-        let asked = ReplicaSets.adopters(&key("stray"), &world.cache, last.as_ref());
-        found.extend(asked.keys);
-        last = asked.last;
+    for batches in 1.. {
+        let batch = ReplicaSets.adopters(&key("stray"), &world.cache, last.as_ref());
+        found.extend(batch.keys);
+        last = batch.last;
         if last.is_none() {
-            assert_eq!(pieces, 3);
+            assert_eq!(batches, 3);
             break;
         }
     }

@@ -16,7 +16,7 @@ pub(super) struct Role {
     /// Which of `admin`, `edit` and `view` have its rules, too.
     aggregate_to: &'static [&'static str],
     /// Whether it has the rules of the ClusterRoles that are labelled with its name.
-    gathers: bool,
+    is_aggregated: bool,
     /// Verbs, API group and resources; or verbs, `/` and paths.
     rules: &'static [(&'static str, &'static str, &'static str)],
 }
@@ -35,7 +35,7 @@ const fn role(
     Role {
         name,
         aggregate_to: &[],
-        gathers: false,
+        is_aggregated: false,
         rules,
     }
 }
@@ -51,16 +51,16 @@ const fn binding(
 pub(super) static ROLES: &[Role] = &[
     role("cluster-admin", &[("*", "*", "*"), ("*", "/", "*")]),
     Role {
-        gathers: true,
+        is_aggregated: true,
         ..role("admin", &[])
     },
     Role {
-        gathers: true,
+        is_aggregated: true,
         aggregate_to: &["admin"],
         ..role("edit", &[])
     },
     Role {
-        gathers: true,
+        is_aggregated: true,
         aggregate_to: &["edit"],
         ..role("view", &[])
     },
@@ -251,16 +251,16 @@ pub(super) static BINDINGS: &[Binding] = &[
 impl Role {
     pub(super) fn rules(&self) -> Vec<Rule> {
         let words = |text: &str| text.split_whitespace().map(str::to_owned).collect();
-        let rule = |(verbs, group, of): &(&str, &str, &str)| match *group {
+        let rule = |(verbs, group, targets): &(&str, &str, &str)| match *group {
             "/" => Rule {
                 verbs: words(verbs),
-                urls: words(of),
+                urls: words(targets),
                 ..Rule::default()
             },
             group => Rule {
                 verbs: words(verbs),
                 api_groups: vec![group.to_owned()],
-                resources: words(of),
+                resources: words(targets),
                 ..Rule::default()
             },
         };
@@ -269,7 +269,7 @@ impl Role {
 
     pub(super) fn object(&self) -> Value {
         let mut role = object("ClusterRole", self.name, self.aggregate_to);
-        if self.gathers {
+        if self.is_aggregated {
             let labels = json!({aggregate_to(self.name): "true"});
             role["aggregationRule"] = json!({"clusterRoleSelectors": [{"matchLabels": labels}]});
         } else {

@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use serde_json::{Value, json};
 
-use super::{MAKER, StatefulPods, WRITER, claim_name, other_volumes};
+use super::{WORKLOAD, StatefulPods, WRITER, claim_name, other_volumes};
 use crate::control::Outcome;
 use crate::control::patches::{controller_reference, set_owners};
 use crate::resource::{ObjectKey, ResourceName};
@@ -59,18 +59,18 @@ impl StatefulPods<'_> {
     }
 
     /// Sets the owner of claims that must be deleted with the StatefulSet, or with a pod when the set shrinks.
-    pub(super) fn keep_claims(&self, outcome: &mut Outcome) {
+    pub(super) fn sync_claim_owners(&self, outcome: &mut Outcome) {
         let policy = self.spec.persistent_volume_claim_retention_policy.as_ref();
-        let deletes = |when: Option<&String>| when.is_some_and(|when| when == "Delete");
-        let with_set = deletes(policy.and_then(|policy| policy.when_deleted.as_ref()));
-        let with_pod = deletes(policy.and_then(|policy| policy.when_scaled.as_ref()));
-        let wanted = self.ordinals();
+        let is_delete = |when: Option<&String>| when.is_some_and(|when| when == "Delete");
+        let deletes_with_set = is_delete(policy.and_then(|policy| policy.when_deleted.as_ref()));
+        let deletes_with_pod = is_delete(policy.and_then(|policy| policy.when_scaled.as_ref()));
+        let desired_ordinals = self.ordinals();
         for (ordinal, (_, pod)) in &self.pods {
-            let owner = if with_pod && !wanted.contains(ordinal) {
+            let owner = if deletes_with_pod && !desired_ordinals.contains(ordinal) {
                 Some(controller_reference("v1", "Pod", &pod.metadata))
             } else {
-                with_set.then(|| {
-                    controller_reference(MAKER.api_version, MAKER.kind, &self.set.metadata)
+                deletes_with_set.then(|| {
+                    controller_reference(WORKLOAD.api_version, WORKLOAD.kind, &self.set.metadata)
                 })
             };
             for template in self.claim_templates() {
@@ -89,12 +89,12 @@ impl StatefulPods<'_> {
             return;
         };
         let before = claim.metadata.owner_references.clone().unwrap_or_default();
-        let is_ours = |owner: &OwnerReference| {
-            owner.kind == MAKER.kind && owner.name == self.key.name || owner.kind == "Pod"
+        let is_managed = |owner: &OwnerReference| {
+            owner.kind == WORKLOAD.kind && owner.name == self.key.name || owner.kind == "Pod"
         };
         let mut after: Vec<_> = before
             .iter()
-            .filter(|owner| !is_ours(owner))
+            .filter(|owner| !is_managed(owner))
             .cloned()
             .collect();
         after.extend(owner.cloned());

@@ -21,7 +21,7 @@ use serde_json::{Value, json};
 
 use super::claim::{ControllerRefManager, adopters, is_orphan, managers};
 use super::history::{self, History, REVISION_LABEL};
-use super::pod_control::{Maker, PodControl, is_ending};
+use super::pod_control::{Workload, PodControl, is_namespace_terminating};
 use super::replicas::available_in;
 use super::{Adopters, Controller, Outcome, ReconcileError};
 use crate::resource::cache::pods::{is_terminated, is_terminating};
@@ -33,14 +33,14 @@ const COMPONENT: &str = "statefulset-controller";
 const WRITER: Writer = Writer {
     user: "system:kagero:statefulset-controller",
 };
-const MAKER: Maker = Maker {
+const WORKLOAD: Workload = Workload {
     writer: WRITER,
     component: COMPONENT,
     api_version: "apps/v1",
     kind: "StatefulSet",
 };
-const POD_NAME: &str = "statefulset.kubernetes.io/pod-name";
-const POD_INDEX: &str = "apps.kubernetes.io/pod-index";
+const POD_NAME_LABEL: &str = "statefulset.kubernetes.io/pod-name";
+const POD_INDEX_LABEL: &str = "apps.kubernetes.io/pod-index";
 
 /// The controller of StatefulSets.
 #[derive(Debug, Default)]
@@ -57,7 +57,7 @@ impl Controller for StatefulSets {
             Pod::PREFIX | ControllerRevision::PREFIX => {
                 let mut keys = managers::<StatefulSet>(change);
                 // A pod that the set does not own may have held the name that the set waits for.
-                let set = ordinal_in(&change.key.name).map(|(set, _)| set);
+                let set = parse_pod_name(&change.key.name).map(|(set, _)| set);
                 let set = set.map(|set| ObjectKey::new(&change.key.namespace, set));
                 keys.extend(set.filter(|set| cache.get::<StatefulSet>(set).is_some()));
                 keys.dedup();
@@ -94,7 +94,7 @@ impl Controller for StatefulSets {
         let spec = spec.ok_or_else(|| ReconcileError::no_spec::<StatefulSet>(key))?;
         let owner = ControllerRefManager::of(WRITER, key, &**set)?;
         let is_member = |pod: &Pod| {
-            let name = pod.metadata.name.as_deref().and_then(ordinal_in);
+            let name = pod.metadata.name.as_deref().and_then(parse_pod_name);
             name.is_some_and(|(set, _)| set == key.name)
         };
         let pods = owner.claim::<Pod>(cache, is_member, &mut outcome);
@@ -105,18 +105,18 @@ impl Controller for StatefulSets {
         let collisions = set.status.as_ref().and_then(|s| s.collision_count);
         let template = &spec.template;
         let history =
-            history::sync::<StatefulSet>(MAKER, &owner, cache, template, collisions, &mut outcome);
+            history::sync::<StatefulSet>(WORKLOAD, &owner, cache, template, collisions, &mut outcome);
         let Some(history) = history else {
             return Ok(outcome);
         };
         let members = pods.into_iter().filter_map(|(key, pod)| {
-            let (_, ordinal) = ordinal_in(&key.name)?;
+            let (_, ordinal) = parse_pod_name(&key.name)?;
             Some((ordinal, (key, pod)))
         });
         let managed = StatefulPods::new(cache, key, set, spec, history, members.collect(), now);
-        let mut control = PodControl::new(MAKER, key, &set.metadata, now, entropy);
-        if !is_ending(cache, &key.namespace) {
-            managed.keep_claims(&mut outcome);
+        let mut control = PodControl::new(WORKLOAD, key, &set.metadata, now, entropy);
+        if !is_namespace_terminating(cache, &key.namespace) {
+            managed.sync_claim_owners(&mut outcome);
             managed.advance(&mut control, &mut outcome);
         }
         managed.update_status(&mut outcome);
@@ -129,13 +129,13 @@ impl Controller for StatefulSets {
         let limit = spec.revision_history_limit;
         managed
             .history
-            .clean_up(MAKER, limit, &in_use, &mut outcome);
+            .clean_up(WORKLOAD, limit, &in_use, &mut outcome);
         Ok(outcome)
     }
 }
 
 /// The set's name and the ordinal in a pod's name.
-fn ordinal_in(pod: &str) -> Option<(&str, i32)> {
+fn parse_pod_name(pod: &str) -> Option<(&str, i32)> {
     let (set, ordinal) = pod.rsplit_once('-')?;
     let number: i32 = ordinal.parse().ok()?;
     // `db-01` and `db-+1` are other names.
@@ -147,7 +147,7 @@ fn revision(pod: &Pod) -> &str {
     history::label(&pod.metadata)
 }
 
-type Owned<'a> = (&'a ObjectKey, &'a Arc<Pod>);
+type OwnedPod<'a> = (&'a ObjectKey, &'a Arc<Pod>);
 
 /// A StatefulSet and its pods, by ordinal, during one reconciliation.
 struct StatefulPods<'a> {
@@ -158,11 +158,11 @@ struct StatefulPods<'a> {
     history: History<'a>,
     /// The revision from which an update began.
     current: &'a ControllerRevision,
-    pods: BTreeMap<i32, Owned<'a>>,
+    pods: BTreeMap<i32, OwnedPod<'a>>,
     now: Timestamp,
 }
 
-fn name(revision: &ControllerRevision) -> &str {
+fn revision_name(revision: &ControllerRevision) -> &str {
     revision.metadata.name.as_deref().unwrap_or_default()
 }
 
@@ -173,12 +173,12 @@ impl<'a> StatefulPods<'a> {
         set: &'a StatefulSet,
         spec: &'a StatefulSetSpec,
         history: History<'a>,
-        pods: BTreeMap<i32, Owned<'a>>,
+        pods: BTreeMap<i32, OwnedPod<'a>>,
         now: Timestamp,
     ) -> Self {
         let status = set.status.as_ref();
-        let known = status.and_then(|status| status.current_revision.as_deref());
-        let current = known.and_then(|name| history.named(name));
+        let stored_name = status.and_then(|status| status.current_revision.as_deref());
+        let current = stored_name.and_then(|name| history.named(name));
         Self {
             current: current.unwrap_or(history.current()),
             cache,
@@ -193,12 +193,12 @@ impl<'a> StatefulPods<'a> {
 
     /// The name of the revision from which an update began.
     fn current_name(&self) -> &'a str {
-        name(self.current)
+        revision_name(self.current)
     }
 
     /// The name of the revision that all pods shall have.
     fn update_name(&self) -> &'a str {
-        name(self.history.current())
+        revision_name(self.history.current())
     }
 
     /// The ordinals that the set wants.
@@ -220,7 +220,7 @@ impl<'a> StatefulPods<'a> {
         self.ordinals().start.saturating_add(partition)
     }
 
-    fn updates_itself(&self) -> bool {
+    fn is_rolling_update(&self) -> bool {
         let strategy = self.spec.update_strategy.as_ref();
         strategy.and_then(|strategy| strategy.type_.as_deref()) != Some("OnDelete")
     }
@@ -239,9 +239,9 @@ impl<'a> StatefulPods<'a> {
 
     /// One step: missing pods first, then those that are too many, then those with an old template.
     fn advance(&self, control: &mut PodControl<'_>, outcome: &mut Outcome) {
-        let in_order = self.spec.pod_management_policy.as_deref() != Some("Parallel");
+        let is_ordered = self.spec.pod_management_policy.as_deref() != Some("Parallel");
         for ordinal in self.ordinals() {
-            let settled = match self.pods.get(&ordinal) {
+            let is_settled = match self.pods.get(&ordinal) {
                 None if control.is_full() => return,
                 None => {
                     self.create(ordinal, control, outcome);
@@ -253,36 +253,36 @@ impl<'a> StatefulPods<'a> {
                 }
                 Some((_, pod)) => self.is_available(pod, outcome),
             };
-            if in_order && !settled {
+            if is_ordered && !is_settled {
                 return;
             }
         }
-        if self.shrink(in_order, control, outcome) && self.updates_itself() {
-            self.update(control, outcome);
+        if self.scale_down(is_ordered, control, outcome) && self.is_rolling_update() {
+            self.roll_next_pod(control, outcome);
         }
     }
 
     /// Deletes pods that are too many, the highest first. Returns whether there are none.
-    fn shrink(&self, in_order: bool, control: &mut PodControl<'_>, outcome: &mut Outcome) -> bool {
-        let wanted = self.ordinals();
+    fn scale_down(&self, is_ordered: bool, control: &mut PodControl<'_>, outcome: &mut Outcome) -> bool {
+        let desired_ordinals = self.ordinals();
         let extra = || {
             self.pods
                 .iter()
-                .filter(|(ordinal, _)| !wanted.contains(ordinal))
+                .filter(|(ordinal, _)| !desired_ordinals.contains(ordinal))
         };
         let mut unready =
             extra().filter(|(_, (_, pod))| !self.is_available(pod, &mut Outcome::default()));
         let first_unready = unready.next().map(|(ordinal, _)| *ordinal);
         for (ordinal, (key, pod)) in extra().rev() {
             // If two pods are not ready, deleting one more could break the application, so an operator must intervene.
-            let is_second = !self.is_available(pod, outcome) && first_unready != Some(*ordinal);
-            if in_order && (is_terminating(pod) || is_second) {
+            let is_second_unready = !self.is_available(pod, outcome) && first_unready != Some(*ordinal);
+            if is_ordered && (is_terminating(pod) || is_second_unready) {
                 return false;
             }
             if !is_terminating(pod) {
                 control.delete(key, pod, Deletion::default(), outcome);
             }
-            if in_order {
+            if is_ordered {
                 return false;
             }
         }
@@ -290,7 +290,7 @@ impl<'a> StatefulPods<'a> {
     }
 
     /// Deletes the highest pod with an old template, if all above it serve.
-    fn update(&self, control: &mut PodControl<'_>, outcome: &mut Outcome) {
+    fn roll_next_pod(&self, control: &mut PodControl<'_>, outcome: &mut Outcome) {
         for ordinal in (self.partition()..self.ordinals().end).rev() {
             let Some((key, pod)) = self.pods.get(&ordinal) else {
                 return;
@@ -307,7 +307,7 @@ impl<'a> StatefulPods<'a> {
     /// Creates the pod with this ordinal, and its claims. Below the partition it gets the template from before the
     /// update.
     fn create(&self, ordinal: i32, control: &mut PodControl<'_>, outcome: &mut Outcome) {
-        let keeps_old = self.updates_itself() && ordinal < self.partition();
+        let keeps_old = self.is_rolling_update() && ordinal < self.partition();
         let old = keeps_old.then(|| history::template(self.current)).flatten();
         let revision = if old.is_some() {
             self.current_name()
@@ -319,8 +319,8 @@ impl<'a> StatefulPods<'a> {
         let mut pod = control.pod(Some(template), &name);
         let labels = member(&mut pod["metadata"], "labels");
         labels[REVISION_LABEL] = json!(revision);
-        labels[POD_NAME] = json!(name);
-        labels[POD_INDEX] = json!(ordinal.to_string());
+        labels[POD_NAME_LABEL] = json!(name);
+        labels[POD_INDEX_LABEL] = json!(ordinal.to_string());
         pod["spec"]["hostname"] = json!(name);
         pod["spec"]["subdomain"] = json!(self.spec.service_name);
         self.mount_claims(ordinal, &mut pod["spec"]);

@@ -14,27 +14,27 @@ impl StatefulPods<'_> {
         let pods = || self.pods.values().map(|(_, pod)| pod);
         let (mut current, update) = (self.current_name(), self.update_name());
         let serving = || pods().filter(|pod| is_ready(pod) && !is_terminating(pod));
-        let count = |of: &str| {
+        let count = |revision_name: &str| {
             let alive = pods().filter(|pod| !is_terminating(pod));
-            alive.filter(|pod| revision(pod) == of).count() as i32
+            alive.filter(|pod| revision(pod) == revision_name).count() as i32
         };
         let (replicas, ready) = (pods().count() as i32, serving().count() as i32);
         let available = serving()
             .filter(|pod| self.is_available(pod, outcome))
             .count() as i32;
-        let (mut with_current, with_update) = (count(current), count(update));
-        let is_complete = with_update == replicas && ready == replicas;
-        if self.updates_itself() && is_complete && self.partition() <= self.ordinals().start {
-            (current, with_current) = (update, with_update);
+        let (mut current_count, updated_count) = (count(current), count(update));
+        let is_complete = updated_count == replicas && ready == replicas;
+        if self.is_rolling_update() && is_complete && self.partition() <= self.ordinals().start {
+            (current, current_count) = (update, updated_count);
         }
         let before = self.set.status.clone().unwrap_or_default();
-        let some = |count: i32| Some(count).filter(|count| *count > 0);
+        let non_zero = |count: i32| Some(count).filter(|count| *count > 0);
         let status = StatefulSetStatus {
             replicas,
-            ready_replicas: some(ready),
-            available_replicas: some(available),
-            current_replicas: some(with_current),
-            updated_replicas: some(with_update),
+            ready_replicas: non_zero(ready),
+            available_replicas: non_zero(available),
+            current_replicas: non_zero(current_count),
+            updated_replicas: non_zero(updated_count),
             current_revision: Some(current.to_owned()),
             update_revision: Some(update.to_owned()),
             observed_generation: self.set.metadata.generation,
@@ -47,8 +47,8 @@ impl StatefulPods<'_> {
             "replicas": replicas,
             "readyReplicas": omit_zero(ready),
             "availableReplicas": omit_zero(available),
-            "currentReplicas": omit_zero(with_current),
-            "updatedReplicas": omit_zero(with_update),
+            "currentReplicas": omit_zero(current_count),
+            "updatedReplicas": omit_zero(updated_count),
             "currentRevision": current,
             "updateRevision": update,
             "observedGeneration": status.observed_generation,

@@ -21,7 +21,7 @@ fn world(spec: Value) -> World {
 }
 
 /// Lets the nodes start and end pods, and the controller go on, until nothing is left to do.
-fn roll(world: &mut World) {
+fn run_to_completion(world: &mut World) {
     for _ in 0..20 {
         world.end_pods();
         world.run_pods();
@@ -47,7 +47,7 @@ fn set_image(world: &mut World, image: &str) {
     );
 }
 
-fn unready(world: &mut World, pod: &str) {
+fn set_unready(world: &mut World, pod: &str) {
     let conditions = json!([{"type": "Ready", "status": "False"}]);
     world.merge(
         &format!("pods/default/{pod}"),
@@ -61,7 +61,7 @@ fn scale(world: &mut World, replicas: i32) {
 }
 
 /// Names of the pods that are not being deleted.
-fn alive(world: &World) -> Vec<String> {
+fn live_pods(world: &World) -> Vec<String> {
     let pods = world
         .pods()
         .into_iter()
@@ -74,57 +74,57 @@ fn statefulset_ordered() {
     let mut world = world(json!({}));
     for pods in 1..=3 {
         assert_eq!(
-            alive(&world).len(),
+            live_pods(&world).len(),
             pods,
-            "each waits for the one before it"
+            "each pod waits for the one before it"
         );
         world.run_pods();
         world.settle(&[&StatefulSets]);
     }
-    assert_eq!(alive(&world), ["db-0", "db-1", "db-2"]);
+    assert_eq!(live_pods(&world), ["db-0", "db-1", "db-2"]);
     let pod = world.get("pods/default/db-1").unwrap();
     assert_eq!(
         (&pod["spec"]["hostname"], &pod["spec"]["subdomain"]),
         (&json!("db-1"), &json!("db"))
     );
-    assert_eq!(pod["metadata"]["labels"][POD_NAME], "db-1");
-    assert_eq!(pod["metadata"]["labels"][POD_INDEX], "1");
-    unready(&mut world, "db-0");
+    assert_eq!(pod["metadata"]["labels"][POD_NAME_LABEL], "db-1");
+    assert_eq!(pod["metadata"]["labels"][POD_INDEX_LABEL], "1");
+    set_unready(&mut world, "db-0");
     scale(&mut world, 4);
-    assert_eq!(alive(&world).len(), 3, "scaling up halts");
+    assert_eq!(live_pods(&world).len(), 3, "scaling up halts");
     scale(&mut world, 0);
     assert_eq!(
-        alive(&world).len(),
+        live_pods(&world).len(),
         2,
-        "none is wanted, so nothing but the order counts"
+        "with no replicas, an unready pod does not halt scaling down"
     );
     for left in [2, 1, 0] {
         world.end_pods();
         world.settle(&[&StatefulSets]);
-        assert_eq!(alive(&world).len(), usize::max(left, 1) - 1);
+        assert_eq!(live_pods(&world).len(), usize::max(left, 1) - 1);
     }
 }
 
 #[test]
 fn scaling_down_halts_while_a_pod_is_not_ready() {
     let mut world = world(json!({}));
-    roll(&mut world);
-    unready(&mut world, "db-0");
+    run_to_completion(&mut world);
+    set_unready(&mut world, "db-0");
     scale(&mut world, 1);
-    assert_eq!(alive(&world).len(), 3);
+    assert_eq!(live_pods(&world).len(), 3);
     world.run_pod("db-0", "n1");
     world.settle(&[&StatefulSets]);
-    assert_eq!(alive(&world), ["db-0", "db-1"]);
+    assert_eq!(live_pods(&world), ["db-0", "db-1"]);
 }
 
 #[test]
 fn statefulset_parallel() {
     let mut world = world(json!({"podManagementPolicy": "Parallel"}));
-    assert_eq!(alive(&world).len(), 3);
+    assert_eq!(live_pods(&world).len(), 3);
     scale(&mut world, 5);
-    assert_eq!(alive(&world).len(), 5);
+    assert_eq!(live_pods(&world).len(), 5);
     scale(&mut world, 1);
-    assert_eq!(alive(&world), ["db-0"]);
+    assert_eq!(live_pods(&world), ["db-0"]);
 }
 
 #[test]
@@ -135,16 +135,16 @@ fn statefulset_replaces_failed() {
     let before = uid(&world);
     world.merge("pods/default/db-0", json!({"status": {"phase": "Failed"}}));
     world.settle(&[&StatefulSets]);
-    assert_eq!(alive(&world), [""; 0]);
-    roll(&mut world);
-    assert_eq!(alive(&world), ["db-0"]);
+    assert_eq!(live_pods(&world), [""; 0]);
+    run_to_completion(&mut world);
+    assert_eq!(live_pods(&world), ["db-0"]);
     assert_ne!(uid(&world), before);
 }
 
 #[test]
 fn statefulset_rolling() {
     let mut world = world(json!({}));
-    roll(&mut world);
+    run_to_completion(&mut world);
     let first = world.get(SET).unwrap()["status"].clone();
     assert_eq!(first["currentRevision"], first["updateRevision"]);
     assert_eq!(
@@ -158,21 +158,21 @@ fn statefulset_rolling() {
         vec!["db-1", "db-2"],
     ] {
         world.settle(&[&StatefulSets]);
-        assert_eq!(alive(&world), expected, "the highest first, one at a time");
+        assert_eq!(live_pods(&world), expected, "the highest first, one at a time");
         world.end_pods();
         world.settle(&[&StatefulSets]);
         world.run_pods();
     }
-    roll(&mut world);
+    run_to_completion(&mut world);
     assert_eq!(images(&world), ["db:2"; 3]);
     let second = world.get(SET).unwrap()["status"].clone();
     assert_ne!(second["currentRevision"], first["currentRevision"]);
     set_image(&mut world, "db:1");
-    roll(&mut world);
+    run_to_completion(&mut world);
     let third = world.get(SET).unwrap()["status"].clone();
     assert_eq!(
         third["currentRevision"], first["currentRevision"],
-        "its revision is used again"
+        "the first revision is reused"
     );
 }
 
@@ -180,33 +180,33 @@ fn statefulset_rolling() {
 fn statefulset_partition() {
     let rolling = json!({"rollingUpdate": {"partition": 2}});
     let mut world = world(json!({ "updateStrategy": rolling }));
-    roll(&mut world);
+    run_to_completion(&mut world);
     set_image(&mut world, "db:2");
-    roll(&mut world);
+    run_to_completion(&mut world);
     assert_eq!(images(&world), ["db:1", "db:1", "db:2"]);
     for pod in ["db-0", "db-2"] {
         world.remove(&format!("pods/default/{pod}"));
         world.settle(&[&StatefulSets]);
-        roll(&mut world);
+        run_to_completion(&mut world);
     }
     assert_eq!(
         images(&world),
         ["db:1", "db:1", "db:2"],
-        "each returns as it was"
+        "each pod is recreated with its previous image"
     );
     world.patch(
         SET,
         json!({"spec": {"updateStrategy": {"rollingUpdate": {"partition": 0}}}}),
     );
-    roll(&mut world);
+    run_to_completion(&mut world);
     assert_eq!(images(&world), ["db:2"; 3]);
 }
 
 #[test]
 fn ordinals_may_begin_anywhere() {
     let mut world = world(json!({"replicas": 2, "ordinals": {"start": 5}}));
-    roll(&mut world);
-    assert_eq!(alive(&world), ["db-5", "db-6"]);
+    run_to_completion(&mut world);
+    assert_eq!(live_pods(&world), ["db-5", "db-6"]);
 }
 
 #[test]
@@ -216,7 +216,7 @@ fn each_pod_gets_its_claims_and_keeps_them() {
     let retention = json!({"whenScaled": "Delete", "whenDeleted": "Retain"});
     let mut world = world(json!({
         "replicas": 2, "volumeClaimTemplates": [claim], "persistentVolumeClaimRetentionPolicy": retention}));
-    roll(&mut world);
+    run_to_completion(&mut world);
     let claims = ["data-db-0", "data-db-1"];
     assert_eq!(world.names::<PersistentVolumeClaim>(), claims);
     let volumes = world.get("pods/default/db-1").unwrap()["spec"]["volumes"].clone();
@@ -226,12 +226,12 @@ fn each_pod_gets_its_claims_and_keeps_them() {
         "data-db-1"
     );
     world.remove("pods/default/db-1");
-    roll(&mut world);
+    run_to_completion(&mut world);
     assert_eq!(world.names::<PersistentVolumeClaim>(), claims);
     scale(&mut world, 1);
-    roll(&mut world);
+    run_to_completion(&mut world);
     world.settle(&[&GarbageCollector::<PersistentVolumeClaim>::default()]);
     let left = world.cache.list::<PersistentVolumeClaim>();
     let left = left.filter(|(_, claim)| claim.metadata.deletion_timestamp.is_none());
-    assert_eq!(left.count(), 1, "it goes with the pod that is one too many");
+    assert_eq!(left.count(), 1, "the surplus pod's claim is deleted");
 }

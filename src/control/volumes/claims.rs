@@ -23,7 +23,7 @@ use crate::resource::{Cache, ObjectKey, Request};
 
 /// The condition that says why a claim has no volume, or cannot use it. Kubernetes only writes an Event, again and
 /// again.
-const BOUND: &str = "kagero.dev/Bound";
+const BOUND_CONDITION: &str = "kagero.dev/Bound";
 /// The provisioner of classes whose volumes are all created by hand.
 const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
 
@@ -37,9 +37,9 @@ impl Controller for VolumeClaims {
     }
 
     fn keys_for(&self, change: &Change, cache: &Cache) -> Vec<ObjectKey> {
-        let those = |wanted: &dyn Fn(&PersistentVolumeClaim) -> bool| {
+        let keys_where = |predicate: &dyn Fn(&PersistentVolumeClaim) -> bool| {
             let claims = cache.list::<PersistentVolumeClaim>();
-            let claims = claims.filter(|(_, claim)| wanted(claim));
+            let claims = claims.filter(|(_, claim)| predicate(claim));
             claims.map(|(key, _)| key.clone()).collect()
         };
         let name = change.key.name.as_str();
@@ -51,19 +51,19 @@ impl Controller for VolumeClaims {
                 match owner.map(|owner| (owner.namespace.clone(), owner.name.clone())) {
                     Some((Some(namespace), Some(name))) => vec![ObjectKey::new(namespace, name)],
                     _ => {
-                        those(&|claim| phase(claim) != "Bound" || volume_name(claim) == Some(name))
+                        keys_where(&|claim| phase(claim) != "Bound" || volume_name(claim) == Some(name))
                     }
                 }
             }
-            StorageClass::PREFIX => those(&|claim| phase(claim) != "Bound"),
+            StorageClass::PREFIX => keys_where(&|claim| phase(claim) != "Bound"),
             // A claim whose volume is on the node, or will be.
             Node::PREFIX => {
-                those(&|claim| annotation(&claim.metadata, SELECTED_NODE) == Some(name))
+                keys_where(&|claim| annotation(&claim.metadata, SELECTED_NODE) == Some(name))
             }
             Pod::PREFIX if change.deletion_progressed => {
                 let claims = cache.in_namespace::<PersistentVolumeClaim>(&change.key.namespace);
                 let waiting = claims.filter(|(_, claim)| {
-                    claim.metadata.deletion_timestamp.is_some() || may_leave(cache, claim)
+                    claim.metadata.deletion_timestamp.is_some() || is_on_draining_node(cache, claim)
                 });
                 waiting.map(|(key, _)| key.clone()).collect()
             }
@@ -85,7 +85,7 @@ impl Controller for VolumeClaims {
         let Some(claim) = cache.get::<PersistentVolumeClaim>(key) else {
             return Ok(Outcome::default());
         };
-        let mut step = Step {
+        let mut sync = ClaimSync {
             cache,
             key,
             claim,
@@ -93,23 +93,23 @@ impl Controller for VolumeClaims {
             outcome: Outcome::default(),
         };
         match volume_name(claim) {
-            _ if claim.metadata.deletion_timestamp.is_some() => step.finalize(),
-            Some(name) => step.join(name),
-            None => step.find(),
+            _ if claim.metadata.deletion_timestamp.is_some() => sync.finalize(),
+            Some(name) => sync.bind(name),
+            None => sync.find_volume(),
         }
-        Ok(step.outcome)
+        Ok(sync.outcome)
     }
 }
 
 /// Whether the claim's node has a termination notice, so that the end of a pod may free its volume.
-fn may_leave(cache: &Cache, claim: &PersistentVolumeClaim) -> bool {
+fn is_on_draining_node(cache: &Cache, claim: &PersistentVolumeClaim) -> bool {
     let node = annotation(&claim.metadata, SELECTED_NODE);
     let node = node.and_then(|name| cache.get::<Node>(&ObjectKey::new("", name)));
     node.is_some_and(|node| eviction(node).is_some())
 }
 
 /// One reconciliation of one claim.
-pub(super) struct Step<'a> {
+pub(super) struct ClaimSync<'a> {
     pub(super) cache: &'a Cache,
     pub(super) key: &'a ObjectKey,
     pub(super) claim: &'a PersistentVolumeClaim,
@@ -117,7 +117,7 @@ pub(super) struct Step<'a> {
     pub(super) outcome: Outcome,
 }
 
-impl Step<'_> {
+impl ClaimSync<'_> {
     /// Removes the finalizer of a deleted claim as soon as no pod uses it.
     fn finalize(&mut self) {
         let meta = &self.claim.metadata;
@@ -129,7 +129,7 @@ impl Step<'_> {
     }
 
     /// Handles a claim that names a volume.
-    fn join(&mut self, name: &str) {
+    fn bind(&mut self, name: &str) {
         let Some(volume) = self
             .cache
             .get::<PersistentVolume>(&ObjectKey::new("", name))
@@ -143,41 +143,41 @@ impl Step<'_> {
         match owner {
             Some(owner) if !is_for(owner, &self.claim.metadata) => {
                 let message = format!("volume {name:?} already bound to a different claim.");
-                self.wait(Level::Warning, "FailedBinding", &message);
+                self.report_waiting(Level::Warning, "FailedBinding", &message);
             }
-            Some(owner) if owner.uid.is_some() => self.complete(volume),
+            Some(owner) if owner.uid.is_some() => self.sync_bound(volume),
             _ => match mismatch(volume, self.claim) {
                 Some(why) => {
                     let message = format!("Cannot bind to requested volume {name:?}: {why}");
-                    self.wait(Level::Warning, "VolumeMismatch", &message);
+                    self.report_waiting(Level::Warning, "VolumeMismatch", &message);
                 }
-                None => self.take(volume),
+                None => self.reserve(volume),
             },
         }
     }
 
     /// Handles a claim whose volume does not exist.
     fn on_missing_volume(&mut self, name: &str) {
-        let own = local_path::volume_name(&self.claim.metadata) == name;
+        let is_own_volume = local_path::volume_name(&self.claim.metadata) == name;
         let class = class_of(self.cache, self.claim);
-        if own
+        if is_own_volume
             && phase(self.claim) == "Pending"
             && class.is_some_and(|class| class.provisioner == LOCAL_PATH)
         {
             // `lost` has removed the volume, so that an empty one is made.
-            return self.order();
+            return self.provision();
         }
         if phase(self.claim) == "Bound" {
             let message = "Bound claim has lost its PersistentVolume. Data on the volume is lost!";
             let event = self
                 .events
-                .of_claim(self.claim, Level::Warning, "ClaimLost", message);
+                .claim_event(self.claim, Level::Warning, "ClaimLost", message);
             let lost =
                 WRITER.patch_status::<PersistentVolumeClaim>(self.key, json!({"phase": "Lost"}));
             return self.outcome.write_with_event(lost, event);
         }
         if phase(self.claim) == "Pending" {
-            self.wait(
+            self.report_waiting(
                 Level::Warning,
                 "FailedBinding",
                 &format!("volume {name:?} not found."),
@@ -187,15 +187,15 @@ impl Step<'_> {
 
     /// Handles a claim and a volume that name each other. Updates the claim's status, expands it if that is allowed,
     /// and reports if the volume's node is gone.
-    fn complete(&mut self, volume: &PersistentVolume) {
+    fn sync_bound(&mut self, volume: &PersistentVolume) {
         let Some(spec) = &volume.spec else { return };
         let volume_key = ObjectKey::new("", volume.metadata.name.as_deref().unwrap_or_default());
-        if self.moves(volume, &volume_key) {
+        if self.advance_move(volume, &volume_key) {
             return;
         }
         let status = self.claim.status.as_ref();
-        let shown = status.and_then(|status| status.capacity.as_ref());
-        if phase(self.claim) != "Bound" || shown != spec.capacity.as_ref() {
+        let reported_capacity = status.and_then(|status| status.capacity.as_ref());
+        if phase(self.claim) != "Bound" || reported_capacity != spec.capacity.as_ref() {
             let mut status = json!({
                 "phase": "Bound",
                 "accessModes": spec.access_modes,
@@ -210,13 +210,13 @@ impl Step<'_> {
             let name = volume.metadata.name.as_deref().unwrap_or_default();
             let message = format!("Successfully provisioned volume {name}");
             let (level, reason) = (Level::Normal, "ProvisioningSucceeded");
-            let event = self.events.of_claim(self.claim, level, reason, &message);
+            let event = self.events.claim_event(self.claim, level, reason, &message);
             return self.outcome.write_with_event(bound, event);
         }
-        let wanted = wanted_bytes(self.claim);
+        let requested_bytes = wanted_bytes(self.claim);
         let has_no_size =
             folder_node(volume).is_some() && local_path::enforced_size(volume).is_none();
-        if has_no_size && wanted > bytes(spec.capacity.as_ref()) {
+        if has_no_size && requested_bytes > bytes(spec.capacity.as_ref()) {
             // The folder has no size of its own, so only the capacity in the volume's object grows.
             let requests = self
                 .claim
@@ -225,12 +225,12 @@ impl Step<'_> {
                 .and_then(|spec| spec.resources.as_ref());
             let capacity = requests.and_then(|resources| resources.requests.as_ref());
             let patch = json!({"spec": {"capacity": capacity}});
-            let grown = WRITER.patch::<PersistentVolume>(&volume_key, patch);
-            return self.outcome.write(grown);
+            let expand = WRITER.patch::<PersistentVolume>(&volume_key, patch);
+            return self.outcome.write(expand);
         }
-        match lost::judge(self.cache, self.claim, volume, self.events.now) {
-            lost::Verdict::Here if self.leaves(volume, &volume_key) => {}
-            lost::Verdict::Here => {
+        match lost::check_node(self.cache, self.claim, volume, self.events.now) {
+            lost::Verdict::Available if self.sync_departure(volume, &volume_key) => {}
+            lost::Verdict::Available => {
                 let mut status = json!({});
                 self.clear_waiting(&mut status);
                 if status != json!({}) {
@@ -238,8 +238,8 @@ impl Step<'_> {
                     self.outcome.write(status);
                 }
             }
-            lost::Verdict::Later(after) => self.outcome.requeue_within(after),
-            lost::Verdict::Waits(message) => self.wait(Level::Warning, "NodeLost", &message),
+            lost::Verdict::RecheckAfter(after) => self.outcome.requeue_within(after),
+            lost::Verdict::WaitForNode(message) => self.report_waiting(Level::Warning, "NodeLost", &message),
             lost::Verdict::Recreate(message) => self.recreate(volume, &volume_key, &message),
         }
     }
@@ -248,27 +248,27 @@ impl Step<'_> {
     fn recreate(&mut self, volume: &PersistentVolume, volume_key: &ObjectKey, message: &str) {
         let event = self
             .events
-            .of_claim(self.claim, Level::Warning, "VolumeRecreated", message);
+            .claim_event(self.claim, Level::Warning, "VolumeRecreated", message);
         let now = self.events.now.as_second().to_string();
-        let anew = json!({"metadata": {"annotations": {SELECTED_NODE: null, ANEW: now}}});
-        let anew = WRITER.patch::<PersistentVolumeClaim>(self.key, anew);
-        self.outcome.write(anew);
-        self.outcome.write_with_event(self.pending(), event);
-        self.drop_volume(volume, volume_key);
+        let patch = json!({"metadata": {"annotations": {SELECTED_NODE: null, ANEW: now}}});
+        let patch = WRITER.patch::<PersistentVolumeClaim>(self.key, patch);
+        self.outcome.write(patch);
+        self.outcome.write_with_event(self.pending_request(), event);
+        self.force_delete_volume(volume, volume_key);
     }
 
     /// The request that sets the claim back to `Pending`.
-    pub(super) fn pending(&self) -> Request {
+    pub(super) fn pending_request(&self) -> Request {
         let pending = json!({"phase": "Pending", "capacity": null, "accessModes": null});
         WRITER.patch_status::<PersistentVolumeClaim>(self.key, pending)
     }
 
     /// Removes a volume at once. Its folder stays on its node's disk.
-    pub(super) fn drop_volume(&mut self, volume: &PersistentVolume, volume_key: &ObjectKey) {
-        let mut free = without_finalizers(&volume.metadata, &[]);
-        free["metadata"]["finalizers"] = Value::Null;
+    pub(super) fn force_delete_volume(&mut self, volume: &PersistentVolume, volume_key: &ObjectKey) {
+        let mut patch = without_finalizers(&volume.metadata, &[]);
+        patch["metadata"]["finalizers"] = Value::Null;
         self.outcome
-            .write(WRITER.patch::<PersistentVolume>(volume_key, free));
+            .write(WRITER.patch::<PersistentVolume>(volume_key, patch));
         if volume.metadata.deletion_timestamp.is_none() {
             self.outcome
                 .write(WRITER.delete::<PersistentVolume>(volume_key, &volume.metadata));
@@ -276,10 +276,10 @@ impl Step<'_> {
     }
 
     /// Handles a claim that has no volume yet.
-    fn find(&mut self) {
+    fn find_volume(&mut self) {
         let meta = &self.claim.metadata;
         let mut volumes = self.cache.list::<PersistentVolume>();
-        let named = volumes.find(|(_, volume)| {
+        let reserved = volumes.find(|(_, volume)| {
             let owner = volume
                 .spec
                 .as_ref()
@@ -287,7 +287,7 @@ impl Step<'_> {
             owner.is_some_and(|owner| is_for(owner, meta))
                 && volume.metadata.deletion_timestamp.is_none()
         });
-        if let Some((name, _)) = named {
+        if let Some((name, _)) = reserved {
             let mut metadata = at_this_version(meta);
             metadata.insert(
                 "annotations".into(),
@@ -309,39 +309,39 @@ impl Step<'_> {
                 .outcome
                 .write(WRITER.patch::<PersistentVolumeClaim>(self.key, patch));
         }
-        self.order();
+        self.provision();
     }
 
     /// Takes a free volume, or has one made.
-    fn order(&mut self) {
+    fn provision(&mut self) {
         let class = class_of(self.cache, self.claim);
         let selected = annotation(&self.claim.metadata, SELECTED_NODE);
         if selected.is_none() && class.is_some_and(|class| waits_for_pod(class)) {
             let message = "waiting for first consumer to be created before binding";
-            return self.wait(Level::Normal, "WaitForFirstConsumer", message);
+            return self.report_waiting(Level::Normal, "WaitForFirstConsumer", message);
         }
         let node = selected.and_then(|name| self.cache.get::<Node>(&ObjectKey::new("", name)));
         // A claim that names a volume cannot get another one any more.
         if volume_name(self.claim).is_none()
             && let Some(volume) = free_volume(self.cache, self.claim, node.map(|node| &**node))
         {
-            return self.take(volume);
+            return self.reserve(volume);
         }
         let Some(class) = class else {
             let name = class_name(self.claim).unwrap_or_default();
             if name.is_empty() {
                 let message =
                     "no persistent volumes available for this claim and no storage class is set";
-                return self.wait(Level::Normal, "FailedBinding", message);
+                return self.report_waiting(Level::Normal, "FailedBinding", message);
             }
             let message = format!("storageclass.storage.k8s.io {name:?} not found");
-            return self.wait(Level::Warning, "ProvisioningFailed", &message);
+            return self.report_waiting(Level::Warning, "ProvisioningFailed", &message);
         };
         let provisioner = class.provisioner.as_str();
         if provisioner == NO_PROVISIONER {
             let message =
                 "no persistent volume of its class is free for this claim, and nobody makes one";
-            return self.wait(Level::Normal, "FailedBinding", message);
+            return self.report_waiting(Level::Normal, "FailedBinding", message);
         }
         if annotation(&self.claim.metadata, STORAGE_PROVISIONER) != Some(provisioner) {
             return self.annotate(STORAGE_PROVISIONER, &json!(provisioner));
@@ -352,7 +352,7 @@ impl Step<'_> {
                  the system administrator. If volume creation is delayed, please verify that the provisioner is \
                  running and correctly registered."
             );
-            return self.wait(Level::Normal, "ExternalProvisioning", &message);
+            return self.report_waiting(Level::Normal, "ExternalProvisioning", &message);
         }
         match (selected, node) {
             // The node makes the folder, and then the volume.
@@ -360,7 +360,7 @@ impl Step<'_> {
             (Some(_), _) => self.annotate(SELECTED_NODE, &Value::Null),
             (None, _) => match local_path::choose_node(self.cache) {
                 Some(name) => self.annotate(SELECTED_NODE, &json!(name)),
-                None => self.wait(
+                None => self.report_waiting(
                     Level::Warning,
                     "ProvisioningFailed",
                     "no node is ready to make the volume",
@@ -378,7 +378,7 @@ impl Step<'_> {
     }
 
     /// Makes a free volume this claim's. The claim follows once the cache shows that it succeeded.
-    fn take(&mut self, volume: &PersistentVolume) {
+    fn reserve(&mut self, volume: &PersistentVolume) {
         let mut metadata = at_this_version(&volume.metadata);
         metadata.insert(
             "annotations".into(),
@@ -393,7 +393,7 @@ impl Step<'_> {
         );
         let patch = json!({
             "metadata": metadata,
-            "spec": {"claimRef": local_path::reference(&self.claim.metadata)},
+            "spec": {"claimRef": local_path::claim_reference(&self.claim.metadata)},
         });
         let key = ObjectKey::new("", volume.metadata.name.as_deref().unwrap_or_default());
         self.outcome
@@ -401,26 +401,26 @@ impl Step<'_> {
     }
 
     /// Reports why the claim waits, once for each reason.
-    pub(super) fn wait(&mut self, level: Level, reason: &str, message: &str) {
+    pub(super) fn report_waiting(&mut self, level: Level, reason: &str, message: &str) {
         let status = self.claim.status.as_ref();
         let mut conditions = status
             .iter()
             .flat_map(|status| status.conditions.iter().flatten());
         let is_reported = conditions.any(|condition| {
-            condition.type_ == BOUND && condition.message.as_deref() == Some(message)
+            condition.type_ == BOUND_CONDITION && condition.message.as_deref() == Some(message)
         });
         if is_reported {
             return;
         }
         let condition = json!({
-            "type": BOUND,
+            "type": BOUND_CONDITION,
             "status": "False",
             "reason": reason,
             "message": message,
             "lastTransitionTime": time::text(self.events.now),
         });
         let status = json!({ "conditions": [condition] });
-        let event = self.events.of_claim(self.claim, level, reason, message);
+        let event = self.events.claim_event(self.claim, level, reason, message);
         let status_write = WRITER.merge_status::<PersistentVolumeClaim>(self.key, status);
         self.outcome.write_with_event(status_write, event);
     }
@@ -433,9 +433,9 @@ impl Step<'_> {
             .as_ref()
             .and_then(|status| status.conditions.as_ref());
         if conditions
-            .is_some_and(|conditions| conditions.iter().any(|condition| condition.type_ == BOUND))
+            .is_some_and(|conditions| conditions.iter().any(|condition| condition.type_ == BOUND_CONDITION))
         {
-            status["conditions"] = json!([{"type": BOUND, "$patch": "delete"}]);
+            status["conditions"] = json!([{"type": BOUND_CONDITION, "$patch": "delete"}]);
         }
     }
 }

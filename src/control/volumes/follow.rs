@@ -23,7 +23,7 @@ use serde_json::{Value, json};
 use super::super::Level;
 use super::super::patches::at_this_version;
 use super::WRITER;
-use super::claims::Step;
+use super::claims::ClaimSync;
 use super::local_path;
 use crate::resource::ObjectKey;
 use crate::resource::cache::nodes::eviction;
@@ -34,28 +34,28 @@ use crate::resource::cache::storage::{
 };
 
 /// Delay between two checks whether a pod that was not deleted has ended.
-const USED_RETRY: Duration = Duration::from_secs(1);
+const IN_USE_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-impl Step<'_> {
+impl ClaimSync<'_> {
     /// Advances the move if the claim's volume was saved or has just arrived. Returns whether it did.
-    pub(super) fn moves(&mut self, volume: &PersistentVolume, volume_key: &ObjectKey) -> bool {
-        let (claim, marks) = (&self.claim.metadata, &volume.metadata);
-        if volume_key.name != local_path::volume_name(claim) {
+    pub(super) fn advance_move(&mut self, volume: &PersistentVolume, volume_key: &ObjectKey) -> bool {
+        let (claim_meta, volume_meta) = (&self.claim.metadata, &volume.metadata);
+        if volume_key.name != local_path::volume_name(claim_meta) {
             return false;
         }
-        let restored = mark(claim, RESTORE);
-        if let Some(saved) = mark(marks, SAVED) {
+        let restored = mark(claim_meta, RESTORE);
+        if let Some(saved) = mark(volume_meta, SAVED) {
             if restored == Some(saved) {
                 // A claim that is bound to a missing volume would count as lost.
                 if phase(self.claim) == "Pending" {
-                    self.drop_volume(volume, volume_key);
+                    self.force_delete_volume(volume, volume_key);
                 } else {
-                    let pending = self.pending();
+                    let pending = self.pending_request();
                     self.outcome.write(pending);
                 }
             } else {
                 let spec = volume.spec.as_ref();
-                self.mark_claim(json!({
+                self.annotate_claim(json!({
                     RESTORE: saved.to_string(),
                     FORMER_NODE: folder_node(volume),
                     RECLAIM: spec.and_then(|spec| spec.persistent_volume_reclaim_policy.as_ref()),
@@ -69,21 +69,21 @@ impl Step<'_> {
         // still has the data.
         let node = folder_node(volume).map(|name| ObjectKey::new("", name));
         let node = node.and_then(|key| self.cache.get::<Node>(&key));
-        let stays = node.is_some_and(|node| eviction(node).is_none());
-        if restored.is_none() || !is_bound && stays && mark(marks, RESTORE) == restored {
+        let node_stays = node.is_some_and(|node| eviction(node).is_none());
+        if restored.is_none() || !is_bound && node_stays && mark(volume_meta, RESTORE) == restored {
             return false;
         }
         if is_bound {
-            self.mark_claim(json!({RESTORE: null, FORMER_NODE: null, RECLAIM: null}));
+            self.annotate_claim(json!({RESTORE: null, FORMER_NODE: null, RECLAIM: null}));
         } else {
             // The new machine will be terminated too, or a long-silent node has created this volume for an earlier
             // order.
-            self.drop_volume(volume, volume_key);
+            self.force_delete_volume(volume, volume_key);
         }
         true
     }
 
-    fn mark_claim(&mut self, annotations: Value) {
+    fn annotate_claim(&mut self, annotations: Value) {
         let mut metadata = at_this_version(&self.claim.metadata);
         metadata.insert("annotations".into(), annotations);
         let patch = json!({ "metadata": metadata });
@@ -93,7 +93,7 @@ impl Step<'_> {
 
     /// Begins the volume's move once its machine has a termination notice and no pod uses it, and ends the move if the
     /// notice is withdrawn. Returns whether the volume is on the move.
-    pub(super) fn leaves(&mut self, volume: &PersistentVolume, volume_key: &ObjectKey) -> bool {
+    pub(super) fn sync_departure(&mut self, volume: &PersistentVolume, volume_key: &ObjectKey) -> bool {
         let cache = self.cache;
         let name = folder_node(volume).unwrap_or_default();
         let Some(node) = cache.get::<Node>(&ObjectKey::new("", name)) else {
@@ -106,7 +106,7 @@ impl Step<'_> {
                 "The machine of node {name} will be terminated. The node saves the volume, which then follows its pods \
                  to another node"
             );
-            self.wait(Level::Normal, "VolumeLeaving", &message);
+            self.report_waiting(Level::Normal, "VolumeLeaving", &message);
             return true;
         }
         let class = class_of(cache, self.claim).map(|class| &**class);
@@ -114,7 +114,7 @@ impl Step<'_> {
             return false;
         }
         if !is_leaving && users(cache, self.key).any(|pod| !is_terminated(pod)) {
-            self.outcome.requeue_within(USED_RETRY);
+            self.outcome.requeue_within(IN_USE_RETRY_DELAY);
             return false;
         }
         let now = u64::try_from(self.events.now.as_second()).unwrap_or_default();
@@ -128,7 +128,7 @@ impl Step<'_> {
             let message = format!("Node {name} stays, and the volume stays on it");
             let event = self
                 .events
-                .of_claim(self.claim, Level::Normal, "VolumeStays", &message);
+                .claim_event(self.claim, Level::Normal, "VolumeStays", &message);
             self.outcome.write_with_event(patch, event);
         } else {
             self.outcome.write(patch);

@@ -5,8 +5,8 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use serde_json::{Value, json};
 
-use super::local_path::{self, is_leaving, saved};
-use super::tests::{CLAIM, bound, phase, select, settle, use_on};
+use super::local_path::{self, pending_move_mark, saved_request};
+use super::tests::{CLAIM, world_with_bound_claim, phase, select_node, settle, run_pod_with_claim};
 use crate::control::world::{World, key};
 use crate::resource::cache::nodes::{EVICTION, INCARNATION, TerminationNotice};
 use crate::resource::cache::split_key;
@@ -15,16 +15,16 @@ use crate::resource::cache::storage::{
 };
 
 /// A claim that follows, and whose folder and pod are on `n1`.
-fn following() -> (World, String) {
-    let (mut world, volume) = bound(None);
+fn world_with_following_claim() -> (World, String) {
+    let (mut world, volume) = world_with_bound_claim(None);
     let follow = json!({"metadata": {"annotations": {FOLLOW: "true"}}});
     world.patch(CLAIM, follow);
-    use_on(&mut world, "db", "n1");
+    run_pod_with_claim(&mut world, "db", "n1");
     settle(&mut world);
     (world, volume)
 }
 
-fn announce(world: &mut World) {
+fn add_notice(world: &mut World) {
     let notice = TerminationNotice {
         incarnation: "first".into(),
         since: world.now,
@@ -38,76 +38,76 @@ fn announce(world: &mut World) {
     settle(world);
 }
 
-fn read(world: &World, volume: &str) -> PersistentVolume {
+fn read_volume(world: &World, volume: &str) -> PersistentVolume {
     let (_, key) = split_key(volume).unwrap();
     (**world.cache.get::<PersistentVolume>(&key).unwrap()).clone()
 }
 
 fn node_of(world: &World, volume: &str) -> String {
-    folder_node(&read(world, volume)).unwrap().to_owned()
+    folder_node(&read_volume(world, volume)).unwrap().to_owned()
 }
 
 fn folder(world: &World, volume: &str) -> String {
-    let path = read(world, volume).spec.unwrap().local.unwrap().path;
+    let path = read_volume(world, volume).spec.unwrap().local.unwrap().path;
     path.rsplit('/').next().unwrap().to_owned()
 }
 
-fn restore(world: &World) -> Value {
+fn restore_mark(world: &World) -> Value {
     world.get(CLAIM).unwrap()["metadata"]["annotations"][RESTORE].clone()
 }
 
 #[test]
 fn a_volume_is_saved_after_its_pod_and_goes_to_the_next_node() {
-    let (mut world, volume) = following();
-    announce(&mut world);
+    let (mut world, volume) = world_with_following_claim();
+    add_notice(&mut world);
     assert_eq!(
-        is_leaving(&read(&world, &volume), "n1"),
+        pending_move_mark(&read_volume(&world, &volume), "n1"),
         None,
-        "a pod uses it"
+        "a pod still uses the volume"
     );
     let before = folder(&world, &volume);
     world.remove("pods/default/db");
     settle(&mut world);
-    let mark = is_leaving(&read(&world, &volume), "n1").unwrap();
+    let mark = pending_move_mark(&read_volume(&world, &volume), "n1").unwrap();
     assert!(
         bound_volume(&world.cache, &key("data")).is_none(),
-        "no pod may begin to use it"
+        "no pod may begin to use the volume"
     );
     assert_eq!(
         phase(&world, CLAIM),
         "Bound",
-        "nothing is lost if it cannot be saved"
+        "nothing is lost if the volume cannot be saved"
     );
 
-    world.submit(&saved(&read(&world, &volume), mark));
+    world.submit(&saved_request(&read_volume(&world, &volume), mark));
     assert!(
         settle(&mut world).is_empty(),
         "no node was told to remove its folder"
     );
     assert_eq!(phase(&world, CLAIM), "Pending");
     assert!(world.get(&volume).is_none());
-    assert_eq!(restore(&world), mark.to_string());
+    assert_eq!(restore_mark(&world), mark.to_string());
 
-    select(&mut world, "n2");
+    select_node(&mut world, "n2");
     settle(&mut world);
     assert_eq!(phase(&world, CLAIM), "Bound");
     assert_eq!(node_of(&world, &volume), "n2");
     assert_eq!(
-        restore(&world),
+        restore_mark(&world),
         Value::Null,
         "the saved object is not needed any more"
     );
     assert!(bound_volume(&world.cache, &key("data")).is_some());
     let after = folder(&world, &volume);
-    assert_ne!(before, after, "an outdated copy is never taken for it");
+    assert_ne!(before, after, "a moved volume gets a new folder name");
 }
 
 #[test]
 fn a_volume_stays_if_its_machine_does() {
-    let (mut world, volume) = following();
+    let (mut world, volume) = world_with_following_claim();
     world.remove("pods/default/db");
-    announce(&mut world);
-    assert!(is_leaving(&read(&world, &volume), "n1").is_some());
+    add_notice(&mut world);
+    assert!(pending_move_mark(&read_volume(&world, &volume), "n1").is_some());
     world.patch(
         "nodes//n1",
         json!({"metadata": {"annotations": {EVICTION: null}}}),
@@ -131,17 +131,17 @@ fn a_volume_stays_if_its_machine_does() {
 
 #[test]
 fn only_a_claim_that_opts_in_follows() {
-    let (mut world, volume) = bound(None);
-    announce(&mut world);
-    assert_eq!(is_leaving(&read(&world, &volume), "n1"), None);
+    let (mut world, volume) = world_with_bound_claim(None);
+    add_notice(&mut world);
+    assert_eq!(pending_move_mark(&read_volume(&world, &volume), "n1"), None);
     let class = json!({
         "provisioner": LOCAL_PATH,
         "volumeBindingMode": "WaitForFirstConsumer",
         "parameters": {FOLLOW: "true"},
     });
-    let (mut world, volume) = bound(Some(class));
-    announce(&mut world);
-    assert!(is_leaving(&read(&world, &volume), "n1").is_some());
+    let (mut world, volume) = world_with_bound_claim(Some(class));
+    add_notice(&mut world);
+    assert!(pending_move_mark(&read_volume(&world, &volume), "n1").is_some());
     world.patch(
         "nodes//n1",
         json!({"metadata": {"annotations": {EVICTION: null}}}),
@@ -151,17 +151,17 @@ fn only_a_claim_that_opts_in_follows() {
         CLAIM,
         json!({"metadata": {"annotations": {FOLLOW: "false"}}}),
     );
-    announce(&mut world);
+    add_notice(&mut world);
     assert_eq!(
-        is_leaving(&read(&world, &volume), "n1"),
+        pending_move_mark(&read_volume(&world, &volume), "n1"),
         None,
-        "the claim's word counts more"
+        "the claim's annotation overrides its class"
     );
 }
 
 #[test]
 fn a_volume_without_the_saved_data_is_not_taken() {
-    let (mut world, volume) = following();
+    let (mut world, volume) = world_with_following_claim();
     let old = world
         .cache
         .get::<PersistentVolumeClaim>(&key("data"))
@@ -169,31 +169,31 @@ fn a_volume_without_the_saved_data_is_not_taken() {
         .clone();
     let class = class_of(&world.cache, &old).unwrap().clone();
     world.remove("pods/default/db");
-    announce(&mut world);
-    let mark = is_leaving(&read(&world, &volume), "n1").unwrap();
-    world.submit(&saved(&read(&world, &volume), mark));
+    add_notice(&mut world);
+    let mark = pending_move_mark(&read_volume(&world, &volume), "n1").unwrap();
+    world.submit(&saved_request(&read_volume(&world, &volume), mark));
     settle(&mut world);
     // A node acts on an order that it received before.
-    world.submit(&local_path::volume(&old, &class, "n1", "/old"));
+    world.submit(&local_path::create_volume_request(&old, &class, "n1", "/old"));
     settle(&mut world);
     assert!(world.get(&volume).is_none());
-    assert_eq!(restore(&world), mark.to_string());
+    assert_eq!(restore_mark(&world), mark.to_string());
 }
 
 #[test]
 fn a_volume_that_arrives_on_a_terminating_machine_is_restored_again_from_the_object_store() {
-    let (mut world, volume) = following();
+    let (mut world, volume) = world_with_following_claim();
     world.remove("pods/default/db");
-    announce(&mut world);
-    let mark = is_leaving(&read(&world, &volume), "n1").unwrap();
-    world.submit(&saved(&read(&world, &volume), mark));
+    add_notice(&mut world);
+    let mark = pending_move_mark(&read_volume(&world, &volume), "n1").unwrap();
+    world.submit(&saved_request(&read_volume(&world, &volume), mark));
     settle(&mut world);
     let notice = world.get("nodes//n1").unwrap()["metadata"]["annotations"].clone();
-    select(&mut world, "n2");
+    select_node(&mut world, "n2");
     world.patch("nodes//n2", json!({"metadata": {"annotations": notice}}));
     settle(&mut world);
     assert!(world.get(&volume).is_none());
-    assert_eq!(restore(&world), mark.to_string(), "the saved data counts");
+    assert_eq!(restore_mark(&world), mark.to_string(), "the saved data is kept");
     assert_eq!(
         world.get(CLAIM).unwrap()["metadata"]["annotations"][SELECTED_NODE],
         Value::Null,

@@ -68,7 +68,7 @@ pub fn saved_object(folder: &str, claim_uid: &str, mark: u64) -> String {
 }
 
 /// Lets the scheduler choose another node for a claim, because this one cannot make its volume.
-pub fn give_back(claim: &PersistentVolumeClaim) -> Request {
+pub fn deselect_node_request(claim: &PersistentVolumeClaim) -> Request {
     let mut metadata = at_this_version(&claim.metadata);
     metadata.insert("annotations".into(), json!({SELECTED_NODE: null}));
     let text = |text: &Option<String>| text.clone().unwrap_or_default();
@@ -77,14 +77,14 @@ pub fn give_back(claim: &PersistentVolumeClaim) -> Request {
 }
 
 /// The mark of the move for which this node shall save the volume now.
-pub fn is_leaving(volume: &PersistentVolume, node: &str) -> Option<u64> {
+pub fn pending_move_mark(volume: &PersistentVolume, node: &str) -> Option<u64> {
     let meta = &volume.metadata;
-    let open = annotation(meta, SAVED).is_none() && meta.deletion_timestamp.is_none();
-    mark(meta, LEAVING).filter(|_| open && folder_node(volume) == Some(node))
+    let is_unsaved = annotation(meta, SAVED).is_none() && meta.deletion_timestamp.is_none();
+    mark(meta, LEAVING).filter(|_| is_unsaved && folder_node(volume) == Some(node))
 }
 
 /// Notes that this node has saved the volume, unless the volume has changed meanwhile.
-pub fn saved(volume: &PersistentVolume, mark: u64) -> Request {
+pub fn saved_request(volume: &PersistentVolume, mark: u64) -> Request {
     let mut metadata = at_this_version(&volume.metadata);
     metadata.insert("annotations".into(), json!({SAVED: mark.to_string()}));
     let name = volume.metadata.name.as_deref().unwrap_or_default();
@@ -92,7 +92,7 @@ pub fn saved(volume: &PersistentVolume, mark: u64) -> Request {
 }
 
 /// A volume's reference to its claim.
-pub(super) fn reference(claim: &ObjectMeta) -> Value {
+pub(super) fn claim_reference(claim: &ObjectMeta) -> Value {
     json!({
         "apiVersion": "v1",
         "kind": "PersistentVolumeClaim",
@@ -103,7 +103,7 @@ pub(super) fn reference(claim: &ObjectMeta) -> Value {
 }
 
 /// Whether this node shall make the claim's volume.
-pub fn is_ordered_here(claim: &PersistentVolumeClaim, node: &str) -> bool {
+pub fn should_provision(claim: &PersistentVolumeClaim, node: &str) -> bool {
     let meta = &claim.metadata;
     annotation(meta, SELECTED_NODE) == Some(node)
         && annotation(meta, STORAGE_PROVISIONER) == Some(LOCAL_PATH)
@@ -125,7 +125,7 @@ pub fn enforced_size(volume: &PersistentVolume) -> Option<u64> {
 }
 
 /// Creates the volume whose folder is at `path` on `node`.
-pub fn volume(
+pub fn create_volume_request(
     claim: &PersistentVolumeClaim,
     class: &StorageClass,
     node: &str,
@@ -147,7 +147,7 @@ pub fn volume(
         }
     }
     let policy = annotation(&claim.metadata, RECLAIM).or(class.reclaim_policy.as_deref());
-    let here = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": [node]});
+    let hostname_term = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": [node]});
     let object = json!({
         "apiVersion": "v1",
         "kind": "PersistentVolume",
@@ -159,9 +159,9 @@ pub fn volume(
         "spec": {
             "accessModes": spec.and_then(|spec| spec.access_modes.as_ref()),
             "capacity": resources.and_then(|resources| resources.requests.as_ref()),
-            "claimRef": reference(&claim.metadata),
+            "claimRef": claim_reference(&claim.metadata),
             "local": {"path": path},
-            "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [here]}]}},
+            "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [hostname_term]}]}},
             "persistentVolumeReclaimPolicy": policy,
             "storageClassName": class.metadata.name,
             "volumeMode": "Filesystem",
@@ -173,8 +173,8 @@ pub fn volume(
 /// `Some` if a volume's folder must be on this node's disk. It is `Some(true)` if a missing folder is to be replaced by
 /// an empty one, for the case that the machine came back with another disk.
 pub fn has_folder_here(volume: &PersistentVolume, node: &str) -> Option<bool> {
-    let stays = volume.metadata.deletion_timestamp.is_none();
-    (stays && folder_node(volume) == Some(node))
+    let is_live = volume.metadata.deletion_timestamp.is_none();
+    (is_live && folder_node(volume) == Some(node))
         .then(|| annotation(&volume.metadata, NODE_LOST) == Some(RECREATE_EMPTY))
 }
 
@@ -190,26 +190,26 @@ pub enum FolderAction {
 /// What this node shall do now with a volume's folder; `None` if nothing.
 pub fn folder_action(volume: &PersistentVolume, node: &str) -> Option<FolderAction> {
     let meta = &volume.metadata;
-    let has = |name: &str| {
+    let has_finalizer = |name: &str| {
         meta.finalizers
             .iter()
             .flatten()
             .any(|finalizer| finalizer == name)
     };
-    let due = meta.deletion_timestamp.is_some() && has(FOLDER) && !has(VOLUME_PROTECTION);
+    let is_due = meta.deletion_timestamp.is_some() && has_finalizer(FOLDER) && !has_finalizer(VOLUME_PROTECTION);
     let policy = volume
         .spec
         .as_ref()?
         .persistent_volume_reclaim_policy
         .as_deref();
-    (due && folder_node(volume) == Some(node)).then_some(match policy {
+    (is_due && folder_node(volume) == Some(node)).then_some(match policy {
         Some("Delete") => FolderAction::Remove,
         _ => FolderAction::Keep,
     })
 }
 
 /// Removes the finalizer of a volume after its node has carried out the [`FolderAction`].
-pub fn let_go(volume: &PersistentVolume) -> Request {
+pub fn remove_finalizer_request(volume: &PersistentVolume) -> Request {
     let name = volume.metadata.name.as_deref().unwrap_or_default();
     let patch = without_finalizers(&volume.metadata, &[FOLDER]);
     WRITER.patch::<PersistentVolume>(&ObjectKey::new("", name), patch)
@@ -217,17 +217,17 @@ pub fn let_go(volume: &PersistentVolume) -> Request {
 
 /// The node for a claim that does not wait for a pod: the ready one with the fewest volumes.
 pub(super) fn choose_node(cache: &Cache) -> Option<String> {
-    let volumes = |node: &str| {
+    let volume_count = |node: &str| {
         let volumes = cache.list::<PersistentVolume>();
         volumes
             .filter(|(_, volume)| folder_node(volume) == Some(node))
             .count()
     };
-    let cordoned =
+    let is_cordoned =
         |node: &Node| node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true);
     let nodes = cache
         .list::<Node>()
-        .filter(|(_, node)| is_ready(node) && !cordoned(node) && eviction(node).is_none());
+        .filter(|(_, node)| is_ready(node) && !is_cordoned(node) && eviction(node).is_none());
     let nodes = nodes.map(|(key, _)| key.name.clone());
-    nodes.max_by_key(|name| Reverse(volumes(name)))
+    nodes.max_by_key(|name| Reverse(volume_count(name)))
 }

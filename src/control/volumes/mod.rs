@@ -39,7 +39,7 @@ struct EventMaker<'a> {
 }
 
 impl EventMaker<'_> {
-    fn of_claim(
+    fn claim_event(
         &mut self,
         claim: &PersistentVolumeClaim,
         level: Level,
@@ -55,7 +55,7 @@ impl EventMaker<'_> {
         )
     }
 
-    fn of_volume(
+    fn volume_event(
         &mut self,
         volume: &PersistentVolume,
         level: Level,

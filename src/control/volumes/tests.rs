@@ -5,7 +5,7 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use serde_json::{Value, json};
 
-use super::local_path::{self, FolderAction, folder_action, is_ordered_here};
+use super::local_path::{self, FolderAction, folder_action, should_provision};
 use super::{EphemeralVolumes, VolumeClaims, Volumes};
 use crate::control::Bootstrap;
 use crate::control::world::{World, key};
@@ -38,21 +38,21 @@ fn add_node(world: &mut World, name: &str) {
     );
 }
 
-fn claim(more: Value) -> Value {
+fn claim(overrides: Value) -> Value {
     let mut spec =
         json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}});
-    json_patch::merge(&mut spec, &more);
+    json_patch::merge(&mut spec, &overrides);
     json!({"metadata": {"name": "data", "namespace": "default"}, "spec": spec})
 }
 
-fn host_volume(name: &str, size: &str, more: Value) -> Value {
+fn host_volume(name: &str, size: &str, overrides: Value) -> Value {
     let mut spec = json!({
         "accessModes": ["ReadWriteOnce"],
         "capacity": {"storage": size},
         "hostPath": {"path": format!("/data/{name}")},
         "storageClassName": "manual",
     });
-    json_patch::merge(&mut spec, &more);
+    json_patch::merge(&mut spec, &overrides);
     json!({"metadata": {"name": name}, "spec": spec})
 }
 
@@ -70,9 +70,9 @@ pub(super) fn settle(world: &mut World) -> Vec<String> {
         for node in &nodes {
             for (_, claim) in cache.list::<PersistentVolumeClaim>() {
                 let name = ObjectKey::new("", local_path::volume_name(&claim.metadata));
-                if is_ordered_here(claim, node) && cache.get::<PersistentVolume>(&name).is_none() {
+                if should_provision(claim, node) && cache.get::<PersistentVolume>(&name).is_none() {
                     let class = class_of(&cache, claim).unwrap();
-                    requests.push(local_path::volume(
+                    requests.push(local_path::create_volume_request(
                         claim,
                         class,
                         node,
@@ -88,7 +88,7 @@ pub(super) fn settle(world: &mut World) -> Vec<String> {
                     if folder_action == FolderAction::Remove {
                         removed.push(key.name.clone());
                     }
-                    requests.push(local_path::let_go(volume));
+                    requests.push(local_path::remove_finalizer_request(volume));
                 }
             }
         }
@@ -106,7 +106,7 @@ pub(super) fn phase(world: &World, key: &str) -> String {
     object["status"]["phase"].as_str().unwrap().to_owned()
 }
 
-pub(super) fn use_on(world: &mut World, pod: &str, node: &str) {
+pub(super) fn run_pod_with_claim(world: &mut World, pod: &str, node: &str) {
     let volume = json!({"name": "v", "persistentVolumeClaim": {"claimName": "data"}});
     let spec = json!({"containers": [{"name": "c", "image": "i"}], "volumes": [volume]});
     world.create(
@@ -116,7 +116,7 @@ pub(super) fn use_on(world: &mut World, pod: &str, node: &str) {
     world.run_pod(pod, node);
 }
 
-pub(super) fn select(world: &mut World, node: &str) {
+pub(super) fn select_node(world: &mut World, node: &str) {
     world.patch(
         CLAIM,
         json!({"metadata": {"annotations": {SELECTED_NODE: node}}}),
@@ -124,7 +124,7 @@ pub(super) fn select(world: &mut World, node: &str) {
 }
 
 /// A world with one claim that is bound to a folder on `n1`.
-pub(super) fn bound(class: Option<Value>) -> (World, String) {
+pub(super) fn world_with_bound_claim(class: Option<Value>) -> (World, String) {
     let mut world = world(&["n1", "n2"]);
     let name = class.map(|mut class| {
         class["metadata"] = json!({"name": "own"});
@@ -136,7 +136,7 @@ pub(super) fn bound(class: Option<Value>) -> (World, String) {
         claim(json!({"storageClassName": name})),
     );
     settle(&mut world);
-    select(&mut world, "n1");
+    select_node(&mut world, "n1");
     settle(&mut world);
     (world, format!("persistentvolumes//pvc-{uid}"))
 }
@@ -152,8 +152,8 @@ fn a_claim_waits_for_its_first_pod_and_then_gets_a_folder_on_its_node() {
     settle(&mut world);
     assert_eq!(phase(&world, CLAIM), "Pending");
     let why = "WaitForFirstConsumer waiting for first consumer to be created before binding";
-    assert_eq!(world.events, [why], "once");
-    select(&mut world, "n2");
+    assert_eq!(world.events, [why], "the Event is written once");
+    select_node(&mut world, "n2");
     settle(&mut world);
     let claim = world.get(CLAIM).unwrap();
     assert_eq!(claim["status"]["phase"], "Bound");
@@ -161,7 +161,7 @@ fn a_claim_waits_for_its_first_pod_and_then_gets_a_folder_on_its_node() {
     assert_eq!(
         claim["status"]["conditions"],
         Value::Null,
-        "it waits no longer"
+        "the waiting condition is removed"
     );
     assert_eq!(claim["spec"]["volumeName"], format!("pvc-{uid}"));
     let volume = world.get(&format!("persistentvolumes//pvc-{uid}")).unwrap();
@@ -171,15 +171,15 @@ fn a_claim_waits_for_its_first_pod_and_then_gets_a_folder_on_its_node() {
 }
 
 #[test]
-fn a_claim_in_use_stays_and_its_folder_goes_after_it() {
-    let (mut world, volume) = bound(None);
-    use_on(&mut world, "db", "n1");
+fn a_claim_in_use_stays_and_its_folder_is_removed_after_it() {
+    let (mut world, volume) = world_with_bound_claim(None);
+    run_pod_with_claim(&mut world, "db", "n1");
     world.delete(CLAIM, "Background");
     world.delete(&volume, "Background");
     assert!(settle(&mut world).is_empty());
     assert!(
         world.get(CLAIM).is_some() && world.get(&volume).is_some(),
-        "a pod uses it"
+        "a pod still uses the claim"
     );
     world.remove("pods/default/db");
     assert_eq!(settle(&mut world).len(), 1);
@@ -189,7 +189,7 @@ fn a_claim_in_use_stays_and_its_folder_goes_after_it() {
 #[test]
 fn a_retained_volume_stays_with_its_data() {
     let class = json!({"provisioner": "rancher.io/local-path", "reclaimPolicy": "Retain", "volumeBindingMode": "WaitForFirstConsumer"});
-    let (mut world, volume) = bound(Some(class));
+    let (mut world, volume) = world_with_bound_claim(Some(class));
     world.delete(CLAIM, "Background");
     assert!(settle(&mut world).is_empty());
     assert_eq!(phase(&world, &volume), "Released");
@@ -200,7 +200,7 @@ fn a_retained_volume_stays_with_its_data() {
 
 #[test]
 fn a_claim_grows_with_its_folder() {
-    let (mut world, volume) = bound(None);
+    let (mut world, volume) = world_with_bound_claim(None);
     world.patch(
         CLAIM,
         json!({"spec": {"resources": {"requests": {"storage": "3Gi"}}}}),
@@ -218,7 +218,7 @@ fn a_claim_grows_with_its_folder() {
 
 #[test]
 fn a_claim_whose_node_is_gone_waits_for_it() {
-    let (mut world, volume) = bound(None);
+    let (mut world, volume) = world_with_bound_claim(None);
     world.remove("nodes//n1");
     settle(&mut world);
     let event = world.events.last().unwrap();
@@ -232,7 +232,7 @@ fn a_claim_whose_node_is_gone_waits_for_it() {
     assert_eq!(
         world.get(CLAIM).unwrap()["status"]["conditions"],
         Value::Null,
-        "it is back"
+        "the node is back"
     );
     world.remove("nodes//n1");
     world.delete(CLAIM, "Background");
@@ -252,11 +252,11 @@ fn a_claim_gets_an_empty_volume_if_its_class_asks_for_that() {
         "volumeBindingMode": "WaitForFirstConsumer",
         "parameters": {NODE_LOST: RECREATE_EMPTY},
     });
-    let (mut world, volume) = bound(Some(class));
+    let (mut world, volume) = world_with_bound_claim(Some(class));
     let silent = json!({"type": "Ready", "status": "Unknown", "lastTransitionTime": world.now});
     world.merge("nodes//n1", json!({"status": {"conditions": [silent]}}));
     settle(&mut world);
-    assert_eq!(phase(&world, CLAIM), "Bound", "it may only reboot");
+    assert_eq!(phase(&world, CLAIM), "Bound", "the node may only be rebooting");
     world.pass(Duration::from_secs(301));
     settle(&mut world);
     assert_eq!(phase(&world, CLAIM), "Pending");
@@ -267,7 +267,7 @@ fn a_claim_gets_an_empty_volume_if_its_class_asks_for_that() {
             .iter()
             .any(|event| event.starts_with("VolumeRecreated Node n1 has been silent"))
     );
-    select(&mut world, "n2");
+    select_node(&mut world, "n2");
     settle(&mut world);
     assert_eq!(phase(&world, CLAIM), "Bound");
     let term =
@@ -285,7 +285,7 @@ fn a_volume_keeps_the_size_setting_of_its_class() {
         })
     };
     for (parameters, expected) in [(json!({}), None), (json!({SIZE: ENFORCED}), Some(1 << 30))] {
-        let (world, volume) = bound(Some(class(parameters)));
+        let (world, volume) = world_with_bound_claim(Some(class(parameters)));
         let volume: PersistentVolume = serde_json::from_value(world.get(&volume).unwrap()).unwrap();
         assert_eq!(local_path::enforced_size(&volume), expected);
     }
@@ -294,7 +294,7 @@ fn a_volume_keeps_the_size_setting_of_its_class() {
 #[test]
 fn a_claim_takes_the_smallest_free_volume_that_fits() {
     let mut world = world(&["n1"]);
-    for (name, size, more) in [
+    for (name, size, overrides) in [
         ("tiny", "1Mi", json!({})),
         ("large", "9Gi", json!({})),
         ("fits", "2Gi", json!({})),
@@ -306,7 +306,7 @@ fn a_claim_takes_the_smallest_free_volume_that_fits() {
             json!({"claimRef": {"namespace": "default", "name": "another"}}),
         ),
     ] {
-        world.create("persistentvolumes", host_volume(name, size, more));
+        world.create("persistentvolumes", host_volume(name, size, overrides));
     }
     world.create(
         "persistentvolumeclaims",
@@ -376,7 +376,7 @@ fn a_claim_reports_why_it_gets_no_volume() {
 }
 
 #[test]
-fn a_pod_brings_its_own_claim() {
+fn an_ephemeral_volume_gets_a_claim_owned_by_its_pod() {
     let mut world = world(&["n1"]);
     let template = json!({"metadata": {"labels": {"a": "b"}}, "spec": claim(json!({}))["spec"]});
     let volume = json!({"name": "scratch", "ephemeral": {"volumeClaimTemplate": template}});

@@ -26,20 +26,20 @@ impl Controller for Volumes {
     }
 
     fn keys_for(&self, change: &Change, cache: &Cache) -> Vec<ObjectKey> {
-        let those = |wanted: &dyn Fn(&PersistentVolume) -> bool| {
+        let keys_where = |predicate: &dyn Fn(&PersistentVolume) -> bool| {
             let volumes = cache.list::<PersistentVolume>();
-            let volumes = volumes.filter(|(_, volume)| wanted(volume));
+            let volumes = volumes.filter(|(_, volume)| predicate(volume));
             volumes.map(|(key, _)| key.clone()).collect()
         };
         match change.prefix.as_str() {
             PersistentVolume::PREFIX => vec![change.key.clone()],
             PersistentVolumeClaim::PREFIX => {
-                let own = ObjectKey::new("", format!("pvc-{}", change.uid));
-                if cache.get::<PersistentVolume>(&own).is_some() {
-                    return vec![own];
+                let provisioned_key = ObjectKey::new("", format!("pvc-{}", change.uid));
+                if cache.get::<PersistentVolume>(&provisioned_key).is_some() {
+                    return vec![provisioned_key];
                 }
                 let (namespace, name) = (Some(&change.key.namespace), Some(&change.key.name));
-                those(&|volume| {
+                keys_where(&|volume| {
                     let owner = volume
                         .spec
                         .as_ref()
@@ -50,9 +50,9 @@ impl Controller for Volumes {
                 })
             }
             Node::PREFIX if cache.get::<Node>(&change.key).is_none() => {
-                let ending =
+                let is_terminating =
                     |volume: &PersistentVolume| volume.metadata.deletion_timestamp.is_some();
-                those(&|volume| ending(volume) && folder_node(volume) == Some(&change.key.name))
+                keys_where(&|volume| is_terminating(volume) && folder_node(volume) == Some(&change.key.name))
             }
             _ => Vec::new(),
         }
@@ -79,11 +79,11 @@ impl Controller for Volumes {
             finalize(cache, key, volume, phase, &mut events, &mut outcome);
             return Ok(outcome);
         }
-        let shown = volume_phase(volume);
+        let stored_phase = volume_phase(volume);
         if phase == "Released" && reclaim(key, volume, &mut events, &mut outcome) {
             return Ok(outcome);
         }
-        if phase != shown {
+        if phase != stored_phase {
             outcome.write(WRITER.patch_status::<PersistentVolume>(key, json!({ "phase": phase })));
         }
         Ok(outcome)
@@ -128,8 +128,8 @@ fn finalize(
     let is_gone = cache.get::<Node>(&ObjectKey::new("", node)).is_none();
     if is_gone && has_finalizer(meta, FOLDER) && !has_finalizer(meta, VOLUME_PROTECTION) {
         let message = format!("Node {node} is gone; the volume's folder may still be on its disk");
-        let event = events.of_volume(volume, Level::Warning, "FolderLeft", &message);
-        outcome.write_with_event(local_path::let_go(volume), event);
+        let event = events.volume_event(volume, Level::Warning, "FolderLeft", &message);
+        outcome.write_with_event(local_path::remove_finalizer_request(volume), event);
     }
 }
 
@@ -147,9 +147,9 @@ fn reclaim(
         return true;
     }
     // The program that made a volume also deletes it.
-    let others = annotation(&volume.metadata, PROVISIONED_BY).is_some();
+    let has_provisioner = annotation(&volume.metadata, PROVISIONED_BY).is_some();
     let (reason, message) = match policy {
-        Some("Delete") if !others => (
+        Some("Delete") if !has_provisioner => (
             "VolumeFailedDelete",
             "nobody can delete the data of a volume that was made by hand; delete it and then the PersistentVolume",
         ),
@@ -160,7 +160,7 @@ fn reclaim(
         _ => return false,
     };
     if volume_phase(volume) != "Failed" {
-        let event = events.of_volume(volume, Level::Warning, reason, message);
+        let event = events.volume_event(volume, Level::Warning, reason, message);
         let status = json!({"phase": "Failed", "reason": reason, "message": message});
         let failed = WRITER.patch_status::<PersistentVolume>(key, status);
         outcome.write_with_event(failed, event);

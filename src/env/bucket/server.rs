@@ -38,8 +38,8 @@ impl Server {
         });
         let data = web::Data::from(state.clone());
         let app = move || {
-            let all = web::to(answer);
-            App::new().app_data(data.clone()).default_service(all)
+            let route = web::to(handle_request);
+            App::new().app_data(data.clone()).default_service(route)
         };
         let server = HttpServer::new(app).workers(1).disable_signals();
         let server = server.bind("127.0.0.1:0").expect("a free port");
@@ -61,7 +61,7 @@ impl Server {
 
     /// The names of all objects.
     pub(super) fn keys(&self) -> Vec<String> {
-        let objects = self.state.objects.lock().expect("nobody panicked");
+        let objects = self.state.objects.lock().expect("the lock is not poisoned");
         objects.keys().cloned().collect()
     }
 }
@@ -72,7 +72,7 @@ impl Drop for Server {
     }
 }
 
-async fn answer(request: HttpRequest, body: Bytes, state: web::Data<State>) -> HttpResponse {
+async fn handle_request(request: HttpRequest, body: Bytes, state: web::Data<State>) -> HttpResponse {
     let header = |name| request.headers().get(name).and_then(|h| h.to_str().ok());
     let credential = format!("Credential={}/", state.owner);
     if !header(header::AUTHORIZATION).is_some_and(|value| value.contains(&credential)) {
@@ -84,7 +84,7 @@ async fn answer(request: HttpRequest, body: Bytes, state: web::Data<State>) -> H
     if bucket != state.bucket {
         return HttpResponse::NotFound().body("<Error><Code>NoSuchBucket</Code></Error>");
     }
-    let mut objects = state.objects.lock().expect("nobody panicked");
+    let mut objects = state.objects.lock().expect("the lock is not poisoned");
     match (request.method(), key) {
         (&Method::PUT, _)
             if header(header::IF_NONE_MATCH) == Some("*") && objects.contains_key(key) =>
@@ -100,9 +100,9 @@ async fn answer(request: HttpRequest, body: Bytes, state: web::Data<State>) -> H
         }
         (&Method::POST, "") => {
             let text = String::from_utf8_lossy(&body);
-            let named = text.split("<Key>").skip(1);
+            let key_elements = text.split("<Key>").skip(1);
             let mut answer = String::from("<DeleteResult>");
-            for key in named.filter_map(|rest| rest.split("</Key>").next()) {
+            for key in key_elements.filter_map(|rest| rest.split("</Key>").next()) {
                 objects.remove(key);
                 write!(answer, "<Deleted><Key>{key}</Key></Deleted>")
                     .expect("writing to a string never fails");
@@ -125,9 +125,9 @@ async fn answer(request: HttpRequest, body: Bytes, state: web::Data<State>) -> H
 
 /// Lists the objects with a prefix.
 fn list_objects(objects: &BTreeMap<String, Bytes>, query: &str) -> String {
-    let asked = web::Query::<BTreeMap<String, String>>::from_query(query);
-    let asked = asked.expect("a query that can be read");
-    let prefix = asked.get("prefix").map_or("", String::as_str);
+    let parameters = web::Query::<BTreeMap<String, String>>::from_query(query);
+    let parameters = parameters.expect("a query that can be read");
+    let prefix = parameters.get("prefix").map_or("", String::as_str);
     let mut answer = String::from("<ListBucketResult><IsTruncated>false</IsTruncated>");
     for (key, object) in objects.iter().filter(|(key, _)| key.starts_with(prefix)) {
         let size = object.len();

@@ -23,7 +23,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::Mutex;
 
-use super::web::{self, API, METADATA, Web};
+use super::web::{self, API_TIMEOUT, METADATA_TIMEOUT, Web};
 use super::{
     Cloud, CloudError, InstanceStatus, Machine, Notice, POOL_TAG, Power, RegistryLogin, Started,
     registries,
@@ -99,7 +99,7 @@ impl<T> Default for Items<T> {
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Described {
+struct InstancesPage {
     #[serde(default)]
     reservation_set: Items<Reservation>,
     next_token: Option<String>,
@@ -152,7 +152,7 @@ struct Hibernation {
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Refusal {
+struct ErrorResponse {
     errors: Errors,
 }
 
@@ -175,10 +175,10 @@ impl Instance {
         match self.instance_state.name.as_str() {
             "pending" | "running" => Some(Power::On),
             // The instance may have hibernated, so its processes may resume.
-            "stopped" if self.hibernation_options.configured => Some(Power::Between),
+            "stopped" if self.hibernation_options.configured => Some(Power::Stopping),
             "stopped" => Some(Power::Off),
             "terminated" => None,
-            _ => Some(Power::Between),
+            _ => Some(Power::Stopping),
         }
     }
 
@@ -194,27 +194,27 @@ pub struct Aws {
     /// The address of the metadata service that answers.
     metadata: String,
     api: String,
-    own: Identity,
+    identity: Identity,
     clock: Rc<dyn Clock>,
     /// The session with the metadata service.
     session: RefCell<String>,
     role: RefCell<Option<Rc<Role>>>,
     /// Serializes the growth of scale sets, so that concurrent increases are not lost.
-    growing: Mutex<()>,
+    resize_lock: Mutex<()>,
 }
 
 impl Aws {
     /// Creates the client, and reads this machine's identity from the metadata service.
     pub async fn connect(web: Web, urls: Urls, clock: Rc<dyn Clock>) -> Result<Self, CloudError> {
-        let mut problem = CloudError("no address of the metadata service".to_owned());
+        let mut last_error = CloudError("no address of the metadata service".to_owned());
         for metadata in urls.metadata {
-            match session(&web, &metadata).await {
+            match open_session(&web, &metadata).await {
                 Ok(session) => {
                     let mut aws = Self {
                         web,
                         metadata,
                         api: urls.api,
-                        own: Identity {
+                        identity: Identity {
                             instance_id: String::new(),
                             region: String::new(),
                             availability_zone: String::new(),
@@ -222,22 +222,22 @@ impl Aws {
                         clock,
                         session: RefCell::new(session),
                         role: RefCell::default(),
-                        growing: Mutex::default(),
+                        resize_lock: Mutex::default(),
                     };
                     aws.read_identity().await?;
                     return Ok(aws);
                 }
-                Err(error) => problem = error,
+                Err(error) => last_error = error,
             }
         }
-        Err(problem)
+        Err(last_error)
     }
 
     /// Reads this machine's identity.
     async fn read_identity(&mut self) -> Result<(), CloudError> {
-        let document = self.read("dynamic/instance-identity/document").await?;
+        let document = self.read_metadata("dynamic/instance-identity/document").await?;
         let document = document.ok_or_else(|| CloudError("no identity document".to_owned()))?;
-        self.own = document.json()?;
+        self.identity = document.json()?;
         Ok(())
     }
 
@@ -247,20 +247,20 @@ impl Aws {
             instance_id,
             availability_zone,
             ..
-        } = &self.own;
+        } = &self.identity;
         format!("{SCHEME}{availability_zone}/{instance_id}")
     }
 
     /// Reads a path from the metadata service; `None` if it does not exist. Starts a new session if the old one has
     /// expired.
-    async fn read(&self, path: &str) -> Result<Option<web::Answer>, CloudError> {
+    async fn read_metadata(&self, path: &str) -> Result<Option<web::Answer>, CloudError> {
         let url = format!("{}/latest/{path}", self.metadata);
-        let known = self.session.borrow().clone();
-        let mut answer = self.read_with(&url, &known).await?;
+        let token = self.session.borrow().clone();
+        let mut answer = self.read_with_session(&url, &token).await?;
         if answer.status == StatusCode::UNAUTHORIZED {
-            let new = session(&self.web, &self.metadata).await?;
-            answer = self.read_with(&url, &new).await?;
-            *self.session.borrow_mut() = new;
+            let new_token = open_session(&self.web, &self.metadata).await?;
+            answer = self.read_with_session(&url, &new_token).await?;
+            *self.session.borrow_mut() = new_token;
         }
         if answer.status == StatusCode::NOT_FOUND {
             return Ok(None);
@@ -268,50 +268,50 @@ impl Aws {
         answer.accepted().map(Some)
     }
 
-    async fn read_with(&self, url: &str, session: &str) -> Result<web::Answer, CloudError> {
-        let asked = self
+    async fn read_with_session(&self, url: &str, session: &str) -> Result<web::Answer, CloudError> {
+        let request = self
             .web
             .get(url)
             .header("X-aws-ec2-metadata-token", session);
-        self.web.send(asked, METADATA).await
+        self.web.send(request, METADATA_TIMEOUT).await
     }
 
     /// The credentials of the machine's role.
     async fn role(&self) -> Result<Rc<Role>, CloudError> {
         const ROLES: &str = "meta-data/iam/security-credentials/";
         let now = self.clock.wall();
-        let known = self.role.borrow().clone();
-        let lasts = |role: &Rc<Role>| {
+        let cached = self.role.borrow().clone();
+        let is_fresh = |role: &Rc<Role>| {
             let left = role.expiration.duration_since(now);
             Duration::try_from(left).is_ok_and(|left| left > CREDENTIALS_RENEWAL_MARGIN)
         };
-        if let Some(role) = known.filter(lasts) {
+        if let Some(role) = cached.filter(is_fresh) {
             return Ok(role);
         }
-        let none = || CloudError("this machine has no role (instance profile)".to_owned());
-        let names = self.read(ROLES).await?.ok_or_else(none)?;
-        let name = names.body.lines().next().ok_or_else(none)?;
-        let role = self.read(&format!("{ROLES}{name}")).await?;
-        let role: Rc<Role> = Rc::new(role.ok_or_else(none)?.json()?);
+        let no_role = || CloudError("this machine has no role (instance profile)".to_owned());
+        let names = self.read_metadata(ROLES).await?.ok_or_else(no_role)?;
+        let name = names.body.lines().next().ok_or_else(no_role)?;
+        let role = self.read_metadata(&format!("{ROLES}{name}")).await?;
+        let role: Rc<Role> = Rc::new(role.ok_or_else(no_role)?.json()?);
         *self.role.borrow_mut() = Some(role.clone());
         Ok(role)
     }
 
     /// Sends an action to one of the Query APIs of this machine's region.
-    async fn ask(
+    async fn call_api(
         &self,
         (service, version): (&str, &str),
         action: &str,
         query: &[(&str, &str)],
     ) -> Result<web::Answer, CloudError> {
-        let all = [("Action", action), ("Version", version)];
-        let all = all.iter().chain(query).copied();
+        let parameters = [("Action", action), ("Version", version)];
+        let parameters = parameters.iter().chain(query).copied();
         let body = url::form_urlencoded::Serializer::new(String::new())
-            .extend_pairs(all)
+            .extend_pairs(parameters)
             .finish();
         let form = "application/x-www-form-urlencoded; charset=utf-8";
         let headers = [("content-type", form)];
-        self.post(service, &self.own.region, &headers, body).await
+        self.post(service, &self.identity.region, &headers, body).await
     }
 
     /// Sends a request to a service, signed with the role's credentials. `service` is the first part of its host name.
@@ -346,7 +346,7 @@ impl Aws {
             .try_authorize(&mut signed, None)
             .map_err(|error| invalid(&error))?;
         let request = self.web.post(&url).headers(signed.headers().clone());
-        self.web.send(request.body(body), API).await
+        self.web.send(request.body(body), API_TIMEOUT).await
     }
 
     /// The instances that match a query.
@@ -357,17 +357,17 @@ impl Aws {
             let token = next.take();
             let page = token.as_deref().map(|token| ("NextToken", token));
             let query: Vec<_> = query.iter().copied().chain(page).collect();
-            let answer = self.ask(EC2, "DescribeInstances", &query).await?;
+            let answer = self.call_api(EC2, "DescribeInstances", &query).await?;
             if !answer.status.is_success() {
-                let error = error(&answer);
+                let error = parse_error(&answer);
                 if error.code == "InvalidInstanceID.NotFound" {
                     return Ok(Vec::new());
                 }
                 return Err(answer.refusal());
             }
-            let described: Described = xml(&answer.body)?;
+            let described: InstancesPage = xml(&answer.body)?;
             let reservations = described.reservation_set.item.into_iter();
-            instances.extend(reservations.flat_map(|one| one.instances_set.item));
+            instances.extend(reservations.flat_map(|reservation| reservation.instances_set.item));
             next = described.next_token.filter(|token| !token.is_empty());
             if next.is_none() {
                 break;
@@ -378,11 +378,11 @@ impl Aws {
 }
 
 /// Begins a session with the metadata service.
-async fn session(web: &Web, metadata: &str) -> Result<String, CloudError> {
-    let asked = web
+async fn open_session(web: &Web, metadata: &str) -> Result<String, CloudError> {
+    let request = web
         .put(&format!("{metadata}/latest/api/token"))
         .header("X-aws-ec2-metadata-token-ttl-seconds", SESSION_SECONDS);
-    Ok(web.send(asked, METADATA).await?.accepted()?.body)
+    Ok(web.send(request, METADATA_TIMEOUT).await?.accepted()?.body)
 }
 
 fn xml<T: DeserializeOwned>(text: &str) -> Result<T, CloudError> {
@@ -391,14 +391,14 @@ fn xml<T: DeserializeOwned>(text: &str) -> Result<T, CloudError> {
 }
 
 /// Parses the error in a failed EC2 response; an empty error if there is none.
-fn error(answer: &web::Answer) -> ApiError {
-    xml::<Refusal>(&answer.body)
+fn parse_error(answer: &web::Answer) -> ApiError {
+    xml::<ErrorResponse>(&answer.body)
         .map(|refusal| refusal.errors.error)
         .unwrap_or_default()
 }
 
 /// The instance in a machine's id; `None` for a machine of another cloud.
-fn instance(machine: &str) -> Option<&str> {
+fn instance_id(machine: &str) -> Option<&str> {
     let (_, instance) = machine.strip_prefix(SCHEME)?.split_once('/')?;
     Some(instance)
 }
@@ -407,7 +407,7 @@ fn instance(machine: &str) -> Option<&str> {
 impl Cloud for Aws {
     async fn registry_login(&self, host: &str) -> Result<Option<RegistryLogin>, CloudError> {
         const ACTION: &str = "AmazonEC2ContainerRegistry_V20150921.GetAuthorizationToken";
-        let Some(region) = registries::region_at_aws(host) else {
+        let Some(region) = registries::ecr_region(host) else {
             return Ok(None);
         };
         let headers = [
@@ -425,14 +425,14 @@ impl Cloud for Aws {
     }
 
     async fn notice(&self) -> Result<Option<Notice>, CloudError> {
-        if let Some(action) = self.read("meta-data/spot/instance-action").await? {
+        if let Some(action) = self.read_metadata("meta-data/spot/instance-action").await? {
             let Action { time } = action.json()?;
             let left = time.duration_since(self.clock.wall());
             let within = Duration::try_from(left).unwrap_or_default();
             return Ok(Some(Notice::Ends { within }));
         }
         let rebalance = self
-            .read("meta-data/events/recommendations/rebalance")
+            .read_metadata("meta-data/events/recommendations/rebalance")
             .await?;
         Ok(rebalance.map(|_| Notice::AtRisk))
     }
@@ -444,13 +444,13 @@ impl Cloud for Aws {
     ) -> Result<InstanceStatus, CloudError> {
         // The API only knows its own region. It would report a machine in another region as missing, which proves
         // nothing.
-        let own = format!("{SCHEME}{}", self.own.region);
-        let id = instance(machine_id).filter(|_| machine_id.starts_with(&own));
+        let region_prefix = format!("{SCHEME}{}", self.identity.region);
+        let id = instance_id(machine_id).filter(|_| machine_id.starts_with(&region_prefix));
         let Some(id) = id else {
             return Ok(InstanceStatus::Unknown);
         };
-        let found = self.describe(&[("InstanceId.1", id)]).await?;
-        let power = found.first().and_then(Instance::power);
+        let instances = self.describe(&[("InstanceId.1", id)]).await?;
+        let power = instances.first().and_then(Instance::power);
         Ok(InstanceStatus::of(power))
     }
 
@@ -479,17 +479,17 @@ impl Cloud for Aws {
         if let Some(set) = machine.set_to_grow() {
             return self.grow(set).await;
         }
-        if let Some(set) = machine.set_to_hurry() {
-            return self.growth(set).await;
+        if let Some(set) = machine.set_to_retry() {
+            return self.last_launch_result(set).await;
         }
-        let id = instance(&machine.id).unwrap_or_default();
+        let id = instance_id(&machine.id).unwrap_or_default();
         let answer = self
-            .ask(EC2, "StartInstances", &[("InstanceId.1", id)])
+            .call_api(EC2, "StartInstances", &[("InstanceId.1", id)])
             .await?;
         if answer.status.is_success() {
             return Ok(Started::Yes);
         }
-        let ApiError { code, message } = error(&answer);
+        let ApiError { code, message } = parse_error(&answer);
         let text = format!("{code}: {message}");
         match code.as_str() {
             "InsufficientInstanceCapacity" | "InsufficientHostCapacity" | "SpotMaxPriceTooLow" => {
@@ -502,12 +502,12 @@ impl Cloud for Aws {
     }
 
     async fn stop(&self, machine: &Machine) -> Result<(), CloudError> {
-        let id = instance(&machine.id).unwrap_or_default();
+        let id = instance_id(&machine.id).unwrap_or_default();
         if machine.set.is_some() {
-            return self.give_up(id).await;
+            return self.terminate_in_set(id).await;
         }
         let answer = self
-            .ask(EC2, "StopInstances", &[("InstanceId.1", id)])
+            .call_api(EC2, "StopInstances", &[("InstanceId.1", id)])
             .await?;
         answer.accepted().map(drop)
     }

@@ -18,7 +18,7 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::scale_set::ScaleSet;
-use super::web::{self, API, METADATA, Web};
+use super::web::{self, API_TIMEOUT, METADATA_TIMEOUT, Web};
 use super::{
     Cloud, CloudError, InstanceStatus, Machine, Notice, POOL_TAG, Power, RegistryLogin, Started,
     registries,
@@ -27,17 +27,17 @@ use crate::env::clock::Clock;
 
 /// The prefix of a machine's id in Kubernetes' `spec.providerID`; the resource's id follows.
 const SCHEME: &str = "azure://";
-const EVENTS: &str = "/metadata/scheduledevents?api-version=2020-07-01";
-const IDENTITY: &str = "/metadata/instance/compute?api-version=2021-02-01";
-const TOKEN: &str = "/metadata/identity/oauth2/token?api-version=2018-02-01";
+const EVENTS_PATH: &str = "/metadata/scheduledevents?api-version=2020-07-01";
+const IDENTITY_PATH: &str = "/metadata/instance/compute?api-version=2021-02-01";
+const TOKEN_PATH: &str = "/metadata/identity/oauth2/token?api-version=2018-02-01";
 const API_VERSION: &str = "api-version=2022-03-01";
 /// The first request enables Scheduled Events, which may take two minutes.
-const FIRST_EVENTS: Duration = Duration::from_secs(130);
+const FIRST_EVENTS_TIMEOUT: Duration = Duration::from_secs(130);
 /// A token is renewed this long before it expires.
 const TOKEN_RENEWAL_MARGIN: Duration = Duration::from_secs(300);
 /// The timeout for the outcome of a start, and the polling interval. Azure reports a lack of capacity within seconds.
-const STARTING: Duration = Duration::from_secs(60);
-const STARTING_LOOK: Duration = Duration::from_secs(3);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+const START_POLL_INTERVAL: Duration = Duration::from_secs(3);
 /// The most pages of a list that are read; each has several hundred machines.
 const PAGES_MAX: usize = 20;
 /// Error codes with which Azure refuses a start for lack of capacity.
@@ -106,7 +106,7 @@ impl Event {
     fn notice(&self, now: Timestamp) -> Option<Notice> {
         match self.event_type.as_str() {
             "Preempt" | "Terminate" | "Reboot" | "Redeploy" => Some(Notice::Ends {
-                within: self.within(now),
+                within: self.time_left(now),
             }),
             "Freeze" => Some(Notice::AtRisk),
             _ => None,
@@ -114,7 +114,7 @@ impl Event {
     }
 
     /// The time left. An unreadable time counts as none left.
-    fn within(&self, now: Timestamp) -> Duration {
+    fn time_left(&self, now: Timestamp) -> Duration {
         let at = jiff::fmt::rfc2822::parse(&self.not_before);
         let left = at.map(|at| at.timestamp().duration_since(now));
         let left = left.unwrap_or_default();
@@ -131,7 +131,7 @@ struct Token {
 
 /// The fields of a listed machine or scale set that are needed here.
 #[derive(Debug, Deserialize)]
-struct Listed {
+struct Resource {
     id: String,
     name: String,
     #[serde(default)]
@@ -143,38 +143,38 @@ struct Listed {
     properties: Value,
 }
 
-impl Listed {
+impl Resource {
     fn pool(&self) -> Option<&str> {
         self.tags.as_ref()?.get(POOL_TAG)?.as_str()
     }
 
     /// Converts a listed scale set. `machines` are all existing machines.
     fn as_set(&self, machines: &[Machine]) -> ScaleSet {
-        let own = machines
+        let members = machines
             .iter()
             .filter(|machine| machine.set.as_ref() == Some(&self.id));
-        let wanted = self.sku["capacity"].as_u64().unwrap_or_default();
+        let desired = self.sku["capacity"].as_u64().unwrap_or_default();
         ScaleSet {
             id: self.id.clone(),
             name: self.name.clone(),
             pool: self.pool().unwrap_or_default().to_owned(),
             size: self.sku["name"].as_str().unwrap_or_default().to_owned(),
-            has: own.count(),
-            wanted: usize::try_from(wanted).unwrap_or(usize::MAX),
-            most: usize::MAX,
+            current: members.count(),
+            desired: usize::try_from(desired).unwrap_or(usize::MAX),
+            max: usize::MAX,
         }
     }
 }
 
 /// The scale set that a listed machine belongs to.
-fn set_of(machine: &Listed) -> Option<&str> {
+fn set_of(machine: &Resource) -> Option<&str> {
     machine.properties["virtualMachineScaleSet"]["id"].as_str()
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Page {
-    value: Vec<Listed>,
+    value: Vec<Resource>,
     #[serde(default)]
     next_link: Option<String>,
 }
@@ -183,16 +183,16 @@ struct Page {
 pub struct Azure {
     web: Web,
     urls: Urls,
-    own: Compute,
+    identity: Compute,
     clock: Rc<dyn Clock>,
     /// Whether Scheduled Events have answered once.
-    events_work: Cell<bool>,
+    has_events_answered: Cell<bool>,
     /// The events that announce this machine's end and have not started.
-    announced: RefCell<Vec<String>>,
+    termination_events: RefCell<Vec<String>>,
     /// The API's token, and until when it is used.
     token: RefCell<Option<(String, Timestamp)>>,
     /// Serializes the growth of scale sets, so that concurrent increases are not lost.
-    growing: Mutex<()>,
+    resize_lock: Mutex<()>,
 }
 
 impl Azure {
@@ -202,10 +202,10 @@ impl Azure {
         mut urls: Urls,
         clock: Rc<dyn Clock>,
     ) -> Result<Self, CloudError> {
-        let asked = metadata(web.get(&format!("{}{IDENTITY}", urls.metadata)));
-        let own: Compute = web.send(asked, METADATA).await?.accepted()?.json()?;
+        let request = metadata(web.get(&format!("{}{IDENTITY_PATH}", urls.metadata)));
+        let identity: Compute = web.send(request, METADATA_TIMEOUT).await?.accepted()?.json()?;
         if urls.api.is_empty() {
-            let api = match own.az_environment.as_str() {
+            let api = match identity.az_environment.as_str() {
                 "AzureChinaCloud" => "https://management.chinacloudapi.cn",
                 "AzureUSGovernmentCloud" => "https://management.usgovcloudapi.net",
                 _ => "https://management.azure.com",
@@ -215,41 +215,41 @@ impl Azure {
         Ok(Self {
             web,
             urls,
-            own,
+            identity,
             clock,
-            events_work: Cell::new(false),
-            announced: RefCell::default(),
+            has_events_answered: Cell::new(false),
+            termination_events: RefCell::default(),
             token: RefCell::default(),
-            growing: Mutex::default(),
+            resize_lock: Mutex::default(),
         })
     }
 
     /// This machine's id.
     pub fn machine_id(&self) -> String {
-        id(&self.own.resource_id)
+        id(&self.identity.resource_id)
     }
 
     async fn token(&self) -> Result<String, CloudError> {
         let now = self.clock.wall();
-        let known = self.token.borrow().clone();
-        if let Some((token, _)) = known.filter(|(_, until)| now < *until) {
+        let cached = self.token.borrow().clone();
+        if let Some((token, _)) = cached.filter(|(_, until)| now < *until) {
             return Ok(token);
         }
         let token = self.new_token(&format!("{}/", self.urls.api)).await?;
-        let ends = token.expires_on.parse().ok();
-        let ends = ends.and_then(|seconds| Timestamp::from_second(seconds).ok());
-        let until = ends.and_then(|ends| ends.checked_sub(TOKEN_RENEWAL_MARGIN).ok());
-        let kept = (token.access_token.clone(), until.unwrap_or(now));
-        *self.token.borrow_mut() = Some(kept);
+        let expiry = token.expires_on.parse().ok();
+        let expiry = expiry.and_then(|seconds| Timestamp::from_second(seconds).ok());
+        let until = expiry.and_then(|expiry| expiry.checked_sub(TOKEN_RENEWAL_MARGIN).ok());
+        let entry = (token.access_token.clone(), until.unwrap_or(now));
+        *self.token.borrow_mut() = Some(entry);
         Ok(token.access_token)
     }
 
     /// Fetches a token that is valid for only one of Azure's services.
     async fn new_token(&self, service: &str) -> Result<Token, CloudError> {
-        let url = format!("{}{TOKEN}&resource={service}", self.urls.metadata);
+        let url = format!("{}{TOKEN_PATH}&resource={service}", self.urls.metadata);
         let answer = self
             .web
-            .send(metadata(self.web.get(&url)), METADATA)
+            .send(metadata(self.web.get(&url)), METADATA_TIMEOUT)
             .await?;
         let answer = answer.accepted().map_err(|CloudError(why)| {
             CloudError(format!(
@@ -261,7 +261,7 @@ impl Azure {
 
     /// The domain of the vaults in this machine's Azure cloud, and a token for them.
     pub(super) async fn vault_access(&self) -> Result<(&'static str, String), CloudError> {
-        let domain = match self.own.az_environment.as_str() {
+        let domain = match self.identity.az_environment.as_str() {
             "AzureChinaCloud" => "vault.azure.cn",
             "AzureUSGovernmentCloud" => "vault.usgovcloudapi.net",
             _ => "vault.azure.net",
@@ -271,10 +271,10 @@ impl Azure {
     }
 
     /// Sends a request to the API, with the machine's identity.
-    async fn ask(&self, request: RequestBuilder) -> Result<web::Answer, CloudError> {
+    async fn call_api(&self, request: RequestBuilder) -> Result<web::Answer, CloudError> {
         let answer = self
             .web
-            .send(request.bearer_auth(self.token().await?), API)
+            .send(request.bearer_auth(self.token().await?), API_TIMEOUT)
             .await?;
         if answer.status == StatusCode::UNAUTHORIZED {
             // The token was revoked before its expiry; the next request fetches a new one.
@@ -284,15 +284,15 @@ impl Azure {
     }
 
     /// The API's URL of a machine's subresource. The machine's id must begin with [`SCHEME`] and a slash.
-    fn resource(&self, machine: &str, part: &str) -> String {
+    fn resource_url(&self, machine: &str, part: &str) -> String {
         let resource = machine.trim_start_matches(SCHEME);
         format!("{}{resource}/{part}?{API_VERSION}", self.urls.api)
     }
 
     /// The codes of a machine's state; `None` if it is deleted.
     async fn states(&self, machine: &str) -> Result<Option<Vec<String>>, CloudError> {
-        let view = self.resource(machine, "instanceView");
-        let answer = self.ask(self.web.get(&view)).await?;
+        let view = self.resource_url(machine, "instanceView");
+        let answer = self.call_api(self.web.get(&view)).await?;
         if answer.status == StatusCode::NOT_FOUND {
             return Ok(None);
         }
@@ -303,13 +303,13 @@ impl Azure {
     }
 
     /// All items of a list; `None` if this machine may not ask for them.
-    async fn list(&self, url: String) -> Result<Option<Vec<Listed>>, CloudError> {
+    async fn list(&self, url: String) -> Result<Option<Vec<Resource>>, CloudError> {
         let api = &self.urls.api;
         let mut next = Some(url);
         let mut listed = Vec::new();
         for _ in 0..PAGES_MAX {
             let Some(url) = next.take() else { break };
-            let answer = self.ask(self.web.get(&url)).await?;
+            let answer = self.call_api(self.web.get(&url)).await?;
             if answer.status == StatusCode::FORBIDDEN {
                 return Ok(None);
             }
@@ -320,37 +320,37 @@ impl Azure {
         Ok(Some(listed))
     }
 
-    /// Increases a scale set's size by `more`. Azure responds before it has checked for capacity.
-    async fn resize(&self, set: &str, more: u64) -> Result<web::Answer, CloudError> {
-        let _growing = self.growing.lock().await;
+    /// Increases a scale set's size by `increase`. Azure responds before it has checked for capacity.
+    async fn resize(&self, set: &str, increase: u64) -> Result<web::Answer, CloudError> {
+        let _guard = self.resize_lock.lock().await;
         let url = format!("{}{set}?{API_VERSION}", self.urls.api);
-        let now: Listed = self.ask(self.web.get(&url)).await?.accepted()?.json()?;
-        let mut sku = now.sku;
-        sku["capacity"] = json!(sku["capacity"].as_u64().unwrap_or_default() + more);
+        let current: Resource = self.call_api(self.web.get(&url)).await?.accepted()?.json()?;
+        let mut sku = current.sku;
+        sku["capacity"] = json!(sku["capacity"].as_u64().unwrap_or_default() + increase);
         let change = self
             .web
             .patch(&url)
             .header("Content-Type", "application/json");
         let change = change.body(json!({ "sku": sku }).to_string());
-        self.ask(change).await
+        self.call_api(change).await
     }
 
     /// Waits for the outcome of a start, which Azure accepts before it has checked for capacity.
-    async fn outcome(&self, answer: &web::Answer) -> Result<Started, CloudError> {
+    async fn wait_for_start(&self, answer: &web::Answer) -> Result<Started, CloudError> {
         let operation = answer.headers.get("azure-asyncoperation");
         let operation = operation.and_then(|operation| operation.to_str().ok());
         // The token must not be sent to any other host than the API.
         let operation = operation.filter(|operation| operation.starts_with(&self.urls.api));
         let Some(operation) = operation else {
-            return accepted(answer);
+            return start_result(answer);
         };
-        let begun = Instant::now();
-        while begun.elapsed() < STARTING {
-            let asked = self.ask(self.web.get(operation)).await?;
-            let state: Value = asked.accepted()?.json()?;
+        let started_at = Instant::now();
+        while started_at.elapsed() < START_TIMEOUT {
+            let response = self.call_api(self.web.get(operation)).await?;
+            let state: Value = response.accepted()?.json()?;
             match state["status"].as_str() {
-                Some("InProgress") => sleep(STARTING_LOOK).await,
-                Some("Failed" | "Canceled") => return refused(&state["error"]),
+                Some("InProgress") => sleep(START_POLL_INTERVAL).await,
+                Some("Failed" | "Canceled") => return start_error(&state["error"]),
                 _ => return Ok(Started::Yes),
             }
         }
@@ -378,35 +378,35 @@ fn metadata(request: RequestBuilder) -> RequestBuilder {
 fn power(states: &[String]) -> Power {
     let has = |code: &str| states.iter().any(|state| state == code);
     if has("HibernationState/Hibernated") {
-        return Power::Between;
+        return Power::Stopping;
     }
     let mut states = states.iter();
     match states.find_map(|state| state.strip_prefix("PowerState/")) {
         Some("running" | "starting") => Power::On,
         Some("deallocated" | "stopped") => Power::Off,
         None if has("ProvisioningState/creating") => Power::On,
-        _ => Power::Between,
+        _ => Power::Stopping,
     }
 }
 
 /// Whether Azure failed to provision a machine, for example for lack of capacity. The machine stays in its scale set,
 /// and can be started like a stopped one. This does not prove that nothing runs on it.
-fn was_not_made(states: &[String]) -> bool {
+fn has_failed_provisioning(states: &[String]) -> bool {
     let any = |start: &str| states.iter().any(|state| state.starts_with(start));
     any("ProvisioningState/failed") && !any("PowerState/")
 }
 
 /// Interprets the immediate response to a start request.
-fn accepted(answer: &web::Answer) -> Result<Started, CloudError> {
+fn start_result(answer: &web::Answer) -> Result<Started, CloudError> {
     if answer.status.is_success() {
         return Ok(Started::Yes);
     }
     let error: Value = answer.json().unwrap_or_default();
-    refused(&error["error"]).map_err(|_| answer.refusal())
+    start_error(&error["error"]).map_err(|_| answer.refusal())
 }
 
 /// Interprets an API error in response to a start.
-fn refused(error: &Value) -> Result<Started, CloudError> {
+fn start_error(error: &Value) -> Result<Started, CloudError> {
     let code = error["code"].as_str().unwrap_or_default();
     let message = error["message"].as_str().unwrap_or_default();
     let text = format!("{code}: {message}");
@@ -427,49 +427,50 @@ impl Cloud for Azure {
         struct Exchanged {
             refresh_token: String,
         }
-        if !registries::is_at_azure(host) {
+        if !registries::is_azure_registry(host) {
             return Ok(None);
         }
         // Use a token for registries only, because the usual token could also start and stop machines.
-        let at = &self.urls.metadata;
-        let url = format!("{at}{TOKEN}&resource=https://containerregistry.azure.net");
+        let base = &self.urls.metadata;
+        let url = format!("{base}{TOKEN_PATH}&resource=https://containerregistry.azure.net");
         let answer = self
             .web
-            .send(metadata(self.web.get(&url)), METADATA)
+            .send(metadata(self.web.get(&url)), METADATA_TIMEOUT)
             .await?;
         let Token { access_token, .. } = answer.accepted()?.json()?;
         let form = format!("grant_type=access_token&service={host}&access_token={access_token}");
         let request = self.web.post(&format!("https://{host}/oauth2/exchange"));
         let request = request.header("Content-Type", "application/x-www-form-urlencoded");
-        let answer = self.web.send(request.body(form), API).await?;
+        let answer = self.web.send(request.body(form), API_TIMEOUT).await?;
         let Exchanged { refresh_token } = answer.accepted()?.json()?;
         Ok(Some((USER.to_owned(), refresh_token)))
     }
 
     async fn notice(&self) -> Result<Option<Notice>, CloudError> {
-        let patience = if self.events_work.get() {
-            METADATA
+        let timeout = if self.has_events_answered.get() {
+            METADATA_TIMEOUT
         } else {
-            FIRST_EVENTS
+            FIRST_EVENTS_TIMEOUT
         };
-        let asked = metadata(self.web.get(&format!("{}{EVENTS}", self.urls.metadata)));
-        let events: Events = self.web.send(asked, patience).await?.accepted()?.json()?;
-        self.events_work.set(true);
+        let url = format!("{}{EVENTS_PATH}", self.urls.metadata);
+        let request = metadata(self.web.get(&url));
+        let events: Events = self.web.send(request, timeout).await?.accepted()?.json()?;
+        self.has_events_answered.set(true);
         let now = self.clock.wall();
         // All machines of a placement group receive each other's events.
-        let is_own = |name: &String| name.eq_ignore_ascii_case(&self.own.name);
-        let own = events.events.iter();
-        let own = own.filter(|event| event.resources.iter().any(is_own));
-        let notices: Vec<_> = own
+        let is_own = |name: &String| name.eq_ignore_ascii_case(&self.identity.name);
+        let own_events = events.events.iter();
+        let own_events = own_events.filter(|event| event.resources.iter().any(is_own));
+        let notices: Vec<_> = own_events
             .filter_map(|event| Some((event, event.notice(now)?)))
             .collect();
-        let ends = notices
+        let termination_ids = notices
             .iter()
             .filter(|(event, notice)| {
                 matches!(notice, Notice::Ends { .. }) && event.event_status == "Scheduled"
             })
             .map(|(event, _)| event.event_id.clone());
-        *self.announced.borrow_mut() = ends.collect();
+        *self.termination_events.borrow_mut() = termination_ids.collect();
         let soonest = notices.iter().map(|(_, notice)| *notice);
         Ok(soonest.min_by_key(|notice| match notice {
             Notice::Ends { within } => *within,
@@ -478,15 +479,16 @@ impl Cloud for Azure {
     }
 
     async fn acknowledge(&self) -> Result<(), CloudError> {
-        let events = self.announced.borrow().clone();
+        let events = self.termination_events.borrow().clone();
         if events.is_empty() {
             return Ok(());
         }
         let starts = events.iter().map(|id| json!({ "EventId": id }));
         let body = json!({ "StartRequests": starts.collect::<Vec<_>>() });
-        let url = format!("{}{EVENTS}", self.urls.metadata);
-        let asked = metadata(self.web.post(&url)).body(body.to_string());
-        self.web.send(asked, METADATA).await?.accepted().map(drop)
+        let url = format!("{}{EVENTS_PATH}", self.urls.metadata);
+        let request = metadata(self.web.post(&url)).body(body.to_string());
+        let answer = self.web.send(request, METADATA_TIMEOUT).await?;
+        answer.accepted().map(drop)
     }
 
     async fn instance_status(
@@ -508,7 +510,7 @@ impl Cloud for Azure {
             subscription_id,
             resource_group_name,
             ..
-        } = &self.own;
+        } = &self.identity;
         let compute = format!(
             "{}/subscriptions/{subscription_id}/resourceGroups/{resource_group_name}/providers/Microsoft.Compute",
             self.urls.api
@@ -518,29 +520,29 @@ impl Cloud for Azure {
         let mut sets = sets.await?.unwrap_or_default();
         sets.retain(|set| set.pool().is_some());
         let machines = self.list(format!("{compute}/virtualMachines?{API_VERSION}"));
-        let refused = || {
+        let forbidden = || {
             CloudError(format!(
                 "this machine's identity may not list the machines of {resource_group_name}"
             ))
         };
-        let mut found = Vec::new();
-        for machine in machines.await?.ok_or_else(refused)? {
+        let mut members = Vec::new();
+        for machine in machines.await?.ok_or_else(forbidden)? {
             // A machine does not inherit its scale set's tag, so the set's tag is used as a fallback.
             let set = set_of(&machine).map(str::to_owned);
-            let same = |other: &&Listed| set.as_ref().is_some_and(|set| id(set) == id(&other.id));
-            let set = sets.iter().find(same);
+            let is_its_set = |other: &&Resource| set.as_ref().is_some_and(|set| id(set) == id(&other.id));
+            let set = sets.iter().find(is_its_set);
             let pool = machine.pool().or_else(|| set?.pool()).map(str::to_owned);
-            found.extend(pool.map(|pool| (pool, set.map(|set| set.id.clone()), machine)));
+            members.extend(pool.map(|pool| (pool, set.map(|set| set.id.clone()), machine)));
         }
         for set in &sets {
             let pool = set.pool().unwrap_or_default();
             if set.properties["orchestrationMode"] != "Flexible" {
                 let url = format!("{}{}/virtualMachines?{API_VERSION}", self.urls.api, set.id);
                 let machines = self.list(url).await?.into_iter().flatten();
-                found.extend(machines.map(|one| (pool.to_owned(), Some(set.id.clone()), one)));
+                members.extend(machines.map(|one| (pool.to_owned(), Some(set.id.clone()), one)));
             }
         }
-        let machines = found.into_iter().map(async |(pool, set, machine)| {
+        let machines = members.into_iter().map(async |(pool, set, machine)| {
             let id = id(&machine.id);
             let size = machine.properties["hardwareProfile"]["vmSize"].as_str();
             let size = size.or_else(|| machine.sku["name"].as_str());
@@ -548,7 +550,7 @@ impl Cloud for Azure {
                 name: machine.name.clone(),
                 pool,
                 size: size.unwrap_or_default().to_owned(),
-                power: if was_not_made(&states) {
+                power: if has_failed_provisioning(&states) {
                     Power::Off
                 } else {
                     power(&states)
@@ -567,21 +569,21 @@ impl Cloud for Azure {
 
     async fn start(&self, machine: &Machine) -> Result<Started, CloudError> {
         if let Some(set) = machine.set_to_grow() {
-            return accepted(&self.resize(set, 1).await?);
+            return start_result(&self.resize(set, 1).await?);
         }
-        if let Some(set) = machine.set_to_hurry() {
+        if let Some(set) = machine.set_to_retry() {
             // Setting the same size again makes Azure retry, and the outcome shows why the machine is missing.
-            return self.outcome(&self.resize(set, 0).await?).await;
+            return self.wait_for_start(&self.resize(set, 0).await?).await;
         }
-        let start = self.resource(&machine.id, "start");
-        let answer = self.ask(self.web.post(&start).body("")).await?;
-        self.outcome(&answer).await
+        let start = self.resource_url(&machine.id, "start");
+        let answer = self.call_api(self.web.post(&start).body("")).await?;
+        self.wait_for_start(&answer).await
     }
 
     async fn stop(&self, machine: &Machine) -> Result<(), CloudError> {
         // A machine that is only powered off, and not deallocated, still costs money.
-        let stop = self.resource(&machine.id, "deallocate");
-        let answer = self.ask(self.web.post(&stop).body("")).await?;
+        let stop = self.resource_url(&machine.id, "deallocate");
+        let answer = self.call_api(self.web.post(&stop).body("")).await?;
         answer.accepted().map(drop)
     }
 }

@@ -17,10 +17,10 @@ use super::{Cloud, CloudError, Web};
 use crate::env::clock::Clock;
 
 /// Where the kernel shows the firmware's tables.
-pub const DMI: &str = "/sys/class/dmi/id";
+pub const DMI_PATH: &str = "/sys/class/dmi/id";
 /// How long the metadata service may be unavailable after the machine's start, and the delay between two attempts.
-const PATIENCE: Duration = Duration::from_secs(20);
-const AGAIN: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The chassis asset tag of every Azure machine. The vendor name alone would also match Hyper-V outside Azure.
 const AZURE_CHASSIS: &str = "7783-7084-3265-9085-8269-3286-77";
 
@@ -53,13 +53,13 @@ pub fn provider(dmi: &Path) -> Option<Provider> {
 
 /// Connects to a cloud. Right after a machine's start its metadata service may need some seconds.
 pub async fn connect(provider: Provider, clock: Rc<dyn Clock>) -> Result<Connected, CloudError> {
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let web = Web::new()?;
     loop {
-        match connect_by(web.clone(), provider, clock.clone()).await {
-            Err(error) if begun.elapsed() < PATIENCE => {
+        match connect_with(web.clone(), provider, clock.clone()).await {
+            Err(error) if started_at.elapsed() < CONNECT_TIMEOUT => {
                 tracing::debug!(%error, "the metadata service does not answer yet");
-                sleep(AGAIN).await;
+                sleep(RETRY_DELAY).await;
             }
             result => return result,
         }
@@ -67,7 +67,7 @@ pub async fn connect(provider: Provider, clock: Rc<dyn Clock>) -> Result<Connect
 }
 
 /// Connects to a cloud, and uses the given HTTP client for all requests.
-pub async fn connect_by(
+pub async fn connect_with(
     web: Web,
     provider: Provider,
     clock: Rc<dyn Clock>,

@@ -16,7 +16,7 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::scale_set::ScaleSet;
-use super::web::{self, API, METADATA, Web};
+use super::web::{self, API_TIMEOUT, METADATA_TIMEOUT, Web};
 use super::{
     Cloud, CloudError, InstanceStatus, Machine, Notice, POOL_TAG, Power, RegistryLogin, Started,
     registries,
@@ -26,12 +26,12 @@ use super::{
 const SCHEME: &str = "gce://";
 /// The least time that a preempted machine has left. Machines with a `preemptionNoticeDuration` get 120 s, but the
 /// metadata server does not report that setting.
-const NOTICE: Duration = Duration::from_secs(30);
+const PREEMPTION_NOTICE: Duration = Duration::from_secs(30);
 /// A token is renewed this long before it expires, as the metadata server itself does.
 const TOKEN_RENEWAL_MARGIN: Duration = Duration::from_secs(240);
 /// The timeout for the outcome of a start, and the polling interval.
-const STARTING: Duration = Duration::from_secs(60);
-const STARTING_LOOK: Duration = Duration::from_secs(3);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+const START_POLL_INTERVAL: Duration = Duration::from_secs(3);
 /// The most pages of a list that are read; each has up to 500 machines.
 const PAGES_MAX: usize = 20;
 /// Google's scale sets, as its API calls them.
@@ -112,15 +112,15 @@ impl Instance {
             "PROVISIONING" | "STAGING" | "RUNNING" | "REPAIRING" => Power::On,
             "TERMINATED" | "STOPPED" => Power::Off,
             // A suspended machine keeps its memory, so its processes may resume.
-            _ => Power::Between,
+            _ => Power::Stopping,
         }
     }
 
     /// The scale set that created the instance, as `ZONE/instanceGroupManagers/NAME`. Regional sets also give `None`.
     fn set(&self) -> Option<String> {
         let mut items = self.metadata.items.iter();
-        let made_by = items.find(|item| item.key == "created-by")?;
-        let (_, set) = made_by.value.split_once("/zones/")?;
+        let created_by = items.find(|item| item.key == "created-by")?;
+        let (_, set) = created_by.value.split_once("/zones/")?;
         Some(set.to_owned())
     }
 }
@@ -152,25 +152,25 @@ pub struct Gcp {
     zone: String,
     name: String,
     /// When the preemption was first seen.
-    preempted: Cell<Option<Instant>>,
+    preempted_at: Cell<Option<Instant>>,
     /// The API's token, and until when it is used.
     token: RefCell<Option<(String, Instant)>>,
     /// Serializes the growth of scale sets, so that concurrent increases are not lost.
-    growing: Mutex<()>,
+    resize_lock: Mutex<()>,
 }
 
 impl Gcp {
     /// Creates the client, and reads this machine's identity from the metadata server.
     pub async fn connect(web: Web, urls: Urls) -> Result<Self, CloudError> {
-        let ask = async |path: &str| metadata(&web, &urls, path).await;
-        let zone = ask("instance/zone").await?;
+        let read_metadata = async |path: &str| metadata(&web, &urls, path).await;
+        let zone = read_metadata("instance/zone").await?;
         Ok(Self {
-            project: ask("project/project-id").await?,
-            zone: last(&zone).to_owned(),
-            name: ask("instance/name").await?,
-            preempted: Cell::new(None),
+            project: read_metadata("project/project-id").await?,
+            zone: last_segment(&zone).to_owned(),
+            name: read_metadata("instance/name").await?,
+            preempted_at: Cell::new(None),
             token: RefCell::default(),
-            growing: Mutex::default(),
+            resize_lock: Mutex::default(),
             web,
             urls,
         })
@@ -182,8 +182,8 @@ impl Gcp {
     }
 
     async fn token(&self) -> Result<String, CloudError> {
-        let known = self.token.borrow().clone();
-        if let Some((token, _)) = known.filter(|(_, until)| Instant::now() < *until) {
+        let cached = self.token.borrow().clone();
+        if let Some((token, _)) = cached.filter(|(_, until)| Instant::now() < *until) {
             return Ok(token);
         }
         let path = "instance/service-accounts/default/token";
@@ -193,17 +193,17 @@ impl Gcp {
         })?;
         let token: Token = serde_json::from_str(&answer)
             .map_err(|error| CloudError(format!("a token cannot be read: {error}")))?;
-        let lasts = Duration::from_secs(token.expires_in).saturating_sub(TOKEN_RENEWAL_MARGIN);
-        let kept = (token.access_token.clone(), Instant::now() + lasts);
-        *self.token.borrow_mut() = Some(kept);
+        let lifetime = Duration::from_secs(token.expires_in).saturating_sub(TOKEN_RENEWAL_MARGIN);
+        let entry = (token.access_token.clone(), Instant::now() + lifetime);
+        *self.token.borrow_mut() = Some(entry);
         Ok(token.access_token)
     }
 
     /// Sends a request to the API, with the machine's identity.
-    pub(super) async fn ask(&self, request: RequestBuilder) -> Result<web::Answer, CloudError> {
+    pub(super) async fn call_api(&self, request: RequestBuilder) -> Result<web::Answer, CloudError> {
         let answer = self
             .web
-            .send(request.bearer_auth(self.token().await?), API)
+            .send(request.bearer_auth(self.token().await?), API_TIMEOUT)
             .await?;
         if answer.status == StatusCode::UNAUTHORIZED {
             *self.token.borrow_mut() = None;
@@ -212,7 +212,7 @@ impl Gcp {
     }
 
     /// The API's address of a machine; `None` for a machine of another cloud.
-    fn resource(&self, machine: &str) -> Option<String> {
+    fn resource_url(&self, machine: &str) -> Option<String> {
         let mut parts = machine.strip_prefix(SCHEME)?.splitn(3, '/');
         let (project, zone, name) = (parts.next()?, parts.next()?, parts.next()?);
         let api = &self.urls.api;
@@ -232,7 +232,7 @@ impl Gcp {
         for _ in 0..PAGES_MAX {
             let token = next.take();
             let page = token.map_or_else(String::new, |token| format!("&pageToken={token}"));
-            let answer = self.ask(self.web.get(&format!("{url}{page}"))).await?;
+            let answer = self.call_api(self.web.get(&format!("{url}{page}"))).await?;
             if answer.status == StatusCode::FORBIDDEN && collection == GROUPS {
                 break; // the account may only manage single machines
             }
@@ -254,11 +254,11 @@ impl Gcp {
             .flat_map(|zone| zone.instance_group_managers);
         let sets = groups.filter(|group| !group.zone.is_empty());
         let sets = sets.filter_map(|group| {
-            let id = format!("{}/instanceGroupManagers/{}", last(&group.zone), group.name);
-            let own = machines
+            let id = format!("{}/instanceGroupManagers/{}", last_segment(&group.zone), group.name);
+            let members = machines
                 .iter()
                 .filter(|machine| machine.set.as_ref() == Some(&id));
-            let first = own.clone().next();
+            let first = members.clone().next();
             // The pool of a set without machines is only known from the labels that it applies to all its machines.
             let label = group.all_instances_config["properties"]["labels"][POOL_TAG].as_str();
             let pool = first.map(|machine| &*machine.pool).or(label)?;
@@ -266,9 +266,9 @@ impl Gcp {
                 pool: pool.to_owned(),
                 size: first.map_or_else(String::new, |machine| machine.size.clone()),
                 name: group.name,
-                has: own.count(),
-                wanted: group.target_size,
-                most: usize::MAX,
+                current: members.count(),
+                desired: group.target_size,
+                max: usize::MAX,
                 id,
             })
         });
@@ -276,42 +276,42 @@ impl Gcp {
     }
 
     /// The API's address of a scale set.
-    fn group(&self, set: &str) -> String {
+    fn group_url(&self, set: &str) -> String {
         let (api, project) = (&self.urls.api, &self.project);
         format!("{api}/compute/v1/projects/{project}/zones/{set}")
     }
 
     /// Increases a scale set's size by one.
     async fn grow(&self, set: &str) -> Result<Started, CloudError> {
-        let _growing = self.growing.lock().await;
-        let url = self.group(set);
-        let group: Group = self.ask(self.web.get(&url)).await?.accepted()?.json()?;
+        let _guard = self.resize_lock.lock().await;
+        let url = self.group_url(set);
+        let group: Group = self.call_api(self.web.get(&url)).await?.accepted()?.json()?;
         let size = group.target_size + 1;
         let resize = self.web.post(&format!("{url}/resize?size={size}")).body("");
-        self.ask(resize).await?.accepted().map(|_| Started::Yes)
+        self.call_api(resize).await?.accepted().map(|_| Started::Yes)
     }
 
     /// Why a scale set has not created its next machine, if there was an error. The set retries automatically.
-    async fn growth(&self, set: &str) -> Result<Started, CloudError> {
-        let list = format!("{}/listManagedInstances", self.group(set));
-        let answer = self.ask(self.web.post(&list).body("")).await?;
+    async fn last_launch_result(&self, set: &str) -> Result<Started, CloudError> {
+        let list = format!("{}/listManagedInstances", self.group_url(set));
+        let answer = self.call_api(self.web.post(&list).body("")).await?;
         let list: Value = answer.accepted()?.json()?;
         let machines = list["managedInstances"].as_array().into_iter().flatten();
-        let being_made = machines.filter(|machine| {
+        let creating = machines.filter(|machine| {
             let action = machine["currentAction"].as_str();
             action.is_some_and(|action| action.contains("CREATING"))
         });
-        let mut errors = being_made.map(|machine| &machine["lastAttempt"]["errors"]);
+        let mut errors = creating.map(|machine| &machine["lastAttempt"]["errors"]);
         let error = errors.find(|error| error["errors"][0].is_object());
-        error.map_or(Ok(Started::Yes), refused)
+        error.map_or(Ok(Started::Yes), start_error)
     }
 
     /// Starts or stops a machine; returns the operation.
-    async fn order(&self, machine: &Machine, verb: &str) -> Result<web::Answer, CloudError> {
-        let resource = self.resource(&machine.id);
+    async fn instance_action(&self, machine: &Machine, verb: &str) -> Result<web::Answer, CloudError> {
+        let resource = self.resource_url(&machine.id);
         let resource = resource.ok_or_else(|| CloudError("a machine of another cloud".into()))?;
-        let order = self.web.post(&format!("{resource}/{verb}")).body("");
-        self.ask(order).await
+        let request = self.web.post(&format!("{resource}/{verb}")).body("");
+        self.call_api(request).await
     }
 }
 
@@ -320,8 +320,8 @@ impl Gcp {
 async fn metadata(web: &Web, urls: &Urls, path: &str) -> Result<String, CloudError> {
     const FLAVOR: &str = "Metadata-Flavor";
     let url = format!("{}/computeMetadata/v1/{path}", urls.metadata);
-    let asked = web.get(&url).header(FLAVOR, "Google");
-    let answer = web.send(asked, METADATA).await?.accepted()?;
+    let request = web.get(&url).header(FLAVOR, "Google");
+    let answer = web.send(request, METADATA_TIMEOUT).await?.accepted()?;
     if answer
         .headers
         .get(FLAVOR)
@@ -333,12 +333,12 @@ async fn metadata(web: &Web, urls: &Urls, path: &str) -> Result<String, CloudErr
 }
 
 /// The last part of a path such as `projects/7/zones/europe-west1-b`.
-fn last(path: &str) -> &str {
+fn last_segment(path: &str) -> &str {
     path.rsplit('/').next().unwrap_or_default()
 }
 
 /// Interprets an API error in response to a start.
-fn refused(error: &Value) -> Result<Started, CloudError> {
+fn start_error(error: &Value) -> Result<Started, CloudError> {
     let first = &error["errors"][0];
     let code = first["code"].as_str().or_else(|| first["reason"].as_str());
     let code = code.unwrap_or_default();
@@ -356,7 +356,7 @@ fn refused(error: &Value) -> Result<Started, CloudError> {
 #[async_trait(?Send)]
 impl Cloud for Gcp {
     async fn registry_login(&self, host: &str) -> Result<Option<RegistryLogin>, CloudError> {
-        if !registries::is_at_google(host) {
+        if !registries::is_google_registry(host) {
             return Ok(None);
         }
         Ok(Some(("oauth2accesstoken".to_owned(), self.token().await?)))
@@ -364,12 +364,12 @@ impl Cloud for Gcp {
 
     async fn notice(&self) -> Result<Option<Notice>, CloudError> {
         if metadata(&self.web, &self.urls, "instance/preempted").await? == "TRUE" {
-            let since = self.preempted.get().unwrap_or_else(Instant::now);
-            self.preempted.set(Some(since));
-            let within = NOTICE.saturating_sub(since.elapsed());
+            let since = self.preempted_at.get().unwrap_or_else(Instant::now);
+            self.preempted_at.set(Some(since));
+            let within = PREEMPTION_NOTICE.saturating_sub(since.elapsed());
             return Ok(Some(Notice::Ends { within }));
         }
-        self.preempted.set(None);
+        self.preempted_at.set(None);
         let maintenance = metadata(&self.web, &self.urls, "instance/maintenance-event").await?;
         Ok(match maintenance.as_str() {
             // An hour ahead for most machines; Google gives no time here.
@@ -383,10 +383,10 @@ impl Cloud for Gcp {
         machine_id: &str,
         _: &str,
     ) -> Result<InstanceStatus, CloudError> {
-        let Some(resource) = self.resource(machine_id) else {
+        let Some(resource) = self.resource_url(machine_id) else {
             return Ok(InstanceStatus::Unknown);
         };
-        let answer = self.ask(self.web.get(&resource)).await?;
+        let answer = self.call_api(self.web.get(&resource)).await?;
         if answer.status == StatusCode::NOT_FOUND {
             return Ok(InstanceStatus::of(None));
         }
@@ -400,11 +400,11 @@ impl Cloud for Gcp {
         let instances = zones.into_iter().flat_map(|zone| zone.instances);
         let machines = instances.filter_map(|instance| {
             let pool = instance.labels.get(POOL_TAG)?.clone();
-            let zone = last(&instance.zone);
+            let zone = last_segment(&instance.zone);
             Some(Machine {
                 id: format!("{SCHEME}{}/{zone}/{}", self.project, instance.name),
                 pool,
-                size: last(&instance.machine_type).to_owned(),
+                size: last_segment(&instance.machine_type).to_owned(),
                 power: instance.power(),
                 set: instance.set(),
                 name: instance.name,
@@ -420,29 +420,29 @@ impl Cloud for Gcp {
         if let Some(set) = machine.set_to_grow() {
             return self.grow(set).await;
         }
-        if let Some(set) = machine.set_to_hurry() {
-            return self.growth(set).await;
+        if let Some(set) = machine.set_to_retry() {
+            return self.last_launch_result(set).await;
         }
-        let answer = self.order(machine, "start").await?;
+        let answer = self.instance_action(machine, "start").await?;
         if !answer.status.is_success() {
             let error: Value = answer.json().unwrap_or_default();
-            return refused(&error["error"]).map_err(|_| answer.refusal());
+            return start_error(&error["error"]).map_err(|_| answer.refusal());
         }
         let mut operation: Value = answer.json()?;
-        let begun = Instant::now();
-        let mut pause = Duration::ZERO;
-        while operation["status"] != "DONE" && begun.elapsed() < STARTING {
-            sleep(pause).await;
-            pause = STARTING_LOOK;
+        let started_at = Instant::now();
+        let mut delay = Duration::ZERO;
+        while operation["status"] != "DONE" && started_at.elapsed() < START_TIMEOUT {
+            sleep(delay).await;
+            delay = START_POLL_INTERVAL;
             let link = operation["selfLink"].as_str().unwrap_or_default();
             // Google uses two host names in its links; the path is the same.
             let path = link.split_once("/compute/v1/").map(|(_, path)| path);
             let Some(path) = path else { break };
             let url = format!("{}/compute/v1/{path}", self.urls.api);
-            operation = self.ask(self.web.get(&url)).await?.accepted()?.json()?;
+            operation = self.call_api(self.web.get(&url)).await?.accepted()?.json()?;
         }
         match operation.get("error") {
-            Some(error) => refused(error),
+            Some(error) => start_error(error),
             None => Ok(Started::Yes),
         }
     }
@@ -451,14 +451,14 @@ impl Cloud for Gcp {
         if let Some(set) = &machine.set {
             let (zone, _) = set.split_once('/').unwrap_or_default();
             let instance = format!("zones/{zone}/instances/{}", machine.name);
-            let url = format!("{}/deleteInstances", self.group(set));
+            let url = format!("{}/deleteInstances", self.group_url(set));
             let body = json!({ "instances": [instance] }).to_string();
             let delete = self
                 .web
                 .post(&url)
                 .header("Content-Type", "application/json");
-            return self.ask(delete.body(body)).await?.accepted().map(drop);
+            return self.call_api(delete.body(body)).await?.accepted().map(drop);
         }
-        self.order(machine, "stop").await?.accepted().map(drop)
+        self.instance_action(machine, "stop").await?.accepted().map(drop)
     }
 }

@@ -17,8 +17,8 @@ pub async fn pull_secret(
     image: &str,
     secrets: &[Vec<u8>],
 ) -> Result<Option<Vec<u8>>, CloudError> {
-    let has_own = credentials_of(secrets).is_ok_and(|own| own.password(image).is_some());
-    let Some(image) = image.parse::<Reference>().ok().filter(|_| !has_own) else {
+    let has_own_password = credentials_of(secrets).is_ok_and(|own| own.password(image).is_some());
+    let Some(image) = image.parse::<Reference>().ok().filter(|_| !has_own_password) else {
         return Ok(None);
     };
     let login = cloud.registry_login(&image.registry).await?;
@@ -29,9 +29,9 @@ pub async fn pull_secret(
 }
 
 /// The region of `ACCOUNT.dkr.ecr.REGION.amazonaws.com`.
-pub(super) fn region_at_aws(host: &str) -> Option<&str> {
-    let in_china = host.strip_suffix(".cn");
-    let (_, region) = in_china
+pub(super) fn ecr_region(host: &str) -> Option<&str> {
+    let china_host = host.strip_suffix(".cn");
+    let (_, region) = china_host
         .unwrap_or(host)
         .strip_suffix(".amazonaws.com")?
         .split_once(".dkr.ecr.")?;
@@ -39,17 +39,17 @@ pub(super) fn region_at_aws(host: &str) -> Option<&str> {
     let (area, _) = region.split_once('-')?;
     let is_area = area.len() == 2 && area.bytes().all(|letter| letter.is_ascii_lowercase());
     // Other companies run the Chinese domain, so credentials must not cross between it and the global one.
-    let is_own_domain = in_china.is_some() == (area == "cn");
+    let is_own_domain = china_host.is_some() == (area == "cn");
     (is_area && is_own_domain && !region.contains('.')).then_some(region)
 }
 
-pub(super) fn is_at_azure(host: &str) -> bool {
+pub(super) fn is_azure_registry(host: &str) -> bool {
     host.strip_suffix(".azurecr.io").is_some()
 }
 
-pub(super) fn is_at_google(host: &str) -> bool {
-    let ends = [".gcr.io", "-docker.pkg.dev"];
-    host == "gcr.io" || ends.iter().any(|end| host.ends_with(end))
+pub(super) fn is_google_registry(host: &str) -> bool {
+    let suffixes = [".gcr.io", "-docker.pkg.dev"];
+    host == "gcr.io" || suffixes.iter().any(|suffix| host.ends_with(suffix))
 }
 
 #[cfg(test)]

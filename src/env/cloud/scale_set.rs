@@ -21,26 +21,26 @@ pub(super) struct ScaleSet {
     /// The size of its machines.
     pub(super) size: String,
     /// How many machines it has, whether they run or not.
-    pub(super) has: usize,
+    pub(super) current: usize,
     /// The desired number of machines.
-    pub(super) wanted: usize,
+    pub(super) desired: usize,
     /// The maximum number of machines.
-    pub(super) most: usize,
+    pub(super) max: usize,
 }
 
 impl ScaleSet {
     /// Placeholders for the machines that the set is about to create, and for those that it could add.
     pub(super) fn placeholders(self) -> impl Iterator<Item = Machine> {
-        let last = self.most.min(self.wanted.saturating_add(PLACEHOLDERS_MAX));
-        (self.has + 1..=last).map(move |number| Machine {
+        let last = self.max.min(self.desired.saturating_add(PLACEHOLDERS_MAX));
+        (self.current + 1..=last).map(move |number| Machine {
             id: format!("{}#{number}", self.id),
             name: format!("{} (number {number})", self.name),
             pool: self.pool.clone(),
             size: self.size.clone(),
-            power: if number <= self.wanted {
+            power: if number <= self.desired {
                 Power::Awaited
             } else {
-                Power::Place
+                Power::Placeholder
             },
             set: Some(self.id.clone()),
         })

@@ -17,19 +17,19 @@ use super::{Cloud, CloudError, InstanceStatus, Machine, Notice, RegistryLogin, S
 use crate::env::clock::Clock;
 
 /// Where systemd writes a shutdown that is planned for later.
-pub const SCHEDULED: &str = "/run/systemd/shutdown/scheduled";
+pub const SCHEDULE_PATH: &str = "/run/systemd/shutdown/scheduled";
 /// Timeout for systemd's answer. A service that is being stopped has little time.
-const ANSWER: Duration = Duration::from_secs(2);
+const SYSTEMCTL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Whether this machine is shutting down now.
 pub async fn is_shutting_down(systemctl: &str) -> bool {
-    let asked = Command::new(systemctl)
+    let output = Command::new(systemctl)
         .arg("is-system-running")
         .stdin(Stdio::null())
         .stderr(Stdio::null())
         .kill_on_drop(true)
         .output();
-    match timeout(ANSWER, asked).await {
+    match timeout(SYSTEMCTL_TIMEOUT, output).await {
         Ok(Ok(answer)) => answer.stdout.trim_ascii() == b"stopping",
         // There is no systemd, or it is busy.
         Ok(Err(_)) | Err(_) => false,
@@ -40,22 +40,22 @@ pub async fn is_shutting_down(systemctl: &str) -> bool {
 pub struct WithShutdown {
     cloud: Rc<dyn Cloud>,
     clock: Rc<dyn Clock>,
-    scheduled: PathBuf,
+    schedule_path: PathBuf,
 }
 
 impl WithShutdown {
-    /// Wraps `cloud`. `scheduled` is the file in which systemd announces a shutdown.
-    pub fn new(cloud: Rc<dyn Cloud>, clock: Rc<dyn Clock>, scheduled: &Path) -> Self {
+    /// Wraps `cloud`. `schedule_path` is the file in which systemd announces a shutdown.
+    pub fn new(cloud: Rc<dyn Cloud>, clock: Rc<dyn Clock>, schedule_path: &Path) -> Self {
         Self {
             cloud,
             clock,
-            scheduled: scheduled.to_owned(),
+            schedule_path: schedule_path.to_owned(),
         }
     }
 
     /// The time until the planned shutdown, if there is one.
-    fn planned(&self) -> Option<Duration> {
-        let text = std::fs::read_to_string(&self.scheduled).ok()?;
+    fn time_until_shutdown(&self) -> Option<Duration> {
+        let text = std::fs::read_to_string(&self.schedule_path).ok()?;
         let micros = text.lines().find_map(|line| line.strip_prefix("USEC="))?;
         let at = Timestamp::from_microsecond(micros.parse().ok()?).ok()?;
         let left = at.duration_since(self.clock.wall());
@@ -70,7 +70,7 @@ impl Cloud for WithShutdown {
     }
 
     async fn notice(&self) -> Result<Option<Notice>, CloudError> {
-        let planned = self.planned();
+        let planned = self.time_until_shutdown();
         match (self.cloud.notice().await, planned) {
             (Ok(Some(Notice::Ends { within })), Some(planned)) => {
                 let within = within.min(planned);
@@ -125,7 +125,7 @@ mod tests {
         let text = format!("USEC={}\nWARN_WALL=1\nMODE=poweroff\n", at.as_microsecond());
         std::fs::write(&file, text).unwrap();
         let Ok(Some(Notice::Ends { within })) = cloud.notice().await else {
-            panic!("it is planned");
+            panic!("a planned shutdown must be a notice");
         };
         assert!((290..=300).contains(&within.as_secs()), "{within:?}");
         std::fs::remove_file(&file).unwrap();

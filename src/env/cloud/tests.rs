@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use fake_clouds::azure::{GROUP, event};
 use fake_clouds::server::Server;
-use fake_clouds::{Power as Runs, State};
+use fake_clouds::{Power as FakePower, State};
 use jiff::Timestamp;
 
 use super::aws::{self, Aws};
@@ -48,7 +48,7 @@ async fn gcp(fake: &Server) -> Gcp {
 }
 
 /// The seconds until the machine's end.
-fn seconds(notice: Option<Notice>) -> u64 {
+fn seconds_left(notice: Option<Notice>) -> u64 {
     match notice {
         Some(Notice::Ends { within }) => within.as_secs(),
         other => panic!("no end is announced: {other:?}"),
@@ -56,7 +56,7 @@ fn seconds(notice: Option<Notice>) -> u64 {
 }
 
 /// The time `seconds` from now.
-fn within(seconds: u64) -> Timestamp {
+fn in_seconds(seconds: u64) -> Timestamp {
     SystemClock::new().wall() + Duration::from_secs(seconds)
 }
 
@@ -67,26 +67,26 @@ async fn azure_reports_only_this_machines_events_and_acknowledges_them() {
     let cloud = azure(&fake).await;
     assert_eq!(cloud.notice().await, Ok(None));
     cloud.acknowledge().await.unwrap();
-    fake.state().events = vec![event("a", "Preempt", "n2", "Scheduled", Some(within(30)))];
-    assert_eq!(cloud.notice().await, Ok(None), "another machine's end");
+    fake.state().events = vec![event("a", "Preempt", "n2", "Scheduled", Some(in_seconds(30)))];
+    assert_eq!(cloud.notice().await, Ok(None), "the event is for another machine");
     fake.state()
         .events
-        .push(event("b", "Freeze", "n1", "Scheduled", Some(within(900))));
+        .push(event("b", "Freeze", "n1", "Scheduled", Some(in_seconds(900))));
     assert_eq!(cloud.notice().await, Ok(Some(Notice::AtRisk)));
     fake.state()
         .events
-        .push(event("c", "Preempt", "N1", "Scheduled", Some(within(30))));
-    let left = seconds(cloud.notice().await.unwrap());
+        .push(event("c", "Preempt", "N1", "Scheduled", Some(in_seconds(30))));
+    let left = seconds_left(cloud.notice().await.unwrap());
     assert!((27..=30).contains(&left), "{left}");
     assert!(fake.state().acknowledged.is_empty());
     cloud.acknowledge().await.unwrap();
     assert_eq!(
         fake.state().acknowledged,
         ["c"],
-        "nothing of other machines"
+        "only this machine's events are acknowledged"
     );
     fake.state().events = vec![event("c", "Preempt", "n1", "Started", None)];
-    assert_eq!(seconds(cloud.notice().await.unwrap()), 0);
+    assert_eq!(seconds_left(cloud.notice().await.unwrap()), 0);
 }
 
 #[actix::test]
@@ -98,8 +98,8 @@ async fn aws_announces_interruptions_and_risks_also_after_its_session_has_ended(
     fake.state().token += 1;
     fake.state().rebalance = Some(r#"{"noticeTime": "2026-11-05T08:22:00Z"}"#.to_owned());
     assert_eq!(cloud.notice().await, Ok(Some(Notice::AtRisk)));
-    fake.state().ends = [("n1".to_owned(), within(120))].into();
-    let left = seconds(cloud.notice().await.unwrap());
+    fake.state().ends = [("n1".to_owned(), in_seconds(120))].into();
+    let left = seconds_left(cloud.notice().await.unwrap());
     assert!((117..=120).contains(&left), "{left}");
 }
 
@@ -111,7 +111,7 @@ async fn google_gives_thirty_seconds_from_the_first_notice() {
     assert_eq!(cloud.notice().await, Ok(None));
     fake.state().maintenance = Some("MIGRATE_ON_HOST_MAINTENANCE");
     assert_eq!(cloud.notice().await, Ok(Some(Notice::AtRisk)));
-    fake.state().ends = [("n1".to_owned(), within(30))].into();
+    fake.state().ends = [("n1".to_owned(), in_seconds(30))].into();
     let first = cloud.notice().await.unwrap();
     tokio::time::sleep(Duration::from_millis(20)).await;
     let second = cloud.notice().await.unwrap();
@@ -160,9 +160,9 @@ async fn only_a_machine_that_is_off_or_deleted_is_proven_dead() {
     let fake = Server::start();
     for (cloud, id) in clouds(&fake).await {
         for (power, expected) in [
-            (Runs::On, InstanceStatus::There),
-            (Runs::Between, InstanceStatus::There),
-            (Runs::Off, InstanceStatus::Gone),
+            (FakePower::On, InstanceStatus::Exists),
+            (FakePower::Between, InstanceStatus::Exists),
+            (FakePower::Off, InstanceStatus::Gone),
         ] {
             fake.state().machines = [("n2".to_owned(), (None, power))].into();
             let result = cloud.instance_status(&id("n2"), "boot").await;
@@ -191,9 +191,9 @@ async fn machines_of_pools_are_started_and_stopped() {
     let fake = Server::start();
     for (cloud, id) in clouds(&fake).await {
         let machines = [
-            ("n1".to_owned(), (Some("main"), Runs::On)),
-            ("n2".to_owned(), (Some("main"), Runs::Off)),
-            ("other".to_owned(), (None, Runs::Off)),
+            ("n1".to_owned(), (Some("main"), FakePower::On)),
+            ("n2".to_owned(), (Some("main"), FakePower::Off)),
+            ("other".to_owned(), (None, FakePower::Off)),
         ];
         fake.state().machines = machines.into();
         let listed = cloud.machines().await.unwrap().unwrap();
@@ -212,9 +212,9 @@ async fn machines_of_pools_are_started_and_stopped() {
         assert!(matches!(result, Ok(Started::NoCapacity(_))), "{result:?}");
         fake.state().full = false;
         assert_eq!(cloud.start(&listed[1]).await, Ok(Started::Yes));
-        assert_eq!(fake.state().machines["n2"].1, Runs::On);
+        assert_eq!(fake.state().machines["n2"].1, FakePower::On);
         cloud.stop(&listed[1]).await.unwrap();
-        assert_eq!(fake.state().machines["n2"].1, Runs::Off);
+        assert_eq!(fake.state().machines["n2"].1, FakePower::Off);
     }
 }
 
@@ -222,7 +222,7 @@ async fn machines_of_pools_are_started_and_stopped() {
 async fn machine_that_only_ec2_may_start_is_left_to_it() {
     let fake = Server::start();
     let cloud = aws(&fake).await;
-    fake.state().machines = [("n2".to_owned(), (Some("main"), Runs::Off))].into();
+    fake.state().machines = [("n2".to_owned(), (Some("main"), FakePower::Off))].into();
     fake.state().only_cloud_starts = true;
     let machine = cloud.machines().await.unwrap().unwrap().remove(0);
     let result = cloud.start(&machine).await;
@@ -235,24 +235,24 @@ async fn a_scale_set_grows_with_each_start_and_shrinks_with_a_stop() {
     for (cloud, _) in clouds(&fake).await {
         let list = async || {
             let machines = cloud.machines().await.unwrap().unwrap();
-            let of_set = machines.into_iter().filter(|one| one.pool == "batch");
-            of_set.collect::<Vec<_>>()
+            let in_set = machines.into_iter().filter(|one| one.pool == "batch");
+            in_set.collect::<Vec<_>>()
         };
         let count = |machines: &[Machine], power| {
-            let with = machines.iter().filter(|one| one.power == power);
-            with.count()
+            let matching = machines.iter().filter(|one| one.power == power);
+            matching.count()
         };
-        fake.state().machines = [("n1".to_owned(), (Some("main"), Runs::On))].into();
+        fake.state().machines = [("n1".to_owned(), (Some("main"), FakePower::On))].into();
         fake.state().set = Some(0);
         let empty = list().await;
-        assert!(empty.iter().all(|one| one.power == Power::Place));
+        assert!(empty.iter().all(|one| one.power == Power::Placeholder));
         assert!(empty.len() >= 5, "{empty:?}");
         let (one, other) = tokio::join!(cloud.start(&empty[0]), cloud.start(&empty[1]));
         assert_eq!((one, other), (Ok(Started::Yes), Ok(Started::Yes)));
         assert_eq!(fake.state().set, Some(2));
         assert_eq!(count(&list().await, Power::Awaited), 2);
         for name in ["batch-0", "batch-1"] {
-            let made = (Some("batch"), Runs::On);
+            let made = (Some("batch"), FakePower::On);
             fake.state().machines.insert(name.to_owned(), made);
         }
         let full = list().await;
@@ -262,7 +262,7 @@ async fn a_scale_set_grows_with_each_start_and_shrinks_with_a_stop() {
         cloud.stop(&full[0]).await.unwrap();
         let rest = list().await;
         let counts = [Power::On, Power::Awaited].map(|power| count(&rest, power));
-        assert_eq!(counts, [1, 0], "no other takes its place: {rest:?}");
+        assert_eq!(counts, [1, 0], "the machine is not replaced: {rest:?}");
     }
 }
 
@@ -270,12 +270,12 @@ async fn a_scale_set_grows_with_each_start_and_shrinks_with_a_stop() {
 async fn a_scale_set_that_cannot_grow_says_why() {
     let fake = Server::start();
     for (cloud, _) in clouds(&fake).await {
-        fake.state().machines = [("n1".to_owned(), (Some("main"), Runs::On))].into();
+        fake.state().machines = [("n1".to_owned(), (Some("main"), FakePower::On))].into();
         (fake.state().set, fake.state().full) = (Some(0), true);
         let next = async || {
             let machines = cloud.machines().await.unwrap().unwrap();
-            let mut of_set = machines.into_iter().filter(|one| one.pool == "batch");
-            of_set.next().unwrap()
+            let mut in_set = machines.into_iter().filter(|one| one.pool == "batch");
+            in_set.next().unwrap()
         };
         assert_eq!(cloud.start(&next().await).await, Ok(Started::Yes));
         let awaited = next().await;
@@ -284,7 +284,7 @@ async fn a_scale_set_that_cannot_grow_says_why() {
         assert!(matches!(result, Ok(Started::NoCapacity(_))), "{result:?}");
         fake.state().full = false;
         assert_eq!(cloud.start(&awaited).await, Ok(Started::Yes));
-        assert_eq!(fake.state().set, Some(1), "it got no second machine");
+        assert_eq!(fake.state().set, Some(1), "a retry does not grow the set");
     }
 }
 
@@ -292,13 +292,13 @@ async fn a_scale_set_that_cannot_grow_says_why() {
 async fn a_machine_that_azure_could_not_make_is_started_like_one_that_is_off() {
     let fake = Server::start();
     let cloud = azure(&fake).await;
-    fake.state().machines = [("batch-0".to_owned(), (Some("batch"), Runs::Off))].into();
+    fake.state().machines = [("batch-0".to_owned(), (Some("batch"), FakePower::Off))].into();
     (fake.state().set, fake.state().full) = (Some(1), true);
     fake.state().refused.insert("batch-0".to_owned());
     let machine = cloud.machines().await.unwrap().unwrap().remove(0);
     assert_eq!((&*machine.name, machine.power), ("batch-0", Power::Off));
     let status = cloud.instance_status(&machine.id, "boot").await;
-    assert_eq!(status, Ok(InstanceStatus::There), "that is no proof");
+    assert_eq!(status, Ok(InstanceStatus::Exists), "a failed provisioning does not prove that it is dead");
     let result = cloud.start(&machine).await;
     assert!(matches!(result, Ok(Started::NoCapacity(_))), "{result:?}");
     fake.state().full = false;
@@ -320,30 +320,30 @@ async fn each_cloud_is_asked_at_its_own_addresses() {
     for provider in [Provider::Azure, Provider::Aws, Provider::Gcp] {
         let state = Rc::new(RefCell::new(State::default()));
         state.borrow_mut().machines = [
-            ("n1".to_owned(), (Some("main"), Runs::On)),
-            ("n2".to_owned(), (Some("main"), Runs::Off)),
+            ("n1".to_owned(), (Some("main"), FakePower::On)),
+            ("n2".to_owned(), (Some("main"), FakePower::Off)),
         ]
         .into();
-        let asked = state.clone();
+        let server_state = state.clone();
         let web = Web::without_network(Rc::new(move |request| {
-            let answer = asked.borrow_mut().answer("n1", &request);
+            let answer = server_state.borrow_mut().answer("n1", &request);
             Box::pin(async move { answer })
         }));
         let clock = Rc::new(SystemClock::new());
-        let connected = detect::connect_by(web.unwrap(), provider, clock).await;
-        let (cloud, own) = connected.unwrap();
+        let connected = detect::connect_with(web.unwrap(), provider, clock).await;
+        let (cloud, own_id) = connected.unwrap();
         assert_eq!(cloud.notice().await, Ok(None), "{provider:?}");
-        let there = cloud.instance_status(&own, "boot").await;
-        assert_eq!(there, Ok(InstanceStatus::There), "{provider:?}");
+        let status = cloud.instance_status(&own_id, "boot").await;
+        assert_eq!(status, Ok(InstanceStatus::Exists), "{provider:?}");
         let machines = cloud.machines().await.unwrap().unwrap();
         assert_eq!(cloud.start(&machines[1]).await, Ok(Started::Yes));
         assert!(state.borrow().started.contains("n2"), "{provider:?}");
         // Notices need no identity.
         state.borrow_mut().is_closed = true;
         state.borrow_mut().token += 1;
-        let _ = cloud.instance_status(&own, "boot").await;
-        assert!(cloud.instance_status(&own, "boot").await.is_err());
-        state.borrow_mut().ends = [("n1".to_owned(), within(30))].into();
-        assert!(seconds(cloud.notice().await.unwrap()) <= 30);
+        let _ = cloud.instance_status(&own_id, "boot").await;
+        assert!(cloud.instance_status(&own_id, "boot").await.is_err());
+        state.borrow_mut().ends = [("n1".to_owned(), in_seconds(30))].into();
+        assert!(seconds_left(cloud.notice().await.unwrap()) <= 30);
     }
 }

@@ -18,7 +18,7 @@ use super::aws::{self, Aws};
 use super::azure::{self, Azure};
 use super::detect::Provider;
 use super::gcp::{self, Gcp};
-use super::web::{API, Answer};
+use super::web::{API_TIMEOUT, Answer};
 use super::{CloudError, Web};
 use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
@@ -30,7 +30,7 @@ use crate::env::entropy::Entropy;
 pub struct VaultAddress {
     provider: Provider,
     /// The vault, the region or the project.
-    place: String,
+    location: String,
     name: String,
 }
 
@@ -45,13 +45,13 @@ pub enum VaultError {
     Unreachable(CloudError),
     /// The vault refused the request.
     #[error(
-        "the vault answers {answer}. Check that the secret exists, and that this machine's identity has {right}"
+        "the vault answers {answer}. Check that the secret exists, and that this machine's identity has {permission}"
     )]
     Refused {
         /// The cloud's error message.
         answer: String,
         /// The permission that the request needs.
-        right: &'static str,
+        permission: &'static str,
     },
     /// The secret is binary.
     #[error("the vault's answer has no text: store what `kagero secret` prints as plain text")]
@@ -77,24 +77,24 @@ impl FromStr for VaultAddress {
         const EXPECTED: &str =
             "expected a file, azure://VAULT/NAME, aws://REGION/NAME or gcp://PROJECT/NAME";
         let (scheme, rest) = text.split_once("://").ok_or(EXPECTED)?;
-        let (place, name) = rest.split_once('/').ok_or(EXPECTED)?;
-        let (provider, signs) = match scheme {
+        let (location, name) = rest.split_once('/').ok_or(EXPECTED)?;
+        let (provider, punctuation) = match scheme {
             "azure" => (Provider::Azure, "-"),
             "aws" => (Provider::Aws, "-_/+=.@:"),
             "gcp" => (Provider::Gcp, "-_"),
             _ => return Err(EXPECTED.to_owned()),
         };
-        for (part, signs) in [(place, "-"), (name, signs)] {
-            let fits = |c: char| c.is_ascii_alphanumeric() || signs.contains(c);
-            if part.is_empty() || !part.chars().all(fits) {
+        for (part, punctuation) in [(location, "-"), (name, punctuation)] {
+            let is_allowed = |c: char| c.is_ascii_alphanumeric() || punctuation.contains(c);
+            if part.is_empty() || !part.chars().all(is_allowed) {
                 return Err(format!(
-                    "{part:?} must consist of letters, digits and {signs:?}; {EXPECTED}"
+                    "{part:?} must consist of letters, digits and {punctuation:?}; {EXPECTED}"
                 ));
             }
         }
         Ok(Self {
             provider,
-            place: place.to_owned(),
+            location: location.to_owned(),
             name: name.to_owned(),
         })
     }
@@ -107,19 +107,19 @@ impl fmt::Display for VaultAddress {
             Provider::Aws => "aws",
             Provider::Gcp => "gcp",
         };
-        write!(f, "{scheme}://{}/{}", self.place, self.name)
+        write!(f, "{scheme}://{}/{}", self.location, self.name)
     }
 }
 
 impl Vault {
     /// The text of the newest version.
     pub async fn read(&self) -> Result<String, VaultError> {
-        let (right, field) = match self.address.provider {
+        let (permission, field) = match self.address.provider {
             Provider::Azure => ("the role \"Key Vault Secrets User\"", "/value"),
             Provider::Aws => ("the right secretsmanager:GetSecretValue", "/SecretString"),
             Provider::Gcp => ("roles/secretmanager.secretAccessor", "/payload/data"),
         };
-        let answer: Value = self.ask(None, right).await?.json().unwrap_or_default();
+        let answer: Value = self.send_request(None, permission).await?.json().unwrap_or_default();
         let text = answer.pointer(field).and_then(Value::as_str);
         let text = text.ok_or(VaultError::NoText)?;
         if self.address.provider != Provider::Gcp {
@@ -132,43 +132,43 @@ impl Vault {
 
     /// Adds a new version of the secret.
     pub async fn write(&self, text: &str) -> Result<(), VaultError> {
-        let right = match self.address.provider {
+        let permission = match self.address.provider {
             Provider::Azure => "the role \"Key Vault Secrets Officer\"",
             Provider::Aws => "the right secretsmanager:PutSecretValue",
             Provider::Gcp => "roles/secretmanager.secretVersionAdder",
         };
-        self.ask(Some(text), right).await.map(drop)
+        self.send_request(Some(text), permission).await.map(drop)
     }
 
-    /// Writes `new`, or reads the secret if `new` is `None`.
-    async fn ask(&self, new: Option<&str>, right: &'static str) -> Result<Answer, VaultError> {
+    /// Writes `new_text`, or reads the secret if `new_text` is `None`.
+    async fn send_request(&self, new_text: Option<&str>, permission: &'static str) -> Result<Answer, VaultError> {
         let answer = match self.address.provider {
-            Provider::Azure => self.ask_azure(new).await,
-            Provider::Aws => self.ask_aws(new).await,
-            Provider::Gcp => self.ask_gcp(new).await,
+            Provider::Azure => self.send_azure(new_text).await,
+            Provider::Aws => self.send_aws(new_text).await,
+            Provider::Gcp => self.send_gcp(new_text).await,
         };
         let answer = answer.map_err(VaultError::Unreachable)?.accepted();
-        answer.map_err(|CloudError(answer)| VaultError::Refused { answer, right })
+        answer.map_err(|CloudError(answer)| VaultError::Refused { answer, permission })
     }
 
-    async fn ask_azure(&self, new: Option<&str>) -> Result<Answer, CloudError> {
-        let VaultAddress { place, name, .. } = &self.address;
+    async fn send_azure(&self, new_text: Option<&str>) -> Result<Answer, CloudError> {
+        let VaultAddress { location, name, .. } = &self.address;
         let urls = azure::Urls::default();
         let azure = Azure::connect(self.web.clone(), urls, self.clock.clone()).await?;
         let (domain, token) = azure.vault_access().await?;
-        let url = format!("https://{place}.{domain}/secrets/{name}?api-version=7.4");
-        let request = match new {
+        let url = format!("https://{location}.{domain}/secrets/{name}?api-version=7.4");
+        let request = match new_text {
             None => self.web.get(&url),
             Some(text) => with_json(self.web.put(&url), &json!({ "value": text })),
         };
-        self.web.send(request.bearer_auth(token), API).await
+        self.web.send(request.bearer_auth(token), API_TIMEOUT).await
     }
 
-    async fn ask_aws(&self, new: Option<&str>) -> Result<Answer, CloudError> {
-        let VaultAddress { place, name, .. } = &self.address;
+    async fn send_aws(&self, new_text: Option<&str>) -> Result<Answer, CloudError> {
+        let VaultAddress { location, name, .. } = &self.address;
         let urls = aws::Urls::default();
         let aws = Aws::connect(self.web.clone(), urls, self.clock.clone()).await?;
-        let (action, body) = match new {
+        let (action, body) = match new_text {
             None => ("secretsmanager.GetSecretValue", json!({ "SecretId": name })),
             Some(text) => {
                 let id = uuid::Builder::from_random_bytes(self.entropy.bytes()).into_uuid();
@@ -181,23 +181,23 @@ impl Vault {
             ("content-type", "application/x-amz-json-1.1"),
             ("x-amz-target", action),
         ];
-        aws.post("secretsmanager", place, &headers, body.to_string())
+        aws.post("secretsmanager", location, &headers, body.to_string())
             .await
     }
 
-    async fn ask_gcp(&self, new: Option<&str>) -> Result<Answer, CloudError> {
-        let VaultAddress { place, name, .. } = &self.address;
+    async fn send_gcp(&self, new_text: Option<&str>) -> Result<Answer, CloudError> {
+        let VaultAddress { location, name, .. } = &self.address;
         let gcp = Gcp::connect(self.web.clone(), gcp::Urls::default()).await?;
         let url =
-            format!("https://secretmanager.googleapis.com/v1/projects/{place}/secrets/{name}");
-        let request = match new {
+            format!("https://secretmanager.googleapis.com/v1/projects/{location}/secrets/{name}");
+        let request = match new_text {
             None => self.web.get(&format!("{url}/versions/latest:access")),
             Some(text) => {
                 let body = json!({"payload": {"data": BASE64_STANDARD.encode(text)}});
                 with_json(self.web.post(&format!("{url}:addVersion")), &body)
             }
         };
-        gcp.ask(request).await
+        gcp.call_api(request).await
     }
 }
 
@@ -220,10 +220,10 @@ pub(crate) mod tests {
     pub(crate) fn fake(address: &str, text: &str) -> (Vault, Rc<RefCell<State>>) {
         let state = Rc::new(RefCell::new(State::default()));
         state.borrow_mut().vault.versions.push(text.to_owned());
-        let asked = state.clone();
+        let server_state = state.clone();
         let web = Web::without_network(Rc::new(move |request| {
             Box::pin(std::future::ready(
-                asked.borrow_mut().answer("n1", &request),
+                server_state.borrow_mut().answer("n1", &request),
             ))
         }));
         let vault = Vault {

@@ -17,15 +17,15 @@ use tokio::time::timeout;
 use super::CloudError;
 
 /// Timeout for connecting. Metadata services run on the machine's own physical host.
-const CONNECT: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for an answer of a metadata service, unless its documentation says that it may take longer.
-pub(super) const METADATA: Duration = Duration::from_secs(5);
+pub(super) const METADATA_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for an answer of the cloud's API, which takes tenths of a second.
-pub(super) const API: Duration = Duration::from_secs(20);
+pub(super) const API_TIMEOUT: Duration = Duration::from_secs(20);
 /// The largest answer that is read. A list of a hundred machines has some 300 KiB.
 const BYTES_MAX: usize = 16 << 20;
 /// The maximum length of an error response that is shown in a message.
-const SHOWN_MAX: usize = 300;
+const ERROR_TEXT_MAX: usize = 300;
 
 /// The answer to a request.
 #[derive(Debug)]
@@ -46,7 +46,7 @@ impl Answer {
 
     /// Converts the response to an error that quotes its body.
     pub(super) fn refusal(&self) -> CloudError {
-        let text: String = self.body.chars().take(SHOWN_MAX).collect();
+        let text: String = self.body.chars().take(ERROR_TEXT_MAX).collect();
         let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
         CloudError(format!("{}: {text}", self.status))
     }
@@ -86,7 +86,7 @@ impl Web {
         let client = client
             .http1_only()
             .no_proxy()
-            .connect_timeout(CONNECT)
+            .connect_timeout(CONNECT_TIMEOUT)
             .redirect(Policy::none())
             .build();
         let client = client.map_err(|error| CloudError(error.to_string()))?;
@@ -109,28 +109,28 @@ impl Web {
         self.client.put(url)
     }
 
-    /// Sends a request, and reads the whole answer within `patience`.
+    /// Sends a request, and reads the whole answer within `time_limit`.
     pub(super) async fn send(
         &self,
         request: RequestBuilder,
-        patience: Duration,
+        time_limit: Duration,
     ) -> Result<Answer, CloudError> {
         let mut response = match &self.answerer {
-            None => request.timeout(patience).send().await.map_err(failed)?,
+            None => request.timeout(time_limit).send().await.map_err(to_cloud_error)?,
             Some(answerer) => {
                 let request = request.build().and_then(Request::try_from);
-                let request = request.map_err(failed)?.map(|body| {
+                let request = request.map_err(to_cloud_error)?.map(|body| {
                     let body = body.as_bytes().unwrap_or_default();
                     Bytes::copy_from_slice(body)
                 });
-                let answer = timeout(patience, answerer(request)).await;
+                let answer = timeout(time_limit, answerer(request)).await;
                 answer
                     .map_err(|_| CloudError("no answer in time".to_owned()))?
                     .into()
             }
         };
         let mut body = Vec::new();
-        while let Some(piece) = response.chunk().await.map_err(failed)? {
+        while let Some(piece) = response.chunk().await.map_err(to_cloud_error)? {
             body.extend_from_slice(&piece);
             if body.len() > BYTES_MAX {
                 return Err(CloudError(format!(
@@ -148,7 +148,7 @@ impl Web {
 }
 
 /// Converts an error and omits its URL, which may contain resource names of a hundred characters.
-fn failed(error: reqwest::Error) -> CloudError {
+fn to_cloud_error(error: reqwest::Error) -> CloudError {
     let text = error.without_url().to_string();
-    CloudError(text.chars().take(SHOWN_MAX).collect())
+    CloudError(text.chars().take(ERROR_TEXT_MAX).collect())
 }

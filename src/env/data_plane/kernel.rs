@@ -1,8 +1,8 @@
 //! [`KernelDataPlane`]: implements Services with nftables, names with a DNS server at the pods' gateway, and traffic to
 //! other machines with routes.
 //!
-//! If several nodes share a machine, each answers its own pods' DNS queries, but only the node that holds the [`Turn`]
-//! writes the rules. When it dies, another node takes over within [`NEXT_TURN`]; until then the old rules stay in
+//! If several nodes share a machine, each answers its own pods' DNS queries, but only the node that holds the [`WriterLock`]
+//! writes the rules. When it dies, another node takes over within [`LOCK_RETRY_INTERVAL`]; until then the old rules stay in
 //! force.
 
 use std::io;
@@ -24,23 +24,23 @@ use tracing::{info, warn};
 
 use super::mode::{PodNetworkInfo, PodNetworkMode};
 use super::taken_ports::TakenPorts;
-use super::turn::Turn;
+use super::turn::WriterLock;
 use super::{DataPlane, Machines, NameChanges, PodPolicies, Problems, ServiceChanges};
 use crate::env::runtime::Gateway;
 
-/// The name of the [`Turn`].
-const TURN: &str = "kagero-data-plane";
-/// How often a node tries to get the turn. Only nodes that share a machine wait for it.
-const NEXT_TURN: Duration = Duration::from_millis(500);
+/// The name of the [`WriterLock`].
+const LOCK_NAME: &str = "kagero-data-plane";
+/// How often a node tries to get the lock. Only nodes that share a machine wait for it.
+const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// How often the rules are checked, because other programs may remove them. Failed changes are retried at the same
 /// interval.
-const REPAIR: Duration = Duration::from_secs(2);
+const REPAIR_INTERVAL: Duration = Duration::from_secs(2);
 /// Delay before the DNS server tries again to listen.
-const LISTEN_AGAIN: Duration = Duration::from_secs(5);
+const LISTEN_RETRY_DELAY: Duration = Duration::from_secs(5);
 const DNS_PORT: u16 = 53;
 /// Many programs expect the cluster's DNS server at the address with this index in the Service range. Other
 /// distributions give it to the Service `kube-system/kube-dns`. Here each machine answers at that address itself.
-const DNS_NUMBER: u128 = 10;
+const DNS_ADDRESS_INDEX: u128 = 10;
 
 /// How a node's data plane works.
 #[derive(Clone, Debug)]
@@ -60,10 +60,10 @@ pub struct KernelOptions {
 /// The data plane of a node whose pods have addresses of their own.
 pub struct KernelDataPlane {
     info: PodNetworkInfo,
-    orders: Sender<(Order, oneshot::Sender<()>)>,
+    commands: Sender<(Command, oneshot::Sender<()>)>,
     records: Arc<RwLock<DnsRecords>>,
     /// Whether the DNS records are complete.
-    named: watch::Sender<bool>,
+    names_loaded: watch::Sender<bool>,
     /// Whether the first policies are in force.
     policies_loaded: watch::Receiver<bool>,
     problems: watch::Sender<Problems>,
@@ -72,17 +72,17 @@ pub struct KernelDataPlane {
 /// The pods' policies; `None` if the cluster has no NetworkPolicy.
 type WantedPolicies = Option<PodPolicies>;
 
-enum Order {
-    Serve(ServiceChanges),
-    Reach(Machines),
-    Limit(WantedPolicies),
+enum Command {
+    UpdateServices(ServiceChanges),
+    SetRoutes(Machines),
+    SetPolicies(WantedPolicies),
 }
 
 impl KernelDataPlane {
     /// Whether a node on this machine currently writes the rules for Services. If so, a second cluster's Services would
     /// not work here.
     pub fn is_in_use() -> bool {
-        matches!(Turn::take(TURN), Ok(None))
+        matches!(WriterLock::try_acquire(LOCK_NAME), Ok(None))
     }
 
     /// Starts two threads: one writes rules, the other answers DNS queries. `records` has only the cluster domain so
@@ -95,12 +95,12 @@ impl KernelDataPlane {
         let mut records = records;
         let (name, service) = dns_service(options.services);
         records.set(&name, Some(service));
-        let (orders, queue) = channel();
+        let (commands, queue) = channel();
         let problems = watch::Sender::new(Problems::new());
         let records = Arc::new(RwLock::new(records));
-        let named = watch::Sender::new(false);
-        let answering = Names {
-            complete: named.subscribe(),
+        let names_loaded = watch::Sender::new(false);
+        let dns_task = DnsTask {
+            complete: names_loaded.subscribe(),
             gateway: gateway.clone(),
             records: records.clone(),
             upstream: options.upstream.clone(),
@@ -108,71 +108,71 @@ impl KernelDataPlane {
         };
         let key = options.routes.key.as_ref().map(|key| key.public);
         let info = PodNetworkInfo::new(options.mode, key);
-        let (tell_loaded, policies_loaded) = watch::channel(false);
+        let (loaded_sender, policies_loaded) = watch::channel(false);
         let writer = Writer {
-            policies_loaded: tell_loaded,
+            policies_loaded: loaded_sender,
             options,
             gateway,
             services: None,
             machines: None,
             policies: None,
             rules: None,
-            waits: false,
+            is_lock_taken: false,
             problems: problems.clone(),
         };
         let thread = |name: &str| thread::Builder::new().name(name.to_owned());
-        thread("data-plane").spawn(move || writer.work(&queue))?;
+        thread("data-plane").spawn(move || writer.run(&queue))?;
         // DNS runs on its own thread, because one pod can send more queries than the node can answer.
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
-        thread("dns").spawn(move || runtime.block_on(answering.answer()))?;
+        thread("dns").spawn(move || runtime.block_on(dns_task.run()))?;
         Ok(Self {
             info,
-            orders,
+            commands,
             records,
-            named,
+            names_loaded,
             policies_loaded,
             problems,
         })
     }
 
-    async fn order(&self, order: Order) {
-        let (done, answer) = oneshot::channel();
-        let sent = self.orders.send((order, done));
-        sent.expect("the thread ends only with this");
-        answer.await.expect("the thread answers each order");
+    async fn send_command(&self, command: Command) {
+        let (done, reply) = oneshot::channel();
+        let sent = self.commands.send((command, done));
+        sent.expect("the writer thread lives as long as the data plane");
+        reply.await.expect("the writer thread answers each command");
     }
 }
 
 #[async_trait(?Send)]
 impl DataPlane for KernelDataPlane {
-    async fn serve(&self, changes: ServiceChanges) {
-        self.order(Order::Serve(changes)).await;
+    async fn update_services(&self, changes: ServiceChanges) {
+        self.send_command(Command::UpdateServices(changes)).await;
     }
 
-    async fn name(&self, changes: NameChanges) {
+    async fn update_names(&self, changes: NameChanges) {
         let records = self.records.write();
         let mut records = records.unwrap_or_else(PoisonError::into_inner);
         for (name, service) in changes {
             records.set(&name, service);
         }
         drop(records);
-        self.named.send_replace(true);
+        self.names_loaded.send_replace(true);
     }
 
-    async fn reach(&self, machines: Machines) {
-        self.order(Order::Reach(machines)).await;
+    async fn set_routes(&self, machines: Machines) {
+        self.send_command(Command::SetRoutes(machines)).await;
     }
 
-    async fn limit(&self, pods: Option<PodPolicies>) {
-        self.order(Order::Limit(pods)).await;
+    async fn set_policies(&self, pods: Option<PodPolicies>) {
+        self.send_command(Command::SetPolicies(pods)).await;
     }
 
     async fn wait_for_policies(&self) {
         let mut policies_loaded = self.policies_loaded.clone();
         let waited = policies_loaded.wait_for(|is_loaded| *is_loaded).await;
-        waited.expect("the thread ends only with this");
+        waited.expect("the writer thread lives as long as the data plane");
     }
 
     fn info(&self) -> PodNetworkInfo {
@@ -185,7 +185,7 @@ impl DataPlane for KernelDataPlane {
 }
 
 fn dns_address(services: Ranges) -> IpAddr {
-    services.first().at(DNS_NUMBER)
+    services.first().at(DNS_ADDRESS_INDEX)
 }
 
 /// The name of the node's DNS server.
@@ -226,7 +226,7 @@ fn write_policies(policies: &mut Policies, wanted: WantedPolicies) -> Result<(),
     }
 }
 
-fn note(problems: &watch::Sender<Problems>, part: &'static str, problem: Option<String>) {
+fn set_problem(problems: &watch::Sender<Problems>, part: &'static str, problem: Option<String>) {
     problems.send_if_modified(|all| {
         if all.get(part) == problem.as_ref() {
             return false;
@@ -240,7 +240,7 @@ fn note(problems: &watch::Sender<Problems>, part: &'static str, problem: Option<
 }
 
 /// Answers the DNS queries of pods.
-struct Names {
+struct DnsTask {
     /// The server does not listen before the names are complete, because pods would get "no such name" instead of
     /// trying again.
     complete: watch::Receiver<bool>,
@@ -250,9 +250,9 @@ struct Names {
     problems: watch::Sender<Problems>,
 }
 
-impl Names {
+impl DnsTask {
     /// Serves at the pods' gateway until the runtime ends.
-    async fn answer(mut self) {
+    async fn run(mut self) {
         if self.complete.wait_for(|complete| *complete).await.is_err() {
             return;
         }
@@ -269,10 +269,10 @@ impl Names {
                     .as_ref()
                     .err()
                     .map(|error| format!("pods cannot look up names: {error}"));
-                note(&self.problems, "names", problem);
+                set_problem(&self.problems, "names", problem);
                 match server {
                     Ok(server) => server.run().await,
-                    Err(_) => tokio::time::sleep(LISTEN_AGAIN).await,
+                    Err(_) => tokio::time::sleep(LISTEN_RETRY_DELAY).await,
                 }
             };
             tokio::select! {
@@ -285,7 +285,7 @@ impl Names {
     }
 }
 
-/// Writes rules and routes while it has the turn.
+/// Writes rules and routes while it has the lock.
 struct Writer {
     options: KernelOptions,
     gateway: watch::Receiver<Option<Gateway>>,
@@ -297,10 +297,10 @@ struct Writer {
     policies: Option<WantedPolicies>,
     /// Set once pods need not wait for policies any more.
     policies_loaded: watch::Sender<bool>,
-    /// None while another node of this machine has the turn, or if the kernel refused something.
+    /// None while another node of this machine has the lock, or if the kernel refused something.
     rules: Option<Rules>,
-    /// Whether another process has the turn. This is logged once, when it becomes true.
-    waits: bool,
+    /// Whether another process has the lock. This is logged once, when it becomes true.
+    is_lock_taken: bool,
     problems: watch::Sender<Problems>,
 }
 
@@ -312,28 +312,28 @@ struct Rules {
     routes: Option<NodeRoutes>,
     policies: Option<Vec<Policies>>,
     firewall: Option<HostFirewall>,
-    _turn: Turn,
+    _lock: WriterLock,
 }
 
 impl Writer {
-    fn work(mut self, orders: &Receiver<(Order, oneshot::Sender<()>)>) {
-        let mut tended = Instant::now();
+    fn run(mut self, commands: &Receiver<(Command, oneshot::Sender<()>)>) {
+        let mut repaired_at = Instant::now();
         loop {
-            let is_refused = !self.problems.borrow().is_empty();
-            let pause = if self.rules.is_some() || is_refused {
-                REPAIR
+            let has_problems = !self.problems.borrow().is_empty();
+            let wait_time = if self.rules.is_some() || has_problems {
+                REPAIR_INTERVAL
             } else {
-                NEXT_TURN
+                LOCK_RETRY_INTERVAL
             };
-            // Measured from the last repair, so that a stream of orders cannot delay the next repair.
-            let Some(pause) = pause.checked_sub(tended.elapsed()) else {
-                self.tend();
-                tended = Instant::now();
+            // Measured from the last repair, so that a stream of commands cannot delay the next repair.
+            let Some(wait_time) = wait_time.checked_sub(repaired_at.elapsed()) else {
+                self.sync();
+                repaired_at = Instant::now();
                 continue;
             };
-            match orders.recv_timeout(pause) {
-                Ok((order, done)) => {
-                    self.follow(order);
+            match commands.recv_timeout(wait_time) {
+                Ok((command, done)) => {
+                    self.execute(command);
                     let _ = done.send(()); // the caller may have left
                 }
                 Err(RecvTimeoutError::Timeout) => {}
@@ -342,18 +342,18 @@ impl Writer {
         }
     }
 
-    fn follow(&mut self, order: Order) {
-        match order {
-            Order::Serve(changes) => {
+    fn execute(&mut self, command: Command) {
+        match command {
+            Command::UpdateServices(changes) => {
                 let all = self.services.get_or_insert_default();
-                let open = self
+                let loaded = self
                     .rules
                     .as_mut()
                     .and_then(|rules| rules.services.as_mut());
-                let updated = open.map(|(services, taken)| {
+                let updated = loaded.map(|(services, taken)| {
                     let mut changes = changes.clone();
                     taken.withhold(&mut changes, all);
-                    services.iter_mut().try_for_each(|one| one.update(&changes))
+                    services.iter_mut().try_for_each(|family| family.update(&changes))
                 });
                 for (binding, backends) in changes {
                     if backends.endpoints.is_empty() {
@@ -367,37 +367,37 @@ impl Writer {
                         .record_result("services", updated.map_err(|error| error.to_string()));
                 }
             }
-            Order::Reach(machines) => {
+            Command::SetRoutes(machines) => {
                 let rules = self.rules.as_mut();
                 if let Some(routes) = rules.and_then(|rules| rules.routes.as_mut()) {
-                    let set = routes.set_peers(&machines);
+                    let result = routes.set_peers(&machines);
                     self.machines = Some(machines);
-                    return self.record_result("machines", set.map_err(|error| error.to_string()));
+                    return self.record_result("machines", result.map_err(|error| error.to_string()));
                 }
                 self.machines = Some(machines);
             }
-            Order::Limit(pods) => {
+            Command::SetPolicies(pods) => {
                 let rules = self.rules.as_mut();
                 if let Some(policies) = rules.and_then(|rules| rules.policies.as_mut()) {
-                    let set = policies
+                    let result = policies
                         .iter_mut()
-                        .try_for_each(|one| write_policies(one, pods.clone()));
+                        .try_for_each(|family| write_policies(family, pods.clone()));
                     self.policies = Some(pods);
-                    return self.record_result("policies", set.map_err(|error| error.to_string()));
+                    return self.record_result("policies", result.map_err(|error| error.to_string()));
                 }
                 self.policies = Some(pods);
             }
         }
-        self.tend();
+        self.sync();
     }
 
     /// Brings the kernel up to date, and lets pods start once that includes the policies.
-    fn tend(&mut self) {
+    fn sync(&mut self) {
         let gateway = *self.gateway.borrow();
-        self.tend_rules(gateway);
+        self.sync_rules(gateway);
         let has_no_pod_network = self.gateway.has_changed().is_err();
         // If nodes share a machine, only one writes rules, and the others cannot see its progress.
-        let is_written = self.waits
+        let is_written = self.is_lock_taken
             || self
                 .rules
                 .as_ref()
@@ -411,9 +411,9 @@ impl Writer {
         }
     }
 
-    /// Takes the turn if it is free, opens the parts that are not open yet, and restores rules that another program has
+    /// Takes the lock if it is free, opens the parts that are not open yet, and restores rules that another program has
     /// removed.
-    fn tend_rules(&mut self, gateway: Option<Gateway>) {
+    fn sync_rules(&mut self, gateway: Option<Gateway>) {
         if self.rules.as_ref().map(|rules| rules.gateway) != gateway {
             self.rules = None;
         }
@@ -424,9 +424,9 @@ impl Writer {
             return;
         }
         if self.rules.is_none() {
-            match Turn::take(TURN) {
-                Ok(Some(turn)) => {
-                    self.waits = false;
+            match WriterLock::try_acquire(LOCK_NAME) {
+                Ok(Some(lock)) => {
+                    self.is_lock_taken = false;
                     info!("this node writes the rules of Services for its machine");
                     self.rules = Some(Rules {
                         gateway,
@@ -434,11 +434,11 @@ impl Writer {
                         routes: None,
                         policies: None,
                         firewall: None,
-                        _turn: turn,
+                        _lock: lock,
                     });
                 }
                 Ok(None) => {
-                    if !std::mem::replace(&mut self.waits, true) {
+                    if !std::mem::replace(&mut self.is_lock_taken, true) {
                         info!(
                             "another node of this machine writes the rules of Services; if it is one of another cluster, this cluster's Services do not work here"
                         );
@@ -448,22 +448,22 @@ impl Writer {
                 Err(error) => return self.record_result("services", Err(error.to_string())),
             }
         }
-        let served = self.tend_services(gateway);
-        self.record_result("services", served);
-        let reached = self.tend_machines(gateway);
-        self.record_result("machines", reached);
-        let limited = self.tend_policies(gateway);
-        self.record_result("policies", limited);
-        let dropped = self.look_at_firewall().unwrap_or_else(|error| {
+        let services_result = self.sync_services(gateway);
+        self.record_result("services", services_result);
+        let routes_result = self.sync_routes(gateway);
+        self.record_result("machines", routes_result);
+        let policies_result = self.sync_policies(gateway);
+        self.record_result("policies", policies_result);
+        let firewall_problem = self.check_firewall().unwrap_or_else(|error| {
             Some(format!(
                 "cannot tell whether this machine's firewall drops pods' packets: {error}"
             ))
         });
-        note(&self.problems, "firewall", dropped);
+        set_problem(&self.problems, "firewall", firewall_problem);
     }
 
     /// Describes the traffic that the machine's own firewall drops, if any.
-    fn look_at_firewall(&mut self) -> Result<Option<String>, KernelError> {
+    fn check_firewall(&mut self) -> Result<Option<String>, KernelError> {
         let Some(rules) = &mut self.rules else {
             return Ok(None);
         };
@@ -478,7 +478,7 @@ impl Writer {
         rules.firewall.insert(firewall).problem(&nodes)
     }
 
-    fn tend_services(&mut self, gateway: Gateway) -> Result<(), String> {
+    fn sync_services(&mut self, gateway: Gateway) -> Result<(), String> {
         let (Some(rules), Some(wanted)) = (&mut self.rules, &self.services) else {
             return Ok(());
         };
@@ -519,7 +519,7 @@ impl Writer {
         Ok(())
     }
 
-    fn tend_machines(&mut self, gateway: Gateway) -> Result<(), String> {
+    fn sync_routes(&mut self, gateway: Gateway) -> Result<(), String> {
         let (Some(rules), Some(wanted)) = (&mut self.rules, &self.machines) else {
             return Ok(());
         };
@@ -528,12 +528,12 @@ impl Writer {
         }
         let gateways: Vec<_> = gateway.addresses().collect();
         let opened = NodeRoutes::open(&gateways, gateway.mtu, self.options.routes.clone());
-        let set = opened.and_then(|mut routes| routes.set_peers(wanted).map(|()| routes));
-        rules.routes = Some(set.map_err(|error| error.to_string())?);
+        let routes_with_peers = opened.and_then(|mut routes| routes.set_peers(wanted).map(|()| routes));
+        rules.routes = Some(routes_with_peers.map_err(|error| error.to_string())?);
         Ok(())
     }
 
-    fn tend_policies(&mut self, gateway: Gateway) -> Result<(), String> {
+    fn sync_policies(&mut self, gateway: Gateway) -> Result<(), String> {
         let (Some(rules), Some(wanted)) = (&mut self.rules, &self.policies) else {
             return Ok(());
         };
@@ -558,8 +558,8 @@ impl Writer {
 
     /// Records a part that the kernel refused. That part is opened again later, because its state in the kernel is
     /// unknown.
-    fn record_result(&mut self, part: &'static str, done: Result<(), String>) {
-        if done.is_err()
+    fn record_result(&mut self, part: &'static str, result: Result<(), String>) {
+        if result.is_err()
             && let Some(rules) = &mut self.rules
         {
             match part {
@@ -572,14 +572,14 @@ impl Writer {
             .rules
             .as_ref()
             .and_then(|rules| rules.services.as_ref());
-        note(
+        set_problem(
             &self.problems,
             "ports",
             services.and_then(|(_, taken)| taken.problem()),
         );
         // Routes that the kernel accepted may still not work.
         let routes = self.rules.as_ref().and_then(|rules| rules.routes.as_ref());
-        let unreached = || routes.filter(|_| part == "machines")?.problem();
-        note(&self.problems, part, done.err().or_else(unreached));
+        let route_problem = || routes.filter(|_| part == "machines")?.problem();
+        set_problem(&self.problems, part, result.err().or_else(route_problem));
     }
 }

@@ -44,18 +44,18 @@ pub type Problems = BTreeMap<&'static str, String>;
 #[async_trait(?Send)]
 pub trait DataPlane {
     /// Updates the endpoints of Services. All changes are applied atomically.
-    async fn serve(&self, changes: ServiceChanges);
+    async fn update_services(&self, changes: ServiceChanges);
 
     /// Updates the DNS records that pods can look up.
-    async fn name(&self, changes: NameChanges);
+    async fn update_names(&self, changes: NameChanges);
 
     /// Replaces the routes to the pods of other machines.
-    async fn reach(&self, machines: Machines);
+    async fn set_routes(&self, machines: Machines);
 
     /// Replaces the NetworkPolicy rules for the pods of this machine, all at once. `None` if the cluster has no NetworkPolicy.
-    async fn limit(&self, pods: Option<PodPolicies>);
+    async fn set_policies(&self, pods: Option<PodPolicies>);
 
-    /// Waits until the rules from the first call of [`Self::limit`] are in force. A pod that started earlier would be
+    /// Waits until the rules from the first call of [`Self::set_policies`] are in force. A pod that started earlier would be
     /// unprotected.
     async fn wait_for_policies(&self);
 
@@ -74,13 +74,13 @@ pub struct NoDataPlane;
 
 #[async_trait(?Send)]
 impl DataPlane for NoDataPlane {
-    async fn serve(&self, _: ServiceChanges) {}
+    async fn update_services(&self, _: ServiceChanges) {}
 
-    async fn name(&self, _: NameChanges) {}
+    async fn update_names(&self, _: NameChanges) {}
 
-    async fn reach(&self, _: Machines) {}
+    async fn set_routes(&self, _: Machines) {}
 
-    async fn limit(&self, _: Option<PodPolicies>) {}
+    async fn set_policies(&self, _: Option<PodPolicies>) {}
 
     async fn wait_for_policies(&self) {}
 

@@ -73,7 +73,7 @@ impl PodNetworkInfo {
 }
 
 /// The transport between two machines, each given by its mode and address. `key` is the destination's public key.
-pub fn way(ends: [(PodNetworkMode, IpAddr); 2], key: Option<PublicKey>) -> Way {
+pub fn transport(ends: [(PodNetworkMode, IpAddr); 2], key: Option<PublicKey>) -> Way {
     let modes = ends.map(|(mode, _)| mode);
     let is_exposed = ends.iter().any(|(_, address)| is_public(*address));
     if modes.contains(&PodNetworkMode::WireGuard)
@@ -90,13 +90,13 @@ pub fn way(ends: [(PodNetworkMode, IpAddr); 2], key: Option<PublicKey>) -> Way {
 /// Whether the internet routes packets to an address (RFC 6890).
 pub fn is_public(address: IpAddr) -> bool {
     match address {
-        IpAddr::V4(four) => {
+        IpAddr::V4(v4) => {
             // Shared address space (carrier-grade NAT, also used by Tailscale), and the range for benchmarks.
-            let is_special = matches!(four.octets(), [100, 64..=127, ..] | [198, 18 | 19, ..]);
-            let is_local = four.is_private() || four.is_loopback() || four.is_link_local();
-            !(is_special || is_local || four.is_documentation() || four.is_unspecified())
+            let is_special = matches!(v4.octets(), [100, 64..=127, ..] | [198, 18 | 19, ..]);
+            let is_local = v4.is_private() || v4.is_loopback() || v4.is_link_local();
+            !(is_special || is_local || v4.is_documentation() || v4.is_unspecified())
         }
-        IpAddr::V6(six) => match six.segments() {
+        IpAddr::V6(v6) => match v6.segments() {
             [0x2001, 0xdb8, ..] => false,
             [first, ..] => (0x2000..0x4000).contains(&first),
         },
@@ -126,7 +126,7 @@ mod tests {
                 (mode.parse().unwrap(), address.parse().unwrap())
             });
             assert_eq!(
-                [way([a, b], None), way([b, a], None)],
+                [transport([a, b], None), transport([b, a], None)],
                 [expected; 2],
                 "{one}, {other}"
             );

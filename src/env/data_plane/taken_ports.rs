@@ -10,7 +10,7 @@ use kagero_pod_network::{Binding, Ranges, is_port_taken};
 use super::ServiceChanges;
 
 /// The most ports that are listed in a message.
-const NAMED_MAX: usize = 5;
+const LISTED_MAX: usize = 5;
 
 /// The ports that Services do not get on this machine.
 #[derive(Debug)]
@@ -42,21 +42,21 @@ impl TakenPorts {
 
     /// The Services among `wanted` whose ports have become free.
     pub(super) fn release(&mut self, wanted: &ServiceChanges) -> ServiceChanges {
-        let (still, free) = self
+        let (still_taken, free) = self
             .taken
             .iter()
             .partition(|binding| self.is_taken(**binding));
-        self.taken = still;
+        self.taken = still_taken;
         let wanted = |binding| Some((binding, wanted.get(&binding)?.clone()));
         BTreeSet::into_iter(free).filter_map(wanted).collect()
     }
 
     /// A message that lists the taken ports, if there are any.
     pub(super) fn problem(&self) -> Option<String> {
-        let named = self.taken.iter().take(NAMED_MAX).map(Binding::to_string);
-        let named = named.collect::<Vec<_>>().join(", ");
-        (!named.is_empty()).then(|| {
-            format!("another program of this machine listens at {named}, so a Service does not get it here: stop that program, or give the Service another port")
+        let listed = self.taken.iter().take(LISTED_MAX).map(Binding::to_string);
+        let listed = listed.collect::<Vec<_>>().join(", ");
+        (!listed.is_empty()).then(|| {
+            format!("another program of this machine listens at {listed}, so a Service does not get it here: stop that program, or give the Service another port")
         })
     }
 

@@ -1,4 +1,4 @@
-//! [`Turn`]: a lock that decides which of several nodes on one machine writes the rules for all of them.
+//! [`WriterLock`]: decides which of several nodes on one machine writes the rules for all of them.
 
 use std::io;
 use std::os::linux::net::SocketAddrExt;
@@ -9,11 +9,11 @@ use std::os::unix::net::{SocketAddr, UnixListener};
 /// The lock is a socket with an abstract name. Such a name is unique in a network namespace, which is also the scope of
 /// the rules. It leaves no file that would need to be removed.
 #[derive(Debug)]
-pub(super) struct Turn(#[expect(dead_code, reason = "it only has to stay open")] UnixListener);
+pub(super) struct WriterLock(#[expect(dead_code, reason = "it only has to stay open")] UnixListener);
 
-impl Turn {
-    /// Takes the turn. None if another process has it.
-    pub(super) fn take(name: &str) -> io::Result<Option<Self>> {
+impl WriterLock {
+    /// Takes the lock. `None` if another process has it.
+    pub(super) fn try_acquire(name: &str) -> io::Result<Option<Self>> {
         let address = SocketAddr::from_abstract_name(name)?;
         match UnixListener::bind_addr(&address) {
             Ok(socket) => Ok(Some(Self(socket))),
@@ -28,11 +28,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_process_has_the_turn_until_it_ends() {
+    fn the_lock_is_exclusive_until_it_is_dropped() {
         let name = format!("kagero-test-{}", std::process::id());
-        let first = Turn::take(&name).unwrap().unwrap();
-        assert!(Turn::take(&name).unwrap().is_none());
+        let first = WriterLock::try_acquire(&name).unwrap().unwrap();
+        assert!(WriterLock::try_acquire(&name).unwrap().is_none());
         drop(first);
-        assert!(Turn::take(&name).unwrap().is_some());
+        assert!(WriterLock::try_acquire(&name).unwrap().is_some());
     }
 }

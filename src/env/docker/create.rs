@@ -26,8 +26,8 @@ pub(super) fn sandbox(
     let mut bindings = PortMap::new();
     for port in &spec.ports {
         let name = key(port.container_port, &port.protocol);
-        let of_port = bindings.entry(name).or_default();
-        of_port.get_or_insert_default().push(PortBinding {
+        let host_bindings = bindings.entry(name).or_default();
+        host_bindings.get_or_insert_default().push(PortBinding {
             host_ip: port.host_ip.map(|ip| ip.to_string()),
             host_port: Some(port.host_port.to_string()),
         });
@@ -68,31 +68,31 @@ pub(super) fn container(
     sources: &[PathBuf],
     message: Option<&Path>,
 ) -> ContainerCreateBody {
-    let (made_by_engine, others): (Vec<_>, Vec<_>) = spec
+    let (created_by_engine, others): (Vec<_>, Vec<_>) = spec
         .mounts
         .iter()
         .zip(sources)
-        .partition(|(mount, source)| is_made_by_engine(mount, source));
-    let binds = made_by_engine.iter().map(|(mount, source)| {
+        .partition(|(mount, source)| is_created_by_engine(mount, source));
+    let binds = created_by_engine.iter().map(|(mount, source)| {
         let access = if mount.read_only { "ro" } else { "rw" };
         format!("{}:{}:{access}", source.display(), mount.target)
     });
     let mounts = others.iter().map(|(mount, source)| match &mount.source {
-        MountSource::Image(name) => image_files(mount, name),
+        MountSource::Image(name) => image_mount(mount, name),
         _ => bind(&mount.target, source, mount.read_only),
     });
     let message = spec.message_path.as_deref().zip(message);
     let message = message.map(|(target, source)| bind(target, source, false));
-    let joined = format!("container:{}", spec.sandbox_id);
-    let ipc = if spec.host_ipc { "host" } else { &joined };
+    let sandbox_mode = format!("container:{}", spec.sandbox_id);
+    let ipc = if spec.host_ipc { "host" } else { &sandbox_mode };
     let memory = spec.limits.memory_bytes.map(|bytes| bytes as i64);
     let host = HostConfig {
-        network_mode: Some(joined.clone()),
+        network_mode: Some(sandbox_mode.clone()),
         ipc_mode: Some(ipc.to_owned()),
         pid_mode: match &spec.beside {
             Some(other) => Some(format!("container:{other}")),
             None if spec.host_pid => Some("host".to_owned()),
-            None => spec.share_processes.then_some(joined),
+            None => spec.share_processes.then_some(sandbox_mode),
         },
         cpu_shares: Some(spec.limits.cpu_shares as i64),
         cpu_period: spec.limits.cpu_quota_us.map(|_| CPU_PERIOD_US as i64),
@@ -142,7 +142,7 @@ pub(super) fn bind(target: &str, source: &Path, read_only: bool) -> EngineMount 
 }
 
 /// A mount of an image's files. This needs Docker 28 or later.
-fn image_files(mount: &Mount, name: &str) -> EngineMount {
+fn image_mount(mount: &Mount, name: &str) -> EngineMount {
     let subpath = Some(mount.sub_path.clone()).filter(|path| !path.is_empty());
     EngineMount {
         target: Some(mount.target.clone()),
@@ -158,10 +158,10 @@ fn image_files(mount: &Mount, name: &str) -> EngineMount {
 
 /// Whether the engine may create the mount's missing directory on the host. It does that only for the older form of
 /// mounts (`binds`), and can write where this process may not. That form cannot contain a colon.
-fn is_made_by_engine(mount: &Mount, source: &Path) -> bool {
-    let colon = source.display().to_string().contains(':') || mount.target.contains(':');
-    let may_make = matches!(&mount.source, MountSource::HostPath { create: true, .. });
-    may_make && mount.sub_path.is_empty() && source.is_absolute() && !colon
+fn is_created_by_engine(mount: &Mount, source: &Path) -> bool {
+    let has_colon = source.display().to_string().contains(':') || mount.target.contains(':');
+    let may_create = matches!(&mount.source, MountSource::HostPath { create: true, .. });
+    may_create && mount.sub_path.is_empty() && source.is_absolute() && !has_colon
 }
 
 fn labels<M: FromIterator<(String, String)>>(identity: &Identity, scope: &str) -> M {
@@ -233,12 +233,12 @@ mod tests {
         let body = sandbox(&spec, "p", "scope", "pause", Vec::new());
         assert_eq!(body.exposed_ports.unwrap(), ["80/tcp", "80/udp"]);
         let bindings = body.host_config.unwrap().port_bindings.unwrap();
-        let of = |name: &str| {
+        let host_ports = |name: &str| {
             let bindings = bindings[name].iter().flatten();
             let ports = bindings.filter_map(|binding| binding.host_port.as_deref());
             ports.collect::<Vec<_>>()
         };
-        assert_eq!(of("80/tcp"), ["8080", "9090"]);
-        assert_eq!(of("80/udp"), ["8080"]);
+        assert_eq!(host_ports("80/tcp"), ["8080", "9090"]);
+        assert_eq!(host_ports("80/udp"), ["8080"]);
     }
 }

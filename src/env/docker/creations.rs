@@ -11,14 +11,14 @@ use tokio::sync::watch;
 #[derive(Debug)]
 pub(super) struct Creations {
     closed: Cell<bool>,
-    under_way: watch::Sender<usize>,
+    in_progress: watch::Sender<usize>,
 }
 
 impl Default for Creations {
     fn default() -> Self {
         Self {
             closed: Cell::new(false),
-            under_way: watch::Sender::new(0),
+            in_progress: watch::Sender::new(0),
         }
     }
 }
@@ -39,16 +39,16 @@ impl Creations {
         if self.closed.get() {
             return None;
         }
-        self.under_way.send_modify(|count| *count += 1);
-        Some(CreationGuard(self.under_way.clone()))
+        self.in_progress.send_modify(|count| *count += 1);
+        Some(CreationGuard(self.in_progress.clone()))
     }
 
     /// Refuses new creations, and waits for those in progress.
     pub(super) async fn close(&self) {
         self.closed.set(true);
-        let mut count = self.under_way.subscribe();
-        let none = count.wait_for(|count| *count == 0).await;
-        none.expect("the sender is this object's own");
+        let mut count = self.in_progress.subscribe();
+        let drained = count.wait_for(|count| *count == 0).await;
+        drained.expect("`self` holds the sender");
     }
 }
 
@@ -63,7 +63,7 @@ mod tests {
         let creations = Creations::default();
         let first = creations.begin().unwrap();
         let mut closing = Box::pin(creations.close());
-        assert!((&mut closing).now_or_never().is_none(), "one is under way");
+        assert!((&mut closing).now_or_never().is_none(), "a creation is in progress");
         assert!(creations.begin().is_none());
         drop(first);
         closing.await;

@@ -10,7 +10,7 @@ pub(super) fn is_missing(error: &Error) -> bool {
 }
 
 /// Whether the error says that the operation is already done or in progress.
-pub(super) fn is_already(error: &Error) -> bool {
+pub(super) fn is_redundant(error: &Error) -> bool {
     matches!(code(error), Some(304 | 409))
 }
 
@@ -41,29 +41,29 @@ pub(super) fn of_start(error: &Error, sandbox_id: &str) -> StartError {
     let message = text(error);
     match code(error) {
         Some(404) if message.contains("No such image") => StartError::NoImage(message),
-        _ if is_of_sandbox(&message, sandbox_id) => StartError::NoSandbox(message),
-        _ if is_of_command(&message) => StartError::Command(message),
+        _ if is_sandbox_gone(&message, sandbox_id) => StartError::NoSandbox(message),
+        _ if is_command_error(&message) => StartError::Command(message),
         Some(400) => StartError::Config(message),
         _ => StartError::Engine(message),
     }
 }
 
 /// Whether the sandbox that a container joins does not exist or has ended. The engine uses various codes for that.
-fn is_of_sandbox(message: &str, sandbox_id: &str) -> bool {
-    let words = ["No such container", "is not running", "non running"];
-    message.contains(sandbox_id) && words.iter().any(|word| message.contains(word))
+fn is_sandbox_gone(message: &str, sandbox_id: &str) -> bool {
+    let phrases = ["No such container", "is not running", "non running"];
+    message.contains(sandbox_id) && phrases.iter().any(|phrase| message.contains(phrase))
 }
 
 /// Whether the command cannot be executed, according to runc's message.
-fn is_of_command(message: &str) -> bool {
-    let words = [
+fn is_command_error(message: &str) -> bool {
+    let phrases = [
         "executable file not found",
         "no such file or directory: unknown",
         "permission denied: unknown",
         "exec format error",
         "No command specified",
     ];
-    words.iter().any(|word| message.contains(word))
+    phrases.iter().any(|phrase| message.contains(phrase))
 }
 
 /// Translates an error for a sandbox.
@@ -81,18 +81,18 @@ pub(super) fn of_pull(error: &Error) -> PullError {
     if message.contains("invalid reference format") {
         return PullError::Name(message);
     }
-    let refusals = [
+    let auth_phrases = [
         "unauthorized",
         "no basic auth credentials",
         "authentication required",
     ];
-    if refusals.iter().any(|word| message.contains(word)) {
+    if auth_phrases.iter().any(|phrase| message.contains(phrase)) {
         return PullError::NotFound(format!(
             "{message}: check the name, and give credentials for it (imagePullSecrets)"
         ));
     }
-    let words = ["not found", "denied", "manifest unknown", "does not exist"];
-    if code(error) == Some(404) || words.iter().any(|word| message.contains(word)) {
+    let phrases = ["not found", "denied", "manifest unknown", "does not exist"];
+    if code(error) == Some(404) || phrases.iter().any(|phrase| message.contains(phrase)) {
         return PullError::NotFound(message);
     }
     PullError::Unavailable(message)

@@ -14,10 +14,10 @@ use tracing::{info, warn};
 use super::{errors, labels};
 
 /// Delay before the engine's event stream is opened again.
-const RETRY: Duration = Duration::from_secs(1);
+const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 /// How long to wait after an event until the engine lists the change. Limited, so that one container that hangs does
 /// not delay the events of others.
-const SETTLED_WITHIN: Duration = Duration::from_secs(5);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The events after which the agent lists containers.
 const EVENTS: [&str; 4] = ["start", "die", "destroy", "oom"];
 
@@ -48,7 +48,7 @@ pub(super) async fn watch_events(
         ("event", EVENTS.map(ToOwned::to_owned).to_vec()),
     ];
     // Log the reason only once, not at each attempt.
-    let mut broken: Option<String> = None;
+    let mut last_error: Option<String> = None;
     loop {
         let filters = filters
             .clone()
@@ -64,14 +64,14 @@ pub(super) async fn watch_events(
                 Ok(event) => event,
                 Err(error) => {
                     let reason = errors::text(&error);
-                    if broken.as_ref() != Some(&reason) {
+                    if last_error.as_ref() != Some(&reason) {
                         warn!(error = %reason, "lost the container engine's event stream; listing containers every second instead");
-                        broken = Some(reason);
+                        last_error = Some(reason);
                     }
                     break;
                 }
             };
-            if broken.take().is_some() {
+            if last_error.take().is_some() {
                 info!("the container engine's event stream works again");
             }
             let nanos = event.time_nano.map(i128::from);
@@ -79,11 +79,11 @@ pub(super) async fn watch_events(
                 .and_then(|nanos| Timestamp::from_nanosecond(nanos).ok())
                 .or(since);
             if let Some(id) = event.actor.and_then(|actor| actor.id) {
-                settle(&docker, &id).await;
+                wait_until_listed(&docker, &id).await;
             }
             changed.send_modify(|count| *count += 1);
         }
-        tokio::time::sleep(RETRY).await;
+        tokio::time::sleep(RECONNECT_DELAY).await;
         changed.send_modify(|count| *count += 1);
     }
 }
@@ -91,10 +91,10 @@ pub(super) async fn watch_events(
 /// Waits until a listing shows what an event reported. The engine reports a container's death before it has released
 /// the container's resources, and lists it as dead only afterwards (moby 20.10, `handleContainerExit`). An `inspect` of
 /// that container is not answered before that.
-async fn settle(docker: &Docker, id: &str) {
-    let asked = docker.inspect_container(id, None);
+async fn wait_until_listed(docker: &Docker, id: &str) {
+    let inspection = docker.inspect_container(id, None);
     // The result is not needed, only the wait.
-    let _ = tokio::time::timeout(SETTLED_WITHIN, asked).await;
+    let _ = tokio::time::timeout(SETTLE_TIMEOUT, inspection).await;
 }
 
 /// Formats a time for `/events`: seconds of the Unix epoch with nanoseconds (Docker's API 1.41, parameter `since`).

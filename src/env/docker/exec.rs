@@ -31,9 +31,9 @@ const EXIT_CODE_TRIES: u32 = 50;
 /// The delay between two of these attempts.
 const EXIT_CODE_DELAY: Duration = Duration::from_millis(20);
 
-fn error_of(error: &Error, id: &str) -> ExecError {
+fn to_exec_error(error: &Error, id: &str) -> ExecError {
     // 409: the container is stopped or paused.
-    if errors::is_missing(error) || errors::is_already(error) {
+    if errors::is_missing(error) || errors::is_redundant(error) {
         return ExecError::NotRunning(id.to_owned());
     }
     ExecError::Engine(errors::text(error))
@@ -49,14 +49,14 @@ pub(super) async fn start(docker: &Docker, id: &str, spec: &ExecSpec) -> Result<
         ..CreateExecOptions::default()
     };
     let created = docker.create_exec(id, options).await;
-    let exec = created.map_err(|error| error_of(&error, id))?.id;
+    let exec = created.map_err(|error| to_exec_error(&error, id))?.id;
     let options = StartExecOptions {
         tty: spec.terminal,
         ..StartExecOptions::default()
     };
     let started = docker.start_exec(&exec, Some(options)).await;
     let StartExecResults::Attached { output, input } =
-        started.map_err(|error| error_of(&error, id))?
+        started.map_err(|error| to_exec_error(&error, id))?
     else {
         return Err(ExecError::Engine(
             "the engine detached a command".to_owned(),
@@ -64,10 +64,10 @@ pub(super) async fn start(docker: &Docker, id: &str, spec: &ExecSpec) -> Result<
     };
     let size = spec
         .terminal
-        .then(|| follow_size(docker.clone(), Terminal::Command(exec.clone())));
+        .then(|| forward_resizes(docker.clone(), Terminal::Command(exec.clone())));
     let (docker, id) = (docker.clone(), id.to_owned());
-    let ended = async move { exit_code(&docker, &exec, &id).await };
-    Ok(serve(output, input, spec.stdin, size, ended))
+    let exit_status = async move { exit_code(&docker, &exec, &id).await };
+    Ok(bridge_streams(output, input, spec.stdin, size, exit_status))
 }
 
 pub(super) async fn attach(
@@ -83,24 +83,24 @@ pub(super) async fn attach(
         ..AttachContainerOptions::default()
     };
     let attached = docker.attach_container(id, Some(options)).await;
-    let attached = attached.map_err(|error| error_of(&error, id))?;
+    let attached = attached.map_err(|error| to_exec_error(&error, id))?;
     let size = spec
         .terminal
-        .then(|| follow_size(docker.clone(), Terminal::Container(id.to_owned())));
-    let ended = std::future::ready(Ok(0));
-    Ok(serve(
+        .then(|| forward_resizes(docker.clone(), Terminal::Container(id.to_owned())));
+    let exit_status = std::future::ready(Ok(0));
+    Ok(bridge_streams(
         attached.output,
         attached.input,
         spec.stdin,
         size,
-        ended,
+        exit_status,
     ))
 }
 
 /// Connects to a pod's port from inside of its network if this process may enter it, otherwise at the pod's address.
 pub(super) async fn connect(docker: &Docker, id: &str, port: u16) -> Result<Exec, ExecError> {
     let inspected = docker.inspect_container(id, None).await;
-    let inspected = inspected.map_err(|error| error_of(&error, id))?;
+    let inspected = inspected.map_err(|error| to_exec_error(&error, id))?;
     let pid = inspected.state.and_then(|state| state.pid);
     let pid = pid.filter(|pid| *pid > 0);
     let pid = pid.ok_or_else(|| ExecError::NotRunning(id.to_owned()))?;
@@ -119,13 +119,13 @@ pub(super) async fn connect(docker: &Docker, id: &str, port: u16) -> Result<Exec
     dialled.map(of_stream)
 }
 
-/// Connects a client to the engine's stream for a command. `ended` fetches the exit code after the output has ended.
-fn serve(
+/// Connects a client to the engine's stream for a command. `exit_status` fetches the exit code after the output has ended.
+fn bridge_streams(
     mut output: Pin<Box<dyn Stream<Item = Result<LogOutput, Error>> + Send>>,
     input: Pin<Box<dyn AsyncWrite + Send>>,
     has_stdin: bool,
     size: Option<watch::Sender<TerminalSize>>,
-    ended: impl Future<Output = Result<i32, ExecError>> + 'static,
+    exit_status: impl Future<Output = Result<i32, ExecError>> + 'static,
 ) -> Exec {
     // This half must stay open even without an input, because the engine ends a command whose client has disconnected.
     let (stdin, unused) = if has_stdin {
@@ -151,7 +151,7 @@ fn serve(
                     return;
                 }
                 None => {
-                    drop(sender.send(ExecOutput::Ended(ended.await)).await);
+                    drop(sender.send(ExecOutput::Ended(exit_status.await)).await);
                     return;
                 }
             };
@@ -175,7 +175,7 @@ enum Terminal {
     Container(String),
 }
 
-fn follow_size(docker: Docker, terminal: Terminal) -> watch::Sender<TerminalSize> {
+fn forward_resizes(docker: Docker, terminal: Terminal) -> watch::Sender<TerminalSize> {
     let (sender, mut sizes) = watch::channel(TerminalSize::default());
     actix_rt::spawn(async move {
         while sizes.changed().await.is_ok() {
@@ -205,7 +205,7 @@ fn follow_size(docker: Docker, terminal: Terminal) -> watch::Sender<TerminalSize
 async fn exit_code(docker: &Docker, exec: &str, id: &str) -> Result<i32, ExecError> {
     for _ in 0..EXIT_CODE_TRIES {
         let inspected = docker.inspect_exec(exec).await;
-        let inspected = inspected.map_err(|error| error_of(&error, id))?;
+        let inspected = inspected.map_err(|error| to_exec_error(&error, id))?;
         if let (Some(false), Some(code)) = (inspected.running, inspected.exit_code) {
             return Ok(code as i32);
         }

@@ -12,7 +12,7 @@ impl DockerRuntime {
     /// when it has ended; the engine then removes the container. The container keeps running if this call is cancelled.
     pub async fn run_helper(&self, arguments: Vec<String>) -> Result<(), SandboxError> {
         let host = || Some("host".to_owned());
-        let rights = NETWORK_CAPABILITIES.iter_names().map(|(name, _)| name.to_owned());
+        let capabilities = NETWORK_CAPABILITIES.iter_names().map(|(name, _)| name.to_owned());
         let unconfined = ["apparmor=unconfined", "label=disable"];
         let body = ContainerCreateBody {
             image: Some(self.pause_image().await?),
@@ -25,18 +25,18 @@ impl DockerRuntime {
                 uts_mode: host(),
                 userns_mode: host(),
                 cgroupns_mode: Some(HostConfigCgroupnsModeEnum::HOST),
-                cap_add: Some(rights.collect()),
+                cap_add: Some(capabilities.collect()),
                 security_opt: Some(unconfined.map(str::to_owned).into()),
                 auto_remove: Some(true),
                 ..HostConfig::default()
             }),
             ..ContainerCreateBody::default()
         };
-        let refused = |error| errors::of_sandbox(&error);
+        let to_sandbox_error = |error| errors::of_sandbox(&error);
         let created = self.docker.create_container(None, body).await;
-        let id = created.map_err(refused)?.id;
+        let id = created.map_err(to_sandbox_error)?.id;
         let started = self.docker.start_container(&id, None).await;
-        started.map_err(refused)?;
+        started.map_err(to_sandbox_error)?;
         // Any answer means that it has ended: its exit code, or that the engine has removed it already.
         self.docker.wait_container(&id, None).next().await;
         Ok(())

@@ -32,7 +32,7 @@ impl Program {
         let executable = std::env::current_exe()?;
         let maps = fs::read_to_string("/proc/self/maps")?;
         let libraries = mapped_libraries(&maps);
-        let interpreter = interpreter(&beginning(&executable)?);
+        let interpreter = interpreter(&read_headers(&executable)?);
         Ok(Self {
             executable,
             libraries,
@@ -64,13 +64,13 @@ impl Program {
 
     /// A hash that only depends on the image's content: a file that was built again from the same sources has the same
     /// hash.
-    pub(in crate::env) fn content(&self, entrypoint: &[String]) -> io::Result<String> {
-        let mut all = Vec::new();
-        for (file, inside) in self.files() {
+    pub(in crate::env) fn content_hash(&self, entrypoint: &[String]) -> io::Result<String> {
+        let mut entries = Vec::new();
+        for (file, image_path) in self.files() {
             let mode = fs::metadata(&file)?.mode();
-            all.push((inside, mode, file_hash(&file)?));
+            entries.push((image_path, mode, file_hash(&file)?));
         }
-        Ok(format!("{:016x}", fingerprint(&(all, entrypoint))))
+        Ok(format!("{:016x}", fingerprint(&(entries, entrypoint))))
     }
 
     /// The image's file system, streamed.
@@ -80,14 +80,14 @@ impl Program {
 
     /// The files of the image: their path on disk, and their path in the image.
     fn files(&self) -> Vec<(PathBuf, PathBuf)> {
-        let own = PathBuf::from(self.path_inside().trim_start_matches('/'));
-        let mut files = vec![(self.executable.clone(), own)];
+        let executable_path = PathBuf::from(self.path_inside().trim_start_matches('/'));
+        let mut files = vec![(self.executable.clone(), executable_path)];
         let mut packed = BTreeSet::new();
         for library in self.libraries.iter().chain(&self.interpreter) {
             for path in names_of(library) {
-                let inside = path.strip_prefix("/").unwrap_or(&path).to_path_buf();
-                if packed.insert(inside.clone()) {
-                    files.push((library.clone(), inside));
+                let image_path = path.strip_prefix("/").unwrap_or(&path).to_path_buf();
+                if packed.insert(image_path.clone()) {
+                    files.push((library.clone(), image_path));
                 }
             }
         }
@@ -113,9 +113,9 @@ fn file_hash(path: &Path) -> io::Result<u64> {
             return Ok(hash);
         }
         for word in bytes.chunks(WORD) {
-            let mut whole = [0; WORD];
-            whole[..word.len()].copy_from_slice(word);
-            hash = (hash ^ u64::from_le_bytes(whole)).wrapping_mul(0x0100_0000_01b3);
+            let mut padded = [0; WORD];
+            padded[..word.len()].copy_from_slice(word);
+            hash = (hash ^ u64::from_le_bytes(padded)).wrapping_mul(0x0100_0000_01b3);
         }
         hash = (hash ^ read as u64).wrapping_mul(0x0100_0000_01b3);
     }
@@ -135,8 +135,8 @@ fn names_of(library: &Path) -> Vec<PathBuf> {
     for entry in entries.flatten() {
         let alias = entry.file_name().to_string_lossy().into_owned();
         let path = entry.path();
-        let similar = alias.starts_with(&stem) && alias.contains(".so");
-        if similar && fs::canonicalize(&path).is_ok_and(|target| target == library) {
+        let is_similar = alias.starts_with(&stem) && alias.contains(".so");
+        if is_similar && fs::canonicalize(&path).is_ok_and(|target| target == library) {
             names.push(path);
         }
     }
@@ -150,16 +150,16 @@ fn mapped_libraries(maps: &str) -> BTreeSet<PathBuf> {
     let paths = maps
         .lines()
         .filter_map(|line| line.find('/').map(|at| &line[at..]));
-    let shared = |path: &&str| {
+    let is_shared_library = |path: &&str| {
         path.rsplit('/')
             .next()
             .is_some_and(|name| name.contains(".so"))
     };
-    paths.filter(shared).map(PathBuf::from).collect()
+    paths.filter(is_shared_library).map(PathBuf::from).collect()
 }
 
 /// The beginning of an executable, where linkers put the program headers and the loader's name.
-fn beginning(executable: &Path) -> io::Result<Vec<u8>> {
+fn read_headers(executable: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     fs::File::open(executable)?
         .take(HEADERS_BYTES_MAX)
@@ -170,18 +170,18 @@ fn beginning(executable: &Path) -> io::Result<Vec<u8>> {
 /// The loader's path: `PT_INTERP` of a 64-bit little-endian ELF file (elf(5)).
 fn interpreter(elf: &[u8]) -> Option<PathBuf> {
     const PT_INTERP: u64 = 3;
-    let number = |at: usize, bytes: usize| -> Option<usize> {
-        let mut wide = [0; 8];
-        wide[..bytes].copy_from_slice(elf.get(at..at + bytes)?);
-        usize::try_from(u64::from_le_bytes(wide)).ok()
+    let read_number = |at: usize, bytes: usize| -> Option<usize> {
+        let mut padded = [0; 8];
+        padded[..bytes].copy_from_slice(elf.get(at..at + bytes)?);
+        usize::try_from(u64::from_le_bytes(padded)).ok()
     };
     if elf.get(..5)? != b"\x7fELF\x02" {
         return None;
     }
-    let (table, size, count) = (number(32, 8)?, number(54, 2)?, number(56, 2)?);
+    let (table, size, count) = (read_number(32, 8)?, read_number(54, 2)?, read_number(56, 2)?);
     for header in (0..count).map(|index| table + index * size) {
-        if number(header, 4)? as u64 == PT_INTERP {
-            let (offset, length) = (number(header + 8, 8)?, number(header + 32, 8)?);
+        if read_number(header, 4)? as u64 == PT_INTERP {
+            let (offset, length) = (read_number(header + 8, 8)?, read_number(header + 32, 8)?);
             let text = elf.get(offset..offset + length)?;
             let text = std::str::from_utf8(text).ok()?;
             return Some(PathBuf::from(text.trim_end_matches('\0')));
@@ -231,24 +231,24 @@ mod tests {
             let entry = ["/program".to_owned()];
             (
                 program.tag(&entry).unwrap(),
-                program.content(&entry).unwrap(),
+                program.content_hash(&entry).unwrap(),
             )
         };
         let content = vec![7; (1 << 20) + 3];
         let (first, again) = (write(&content), write(&content));
-        assert_ne!(first.0, again.0, "another file");
+        assert_ne!(first.0, again.0, "a rewritten file has a new tag");
         assert_eq!(first.1, again.1);
         for at in [0, 9, content.len() - 1] {
             let mut other = content.clone();
             other[at] = 8;
             assert_ne!(write(&other).1, first.1, "byte {at}");
         }
-        let closed = fs::Permissions::from_mode(0o600);
+        let not_executable = fs::Permissions::from_mode(0o600);
         let before = write(&content).1;
-        fs::set_permissions(&path, closed).unwrap();
+        fs::set_permissions(&path, not_executable).unwrap();
         let program = Program::static_file(&path);
-        let after = program.content(&["/program".to_owned()]).unwrap();
-        assert_ne!(before, after, "it could not be executed");
+        let after = program.content_hash(&["/program".to_owned()]).unwrap();
+        assert_ne!(before, after, "the file mode is part of the hash");
         let mut longer = content;
         longer.push(0);
         assert_ne!(write(&longer).1, first.1);

@@ -22,7 +22,7 @@ const MESSAGE_LINES_MAX: usize = 80;
 const MESSAGE_BYTES_MAX: usize = 2_048;
 
 /// Delay before an engine that does not answer is asked again.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Streams a container's log.
 pub(super) async fn open(
@@ -44,7 +44,7 @@ pub(super) async fn open(
         match open_files(path.into(), query.clone()).await {
             Ok(reader) => {
                 let (docker, id) = (docker.clone(), id.to_owned());
-                let ended = async move { ended(&docker, &id).await };
+                let ended = async move { wait_for_exit(&docker, &id).await };
                 return Ok(log_files::stream(reader, ended));
             }
             // The files belong to another user, or the engine runs on another machine.
@@ -78,7 +78,7 @@ async fn open_files(path: PathBuf, query: LogQuery) -> io::Result<Reader> {
 }
 
 /// Waits until a container has ended.
-async fn ended(docker: &Docker, id: &str) {
+async fn wait_for_exit(docker: &Docker, id: &str) {
     loop {
         let mut wait = std::pin::pin!(docker.wait_container(id, None::<WaitContainerOptions>));
         match wait.next().await {
@@ -86,7 +86,7 @@ async fn ended(docker: &Docker, id: &str) {
             None | Some(Ok(_) | Err(Error::DockerContainerWaitError { .. })) => return,
             Some(Err(error)) if errors::is_missing(&error) => return,
             // The engine does not answer; it may be back soon.
-            Some(Err(_)) => tokio::time::sleep(RETRY).await,
+            Some(Err(_)) => tokio::time::sleep(RETRY_DELAY).await,
         }
     }
 }
@@ -145,7 +145,7 @@ pub(super) async fn last_lines(docker: &Docker, id: &str) -> String {
 /// Converts a time for the engine: seconds since 1970. Earlier times become 0, the beginning of the log.
 fn engine_seconds(time: Timestamp) -> i32 {
     let seconds = time.as_second().clamp(0, i32::MAX.into());
-    i32::try_from(seconds).expect("it was clamped")
+    i32::try_from(seconds).expect("the value was clamped")
 }
 
 #[cfg(test)]

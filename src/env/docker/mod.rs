@@ -67,7 +67,7 @@ const PAUSE_IMAGE: &str = "kagero.dev/pause";
 const INSPECTIONS_MAX: usize = 8;
 /// Timeout for the start of any response. It is long because a stop waits for the grace period; callers set shorter
 /// ones.
-const ANSWER_SECONDS_MAX: u64 = 3_600;
+const RESPONSE_TIMEOUT_SECONDS: u64 = 3_600;
 
 /// Settings of a [`DockerRuntime`].
 #[derive(Clone, Debug)]
@@ -121,7 +121,7 @@ pub struct DockerRuntime {
 }
 
 /// A listed container: a pause container counts as a sandbox.
-enum Found {
+enum Record {
     Sandbox(SandboxRecord),
     Container(Box<ContainerRecord>),
 }
@@ -139,7 +139,7 @@ impl DockerRuntime {
     pub async fn connect(options: DockerOptions) -> Result<Self, VersionError> {
         let docker = Docker::connect_with_local_defaults()
             .map_err(|error| VersionError::Unavailable(error.to_string()))?
-            .with_timeout(Duration::from_secs(ANSWER_SECONDS_MAX));
+            .with_timeout(Duration::from_secs(RESPONSE_TIMEOUT_SECONDS));
         let docker = docker.negotiate_version().await;
         let docker = docker.map_err(|error| VersionError::Unavailable(error.to_string()))?;
         let info = docker.info().await;
@@ -152,8 +152,8 @@ impl DockerRuntime {
             Rc::clone(&changed),
         ));
         let network = network::open(&options).await;
-        let keeper = network.clone().map(node_network::repair_loop);
-        let tasks = [events].into_iter().chain(keeper.map(actix_rt::spawn));
+        let repair_task = network.clone().map(node_network::repair_loop);
+        let tasks = [events].into_iter().chain(repair_task.map(actix_rt::spawn));
         Ok(Self {
             docker,
             volumes: VolumeStore::new(&options.run_dir, &options.data_dir),
@@ -183,12 +183,12 @@ impl DockerRuntime {
 
     /// The name of the pause image. The engine is only asked the first time.
     async fn pause_image(&self) -> Result<String, SandboxError> {
-        let known = Rc::clone(&self.pause_image.borrow());
-        let made = known
+        let cell = Rc::clone(&self.pause_image.borrow());
+        let image = cell
             .get_or_try_init(|| self.ensure_pause_image())
             .await
             .cloned();
-        made.map_err(|error| SandboxError::Engine(error.to_string()))
+        image.map_err(|error| SandboxError::Engine(error.to_string()))
     }
 
     async fn create_sandbox(&self, spec: &SandboxSpec) -> Result<String, SandboxError> {
@@ -220,13 +220,13 @@ impl DockerRuntime {
         name: &str,
         body: ContainerCreateBody,
     ) -> Result<String, bollard::errors::Error> {
-        let Some(under_way) = self.creations.begin() else {
+        let Some(guard) = self.creations.begin() else {
             return Err(errors::closed());
         };
         let (docker, name) = (self.docker.clone(), name.to_owned());
         let creation = actix_rt::spawn(async move {
             let created = create_container(&docker, &name, body).await;
-            drop(under_way);
+            drop(guard);
             created
         });
         // The task is only cancelled when the arbiter ends, and this future ends with it.
@@ -244,14 +244,14 @@ impl DockerRuntime {
         list.map_err(|error| ListError::Unavailable(errors::text(&error)))
     }
 
-    /// Converts a listed container; none if it is gone or does not belong to the agent. After `until` the engine is not
+    /// Converts a listed container; none if it is gone or does not belong to the agent. After `deadline` the engine is not
     /// asked any more.
-    async fn found(
+    async fn to_record(
         &self,
         summary: &ContainerSummary,
-        attached: &network::PodAddresses,
-        until: Instant,
-    ) -> Option<Found> {
+        addresses: &network::PodAddresses,
+        deadline: Instant,
+    ) -> Option<Record> {
         let labels = summary.labels.as_ref();
         let identity = Identity::parse(|key| labels.and_then(|labels| labels.get(key)))?;
         let (id, listed) = (summary.id.clone()?, summary.state?);
@@ -263,8 +263,8 @@ impl DockerRuntime {
             message_from_log,
         } = identity.role
         else {
-            let (ips, connected) = network::sandbox_addresses(summary, attached.get(&id));
-            return Some(Found::Sandbox(SandboxRecord {
+            let (ips, connected) = network::sandbox_addresses(summary, addresses.get(&id));
+            return Some(Record::Sandbox(SandboxRecord {
                 id,
                 pod: identity.pod,
                 attempt: identity.attempt,
@@ -278,13 +278,13 @@ impl DockerRuntime {
         if listed == ContainerSummaryStateEnum::PAUSED {
             let resumed = self.starts.resume(&self.docker, uid, &id);
             // If this takes longer, the next listing tries again.
-            let resumed_by = until.min(Instant::now() + states::INSPECT_TIMEOUT);
+            let resumed_by = deadline.min(Instant::now() + states::INSPECT_TIMEOUT);
             let _ = tokio::time::timeout_at(resumed_by, resumed).await;
         }
         let message = || self.volumes.message(uid, &name, identity.attempt);
-        let question = self.inspect(&id, message, message_from_log);
-        let state = self.states.get_or_inspect(&id, summary, until, question).await?;
-        Some(Found::Container(Box::new(ContainerRecord {
+        let inspection = self.inspect(&id, message, message_from_log);
+        let state = self.states.get_or_inspect(&id, summary, deadline, inspection).await?;
+        Some(Record::Container(Box::new(ContainerRecord {
             id,
             pod: identity.pod,
             name,
@@ -346,7 +346,7 @@ async fn create_container(
     };
     let mut created = docker.create_container(Some(options()), body.clone()).await;
     if let Err(error) = &created
-        && errors::is_already(error)
+        && errors::is_redundant(error)
         && errors::text(error).contains("name")
     {
         force_remove(docker, name).await?;
@@ -362,8 +362,8 @@ async fn force_remove(docker: &Docker, id: &str) -> Result<(), bollard::errors::
         ..RemoveContainerOptions::default()
     };
     match docker.remove_container(id, Some(options)).await {
-        Err(error) if errors::is_missing(&error) || errors::is_already(&error) => Ok(()),
-        done => done,
+        Err(error) if errors::is_missing(&error) || errors::is_redundant(&error) => Ok(()),
+        result => result,
     }
 }
 
@@ -438,20 +438,20 @@ impl ContainerRuntime for DockerRuntime {
 
     async fn list(&self) -> Result<Inventory, ListError> {
         let mut inventory = Inventory::default();
-        let attached = self.pod_addresses().await?;
+        let addresses = self.pod_addresses().await?;
         let summaries = self.summaries().await?;
         let ids: BTreeSet<_> = summaries.iter().filter_map(|s| s.id.as_ref()).collect();
         self.states.retain(&ids);
-        self.free_leaked_addresses(&attached, &ids).await;
-        let until = Instant::now() + states::INSPECT_ALL_TIMEOUT;
-        let questions = summaries
+        self.free_leaked_addresses(&addresses, &ids).await;
+        let deadline = Instant::now() + states::INSPECT_ALL_TIMEOUT;
+        let conversions = summaries
             .iter()
-            .map(|summary| self.found(summary, &attached, until));
-        let mut answers = futures::stream::iter(questions).buffered(INSPECTIONS_MAX);
-        while let Some(found) = answers.next().await {
-            match found {
-                Some(Found::Sandbox(sandbox)) => inventory.sandboxes.push(sandbox),
-                Some(Found::Container(container)) => inventory.containers.push(*container),
+            .map(|summary| self.to_record(summary, &addresses, deadline));
+        let mut records = futures::stream::iter(conversions).buffered(INSPECTIONS_MAX);
+        while let Some(record) = records.next().await {
+            match record {
+                Some(Record::Sandbox(sandbox)) => inventory.sandboxes.push(sandbox),
+                Some(Record::Container(container)) => inventory.containers.push(*container),
                 None => {}
             }
         }
@@ -500,8 +500,8 @@ impl ContainerRuntime for DockerRuntime {
             ..StopContainerOptions::default()
         };
         match self.docker.stop_container(id, Some(options)).await {
-            Err(error) if errors::is_missing(&error) || errors::is_already(&error) => Ok(()),
-            done => done.map_err(|error| StopError::Engine(errors::text(&error))),
+            Err(error) if errors::is_missing(&error) || errors::is_redundant(&error) => Ok(()),
+            result => result.map_err(|error| StopError::Engine(errors::text(&error))),
         }
     }
 
@@ -534,7 +534,7 @@ impl ContainerRuntime for DockerRuntime {
             return Ok(None);
         }
         match self.docker.inspect_image(image).await {
-            Ok(found) => Ok(found.id),
+            Ok(inspected) => Ok(inspected.id),
             Err(error) if errors::is_missing(&error) => Ok(None),
             Err(bollard::errors::Error::DockerResponseServerError {
                 status_code: 400, ..
@@ -546,10 +546,10 @@ impl ContainerRuntime for DockerRuntime {
     async fn pull_image(&self, image: &str, secrets: &[Vec<u8>]) -> Result<String, PullError> {
         let parts = reference::parse(image).map_err(|error| PullError::of_name(image, error))?;
         // Without a tag the engine would pull all tags.
-        let whole = parts.tag.or(parts.digest).is_some();
+        let has_tag_or_digest = parts.tag.or(parts.digest).is_some();
         let options = CreateImageOptions {
             from_image: Some(image.to_owned()),
-            tag: (!whole).then(|| "latest".to_owned()),
+            tag: (!has_tag_or_digest).then(|| "latest".to_owned()),
             ..CreateImageOptions::default()
         };
         let login = credentials_of(secrets)?.password(image);
@@ -562,9 +562,9 @@ impl ContainerRuntime for DockerRuntime {
         while let Some(step) = progress.next().await {
             step.map_err(|error| errors::of_pull(&error))?;
         }
-        let found = self.find_image(image).await;
-        let found = found.map_err(|error| PullError::Unavailable(error.to_string()))?;
-        found.ok_or_else(|| {
+        let image_id = self.find_image(image).await;
+        let image_id = image_id.map_err(|error| PullError::Unavailable(error.to_string()))?;
+        image_id.ok_or_else(|| {
             PullError::NotFound(format!(
                 "{image} was pulled, but the engine does not have it"
             ))

@@ -31,7 +31,7 @@ impl DockerRuntime {
         if self.docker.inspect_image(&full_name).await.is_ok() {
             return Ok(full_name);
         }
-        let content = program.content(entrypoint).map_err(read_error)?;
+        let content = program.content_hash(entrypoint).map_err(read_error)?;
         let self_label = format!("{name}.{:016x}", fingerprint(&entrypoint));
         let old_images = self.self_images(&self_label).await.map_err(pull_error)?;
         let is_same = |image: &&ImageSummary| image.labels.get(labels::CONTENT) == Some(&content);
@@ -118,7 +118,7 @@ impl DockerRuntime {
             let options = RemoveImageOptions::default();
             match self.docker.remove_image(name, Some(options), None).await {
                 // Another process was faster, or a container uses it now.
-                Err(error) if errors::is_missing(&error) || errors::is_already(&error) => {}
+                Err(error) if errors::is_missing(&error) || errors::is_redundant(&error) => {}
                 removed => drop(removed?),
             }
         }

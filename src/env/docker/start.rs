@@ -228,7 +228,7 @@ impl Start {
 
 /// Ignores the error if the container has ended or was removed.
 fn ignore_if_ended(error: Error) -> Result<(), Error> {
-    if errors::is_missing(&error) || errors::is_already(&error) {
+    if errors::is_missing(&error) || errors::is_redundant(&error) {
         return Ok(());
     }
     Err(error)

@@ -39,7 +39,7 @@ pub(super) fn of_container(id: &str) -> Option<Usage> {
     ];
     groups.iter().find_map(|group| {
         let v1 = |controller: &str| root.join(controller).join(group);
-        cgroup_usage::of_v2(&root.join(group))
-            .or_else(|| cgroup_usage::of_v1(&v1("cpuacct"), &v1("memory")))
+        cgroup_usage::read_v2(&root.join(group))
+            .or_else(|| cgroup_usage::read_v1(&v1("cpuacct"), &v1("memory")))
     })
 }

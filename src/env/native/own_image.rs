@@ -25,7 +25,7 @@ pub async fn import_program(
     let entrypoint = entrypoint.to_vec();
     run_blocking(move || {
         let store = ImageStore::open(&directory, Options::default())?;
-        let content = program.content(&entrypoint);
+        let content = program.content_hash(&entrypoint);
         let content = content.map_err(|error| ImageError::Store(error.to_string()))?;
         let old_image = store.find(&name)?;
         let is_same = |image: &Image| image.config.labels.get(CONTENT_LABEL) == Some(&content);

@@ -131,8 +131,8 @@ impl Cgroups {
     /// The cgroup's usage; `None` if there is no cgroup.
     pub(super) fn usage(self, id: &str) -> Option<Usage> {
         match (self, self.dirs(id).as_slice()) {
-            (Self::V1, [_, memory, cpuacct]) => cgroup_usage::of_v1(cpuacct, memory),
-            (Self::V2, [group]) => cgroup_usage::of_v2(group),
+            (Self::V1, [_, memory, cpuacct]) => cgroup_usage::read_v1(cpuacct, memory),
+            (Self::V2, [group]) => cgroup_usage::read_v2(group),
             _ => None,
         }
     }

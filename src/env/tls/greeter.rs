@@ -20,7 +20,7 @@ use tokio_rustls::{TlsAcceptor, TlsStream};
 
 use super::first_byte::FirstByte;
 use super::recheck::Recheck;
-use crate::env::crowd::Crowd;
+use crate::env::crowd::ConnectionLimiter;
 use crate::env::network::{BoxStream, Certificate, Listener, Remote, Speaker};
 
 /// How long a handshake may take.
@@ -51,7 +51,7 @@ pub(super) struct Greeter {
     greeting: Greeting,
     unfinished: FuturesUnordered<LocalBoxFuture<'static, (SocketAddr, HandshakeResult)>>,
     /// Counts the unfinished handshakes.
-    crowd: Crowd,
+    crowd: ConnectionLimiter,
     /// The start times of the last [`HANDSHAKES_MAX`] handshakes.
     start_times: VecDeque<Instant>,
 }
@@ -62,7 +62,7 @@ impl Greeter {
             listener,
             greeting,
             unfinished: FuturesUnordered::new(),
-            crowd: Crowd::new(HANDSHAKES_MAX),
+            crowd: ConnectionLimiter::new(HANDSHAKES_MAX),
             start_times: VecDeque::new(),
         }
     }

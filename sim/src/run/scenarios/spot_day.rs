@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use kagero::control::machines::{MachineOptions, Wish};
+use kagero::control::machines::{MachineOptions, PoolSize};
 use tokio::time::{Instant, sleep};
 
 use super::steps::{deploy, formed, leader, living_voters};
@@ -29,9 +29,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const OUTAGE_MAX: Duration = Duration::from_millis(86_400);
 
 pub(super) fn plan(seed: u64) -> Plan {
-    let wish = Wish {
-        least: MACHINES,
-        most: MACHINES,
+    let wish = PoolSize {
+        min: MACHINES,
+        max: MACHINES,
     };
     Plan {
         cloud_reports_state: true,

@@ -133,7 +133,7 @@ impl SimCloud {
         }))?;
         machine.pause_switch().open().await;
         let clock = Rc::new(machine.clock().clone());
-        detect::connect_by(web, self.provider(), clock).await
+        detect::connect_with(web, self.provider(), clock).await
     }
 
     fn answer(&self, machine: &str, request: &Request<Bytes>) -> Answer {

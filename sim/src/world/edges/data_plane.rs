@@ -35,7 +35,7 @@ impl FakeDataPlane {
 
 #[async_trait(?Send)]
 impl DataPlane for FakeDataPlane {
-    async fn serve(&self, changes: ServiceChanges) {
+    async fn update_services(&self, changes: ServiceChanges) {
         self.machine.pause_switch().open().await;
         self.machine.with(|contents| {
             if !self.services_loaded.replace(true) {
@@ -50,14 +50,14 @@ impl DataPlane for FakeDataPlane {
         });
     }
 
-    async fn name(&self, _: NameChanges) {}
+    async fn update_names(&self, _: NameChanges) {}
 
-    async fn reach(&self, machines: Machines) {
+    async fn set_routes(&self, machines: Machines) {
         self.machine.pause_switch().open().await;
         self.machine.with(|contents| contents.routes = machines);
     }
 
-    async fn limit(&self, pods: Option<PodPolicies>) {
+    async fn set_policies(&self, pods: Option<PodPolicies>) {
         self.machine.pause_switch().open().await;
         self.machine.with(|contents| contents.policies = pods);
         self.policies_loaded.send_replace(true);

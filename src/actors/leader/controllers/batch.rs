@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::pace::Work;
 use crate::actors::protocol::messages::SUBMIT_REQUESTS_MAX;
 use crate::control::Outcome;
-use crate::control::replica_set::refused;
+use crate::control::replica_set::failure_condition_patch;
 use crate::resource::{Cache, Reply, Request, Status, Verb};
 
 /// One key's part of a submit.
@@ -75,7 +75,7 @@ pub(super) fn events_of_replies(
             Some(Ok(_)) => to_write.push(event),
             Some(Err(status)) if refusal.is_none() && is_refusal(status) => {
                 refusal = Some(status);
-                failure_note = refused(cache, &event, status, now);
+                failure_note = failure_condition_patch(cache, &event, status, now);
                 to_write.extend(failed_event(event, status));
             }
             _ => {}

@@ -10,7 +10,7 @@ use crate::control::{Controller, NodeLifecycle, ReplicaSets};
 use crate::resource::ObjectKey;
 use crate::resource::cache::nodes::{EVICTION, INCARNATION, TerminationNotice};
 
-const BOTH: [&dyn Controller; 2] = [&NodeLifecycle, &ReplicaSets];
+const CONTROLLERS: [&dyn Controller; 2] = [&NodeLifecycle, &ReplicaSets];
 
 /// Two ready nodes, and this many web servers on the first.
 fn world(replicas: i32) -> World {
@@ -29,13 +29,13 @@ fn world(replicas: i32) -> World {
     });
     let set = json!({"metadata": {"name": "web", "namespace": "default"}, "spec": spec});
     world.create("replicasets.apps", set);
-    world.settle(&BOTH);
+    world.settle(&CONTROLLERS);
     world.run_pods();
-    world.settle(&BOTH);
+    world.settle(&CONTROLLERS);
     world
 }
 
-fn announce(world: &mut World, seconds: u64) {
+fn add_notice(world: &mut World, seconds: u64) {
     let eviction = TerminationNotice {
         incarnation: "n1-first".into(),
         since: world.now,
@@ -46,20 +46,20 @@ fn announce(world: &mut World, seconds: u64) {
         "nodes//n1",
         json!({"metadata": {"annotations": annotations}}),
     );
-    world.settle(&BOTH);
+    world.settle(&CONTROLLERS);
 }
 
-fn withdraw(world: &mut World) {
+fn withdraw_notice(world: &mut World) {
     let annotations = json!({EVICTION: null});
     world.patch(
         "nodes//n1",
         json!({"metadata": {"annotations": annotations}}),
     );
-    world.settle(&BOTH);
+    world.settle(&CONTROLLERS);
 }
 
 /// Keys of the first node's taints, and whether it is cordoned.
-fn fenced(world: &World) -> (Vec<String>, bool) {
+fn taints_and_cordon(world: &World) -> (Vec<String>, bool) {
     let spec = world.get("nodes//n1").unwrap()["spec"].clone();
     let taints = spec["taints"].as_array().cloned().unwrap_or_default();
     let key = |taint: &Value| taint["key"].as_str().unwrap().to_owned();
@@ -77,9 +77,9 @@ fn deletion_grace(world: &World, pod: &str) -> Option<i64> {
 #[test]
 fn a_node_is_cordoned_and_tainted_until_its_notice_is_withdrawn() {
     let mut world = world(0);
-    announce(&mut world, 30);
-    let both = ["kagero.dev/evicting", "node.kubernetes.io/unschedulable"];
-    assert_eq!(fenced(&world), (both.map(str::to_owned).to_vec(), true));
+    add_notice(&mut world, 30);
+    let taint_keys = ["kagero.dev/evicting", "node.kubernetes.io/unschedulable"];
+    assert_eq!(taints_and_cordon(&world), (taint_keys.map(str::to_owned).to_vec(), true));
     let expected = "NodeEvicting The machine of node n1 will be terminated by 2026-01-01T00:00:30Z";
     assert!(
         world.events.contains(&expected.to_owned()),
@@ -88,10 +88,10 @@ fn a_node_is_cordoned_and_tainted_until_its_notice_is_withdrawn() {
     );
     // If an operator removes the cordon, it stays removed.
     world.patch("nodes//n1", json!({"spec": {"unschedulable": null}}));
-    world.settle(&BOTH);
-    assert_eq!(fenced(&world), (vec![both[0].to_owned()], false));
-    withdraw(&mut world);
-    assert_eq!(fenced(&world), (vec![], false));
+    world.settle(&CONTROLLERS);
+    assert_eq!(taints_and_cordon(&world), (vec![taint_keys[0].to_owned()], false));
+    withdraw_notice(&mut world);
+    assert_eq!(taints_and_cordon(&world), (vec![], false));
     let annotations = &world.get("nodes//n1").unwrap()["metadata"]["annotations"];
     assert_eq!(*annotations, json!({INCARNATION: "n1-first"}));
 }
@@ -100,47 +100,47 @@ fn a_node_is_cordoned_and_tainted_until_its_notice_is_withdrawn() {
 fn an_operators_own_cordon_outlasts_a_notice() {
     let mut world = world(0);
     world.patch("nodes//n1", json!({"spec": {"unschedulable": true}}));
-    announce(&mut world, 30);
-    withdraw(&mut world);
+    add_notice(&mut world, 30);
+    withdraw_notice(&mut world);
     let unschedulable = "node.kubernetes.io/unschedulable".to_owned();
-    assert_eq!(fenced(&world), (vec![unschedulable], true));
+    assert_eq!(taints_and_cordon(&world), (vec![unschedulable], true));
 }
 
 #[test]
 fn a_notice_does_not_apply_to_a_later_incarnation() {
     let mut world = world(0);
-    announce(&mut world, 30);
+    add_notice(&mut world, 30);
     let annotations = json!({INCARNATION: "n1-second"});
     world.patch(
         "nodes//n1",
         json!({"metadata": {"annotations": annotations}}),
     );
-    world.settle(&BOTH);
-    assert_eq!(fenced(&world), (vec![], false));
+    world.settle(&CONTROLLERS);
+    assert_eq!(taints_and_cordon(&world), (vec![], false));
 }
 
 #[test]
 fn pods_serve_until_their_replacements_are_ready_and_get_the_remaining_grace() {
     let mut world = world(2);
     let old = world.names::<Pod>();
-    announce(&mut world, 30);
+    add_notice(&mut world, 30);
     let all = world.names::<Pod>();
     let new: Vec<&String> = all.iter().filter(|name| !old.contains(name)).collect();
-    assert_eq!(new.len(), 2, "as many are started as are going to go");
-    let going = |world: &World| {
+    assert_eq!(new.len(), 2, "each pod on n1 gets a replacement");
+    let deletion_graces = |world: &World| {
         let graces = old.iter().filter_map(|pod| deletion_grace(world, pod));
         graces.collect::<Vec<_>>()
     };
-    assert_eq!(going(&world), [0; 0], "none goes before another serves");
+    assert_eq!(deletion_graces(&world), [0; 0], "no replacement is ready yet");
     world.pass(Duration::from_secs(3));
     world.run_pod(new[0], "n2");
-    world.settle(&BOTH);
-    assert_eq!(going(&world), [25], "one for one");
+    world.settle(&CONTROLLERS);
+    assert_eq!(deletion_graces(&world), [25], "one pod is deleted for each ready replacement");
     world.run_pod(new[1], "n2");
-    world.settle(&BOTH);
-    assert_eq!(going(&world), [25, 25]);
+    world.settle(&CONTROLLERS);
+    assert_eq!(deletion_graces(&world), [25, 25]);
     world.end_pods();
-    world.settle(&BOTH);
+    world.settle(&CONTROLLERS);
     assert_eq!(world.names::<Pod>().len(), 2);
 }
 
@@ -148,24 +148,24 @@ fn pods_serve_until_their_replacements_are_ready_and_get_the_remaining_grace() {
 fn pods_are_deleted_in_time_even_without_ready_replacements() {
     let mut world = world(1);
     let old = world.names::<Pod>();
-    let alone = json!({"name": "alone", "namespace": "default"});
+    let meta = json!({"name": "alone", "namespace": "default"});
     let spec =
         json!({"containers": [{"name": "c", "image": "i"}], "terminationGracePeriodSeconds": 10});
-    world.create("pods", json!({"metadata": alone, "spec": spec}));
+    world.create("pods", json!({"metadata": meta, "spec": spec}));
     world.run_pod("alone", "n1");
-    announce(&mut world, 30);
+    add_notice(&mut world, 30);
     let node = ObjectKey::new("", "n1");
-    let look = |world: &mut World| {
+    let requeue_after = |world: &mut World| {
         let outcome = NodeLifecycle.reconcile(&world.cache, &node, world.now, &mut world.entropy);
         outcome.unwrap().requeue_after
     };
-    assert_eq!(look(&mut world), Some(Duration::from_secs(14)));
+    assert_eq!(requeue_after(&mut world), Some(Duration::from_secs(14)));
     world.pass(Duration::from_secs(14));
-    world.settle(&BOTH);
+    world.settle(&CONTROLLERS);
     assert_eq!(deletion_grace(&world, &old[0]), Some(14));
     assert_eq!(deletion_grace(&world, "alone"), None);
-    assert_eq!(look(&mut world), Some(Duration::from_secs(4)));
+    assert_eq!(requeue_after(&mut world), Some(Duration::from_secs(4)));
     world.pass(Duration::from_secs(4));
-    world.settle(&BOTH);
+    world.settle(&CONTROLLERS);
     assert_eq!(deletion_grace(&world, "alone"), Some(10));
 }

@@ -13,7 +13,7 @@ use crate::env::cloud::{CloudError, Machine, POOL_TAG, Started};
 /// The API: its name and version.
 const SCALING: (&str, &str) = ("autoscaling", "2011-01-01");
 /// How many of a scale set's last activities are read.
-const ACTIVITIES: &str = "20";
+const ACTIVITIES_MAX: &str = "20";
 /// Parts of the messages with which Auto Scaling reports a lack of capacity.
 const NO_CAPACITY: [&str; 5] = [
     "InsufficientInstanceCapacity",
@@ -94,7 +94,7 @@ impl Aws {
             let page = token.as_deref().map(|token| ("NextToken", token));
             let query: Vec<_> = query.iter().copied().chain(page).collect();
             let answer = self
-                .ask(SCALING, "DescribeAutoScalingGroups", &query)
+                .call_api(SCALING, "DescribeAutoScalingGroups", &query)
                 .await?;
             if answer.status == StatusCode::FORBIDDEN {
                 break; // the role may only manage single machines
@@ -122,18 +122,18 @@ impl Aws {
         let sets = self.groups(&filter).await?.into_iter().filter_map(|group| {
             let tag = group.tags.member.iter().find(|tag| tag.key == POOL_TAG)?;
             let name = &group.auto_scaling_group_name;
-            let own = machines
+            let members = machines
                 .iter()
                 .filter(|machine| machine.set.as_ref() == Some(name));
-            let size = own.clone().next().map(|machine| machine.size.clone());
+            let size = members.clone().next().map(|machine| machine.size.clone());
             Some(ScaleSet {
                 id: name.clone(),
                 name: name.clone(),
                 pool: tag.value.clone(),
                 size: size.unwrap_or_default(),
-                has: own.count(),
-                wanted: group.desired_capacity,
-                most: group.max_size,
+                current: members.count(),
+                desired: group.desired_capacity,
+                max: group.max_size,
             })
         });
         Ok(sets.flat_map(ScaleSet::placeholders).collect())
@@ -141,7 +141,7 @@ impl Aws {
 
     /// Increases a scale set's size by one.
     pub(super) async fn grow(&self, set: &str) -> Result<Started, CloudError> {
-        let _growing = self.growing.lock().await;
+        let _guard = self.resize_lock.lock().await;
         let name = ("AutoScalingGroupName", set);
         let groups = self
             .groups(&[("AutoScalingGroupNames.member.1", set)])
@@ -150,15 +150,15 @@ impl Aws {
         let group = group.ok_or_else(|| CloudError(format!("scale set {set} does not exist")))?;
         let capacity = (group.desired_capacity + 1).to_string();
         let query = [name, ("DesiredCapacity", &capacity)];
-        let answer = self.ask(SCALING, "SetDesiredCapacity", &query).await?;
+        let answer = self.call_api(SCALING, "SetDesiredCapacity", &query).await?;
         answer.accepted().map(|_| Started::Yes)
     }
 
     /// The result of a scale set's last attempt to create a machine. The set retries automatically.
-    pub(super) async fn growth(&self, set: &str) -> Result<Started, CloudError> {
-        let query = [("AutoScalingGroupName", set), ("MaxRecords", ACTIVITIES)];
+    pub(super) async fn last_launch_result(&self, set: &str) -> Result<Started, CloudError> {
+        let query = [("AutoScalingGroupName", set), ("MaxRecords", ACTIVITIES_MAX)];
         let answer = self
-            .ask(SCALING, "DescribeScalingActivities", &query)
+            .call_api(SCALING, "DescribeScalingActivities", &query)
             .await?;
         if answer.status == StatusCode::FORBIDDEN {
             // Older roles lack this permission. The machine is still created, but the reason for a delay is unknown.
@@ -170,9 +170,9 @@ impl Aws {
         let described: DescribedActivities = xml(&answer.accepted()?.body)?;
         let activities = described.describe_scaling_activities_result.activities;
         let attempts = activities.member.into_iter();
-        let attempts = attempts.filter(|one| one.description.starts_with("Launching"));
-        let last = attempts.max_by_key(|one| one.start_time);
-        let failed = last.filter(|one| matches!(&*one.status_code, "Failed" | "Cancelled"));
+        let attempts = attempts.filter(|activity| activity.description.starts_with("Launching"));
+        let last = attempts.max_by_key(|activity| activity.start_time);
+        let failed = last.filter(|activity| matches!(&*activity.status_code, "Failed" | "Cancelled"));
         let why = failed.map(|failed| failed.status_message);
         Ok(match why.filter(|why| !why.is_empty()) {
             None => Started::Yes,
@@ -184,13 +184,13 @@ impl Aws {
     }
 
     /// Deletes a machine of a scale set and shrinks the set, so that the machine is not replaced.
-    pub(super) async fn give_up(&self, instance: &str) -> Result<(), CloudError> {
+    pub(super) async fn terminate_in_set(&self, instance: &str) -> Result<(), CloudError> {
         let query = [
             ("InstanceId", instance),
             ("ShouldDecrementDesiredCapacity", "true"),
         ];
         let action = "TerminateInstanceInAutoScalingGroup";
-        let answer = self.ask(SCALING, action, &query).await?;
+        let answer = self.call_api(SCALING, action, &query).await?;
         answer.accepted().map(drop)
     }
 }

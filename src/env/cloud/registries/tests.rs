@@ -17,7 +17,7 @@ fn answer(request: &Request<Bytes>) -> Response<Bytes> {
             assert!(header("authorization").contains("/ap-south-1/ecr/aws4_request"));
             assert!(
                 header("authorization").contains("x-amz-target"),
-                "it must be signed"
+                "the header must be signed"
             );
             assert_eq!(header("content-type"), "application/x-amz-json-1.1");
             json!({"authorizationData": [{"authorizationToken": "QVdTOmVjcg=="}]})
@@ -44,12 +44,12 @@ async fn each_cloud_gives_a_login_to_its_own_registry_and_to_no_other() {
     let aws = aws::Aws::connect(web.clone(), aws::Urls::default(), clock.clone()).await;
     let azure = azure::Azure::connect(web.clone(), azure::Urls::default(), clock).await;
     let gcp = gcp::Gcp::connect(web, gcp::Urls::default()).await;
-    let all: [(&dyn Cloud, _, _); 3] = [
+    let cases: [(&dyn Cloud, _, _); 3] = [
         (&aws.unwrap(), "1.dkr.ecr.ap-south-1.amazonaws.com", "ecr"),
         (&azure.unwrap(), "shop.azurecr.io", "acr"),
         (&gcp.unwrap(), "europe-west1-docker.pkg.dev", "t0"),
     ];
-    for (cloud, host, password) in all {
+    for (cloud, host, password) in cases {
         let image = format!("{host}/app:1");
         let secrets = [pull_secret(cloud, &image, &[]).await.unwrap().unwrap()];
         let login = credentials_of(&secrets).unwrap().password(&image);
@@ -57,7 +57,7 @@ async fn each_cloud_gives_a_login_to_its_own_registry_and_to_no_other() {
         assert_eq!(
             pull_secret(cloud, &image, &secrets).await,
             Ok(None),
-            "the pod has its own"
+            "the pod has its own password"
         );
         for other in [
             &format!("{host}.example/app"),
@@ -74,10 +74,10 @@ async fn each_cloud_gives_a_login_to_its_own_registry_and_to_no_other() {
 
 #[test]
 fn only_chinese_regions_have_the_chinese_domain() {
-    let china = super::region_at_aws("1.dkr.ecr.cn-north-1.amazonaws.com.cn");
+    let china = super::ecr_region("1.dkr.ecr.cn-north-1.amazonaws.com.cn");
     assert_eq!(china, Some("cn-north-1"));
     assert_eq!(
-        super::region_at_aws("1.dkr.ecr.us-east-1.amazonaws.com.cn"),
+        super::ecr_region("1.dkr.ecr.us-east-1.amazonaws.com.cn"),
         None
     );
 }
