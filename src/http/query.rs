@@ -4,7 +4,7 @@
 
 use actix_web::web;
 
-use crate::resource::limits::{QUERY_BYTES_MAX, QUERY_PARAMETERS_MAX, shown};
+use crate::resource::limits::{QUERY_BYTES_MAX, QUERY_PARAMETERS_MAX, truncated};
 use crate::resource::validate::Causes;
 use crate::resource::{Options, PatchType, Status};
 
@@ -21,7 +21,7 @@ impl Query {
         if text.len() > QUERY_BYTES_MAX {
             return Err(Status::bad_request(format!(
                 "query: Too long: may have at most {QUERY_BYTES_MAX} bytes; the longest parameter is {:?}",
-                longest(text)
+                longest_parameter(text)
             )));
         }
         let pairs = web::Query::<Vec<(String, String)>>::from_query(text)
@@ -30,7 +30,7 @@ impl Query {
         if let Some((name, _)) = pairs.get(QUERY_PARAMETERS_MAX) {
             return Err(Status::bad_request(format!(
                 "{}: Too many: a query may have at most {QUERY_PARAMETERS_MAX} parameters",
-                shown(name)
+                truncated(name)
             )));
         }
         Ok(Self(pairs))
@@ -72,15 +72,15 @@ impl Query {
 
     /// A number of at least 0; `None` if absent or empty.
     pub(super) fn number(&self, name: &str) -> Result<Option<u64>, Status> {
-        self.parsed(name, "a number of at least 0")
+        self.parse_number(name, "a number of at least 0")
     }
 
     /// A number that may be negative; `None` if absent or empty.
     pub(super) fn signed(&self, name: &str) -> Result<Option<i64>, Status> {
-        self.parsed(name, "a number")
+        self.parse_number(name, "a number")
     }
 
-    fn parsed<T: std::str::FromStr>(
+    fn parse_number<T: std::str::FromStr>(
         &self,
         name: &str,
         expected: &str,
@@ -89,7 +89,7 @@ impl Query {
             return Ok(None);
         };
         let number = text.parse().map_err(|_| {
-            let text = shown(text);
+            let text = truncated(text);
             Status::bad_request(format!(
                 "{name}: Invalid value: {text:?}: must be {expected}"
             ))
@@ -130,7 +130,7 @@ impl Query {
             return Err(Status::bad_request(format!(
                 "fieldManager: Invalid value: {:?}: must be printable and of at most \
                  {FIELD_MANAGER_BYTES_MAX} bytes",
-                shown(manager)
+                truncated(manager)
             )));
         }
         Ok(Options {
@@ -144,10 +144,10 @@ impl Query {
 }
 
 /// The name of the longest parameter, for the error if a query is too long.
-fn longest(text: &str) -> String {
+fn longest_parameter(text: &str) -> String {
     let pairs = text.split('&');
     let longest = pairs.max_by_key(|pair| pair.len()).unwrap_or_default();
-    shown(longest.split('=').next().unwrap_or_default())
+    truncated(longest.split('=').next().unwrap_or_default())
 }
 
 /// Checks a value of `dryRun`. Only `All` is valid.
@@ -157,7 +157,7 @@ pub(super) fn check_dry_run(value: &str) -> Result<(), Status> {
     }
     Err(Status::bad_request(format!(
         "dryRun: Unsupported value: {:?}: supported values: \"All\"",
-        shown(value)
+        truncated(value)
     )))
 }
 
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn only_known_options_pass() {
+    fn invalid_write_options_are_refused() {
         let options = |text: &str| {
             Query::parse(text)
                 .unwrap()

@@ -7,7 +7,7 @@
 
 use super::message::Message;
 use super::node::{Raft, RoleState};
-use super::pending_reads::{Asked, Round};
+use super::pending_reads::{SentBatch, Round};
 use super::types::{Index, PeerId, Rejected, Tag};
 
 /// Maximum reads that wait for a round or for the leader's answer; more are refused. About 1 MiB of memory.
@@ -59,24 +59,24 @@ impl Raft {
     }
 
     /// Asks the leader again if it has not answered within a heartbeat. After an election timeout the reads fail.
-    pub(super) fn retry_forwarded(&mut self) {
+    pub(super) fn retry_forwarded_reads(&mut self) {
         let (now, leader) = (self.now, self.leader);
         let Some(asked) = &mut self.forwarding.asked else {
             return;
         };
-        if now.saturating_sub(asked.since) >= self.config.election_timeout {
-            self.refuse_forwarded();
+        if now.saturating_sub(asked.first_sent_at) >= self.config.election_timeout {
+            self.fail_forwarded_reads();
         } else if let Some(leader) = leader
-            && now.saturating_sub(asked.sent) >= self.config.heartbeat
+            && now.saturating_sub(asked.last_sent_at) >= self.config.heartbeat
         {
-            asked.sent = now;
+            asked.last_sent_at = now;
             let batch = self.forwarding.batch;
             self.out.send(leader, Message::Read { batch });
         }
     }
 
     /// Fails all forwarded reads, because the leader has changed or does not answer.
-    pub(super) fn refuse_forwarded(&mut self) {
+    pub(super) fn fail_forwarded_reads(&mut self) {
         let refusal = self.not_leader();
         let asked = self.forwarding.asked.take();
         let waiting = std::mem::take(&mut self.forwarding.waiting);
@@ -87,11 +87,11 @@ impl Raft {
     }
 
     /// Fails the reads of this peer's callers, because it no longer leads. Followers notice the change by themselves.
-    pub(super) fn refuse_readers(&mut self) {
+    pub(super) fn fail_leader_reads(&mut self) {
         let Some(leadership) = self.leadership() else {
             return;
         };
-        let asked = leadership.asked.take().map(|round| round.readers.own);
+        let asked = leadership.current_round.take().map(|round| round.readers.own);
         let readers = std::mem::take(&mut leadership.readers).own;
         for tag in asked.into_iter().flatten().chain(readers) {
             let refusal = Rejected::NotLeader { leader: None };
@@ -114,12 +114,12 @@ impl Raft {
             return false;
         };
         // A new leader knows what is committed only after it has committed an entry of its own term.
-        if leadership.asked.is_some() || leadership.readers.len() == 0 || commit < leadership.first
+        if leadership.current_round.is_some() || leadership.readers.len() == 0 || commit < leadership.first
         {
             return false;
         }
         leadership.round += 1;
-        leadership.asked = Some(Round {
+        leadership.current_round = Some(Round {
             number: leadership.round,
             index: commit,
             readers: std::mem::take(&mut leadership.readers),
@@ -132,14 +132,14 @@ impl Raft {
         let RoleState::Leader(leadership) = &mut self.role else {
             return;
         };
-        let Some(asked) = &leadership.asked else {
+        let Some(asked) = &leadership.current_round else {
             return;
         };
         let (configuration, id) = (self.log.configuration(), self.out.id);
         if !leadership.is_quorum(configuration, id, |peer| peer.round >= asked.number) {
             return;
         }
-        let Some(Round { index, readers, .. }) = leadership.asked.take() else {
+        let Some(Round { index, readers, .. }) = leadership.current_round.take() else {
             return;
         };
         for tag in readers.own {
@@ -159,10 +159,10 @@ impl Raft {
             return;
         }
         self.forwarding.batch += 1;
-        self.forwarding.asked = Some(Asked {
+        self.forwarding.asked = Some(SentBatch {
             tags: std::mem::take(&mut self.forwarding.waiting),
-            since: self.now,
-            sent: self.now,
+            first_sent_at: self.now,
+            last_sent_at: self.now,
         });
         let batch = self.forwarding.batch;
         self.out.send(leader, Message::Read { batch });

@@ -14,14 +14,14 @@ impl Raft {
     /// The caller sees the result in [`super::Status`].
     pub(super) fn on_transfer(&mut self, target: PeerId) {
         let until = self.now + self.config.election_timeout;
-        let eligible = self.log.configuration().voters.contains(&target) && target != self.id();
+        let is_eligible = self.log.configuration().voters.contains(&target) && target != self.id();
         if let Some(leadership) = self.leadership()
-            && eligible
+            && is_eligible
         {
             leadership.transfer = Some(LeadershipTransfer {
                 target,
                 until,
-                told: false,
+                is_timeout_now_sent: false,
             });
         }
     }
@@ -36,8 +36,8 @@ impl Raft {
             return;
         };
         let target = leadership.progress.get(&transfer.target);
-        if !transfer.told && target.is_some_and(|progress| progress.matched == last) {
-            transfer.told = true;
+        if !transfer.is_timeout_now_sent && target.is_some_and(|progress| progress.matched == last) {
+            transfer.is_timeout_now_sent = true;
             self.out.send(transfer.target, Message::TimeoutNow);
         }
     }

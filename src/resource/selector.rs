@@ -9,7 +9,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use serde_json::Value;
 
 use super::kinds::row::{Row, SelectableField};
-use super::limits::{SELECTOR_REQUIREMENTS_MAX, SELECTOR_VALUES_MAX, shown};
+use super::limits::{SELECTOR_REQUIREMENTS_MAX, SELECTOR_VALUES_MAX, truncated};
 use super::request::Status;
 use super::request::names;
 
@@ -32,7 +32,7 @@ impl Selector {
         })?;
         let fields = parse_fields(kind, field).map_err(|why| {
             let resource = format!("{}/{}, Resource={}", kind.group, kind.version, kind.plural);
-            let (label, field) = (shown(label), shown(field));
+            let (label, field) = (truncated(label), truncated(field));
             Status::bad_request(format!(
                 "Unable to find {resource:?} that match label selector {label:?}, field selector {field:?}: {why}"
             ))
@@ -88,7 +88,7 @@ impl Labels {
         let mut scanner = Scanner { rest: text.trim() };
         let mut requirements = Vec::new();
         while !scanner.rest.is_empty() {
-            push(&mut requirements, scanner.requirement()?.checked()?)?;
+            push(&mut requirements, scanner.requirement()?.validated()?)?;
             match scanner.next() {
                 Some(",") if !scanner.rest.is_empty() => {}
                 None => break,
@@ -115,13 +115,13 @@ impl Labels {
                 key: key.clone(),
                 operator: Operator::In(BTreeSet::from([value.clone()])),
             };
-            push(&mut requirements, requirement.checked()?)?;
+            push(&mut requirements, requirement.validated()?)?;
         }
         for expression in selector.match_expressions.iter().flatten() {
             let values = expression.values.iter().flatten();
             let values: BTreeSet<String> = values.cloned().collect();
-            let listed = !values.is_empty();
-            let operator = match (expression.operator.as_str(), listed) {
+            let has_values = !values.is_empty();
+            let operator = match (expression.operator.as_str(), has_values) {
                 ("In", true) => Operator::In(values),
                 ("NotIn", true) => Operator::NotIn(values),
                 ("Exists", false) => Operator::Exists,
@@ -139,12 +139,12 @@ impl Labels {
                 (other, _) => {
                     return Err(SelectorError(format!(
                         "{:?} is not a valid label selector operator",
-                        shown(other)
+                        truncated(other)
                     )));
                 }
             };
             let key = expression.key.clone();
-            push(&mut requirements, Requirement { key, operator }.checked()?)?;
+            push(&mut requirements, Requirement { key, operator }.validated()?)?;
         }
         Ok(Self(requirements))
     }
@@ -152,7 +152,7 @@ impl Labels {
     /// Parses an object's selector given as JSON (`spec.selector`).
     pub fn of_json(selector: &Value) -> Result<Self, SelectorError> {
         let selector: LabelSelector = serde_json::from_value(selector.clone())
-            .map_err(|error| SelectorError(shown(&error.to_string())))?;
+            .map_err(|error| SelectorError(truncated(&error.to_string())))?;
         Self::of(&selector)
     }
 
@@ -170,7 +170,7 @@ impl Labels {
     }
 
     /// Whether there is a requirement on this label.
-    pub fn names(&self, label: &str) -> bool {
+    pub fn has_requirement_on(&self, label: &str) -> bool {
         self.0.iter().any(|requirement| requirement.key == label)
     }
 
@@ -198,9 +198,9 @@ impl Labels {
 /// selectors to compare; [`Labels::of`] checked it when it was written.
 pub fn selects(selector: &LabelSelector, labels: Option<&BTreeMap<String, String>>) -> bool {
     let get = |key: &str| labels.and_then(|labels| labels.get(key));
-    let mut equal = selector.match_labels.iter().flatten();
+    let mut match_labels = selector.match_labels.iter().flatten();
     let mut expressions = selector.match_expressions.iter().flatten();
-    equal.all(|(key, value)| get(key) == Some(value))
+    match_labels.all(|(key, value)| get(key) == Some(value))
         && expressions.all(|expression| {
             let value = get(&expression.key);
             let mut values = expression.values.iter().flatten();
@@ -228,8 +228,8 @@ fn push<T>(requirements: &mut Vec<T>, requirement: T) -> Result<(), SelectorErro
 /// An object's `LabelSelector` (JSON) in the form used in queries: `app=web,tier in (a,b),!gone`.
 pub fn text(selector: &Value) -> String {
     let labels = selector["matchLabels"].as_object();
-    let equal = labels.into_iter().flatten();
-    let mut parts: Vec<String> = equal
+    let match_labels = labels.into_iter().flatten();
+    let mut parts: Vec<String> = match_labels
         .map(|(key, value)| format!("{key}={}", value.as_str().unwrap_or_default()))
         .collect();
     let expressions = selector["matchExpressions"].as_array();
@@ -261,11 +261,11 @@ impl Requirement {
         }
     }
 
-    fn checked(self) -> Result<Self, SelectorError> {
+    fn validated(self) -> Result<Self, SelectorError> {
         if let Some(why) = names::qualified(&self.key) {
             return Err(SelectorError(format!(
                 "invalid label key {:?}: {why}",
-                shown(&self.key)
+                truncated(&self.key)
             )));
         }
         if let Operator::In(values) | Operator::NotIn(values) = &self.operator {
@@ -273,7 +273,7 @@ impl Requirement {
                 if let Some(why) = names::label_value(value) {
                     return Err(SelectorError(format!(
                         "invalid label value {:?}: {why}",
-                        shown(value)
+                        truncated(value)
                     )));
                 }
             }
@@ -287,7 +287,7 @@ struct Scanner<'a> {
     rest: &'a str,
 }
 
-const SIGNS: [&str; 9] = ["==", "!=", "=", "!", "(", ")", ",", "<", ">"];
+const OPERATORS: [&str; 9] = ["==", "!=", "=", "!", "(", ")", ",", "<", ">"];
 
 impl<'a> Scanner<'a> {
     fn next(&mut self) -> Option<&'a str> {
@@ -295,7 +295,7 @@ impl<'a> Scanner<'a> {
         if text.is_empty() {
             return None;
         }
-        let sign = SIGNS.iter().find(|sign| text.starts_with(**sign));
+        let sign = OPERATORS.iter().find(|sign| text.starts_with(**sign));
         let end = match sign {
             Some(sign) => sign.len(),
             None => text
@@ -313,7 +313,7 @@ impl<'a> Scanner<'a> {
 
     fn word(&mut self) -> Result<&'a str, SelectorError> {
         match self.next() {
-            Some(token) if !is_sign(token) => Ok(token),
+            Some(token) if !is_operator(token) => Ok(token),
             other => Err(unexpected(other.unwrap_or_default(), "identifier")),
         }
     }
@@ -375,12 +375,12 @@ impl<'a> Scanner<'a> {
     }
 }
 
-fn is_sign(token: &str) -> bool {
-    SIGNS.contains(&token)
+fn is_operator(token: &str) -> bool {
+    OPERATORS.contains(&token)
 }
 
 fn unexpected(found: &str, expected: &str) -> SelectorError {
-    SelectorError(format!("found '{}', expected: {expected}", shown(found)))
+    SelectorError(format!("found '{}', expected: {expected}", truncated(found)))
 }
 
 #[derive(Debug)]
@@ -390,7 +390,7 @@ struct FieldRequirement {
     /// The value if there is none.
     absent: &'static str,
     value: String,
-    equal: bool,
+    should_equal: bool,
 }
 
 static METADATA: [SelectableField; 2] = [
@@ -412,14 +412,14 @@ impl FieldRequirement {
             .pointers
             .iter()
             .find_map(|pointer| object.pointer(pointer));
-        let same = match found {
+        let is_same = match found {
             Some(Value::String(text)) => *text == self.value,
             Some(Value::Null) | None => self.absent == self.value,
             Some(Value::Bool(flag)) => self.value.parse() == Ok(*flag),
             Some(Value::Number(number)) => self.value.parse().ok().as_ref() == Some(number),
             Some(_) => false,
         };
-        same == self.equal
+        is_same == self.should_equal
     }
 }
 
@@ -434,14 +434,14 @@ fn parse_fields(kind: &Row<'_>, text: &str) -> Result<Vec<FieldRequirement>, Str
 }
 
 fn parse_field(kind: &Row<'_>, part: &str) -> Result<FieldRequirement, String> {
-    let (label, value, equal) = if let Some((label, value)) = part.split_once("!=") {
+    let (label, value, should_equal) = if let Some((label, value)) = part.split_once("!=") {
         (label, value, false)
     } else if let Some((label, value)) = part.split_once("==").or_else(|| part.split_once('=')) {
         (label, value, true)
     } else {
         return Err(format!(
             "invalid selector: '{part}'; can't understand '{part}'",
-            part = shown(part)
+            part = truncated(part)
         ));
     };
     let known = METADATA
@@ -459,14 +459,14 @@ fn parse_field(kind: &Row<'_>, part: &str) -> Result<FieldRequirement, String> {
         }
         None => match custom() {
             Some((_, pointer)) => (vec![Cow::Owned(pointer.clone())], ""),
-            None => return Err(format!("field label not supported: {}", shown(label))),
+            None => return Err(format!("field label not supported: {}", truncated(label))),
         },
     };
     Ok(FieldRequirement {
         pointers,
         absent,
         value: unescape(value),
-        equal,
+        should_equal,
     })
 }
 

@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::{
     Node, NodeAffinity, NodeSelectorTerm, Pod, PodSpec, PreferredSchedulingTerm,
 };
 
-use crate::resource::cache::storage::meets;
+use crate::resource::cache::storage::matches_term;
 
 /// A pod's node affinity.
 pub(crate) fn of(spec: &PodSpec) -> Option<&NodeAffinity> {
@@ -16,8 +16,8 @@ pub(crate) fn of(spec: &PodSpec) -> Option<&NodeAffinity> {
 }
 
 /// The number of requirements and values in a pod's node affinity. Each is checked for every node.
-pub(crate) fn size(spec: &PodSpec) -> usize {
-    let preferred = preferred(spec).iter().map(|term| &term.preference);
+pub(crate) fn requirement_count(spec: &PodSpec) -> usize {
+    let preferred = preferred_terms(spec).iter().map(|term| &term.preference);
     let requirements = |term: &NodeSelectorTerm| {
         let lists = [&term.match_expressions, &term.match_fields];
         let all = lists.into_iter().flatten().flatten();
@@ -30,16 +30,16 @@ pub(crate) fn size(spec: &PodSpec) -> usize {
 }
 
 /// The names of the only nodes that the pod accepts, if its affinity selects nodes by name, as for a DaemonSet's pod.
-pub(super) fn named(pod: &Pod) -> Option<BTreeSet<&str>> {
+pub(super) fn required_node_names(pod: &Pod) -> Option<BTreeSet<&str>> {
     let terms = required_terms(pod.spec.as_ref()?)?;
-    let named = terms.iter().map(|term| {
+    let names = terms.iter().map(|term| {
         let fields = term.match_fields.iter().flatten();
         let mut fields =
             fields.filter(|field| field.key == "metadata.name" && field.operator == "In");
         fields.next()?.values.as_ref()
     });
-    let named: Option<Vec<_>> = named.collect();
-    Some(named?.into_iter().flatten().map(String::as_str).collect())
+    let names: Option<Vec<_>> = names.collect();
+    Some(names?.into_iter().flatten().map(String::as_str).collect())
 }
 
 fn required_terms(spec: &PodSpec) -> Option<&Vec<NodeSelectorTerm>> {
@@ -50,24 +50,24 @@ fn required_terms(spec: &PodSpec) -> Option<&Vec<NodeSelectorTerm>> {
 }
 
 /// Whether the node has every label of `nodeSelector` and meets one term of the required affinity.
-pub(crate) fn required(pod: &Pod, node: &Node) -> bool {
+pub(crate) fn matches_node(pod: &Pod, node: &Node) -> bool {
     let Some(spec) = &pod.spec else { return true };
     let labels = node.metadata.labels.as_ref();
     let mut selector = spec.node_selector.iter().flatten();
     if !selector.all(|(key, value)| labels.and_then(|l| l.get(key)) == Some(value)) {
         return false;
     }
-    required_terms(spec).is_none_or(|terms| terms.iter().any(|term| meets(term, node)))
+    required_terms(spec).is_none_or(|terms| terms.iter().any(|term| matches_term(term, node)))
 }
 
 /// The total weight of the preferred terms that the node does not meet; 0 for the best node.
-pub(crate) fn preference_missed(pod: &Pod, node: &Node) -> i64 {
-    let terms = pod.spec.as_ref().map(preferred).unwrap_or_default();
-    let missed = terms.iter().filter(|term| !meets(&term.preference, node));
+pub(crate) fn missed_preference_weight(pod: &Pod, node: &Node) -> i64 {
+    let terms = pod.spec.as_ref().map(preferred_terms).unwrap_or_default();
+    let missed = terms.iter().filter(|term| !matches_term(&term.preference, node));
     missed.map(|term| i64::from(term.weight)).sum()
 }
 
-fn preferred(spec: &PodSpec) -> &[PreferredSchedulingTerm] {
+fn preferred_terms(spec: &PodSpec) -> &[PreferredSchedulingTerm] {
     of(spec)
         .and_then(|a| {
             a.preferred_during_scheduling_ignored_during_execution
@@ -122,14 +122,14 @@ mod tests {
         for (requirement, expected) in table {
             let term = json!({"matchExpressions": [requirement]});
             assert_eq!(
-                meets(&serde_json::from_value(term).unwrap(), &node),
+                matches_term(&serde_json::from_value(term).unwrap(), &node),
                 expected,
                 "{requirement}"
             );
         }
-        assert!(!meets(&NodeSelectorTerm::default(), &node));
+        assert!(!matches_term(&NodeSelectorTerm::default(), &node));
         let by_name =
             json!({"matchFields": [{"key": "metadata.name", "operator": "In", "values": ["n"]}]});
-        assert!(meets(&serde_json::from_value(by_name).unwrap(), &node));
+        assert!(matches_term(&serde_json::from_value(by_name).unwrap(), &node));
     }
 }

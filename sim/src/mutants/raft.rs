@@ -16,7 +16,7 @@ const MEMBERSHIP_PLAN: &str = "src/raft/membership_plan.rs";
 const TRANSFER: &str = "src/raft/transfer.rs";
 const FAULTS: &str = "sim/src/core/faults.rs";
 
-const fn one(
+const fn mutant(
     name: &'static str,
     about: &'static str,
     budget: u64,
@@ -32,47 +32,47 @@ const fn one(
 
 /// All mutants of the consensus core.
 pub const MUTANTS: &[Mutant] = &[
-    one(
+    mutant(
         "double_vote",
         "votes for everybody who asks in a term",
         200,
         &[(
             ELECTION,
-            "let free = self.vote == Some(from) || (self.vote.is_none() && self.leader.is_none());",
-            "let free = true;",
+            "let can_vote = self.vote == Some(from) || (self.vote.is_none() && self.leader.is_none());",
+            "let can_vote = true;",
         )],
     ),
-    one(
+    mutant(
         "votes_for_shorter_log",
         "a vote does not ask for an up-to-date log",
         500,
         &[(
             ELECTION,
-            "let granted = free && self.log.is_up_to_date(last, last_term);",
-            "let granted = free;",
+            "let granted = can_vote && self.log.is_up_to_date(last, last_term);",
+            "let granted = can_vote;",
         )],
     ),
-    one(
+    mutant(
         "forgets_vote",
         "stepping down within a term forgets the vote",
         5_000,
         &[(
             NODE,
-            "            self.refuse_readers();\n            self.role = RoleState::Follower;",
-            "            self.refuse_readers();\n            self.vote = None;\n            self.role = RoleState::Follower;",
+            "            self.fail_leader_reads();\n            self.role = RoleState::Follower;",
+            "            self.fail_leader_reads();\n            self.vote = None;\n            self.role = RoleState::Follower;",
         )],
     ),
-    one(
+    mutant(
         "no_pre_vote",
         "stands for election without asking first",
         50,
         &[(
             NODE,
-            "            self.ask_pre_votes();",
+            "            self.start_pre_vote();",
             "            self.campaign(false);",
         )],
     ),
-    one(
+    mutant(
         "no_check_quorum",
         "a leader that hears nobody leads on",
         500,
@@ -82,13 +82,13 @@ pub const MUTANTS: &[Mutant] = &[
             "if false {",
         )],
     ),
-    one(
+    mutant(
         "half_is_a_majority",
         "two of four decide",
         500,
         &[(QUORUM, "    voters / 2 + 1", "    voters.div_ceil(2)")],
     ),
-    one(
+    mutant(
         "joint_half_votes",
         "an election in a joint configuration asks the new half only",
         5_000,
@@ -98,37 +98,37 @@ pub const MUTANTS: &[Mutant] = &[
             "",
         )],
     ),
-    one(
+    mutant(
         "joint_half_commits",
         "a joint configuration commits by its new half only",
         2_000,
         &[(
             QUORUM,
-            "            reached.min(self::reached(&self.outgoing, &matched))",
-            "            reached",
+            "            quorum_index.min(self::quorum_index(&self.outgoing, &matched))",
+            "            quorum_index",
         )],
     ),
-    one(
+    mutant(
         "learners_count",
         "learners' acknowledgements count",
         1_000,
         &[(
             QUORUM,
-            "        let reached = reached(&self.voters, &matched);",
-            "        let all: BTreeSet<PeerId> = self.voters.union(&self.learners).copied().collect();\n        let reached = reached(&all, &matched);",
+            "        let quorum_index = quorum_index(&self.voters, &matched);",
+            "        let all: BTreeSet<PeerId> = self.voters.union(&self.learners).copied().collect();\n        let quorum_index = quorum_index(&all, &matched);",
         )],
     ),
-    one(
+    mutant(
         "no_own_term_rule",
         "commits an earlier term's entry by counting copies",
         2_000,
         &[(
             REPLICATION,
-            "let news = reached > self.log.commit() && reached >= leadership.first;",
-            "let news = reached > self.log.commit();",
+            "let advances = reached > self.log.commit() && reached >= leadership.first;",
+            "let advances = reached > self.log.commit();",
         )],
     ),
-    one(
+    mutant(
         "commits_beyond_matched",
         "a follower commits what it was not shown to agree",
         5_000,
@@ -138,7 +138,7 @@ pub const MUTANTS: &[Mutant] = &[
             "            .commit_to(commit.min(self.log.last()).max(self.log.commit()));",
         )],
     ),
-    one(
+    mutant(
         "told_beyond_acknowledged",
         "a leader calls committed what a follower was sent, not what it has",
         500,
@@ -148,7 +148,7 @@ pub const MUTANTS: &[Mutant] = &[
             "let index = commit.min(self.progress.next - 1);",
         )],
     ),
-    one(
+    mutant(
         "counts_sent_as_held",
         "what was sent counts as acknowledged",
         100,
@@ -158,7 +158,7 @@ pub const MUTANTS: &[Mutant] = &[
             "                self.next = last + 1;\n                self.matched = last;\n            }",
         )],
     ),
-    one(
+    mutant(
         "accepts_conflicting_prev",
         "an append's predecessor need only exist",
         5_000,
@@ -168,17 +168,17 @@ pub const MUTANTS: &[Mutant] = &[
             "if self.log.term(prev).is_none() && prev >= self.log.commit() {",
         )],
     ),
-    one(
+    mutant(
         "old_append_shortens_log",
         "an append that came late cuts off what came after it",
         500,
         &[(
             LOG,
-            "            self.admit(entry);\n        }\n        matched\n",
-            "            self.admit(entry);\n        }\n        if matched >= self.commit.max(self.base) && matched < self.last() {\n            self.truncate_from(matched + 1);\n        }\n        matched\n",
+            "            self.push_entry(entry);\n        }\n        matched\n",
+            "            self.push_entry(entry);\n        }\n        if matched >= self.commit.max(self.base) && matched < self.last() {\n            self.truncate_from(matched + 1);\n        }\n        matched\n",
         )],
     ),
-    one(
+    mutant(
         "replaces_committed",
         "a peer with any log may lead, and its followers give up what is committed",
         1_000,
@@ -195,7 +195,7 @@ pub const MUTANTS: &[Mutant] = &[
             ),
         ],
     ),
-    one(
+    mutant(
         "stale_term_accepted",
         "messages of earlier terms are heeded",
         200,
@@ -205,7 +205,7 @@ pub const MUTANTS: &[Mutant] = &[
             "Ordering::Less => self.on_message(envelope),",
         )],
     ),
-    one(
+    mutant(
         "later_term_ignored",
         "a later term is not taken over",
         200,
@@ -215,7 +215,7 @@ pub const MUTANTS: &[Mutant] = &[
             "                if changes_term && envelope.term == 0 {",
         )],
     ),
-    one(
+    mutant(
         "applies_out_of_order",
         "entries are handed out backwards",
         50,
@@ -225,7 +225,7 @@ pub const MUTANTS: &[Mutant] = &[
             "into.extend(self.entries.range(from..to).rev().cloned());",
         )],
     ),
-    one(
+    mutant(
         "skips_an_entry",
         "the first of three or more is not handed out",
         200,
@@ -235,7 +235,7 @@ pub const MUTANTS: &[Mutant] = &[
             "into.extend(self.entries.range(from + usize::from(to - from > 2)..to).cloned());",
         )],
     ),
-    one(
+    mutant(
         "acknowledges_before_commit",
         "entries are handed out as soon as they are in the log",
         50,
@@ -247,26 +247,26 @@ pub const MUTANTS: &[Mutant] = &[
             ),
             (
                 LOG,
-                "        self.handed = self.commit;\n",
-                "        self.handed = self.last();\n",
+                "        self.applied = self.commit;\n",
+                "        self.applied = self.last();\n",
             ),
             // A checker must find the bug by its effect, not by an overflow in this sum.
             (
                 LOG,
-                "            self.committed_bytes -= cost(&entry);",
-                "            self.committed_bytes = self.committed_bytes.saturating_sub(cost(&entry));",
+                "            self.committed_bytes -= entry_bytes(&entry);",
+                "            self.committed_bytes = self.committed_bytes.saturating_sub(entry_bytes(&entry));",
             ),
         ],
     ),
-    one(
+    mutant(
         "leader_gives_up_its_end",
         "a leader drops what is last in its log when much is not committed",
         500,
         &[
             (
                 NODE,
-                "        self.log.hand_out(&mut self.out.ready.committed);\n",
-                "        self.log.hand_out(&mut self.out.ready.committed);\n        let kept = self.log.commit() + 8;\n        if matches!(self.role, RoleState::Leader(_)) && self.log.last() > kept {\n            self.log.truncate_from(kept);\n        }\n",
+                "        self.log.drain_committed(&mut self.out.ready.committed);\n",
+                "        self.log.drain_committed(&mut self.out.ready.committed);\n        let kept = self.log.commit() + 8;\n        if matches!(self.role, RoleState::Leader(_)) && self.log.last() > kept {\n            self.log.truncate_from(kept);\n        }\n",
             ),
             (
                 LOG,
@@ -275,7 +275,7 @@ pub const MUTANTS: &[Mutant] = &[
             ),
         ],
     ),
-    one(
+    mutant(
         "uncommitted_uncapped",
         "a leader takes proposals without end",
         1_000,
@@ -285,7 +285,7 @@ pub const MUTANTS: &[Mutant] = &[
             "if waiting > usize::MAX / 2 && bytes > self.config.uncommitted_bytes_max {",
         )],
     ),
-    one(
+    mutant(
         "window_without_end",
         "appends in flight are not counted",
         1_000,
@@ -302,17 +302,17 @@ pub const MUTANTS: &[Mutant] = &[
             ),
         ],
     ),
-    one(
+    mutant(
         "log_never_compacted",
         "what was applied stays in the log",
         200,
         &[(
             LOG,
-            "        while self.base < self.handed.min(floor)",
-            "        while self.base < self.handed.min(floor).min(1)",
+            "        while self.base < self.applied.min(floor)",
+            "        while self.base < self.applied.min(floor).min(1)",
         )],
     ),
-    one(
+    mutant(
         "laggard_holds_the_log",
         "a leader keeps everything for a member that lags",
         5_000,
@@ -322,7 +322,7 @@ pub const MUTANTS: &[Mutant] = &[
             "        self.log.compact(usize::MAX, bytes, applied.min(floor));",
         )],
     ),
-    one(
+    mutant(
         "lost_append_not_resent",
         "what a follower says it lacks is not sent again",
         500,
@@ -332,17 +332,17 @@ pub const MUTANTS: &[Mutant] = &[
             "            State::Replicate if prev > self.matched.max(u64::MAX / 2) => {",
         )],
     ),
-    one(
+    mutant(
         "messages_postpone_ticks",
         "a peer that hears messages never looks at its clock",
         1_000,
         &[(
             NODE,
-            "next.min(self.ticked + self.tick_interval())",
+            "next.min(self.last_tick_at + self.tick_interval())",
             "next.min(self.now + self.tick_interval())",
         )],
     ),
-    one(
+    mutant(
         "stale_read_index",
         "a leader answers reads without asking a quorum",
         5_000,
@@ -352,23 +352,23 @@ pub const MUTANTS: &[Mutant] = &[
             "if false {",
         )],
     ),
-    one(
+    mutant(
         "reads_before_own_term",
         "a new leader answers before it knows what is committed",
         5_000,
         &[(READ, " || commit < leadership.first\n", "\n")],
     ),
-    one(
+    mutant(
         "read_joins_round",
         "a read joins the round that began before it",
         1_000,
         &[(
             READ,
             "                return leadership.readers.own.push(tag);",
-            "                return match &mut leadership.asked {\n                    Some(round) => round.readers.own.push(tag),\n                    None => leadership.readers.own.push(tag),\n                };",
+            "                return match &mut leadership.current_round {\n                    Some(round) => round.readers.own.push(tag),\n                    None => leadership.readers.own.push(tag),\n                };",
         )],
     ),
-    one(
+    mutant(
         "late_read_answer",
         "an answer to an earlier batch answers a later one",
         5_000,
@@ -378,13 +378,13 @@ pub const MUTANTS: &[Mutant] = &[
             "        if batch > self.forwarding.batch {",
         )],
     ),
-    one(
+    mutant(
         "lost_read_not_asked_again",
         "a forwarded read whose answer was lost waits for ever",
         1_000,
-        &[(NODE, "        self.retry_forwarded();\n", "")],
+        &[(NODE, "        self.retry_forwarded_reads();\n", "")],
     ),
-    one(
+    mutant(
         "snapshot_replaces_newer_log",
         "an old snapshot is installed over a newer log",
         2_000,
@@ -401,7 +401,7 @@ pub const MUTANTS: &[Mutant] = &[
             ),
         ],
     ),
-    one(
+    mutant(
         "chunk_offset_unchecked",
         "pieces of a snapshot are put together as they come",
         500,
@@ -411,17 +411,17 @@ pub const MUTANTS: &[Mutant] = &[
             "                if (incoming.data.len() as u64) < chunk.total {",
         )],
     ),
-    one(
+    mutant(
         "lost_chunk_not_resent",
         "a lost piece of a snapshot is waited for, for ever",
         1_000,
         &[(
             SNAPSHOT,
-            "} else if now.saturating_sub(self.moved) >= config.election_timeout {",
-            "} else if now.saturating_sub(self.moved) >= config.election_timeout * 1_000 {",
+            "} else if now.saturating_sub(self.progressed_at) >= config.election_timeout {",
+            "} else if now.saturating_sub(self.progressed_at) >= config.election_timeout * 1_000 {",
         )],
     ),
-    one(
+    mutant(
         "snapshot_without_configuration",
         "a restored peer keeps the configuration it had",
         500,
@@ -431,27 +431,27 @@ pub const MUTANTS: &[Mutant] = &[
             "            self.base_configuration.clone(),",
         )],
     ),
-    one(
+    mutant(
         "two_changes_in_flight",
         "a change begins before the last one is committed",
         500,
         &[(
             MEMBERSHIP,
-            "if configuration.is_joint() || !settled || self.log.commit() < leadership.first {",
+            "if configuration.is_joint() || !is_settled || self.log.commit() < leadership.first {",
             "if configuration.is_joint() || self.log.commit() < leadership.first {",
         )],
     ),
-    one(
+    mutant(
         "change_before_own_term",
         "a change begins before an entry of the leader's term is committed",
         5_000,
         &[(
             MEMBERSHIP,
-            "if configuration.is_joint() || !settled || self.log.commit() < leadership.first {",
-            "if configuration.is_joint() || !settled {",
+            "if configuration.is_joint() || !is_settled || self.log.commit() < leadership.first {",
+            "if configuration.is_joint() || !is_settled {",
         )],
     ),
-    one(
+    mutant(
         "leaves_joint_early",
         "a joint configuration is left before it is committed",
         500,
@@ -461,7 +461,7 @@ pub const MUTANTS: &[Mutant] = &[
             "if commit < leadership.first {\n            return;\n        }\n        let configuration = self.log.configuration();\n        if configuration.is_joint() {",
         )],
     ),
-    one(
+    mutant(
         "no_joint_consensus",
         "voters change at once",
         1_000,
@@ -471,7 +471,7 @@ pub const MUTANTS: &[Mutant] = &[
             "        next.voters = voters;",
         )],
     ),
-    one(
+    mutant(
         "removed_leader_stays",
         "a leader that was voted out leads on",
         2_000,
@@ -481,7 +481,7 @@ pub const MUTANTS: &[Mutant] = &[
             "        if configuration.is_voter(id) || !configuration.is_joint() {\n            return;",
         )],
     ),
-    one(
+    mutant(
         "promotes_at_once",
         "a member is promoted before it has caught up",
         1_000,
@@ -491,17 +491,17 @@ pub const MUTANTS: &[Mutant] = &[
             "        (caught_up || may_vote) && self.is_healthy(peer)",
         )],
     ),
-    one(
+    mutant(
         "caught_up_at_once",
         "one quick round counts as caught up",
         2_000,
         &[(
             PROGRESS,
-            "now.saturating_sub(since) >= CAUGHT_UP_FOR",
+            "now.saturating_sub(since) >= CAUGHT_UP_DELAY",
             "now.saturating_sub(since) >= Duration::ZERO",
         )],
     ),
-    one(
+    mutant(
         "epoch_unchecked",
         "messages of another epoch are heeded",
         500,
@@ -511,7 +511,7 @@ pub const MUTANTS: &[Mutant] = &[
             "if envelope.cluster.id != self.out.cluster.id {",
         )],
     ),
-    one(
+    mutant(
         "cluster_unchecked",
         "messages of another cluster are heeded",
         500,
@@ -521,7 +521,7 @@ pub const MUTANTS: &[Mutant] = &[
             "if envelope.cluster.epoch != self.out.cluster.epoch {",
         )],
     ),
-    one(
+    mutant(
         "recipient_unchecked",
         "messages for another incarnation are heeded",
         500,
@@ -531,7 +531,7 @@ pub const MUTANTS: &[Mutant] = &[
             "if envelope.from == self.out.id {",
         )],
     ),
-    one(
+    mutant(
         "id_reused",
         "a crashed peer comes back empty under its id (its caller's rule: the simulator is patched)",
         500,
@@ -541,7 +541,7 @@ pub const MUTANTS: &[Mutant] = &[
             "        self.start(victim, Start::Join);\n",
         )],
     ),
-    one(
+    mutant(
         "transfer_to_laggard",
         "leadership is handed to a peer that lacks entries",
         500,
@@ -551,7 +551,7 @@ pub const MUTANTS: &[Mutant] = &[
             "target.is_some()",
         )],
     ),
-    one(
+    mutant(
         "transfer_never_given_up",
         "a transfer to a peer that is silent never ends",
         10_000,

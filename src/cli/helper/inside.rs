@@ -14,8 +14,8 @@ use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg}
 use rustix::process::{Gid, Pid, Signal, Uid, kill_process};
 use rustix::thread::{self, CapabilitySets, LinkNameSpaceType};
 
-use super::{FILES, Request, STARTED};
-use crate::env::node_network::RIGHTS;
+use super::{FILE_COUNT, Request, STARTED};
+use crate::env::node_network::NETWORK_CAPABILITIES;
 
 /// Arguments of `kagero helper`.
 #[derive(Args, Debug)]
@@ -69,8 +69,8 @@ fn run(socket: &str, user: u32, password: &str) -> anyhow::Result<()> {
     Ok(code.map_or(Ok(()), |code| writeln!(&stream, "{code}"))?)
 }
 
-fn receive_files(stream: &UnixStream) -> anyhow::Result<[OwnedFd; FILES]> {
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(FILES))];
+fn receive_files(stream: &UnixStream) -> anyhow::Result<[OwnedFd; FILE_COUNT]> {
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(FILE_COUNT))];
     let mut control = RecvAncillaryBuffer::new(&mut space);
     let mut byte = [0];
     let mut data = [IoSliceMut::new(&mut byte)];
@@ -82,7 +82,7 @@ fn receive_files(stream: &UnixStream) -> anyhow::Result<[OwnedFd; FILES]> {
     files.try_into().ok().context("no terminal came")
 }
 
-fn start(request: Request, user: Uid, files: [OwnedFd; FILES]) -> anyhow::Result<Child> {
+fn start(request: Request, user: Uid, files: [OwnedFd; FILE_COUNT]) -> anyhow::Result<Child> {
     let [input, output, errors, directory, mounts] = files;
     let entered = thread::move_into_link_name_space(mounts.as_fd(), Some(LinkNameSpaceType::Mount));
     entered.context("it cannot see this machine's files")?;
@@ -97,7 +97,7 @@ fn start(request: Request, user: Uid, files: [OwnedFd; FILES]) -> anyhow::Result
     started.with_context(|| format!("it cannot start {}", request.program.display()))
 }
 
-/// Changes the user, and passes [`RIGHTS`] on to the programs that this process starts.
+/// Changes the user, and passes [`NETWORK_CAPABILITIES`] on to the programs that this process starts.
 fn become_user(user: Uid, request: &Request) -> io::Result<()> {
     let groups: Vec<_> = request.groups.iter().copied().map(Gid::from_raw).collect();
     let group = Gid::from_raw(request.group);
@@ -105,14 +105,14 @@ fn become_user(user: Uid, request: &Request) -> io::Result<()> {
     thread::set_thread_groups(&groups)?;
     thread::set_thread_res_gid(group, group, group)?;
     thread::set_thread_res_uid(user, user, user)?;
-    let kept = CapabilitySets {
-        effective: RIGHTS,
-        permitted: RIGHTS,
-        inheritable: RIGHTS,
+    let capabilities = CapabilitySets {
+        effective: NETWORK_CAPABILITIES,
+        permitted: NETWORK_CAPABILITIES,
+        inheritable: NETWORK_CAPABILITIES,
     };
-    thread::set_capabilities(None, kept)?;
-    for right in RIGHTS {
-        thread::configure_capability_in_ambient_set(right, true)?;
+    thread::set_capabilities(None, capabilities)?;
+    for capability in NETWORK_CAPABILITIES {
+        thread::configure_capability_in_ambient_set(capability, true)?;
     }
     Ok(())
 }

@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 
 use super::{AGE, NAME, VERBS, status, text};
 use crate::resource::kinds::row::{Kind, Rules};
-use crate::resource::kinds::table::{NONE, age, name, or};
-use crate::resource::schema::json::{filled_text, is_filled, member, set_default};
+use crate::resource::kinds::table::{NONE, age, name, text_or};
+use crate::resource::schema::json::{non_empty_str, is_non_empty_list, member, set_default};
 use crate::resource::validate::ingress;
 
 /// The maximum number of hosts that the table lists. Further hosts are only counted.
@@ -36,14 +36,14 @@ pub(super) const INGRESS: Kind = Kind {
     ],
     cells: |object, now| {
         let spec = &object["spec"];
-        let ports = if is_filled(&spec["tls"]) {
+        let ports = if is_non_empty_list(&spec["tls"]) {
             "80, 443"
         } else {
             "80"
         };
         vec![
             name(object),
-            or(&spec["ingressClassName"], NONE),
+            text_or(&spec["ingressClassName"], NONE),
             json!(hosts(&spec["rules"])),
             json!(addresses(&object["status"]["loadBalancer"]["ingress"])),
             json!(ports),
@@ -98,23 +98,23 @@ pub(super) const INGRESS_CLASS: Kind = Kind {
 fn class_cells(object: &Value, now: Timestamp) -> Vec<Value> {
     let spec = &object["spec"];
     let parameters = &spec["parameters"];
-    let text = |field: &str| filled_text(&parameters[field]).unwrap_or_default();
-    let shown = match filled_text(&parameters["apiGroup"]) {
+    let text = |field: &str| non_empty_str(&parameters[field]).unwrap_or_default();
+    let reference = match non_empty_str(&parameters["apiGroup"]) {
         _ if parameters.is_null() => NONE.to_owned(),
         Some(group) => format!("{}.{group}/{}", text("kind"), text("name")),
         None => format!("{}/{}", text("kind"), text("name")),
     };
     vec![
         name(object),
-        or(&spec["controller"], ""),
-        json!(shown),
+        text_or(&spec["controller"], ""),
+        json!(reference),
         age(object, now),
     ]
 }
 
 fn hosts(rules: &Value) -> String {
     let rules = rules.as_array().map_or(&[][..], Vec::as_slice);
-    let mut hosts = rules.iter().filter_map(|rule| filled_text(&rule["host"]));
+    let mut hosts = rules.iter().filter_map(|rule| non_empty_str(&rule["host"]));
     let shown: Vec<&str> = hosts.by_ref().take(HOSTS_SHOWN_MAX).collect();
     match rules.len().saturating_sub(HOSTS_SHOWN_MAX) {
         _ if shown.is_empty() => "*".to_owned(),
@@ -125,13 +125,13 @@ fn hosts(rules: &Value) -> String {
     }
 }
 
-fn addresses(points: &Value) -> String {
-    let points = points.as_array().into_iter().flatten();
-    let address = |point: &Value| {
-        let address = filled_text(&point["ip"]).or(filled_text(&point["hostname"]));
+fn addresses(entries: &Value) -> String {
+    let entries = entries.as_array().into_iter().flatten();
+    let address = |entry: &Value| {
+        let address = non_empty_str(&entry["ip"]).or(non_empty_str(&entry["hostname"]));
         address.map(str::to_owned)
     };
-    let sorted: BTreeSet<String> = points.filter_map(address).collect();
+    let sorted: BTreeSet<String> = entries.filter_map(address).collect();
     sorted.into_iter().collect::<Vec<_>>().join(",")
 }
 
@@ -141,8 +141,8 @@ mod tests {
 
     #[test]
     fn an_ingress_shows_class_hosts_addresses_and_ports() {
-        let cells = |spec: Value, points: Value| {
-            let object = json!({"metadata": {"name": "x"}, "spec": spec, "status": {"loadBalancer": {"ingress": points}}});
+        let cells = |spec: Value, entries: Value| {
+            let object = json!({"metadata": {"name": "x"}, "spec": spec, "status": {"loadBalancer": {"ingress": entries}}});
             let cells = (INGRESS.cells)(&object, Timestamp::UNIX_EPOCH);
             Value::from(cells[1..5].to_vec())
         };

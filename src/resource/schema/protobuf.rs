@@ -13,7 +13,7 @@ use serde_json::{Map, Value};
 
 use super::document::{self, DocumentError};
 use super::{Field, Leaf, Presence, Shape, Type};
-use crate::resource::limits::{Bound, Exceeded, Meter, shown};
+use crate::resource::limits::{Bound, Exceeded, Meter, truncated};
 use wire::{Reader, Scalar};
 
 /// The start of every body.
@@ -68,7 +68,7 @@ impl DecodeError {
     }
 
     /// The same error, with this field added to the front of its path.
-    fn inside(mut self, name: &str) -> Self {
+    fn within_field(mut self, name: &str) -> Self {
         if let Self::TooMuch(Exceeded { field, .. }) = &mut self {
             let dot = if field.is_empty() { "" } else { "." };
             *field = format!("{name}{dot}{field}");
@@ -86,8 +86,8 @@ pub fn decode(body: &[u8]) -> Result<Value, DecodeError> {
     let (api_version, kind) = (envelope.api_version, envelope.kind);
     let Some(ty) = super::root(api_version, kind) else {
         return Err(DecodeError::UnknownKind {
-            api_version: shown(api_version),
-            kind: shown(kind),
+            api_version: truncated(api_version),
+            kind: truncated(kind),
         });
     };
     let mut object = Map::new();
@@ -116,8 +116,8 @@ impl<'a> Envelope<'a> {
             match tag {
                 1 => envelope.read_type(scalar.message()?)?,
                 2 => envelope.raw = Some(scalar.message()?),
-                3 => plain(scalar.message()?.text()?, "")?,
-                4 => plain(scalar.message()?.text()?, CONTENT_TYPE)?,
+                3 => check_content_header(scalar.message()?.text()?, "")?,
+                4 => check_content_header(scalar.message()?.text()?, CONTENT_TYPE)?,
                 _ => {}
             }
         }
@@ -137,11 +137,11 @@ impl<'a> Envelope<'a> {
 }
 
 /// The content encoding or type must be absent or have its usual value.
-fn plain(actual: &str, usual: &str) -> Result<(), DecodeError> {
+fn check_content_header(actual: &str, usual: &str) -> Result<(), DecodeError> {
     if actual.is_empty() || actual == usual {
         return Ok(());
     }
-    Err(DecodeError::Unsupported(shown(actual)))
+    Err(DecodeError::Unsupported(truncated(actual)))
 }
 
 /// Reads a message's fields into an object. Inside an embedded message of the type, `outer_tag` is not 0; see [`Field::outer_tag`].
@@ -154,15 +154,15 @@ fn read_message(
     while let Some((tag, scalar)) = reader.next_field()? {
         let field = |field: &&Field| field.outer_tag == outer_tag && u32::from(field.tag) == tag;
         if let Some(field) = ty.fields().iter().find(field) {
-            read_field(scalar, field, object).map_err(|error| error.inside(field.name))?;
+            read_field(scalar, field, object).map_err(|error| error.within_field(field.name))?;
             continue;
         }
         let embedded = (u32::from(outer_tag) << 8) + tag;
-        let inside = |field: &Field| {
+        let is_embedded = |field: &Field| {
             let outer = u32::from(field.outer_tag);
             tag != 0 && (outer == embedded || outer >> 8 == embedded)
         };
-        if ty.fields().iter().any(inside) {
+        if ty.fields().iter().any(is_embedded) {
             read_message(scalar.message()?, ty, embedded as u16, object)?;
         }
     }
@@ -177,7 +177,7 @@ fn read_field(
     let name = field.name;
     match field.shape {
         Shape::One(leaf) => {
-            match read_leaf(scalar, leaf)?.filter(|value| keeps(field, leaf, value)) {
+            match read_leaf(scalar, leaf)?.filter(|value| should_keep(field, leaf, value)) {
                 Some(value) => object.insert(name.to_owned(), value),
                 None => object.remove(name),
             }
@@ -230,10 +230,10 @@ fn read_entry(mut reader: Reader<'_>, shape: Shape) -> Result<(String, Value), D
         }
     }
     if value.is_none() {
-        let counted = reader.meter().value(0);
+        let counted = reader.meter().count_value(0);
         counted.map_err(DecodeError::too_much)?;
     }
-    Ok((key.to_owned(), value.unwrap_or_else(|| zero(shape))))
+    Ok((key.to_owned(), value.unwrap_or_else(|| zero_value(shape))))
 }
 
 /// A message that contains only a list. Protobuf has no maps of lists, so their values are wrapped like this.
@@ -248,7 +248,7 @@ fn read_items(mut reader: Reader<'_>, leaf: Leaf) -> Result<Value, DecodeError> 
 }
 
 /// The value for a map entry that has none.
-fn zero(shape: Shape) -> Value {
+fn zero_value(shape: Shape) -> Value {
     match shape {
         Shape::One(Leaf::String | Leaf::Bytes) => Value::String(String::new()),
         Shape::One(Leaf::Quantity) => Value::String("0".to_owned()),
@@ -350,7 +350,7 @@ fn read_json(mut reader: Reader<'_>) -> Result<Value, DecodeError> {
 }
 
 /// Whether a value is kept. Zeros are kept only in required fields and pointers.
-fn keeps(field: &Field, leaf: Leaf, value: &Value) -> bool {
+fn should_keep(field: &Field, leaf: Leaf, value: &Value) -> bool {
     if field.presence != Presence::Optional {
         return true;
     }

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::fields::each;
-use super::{Causes, address, complain};
+use super::{Causes, address, check_name};
 use crate::resource::request::names;
 
 /// The maximum number of name servers. The C library ignores further ones.
@@ -18,13 +18,13 @@ pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
         address::ip(&json!(text), &format!("{path}.ip"), causes);
         for (path, name) in each(alias, &path, "hostnames") {
             let name = name.as_str().unwrap_or_default();
-            complain(causes, path, name, names::dns_subdomain);
+            check_name(causes, path, name, names::dns_subdomain);
         }
     }
-    config(spec, path, causes);
+    check_dns_config(spec, path, causes);
 }
 
-fn config(spec: &Value, path: &str, causes: &mut Causes) {
+fn check_dns_config(spec: &Value, path: &str, causes: &mut Causes) {
     let (config, path) = (&spec["dnsConfig"], format!("{path}.dnsConfig"));
     if spec["dnsPolicy"] == "None" {
         if config.is_null() {
@@ -45,7 +45,7 @@ fn config(spec: &Value, path: &str, causes: &mut Causes) {
     for (path, server) in servers {
         address::ip(server, &path, causes);
     }
-    searches(config, &path, causes);
+    check_searches(config, &path, causes);
     for (path, option) in each(config, &path, "options") {
         if option["name"].as_str().unwrap_or_default().is_empty() {
             causes.required(path, "must not be empty");
@@ -53,7 +53,7 @@ fn config(spec: &Value, path: &str, causes: &mut Causes) {
     }
 }
 
-fn searches(config: &Value, path: &str, causes: &mut Causes) {
+fn check_searches(config: &Value, path: &str, causes: &mut Causes) {
     let searches = each(config, path, "searches");
     let texts = searches.iter().filter_map(|(_, text)| text.as_str());
     let bytes: usize = texts.map(|text| text.len() + 1).sum();
@@ -76,7 +76,7 @@ fn searches(config: &Value, path: &str, causes: &mut Causes) {
             .strip_suffix('.')
             .filter(|rest| !rest.is_empty())
             .unwrap_or(text);
-        complain(causes, path, text, names::dns_subdomain);
+        check_name(causes, path, text, names::dns_subdomain);
     }
 }
 

@@ -3,9 +3,9 @@
 use serde_json::Value;
 
 use super::Hook;
-use crate::resource::outside::{Answer, decoded};
+use crate::resource::outside::{Answer, decode_base64};
 use crate::resource::request::Status;
-use crate::resource::schema::json::filled_text;
+use crate::resource::schema::json::non_empty_str;
 
 /// What a webhook has decided.
 #[derive(Debug, PartialEq)]
@@ -22,9 +22,9 @@ pub(crate) enum Verdict {
 impl Verdict {
     /// Parses the answer to the request with this UID. If it is invalid, the webhook's failure policy decides.
     pub(crate) fn read(hook: &Hook, uid: &str, answer: &Answer) -> Self {
-        let read = answer.as_ref().map_err(Clone::clone);
-        let read = read.and_then(|review| Self::of(hook, uid, review));
-        match read {
+        let parsed = answer.as_ref().map_err(Clone::clone);
+        let parsed = parsed.and_then(|review| Self::parse_review(hook, uid, review));
+        match parsed {
             Ok(verdict) => verdict,
             Err(why) => Self::failed(hook, &why),
         }
@@ -44,7 +44,7 @@ impl Verdict {
         )))
     }
 
-    fn of(hook: &Hook, uid: &str, review: &Value) -> Result<Self, String> {
+    fn parse_review(hook: &Hook, uid: &str, review: &Value) -> Result<Self, String> {
         let response = &review["response"];
         if !response.is_object() {
             return Err("webhook response was absent".to_owned());
@@ -66,13 +66,13 @@ impl Verdict {
         if !allowed {
             return Ok(Self::Denied(denial(&hook.name, &response["status"])));
         }
-        let patch = match filled_text(&response["patch"]) {
+        let patch = match non_empty_str(&response["patch"]) {
             None => None,
             Some(_) if response["patchType"] != "JSONPatch" => {
                 return Err("response.patchType must be JSONPatch".to_owned());
             }
             Some(_) => {
-                let patch = serde_json::from_slice(&decoded(&response["patch"]));
+                let patch = serde_json::from_slice(&decode_base64(&response["patch"]));
                 Some(
                     patch
                         .map_err(|error| format!("response.patch is not a JSON patch: {error}"))?,
@@ -92,8 +92,8 @@ fn denial(name: &str, result: &Value) -> Status {
         .as_u64()
         .and_then(|code| code.try_into().ok());
     let code = code.filter(|code| (400..600).contains(code)).unwrap_or(400);
-    let reason = filled_text(&result["reason"]);
-    let why = filled_text(&result["message"]).or(reason);
+    let reason = non_empty_str(&result["reason"]);
+    let why = non_empty_str(&result["message"]).or(reason);
     let denied = format!("admission webhook {name:?} denied the request");
     let message = match why {
         Some(why) => format!("{denied}: {why}"),
@@ -143,7 +143,7 @@ mod tests {
             patch: None,
             warnings: Vec::new(),
         };
-        for lie in [
+        for response in [
             json!(null),
             json!({"allowed": true}),
             json!({"uid": "other", "allowed": true}),
@@ -151,9 +151,9 @@ mod tests {
             json!({"uid": "u", "allowed": true, "patch": "eA==", "patchType": "JSONPatch"}),
             json!({"uid": "u", "allowed": true, "patch": "W10="}),
         ] {
-            assert_eq!(read("Ignore", &lie), allowed, "{lie}");
-            let Verdict::Denied(status) = read("Fail", &lie) else {
-                panic!("{lie}")
+            assert_eq!(read("Ignore", &response), allowed, "{response}");
+            let Verdict::Denied(status) = read("Fail", &response) else {
+                panic!("{response}")
             };
             assert_eq!(status.code, 500);
             assert!(status.message.contains("failed calling webhook \"h\""));

@@ -8,14 +8,14 @@ use serde::de::DeserializeOwned;
 use tracing::error;
 
 use crate::actors::protocol::node_messages::{WireAssignment, WireMap};
-use crate::agent::{Data, Uid, Wanted};
+use crate::agent::{Data, Uid, DesiredPod};
 use crate::resource::cache::reads::Read;
 
 /// A decoded assignment.
 #[derive(Default)]
 pub(super) struct Decoded {
     pub(super) maps: Vec<(Read, Option<Arc<Data>>)>,
-    pub(super) pods: Vec<Wanted>,
+    pub(super) pods: Vec<DesiredPod>,
     /// UIDs of the pods that cannot be decoded.
     pub(super) unreadable: Vec<Uid>,
 }
@@ -31,7 +31,7 @@ impl Decoded {
 }
 
 /// How many bytes must be decoded.
-pub(super) fn bytes(maps: &[WireMap], pods: &[WireAssignment]) -> usize {
+pub(super) fn total_bytes(maps: &[WireMap], pods: &[WireAssignment]) -> usize {
     let maps = maps.iter().filter_map(|map| map.object.as_ref());
     let pods = pods.iter().map(|assignment| &assignment.pod);
     maps.chain(pods).map(Bytes::len).sum()
@@ -41,7 +41,7 @@ pub(super) fn bytes(maps: &[WireMap], pods: &[WireAssignment]) -> usize {
 pub(super) fn decode_all(maps: Vec<WireMap>, pods: Vec<WireAssignment>) -> Decoded {
     let mut decoded = Decoded::default();
     for WireMap { read, object } in maps {
-        let data = object.map(|json| data(&read, &json)).transpose();
+        let data = object.map(|json| decode_data(&read, &json)).transpose();
         let data = data.unwrap_or_else(|error| {
             error!(object = ?read, %error, "cannot decode a ConfigMap or Secret; pods do not see it");
             None
@@ -50,7 +50,7 @@ pub(super) fn decode_all(maps: Vec<WireMap>, pods: Vec<WireAssignment>) -> Decod
     }
     for assignment in pods {
         match serde_json::from_slice(&assignment.pod) {
-            Ok(pod) => decoded.pods.push(Wanted::new(pod, assignment.fresh)),
+            Ok(pod) => decoded.pods.push(DesiredPod::new(pod, assignment.fresh)),
             // The node stays Ready, and its other pods start. Otherwise all its pods would be evicted, and the
             // unreadable one would do the same to the next node.
             Err(error) => {
@@ -62,7 +62,7 @@ pub(super) fn decode_all(maps: Vec<WireMap>, pods: Vec<WireAssignment>) -> Decod
     decoded
 }
 
-fn data(read: &Read, json: &Bytes) -> Result<Data, serde_json::Error> {
+fn decode_data(read: &Read, json: &Bytes) -> Result<Data, serde_json::Error> {
     fn decode<T: DeserializeOwned + Into<Data>>(json: &Bytes) -> Result<Data, serde_json::Error> {
         serde_json::from_slice::<T>(json).map(Into::into)
     }
