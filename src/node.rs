@@ -170,7 +170,9 @@ impl Node {
         self.session.do_send(Announced(Some(deadline)));
         self.leave.do_send(Leave(Leaving::Announced));
         let drained = async {
-            while matches!(self.session.send(IsDrained).await, Ok(false)) || (self.has_unsaved_volumes)() {
+            while matches!(self.session.send(IsDrained).await, Ok(false))
+                || (self.has_unsaved_volumes)()
+            {
                 sleep(POLL_INTERVAL).await;
             }
         };
@@ -186,16 +188,21 @@ impl Node {
     /// the only voter.
     pub async fn transfer_leadership(&mut self, time_limit: Duration) -> bool {
         let is_leader = |cluster_view: &Option<ClusterView>| {
-            let soft_state = cluster_view.as_ref().map(|cluster_view| &cluster_view.soft_state);
+            let soft_state = cluster_view
+                .as_ref()
+                .map(|cluster_view| &cluster_view.soft_state);
             soft_state.is_some_and(|soft_state| soft_state.role == Role::Leader)
         };
-        let voter_count = |cluster_view: &ClusterView| cluster_view.soft_state.configuration.voters.len();
+        let voter_count =
+            |cluster_view: &ClusterView| cluster_view.soft_state.configuration.voters.len();
         let is_only_voter = self.cluster_view.borrow().as_ref().map(voter_count) == Some(1);
         if is_only_voter || !is_leader(&self.cluster_view.borrow()) {
             return !is_leader(&self.cluster_view.borrow());
         }
         self.leave.do_send(Leave(Leaving::Now));
-        let stepped_down = self.cluster_view.wait_for(|cluster_view| !is_leader(cluster_view));
+        let stepped_down = self
+            .cluster_view
+            .wait_for(|cluster_view| !is_leader(cluster_view));
         timeout(time_limit, stepped_down).await.is_ok()
     }
 
@@ -268,7 +275,8 @@ pub async fn start(env: Env, options: Options) -> Result<Node, StartError> {
     let peer_router = actors.peer_router(&env, id, contact, images);
     tokio::task::spawn_local(server::serve(peer_listener, peer_router));
     keepers::start_folders(&env, &options.name, &actors.store_service);
-    let has_unsaved_volumes = keepers::unsaved_volumes_check(&env, &options.name, actors.cluster_view.clone());
+    let has_unsaved_volumes =
+        keepers::unsaved_volumes_check(&env, &options.name, actors.cluster_view.clone());
     keepers::start_pod_network(&actors, &env, &options.name, id);
     let (audit, login) = (options.audit.clone(), options.login.clone());
     actors.serve_ingresses(&env, options, id, &registry)?;

@@ -188,7 +188,10 @@ fn some_objects_take_much_more_decoded_than_stored() {
         mib(stored),
         mib(decoded)
     );
-    assert!(decoded > 8 * stored, "decoding must take over 8 times the stored size");
+    assert!(
+        decoded > 8 * stored,
+        "decoding must take over 8 times the stored size"
+    );
     drop(cache);
 }
 
@@ -218,8 +221,14 @@ fn check_leader_memory(label: &str, count: u64, object: fn(u64) -> Operation) {
         mib(total - stored - decoded),
         total as f64 / counted as f64
     );
-    assert!(stored < counted + counted / 4, "{label}: the store uses more memory than it counts");
-    assert!(total < 8 * counted, "{label}: the leader needs more than the default quota allows for");
+    assert!(
+        stored < counted + counted / 4,
+        "{label}: the store uses more memory than it counts"
+    );
+    assert!(
+        total < 8 * counted,
+        "{label}: the leader needs more than the default quota allows for"
+    );
     drop((cache, snapshot));
 }
 

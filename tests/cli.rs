@@ -331,7 +331,10 @@ fn images_are_imported_listed_and_removed() {
     let (code, _, err) = image(&["rm", "app:1"]);
     assert!(code == 1 && err.contains("in use by web"), "{err}");
     store.release("web").unwrap();
-    assert_eq!(image(&["rm", "app:1"]), success("removed app:1\n".to_owned()));
+    assert_eq!(
+        image(&["rm", "app:1"]),
+        success("removed app:1\n".to_owned())
+    );
     assert_eq!(listed(), json!([]));
     assert_eq!(images.join("layers").read_dir().unwrap().count(), 0);
 }

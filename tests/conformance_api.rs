@@ -77,10 +77,17 @@ async fn assert_lifecycle(uri: &str, object: Value) {
     for name in ["a", "b"] {
         patch(&api, &format!("{uri}/{name}"), MERGE, &release).await;
     }
-    assert_eq!(send(&api, TestRequest::delete().uri(&object_uri)).await.code, 200);
+    assert_eq!(
+        send(&api, TestRequest::delete().uri(&object_uri))
+            .await
+            .code,
+        200
+    );
     assert_eq!(get(&api, &object_uri).await.code, 404);
     assert_eq!(
-        send(&api, TestRequest::delete().uri(&selector_uri)).await.code,
+        send(&api, TestRequest::delete().uri(&selector_uri))
+            .await
+            .code,
         200
     );
     assert!(names(&get(&api, uri).await.json()).is_empty());
@@ -317,7 +324,10 @@ async fn discovery_preferred_version() {
         let discovery = format!("/apis/{}", group["name"].as_str().unwrap());
         let discovery = get(&api, &discovery).await.json();
         let versions = discovery["versions"].as_array().unwrap();
-        assert!(versions.contains(&discovery["preferredVersion"]), "{discovery}");
+        assert!(
+            versions.contains(&discovery["preferredVersion"]),
+            "{discovery}"
+        );
     }
 }
 

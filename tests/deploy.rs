@@ -35,13 +35,12 @@ fn assert_fields_known<T: DeserializeOwned + serde::Serialize>(document: &Value)
 /// The path of the first field in `given` that is missing in `kept`.
 fn first_missing_field(given: &Value, kept: &Value, path: &str) -> Option<String> {
     match given {
-        Value::Object(fields) => fields
-            .iter()
-            .find_map(|(name, value)| first_missing_field(value, &kept[name], &format!("{path}.{name}"))),
-        Value::Array(items) => items
-            .iter()
-            .enumerate()
-            .find_map(|(index, item)| first_missing_field(item, &kept[index], &format!("{path}[{index}]"))),
+        Value::Object(fields) => fields.iter().find_map(|(name, value)| {
+            first_missing_field(value, &kept[name], &format!("{path}.{name}"))
+        }),
+        Value::Array(items) => items.iter().enumerate().find_map(|(index, item)| {
+            first_missing_field(item, &kept[index], &format!("{path}[{index}]"))
+        }),
         one => (one != kept).then(|| path.to_owned()),
     }
 }

@@ -16,7 +16,9 @@ use kagero::agent::{Volume, VolumeContent};
 use kagero::env::docker::{DockerOptions, DockerRuntime, Program};
 use kagero::env::runtime::{ContainerRuntime, LogQuery};
 
-use pods::{BUSYBOX, TIMEOUT, container, docker, wait_for_exit, import_image, log, mount, pod, sandbox};
+use pods::{
+    BUSYBOX, TIMEOUT, container, docker, import_image, log, mount, pod, sandbox, wait_for_exit,
+};
 
 /// Removes a test's containers from the engine, also after a failure.
 struct CleanUp(String);
@@ -35,7 +37,11 @@ async fn runtime(scope: &str, dir: &Path) -> (DockerRuntime, CleanUp) {
     runtime_with_program(scope, dir, Program::static_file(BUSYBOX)).await
 }
 
-async fn runtime_with_program(scope: &str, dir: &Path, program: Program) -> (DockerRuntime, CleanUp) {
+async fn runtime_with_program(
+    scope: &str,
+    dir: &Path,
+    program: Program,
+) -> (DockerRuntime, CleanUp) {
     let options = DockerOptions {
         scope: scope.to_owned(),
         run_dir: dir.join("run"),
@@ -206,7 +212,8 @@ async fn a_build_replaces_the_image_of_the_previous_build() {
 async fn an_image_of_this_process_runs_with_its_libraries() {
     let dir = tempfile::tempdir().unwrap();
     let program = Program::current().unwrap();
-    let (image_builder, _clean_up) = runtime_with_program("test-dynamic", dir.path(), program.clone()).await;
+    let (image_builder, _clean_up) =
+        runtime_with_program("test-dynamic", dir.path(), program.clone()).await;
     let entrypoint = [program.path_inside(), "--list".to_owned()];
     let image = image_builder
         .ensure_self_image("kagero.test/dynamic", &entrypoint)

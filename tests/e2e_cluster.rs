@@ -17,8 +17,8 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use dev::{
-    Dev, NodeLine, STEP_TIMEOUT, block_on, busybox_image, client, is_running, items, signal, status_of, until,
-    web_manifest,
+    Dev, NodeLine, STEP_TIMEOUT, block_on, busybox_image, client, is_running, items, signal,
+    status_of, until, web_manifest,
 };
 
 /// The pods of a lost node must run elsewhere within this time: 15 s of silence, then a start.
@@ -237,12 +237,19 @@ fn a_killed_agent_comes_back_and_adopts_its_pods() {
     let dev = cluster_with_web(3);
     let pods = running_pods(&dev, 3).unwrap();
     let (reported, live_pids) = (container_statuses(&pods), processes(&pods));
-    assert!(live_pids.values().all(|pids| pids.len() == 1), "{live_pids:?}");
+    assert!(
+        live_pids.values().all(|pids| pids.len() == 1),
+        "{live_pids:?}"
+    );
     for should_kill_leader in [false, true] {
         let nodes = dev.nodes();
         let leader = status_of(&nodes[0]).unwrap().leader;
-        let victim = nodes.iter().find(|node| (node.name == leader) == should_kill_leader);
-        let other = nodes.iter().find(|node| (node.name == leader) != should_kill_leader);
+        let victim = nodes
+            .iter()
+            .find(|node| (node.name == leader) == should_kill_leader);
+        let other = nodes
+            .iter()
+            .find(|node| (node.name == leader) != should_kill_leader);
         let (victim, other) = (victim.unwrap(), other.unwrap());
         let victim = Victim::of(victim);
         victim.kill();
@@ -250,7 +257,8 @@ fn a_killed_agent_comes_back_and_adopts_its_pods() {
             victim.votes_again(other)
         });
         let restarted = dev.node(&victim.name);
-        let ready = || block_on(client(&restarted.api).text("/readyz")).map_err(|error| error.to_string());
+        let ready =
+            || block_on(client(&restarted.api).text("/readyz")).map_err(|error| error.to_string());
         until("the node is ready again", STEP_TIMEOUT, ready);
         // A node adopts its running pods before it starts a new one, so a running new pod proves that the adoption is
         // over.
@@ -264,7 +272,11 @@ fn a_killed_agent_comes_back_and_adopts_its_pods() {
         dev.kubectl_ok(&["wait", "pod/next", "--for=condition=Ready", "--timeout=30s"]);
         dev.kubectl_ok(&["delete", "pod", "next"]);
         let pods = running_pods(&dev, 3).unwrap();
-        assert_eq!(container_statuses(&pods), reported, "same containers, no restart");
+        assert_eq!(
+            container_statuses(&pods),
+            reported,
+            "same containers, no restart"
+        );
         assert_eq!(processes(&pods), live_pids, "same processes");
     }
     dev.stop();
@@ -430,7 +442,9 @@ fn no_acknowledged_write_is_lost_when_the_leader_is_killed() {
     });
     let killed_at = killed_at.unwrap();
     let rejoin_time = until("the killed node votes again", REJOIN_TIMEOUT, || {
-        victim.votes_again(survivors[0]).map(|()| killed_at.elapsed())
+        victim
+            .votes_again(survivors[0])
+            .map(|()| killed_at.elapsed())
     });
     let stored = block_on(client(&survivors[1].api).get(Writer::PATH)).unwrap();
     let stored: BTreeSet<_> = items(&stored)
@@ -471,7 +485,8 @@ fn a_node_that_stays_silent_loses_its_pods_to_others() {
     let elsewhere = until("its pods run elsewhere", REPLACEMENT_TIMEOUT, || {
         let list = block_on(client(&witness.api).get("/api/v1/namespaces/default/pods"))
             .map_err(|error| error.to_string())?;
-        let runs_elsewhere = |pod: &&Value| is_running(pod) && pod["spec"]["nodeName"] != *follower.name;
+        let runs_elsewhere =
+            |pod: &&Value| is_running(pod) && pod["spec"]["nodeName"] != *follower.name;
         let count = items(&list).iter().filter(runs_elsewhere).count();
         if count == 3 {
             Ok(list)
@@ -481,7 +496,9 @@ fn a_node_that_stays_silent_loses_its_pods_to_others() {
     });
     assert!(items(&elsewhere).len() >= 3);
     signal(follower.pid, Signal::CONT);
-    until("the node's old pods are gone", STEP_TIMEOUT, || running_pods(&dev, 3));
+    until("the node's old pods are gone", STEP_TIMEOUT, || {
+        running_pods(&dev, 3)
+    });
     dev.stop();
 }
 

@@ -302,7 +302,11 @@ fn an_unavailable_image_ends_the_demo_early() {
     ] {
         assert!(progress.contains(part), "{part} is missing in:\n{progress}");
     }
-    assert!(started_at.elapsed() < GIVE_UP_TIMEOUT, "{:?}", started_at.elapsed());
+    assert!(
+        started_at.elapsed() < GIVE_UP_TIMEOUT,
+        "{:?}",
+        started_at.elapsed()
+    );
     fixture.assert_empty();
 }
 
@@ -337,7 +341,11 @@ fn the_next_start_removes_what_a_killed_demo_left() {
     let mut killed = fixture.demo_with_containers("6", 4);
     killed.kill().unwrap();
     killed.wait().unwrap();
-    assert_ne!(fixture.container_count(), 0, "a killed demo leaves its containers");
+    assert_ne!(
+        fixture.container_count(),
+        0,
+        "a killed demo leaves its containers"
+    );
     let next = fixture
         .demo(&["--pods", "1", "--runtime", "process", "--deadline", "20"])
         .output()
@@ -357,7 +365,10 @@ fn a_demo_that_times_out_fails_and_leaves_nothing() {
         .unwrap();
     let progress = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.code(), Some(1), "{progress}");
-    assert!(output.stdout.is_empty(), "a failed demo must print no report");
+    assert!(
+        output.stdout.is_empty(),
+        "a failed demo must print no report"
+    );
     assert!(progress.contains("error: "), "{progress}");
     fixture.assert_empty();
 }

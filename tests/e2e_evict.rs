@@ -41,7 +41,9 @@ fn start_four_nodes() -> (Machines, String) {
             .ok_or_else(|| format!("{:?}", status.members))
     });
     machines.kubectl_ok("n1", &["apply", "-f", "deploy/manifests/web.yaml"]);
-    until("pods run", STEP_TIMEOUT, || check_pods_ready(&machines, "n1", ""));
+    until("pods run", STEP_TIMEOUT, || {
+        check_pods_ready(&machines, "n1", "")
+    });
     (machines, leader)
 }
 
@@ -50,7 +52,12 @@ fn check_pods_ready(machines: &Machines, api_node: &str, excluded: &str) -> Resu
     let pods = machines.list(api_node, &["pods"]);
     let elsewhere = |pod: &&Value| is_running(pod) && pod["spec"]["nodeName"] != excluded;
     let count = pods.iter().filter(elsewhere).count();
-    let missing = || format!("{count} of {} run elsewhere than on {excluded:?}", pods.len());
+    let missing = || {
+        format!(
+            "{count} of {} run elsewhere than on {excluded:?}",
+            pods.len()
+        )
+    };
     (count == 3).then_some(()).ok_or_else(missing)
 }
 
@@ -90,7 +97,10 @@ async fn wait_for_leader(apis: &[String]) -> Timestamp {
 
 /// The API addresses of all nodes except this one.
 fn other_apis(machines: &Machines, excluded: &str) -> Vec<String> {
-    let others = machines.all.iter().filter(|machine| machine.name != excluded);
+    let others = machines
+        .all
+        .iter()
+        .filter(|machine| machine.name != excluded);
     others.map(|machine| machine.api.clone()).collect()
 }
 
@@ -137,12 +147,19 @@ fn a_leader_with_notice_is_replaced_before_its_machine_goes() {
             .ok_or_else(|| format!("{:?}", status.members))
     });
     println!("three others vote {:?} after it", started_at.elapsed());
-    assert!(started_at.elapsed() < NOTICE_PERIOD, "the eviction outlasted the notice");
+    assert!(
+        started_at.elapsed() < NOTICE_PERIOD,
+        "the eviction outlasted the notice"
+    );
     let node = machines.kubectl_ok(&api_node, &["get", "node", &victim]);
     assert!(node.contains("SchedulingDisabled"), "{node}");
 
     machines.kill(&victim, &machines.list(&api_node, &["pods"]));
-    assert_eq!(pre_vote_count(&survivors), pre_votes_before, "no node may start an election");
+    assert_eq!(
+        pre_vote_count(&survivors),
+        pre_votes_before,
+        "no node may start an election"
+    );
     check_pods_ready(&machines, &api_node, &victim).unwrap();
     machines.kubectl_ok(&api_node, &["delete", "deployment", "web"]);
     until("no pod is left", STEP_TIMEOUT, || {
@@ -174,7 +191,11 @@ fn a_leader_transfers_its_leadership_on_sigterm() {
         took < HAND_OVER_MAX,
         "the leadership transfer took {took:?}"
     );
-    assert_eq!(pre_vote_count(&survivors), pre_votes_before, "no node may start an election");
+    assert_eq!(
+        pre_vote_count(&survivors),
+        pre_votes_before,
+        "no node may start an election"
+    );
     let api_node = other_node(&machines, &leader);
     machines.kubectl_ok(api_node, &["delete", "deployment", "web"]);
 }
@@ -223,7 +244,8 @@ fn a_volume_follows_its_pod_from_a_machine_with_notice() {
     let database_node = |api_node: &str, lines: &str, excluded: &str| {
         let pods = machines.list(api_node, &["pods"]);
         let pod = pods.iter().find(|pod| is_running(pod)).ok_or_else(|| {
-            let events = machines.kubectl_ok(api_node, &["get", "events", "--sort-by=.lastTimestamp"]);
+            let events =
+                machines.kubectl_ok(api_node, &["get", "events", "--sort-by=.lastTimestamp"]);
             format!("no pod runs\n{events}")
         })?;
         let node = pod["spec"]["nodeName"].as_str().unwrap().to_owned();
@@ -234,15 +256,19 @@ fn a_volume_follows_its_pod_from_a_machine_with_notice() {
             .then_some(node)
             .ok_or_else(|| format!("{found:?} lines"))
     };
-    let victim = until("the database runs", STEP_TIMEOUT, || database_node("n1", "1", ""));
+    let victim = until("the database runs", STEP_TIMEOUT, || {
+        database_node("n1", "1", "")
+    });
     let api_node = other_node(&machines, &victim).to_owned();
     let api = machines.get(&api_node).api.clone();
     let started_at = Instant::now();
     let (code, _, errors) = machines.kagero(&["evict", &victim, "--in", "30s", "--api", &api]);
     assert_eq!(code, 0, "{errors}");
-    until("the database runs elsewhere, with its data", STEP_TIMEOUT, || {
-        database_node(&api_node, "2", &victim)
-    });
+    until(
+        "the database runs elsewhere, with its data",
+        STEP_TIMEOUT,
+        || database_node(&api_node, "2", &victim),
+    );
     println!(
         "it runs elsewhere {:?} after the announcement",
         started_at.elapsed()

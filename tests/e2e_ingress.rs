@@ -139,7 +139,10 @@ fn a_host_gets_a_certificate_that_clients_trust_and_a_new_one_in_time() {
     assert!(tokens.contains(" 0 "), "challenges are left: {tokens}");
 
     let renew_annotation = "kagero.dev/renew-certificate-at=2020-01-01T00:00:00Z";
-    machines.kubectl_ok("n1", &["annotate", "secret", "web", "--overwrite", renew_annotation]);
+    machines.kubectl_ok(
+        "n1",
+        &["annotate", "secret", "web", "--overwrite", renew_annotation],
+    );
     until("both nodes have a new certificate", ISSUE_TIMEOUT, || {
         let pages = cluster.fetch_from_all_nodes().unwrap();
         let is_new = pages.iter().all(|page| !first.contains(page));
@@ -149,5 +152,8 @@ fn a_host_gets_a_certificate_that_clients_trust_and_a_new_one_in_time() {
     let events = machines.kubectl_ok("n1", &["get", "events"]);
     assert!(events.contains("CertificateIssued"), "{events}");
     assert!(events.contains("The next attempt is in 2 min"), "{events}");
-    assert!(!events.contains("is in 4 min"), "retried too early: {events}");
+    assert!(
+        !events.contains("is in 4 min"),
+        "retried too early: {events}"
+    );
 }

@@ -187,10 +187,14 @@ fn service(name: &str, spec: Value) -> Value {
 /// is outside of the cluster.
 fn responding_pods(lab: &Lab, from: &str, address: &str) -> BTreeSet<String> {
     let script = format!("curl -sS -m 5 --fail-early 'http://{address}/[1-20]'");
-    let printed = until(&format!("{address} answers {from}"), STEP_TIMEOUT, || match from {
-        ROUTER => lab.try_on(ROUTER, &script),
-        pod => lab.run_in(pod, &script),
-    });
+    let printed = until(
+        &format!("{address} answers {from}"),
+        STEP_TIMEOUT,
+        || match from {
+            ROUTER => lab.try_on(ROUTER, &script),
+            pod => lab.run_in(pod, &script),
+        },
+    );
     printed.lines().map(str::to_owned).collect()
 }
 
@@ -421,7 +425,10 @@ fn a_service_follows_its_pods(lab: &Lab) {
     let by_udp = lab.run_in("pod-1", &ask_by_udp("web")).unwrap();
     assert!(all_pod_names().contains(by_udp.trim()), "{by_udp}");
     lab.kubectl(1, "delete pod pod-1 pod-2 --now").unwrap();
-    assert_eq!(responding_pods(lab, "pod-3", "web"), ["pod-3".to_owned()].into());
+    assert_eq!(
+        responding_pods(lab, "pod-3", "web"),
+        ["pod-3".to_owned()].into()
+    );
     lab.kubectl(1, "label pod pod-3 app=other --overwrite")
         .unwrap();
     until("nobody answers", STEP_TIMEOUT, || {

@@ -14,7 +14,9 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use dev::{FORMATION_TIMEOUT, KAGERO, STEP_TIMEOUT, block_on, client, is_running, status_of, until};
+use dev::{
+    FORMATION_TIMEOUT, KAGERO, STEP_TIMEOUT, block_on, client, is_running, status_of, until,
+};
 use machines::{Machines, Proxy, free_addresses, pids_of, processes};
 
 /// The pods of a lost node must run elsewhere within this time: 15 s of silence, then a start.
@@ -64,7 +66,8 @@ fn run_pod_on(machines: &Machines, api_node: &str, name: &str, node: &str) -> Va
         let pod = machines.kubectl_ok(api_node, &["get", "pod", name, "-o", "json"]);
         let pod: Value = serde_json::from_str(&pod).unwrap();
         let is_up = is_running(&pod) && pids_of(&pod).len() == 1;
-        is_up.then(|| pod.clone())
+        is_up
+            .then(|| pod.clone())
             .ok_or_else(|| pod["status"].to_string())
     })
 }
@@ -170,13 +173,17 @@ fn recovers_with_an_open_watch(api: &str) {
         let before = list["metadata"]["resourceVersion"].as_str().unwrap();
         let path = format!("{CONFIG_MAPS}?watch=true&resourceVersion={before}");
         let mut watch = client.watch(&path).await.unwrap();
-        let (code, output_text) = run_on_terminal(&format!("recover --api {api} --dead n2,n3"), "y\n");
+        let (code, output_text) =
+            run_on_terminal(&format!("recover --api {api} --dead n2,n3"), "y\n");
         assert_eq!(code, 0, "{output_text}");
         assert!(
             output_text.contains("recovered: epoch 1 began with the log of n1; n1 leads"),
             "{output_text}"
         );
-        assert!(output_text.contains("may be lost: every write"), "{output_text}");
+        assert!(
+            output_text.contains("may be lost: every write"),
+            "{output_text}"
+        );
         assert_eq!(
             watch.next(STEP_TIMEOUT).await.unwrap(),
             None,
@@ -202,7 +209,10 @@ fn serves_again(machines: &Machines, api: &str) {
         &["create", "configmap", "after", "--from-literal=k=v"],
     );
     let (code, output_text, _) = machines.kagero(&["status", "--server", &format!("http://{api}")]);
-    assert!(code == 0 && output_text.contains("epoch 1"), "{output_text}");
+    assert!(
+        code == 0 && output_text.contains("epoch 1"),
+        "{output_text}"
+    );
     assert!(
         output_text.contains("from epoch 0 with the log of n1; may be lost: every write"),
         "{output_text}"

@@ -26,7 +26,8 @@ impl Node {
     fn start(files: &Path, name: &str, flags: &str) -> Self {
         let [peer, api, port] = block_on(async {
             let listen = async || Tcp.listen("127.0.0.1:0").await.unwrap();
-            [listen().await, listen().await, listen().await].map(|listener| listener.local_addr().unwrap().port())
+            [listen().await, listen().await, listen().await]
+                .map(|listener| listener.local_addr().unwrap().port())
         });
         let (peer, api) = (format!("127.0.0.1:{peer}"), format!("127.0.0.1:{api}"));
         let command_line = format!(
@@ -177,8 +178,9 @@ fn only_root_pushes_and_only_complete_images_get_a_name() {
         r#"{{"schemaVersion": 2, "layers": [], "config": {{"digest": "{blob}", "size": 2}}}}"#
     );
     let image_digest = Digest::of(image.as_bytes());
-    let index =
-        format!(r#"{{"schemaVersion": 2, "manifests": [{{"digest": "{image_digest}", "size": 1}}]}}"#);
+    let index = format!(
+        r#"{{"schemaVersion": 2, "manifests": [{{"digest": "{image_digest}", "size": 1}}]}}"#
+    );
     assert_eq!(put(image_digest.as_str(), &image), "");
     assert_contains(
         &put("1", &index),

@@ -100,7 +100,8 @@ impl Cluster {
             let pods = self.machines.list("n2", &["pods"]);
             let count = pods.iter().filter(|pod| is_running(pod)).count();
             let all_run = count == PODS && pods.len() == PODS;
-            all_run.then(|| pods.clone())
+            all_run
+                .then(|| pods.clone())
                 .ok_or_else(|| format!("{count} of {PODS} run, {} in all", pods.len()))
         })
     }
@@ -110,9 +111,11 @@ impl Cluster {
         let line = self.machines.get("n1").line();
         let wanted = status_of(&line).unwrap().revision;
         until("a snapshot is current", SNAPSHOT_TIMEOUT, || {
-            let (path, header) = newest_snapshot(&self.archive.path().join("snapshots")).ok_or("none")?;
+            let (path, header) =
+                newest_snapshot(&self.archive.path().join("snapshots")).ok_or("none")?;
             let is_current = header.revision >= wanted;
-            is_current.then_some(path)
+            is_current
+                .then_some(path)
                 .ok_or_else(|| format!("{header:?}, wanted {wanted}"))
         })
     }
@@ -141,7 +144,9 @@ fn newest_snapshot(folder: &Path) -> Option<(PathBuf, Header)> {
             }
         }
     }
-    snapshots.into_iter().max_by_key(|(_, header)| header.name())
+    snapshots
+        .into_iter()
+        .max_by_key(|(_, header)| header.name())
 }
 
 fn create_config_map(cluster: &Cluster, name: &str) {
@@ -171,12 +176,19 @@ fn await_manifests_applied(cluster: &Cluster) {
 /// Kills and restarts every process; the pods must be the same ones. Returns their current state.
 fn comes_back_with_its_pods(cluster: &mut Cluster, pods: &[Value]) -> Vec<Value> {
     let pids_before = processes(pods);
-    assert!(pids_before.values().all(|pids| pids.len() == 1), "{pids_before:?}");
+    assert!(
+        pids_before.values().all(|pids| pids.len() == 1),
+        "{pids_before:?}"
+    );
     cluster.kill_all(&[]);
     cluster.start_all();
     cluster.await_voters();
     let after = cluster.await_running_pods();
-    assert_eq!(processes(pods), pids_before, "the containers were left alone");
+    assert_eq!(
+        processes(pods),
+        pids_before,
+        "the containers were left alone"
+    );
     for pod in pods {
         let uid = |pod: &Value| pod["metadata"]["uid"].clone();
         let same = after.iter().find(|other| uid(other) == uid(pod));
@@ -186,7 +198,9 @@ fn comes_back_with_its_pods(cluster: &mut Cluster, pods: &[Value]) -> Vec<Value>
             pod["status"]["containerStatuses"]
         );
     }
-    cluster.machines.kubectl_ok("n3", &["get", "configmap", "before"]);
+    cluster
+        .machines
+        .kubectl_ok("n3", &["get", "configmap", "before"]);
     after
 }
 
@@ -202,7 +216,10 @@ fn reports_the_restore(cluster: &Cluster) {
         " s old: file:///",
         "may be lost: every write",
     ] {
-        assert!(status_text.contains(part), "{part} is missing in:\n{status_text}");
+        assert!(
+            status_text.contains(part),
+            "{part} is missing in:\n{status_text}"
+        );
     }
     await_manifests_applied(cluster);
     cluster.wait_for_snapshot();
@@ -210,7 +227,8 @@ fn reports_the_restore(cluster: &Cluster) {
         let api = cluster.machines.get(name).api.clone();
         block_on(client(&api).text("/metrics")).unwrap()
     });
-    let has_snapshot = |text: &String| !text.contains("\nkagero_snapshot_fresh_timestamp_seconds 0\n");
+    let has_snapshot =
+        |text: &String| !text.contains("\nkagero_snapshot_fresh_timestamp_seconds 0\n");
     assert_eq!(
         metrics.iter().filter(|text| has_snapshot(text)).count(),
         1,
@@ -226,7 +244,8 @@ fn skips_a_damaged_snapshot(cluster: &mut Cluster, pods: &[Value]) {
     let newer = cluster.wait_for_snapshot();
     assert_ne!(older, newer);
     cluster.kill_all(pods);
-    let newer = newest_snapshot(&cluster.archive.path().join("snapshots")).map_or(newer, |(path, _)| path);
+    let newer =
+        newest_snapshot(&cluster.archive.path().join("snapshots")).map_or(newer, |(path, _)| path);
     let mut bytes = fs::read(&newer).unwrap();
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
@@ -237,10 +256,15 @@ fn skips_a_damaged_snapshot(cluster: &mut Cluster, pods: &[Value]) {
     let status_text = cluster.status();
     let name = newer.file_name().unwrap().to_str().unwrap();
     for part in ["epoch 2 ", "not usable: snapshots/", name] {
-        assert!(status_text.contains(part), "{part} is missing in:\n{status_text}");
+        assert!(
+            status_text.contains(part),
+            "{part} is missing in:\n{status_text}"
+        );
     }
     for name in ["before", "again"] {
-        cluster.machines.kubectl_ok("n3", &["get", "configmap", name]);
+        cluster
+            .machines
+            .kubectl_ok("n3", &["get", "configmap", name]);
     }
 }
 
@@ -309,19 +333,23 @@ fn one_secret_makes_a_cluster_whose_kubeconfigs_outlive_all_machines() {
     for round in 0..2 {
         vms.start_all(&secret);
         until("the operator sees three nodes", FORMATION_TIMEOUT, || {
-            let nodes = vms.run_as_operator(&kubeconfig, "kubectl", &["get", "nodes", "-o", "name"]);
+            let nodes =
+                vms.run_as_operator(&kubeconfig, "kubectl", &["get", "nodes", "-o", "name"]);
             let (nodes, errors) = (
                 nodes.stdout,
                 String::from_utf8_lossy(&nodes.stderr).into_owned(),
             );
             let has_all_nodes = String::from_utf8_lossy(&nodes).lines().count() == vms::MACHINES;
-            has_all_nodes.then_some(()).ok_or_else(|| errors + &vms.log(1))
+            has_all_nodes
+                .then_some(())
+                .ok_or_else(|| errors + &vms.log(1))
         });
         let status = vms.run_as_operator(&kubeconfig, KAGERO, &["status"]);
         assert!(status.status.success(), "{status:?}");
         // A client that has only the address learns nothing.
         let plain = format!("http://{server}/api/v1/secrets");
-        let plain = vms.run_as_operator(&kubeconfig, "curl", &["--silent", "--noproxy", "*", &plain]);
+        let plain =
+            vms.run_as_operator(&kubeconfig, "curl", &["--silent", "--noproxy", "*", &plain]);
         let plain = String::from_utf8_lossy(&plain.stdout).into_owned();
         assert!(plain.contains("speaks https"), "{plain}");
         // A client with credentials of another cluster gets no data either.
@@ -355,7 +383,8 @@ fn one_machine_comes_back_empty(vms: &mut Vms, kubeconfig: &Path, secret: &Path)
     vms.replace_last(secret);
     let server = format!("--server=https://{}:6443", vms::address(vms::MACHINES));
     until("the empty machine has the state", FORMATION_TIMEOUT, || {
-        let read = vms.run_as_operator(kubeconfig, "kubectl", &["get", "namespace/before", &server]);
+        let read =
+            vms.run_as_operator(kubeconfig, "kubectl", &["get", "namespace/before", &server]);
         let exists = read.status.success();
         exists.then_some(()).ok_or_else(|| format!("{read:?}"))
     });
@@ -379,10 +408,16 @@ fn the_secret_is_replaced(
         let nodes = vms.run_as_operator(kubeconfig, "kubectl", &["get", "nodes"]);
         nodes.status.success()
     };
-    assert!(nodes(old_kubeconfig) && nodes(kubeconfig), "both secrets must work");
+    assert!(
+        nodes(old_kubeconfig) && nodes(kubeconfig),
+        "both secrets must work"
+    );
     let finished = vms.run_as_operator(kubeconfig, KAGERO, &[&rotate[..], &["--finish"]].concat());
     assert!(finished.status.success(), "{finished:?}");
-    assert!(nodes(kubeconfig) && !nodes(old_kubeconfig), "only the new secret may work");
+    assert!(
+        nodes(kubeconfig) && !nodes(old_kubeconfig),
+        "only the new secret may work"
+    );
     assert_eq!(fs::read_to_string(secret).unwrap().lines().count(), 1);
 }
 
@@ -408,12 +443,15 @@ fn a_worker_joins_and_is_revoked(vms: &mut Vms, kubeconfig: &Path, secret: &Path
         stdout.ok_or_else(|| text(&output.stderr))
     };
     let pod = pod.to_str().unwrap();
-    until("the pod is created", FORMATION_TIMEOUT, || kubectl(&["apply", "-f", pod]));
+    until("the pod is created", FORMATION_TIMEOUT, || {
+        kubectl(&["apply", "-f", pod])
+    });
     until("the pod runs on the worker", FORMATION_TIMEOUT, || {
         let columns = "jsonpath={.spec.nodeName} {.status.phase}";
         let printed = kubectl(&["get", "pod", "web", "-o", columns])?;
         let is_on_worker = printed == "n4 Running";
-        is_on_worker.then_some(())
+        is_on_worker
+            .then_some(())
             .ok_or_else(|| printed + &vms.log(vms::WORKER))
     });
     let revoke = ["revoke", "node/n4", "--api", &server, "--secret", secret];
@@ -423,7 +461,8 @@ fn a_worker_joins_and_is_revoked(vms: &mut Vms, kubeconfig: &Path, secret: &Path
         let nodes = kubectl(&["get", "nodes", "-o", "name"])?;
         let is_logged = vms.log(vms::WORKER).contains("was revoked");
         let is_cut_off = is_logged && nodes.lines().count() == vms::MACHINES;
-        is_cut_off.then_some(())
+        is_cut_off
+            .then_some(())
             .ok_or_else(|| nodes + &vms.log(vms::WORKER))
     });
 }

@@ -159,7 +159,10 @@ fn ports_of_a_pod_are_forwarded() {
             ])
             .output()
             .unwrap();
-        assert!(output.status.success() && !output.stdout.is_empty(), "{output:?}");
+        assert!(
+            output.status.success() && !output.stdout.is_empty(),
+            "{output:?}"
+        );
     }
     forward.kill().unwrap();
     forward.wait().unwrap();
@@ -212,7 +215,9 @@ fn an_operator_survives_the_loss_of_the_leader() {
     until("another leader takes writes", STEP_TIMEOUT, || {
         kubectl(&["patch", "site", "shop", "--type=merge", "-p", patch])
     });
-    until("three servers are ready", REPLACEMENT_TIMEOUT, || check_ready(3));
+    until("three servers are ready", REPLACEMENT_TIMEOUT, || {
+        check_ready(3)
+    });
     dev.kubectl_ok(&["delete", "site", "shop"]);
     until("the Deployment is deleted too", STEP_TIMEOUT, || {
         let remaining = dev.kubectl_ok(&["get", "deployments", "-o", "name"]);

@@ -297,7 +297,8 @@ impl Prometheus {
     /// Number of series that an expression gives, without those whose value is NaN; an error if Prometheus refuses it.
     fn count_series(&self, expression: &str) -> Result<usize, String> {
         let path = format!("/api/v1/query?query={}", percent_encoded(expression));
-        let answer = block_on(client(&self.address).get(&path)).map_err(|error| error.to_string())?;
+        let answer =
+            block_on(client(&self.address).get(&path)).map_err(|error| error.to_string())?;
         let series = answer["data"]["result"].as_array().ok_or("no vector")?;
         Ok(series
             .iter()

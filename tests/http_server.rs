@@ -321,7 +321,10 @@ async fn requests_pipelined_after_a_watch_are_not_read() {
     };
     let stuck = tokio::time::timeout(Duration::from_millis(500), send_all).await;
     assert!(stuck.is_err(), "the server read all pipelined requests");
-    assert!(sent_bytes <= PIPE_BYTES + 17 * 1024, "{sent_bytes} bytes were read");
+    assert!(
+        sent_bytes <= PIPE_BYTES + 17 * 1024,
+        "{sent_bytes} bytes were read"
+    );
     assert_alive(&server).await;
 }
 

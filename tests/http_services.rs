@@ -22,7 +22,10 @@ async fn every_verb_works(api: &impl Api, group: &str, plural: &str, object: Val
     let discovery = get(api, group).await.json();
     let resources = discovery["resources"].as_array().unwrap();
     let resource = resources.iter().find(|one| one["name"] == plural).unwrap();
-    assert!(resource["verbs"].as_array().unwrap().len() >= 8, "{resource}");
+    assert!(
+        resource["verbs"].as_array().unwrap().len() >= 8,
+        "{resource}"
+    );
     let namespace = if resource["namespaced"] == true {
         "/namespaces/default"
     } else {
@@ -40,7 +43,11 @@ async fn every_verb_works(api: &impl Api, group: &str, plural: &str, object: Val
     assert_eq!(patched.code, 200, "{}", patched.text());
     let change_event = watch.next().await.unwrap();
     assert_eq!(change_event["type"], "MODIFIED");
-    assert_eq!(change_event["object"], patched.json(), "the watch shows the patch");
+    assert_eq!(
+        change_event["object"],
+        patched.json(),
+        "the watch shows the patch"
+    );
     let mut object = patched.json();
     object["metadata"]["annotations"] = json!({"updated": "true"});
     let updated = send(api, TestRequest::put().uri(&object_uri).set_json(&object)).await;
@@ -51,10 +58,16 @@ async fn every_verb_works(api: &impl Api, group: &str, plural: &str, object: Val
     assert_eq!(watch.event().await, event("MODIFIED", &name));
     assert_eq!(names(&get(api, &uri).await.json()), [name.as_str()]);
     let selected = format!("{uri}?labelSelector=one%3Dof-these");
-    assert_eq!(send(api, TestRequest::delete().uri(&selected)).await.code, 200);
+    assert_eq!(
+        send(api, TestRequest::delete().uri(&selected)).await.code,
+        200
+    );
     assert_eq!(watch.event().await, event("DELETED", &name));
     post(api, &uri, &without_server_metadata(&object)).await;
-    assert_eq!(send(api, TestRequest::delete().uri(&object_uri)).await.code, 200);
+    assert_eq!(
+        send(api, TestRequest::delete().uri(&object_uri)).await.code,
+        200
+    );
     get(api, &object_uri).await.fails(404, "NotFound");
 }
 
@@ -112,14 +125,20 @@ async fn service_status() {
     let status = json!({"status": {"conditions": [condition("Patched")]}});
     let patched = patch(&api, &uri, MERGE, &status).await.json();
     let change_event = watch.next().await.unwrap();
-    assert_eq!(change_event["object"]["status"]["conditions"][0]["type"], "Patched");
+    assert_eq!(
+        change_event["object"]["status"]["conditions"][0]["type"],
+        "Patched"
+    );
     let mut object = patched;
     object["status"]["conditions"] = json!([condition("Updated")]);
     object["spec"]["ports"][0]["port"] = json!(81);
     let updated = send(&api, TestRequest::put().uri(&uri).set_json(&object)).await;
     assert_eq!(updated.code, 200, "{}", updated.text());
     let change_event = watch.next().await.unwrap();
-    assert_eq!(change_event["object"]["status"]["conditions"][0]["type"], "Updated");
+    assert_eq!(
+        change_event["object"]["status"]["conditions"][0]["type"],
+        "Updated"
+    );
     assert_eq!(
         change_event["object"]["spec"]["ports"][0]["port"], 80,
         "the status subresource must not change the spec"
@@ -211,7 +230,10 @@ async fn service_delete_many() {
         assert_eq!(created.code, 201, "{}", created.text());
     }
     let selected = format!("{SERVICES}?labelSelector=group%3Dx");
-    assert_eq!(send(&api, TestRequest::delete().uri(&selected)).await.code, 200);
+    assert_eq!(
+        send(&api, TestRequest::delete().uri(&selected)).await.code,
+        200
+    );
     let all = get(&api, "/api/v1/services").await.json();
     assert_eq!(names(&all), ["c"]);
     let addresses = get(&api, "/apis/networking.k8s.io/v1/ipaddresses").await;

@@ -259,7 +259,10 @@ async fn a_rollout_is_awaited_paused_and_resumed() {
         let mut rollout = kubectl.start("rollout status deploy/web");
         rollout.await_line("Waiting for deployment").await;
         kubectl
-            .set_status("deploy web", &rolled_out_status(&web["metadata"]["generation"], 5))
+            .set_status(
+                "deploy web",
+                &rolled_out_status(&web["metadata"]["generation"], 5),
+            )
             .await;
         rollout.await_line("successfully rolled out").await;
         rollout.await_success().await;

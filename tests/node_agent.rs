@@ -166,7 +166,9 @@ async fn a_pod_runs_serves_logs_and_is_deleted() {
     node.assign(1, true, std::slice::from_ref(&pod))
         .await
         .unwrap();
-    let status = node.await_report(|_, status| status["phase"] == "Running").await;
+    let status = node
+        .await_report(|_, status| status["phase"] == "Running")
+        .await;
     assert_eq!(status["podIP"], "127.0.0.1");
     let id = status["containerStatuses"][0]["containerID"]
         .as_str()
@@ -237,7 +239,9 @@ async fn a_new_agent_adopts_and_obeys_only_the_newest_leader() {
         .assign(1, true, std::slice::from_ref(&pod))
         .await
         .unwrap();
-    let before = first.await_report(|_, status| status["phase"] == "Running").await;
+    let before = first
+        .await_report(|_, status| status["phase"] == "Running")
+        .await;
 
     let mut second = start(dir.path());
     second

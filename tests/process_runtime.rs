@@ -18,7 +18,7 @@ use kagero::env::runtime::{ContainerRuntime, LogQuery, StartError};
 use rustix::process::{Pid, Signal, kill_process};
 
 use common::Home;
-use pods::{TIMEOUT, await_text, container, wait_for_exit, log, mount, pod, sandbox};
+use pods::{TIMEOUT, await_text, container, log, mount, pod, sandbox, wait_for_exit};
 
 fn runtime(dir: &Path) -> ProcessRuntime {
     ProcessRuntime::with_program(

@@ -25,7 +25,7 @@ use kagero::env::runtime::{ContainerRuntime, LogError, LogQuery, SandboxError, S
 use tokio::time::Instant;
 
 use node::{Kind, Node};
-use pods::{TIMEOUT, await_text, wait_for_exit, find_container, log, log_bytes, mount, pod};
+use pods::{TIMEOUT, await_text, find_container, log, log_bytes, mount, pod, wait_for_exit};
 
 /// Generates a test for each check and each runtime, e.g. `a_container_ends_with_its_exit_code::docker`.
 macro_rules! with_each_runtime {

@@ -37,7 +37,10 @@ fn a_burst_gives_its_memory_back() {
     churn.run_cycles(WARM_UP_CYCLES);
     let after = resident_bytes();
     println!("a burst of {BURST} objects: {before} → {peak} → {after} bytes resident");
-    assert!(peak > before + BURST * BURST_BYTES as u64 / 2, "the burst used too little memory");
+    assert!(
+        peak > before + BURST * BURST_BYTES as u64 / 2,
+        "the burst used too little memory"
+    );
     assert!(
         after < before + (peak - before) / 2,
         "{peak} → {after} bytes"

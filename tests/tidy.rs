@@ -145,8 +145,8 @@ fn imports_follow_the_rooms(source: &Source) -> Violations {
     let mut violations = Violations::new();
     for offset in source.words(ROOT).filter(|offset| !source.in_test(*offset)) {
         for name in imported_names(&source.code, offset + ROOT.len()) {
-            let is_too_high =
-                rank(name).is_some_and(|other| other > own_rank || (other == own_rank && name != importer));
+            let is_too_high = rank(name)
+                .is_some_and(|other| other > own_rank || (other == own_rank && name != importer));
             if is_too_high || FORBIDDEN_IMPORTS.contains(&(importer, name)) {
                 let rule = format!(
                     "`{importer}` may not import `{name}`: see the order of rooms in src/lib.rs"
@@ -173,7 +173,8 @@ fn actors_import_in_order(source: &Source) -> Violations {
         let names = imported_names(&source.code, offset + ACTORS_PATH.len());
         names.into_iter().map(move |name| (offset, name))
     });
-    let later = names.filter(|(_, name)| ACTORS.iter().skip(own_rank + 1).any(|other| other == name));
+    let later =
+        names.filter(|(_, name)| ACTORS.iter().skip(own_rank + 1).any(|other| other == name));
     let rule = |name| {
         format!(
             "`{}` may not import `{name}`: see ACTORS in tests/tidy.rs",

@@ -44,7 +44,10 @@ async fn reconcile(site: Arc<Site>, client: Arc<Client>) -> Result<Action, Error
     let deployments: Api<Deployment> = Api::namespaced(client.as_ref().clone(), &namespace);
     let apply = PatchParams::apply(OPERATOR).force();
     let deployment_status = deployments.patch(&name, &apply, &desired).await?.status;
-    let ready = deployment_status.unwrap_or_default().ready_replicas.unwrap_or(0);
+    let ready = deployment_status
+        .unwrap_or_default()
+        .ready_replicas
+        .unwrap_or(0);
     let sites: Api<Site> = Api::namespaced(client.as_ref().clone(), &namespace);
     let (merge, status) = (PatchParams::default(), json!({"status": {"ready": ready}}));
     let status = Patch::Merge(status);

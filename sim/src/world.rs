@@ -199,12 +199,17 @@ impl World {
         let processes = self.inner.processes.borrow();
         processes
             .iter()
-            .filter_map(|(name, process)| Some((name.clone(), process.cluster_view.borrow().clone()?)))
+            .filter_map(|(name, process)| {
+                Some((name.clone(), process.cluster_view.borrow().clone()?))
+            })
             .collect()
     }
 
     /// Calls `visit` with each running node's published state, without copying it.
-    pub(crate) fn for_each_cluster_view(&self, mut visit: impl FnMut(&str, &ClusterView, &Process)) {
+    pub(crate) fn for_each_cluster_view(
+        &self,
+        mut visit: impl FnMut(&str, &ClusterView, &Process),
+    ) {
         for (name, process) in self.inner.processes.borrow().iter() {
             if let Some(state) = process.cluster_view.borrow().as_ref() {
                 visit(name, state, process);
@@ -367,7 +372,10 @@ impl World {
 
     fn with_seen(&self, f: impl FnOnce(&mut Meter, &[Seen<'_>])) {
         let processes = self.inner.processes.borrow();
-        let state: Vec<_> = processes.values().map(|process| process.cluster_view.borrow()).collect();
+        let state: Vec<_> = processes
+            .values()
+            .map(|process| process.cluster_view.borrow())
+            .collect();
         let state = state.iter().filter_map(|state| state.as_ref());
         let seen: Vec<Seen<'_>> = state
             .map(|state| (&state.soft_state, state.view.revision()))
@@ -403,7 +411,10 @@ impl World {
     /// Records that nothing prevents the cluster from serving any more, e.g. that the snapshot store has failed for the
     /// last time.
     pub fn note_can_serve(&self) {
-        self.inner.quiet_period.borrow_mut().mark_able_to_serve(self.elapsed());
+        self.inner
+            .quiet_period
+            .borrow_mut()
+            .mark_able_to_serve(self.elapsed());
     }
 
     /// Reports the acknowledged writes that are missing at the end.
@@ -522,7 +533,10 @@ impl World {
     /// Allows containers on this machine to end because of its faults, until some time after the last of them is over.
     pub fn allow_container_ends(&self, machine: &str) {
         let now = turmoil::sim_elapsed().unwrap_or_else(|| self.elapsed());
-        self.inner.quiet_period.borrow_mut().allow_stops(now, machine);
+        self.inner
+            .quiet_period
+            .borrow_mut()
+            .allow_stops(now, machine);
     }
 
     /// Allows containers to end on any machine from now on, because a client changes the workload.
@@ -533,7 +547,8 @@ impl World {
     /// Whether a container on this machine may end; `started` is when it was started.
     pub(crate) fn may_stop(&self, machine: &str, started: Duration) -> bool {
         let (now, quiet_period) = (self.elapsed(), self.quiet_period());
-        let is_allowed = quiet_period.may_stop(now, machine) || quiet_period.may_be_surplus(now, started);
+        let is_allowed =
+            quiet_period.may_stop(now, machine) || quiet_period.may_be_surplus(now, started);
         self.inner.is_workload_changing.get() || is_allowed
     }
 

@@ -24,7 +24,9 @@ use super::replica::{News, Replica};
 use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
 use crate::env::signer::Signer;
-use crate::resource::account_token::{ACCOUNT_NAME, Claims, SECONDS_MAX, TOKEN_SECRET, TokenParams};
+use crate::resource::account_token::{
+    ACCOUNT_NAME, Claims, SECONDS_MAX, TOKEN_SECRET, TokenParams,
+};
 use crate::resource::cache::split_key;
 use crate::resource::{ObjectKey, PatchType, Request, ResourceName, Verb, Writer};
 use crate::store::{Record, View};
@@ -75,7 +77,9 @@ impl AccountSecrets {
                 (leads && !token_secrets.is_empty()).then(|| known.view.clone())
             });
             let Some(view) = view else { continue };
-            let writes = token_secrets.iter().filter_map(|key| self.token_write(&view, key));
+            let writes = token_secrets
+                .iter()
+                .filter_map(|key| self.token_write(&view, key));
             let writes: Vec<_> = writes.take(BATCH_SIZE_MAX).collect();
             if !writes.is_empty() {
                 // A rejected write is retried at the next check.

@@ -172,7 +172,9 @@ impl Archive {
     async fn create_claim(&self, new_claim: &Claim) -> Result<Claim, ArchiveError> {
         let name = claim::name(new_claim.epoch);
         let created = self.objects.create(&name, vec![new_claim.encode()]);
-        let created = self.with_timeout(SMALL_OBJECT_TIMEOUT_MS, "write", &name, created).await;
+        let created = self
+            .with_timeout(SMALL_OBJECT_TIMEOUT_MS, "write", &name, created)
+            .await;
         match (self.read_claim(&name).await, created) {
             (Ok(Some(found)), _) => Ok(found),
             // The store answered that it created the object.
@@ -186,7 +188,8 @@ impl Archive {
     pub async fn make_void(&self, claim: &Claim) -> Result<(), ArchiveError> {
         let name = claim::void_name(claim.epoch);
         let created = self.objects.create(&name, vec![claim.encode()]);
-        self.with_timeout(SMALL_OBJECT_TIMEOUT_MS, "write", &name, created).await?;
+        self.with_timeout(SMALL_OBJECT_TIMEOUT_MS, "write", &name, created)
+            .await?;
         Ok(())
     }
 
@@ -211,7 +214,9 @@ impl Archive {
         };
         let path = name.path();
         let read = self.objects.read(&path, SMALL_OBJECT_BYTES_MAX);
-        let bytes = self.with_timeout(SMALL_OBJECT_TIMEOUT_MS, "read", &path, read).await?;
+        let bytes = self
+            .with_timeout(SMALL_OBJECT_TIMEOUT_MS, "read", &path, read)
+            .await?;
         // The leader may have just replaced it with the next one. The caller tries again.
         let bytes = bytes.ok_or_else(|| self.damaged(&path, "it was just listed, and is gone"))?;
         let node_list = NodeList::decode(&bytes);
@@ -225,7 +230,8 @@ impl Archive {
         let name = node_list.name();
         let path = name.path();
         let created = self.objects.create(&path, vec![node_list.encode()]);
-        self.with_timeout(SMALL_OBJECT_TIMEOUT_MS, "write", &path, created).await?;
+        self.with_timeout(SMALL_OBJECT_TIMEOUT_MS, "write", &path, created)
+            .await?;
         let all = self
             .node_lists(&node_list::folder(node_list.cluster))
             .await?;
@@ -247,7 +253,10 @@ impl Archive {
         for name in names.into_iter().rev() {
             let path = name.path();
             let read = self.objects.read(&path, SNAPSHOT_BYTES_MAX);
-            let read = match self.with_timeout(SNAPSHOT_TIMEOUT_MS, "read", &path, read).await {
+            let read = match self
+                .with_timeout(SNAPSHOT_TIMEOUT_MS, "read", &path, read)
+                .await
+            {
                 // The snapshot was written without the cluster's secret, or the secret has been replaced since.
                 Err(ArchiveError::Objects(error)) if error.operation == OPEN => {
                     tracing::error!(%error, "a snapshot cannot be used");
@@ -296,7 +305,8 @@ impl Archive {
             }));
         }
         let created = self.objects.create(&path, object);
-        self.with_timeout(SNAPSHOT_TIMEOUT_MS, "write", &path, created).await?;
+        self.with_timeout(SNAPSHOT_TIMEOUT_MS, "write", &path, created)
+            .await?;
         Ok(())
     }
 
@@ -314,7 +324,8 @@ impl Archive {
 
     async fn delete(&self, path: &str) -> Result<(), ArchiveError> {
         let deleted = self.objects.delete(path);
-        self.with_timeout(SMALL_OBJECT_TIMEOUT_MS, "delete", path, deleted).await
+        self.with_timeout(SMALL_OBJECT_TIMEOUT_MS, "delete", path, deleted)
+            .await
     }
 
     /// Fails if the objects belong to more than one cluster.
@@ -348,12 +359,16 @@ impl Archive {
 
     async fn list(&self, folder: &str) -> Result<Vec<String>, ArchiveError> {
         let listed = self.objects.list(folder);
-        self.with_timeout(SMALL_OBJECT_TIMEOUT_MS, "list", folder, listed).await
+        self.with_timeout(SMALL_OBJECT_TIMEOUT_MS, "list", folder, listed)
+            .await
     }
 
     async fn read_claim(&self, name: &str) -> Result<Option<Claim>, ArchiveError> {
         let read = self.objects.read(name, SMALL_OBJECT_BYTES_MAX);
-        let Some(bytes) = self.with_timeout(SMALL_OBJECT_TIMEOUT_MS, "read", name, read).await? else {
+        let Some(bytes) = self
+            .with_timeout(SMALL_OBJECT_TIMEOUT_MS, "read", name, read)
+            .await?
+        else {
             return Ok(None);
         };
         Claim::decode(&bytes)

@@ -65,7 +65,11 @@ impl CertificateSigner {
                 Ok(Some(news)) => pending.extend(requests.update(&news)),
                 Err(_) => {}
             }
-            pending.retain(|key| requests.get(key).is_some_and(|request| needs_signing(request)));
+            pending.retain(|key| {
+                requests
+                    .get(key)
+                    .is_some_and(|request| needs_signing(request))
+            });
             let leads = self
                 .known
                 .borrow()
@@ -170,7 +174,9 @@ fn issue_certificate(
     }
     let usages = csr.spec.usages.as_deref().unwrap_or_default();
     if !usages.iter().any(|usage| usage == ALLOWED_USAGES[0])
-        || !usages.iter().all(|usage| ALLOWED_USAGES.contains(&usage.as_str()))
+        || !usages
+            .iter()
+            .all(|usage| ALLOWED_USAGES.contains(&usage.as_str()))
     {
         return Err(format!(
             "usages must have {:?}, and else only {:?}",
@@ -182,7 +188,11 @@ fn issue_certificate(
         .spec
         .expiration_seconds
         .and_then(|seconds| u64::try_from(seconds).ok());
-    let validity = Duration::from_secs(seconds.unwrap_or(VALIDITY_SECONDS_MAX).min(VALIDITY_SECONDS_MAX));
+    let validity = Duration::from_secs(
+        seconds
+            .unwrap_or(VALIDITY_SECONDS_MAX)
+            .min(VALIDITY_SECONDS_MAX),
+    );
     let chain = authorities.grant(&request, (now - BACKDATE, now + validity), entropy);
     let chain = chain.map_err(|error| format!("the request cannot be signed: {error}"))?;
     Ok(chain.iter().map(|der| certificate_pem(der)).collect())
@@ -276,6 +286,10 @@ mod tests {
             needs_signing(&request)
         };
         assert!(needs_signing_with(&["Approved"]));
-        assert!(!needs_signing_with(&[]) && !needs_signing_with(&["Denied"]) && !needs_signing_with(&["Approved", "Failed"]));
+        assert!(
+            !needs_signing_with(&[])
+                && !needs_signing_with(&["Denied"])
+                && !needs_signing_with(&["Approved", "Failed"])
+        );
     }
 }

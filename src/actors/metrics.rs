@@ -136,7 +136,10 @@ impl RaftMetrics {
         if *before == *now {
             return;
         }
-        for ((event, now), (_, before)) in counts_by_label(now).into_iter().zip(counts_by_label(&before)) {
+        for ((event, now), (_, before)) in counts_by_label(now)
+            .into_iter()
+            .zip(counts_by_label(&before))
+        {
             let increase = now.checked_sub(before).unwrap_or(now);
             self.events.with_label_values(&[event]).inc_by(increase);
         }
@@ -394,8 +397,12 @@ impl MachineMetrics {
 
     /// Sets the numbers of running and stopped machines, and the figures of the current month.
     pub(super) fn set(&self, running: usize, stopped: usize, month: &Ledger) {
-        self.machines.with_label_values(&["true"]).set(running as i64);
-        self.machines.with_label_values(&["false"]).set(stopped as i64);
+        self.machines
+            .with_label_values(&["true"])
+            .set(running as i64);
+        self.machines
+            .with_label_values(&["false"])
+            .set(stopped as i64);
         self.cost.set(month.cost());
         self.hours.set(month.hours());
         self.evictions.set(month.evictions as f64);

@@ -280,12 +280,14 @@ impl Dependencies {
         };
         let limit = Duration::from_millis(ARCHIVE_TIMEOUT_MS);
         let claimed = timeout(limit, archive_owner.claim_recovery(&claim)).await;
-        claimed.map_err(archive_timeout)?.map_err(|error| match error {
-            NotOwner::Archive(error) => {
-                Status::unavailable(format!("no recovery was started: {error}"))
-            }
-            NotOwner::ClaimRefused(refused) => conflict(refused.to_string()),
-        })
+        claimed
+            .map_err(archive_timeout)?
+            .map_err(|error| match error {
+                NotOwner::Archive(error) => {
+                    Status::unavailable(format!("no recovery was started: {error}"))
+                }
+                NotOwner::ClaimRefused(refused) => conflict(refused.to_string()),
+            })
     }
 
     async fn own_report(&self) -> Result<RecoveryReport, Status> {
@@ -316,7 +318,10 @@ impl Dependencies {
 
     /// Collects reports from the members, the members that those name, the seeds, some of the other known nodes, and
     /// the addresses in `more`.
-    async fn collect_reports(&self, more: impl Iterator<Item = String>) -> Result<RecoveryAnswers, Status> {
+    async fn collect_reports(
+        &self,
+        more: impl Iterator<Item = String>,
+    ) -> Result<RecoveryAnswers, Status> {
         let mut collected = RecoveryAnswers::default();
         let own = self.contact.address.clone();
         let mut next = collected.add_report(own.clone(), self.own_report().await?);
@@ -408,7 +413,10 @@ impl Dependencies {
         let promised: Result<BTreeMap<_, _>, _> = join_all(requests).await.into_iter().collect();
         let promised = promised?;
         let winner_position = promised[&plan.winner];
-        if promised.values().any(|position| *position > winner_position) {
+        if promised
+            .values()
+            .any(|position| *position > winner_position)
+        {
             return Err(conflict(
                 "a log grew while the survivors were asked; no recovery was started, try again",
             ));

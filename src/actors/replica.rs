@@ -223,7 +223,11 @@ impl<T: DeserializeOwned> Objects<T> {
     }
 
     /// The records that may differ from the known objects, in order.
-    fn changed_records<'a>(&self, news: &'a News, prefix: &'a str) -> BTreeMap<ObjectKey, Option<&'a Record>> {
+    fn changed_records<'a>(
+        &self,
+        news: &'a News,
+        prefix: &'a str,
+    ) -> BTreeMap<ObjectKey, Option<&'a Record>> {
         let Some(changes) = &news.changes else {
             let known = self.objects.keys().map(|key| (key.clone(), None));
             let found = news.view.range(prefix);
@@ -394,7 +398,11 @@ mod tests {
         node.known.send_replace(None);
         let waiting = tokio::time::timeout(Duration::from_secs(60), node.replica.next()).await;
         assert!(waiting.is_err(), "there is nothing to read");
-        assert_eq!(node.things.iter().count(), 2, "the decoded objects are kept");
+        assert_eq!(
+            node.things.iter().count(),
+            2,
+            "the decoded objects are kept"
+        );
         assert!(
             node.replica.seen.is_none(),
             "the old state is not kept in memory"

@@ -20,7 +20,7 @@ use super::api::streams::serve_stream;
 use super::follow::serve_follower;
 use super::membership::admission::Admit;
 use super::membership::formation::VETO_CODE;
-use super::membership::joiner::{Form, FormRefused, GetJoinState, Joiner, JoinState};
+use super::membership::joiner::{Form, FormRefused, GetJoinState, JoinState, Joiner};
 use super::membership::voters::Membership;
 use super::membership::workers::WorkerDesk;
 use super::protocol::client::{RpcClient, RpcError, RpcRequest};
@@ -39,7 +39,8 @@ use super::recovery::{self, GetRecoveryReport, RecoveryCoordinator};
 use super::registry::desk::ImageDesk;
 use super::worker::agent::NodeAgent;
 use super::worker::session::{
-    OUTBOX_CAPACITY, GetCurrentLeader, LeaderSession, ReceivedFromLeader, SessionEnded, SessionOpened,
+    GetCurrentLeader, LeaderSession, OUTBOX_CAPACITY, ReceivedFromLeader, SessionEnded,
+    SessionOpened,
 };
 use crate::env::crowd::ConnectionLimiter;
 use crate::env::frames::{Budget, ConnectionError, Inbox, Outbox, SendError};

@@ -197,7 +197,9 @@ impl Handle {
         };
         self.run(|leader| {
             let view = leader.store.view();
-            follower.became_leader.do_send(BecameLeader { term: 1, view });
+            follower
+                .became_leader
+                .do_send(BecameLeader { term: 1, view });
             leader.followers.push(follower);
         })
         .await;
@@ -210,7 +212,9 @@ impl Handle {
             for follower in &leader.followers {
                 follower.lost_leadership.do_send(LostLeadership);
                 let view = leader.store.view();
-                follower.became_leader.do_send(BecameLeader { term: 2, view });
+                follower
+                    .became_leader
+                    .do_send(BecameLeader { term: 2, view });
             }
         })
         .await;
@@ -410,7 +414,10 @@ impl Handle {
             if is_enough(objects.iter().filter(|o| predicate(o)).count()) {
                 return objects;
             }
-            assert!(waited < TIMEOUT, "timed out waiting for {prefix}: {objects:#?}");
+            assert!(
+                waited < TIMEOUT,
+                "timed out waiting for {prefix}: {objects:#?}"
+            );
             tokio::time::sleep(POLL_INTERVAL).await;
             waited += POLL_INTERVAL;
         }

@@ -59,9 +59,11 @@ impl ServiceLinks {
     ) -> impl Iterator<Item = (String, String)> {
         let first = ObjectKey::new(namespace, "");
         let namespace_links = self.0.range(first..);
-        let namespace_links = namespace_links.take_while(move |(key, _)| links_enabled && key.namespace == namespace);
+        let namespace_links =
+            namespace_links.take_while(move |(key, _)| links_enabled && key.namespace == namespace);
         let (default, api) = API_SERVICE;
-        let is_not_in_namespace_links = |key: &ObjectKey| !links_enabled || namespace != default || key.name != api;
+        let is_not_in_namespace_links =
+            |key: &ObjectKey| !links_enabled || namespace != default || key.name != api;
         let api = self.0.get_key_value(&ObjectKey::new(default, api));
         let api = api.filter(|(key, _)| is_not_in_namespace_links(key));
         let links = api.into_iter().chain(namespace_links);
@@ -166,8 +168,15 @@ mod tests {
             "REDIS_MAIN_PORT_7_UDP_ADDR=10.43.0.11",
             "REDIS_MAIN_PORT_7_UDP=udp://10.43.0.11:7",
         ];
-        assert_eq!(variable_lines("shop", true), [&api[..], &redis[..]].concat());
-        assert_eq!(variable_lines("shop", false), api, "enableServiceLinks: false");
+        assert_eq!(
+            variable_lines("shop", true),
+            [&api[..], &redis[..]].concat()
+        );
+        assert_eq!(
+            variable_lines("shop", false),
+            api,
+            "enableServiceLinks: false"
+        );
         assert_eq!(variable_lines("default", true), api, "the API appears once");
     }
 }

@@ -167,7 +167,10 @@ impl Maps {
             if stored != data {
                 changed.insert(read.clone());
             }
-            match stored.filter(|stored| Some(stored) == data.as_ref()).or(data) {
+            match stored
+                .filter(|stored| Some(stored) == data.as_ref())
+                .or(data)
+            {
                 Some(data) => drop(self.0.insert(read, data)),
                 None => drop(self.0.remove(&read)),
             }

@@ -445,7 +445,12 @@ impl Agent {
 }
 
 /// Reports a pod's status if it has changed since the last report.
-fn report_status(machine: &mut PodMachine, node: &NodeInfo, wall: Timestamp, actions: &mut Vec<Action>) {
+fn report_status(
+    machine: &mut PodMachine,
+    node: &NodeInfo,
+    wall: Timestamp,
+    actions: &mut Vec<Action>,
+) {
     let Some(assignment) = &machine.desired else {
         return;
     };

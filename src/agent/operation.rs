@@ -12,8 +12,8 @@ use super::checks::{Check, Note, Probing, Verdict};
 use super::maps::Data;
 use super::supplies::Supplies;
 use super::types::{
-    ContainerSpec, Inventory, Limits, Mount, PodRef, PullPolicy, SandboxSpec, Uid, Volume,
-    VolumeContent, DesiredPod,
+    ContainerSpec, DesiredPod, Inventory, Limits, Mount, PodRef, PullPolicy, SandboxSpec, Uid,
+    Volume, VolumeContent,
 };
 use crate::resource::cache::reads::Read;
 

@@ -14,7 +14,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::bounds::{IMAGE_BYTES_MAX, MESSAGE_BYTES_MAX, MESSAGE_BYTES_MIN, MESSAGES_BYTES_MAX};
-use super::pod::{RESIZE_IN_PROGRESS, Instance, RESIZE_PENDING, PodMachine, Slot, restarts};
+use super::pod::{Instance, PodMachine, RESIZE_IN_PROGRESS, RESIZE_PENDING, Slot, restarts};
 use super::render::{self, NodeInfo, truncated};
 use super::types::{Assignment, ContainerState, Exit};
 use crate::resource::cache::pods::are_readiness_gates_met;
@@ -146,7 +146,9 @@ impl<'a> View<'a> {
     /// The four conditions that the kubelet always sets, and the conditions of a resize. Conditions of other types stay
     /// in the store unchanged. A new type must also be added to `CONDITIONS` in `actors/leader/session/guard.rs`.
     fn conditions(&self, phase: &str, wall: Timestamp) -> Vec<PodCondition> {
-        let old = self.previous.and_then(|status| status.conditions.as_deref());
+        let old = self
+            .previous
+            .and_then(|status| status.conditions.as_deref());
         let old = old.unwrap_or_default();
         let ended = matches!(phase, "Succeeded" | "Failed");
         let completed = (phase == "Succeeded").then_some("PodCompleted");
@@ -231,7 +233,8 @@ impl<'a> View<'a> {
         }
         let outdated = |container: &&Container| {
             let slot = self.slot(container)?;
-            self.machine.pending_limits(slot.current.as_ref()?, container)?;
+            self.machine
+                .pending_limits(slot.current.as_ref()?, container)?;
             Some(slot)
         };
         let slot = self
@@ -393,7 +396,11 @@ impl<'a> View<'a> {
             exit_code: exit.code,
             finished_at: Some(time(exit.finished_at)),
             message: (!exit.message.is_empty()).then(|| self.shorten(&exit.message)),
-            reason: Some(exit.reason.clone().unwrap_or_else(|| default_reason.to_owned())),
+            reason: Some(
+                exit.reason
+                    .clone()
+                    .unwrap_or_else(|| default_reason.to_owned()),
+            ),
             signal: None,
             // 1970-01-01 for a container that never ran, as in the kubelet. Without a value, clients print year 1.
             started_at: Some(time(exit.started_at.unwrap_or(Timestamp::UNIX_EPOCH))),

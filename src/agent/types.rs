@@ -89,7 +89,8 @@ pub struct Assignment {
 impl Assignment {
     /// Sets the objects that the pod refers to.
     pub(super) fn set_referred(&mut self, referred: Referred) {
-        (self.config_maps, self.secrets, self.claims) = (referred.config_maps, referred.secrets, referred.claims);
+        (self.config_maps, self.secrets, self.claims) =
+            (referred.config_maps, referred.secrets, referred.claims);
     }
 }
 

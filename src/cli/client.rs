@@ -185,7 +185,10 @@ impl Client {
         if !response.status().is_success() {
             let code = response.status().as_u16();
             let body = timeout_at(until, self.read_body(response.into_body()));
-            return Err(status_error(code, &body.await.map_err(|_| self.timeout_error())??));
+            return Err(status_error(
+                code,
+                &body.await.map_err(|_| self.timeout_error())??,
+            ));
         }
         Ok(Lines {
             address: self.address.clone(),

@@ -262,7 +262,11 @@ impl Cluster {
             ("name", node.name.clone()),
             (
                 "secret",
-                self.directory.path().join(SECRET_FILE).display().to_string(),
+                self.directory
+                    .path()
+                    .join(SECRET_FILE)
+                    .display()
+                    .to_string(),
             ),
             ("listen", node.listen.clone()),
             ("api", node.api.clone()),
@@ -305,7 +309,8 @@ impl Cluster {
 
     /// Another node whose process runs.
     pub fn other_running_node(&self, index: usize) -> anyhow::Result<usize> {
-        let is_other_running = |other: &usize| *other != index && self.nodes[*other].pid().is_some();
+        let is_other_running =
+            |other: &usize| *other != index && self.nodes[*other].pid().is_some();
         let other = (0..self.nodes.len()).find(is_other_running);
         other.context("no other node is left")
     }

@@ -15,7 +15,7 @@ use super::edges::NODES_MAX;
 use super::helper::{Runner, RuntimeArgs};
 use super::news::News;
 use super::progress::Progress;
-use super::{edges, kubeconfig, leftovers, print, signals, print_stderr};
+use super::{edges, kubeconfig, leftovers, print, print_stderr, signals};
 use crate::env::entropy::Entropy;
 
 pub(super) const EXAMPLES: &str = "Examples:
@@ -112,7 +112,9 @@ async fn serve(
 ) -> anyhow::Result<()> {
     let progress = Progress::new();
     progress.step("starting");
-    let ready = cluster.wait_until_ready(Instant::now() + READY_TIMEOUT).await;
+    let ready = cluster
+        .wait_until_ready(Instant::now() + READY_TIMEOUT)
+        .await;
     progress.finish();
     let status = ready?;
     let news = News::new(&status, Instant::now());

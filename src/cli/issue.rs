@@ -65,7 +65,8 @@ impl TokenArgs {
         let secret = self.secret.read().await?;
         let now = SystemTime::from(SystemClock::new().wall());
         let expires_at = self.validity.map(|validity| now + validity);
-        let expires_at = expires_at.and_then(|time| time.duration_since(SystemTime::UNIX_EPOCH).ok());
+        let expires_at =
+            expires_at.and_then(|time| time.duration_since(SystemTime::UNIX_EPOCH).ok());
         let allowed = Allowed {
             token: self.name.clone(),
             nodes: self.nodes.clone(),
@@ -90,9 +91,7 @@ fn token_name(text: &str) -> Result<String, String> {
 /// Checks a pattern for names of nodes.
 fn pattern(text: &str) -> Result<String, String> {
     names::node_name(&text.replace('*', "a")).map_or(Ok(text.to_owned()), |problem| {
-        Err(format!(
-            "no node can have a name like `{text}`: {problem}"
-        ))
+        Err(format!("no node can have a name like `{text}`: {problem}"))
     })
 }
 

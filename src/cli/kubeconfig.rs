@@ -19,7 +19,8 @@ const LISTS: [&str; 3] = ["clusters", "contexts", "users"];
 
 /// The file that kubectl would use: the first one in `$KUBECONFIG`, or else `~/.kube/config`.
 pub fn default_path() -> Option<PathBuf> {
-    let from_env = std::env::var_os("KUBECONFIG").and_then(|list| std::env::split_paths(&list).next());
+    let from_env =
+        std::env::var_os("KUBECONFIG").and_then(|list| std::env::split_paths(&list).next());
     let from_env = from_env.filter(|path| !path.as_os_str().is_empty());
     from_env.or_else(|| std::env::home_dir().map(|home| home.join(".kube/config")))
 }
@@ -379,7 +380,10 @@ mod tests {
         assert_eq!(names, 1, "no temporary file stays");
         remove(&added).unwrap();
         assert!(!path.exists());
-        assert!(!path.parent().unwrap().exists(), "the new folder is removed");
+        assert!(
+            !path.parent().unwrap().exists(),
+            "the new folder is removed"
+        );
     }
 
     #[test]

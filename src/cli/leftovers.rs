@@ -57,7 +57,9 @@ fn lock_orphans(parent: &Path) -> Vec<(PathBuf, File)> {
     };
     let paths = entries.flatten().map(|entry| entry.path());
     let orphan = |path: PathBuf| {
-        let lock = is_own_cluster_directory(&path).then(|| lock_if_orphan(&path)).flatten()?;
+        let lock = is_own_cluster_directory(&path)
+            .then(|| lock_if_orphan(&path))
+            .flatten()?;
         Some((path, lock))
     };
     let mut found: Vec<_> = paths.filter_map(orphan).collect();
@@ -158,7 +160,10 @@ fn last_modified(path: &Path) -> Option<SystemTime> {
 
 /// Removes all pods of a node that does not run. If the node was killed at `died_at`, also waits for containers that the
 /// engine may still create. Returns how many containers there were.
-pub async fn clear(runtime: &dyn ContainerRuntime, died_at: Option<Instant>) -> anyhow::Result<usize> {
+pub async fn clear(
+    runtime: &dyn ContainerRuntime,
+    died_at: Option<Instant>,
+) -> anyhow::Result<usize> {
     let until = died_at.map(|died_at| died_at + LATE_CREATIONS_TIMEOUT);
     let mut total = 0;
     loop {
@@ -238,7 +243,10 @@ mod tests {
         let found = lock_orphans(parent.path());
         let paths: Vec<_> = found.iter().map(|(path, _)| path.clone()).collect();
         assert_eq!(paths, [at("kagero-00000002")]);
-        assert!(lock_orphans(parent.path()).is_empty(), "a locked orphan is skipped");
+        assert!(
+            lock_orphans(parent.path()).is_empty(),
+            "a locked orphan is skipped"
+        );
         drop((living, found));
         assert_eq!(lock_orphans(parent.path()).len(), 2);
     }
@@ -247,7 +255,13 @@ mod tests {
     fn directory_that_may_belong_to_another_program_is_not_an_orphan() {
         let parent = tempfile::tempdir().unwrap();
         let at = |name: &str| parent.path().join(name);
-        let killed = |name: &str| drop(Directory::create_and_lock(&at(name), 0o700).unwrap().unwrap());
+        let killed = |name: &str| {
+            drop(
+                Directory::create_and_lock(&at(name), 0o700)
+                    .unwrap()
+                    .unwrap(),
+            )
+        };
         let no_lock = |name: &str| {
             killed(name);
             fs::remove_file(at(name).join(LOCK)).unwrap();
@@ -275,7 +289,11 @@ mod tests {
         let parent = tempfile::tempdir().unwrap();
         let at = |name: &str| parent.path().join(name);
         for name in ["kagero-00000001", "kagero-00000002", "kagero-00000003"] {
-            drop(Directory::create_and_lock(&at(name), 0o700).unwrap().unwrap());
+            drop(
+                Directory::create_and_lock(&at(name), 0o700)
+                    .unwrap()
+                    .unwrap(),
+            );
         }
         let chown_to_nobody = |path| std::os::unix::fs::chown(path, Some(65_534), None).unwrap();
         chown_to_nobody(at("kagero-00000002"));

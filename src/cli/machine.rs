@@ -82,7 +82,9 @@ fn own_cgroups(root: &Path) -> Vec<PathBuf> {
         .lines()
         .find_map(|line| line.strip_prefix("0::/"));
     let own = own.map(|path| root.join(path)).unwrap_or_default();
-    let cgroups = own.ancestors().take_while(|ancestor| ancestor.starts_with(root));
+    let cgroups = own
+        .ancestors()
+        .take_while(|ancestor| ancestor.starts_with(root));
     cgroups.map(Path::to_owned).collect()
 }
 

@@ -239,7 +239,9 @@ fn run_in_actix(command: impl Future<Output = anyhow::Result<()>> + 'static) -> 
     };
     let system = actix_rt::System::with_tokio_rt(|| {
         let mut runtime = tokio::runtime::Builder::new_current_thread();
-        let runtime = runtime.enable_all().thread_keep_alive(BLOCKING_THREAD_KEEP_ALIVE);
+        let runtime = runtime
+            .enable_all()
+            .thread_keep_alive(BLOCKING_THREAD_KEEP_ALIVE);
         runtime
             .build()
             .expect("the system lets a process have an event loop")

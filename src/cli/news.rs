@@ -60,7 +60,8 @@ impl News {
         now: Instant,
     ) -> Option<String> {
         let Some(status) = self.newest_status(statuses) else {
-            let is_due = !self.is_loss_reported && now.duration_since(self.leader_seen_at) >= NO_LEADER_TIMEOUT;
+            let is_due = !self.is_loss_reported
+                && now.duration_since(self.leader_seen_at) >= NO_LEADER_TIMEOUT;
             return is_due.then(|| {
                 self.is_loss_reported = true;
                 self.quorum_loss_line(nodes)
@@ -95,7 +96,8 @@ impl News {
     /// form.
     fn newest_status<'a>(&self, statuses: &'a [ClusterStatus]) -> Option<&'a ClusterStatus> {
         let is_known_cluster = |status: &&ClusterStatus| status.cluster_id == self.cluster;
-        statuses.iter()
+        statuses
+            .iter()
             .max_by_key(|status| (is_known_cluster(status), status.term))
     }
 
@@ -176,15 +178,28 @@ mod tests {
         let dead_is_member = [status("c", "n1", 1)];
         assert_eq!(news.on_poll(&nodes(), &dead_is_member, started_at), None);
         news.on_end("n3");
-        assert_eq!(news.on_poll(&nodes(), &[], started_at), None, "an election is not reported");
-        let reported = news.on_poll(&nodes(), &[], started_at + NO_LEADER_TIMEOUT).unwrap();
+        assert_eq!(
+            news.on_poll(&nodes(), &[], started_at),
+            None,
+            "an election is not reported"
+        );
+        let reported = news
+            .on_poll(&nodes(), &[], started_at + NO_LEADER_TIMEOUT)
+            .unwrap();
         let command = "kagero recover --api 127.0.0.1:1 --dead n2,n3";
         assert!(
             reported.contains("no quorum") && reported.ends_with(command),
             "{reported}"
         );
-        assert_eq!(news.on_poll(&nodes(), &[], started_at + 2 * NO_LEADER_TIMEOUT), None);
-        let back = news.on_poll(&nodes(), &[status("c", "n1", 3)], started_at + 2 * NO_LEADER_TIMEOUT);
+        assert_eq!(
+            news.on_poll(&nodes(), &[], started_at + 2 * NO_LEADER_TIMEOUT),
+            None
+        );
+        let back = news.on_poll(
+            &nodes(),
+            &[status("c", "n1", 3)],
+            started_at + 2 * NO_LEADER_TIMEOUT,
+        );
         assert_eq!(
             back.as_deref(),
             Some("the quorum is back: n1 leads (term 3)")
@@ -200,7 +215,9 @@ mod tests {
         restarted.members[1].incarnation = "i4".into();
         assert_eq!(news.on_poll(&nodes(), &[restarted], started_at), None);
         news.on_end("n3");
-        let reported = news.on_poll(&nodes(), &[], started_at + NO_LEADER_TIMEOUT).unwrap();
+        let reported = news
+            .on_poll(&nodes(), &[], started_at + NO_LEADER_TIMEOUT)
+            .unwrap();
         assert!(reported.ends_with("--dead n3"), "{reported}");
     }
 

@@ -102,7 +102,11 @@ fn live_line() -> ProgressBar {
 fn bar(done: usize, total: usize) -> String {
     const CELLS: usize = 30;
     let filled_cells = (done * CELLS / total.max(1)).min(CELLS);
-    format!("{}{}", "━".repeat(filled_cells), "╌".repeat(CELLS - filled_cells))
+    format!(
+        "{}{}",
+        "━".repeat(filled_cells),
+        "╌".repeat(CELLS - filled_cells)
+    )
 }
 
 #[cfg(test)]

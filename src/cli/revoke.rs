@@ -13,9 +13,9 @@ use serde_json::{Value, json};
 
 use super::access::Access;
 use super::client::{Client, ClientError, Patch};
+use super::print_stderr;
 use super::secret_source::SecretSource;
 use super::status::items;
-use super::print_stderr;
 use crate::actors::protocol::registration::registered;
 use crate::resource::cache::reads::{Read, reads};
 
@@ -56,7 +56,9 @@ impl FromStr for Subject {
         };
         let is_one_line = !name.trim().is_empty() && !name.contains(['\n', '\r']);
         let name = name.trim().to_owned();
-        is_one_line.then_some(Self { entry, name }).ok_or_else(expected)
+        is_one_line
+            .then_some(Self { entry, name })
+            .ok_or_else(expected)
     }
 }
 

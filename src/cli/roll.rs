@@ -15,7 +15,7 @@ use super::access::Access;
 use super::client::{Client, Patch};
 use super::secret_source::SecretSource;
 use super::status::{condition, items};
-use super::{evict, status, print_stderr};
+use super::{evict, print_stderr, status};
 use crate::actors::protocol::messages::{ClusterStatus, MemberStatus};
 use crate::resource::cache::nodes::EVICTION;
 
@@ -99,7 +99,11 @@ impl RollArgs {
             .filter(|node| self.nodes.is_empty() || self.nodes.contains(&node.name));
         let mut has_begun = false;
         for node in chosen {
-            let wait_max = if has_begun { HEAL_TIMEOUT } else { Duration::ZERO };
+            let wait_max = if has_begun {
+                HEAL_TIMEOUT
+            } else {
+                Duration::ZERO
+            };
             wait_for_spare_voter(&apis, wait_max).await?;
             has_begun = true;
             self.roll(&apis, &node).await?;
@@ -139,7 +143,8 @@ impl RollArgs {
             sleep(POLL_INTERVAL).await;
             let seen = nodes(apis).await.unwrap_or_default();
             let current = seen.into_iter().find(|seen| seen.name == *name);
-            let is_new = |current: &NodeState| current.ready && current.incarnation != node.incarnation;
+            let is_new =
+                |current: &NodeState| current.ready && current.incarnation != node.incarnation;
             if current.as_ref().is_some_and(is_new) {
                 withdraw_notice(apis, name).await?;
                 print_stderr(format_args!(
@@ -155,7 +160,8 @@ impl RollArgs {
                      kubectl annotate node {name} kagero.dev/eviction-"
                 );
             }
-            if exit_status.success() && is_untouched && command_ended_at.elapsed() > UNCHANGED_AFTER {
+            if exit_status.success() && is_untouched && command_ended_at.elapsed() > UNCHANGED_AFTER
+            {
                 withdraw_notice(apis, name).await?;
                 print_stderr(format_args!("{name}: still has the same process"));
                 return Ok(());

@@ -127,7 +127,9 @@ impl RotateArgs {
             store.write(&first_line(&text)).await?;
             print_stderr(format_args!("{store} has only the new secret now."));
         } else if let Some(new_secret_text) = new_secret_text {
-            store.write(&format!("{new_secret_text}\n{}\n", text.trim())).await?;
+            store
+                .write(&format!("{new_secret_text}\n{}\n", text.trim()))
+                .await?;
             print_stderr(format_args!(
                 "{store} has a new secret now, above the old one."
             ));
@@ -173,7 +175,10 @@ impl RotateArgs {
             .collect())
     }
 
-    async fn list_nodes_with(&self, secret: &ClusterSecret) -> anyhow::Result<BTreeMap<String, Contact>> {
+    async fn list_nodes_with(
+        &self,
+        secret: &ClusterSecret,
+    ) -> anyhow::Result<BTreeMap<String, Contact>> {
         let nodes = self.get(secret, "/api/v1/nodes").await?;
         let nodes = items(&nodes).iter().cloned();
         let nodes = nodes.filter_map(|node| registered(&serde_json::from_value(node).ok()?));
@@ -183,7 +188,11 @@ impl RotateArgs {
     }
 
     /// Waits until all nodes accept the wanted secrets.
-    async fn wait_for_nodes(&self, secrets: &Secrets, expected_states: &[Accepts]) -> anyhow::Result<()> {
+    async fn wait_for_nodes(
+        &self,
+        secrets: &Secrets,
+        expected_states: &[Accepts],
+    ) -> anyhow::Result<()> {
         let mut last_line = String::new();
         loop {
             let nodes = self.nodes(secrets).await;
@@ -234,7 +243,11 @@ impl Secrets {
     }
 
     /// The nodes that do not accept the wanted secrets.
-    async fn lagging_nodes(&self, nodes: &BTreeMap<String, Contact>, expected_states: &[Accepts]) -> Vec<String> {
+    async fn lagging_nodes(
+        &self,
+        nodes: &BTreeMap<String, Contact>,
+        expected_states: &[Accepts],
+    ) -> Vec<String> {
         let checks = stream::iter(nodes.values().cloned()).map(async |contact| {
             let accepts = self.accepted_secrets(&contact.address).await;
             (!expected_states.contains(&accepts)).then_some(contact.name)

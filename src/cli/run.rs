@@ -22,7 +22,7 @@ use tracing_subscriber::filter::LevelFilter;
 
 use super::addresses::ip;
 use super::edges::CLOSE_TIMEOUT;
-use super::{RuntimeChoice, EXIT_USAGE, edges, machine, manifests, signals};
+use super::{EXIT_USAGE, RuntimeChoice, edges, machine, manifests, signals};
 use crate::actors::leader::manifests::Manifest;
 use crate::actors::raft::state_quota::{QUOTA_BYTES_MIN, default_quota};
 use crate::env::allocator::release_memory_loop;
@@ -220,7 +220,9 @@ impl RunArgs {
     /// token names.
     fn labels_with_topology(&self, machine_id: Option<&str>) -> BTreeMap<String, String> {
         let is_worker = self.secret.token_file().is_some();
-        let topology = machine_id.filter(|_| !is_worker).and_then(cloud::topology_labels);
+        let topology = machine_id
+            .filter(|_| !is_worker)
+            .and_then(cloud::topology_labels);
         let topology = topology.into_iter().flatten();
         let topology = topology.map(|(key, value)| (key.to_owned(), value));
         topology.chain(self.labels()).collect()
@@ -302,7 +304,9 @@ impl RunArgs {
         edges::check_ports([("--listen", &self.listen), ("--api", &self.api)]).await?;
         let advertised = ip(self.advertise.as_ref().unwrap_or(&self.listen));
         let node_ips = self.network.other_addresses(advertised);
-        let network = self.network.options(advertised, &node_ips, &self.dns_upstream);
+        let network = self
+            .network
+            .options(advertised, &node_ips, &self.dns_upstream);
         let network = network.map_err(anyhow::Error::msg)?;
         let mut directories = self.directories(&name)?;
         directories.over_ipv6 = network.ipv6.is_some();
@@ -367,7 +371,9 @@ impl RunArgs {
         let memory = capacity.memory_bytes;
         let process_memory = machine::process_memory_bytes(memory);
         let allocatable = |flag: &str, total: u64, reserved: u64| {
-            let allocatable = total.checked_sub(reserved).filter(|allocatable| *allocatable > 0);
+            let allocatable = total
+                .checked_sub(reserved)
+                .filter(|allocatable| *allocatable > 0);
             allocatable.with_context(|| {
                 format!("{flag}: reserves {reserved} of {total}, which leaves nothing for pods")
             })
@@ -400,7 +406,9 @@ impl RunArgs {
             manifests: Vec::new(),
             consensus: crate::raft::Config::default(),
             history: crate::store::HistoryBounds::default(),
-            state_quota: self.state_quota.unwrap_or_else(|| default_quota(process_memory)),
+            state_quota: self
+                .state_quota
+                .unwrap_or_else(|| default_quota(process_memory)),
             process_memory_bytes: process_memory,
             audit: self.secret.audit.log(),
             login: self.secret.login.login()?,
@@ -443,7 +451,11 @@ fn check_filter(filter: &str) -> Result<(), String> {
 }
 
 /// The configured directory, or the node's own below `default_parent`. Absolute, because container engines require that.
-fn directory(configured: Option<&PathBuf>, default_parent: &str, name: &str) -> std::io::Result<PathBuf> {
+fn directory(
+    configured: Option<&PathBuf>,
+    default_parent: &str,
+    name: &str,
+) -> std::io::Result<PathBuf> {
     let directory = configured
         .cloned()
         .unwrap_or_else(|| Path::new(default_parent).join(name));
@@ -543,7 +555,9 @@ fn interval(text: &str) -> Result<Duration, String> {
     let number: u64 = number.parse().map_err(|_| invalid())?;
     let seconds = number.saturating_mul(unit_seconds);
     let is_valid = (1..=DAY_SECONDS).contains(&seconds);
-    is_valid.then(|| Duration::from_secs(seconds)).ok_or_else(invalid)
+    is_valid
+        .then(|| Duration::from_secs(seconds))
+        .ok_or_else(invalid)
 }
 
 /// Checks an address that other nodes connect to. Unlike an address to listen on, it must have a port.

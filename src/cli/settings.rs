@@ -72,7 +72,8 @@ pub fn parse(arguments: Vec<OsString>) -> Result<Cli, SettingsError> {
         .expect("clap matched a subcommand that it does not have");
     let file_arguments = from_file(path, command, subcommand_matches)?;
     let path = path.display().to_string();
-    let merged_matches = Cli::command().try_get_matches_from(arguments.into_iter().chain(file_arguments));
+    let merged_matches =
+        Cli::command().try_get_matches_from(arguments.into_iter().chain(file_arguments));
     let merged_matches = merged_matches.map_err(|error| SettingsError::Value { path, error })?;
     Ok(Cli::from_arg_matches(&merged_matches)?)
 }
@@ -106,8 +107,12 @@ fn from_file(
         let key = key
             .as_str()
             .ok_or_else(|| content_error(format!("not a setting's name: {key:?}")))?;
-        let argument = setting(command, key)
-            .ok_or_else(|| content_error(format!("unknown setting `{key}`; {}", known_settings(command))))?;
+        let argument = setting(command, key).ok_or_else(|| {
+            content_error(format!(
+                "unknown setting `{key}`; {}",
+                known_settings(command)
+            ))
+        })?;
         let source = given.value_source(argument.get_id().as_str());
         if matches!(
             source,

@@ -148,7 +148,9 @@ impl StatusArgs {
             let problem = format!("--server: {error:#}");
             super::Cli::command().error(ErrorKind::ValueValidation, problem)
         };
-        kubeconfig::host_and_port(server).map(drop).map_err(usage_error)
+        kubeconfig::host_and_port(server)
+            .map(drop)
+            .map_err(usage_error)
     }
 
     async fn access(&self) -> anyhow::Result<Access> {

@@ -72,8 +72,8 @@ impl UninstallArgs {
         for directories in nodes(configured_node.as_ref()) {
             let path_text = directories.run_dir.display();
             let containers = clear_node(&directories).await;
-            let containers =
-                containers.with_context(|| format!("removing the pods of the node in {path_text}"))?;
+            let containers = containers
+                .with_context(|| format!("removing the pods of the node in {path_text}"))?;
             print_stderr(format_args!(
                 "removed the node in {path_text} and {containers} containers"
             ));
@@ -108,7 +108,9 @@ impl UninstallArgs {
 
 /// Stops the service, and keeps it from starting again.
 fn stop_service() -> anyhow::Result<()> {
-    let has_unit = INSTALLED_FILES[0..1].iter().any(|unit| Path::new(unit).exists())
+    let has_unit = INSTALLED_FILES[0..1]
+        .iter()
+        .any(|unit| Path::new(unit).exists())
         || Path::new("/lib/systemd/system").join(SERVICE).exists();
     let runs_systemd = Path::new("/run/systemd/system").exists();
     if has_unit && runs_systemd && !systemctl(&["disable", "--now", SERVICE]) {
@@ -149,11 +151,14 @@ fn nodes(configured_node: Option<&RuntimeOptions>) -> Vec<RuntimeOptions> {
         over_ipv6: false,
     });
     let is_other = |node: &RuntimeOptions| {
-        configured_node.is_none_or(|own| own.run_dir != node.run_dir && own.data_dir != node.data_dir)
+        configured_node
+            .is_none_or(|own| own.run_dir != node.run_dir && own.data_dir != node.data_dir)
     };
     let has_run = |node: &&RuntimeOptions| node.run_dir.exists() || node.data_dir.exists();
     let own = configured_node.filter(has_run).cloned();
-    own.into_iter().chain(default_nodes.filter(is_other)).collect()
+    own.into_iter()
+        .chain(default_nodes.filter(is_other))
+        .collect()
 }
 
 /// Removes a node's pods and their kernel resources. Returns how many containers there were.

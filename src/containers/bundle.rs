@@ -124,7 +124,11 @@ pub(crate) fn write_reserved(
     // Pad with spaces, which JSON allows, to overwrite the rest of the reserved file.
     text.resize(text.len().max(RESERVED_BYTES), b' ');
     let mut file = fs::OpenOptions::new();
-    let mut file = file.write(true).create(true).truncate(false).open(&temporary)?;
+    let mut file = file
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .open(&temporary)?;
     file.write_all(&text)?;
     fs::rename(temporary, directory.join(name))
 }

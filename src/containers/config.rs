@@ -161,7 +161,10 @@ pub(crate) fn config(
     })
 }
 
-fn annotations(image: &ImageConfig, description: &ContainerDescription) -> BTreeMap<String, String> {
+fn annotations(
+    image: &ImageConfig,
+    description: &ContainerDescription,
+) -> BTreeMap<String, String> {
     let mut annotations = description.labels.clone();
     if !image.stop_signal.is_empty() {
         annotations.insert(STOP_SIGNAL.to_owned(), image.stop_signal.clone());
@@ -170,7 +173,10 @@ fn annotations(image: &ImageConfig, description: &ContainerDescription) -> BTree
 }
 
 /// Returns the command line. The image's arguments are used only if the description has no command and no arguments.
-fn command(image: &ImageConfig, description: &ContainerDescription) -> Result<Vec<String>, ConfigError> {
+fn command(
+    image: &ImageConfig,
+    description: &ContainerDescription,
+) -> Result<Vec<String>, ConfigError> {
     let entrypoint = image.entrypoint.clone();
     let mut command = if description.command.is_empty() {
         entrypoint
@@ -235,8 +241,14 @@ fn absolute(what: &'static str, path: &str) -> Result<String, ConfigError> {
     }
 }
 
-fn working_dir(image: &ImageConfig, description: &ContainerDescription) -> Result<String, ConfigError> {
-    let path = description.working_dir.as_deref().unwrap_or(&image.working_dir);
+fn working_dir(
+    image: &ImageConfig,
+    description: &ContainerDescription,
+) -> Result<String, ConfigError> {
+    let path = description
+        .working_dir
+        .as_deref()
+        .unwrap_or(&image.working_dir);
     // Images may say "app" and mean "/app", as under Docker.
     let path = match path {
         "" => "/".to_owned(),
@@ -416,7 +428,10 @@ pub(crate) fn resources(limits: &Resources, privileged: bool) -> crate::oci::Res
 
 fn check_sysctls(description: &ContainerDescription) -> Result<(), ConfigError> {
     let is_own = |choice: &NamespaceChoice| *choice != NamespaceChoice::Host;
-    let (network, ipc) = (is_own(&description.namespaces.network), is_own(&description.namespaces.ipc));
+    let (network, ipc) = (
+        is_own(&description.namespaces.network),
+        is_own(&description.namespaces.ipc),
+    );
     let mut names = description.sysctls.keys();
     match names.find(|name| !is_own_sysctl(name, network, ipc)) {
         Some(name) => Err(ConfigError::Sysctl(name.clone())),

@@ -27,7 +27,7 @@ use crate::error::{Context, Error, StartError};
 use crate::keeper::{self, Answer, CONTAINERS, Request};
 use crate::oci::{Config, Resources};
 use crate::sandbox::{self, Sandbox, SandboxDescription};
-use crate::state::{Exit, ContainerInfo, State};
+use crate::state::{ContainerInfo, Exit, State};
 use crate::wire::Wire;
 use crate::{description, helper};
 use open::unmount_all;
@@ -401,7 +401,11 @@ impl Containers {
     }
 
     /// Runs an additional command in a running container.
-    pub fn exec(&self, id: &str, description: &exec::ExecDescription) -> Result<exec::Exec, StartError> {
+    pub fn exec(
+        &self,
+        id: &str,
+        description: &exec::ExecDescription,
+    ) -> Result<exec::Exec, StartError> {
         exec::start(self, id, description)
     }
 

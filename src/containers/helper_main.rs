@@ -17,7 +17,8 @@ use crate::{inside, keeper, pause, plain, sandbox};
 /// It must be called before the program opens files or starts threads.
 pub fn run_helper(arguments: impl Iterator<Item = OsString>) -> ExitCode {
     let arguments: Vec<OsString> = arguments.collect();
-    let (Some(helper_name), Some(directory)) = (arguments.first(), arguments.get(1).map(Path::new)) else {
+    let (Some(helper_name), Some(directory)) = (arguments.first(), arguments.get(1).map(Path::new))
+    else {
         eprintln!("this command is for Kagero itself");
         return ExitCode::from(2);
     };
@@ -57,7 +58,11 @@ fn start_keeper(state: &Path, cgroup: &OsStr) -> io::Result<()> {
         .open(state.join(KEEPER_LOG))?;
     let mut keeper = Command::new(&arguments[0]);
     let leading_arguments = arguments_before(&arguments, START_KEEPER);
-    keeper.args(leading_arguments).arg(KEEPER).arg(state).arg(cgroup);
+    keeper
+        .args(leading_arguments)
+        .arg(KEEPER)
+        .arg(state)
+        .arg(cgroup);
     keeper.current_dir("/").stdout(Stdio::null());
     keeper.stderr(log).spawn().map(drop)
 }

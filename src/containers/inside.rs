@@ -159,7 +159,8 @@ fn enter_namespaces(config: &Config) -> Result<Option<OwnedFd>, Failure> {
                 .context(|| format!("cannot enter the namespace {}", path.display()))?;
         }
     }
-    if !unshare_flags.contains(UnshareFlags::NEWNS) || unshare_flags.contains(UnshareFlags::NEWUSER) {
+    if !unshare_flags.contains(UnshareFlags::NEWNS) || unshare_flags.contains(UnshareFlags::NEWUSER)
+    {
         return Err(Failure::Setup(
             "a container needs mounts of its own and existing users".to_owned(),
         ));

@@ -352,7 +352,9 @@ impl Keeper {
             remove_from_epoll(&self.epoll, file);
         }
         self.sources.retain(|_, source| match source {
-            Source::Report(owner_pid) | Source::Output(owner_pid, _) | Source::End(owner_pid) => *owner_pid != pid,
+            Source::Report(owner_pid) | Source::Output(owner_pid, _) | Source::End(owner_pid) => {
+                *owner_pid != pid
+            }
             Source::Listener | Source::Client => true,
         });
     }
@@ -422,7 +424,8 @@ impl Keeper {
     fn report_token(&self, pid: i32) -> Option<u64> {
         self.children.get(&pid)?.reports.as_ref()?;
         let mut sources = self.sources.iter();
-        sources.find(|(_, source)| **source == Source::Report(pid))
+        sources
+            .find(|(_, source)| **source == Source::Report(pid))
             .map(|(token, _)| *token)
     }
 

@@ -65,5 +65,5 @@ pub use helper_main::run_helper;
 pub use loopback::connect;
 pub use plain::{PlainCommand, PlainProcesses};
 pub use sandbox::{Sandbox, SandboxDescription};
-pub use state::{Exit, ContainerInfo, State};
+pub use state::{ContainerInfo, Exit, State};
 pub use users::UserError;

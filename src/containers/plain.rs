@@ -144,10 +144,14 @@ pub(crate) fn become_process(directory: &Path) -> io::Result<()> {
 }
 
 fn load_command(directory: &Path) -> io::Result<Command> {
-    let description: PlainCommand = bundle::read(directory, COMMAND_FILE)?.ok_or(io::ErrorKind::NotFound)?;
+    let description: PlainCommand =
+        bundle::read(directory, COMMAND_FILE)?.ok_or(io::ErrorKind::NotFound)?;
     fs::remove_file(directory.join(COMMAND_FILE))?;
     let mut command = Command::new(&description.line[0]);
-    command.args(&description.line[1..]).env_clear().envs(description.env);
+    command
+        .args(&description.line[1..])
+        .env_clear()
+        .envs(description.env);
     command
         .current_dir(description.working_dir)
         .stdin(Stdio::null())

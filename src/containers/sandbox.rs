@@ -193,7 +193,8 @@ impl Sandbox {
             ("pid", self.description.share_processes),
             ("user", self.description.first_user.is_some()),
         ];
-        namespaces.into_iter()
+        namespaces
+            .into_iter()
             .filter(|(_, is_private)| *is_private)
             .map(|(name, _)| name)
     }

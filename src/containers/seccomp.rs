@@ -109,10 +109,16 @@ pub(crate) fn default_profile(capabilities: &[String]) -> Seccomp {
         .collect();
     allowed.sort_unstable();
     allowed.dedup();
-    let is_refused = |name: &str| REFUSED_CALLS.split_whitespace().any(|refused| refused == name);
+    let is_refused = |name: &str| {
+        REFUSED_CALLS
+            .split_whitespace()
+            .any(|refused| refused == name)
+    };
     let lacks_capability = |name: &str| {
         let mut groups = BY_CAPABILITY.iter();
-        groups.any(|(required, names)| !has_any(required) && names.split_whitespace().any(|call| call == name))
+        groups.any(|(required, names)| {
+            !has_any(required) && names.split_whitespace().any(|call| call == name)
+        })
     };
     let is_conditional = |name: &str| {
         matches!(name, "socket" | "personality")
@@ -143,7 +149,10 @@ pub(crate) fn default_profile(capabilities: &[String]) -> Seccomp {
     Seccomp {
         default_action: SeccompAction::Errno,
         default_errno_ret: Some(EPERM),
-        architectures: architectures.iter().map(|name| (*name).to_owned()).collect(),
+        architectures: architectures
+            .iter()
+            .map(|name| (*name).to_owned())
+            .collect(),
         syscalls: rules,
     }
 }
@@ -202,7 +211,8 @@ pub(crate) fn compile(profile: &Seccomp) -> Result<Vec<Instruction>, SeccompErro
             other => return Err(SeccompError::Architecture(other.to_owned())),
         };
         let block = compile_architecture(profile, table_text, architecture)?;
-        let length = u32::try_from(block.len()).map_err(|_| SeccompError::Rules(architecture.clone()))?;
+        let length =
+            u32::try_from(block.len()).map_err(|_| SeccompError::Rules(architecture.clone()))?;
         program.push(instruction(IF_EQUAL, audit, 1, 0));
         program.push(instruction(JUMP, length, 0, 0));
         program.extend(block);
@@ -251,7 +261,10 @@ fn compile_architecture(
     // Calls that are newer than the tables return ENOSYS, so that programs fall back to older calls.
     program.push(instruction(IF_GREATER, last_number, 0, 1));
     program.push(return_instruction(SeccompAction::Errno, Some(ENOSYS)));
-    program.push(return_instruction(profile.default_action, profile.default_errno_ret));
+    program.push(return_instruction(
+        profile.default_action,
+        profile.default_errno_ret,
+    ));
     Ok(program)
 }
 
@@ -277,7 +290,10 @@ fn compile_call(profile: &Seccomp, rules: &[&SeccompRule]) -> Vec<Instruction> {
         program.extend(checks);
         program.push(return_instruction(rule.action, rule.errno_ret));
     }
-    program.push(return_instruction(profile.default_action, profile.default_errno_ret));
+    program.push(return_instruction(
+        profile.default_action,
+        profile.default_errno_ret,
+    ));
     program
 }
 

@@ -12,7 +12,7 @@ use k8s_openapi::api::networking::v1::ServiceCIDR;
 use rand::RngCore;
 use serde_json::json;
 
-use super::endpoints::{Group, SliceOwner, DesiredEndpoints};
+use super::endpoints::{DesiredEndpoints, Group, SliceOwner};
 use super::patches::controller_reference;
 use super::{Controller, Outcome, ReconcileError};
 use crate::resource::cache::nodes::{api_address, is_ready, join_token};
@@ -82,7 +82,9 @@ impl Controller for ApiService {
         let mut outcome = Outcome::default();
         let key = key();
         let namespace = cache.get::<Namespace>(&ObjectKey::new("", &key.namespace));
-        if *requested_key != key || namespace.is_none_or(|n| n.metadata.deletion_timestamp.is_some()) {
+        if *requested_key != key
+            || namespace.is_none_or(|n| n.metadata.deletion_timestamp.is_some())
+        {
             return Ok(outcome);
         }
         let Some(service) = cache.get::<Service>(&key) else {
@@ -179,7 +181,13 @@ fn sync_endpoints(
     desired.write(cache, now, outcome);
 }
 
-fn sync_slices(cache: &Cache, key: ObjectKey, service: &Service, nodes: &[NodeApi], outcome: &mut Outcome) {
+fn sync_slices(
+    cache: &Cache,
+    key: ObjectKey,
+    service: &Service,
+    nodes: &[NodeApi],
+    outcome: &mut Outcome,
+) {
     let group = |(name, api): &NodeApi| {
         let family = if api.is_ipv4() { "IPv4" } else { "IPv6" };
         let port = k8s_openapi::api::discovery::v1::EndpointPort {
@@ -256,7 +264,8 @@ mod tests {
         let slices = GarbageCollector::<EndpointSlice>::default();
         let endpoints = GarbageCollector::<Endpoints>::default();
         let bootstrap = Bootstrap::default();
-        let controllers: [&dyn Controller; 5] = [&bootstrap, &ApiService, &Mirror, &slices, &endpoints];
+        let controllers: [&dyn Controller; 5] =
+            [&bootstrap, &ApiService, &Mirror, &slices, &endpoints];
         add_node(&mut world, "n1", "0.0.0.0:6443", "192.0.2.1");
         add_node(&mut world, "n2", "192.0.2.2:6443", "10.0.0.2");
         add_node(&mut world, "n3", "192.0.2.3:7443", "10.0.0.3");

@@ -78,7 +78,10 @@ impl Controller for Autoscalers {
 
     fn keys_for(&self, change: &Change, _cache: &Cache) -> Vec<ObjectKey> {
         let is_autoscaler = change.prefix == HorizontalPodAutoscaler::PREFIX;
-        is_autoscaler.then(|| change.key.clone()).into_iter().collect()
+        is_autoscaler
+            .then(|| change.key.clone())
+            .into_iter()
+            .collect()
     }
 
     fn prefix(&self) -> &'static str {
@@ -108,7 +111,9 @@ impl Controller for Autoscalers {
         let mut history = History::of(scaler);
         let target_key = ObjectKey::new(&key.namespace, &spec.scale_target_ref.name);
         match find_target(cache, &target_key, &spec.scale_target_ref.kind) {
-            Ok(target) if outside::is_first_read_pending(cache, metrics, &key.namespace, &target) => {
+            Ok(target)
+                if outside::is_first_read_pending(cache, metrics, &key.namespace, &target) =>
+            {
                 outcome.requeue_within(FIRST_READ_DELAY);
                 return Ok(outcome);
             }
@@ -122,7 +127,8 @@ impl Controller for Autoscalers {
                     why,
                     now,
                 );
-                let reason = decide_replicas(cache, key, spec, &target, &mut history, &mut status, now);
+                let reason =
+                    decide_replicas(cache, key, spec, &target, &mut history, &mut status, now);
                 let desired = status.desired_replicas;
                 if desired != target.replicas {
                     let message = format!("New size: {desired}; reason: {reason}");
@@ -329,8 +335,8 @@ fn measure(
     let (mut results, mut failures) = (Vec::new(), Vec::new());
     for metric in metrics {
         let custom_result = outside::measure(cache, metric, &key.namespace, target, &pods);
-        let measured =
-            custom_result.unwrap_or_else(|| measure_resource(cache, metric, &pods, target.replicas, now));
+        let measured = custom_result
+            .unwrap_or_else(|| measure_resource(cache, metric, &pods, target.replicas, now));
         match measured {
             Ok(measured) => results.push(measured),
             Err(failure) => failures.push(failure),
@@ -345,7 +351,8 @@ fn measure(
         .iter()
         .max_by_key(|measured| measured.proposal.replicas);
     // Do not scale down if a metric failed, because it might have proposed more replicas.
-    let largest = largest.filter(|result| failures.is_empty() || result.proposal.replicas >= target.replicas);
+    let largest =
+        largest.filter(|result| failures.is_empty() || result.proposal.replicas >= target.replicas);
     let Some(largest) = largest else {
         let no_metric = ("InvalidMetricSourceType", "no metric is set".to_owned());
         let (reason, why) = failures.into_iter().next().unwrap_or(no_metric);
@@ -369,7 +376,12 @@ fn measure_resource(
 ) -> Result<Measured, (&'static str, String)> {
     let (resource, container, goal, failure) = match (&metric.resource, &metric.container_resource)
     {
-        (Some(source), _) => (&source.name, None, &source.target, "FailedGetResourceMetric"),
+        (Some(source), _) => (
+            &source.name,
+            None,
+            &source.target,
+            "FailedGetResourceMetric",
+        ),
         (_, Some(source)) => (
             &source.name,
             Some(&source.container),
@@ -464,7 +476,8 @@ fn sample_pod(
     let is_selected = |name: &str| container.is_none_or(|container| container == name);
     let pod_request = spec.and_then(|spec| spec.resources.as_ref()?.requests.as_ref());
     let pod_request = pod_request.filter(|_| container.is_none());
-    let pod_request = pod_request.and_then(|requests| parse_amount(resource, &requests.get(resource)?.0));
+    let pod_request =
+        pod_request.and_then(|requests| parse_amount(resource, &requests.get(resource)?.0));
     let mut requested = pod_request.unwrap_or_default();
     let containers = containers.filter(|_| pod_request.is_none());
     for container in containers.filter(|container| is_selected(&container.name)) {
@@ -472,7 +485,8 @@ fn sample_pod(
             .resources
             .as_ref()
             .and_then(|resources| resources.requests.as_ref());
-        let amount = requests.and_then(|requests| parse_amount(resource, &requests.get(resource)?.0));
+        let amount =
+            requests.and_then(|requests| parse_amount(resource, &requests.get(resource)?.0));
         if amount.is_none() && matches!(goal, Goal::Utilization(_)) {
             let name = pod.metadata.name.as_deref().unwrap_or_default();
             return Err(format!(

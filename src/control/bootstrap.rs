@@ -20,7 +20,7 @@ use super::{Controller, Outcome, ReconcileError, RootCa};
 use crate::resource::cache::{Cached, Change, CustomObject};
 use crate::resource::flow;
 use crate::resource::kinds::flow_control;
-use crate::resource::plan::{TOKENS_ANNOTATION, SERVICE_RANGE};
+use crate::resource::plan::{SERVICE_RANGE, TOKENS_ANNOTATION};
 use crate::resource::validate::priority_class::SYSTEM_CLASSES;
 use crate::resource::{Cache, ObjectKey, ResourceName, Writer};
 

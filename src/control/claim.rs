@@ -67,7 +67,10 @@ pub(crate) fn owners<T: Resource>(change: &Change) -> Vec<ObjectKey> {
     owners_matching::<T>(change, |_| true)
 }
 
-fn owners_matching<T: Resource>(change: &Change, predicate: impl Fn(&Owner) -> bool) -> Vec<ObjectKey> {
+fn owners_matching<T: Resource>(
+    change: &Change,
+    predicate: impl Fn(&Owner) -> bool,
+) -> Vec<ObjectKey> {
     let owners = change.owners.iter();
     owners
         .filter(|owner| owner.kind == T::KIND && predicate(owner))
@@ -96,7 +99,8 @@ pub(crate) fn adopters<T: Claims, D: Cached>(
     let candidates = candidates.take_while(|(other, _)| other.namespace == key.namespace);
     let mut adopters = Adopters::default();
     for (index, (key, object)) in candidates.enumerate() {
-        let selects_object = |selector: Cow<'_, LabelSelector>| selects(&selector, meta.labels.as_ref());
+        let selects_object =
+            |selector: Cow<'_, LabelSelector>| selects(&selector, meta.labels.as_ref());
         if object.selector().is_some_and(selects_object) {
             adopters.keys.push(key.clone());
         }

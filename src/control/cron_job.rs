@@ -117,7 +117,11 @@ fn finished_condition(job: &Job) -> Option<&str> {
 
 /// The time for which the CronJob started a Job; `None` for a Job that a user created from the template.
 fn scheduled_time(job: &Job) -> Option<Timestamp> {
-    let time = job.metadata.annotations.as_ref()?.get(SCHEDULED_ANNOTATION)?;
+    let time = job
+        .metadata
+        .annotations
+        .as_ref()?
+        .get(SCHEDULED_ANNOTATION)?;
     time.parse().ok()
 }
 

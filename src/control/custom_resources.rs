@@ -32,8 +32,12 @@ impl Controller for CustomResources {
         match change.prefix.as_str() {
             CustomDefinition::PREFIX => {
                 let is_pending = |definition: &CustomDefinition| !definition.is_established();
-                let others = cache.list::<CustomDefinition>().filter(|(_, d)| is_pending(d));
-                let others = others.map(|(key, _)| key.clone()).filter(|_| change.is_deleted_or_deleting);
+                let others = cache
+                    .list::<CustomDefinition>()
+                    .filter(|(_, d)| is_pending(d));
+                let others = others
+                    .map(|(key, _)| key.clone())
+                    .filter(|_| change.is_deleted_or_deleting);
                 std::iter::once(change.key.clone()).chain(others).collect()
             }
             CustomObject::PREFIX if change.is_deleted_or_deleting => {
@@ -41,7 +45,9 @@ impl Controller for CustomResources {
                 let is_terminating = |definition: &CustomDefinition| {
                     definition.metadata.deletion_timestamp.is_some()
                 };
-                let is_terminating = cache.get::<CustomDefinition>(&key).is_some_and(|d| is_terminating(d));
+                let is_terminating = cache
+                    .get::<CustomDefinition>(&key)
+                    .is_some_and(|d| is_terminating(d));
                 is_terminating.then_some(key).into_iter().collect()
             }
             _ => Vec::new(),
@@ -74,7 +80,8 @@ impl Controller for CustomResources {
         if !has_finalizer(meta, CLEANUP_FINALIZER) {
             return Ok(outcome);
         }
-        let belongs_to = |key: &ObjectKey, definition_name: &str| CustomObject::names(key).0 == definition_name;
+        let belongs_to =
+            |key: &ObjectKey, definition_name: &str| CustomObject::names(key).0 == definition_name;
         let mut objects = cache
             .list::<CustomObject>()
             .filter(|(object, _)| belongs_to(object, &key.name));
@@ -89,7 +96,11 @@ impl Controller for CustomResources {
                     propagation_policy: Some("Background".into()),
                     ..Deletion::default()
                 };
-                outcome.write(WRITER.delete_with_options::<CustomObject>(object, &value.metadata, deletion));
+                outcome.write(WRITER.delete_with_options::<CustomObject>(
+                    object,
+                    &value.metadata,
+                    deletion,
+                ));
             }
         }
         if !has_objects {
@@ -196,8 +207,7 @@ mod tests {
             .metadata
             .clone();
         world.submit(&WRITER.delete_with_options::<CustomObject>(&key, &meta, deletion));
-        let child_exists =
-            |world: &World| world.get("frogs.example.com/default/child").is_some();
+        let child_exists = |world: &World| world.get("frogs.example.com/default/child").is_some();
         assert!(child_exists(&world), "the child is not collected yet");
         world.settle(&[&maps, &objects]);
         for gone in [

@@ -165,7 +165,10 @@ fn expected_and_healthy(
 ) -> (i32, i32) {
     if let Some(max_unavailable) = &spec.max_unavailable {
         let expected = expected_scale(cache, pods);
-        return (expected, (expected - resolve_int_or_percent(max_unavailable, expected, true)).max(0));
+        return (
+            expected,
+            (expected - resolve_int_or_percent(max_unavailable, expected, true)).max(0),
+        );
     }
     match &spec.min_available {
         Some(IntOrString::Int(min_available)) => (pods.len() as i32, *min_available),
@@ -192,7 +195,11 @@ fn expected_scale(cache: &Cache, pods: &[PodEntry<'_>]) -> i32 {
 }
 
 /// The size that a controller wants, and the UID of the object that defines that size.
-fn controller_scale<'a>(cache: &'a Cache, key: &ObjectKey, kind: &str) -> Option<(Option<&'a str>, i32)> {
+fn controller_scale<'a>(
+    cache: &'a Cache,
+    key: &ObjectKey,
+    kind: &str,
+) -> Option<(Option<&'a str>, i32)> {
     let (meta, replicas) = match kind {
         "ReplicaSet" => {
             let set = cache.get::<ReplicaSet>(key)?;

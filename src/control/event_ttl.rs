@@ -69,7 +69,8 @@ impl EventTtl {
     pub fn sweep(&self, now: Timestamp) -> Vec<Request> {
         let excess = self.by_age.len().saturating_sub(EVENTS_MAX);
         let events = self.by_age.iter().enumerate();
-        let expired = events.take_while(|(index, (seen, _))| *index < excess || is_expired(*seen, now));
+        let expired =
+            events.take_while(|(index, (seen, _))| *index < excess || is_expired(*seen, now));
         let deletes = expired.map(|(_, (_, key))| {
             let verb = Verb::Delete(Deletion::default());
             let events = ResourceName::new("", "v1", "events");

@@ -34,9 +34,12 @@ impl Controller for Extensions {
             Service::PREFIX | EndpointSlice::PREFIX => {
                 let namespace = &change.key.namespace;
                 let is_in_namespace = |api: &APIService| {
-                    service_reference(api).is_some_and(|server| server.namespace.as_ref() == Some(namespace))
+                    service_reference(api)
+                        .is_some_and(|server| server.namespace.as_ref() == Some(namespace))
                 };
-                let affected = cache.list::<APIService>().filter(|(_, api)| is_in_namespace(api));
+                let affected = cache
+                    .list::<APIService>()
+                    .filter(|(_, api)| is_in_namespace(api));
                 affected.map(|(key, _)| key.clone()).collect()
             }
             _ => Vec::new(),
@@ -122,7 +125,10 @@ fn availability(cache: &Cache, api: &APIService) -> Result<Explanation, Explanat
         let labels = slice.metadata.labels.as_ref();
         let service_name = labels.and_then(|labels| labels.get(SERVICE_NAME));
         let ready = |endpoint: &Endpoint| {
-            let ready = endpoint.conditions.as_ref().and_then(|endpoint| endpoint.ready);
+            let ready = endpoint
+                .conditions
+                .as_ref()
+                .and_then(|endpoint| endpoint.ready);
             ready != Some(false)
         };
         service_name == Some(&key.name) && slice.endpoints.iter().any(ready)
@@ -164,7 +170,8 @@ mod tests {
             (text("status"), text("reason"), text("lastTransitionTime"))
         };
         let at = |time: &str| format!("2026-01-01T00:00:{time}Z");
-        let expected = |status: &str, reason: &str, time: &str| (status.into(), reason.into(), at(time));
+        let expected =
+            |status: &str, reason: &str, time: &str| (status.into(), reason.into(), at(time));
         assert_eq!(
             state(&mut world, FROGS),
             expected("False", "ServiceNotFound", "00")

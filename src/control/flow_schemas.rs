@@ -71,7 +71,8 @@ impl Controller for FlowSchemas {
             .iter()
             .flat_map(|status| status.conditions.iter().flatten());
         if !conditions.any(|existing| {
-            existing.type_.as_deref() == Some("Dangling") && existing.status.as_deref() == Some(dangling)
+            existing.type_.as_deref() == Some("Dangling")
+                && existing.status.as_deref() == Some(dangling)
         }) {
             let condition = json!({"type": "Dangling", "status": dangling, "reason": reason, "message": message,
                 "lastTransitionTime": time::text(now)});

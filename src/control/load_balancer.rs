@@ -75,7 +75,9 @@ impl Controller for LoadBalancers {
             .collect();
         let desired_ips = addresses(cache, service);
         if current_ips != desired_ips {
-            let ingress = desired_ips.iter().map(|ip| json!({"ip": ip, "ipMode": "VIP"}));
+            let ingress = desired_ips
+                .iter()
+                .map(|ip| json!({"ip": ip, "ipMode": "VIP"}));
             let ingress: Vec<_> = ingress.collect();
             let status = json!({"loadBalancer": {"ingress": ingress}});
             outcome.write(WRITER.patch_status::<Service>(key, status));
@@ -96,7 +98,11 @@ fn addresses(cache: &Cache, service: &Service) -> Vec<String> {
     let is_local = spec.and_then(|s| s.external_traffic_policy.as_deref()) == Some("Local");
     // With the policy `Local`, a node without an endpoint would drop the traffic.
     let hosts = is_local.then(|| nodes_with_endpoints(cache, service));
-    let pool = service.metadata.labels.as_ref().and_then(|l| l.get(POOL_LABEL));
+    let pool = service
+        .metadata
+        .labels
+        .as_ref()
+        .and_then(|l| l.get(POOL_LABEL));
     let families = spec.and_then(|spec| spec.ip_families.as_deref());
     let families = families.unwrap_or_default();
     let has_family = |address: &IpAddr| {

@@ -89,7 +89,9 @@ pub struct Machine {
 impl Machine {
     /// The scale set that must grow, so that this machine exists.
     pub fn set_to_grow(&self) -> Option<&str> {
-        self.set.as_deref().filter(|_| self.power == Power::Placeholder)
+        self.set
+            .as_deref()
+            .filter(|_| self.power == Power::Placeholder)
     }
 
     /// The scale set that should have made this machine already.
@@ -298,7 +300,9 @@ impl Fleet {
                 let attempts = self.attempts.get(&machine.id);
                 attempts.is_none_or(|attempts| attempts.may_succeed)
             }
-            Power::Off | Power::Placeholder => self.attempts.get(&machine.id).is_some_and(is_recent),
+            Power::Off | Power::Placeholder => {
+                self.attempts.get(&machine.id).is_some_and(is_recent)
+            }
             Power::Stopping => false,
         }
     }

@@ -47,7 +47,9 @@ impl Controller for NamespaceDeletion {
             return vec![change.key.clone()];
         }
         let key = ObjectKey::new("", &change.key.namespace);
-        let should_reconcile = cache.get::<Namespace>(&key).is_some_and(|n| is_terminating(n));
+        let should_reconcile = cache
+            .get::<Namespace>(&key)
+            .is_some_and(|n| is_terminating(n));
         should_reconcile.then_some(key).into_iter().collect()
     }
 
@@ -164,7 +166,10 @@ fn report_remaining(
     }
     let resources = remaining.stuck.iter();
     let resources = resources.map(|(name, count)| format!("{name} has {count} resource instances"));
-    let unnamed_count = remaining.finalizers.len().saturating_sub(FINALIZERS_NAMED_MAX);
+    let unnamed_count = remaining
+        .finalizers
+        .len()
+        .saturating_sub(FINALIZERS_NAMED_MAX);
     let finalizers = remaining.finalizers.iter().take(FINALIZERS_NAMED_MAX);
     let finalizers = finalizers
         .map(|(name, count)| format!("{name} in {count} resource instances"))

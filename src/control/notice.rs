@@ -46,7 +46,11 @@ pub(crate) fn brings_volume(cache: &Cache, pod: &Pod) -> bool {
 /// The latest time at which a pod is deleted. One that `brings_volume` is deleted at once. A ReplicaSet's pod serves for at
 /// least half of the notice, even if its grace period is longer than the other half. Any other pod gets its whole grace
 /// period, as far as there is time.
-pub(crate) fn deletion_deadline(pod: &Pod, eviction: &TerminationNotice, brings_volume: bool) -> Timestamp {
+pub(crate) fn deletion_deadline(
+    pod: &Pod,
+    eviction: &TerminationNotice,
+    brings_volume: bool,
+) -> Timestamp {
     if brings_volume {
         return eviction.since;
     }
@@ -69,7 +73,10 @@ pub(crate) fn grace_seconds(
     if brings_volume {
         time_left /= 3;
     }
-    own_grace(pod).min(time_left).as_secs().max(GRACE_SECONDS_MIN)
+    own_grace(pod)
+        .min(time_left)
+        .as_secs()
+        .max(GRACE_SECONDS_MIN)
 }
 
 fn own_grace(pod: &Pod) -> SignedDuration {

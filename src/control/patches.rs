@@ -42,7 +42,9 @@ pub(crate) fn set_owners(meta: &ObjectMeta, owners: &[OwnerReference]) -> Value 
 /// A patch that takes finalizers away, if the object has not changed since it was read.
 pub(crate) fn without_finalizers(meta: &ObjectMeta, removed: &[&str]) -> Value {
     let finalizers = meta.finalizers.iter().flatten();
-    let remaining: Vec<_> = finalizers.filter(|f| !removed.contains(&f.as_str())).collect();
+    let remaining: Vec<_> = finalizers
+        .filter(|f| !removed.contains(&f.as_str()))
+        .collect();
     let mut metadata = at_this_version(meta);
     let remaining = if remaining.is_empty() {
         Value::Null

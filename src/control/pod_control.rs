@@ -90,7 +90,11 @@ impl<'a> PodControl<'a> {
     }
 
     /// A pod of the template with a name of its own, made from the workload's.
-    pub(crate) fn pod_with_generated_name(&mut self, cache: &Cache, template: Option<&PodTemplateSpec>) -> Value {
+    pub(crate) fn pod_with_generated_name(
+        &mut self,
+        cache: &Cache,
+        template: Option<&PodTemplateSpec>,
+    ) -> Value {
         let name_prefix = format!("{}-", self.key.name);
         let name = self.unused_name(cache, &name_prefix);
         let mut pod = self.pod(template, &name);

@@ -104,7 +104,10 @@ fn is_running(container: &ContainerStatus) -> bool {
     state(container).is_some_and(|state| state.running.is_some())
 }
 
-fn started_event(earlier: Option<&ContainerStatus>, container: &ContainerStatus) -> Option<EventContent> {
+fn started_event(
+    earlier: Option<&ContainerStatus>,
+    container: &ContainerStatus,
+) -> Option<EventContent> {
     // A container that ended between two reports was started too.
     let id_of = |c: &ContainerStatus| c.container_id.clone();
     let id = id_of(container)?;

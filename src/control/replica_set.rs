@@ -18,9 +18,11 @@ use rand::RngCore;
 use serde_json::{Value, json};
 
 use super::claim::{Claims, ControllerRefManager, adopters, is_orphan, managers};
-use super::notice::{notice_of, brings_volume, grace_seconds};
+use super::notice::{brings_volume, grace_seconds, notice_of};
 use super::patches::omit_zero;
-use super::pod_control::{BURST_PODS_MAX, Workload, PodControl, is_namespace_terminating, owners_on};
+use super::pod_control::{
+    BURST_PODS_MAX, PodControl, Workload, is_namespace_terminating, owners_on,
+};
 use super::replicas::{available_in, deletion_order};
 use super::{Adopters, Controller, Outcome, ReconcileError};
 use crate::resource::cache::nodes::eviction;
@@ -434,12 +436,18 @@ pub fn failure_condition_patch(
     });
     match set["kind"].as_str()? {
         ReplicaSet::KIND => add_condition::<ReplicaSet>(cache, &key, &condition),
-        ReplicationController::KIND => add_condition::<ReplicationController>(cache, &key, &condition),
+        ReplicationController::KIND => {
+            add_condition::<ReplicationController>(cache, &key, &condition)
+        }
         _ => None,
     }
 }
 
-fn add_condition<T: Replicated>(cache: &Cache, key: &ObjectKey, condition: &Value) -> Option<Request> {
+fn add_condition<T: Replicated>(
+    cache: &Cache,
+    key: &ObjectKey,
+    condition: &Value,
+) -> Option<Request> {
     let has_failure = cache.get::<T>(key)?.counts().is_some_and(|c| c.has_failure);
     let status = json!({ "conditions": [condition] });
     (!has_failure).then(|| T::WORKLOAD.writer.patch_status::<T>(key, status))

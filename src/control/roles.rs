@@ -96,7 +96,9 @@ impl Controller for Roles {
             }
             _ => {}
         }
-        let default_binding = common::BINDINGS.iter().find(|binding| binding.name == key.name);
+        let default_binding = common::BINDINGS
+            .iter()
+            .find(|binding| binding.name == key.name);
         if let Some(default_binding) = default_binding
             && cache.get::<Partial<ClusterRoleBinding>>(key).is_none()
         {
@@ -291,7 +293,10 @@ mod tests {
         world.remove("clusterroles.rbac.authorization.k8s.io//frogs");
         world.settle(&[&Roles]);
         let frogs = Access::to("get", "pond", "frogs", "default");
-        assert!(!is_allowed(&world, "admin", &frogs), "a rule is removed with its role");
+        assert!(
+            !is_allowed(&world, "admin", &frogs),
+            "a rule is removed with its role"
+        );
     }
 
     #[test]

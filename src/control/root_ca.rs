@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use super::{Controller, Outcome, ReconcileError};
 use crate::resource::cache::{Cached, Change, Partial};
-use crate::resource::plan::{TOKENS_ANNOTATION, ROOT_CA};
+use crate::resource::plan::{ROOT_CA, TOKENS_ANNOTATION};
 use crate::resource::request::FRONT_PROXY;
 use crate::resource::{Cache, ObjectKey, ResourceName, Writer};
 
@@ -118,7 +118,13 @@ impl Controller for RootCa {
 }
 
 /// Creates a ConfigMap with just this data, or restores it.
-fn ensure_config_map(cache: &Cache, map_key: &ObjectKey, description: &str, data: Value, outcome: &mut Outcome) {
+fn ensure_config_map(
+    cache: &Cache,
+    map_key: &ObjectKey,
+    description: &str,
+    data: Value,
+    outcome: &mut Outcome,
+) {
     let Some(map) = cache.get::<Partial<ConfigMap>>(map_key) else {
         let resource = ResourceName::of::<Partial<ConfigMap>>();
         let map = json!({
@@ -163,7 +169,10 @@ fn sync_extension_authentication(cache: &Cache, authorities: &str, outcome: &mut
         "requestheader-extra-headers-prefix": json!(["X-Remote-Extra-"]).to_string(),
     });
     ensure_config_map(cache, &map_key, description, data, outcome);
-    let role = ObjectKey::new(SYSTEM_NAMESPACE, format!("{EXTENSION_AUTH_CONFIG_MAP}-reader"));
+    let role = ObjectKey::new(
+        SYSTEM_NAMESPACE,
+        format!("{EXTENSION_AUTH_CONFIG_MAP}-reader"),
+    );
     if cache.get::<Partial<Role>>(&role).is_none() {
         let object = json!({
             "apiVersion": "rbac.authorization.k8s.io/v1",
@@ -172,7 +181,11 @@ fn sync_extension_authentication(cache: &Cache, authorities: &str, outcome: &mut
             "rules": [{"apiGroups": [""], "resources": ["configmaps"], "resourceNames": [EXTENSION_AUTH_CONFIG_MAP],
                 "verbs": ["get", "list", "watch"]}],
         });
-        outcome.write(WRITER.create(ResourceName::of::<Partial<Role>>(), SYSTEM_NAMESPACE, object));
+        outcome.write(WRITER.create(
+            ResourceName::of::<Partial<Role>>(),
+            SYSTEM_NAMESPACE,
+            object,
+        ));
     }
 }
 
@@ -203,7 +216,10 @@ mod tests {
         world.create("namespaces", json!({"metadata": {"name": "mine"}}));
         world.settle(&[&bootstrap, &RootCa::default()]);
         let key = "configmaps/mine/kube-root-ca.crt";
-        assert!(world.get(key).is_none(), "without a secret there is no ConfigMap");
+        assert!(
+            world.get(key).is_none(),
+            "without a secret there is no ConfigMap"
+        );
         world.settle(&[&bootstrap, &root_ca]);
         let wanted = json!({"ca.crt": "PEM"});
         assert_eq!(world.get(key).unwrap()["data"], wanted);

@@ -99,13 +99,19 @@ impl Bucket {
             Arc::new(LocalFileSystem::new_with_prefix(folder)?.with_fsync(true))
         } else {
             install_tls();
-            let is_store_variable = |name: &str| VARIABLE_PREFIXES.iter().any(|prefix| name.starts_with(prefix));
+            let is_store_variable = |name: &str| {
+                VARIABLE_PREFIXES
+                    .iter()
+                    .any(|prefix| name.starts_with(prefix))
+            };
             let timeouts = [
                 ("timeout", REQUEST_TIMEOUT),
                 ("connect_timeout", CONNECT_TIMEOUT),
             ];
             let timeouts = timeouts.map(|(key, value)| (key.to_owned(), value.to_owned()));
-            let options = variables.filter(|(name, _)| is_store_variable(name)).chain(timeouts);
+            let options = variables
+                .filter(|(name, _)| is_store_variable(name))
+                .chain(timeouts);
             let (store, path) = parse_url_opts(&url, options)?;
             Arc::new(PrefixStore::new(store, path))
         };
@@ -328,10 +334,7 @@ mod tests {
             .upload("v/1", pieces.boxed_local())
             .await
             .unwrap_err();
-        assert!(
-            error.to_string().contains("the disk is gone"),
-            "{error}"
-        );
+        assert!(error.to_string().contains("the disk is gone"), "{error}");
         assert!(bucket.download("v/1").await.unwrap().is_none());
         let pieces = stream::iter([piece(1), piece(2), piece(3)]);
         let bytes = bucket.upload("v/1", pieces.boxed_local()).await.unwrap();
@@ -388,7 +391,11 @@ mod tests {
         let server = Server::start("kept", "me");
         let bucket = client(&server, "me");
         assert_never_overwrites(&bucket).await;
-        assert_eq!(server.keys(), ["one/a/b/1"], "keys are below the URL's path");
+        assert_eq!(
+            server.keys(),
+            ["one/a/b/1"],
+            "keys are below the URL's path"
+        );
     }
 
     #[actix::test]

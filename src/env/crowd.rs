@@ -78,7 +78,11 @@ impl ConnectionLimiter {
     /// Whether the limit is not reached yet, or some address has more than `per_address` connections.
     pub fn has_room(&self, per_address: usize) -> bool {
         let connections = self.0.borrow();
-        connections.count < connections.limit || connections.addresses.values().any(|of_address| of_address.len() > per_address)
+        connections.count < connections.limit
+            || connections
+                .addresses
+                .values()
+                .any(|of_address| of_address.len() > per_address)
     }
 }
 

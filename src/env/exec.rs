@@ -233,7 +233,12 @@ async fn copy(
             () = idle_timeout => return,
         };
         // A terminal signals its end with a read error.
-        if !matches!(read, Ok(1..)) || sender.send(to_output(buffer.split().freeze())).await.is_err() {
+        if !matches!(read, Ok(1..))
+            || sender
+                .send(to_output(buffer.split().freeze()))
+                .await
+                .is_err()
+        {
             return;
         }
     }

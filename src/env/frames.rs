@@ -24,7 +24,7 @@ pub use budget::{Budget, UNFINISHED_BYTES_MAX};
 pub use hello::{HELLO_BYTES_MAX, HELLO_MS_MAX, read_hello, write_hello};
 pub use inbox::Inbox;
 pub use outbox::{
-    OUTBOX_BYTES_MAX, OUTBOX_READY_BYTES_MAX, OUTBOX_MESSAGES_MAX, Outbox, SendError,
+    OUTBOX_BYTES_MAX, OUTBOX_MESSAGES_MAX, OUTBOX_READY_BYTES_MAX, Outbox, SendError,
 };
 pub use shape::{MESSAGE_DEPTH_MAX, MESSAGE_VALUES_MAX};
 

@@ -75,7 +75,10 @@ impl Listener for GatewayListener {
             }
             let should_retry = self.should_rebind;
             let Self {
-                primary, pods, gateway, ..
+                primary,
+                pods,
+                gateway,
+                ..
             } = self;
             let pod_connection = async {
                 match pods {

@@ -17,7 +17,10 @@ pub(super) fn is_needed(spec: &ContainerSpec) -> bool {
 ///
 /// # Errors
 /// Fails if the pod forbids root, and the user is root or cannot be verified.
-pub(super) fn user(spec: &ContainerSpec, image_setting: &str) -> Result<Option<String>, StartError> {
+pub(super) fn user(
+    spec: &ContainerSpec,
+    image_setting: &str,
+) -> Result<Option<String>, StartError> {
     combine(spec.user.as_deref(), spec.non_root, image_setting)
 }
 

@@ -110,14 +110,17 @@ impl Issuer {
         self.finish_fetch(&mut fetch_task).await;
         let now = self.clock.now();
         let attempted_at = self.cache.borrow().attempted_at;
-        if attempted_at.is_none_or(|attempted_at| now.saturating_sub(attempted_at) >= FETCH_INTERVAL_MIN) {
+        if attempted_at
+            .is_none_or(|attempted_at| now.saturating_sub(attempted_at) >= FETCH_INTERVAL_MIN)
+        {
             self.cache.borrow_mut().attempted_at = Some(now);
             let server = self.server.clone();
             *fetch_task = Some(tokio::spawn(async move { server.fetch_keys().await }));
             self.finish_fetch(&mut fetch_task).await;
         }
         let cache = self.cache.borrow();
-        cache.keys
+        cache
+            .keys
             .claims(token)
             .map_err(|error| match &cache.problem {
                 Some(problem) => {
@@ -129,7 +132,9 @@ impl Issuer {
 
     /// Waits for a fetch in progress, and caches its result.
     async fn finish_fetch(&self, fetch_task: &mut Option<FetchTask>) {
-        let Some(task) = fetch_task.as_mut() else { return };
+        let Some(task) = fetch_task.as_mut() else {
+            return;
+        };
         let fetched = task.await.unwrap_or_else(|error| Err(error.to_string()));
         *fetch_task = None;
         let mut cache = self.cache.borrow_mut();
@@ -181,7 +186,10 @@ impl Server {
         while let Some(piece) = response.chunk().await.map_err(describe_error)? {
             body.extend_from_slice(&piece);
             if body.len() > RESPONSE_BYTES_MAX {
-                return Err(format!("{url} has more than {} KiB", RESPONSE_BYTES_MAX >> 10));
+                return Err(format!(
+                    "{url} has more than {} KiB",
+                    RESPONSE_BYTES_MAX >> 10
+                ));
             }
         }
         Ok(body)

@@ -157,7 +157,8 @@ impl Reader {
             let Some(entry) = self.format.parse(line) else {
                 continue;
             };
-            let starts_line = std::mem::replace(&mut self.at_line_start, entry.text.ends_with(b"\n"));
+            let starts_line =
+                std::mem::replace(&mut self.at_line_start, entry.text.ends_with(b"\n"));
             if self.timestamps || self.since.is_some() {
                 let Ok(time) = entry.time.parse::<Timestamp>() else {
                     continue;
@@ -394,7 +395,10 @@ mod tests {
             ..LogQuery::default()
         };
         let mut reader = Reader::open(Format::Json, path.clone(), &query).unwrap();
-        assert_eq!(read_to_end(&mut reader), "2026-01-02T03:04:05.500000000Z a b\n");
+        assert_eq!(
+            read_to_end(&mut reader),
+            "2026-01-02T03:04:05.500000000Z a b\n"
+        );
         query.since = Some("2026-01-02T03:04:06Z".parse().unwrap());
         assert_eq!(
             read_to_end(&mut Reader::open(Format::Json, path, &query).unwrap()),
@@ -409,8 +413,9 @@ mod tests {
         let text = "2026-01-02T03:04:05.5Z stdout P a \n2026-01-02T03:04:05.6Z stdout F b c\n\
                     damaged\n2026-01-02T03:04:06Z stderr F \n2026-01-02T03:04:06Z stdout F \u{ff}\n";
         fs::write(&path, text).unwrap();
-        let read =
-            |query: LogQuery| read_to_end(&mut Reader::open(Format::Cri, path.clone(), &query).unwrap());
+        let read = |query: LogQuery| {
+            read_to_end(&mut Reader::open(Format::Cri, path.clone(), &query).unwrap())
+        };
         assert_eq!(read(LogQuery::default()), "a b c\n\n\u{ff}\n");
         let last = LogQuery {
             tail_lines: Some(2),

@@ -295,7 +295,8 @@ fn removed_error() -> io::Error {
 /// Whether this process may make the pods' network: it is root, or has the capabilities [`NETWORK_CAPABILITIES`].
 pub(crate) fn has_network_capabilities() -> bool {
     let capabilities = rustix::thread::capabilities(None);
-    rustix::process::geteuid().is_root() || capabilities.is_ok_and(|sets| sets.effective.contains(NETWORK_CAPABILITIES))
+    rustix::process::geteuid().is_root()
+        || capabilities.is_ok_and(|sets| sets.effective.contains(NETWORK_CAPABILITIES))
 }
 
 /// Whether an earlier process of the node with this run directory has given pods addresses.
@@ -334,7 +335,8 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let name = format!("{:016x}", fingerprint(&directory.path()));
         let open = || NodeNetwork::open(directory.path(), &name, false);
-        let gateway = |network: &NodeNetwork| network.gateway().borrow().map(|gateway| gateway.address);
+        let gateway =
+            |network: &NodeNetwork| network.gateway().borrow().map(|gateway| gateway.address);
         let network = open();
         assert_eq!(gateway(&network), None);
         assert!(network.pods().unwrap().is_empty() && network.with(|_| ()).is_err());

@@ -68,7 +68,9 @@ impl Objects for SealedObjects {
             return self.objects.create(name, pieces).await;
         };
         let (head, mut object) = SealedObject::create(&secret, name, self.entropy.bytes());
-        let mut content = pieces.into_iter().fold(Content::default(), Content::with_piece);
+        let mut content = pieces
+            .into_iter()
+            .fold(Content::default(), Content::with_piece);
         let mut sealed = vec![Bytes::from(head)];
         loop {
             let mut piece = content.take(PIECE_BYTES);
@@ -251,10 +253,19 @@ mod tests {
     use crate::actors::testing::objects::MemoryObjectStore;
     use crate::env::network::Speaker;
 
-    fn sealed(bucket: &MemoryObjectStore, secret: &str, accepts_unencrypted: bool) -> SealedObjects {
+    fn sealed(
+        bucket: &MemoryObjectStore,
+        secret: &str,
+        accepts_unencrypted: bool,
+    ) -> SealedObjects {
         let secret = ClusterSecret::parse(&secret.repeat(2)).unwrap();
         let network = Wires::default().network_as(Speaker::Member, &secret);
-        SealedObjects::new(bucket.edge(), network, Entropy::from_seed(1), accepts_unencrypted)
+        SealedObjects::new(
+            bucket.edge(),
+            network,
+            Entropy::from_seed(1),
+            accepts_unencrypted,
+        )
     }
 
     #[tokio::test(start_paused = true)]

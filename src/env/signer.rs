@@ -19,7 +19,8 @@ use crate::resource::request::FRONT_PROXY;
 /// How long the client certificate for extension API servers is used, and its validity before and after its creation.
 /// The margins allow for clock differences.
 const CERTIFICATE_RENEW_INTERVAL: Duration = Duration::from_secs(86_400);
-const CERTIFICATE_VALIDITY: [Duration; 2] = [CERTIFICATE_RENEW_INTERVAL, Duration::from_secs(7 * 86_400)];
+const CERTIFICATE_VALIDITY: [Duration; 2] =
+    [CERTIFICATE_RENEW_INTERVAL, Duration::from_secs(7 * 86_400)];
 
 /// Derives keys from the secret that the node's connections use, and caches them.
 #[derive(Clone)]
@@ -87,13 +88,19 @@ impl Signer {
     ///
     /// # Errors
     /// The certificate cannot be made.
-    pub fn front_proxy_certificate(&self, now: SystemTime, entropy: &Entropy) -> io::Result<Option<Rc<Pair>>> {
+    pub fn front_proxy_certificate(
+        &self,
+        now: SystemTime,
+        entropy: &Entropy,
+    ) -> io::Result<Option<Rc<Pair>>> {
         let Some(secret) = self.network.secret() else {
             return Ok(None);
         };
         if let Some((cached_secret, issued_at, pair)) = &*self.cached_certificate.borrow()
             && *cached_secret == secret
-            && now.duration_since(*issued_at).is_ok_and(|age| age < CERTIFICATE_RENEW_INTERVAL)
+            && now
+                .duration_since(*issued_at)
+                .is_ok_and(|age| age < CERTIFICATE_RENEW_INTERVAL)
         {
             return Ok(Some(pair.clone()));
         }

@@ -63,7 +63,9 @@ impl Network for Tcp {
             } else {
                 let attempt_timeout = Duration::from_millis(ATTEMPT_MS_MAX);
                 let timed_out = |_| Err(io::ErrorKind::TimedOut.into());
-                timeout(attempt_timeout, attempt).await.unwrap_or_else(timed_out)
+                timeout(attempt_timeout, attempt)
+                    .await
+                    .unwrap_or_else(timed_out)
             };
             match connected {
                 Ok(stream) => return Ok(Box::new(stream)),

@@ -194,7 +194,8 @@ impl Network for Secured {
         let stream = self.network.connect(address).await?;
         let connector = TlsConnector::from(self.keys.borrow().dialling.clone());
         let recheck = Recheck::new(&self.keys, self.clock.clone(), PeerKind::Node);
-        let name = ServerName::try_from(NODE_SERVER_NAME).expect("the constant is a valid host name");
+        let name =
+            ServerName::try_from(NODE_SERVER_NAME).expect("the constant is a valid host name");
         match connector.connect(name, stream).await {
             Ok(stream) => {
                 self.warned.borrow_mut().remove(address);

@@ -51,7 +51,10 @@ fn open(dir: impl std::os::fd::AsFd, path: impl rustix::path::Arg) -> Result<Own
 }
 
 /// Removes a directory's files, and passes its subdirectories to `on_dir`. Returns whether there were any.
-fn remove_files(dir: &OwnedFd, mut on_dir: impl FnMut(&CStr) -> Result<(), Errno>) -> Result<bool, Errno> {
+fn remove_files(
+    dir: &OwnedFd,
+    mut on_dir: impl FnMut(&CStr) -> Result<(), Errno>,
+) -> Result<bool, Errno> {
     let mut has_subdirs = false;
     for entry in Dir::read_from(dir)? {
         let entry = entry?;

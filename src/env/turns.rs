@@ -144,7 +144,10 @@ mod tests {
     const CLIENTS: usize = 30;
     const WORK: Duration = Duration::from_millis(2);
 
-    #[expect(clippy::disallowed_methods, reason = "sleeping stands in for a computation")]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "sleeping stands in for a computation"
+    )]
     #[actix::test]
     async fn other_tasks_run_between_clients_and_clients_take_turns() {
         let turns = Turns::new(Rc::new(SystemClock::new()));

@@ -259,7 +259,10 @@ impl VolumeStore {
     /// Unmounts all volumes, so that the node's directories can be removed. Removing a mounted volume of a file server
     /// would delete the server's files.
     pub async fn unmount_all(&self) -> Result<(), RemoveError> {
-        let (dir, pods) = (self.data_dir.join(folder::STORAGE_DIR), self.run_dir.join("pods"));
+        let (dir, pods) = (
+            self.data_dir.join(folder::STORAGE_DIR),
+            self.run_dir.join("pods"),
+        );
         let unmounted = run_blocking(move || {
             for pod in fs::read_dir(pods).into_iter().flatten() {
                 mounted::unmount_all(&pod?.path().join("volumes"))?;
@@ -311,7 +314,9 @@ impl VolumeStore {
     clippy::disallowed_methods,
     reason = "no simulation has volumes of the host"
 )]
-pub(crate) async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+pub(crate) async fn run_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> T {
     let done = tokio::task::spawn_blocking(work).await;
     done.expect("the work does not panic, and its caller ends before the runtime")
 }
@@ -349,7 +354,12 @@ fn check_paths_inside(files: &[File]) -> Result<(), VolumeError> {
 }
 
 /// Creates a directory. If it has a `group`, that group gets the permissions `group_bits` in addition to `mode`.
-fn make_dir_with_group(path: &Path, mode: u32, group_bits: u32, group: Option<u32>) -> io::Result<()> {
+fn make_dir_with_group(
+    path: &Path,
+    mode: u32,
+    group_bits: u32,
+    group: Option<u32>,
+) -> io::Result<()> {
     let Some(group) = group else {
         return make_dir(path, mode);
     };

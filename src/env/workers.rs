@@ -179,8 +179,14 @@ mod tests {
         let test_thread = thread::current().id();
         let thread_id = || thread::current().id();
         let workers = Workers::with_threads();
-        assert_eq!(workers.run(LONG_BYTES_MIN - 1, thread_id).await, Ok(test_thread));
-        assert_ne!(workers.run(LONG_BYTES_MIN, thread_id).await, Ok(test_thread));
+        assert_eq!(
+            workers.run(LONG_BYTES_MIN - 1, thread_id).await,
+            Ok(test_thread)
+        );
+        assert_ne!(
+            workers.run(LONG_BYTES_MIN, thread_id).await,
+            Ok(test_thread)
+        );
         let none = Workers::none();
         assert_eq!(none.run(LONG_BYTES_MIN, thread_id).await, Ok(test_thread));
     }

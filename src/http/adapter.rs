@@ -95,7 +95,10 @@ fn to_actix_request(
     } else {
         has_unread_body.set(true);
         let has_unread_body = has_unread_body.clone();
-        let payload: BoxedPayloadStream = Box::pin(Chunks { body, has_unread_body });
+        let payload: BoxedPayloadStream = Box::pin(Chunks {
+            body,
+            has_unread_body,
+        });
         Payload::Stream { payload }
     };
     let mut request = actix_http::Request::with_payload(payload);

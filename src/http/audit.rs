@@ -79,7 +79,13 @@ impl Drop for Unanswered<'_> {
             return;
         };
         let took = self.context.now().saturating_sub(self.started);
-        if let Some(line) = build_record(self.context, request, Label::of(request), CLIENT_CLOSED_REQUEST, took) {
+        if let Some(line) = build_record(
+            self.context,
+            request,
+            Label::of(request),
+            CLIENT_CLOSED_REQUEST,
+            took,
+        ) {
             audit.write(line);
         }
     }
@@ -129,8 +135,12 @@ fn build_record(
     // The percent-decoded path, as the handlers see it.
     let path = request.match_info().as_str();
     let is_read = [Method::GET, Method::HEAD].contains(request.method());
-    let connects_to_pod = CONNECT_SUBRESOURCES.iter().any(|suffix| path.ends_with(suffix)) || path.contains("/proxy/");
-    let is_sensitive = !is_read || connects_to_pod || label.resource == "secrets" || [401, 403].contains(&code);
+    let connects_to_pod = CONNECT_SUBRESOURCES
+        .iter()
+        .any(|suffix| path.ends_with(suffix))
+        || path.contains("/proxy/");
+    let is_sensitive =
+        !is_read || connects_to_pod || label.resource == "secrets" || [401, 403].contains(&code);
     if !is_sensitive && level < AuditLevel::All {
         return None;
     }

@@ -283,7 +283,9 @@ mod tests {
         let (_, dry_run) = decode_deletion("", br#"{"dryRun":["All"]}"#).unwrap();
         assert!(dry_run);
         assert_eq!(
-            decode_deletion("", br#"{"dryRun":["x"]}"#).unwrap_err().code,
+            decode_deletion("", br#"{"dryRun":["x"]}"#)
+                .unwrap_err()
+                .code,
             400
         );
     }
@@ -296,7 +298,10 @@ mod tests {
             decode_object("application/yaml", b"a: 1").unwrap().value["a"],
             1
         );
-        assert_eq!(decode_patch("application/json", b"{}").unwrap_err().code, 415);
+        assert_eq!(
+            decode_patch("application/json", b"{}").unwrap_err().code,
+            415
+        );
         let (patch_type, document) = decode_patch("application/json-patch+json", b"[]").unwrap();
         assert_eq!(patch_type, PatchType::Json);
         assert!(document.value.is_array());

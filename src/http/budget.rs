@@ -308,14 +308,24 @@ impl Answers {
     pub(super) fn hold(&self, objects: usize) -> Result<Reservation, Status> {
         let message = "too many answers of this node were not read by their clients yet";
         let uncounted = UNCOUNTED_OBJECTS;
-        Reservation::of(&self.objects, (objects, uncounted), ANSWERS_OBJECTS_MAX, message)
+        Reservation::of(
+            &self.objects,
+            (objects, uncounted),
+            ANSWERS_OBJECTS_MAX,
+            message,
+        )
     }
 
     /// Counts the memory of a decoded body. Fails if the limit is reached.
     pub(super) fn hold_decoded(&self, bytes: usize) -> Result<Reservation, Status> {
         let message = "this node is busy with other writes as large as this one";
         let uncounted = SMALL_DECODED_BYTES;
-        Reservation::of(&self.decoded, (bytes, uncounted), DECODED_BYTES_MAX, message)
+        Reservation::of(
+            &self.decoded,
+            (bytes, uncounted),
+            DECODED_BYTES_MAX,
+            message,
+        )
     }
 
     /// Counts a text until its client has read all of it. Fails if too many are waiting.
@@ -412,7 +422,10 @@ mod tests {
         let small = receive_body(&bodies, SMALL_BODY_BYTES).finish().unwrap();
         assert_eq!(small.len(), SMALL_BODY_BYTES);
         let refused = receive_body(&bodies, LARGE).finish().err().unwrap();
-        assert_eq!(refused.code, 429, "no body is slow enough to be dropped yet");
+        assert_eq!(
+            refused.code, 429,
+            "no body is slow enough to be dropped yet"
+        );
         // The first ones have had enough time to arrive.
         advance(SLOW_BODY_AGE).await;
         assert_eq!(receive_body(&bodies, LARGE).finish().unwrap().len(), LARGE);
@@ -431,7 +444,10 @@ mod tests {
         let in_progress = || receive_body(&bodies, LARGE).finish().unwrap();
         let work: Vec<_> = (0..21).map(|_| in_progress()).collect();
         advance(SLOW_BODY_AGE).await;
-        assert_eq!(receive_body(&bodies, LARGE).finish().err().unwrap().code, 429);
+        assert_eq!(
+            receive_body(&bodies, LARGE).finish().err().unwrap().code,
+            429
+        );
         assert!(work.iter().all(|body| body.len() == LARGE));
         drop(work);
         assert_eq!(in_progress().len(), LARGE);
@@ -461,7 +477,10 @@ mod tests {
         let huge = answers.hold(3 * ANSWERS_OBJECTS_MAX).unwrap();
         let more = answers.hold(UNCOUNTED_OBJECTS + 1);
         assert_eq!(more.map(|_| ()).unwrap_err().code, 429);
-        assert!(answers.hold(UNCOUNTED_OBJECTS).is_ok(), "short lists always fit");
+        assert!(
+            answers.hold(UNCOUNTED_OBJECTS).is_ok(),
+            "short lists always fit"
+        );
         drop(huge);
         let mut lists: Vec<_> = (0..20).map(|_| answers.hold(0).unwrap()).collect();
         // All these lists grow at the same time. Lists that hit the limit end, and the others continue.

@@ -174,7 +174,8 @@ impl Verb {
             Some(name) => kind.subresource(name).map_or(&[][..], |sub| sub.verbs),
         };
         let lacks_namespace = kind.namespaced && path.namespace.is_none();
-        let writes_without_namespace = lacks_namespace && matches!(self, Self::Create | Self::DeleteCollection);
+        let writes_without_namespace =
+            lacks_namespace && matches!(self, Self::Create | Self::DeleteCollection);
         if writes_without_namespace || !verbs.contains(&self.name()) {
             return Err(Status::method_not_allowed());
         }

@@ -142,7 +142,8 @@ impl Connection {
         let write_timeout = self.limit.0.get();
         if written.is_pending() {
             // The reader of a log holds no part of the cluster's state.
-            self.activity.set_stalled(write_timeout != WriteTimeout::Unlimited);
+            self.activity
+                .set_stalled(write_timeout != WriteTimeout::Unlimited);
         }
         if written.is_ready() || write_timeout == WriteTimeout::Unlimited {
             (self.write_timer, self.stalled_until) = (None, None);
@@ -215,7 +216,9 @@ impl Connection {
 
     /// Reads and drops what still arrives, until the client closes its side too.
     fn poll_linger(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        let linger_timer = self.linger_timer.get_or_insert_with(|| Box::pin(sleep(LINGER_TIMEOUT)));
+        let linger_timer = self
+            .linger_timer
+            .get_or_insert_with(|| Box::pin(sleep(LINGER_TIMEOUT)));
         if linger_timer.as_mut().poll(cx).is_ready() {
             return Poll::Ready(());
         }
@@ -257,7 +260,8 @@ impl AsyncRead for Connection {
         }
         let read = buf.filled().len() - before;
         if !self.activity.is_in_progress() && !self.head.add(read) {
-            let message = "this node has too many unfinished requests, and this one has a long head";
+            let message =
+                "this node has too many unfinished requests, and this one has a long head";
             return Poll::Ready(Err(io::Error::other(message)));
         }
         Poll::Ready(Ok(()))
@@ -366,7 +370,10 @@ mod tests {
         let head = Heads::default().begin();
         let mut connection = Connection::new(Box::new(server_end), slot.activity(), head);
         let in_progress = slot.activity().begin();
-        client_end.write_all(&[b'x'; AHEAD_BYTES_MAX]).await.unwrap();
+        client_end
+            .write_all(&[b'x'; AHEAD_BYTES_MAX])
+            .await
+            .unwrap();
         connection.flush().await.unwrap();
         advance(READ_TIMEOUT / 2).await;
         connection.write_all(b"an event").await.unwrap();

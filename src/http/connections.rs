@@ -121,7 +121,8 @@ impl Connections {
     /// Whether any response is blocked because its client does not read.
     pub(super) fn is_any_stalled(&self) -> bool {
         let table = self.0.borrow();
-        table.entries
+        table
+            .entries
             .values()
             .any(|entry| entry.activity.is_stalled())
     }
@@ -276,7 +277,11 @@ mod tests {
         assert_eq!(numbers(&connections), [1, 2, 4]);
         let others = [1, 3].map(|at: usize| slots[at].0.activity().begin());
         slots.push(enter(&connections, ONE).await);
-        assert_eq!(numbers(&connections), [2, 4, 5], "the oldest watch is closed");
+        assert_eq!(
+            numbers(&connections),
+            [2, 4, 5],
+            "the oldest watch is closed"
+        );
         drop((watch, others, slots));
         let table = connections.0.borrow();
         assert!(table.entries.is_empty() && table.addresses.is_empty());
@@ -340,7 +345,9 @@ mod tests {
         };
         let connections = Connections::new(3);
         let [stalled, slow, quick] = [ONE; 3].map(|from| connections.enter(from));
-        let is_cut_off = |(_, abort_handle): &(ConnectionSlot, AbortRegistration)| abort_handle.handle().is_aborted();
+        let is_cut_off = |(_, abort_handle): &(ConnectionSlot, AbortRegistration)| {
+            abort_handle.handle().is_aborted()
+        };
         stalled.0.activity().set_stalled(true);
         for sequence in 1..=6 {
             assert!(!is_cut_off(&stalled), "{sequence}");

@@ -112,7 +112,10 @@ impl Context {
     }
 
     /// Waits for what a write needs before it may run: a seat, or permits if it is large or deletes a collection.
-    pub(super) async fn acquire_permits(&self, needs: &WriteNeeds) -> Result<WritePermits<'_>, Status> {
+    pub(super) async fn acquire_permits(
+        &self,
+        needs: &WriteNeeds,
+    ) -> Result<WritePermits<'_>, Status> {
         // These writes have limits of their own. A seat held while waiting for those permits would be wasted.
         let seat = if needs.deletes_collection || needs.has_large_body {
             needs.flow.release_seat();
@@ -201,7 +204,10 @@ pub(super) struct WritePermits<'a> {
     _large: Option<SemaphorePermit<'a>>,
 }
 
-async fn acquire<'a>(semaphore: &'a Semaphore, message: &str) -> Result<SemaphorePermit<'a>, Status> {
+async fn acquire<'a>(
+    semaphore: &'a Semaphore,
+    message: &str,
+) -> Result<SemaphorePermit<'a>, Status> {
     let permit = tokio::time::timeout(PERMIT_TIMEOUT, semaphore.acquire()).await;
     let refused = || Status::too_many_requests(message, 1);
     permit.ok().and_then(Result::ok).ok_or_else(refused)

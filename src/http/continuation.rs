@@ -94,7 +94,9 @@ impl Views {
     pub(super) fn find(&self, revision: Revision, now: Duration) -> Option<View> {
         let mut views = self.0.borrow_mut();
         views.retain(|stored| stored.expires_at > now);
-        let found = views.iter().find(|stored| stored.view.revision() == revision);
+        let found = views
+            .iter()
+            .find(|stored| stored.view.revision() == revision);
         found.map(|stored| stored.view.clone())
     }
 
@@ -106,7 +108,8 @@ impl Views {
     /// Drops expired views, so that an idle server does not hold old states for ever, and views that hold too many
     /// values that are no longer in the newest state.
     pub(super) fn expire(&self, newest: &View, now: Duration) {
-        let is_within_limit = |stored: &StoredView| newest.bytes_gone_since(&stored.view) <= OLD_BYTES_MAX;
+        let is_within_limit =
+            |stored: &StoredView| newest.bytes_gone_since(&stored.view) <= OLD_BYTES_MAX;
         (self.0.borrow_mut()).retain(|stored| stored.expires_at > now && is_within_limit(stored));
     }
 }

@@ -71,7 +71,10 @@ async fn convert_batch(
     };
     let view = context.view(Consistency::AtLeast(0)).await?;
     let response = context.state.admission.webhooks().ask(&view, &review);
-    let (response, owned_resource) = (flow.without_seat(Box::pin(response)).await?, resource.clone());
+    let (response, owned_resource) = (
+        flow.without_seat(Box::pin(response)).await?,
+        resource.clone(),
+    );
     let cache_response = move || owned_resource.cache_conversions(&objects, &uid, &response);
     let cached = workers.run(bytes, cache_response).await?;
     cached.map_err(Status::internal)

@@ -83,7 +83,9 @@ async fn list_groups(
         }
         list.to_string().into_bytes()
     };
-    let body = context.cached_response(view, format, extension_groups, build).await?;
+    let body = context
+        .cached_response(view, format, extension_groups, build)
+        .await?;
     Ok(response(accepted, body))
 }
 
@@ -138,7 +140,8 @@ pub(super) async fn group(
         document.map(|document| document.to_string())
     };
     let document = context.state.workers.run(bytes, build).await?;
-    let document = document.ok_or_else(|| Status::unknown_resource(requested.trim_start_matches('/')))?;
+    let document =
+        document.ok_or_else(|| Status::unknown_resource(requested.trim_start_matches('/')))?;
     if method != Method::GET {
         return Err(Status::method_not_allowed());
     }

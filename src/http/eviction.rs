@@ -9,7 +9,7 @@ use actix_web::{HttpRequest, HttpResponse, web};
 use k8s_openapi::api::core::v1::Node;
 
 use super::audit::Unanswered;
-use super::context::{Context, WritePermits, WriteNeeds};
+use super::context::{Context, WriteNeeds, WritePermits};
 use super::identity::Identity;
 use super::{answer, body};
 use crate::actors::protocol::messages::{Consistency, EVICT_MS_MAX, Evict, Evicted};

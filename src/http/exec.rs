@@ -25,7 +25,7 @@ use super::logs;
 use super::metrics::Label;
 use super::query::Query;
 use super::read;
-use super::upgrade::{HEARTBEAT_INTERVAL, CLOSE_TIMEOUT, UpgradeRequest, upgrade_required};
+use super::upgrade::{CLOSE_TIMEOUT, HEARTBEAT_INTERVAL, UpgradeRequest, upgrade_required};
 use super::websocket::{Incoming, Reader, Writer};
 use crate::actors::api::ports::open;
 use crate::actors::protocol::messages::Consistency;
@@ -80,8 +80,7 @@ pub(super) async fn connect(call: Call) -> Result<HttpResponse, Status> {
     // With SPDY, clients open one stream for errors and one for each of these flags.
     let flags = ["stdin", "stdout", "stderr", "tty"].map(|name| call.query.flag(name));
     let [_, _, stderr, tty] = flags;
-    let stream_count =
-        1 + flags.iter().filter(|flag| **flag).count() - usize::from(stderr && tty);
+    let stream_count = 1 + flags.iter().filter(|flag| **flag).count() - usize::from(stderr && tty);
     let is_spdy = matches!(upgrade_request, UpgradeRequest::Spdy { .. });
     let reservation = call.context.answers.hold_stream()?;
     let guard = call.context.metrics.stream(Label {
@@ -89,17 +88,19 @@ pub(super) async fn connect(call: Call) -> Result<HttpResponse, Status> {
         ..call.label
     });
     let streams = call.context.state.streams.clone();
-    Ok(call.upgrade.accept(&upgrade_request, protocol, async move |stream| {
-        let _guards = (reservation, guard);
-        let result = if is_spdy {
-            by_spdy::serve_session(stream, stream_count, &streams, open).await
-        } else {
-            serve_session(stream, protocol, &streams, open).await
-        };
-        if let Err(error) = result {
-            tracing::debug!(%error, "a client of a container disconnected");
-        }
-    }))
+    Ok(call
+        .upgrade
+        .accept(&upgrade_request, protocol, async move |stream| {
+            let _guards = (reservation, guard);
+            let result = if is_spdy {
+                by_spdy::serve_session(stream, stream_count, &streams, open).await
+            } else {
+                serve_session(stream, protocol, &streams, open).await
+            };
+            if let Err(error) = result {
+                tracing::debug!(%error, "a client of a container disconnected");
+            }
+        }))
 }
 
 /// The pod that a request names.
@@ -223,7 +224,11 @@ fn has_piped_stdin(target: &StreamTarget) -> bool {
 async fn drain_input(mut output: mpsc::Receiver<ExecOutput>, forwarding: impl Future) {
     let ended =
         async { while !matches!(output.recv().await, None | Some(ExecOutput::Ended(_))) {} };
-    let _ = timeout(DRAIN_TIMEOUT, select(pin!(ended), pin!(run_then_hang(forwarding)))).await;
+    let _ = timeout(
+        DRAIN_TIMEOUT,
+        select(pin!(ended), pin!(run_then_hang(forwarding))),
+    )
+    .await;
 }
 
 /// Runs `work`, and then waits forever.

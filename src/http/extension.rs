@@ -32,7 +32,7 @@ use super::metrics::Label;
 use super::proxy;
 use super::query::Query;
 use super::rights::{self, WhileAllowed};
-use crate::actors::api::extension::{set_request_headers, connect};
+use crate::actors::api::extension::{connect, set_request_headers};
 use crate::resource::Status;
 use crate::resource::discovery::extensions::Extension;
 use crate::resource::rbac::User;
@@ -88,14 +88,21 @@ pub(super) async fn forward(
     let sending = send(&context, &view, &extension, &identity.user, outgoing);
     let upstream = match tokio::time::timeout(HEAD_TIMEOUT, sending).await {
         Ok(upstream) => upstream.map_err(|error| unavailable(&error.to_string()))?,
-        Err(_) => return Err(unavailable(&format!("it took {} s", HEAD_TIMEOUT.as_secs()))),
+        Err(_) => {
+            return Err(unavailable(&format!(
+                "it took {} s",
+                HEAD_TIMEOUT.as_secs()
+            )));
+        }
     };
     if let Some(why) = rejection_reason(upstream.status()) {
         return Err(unavailable(why));
     }
     let limit = request.extensions().get::<WriteLimit>().cloned();
     // A watch may be idle for hours.
-    let lifted_limit = limit.filter(|_| info.is_long_running()).map(|limit| limit.lift());
+    let lifted_limit = limit
+        .filter(|_| info.is_long_running())
+        .map(|limit| limit.lift());
     let guards = (call, context.metrics.stream(label), lifted_limit);
     let response = proxy::response(upstream, &target, guards).await;
     let response = response.map_err(|error| unavailable(&error.to_string()))?;
@@ -128,7 +135,9 @@ fn rejection_reason(code: StatusCode) -> Option<&'static str> {
 fn remove_identity_headers(headers: &mut HeaderMap) {
     let is_identity_header = |name: &&HeaderName| {
         let name = name.as_str().replace('_', "-");
-        IDENTITY_HEADERS.iter().any(|prefix| name.starts_with(prefix))
+        IDENTITY_HEADERS
+            .iter()
+            .any(|prefix| name.starts_with(prefix))
     };
     let names: Vec<_> = headers.keys().filter(is_identity_header).cloned().collect();
     for name in names {
@@ -146,7 +155,9 @@ async fn send(
 ) -> io::Result<hyper::Response<Incoming>> {
     set_request_headers(request.headers_mut(), extension, user)?;
     let state = &context.state;
-    let certificate = state.signer.front_proxy_certificate(context.wall().into(), &state.entropy)?;
+    let certificate = state
+        .signer
+        .front_proxy_certificate(context.wall().into(), &state.entropy)?;
     let webhooks = state.admission.webhooks();
     let stream = connect(webhooks, view, extension, certificate.as_deref()).await?;
     proxy::send(stream, request).await

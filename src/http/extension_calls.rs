@@ -67,7 +67,10 @@ mod tests {
         assert_eq!([hung.len(), others.len()], [SERVER_CALLS_MAX; 2]);
         assert_eq!(calls.begin("hung").err().unwrap().code, 429);
         let (third, fourth) = (begin("third"), begin("fourth"));
-        assert_eq!(third.len() + fourth.len() + 2 * SERVER_CALLS_MAX, TOTAL_CALLS_MAX);
+        assert_eq!(
+            third.len() + fourth.len() + 2 * SERVER_CALLS_MAX,
+            TOTAL_CALLS_MAX
+        );
         assert!(calls.begin("fifth").is_err());
         drop((hung, others, third, fourth));
         assert!(calls.0.borrow().is_empty());

@@ -129,7 +129,10 @@ impl Flow {
     }
 
     /// Releases the seat, waits for `future`, and then waits for a new seat.
-    pub(super) async fn without_seat<T>(&self, future: impl Future<Output = T>) -> Result<T, Status> {
+    pub(super) async fn without_seat<T>(
+        &self,
+        future: impl Future<Output = T>,
+    ) -> Result<T, Status> {
         self.release_seat();
         let result = future.await;
         self.seat.set(self.take_seat().await?);

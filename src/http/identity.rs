@@ -60,7 +60,9 @@ impl AccountToken {
         verified_keys: &mut Option<Rc<TokenKeys>>,
     ) -> bool {
         *verified_keys = keys.filter(|keys| {
-            let is_known = verified_keys.as_ref().is_some_and(|known| Rc::ptr_eq(known, keys));
+            let is_known = verified_keys
+                .as_ref()
+                .is_some_and(|known| Rc::ptr_eq(known, keys));
             is_known || keys.claims(&self.0).is_some()
         });
         verified_keys.is_some()
@@ -69,11 +71,16 @@ impl AccountToken {
 
 impl Identity {
     /// Authenticates a request: by the client's certificate, otherwise by its token, otherwise as the anonymous user.
-    pub(super) async fn authenticate(context: &Context, request: &ServiceRequest) -> Result<Self, Status> {
+    pub(super) async fn authenticate(
+        context: &Context,
+        request: &ServiceRequest,
+    ) -> Result<Self, Status> {
         let certificate = request.extensions().get::<Rc<Certificate>>().cloned();
         if context.state.signer.is_worker() {
             // Once this worker has found its cluster, another node serves its clients.
-            return Err(Self::unauthorized("this node has not found its cluster yet"));
+            return Err(Self::unauthorized(
+                "this node has not found its cluster yet",
+            ));
         }
         if context.state.signer.keys().is_none() {
             reject_cross_site_request(request.headers())?;
@@ -251,7 +258,12 @@ fn decode_extra_key(key: &str) -> Result<String, Status> {
     let query = web::Query::<Vec<(String, String)>>::from_query(&escaped);
     let pair = query.ok().and_then(|pairs| pairs.into_inner().pop());
     let key = pair.map(|(key, _)| key.to_lowercase());
-    key.ok_or_else(|| Status::bad_request(format!("{EXTRA_HEADER_PREFIX}{}: not a key", limits::truncated(&escaped))))
+    key.ok_or_else(|| {
+        Status::bad_request(format!(
+            "{EXTRA_HEADER_PREFIX}{}: not a key",
+            limits::truncated(&escaped)
+        ))
+    })
 }
 
 /// Refuses the user names of Kagero's own components, which may do more than any client.
@@ -281,7 +293,9 @@ pub(super) fn impersonation_permissions(user: &User) -> Vec<Access<'_>> {
     let is_explicit = |group: &&String| ![AUTHENTICATED, UNAUTHENTICATED].contains(&group.as_str());
     let account_groups =
         service_account(&user.name).map(|(namespace, name)| User::service_account(namespace, name));
-    let account_groups = account_groups.map(|account| account.groups).unwrap_or_default();
+    let account_groups = account_groups
+        .map(|account| account.groups)
+        .unwrap_or_default();
     for group in user.groups.iter().filter(is_explicit) {
         if !account_groups.contains(group) {
             needed.push(Access::to(verb, "", "groups", "").named(group));

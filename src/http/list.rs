@@ -18,7 +18,7 @@ use super::accept;
 use super::answer;
 use super::budget::Reservation;
 use super::call::Call;
-use super::connection::{WriteLimitGuard, READ_TIMEOUT};
+use super::connection::{READ_TIMEOUT, WriteLimitGuard};
 use super::context::Context;
 use super::continuation::Token;
 use super::convert::convert;
@@ -290,7 +290,11 @@ impl Writer {
             let (renderer, now) = (self.renderer.clone(), self.context.wall());
             let has_items = std::mem::replace(&mut self.has_items, true);
             let render = move || renderer.put_items(out, &items, has_items, now);
-            let work_bytes = if self.renderer.needs_decoding() { bytes } else { 0 };
+            let work_bytes = if self.renderer.needs_decoding() {
+                bytes
+            } else {
+                0
+            };
             out = self.context.state.workers.run(work_bytes, render).await?;
         }
         out.finish(&self.context.answers).map(Some)

@@ -103,7 +103,10 @@ impl LoginRules {
             .filter(|name| !name.is_empty());
         let name = name.ok_or_else(|| format!("this token has no {:?}", self.user_claim))?;
         // Otherwise users who can choose their own address could impersonate other users.
-        if self.user_claim == "email" && claims.get("email_verified").is_some_and(|verified| *verified != true)
+        if self.user_claim == "email"
+            && claims
+                .get("email_verified")
+                .is_some_and(|verified| *verified != true)
         {
             return Err("the provider has not checked this e-mail address".to_owned());
         }
@@ -183,7 +186,13 @@ mod tests {
             unprefixed_rules.user(&claims(), 900).unwrap().groups,
             ["dev", AUTHENTICATED]
         );
-        assert_eq!(unprefixed_rules.user(&single_group_claims, 900).unwrap().groups, ["dev", AUTHENTICATED]);
+        assert_eq!(
+            unprefixed_rules
+                .user(&single_group_claims, 900)
+                .unwrap()
+                .groups,
+            ["dev", AUTHENTICATED]
+        );
     }
 
     #[test]

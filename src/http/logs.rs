@@ -61,13 +61,16 @@ pub(super) async fn logs(call: Call) -> Result<HttpResponse, Status> {
         ..call.label
     });
     if let Some((upgrade, protocol)) = upgrade.zip(protocol) {
-        return Ok(call.upgrade.accept(&upgrade, protocol, async move |stream| {
-            let _guard = guard;
-            let is_aborted = || abort_handle.is_aborted();
-            if let Err(error) = by_websocket::send(stream, protocol, receiver, is_aborted).await {
-                tracing::debug!(%error, "a reader of a log disconnected");
-            }
-        }));
+        return Ok(call
+            .upgrade
+            .accept(&upgrade, protocol, async move |stream| {
+                let _guard = guard;
+                let is_aborted = || abort_handle.is_aborted();
+                if let Err(error) = by_websocket::send(stream, protocol, receiver, is_aborted).await
+                {
+                    tracing::debug!(%error, "a reader of a log disconnected");
+                }
+            }));
     }
     // The client may pause for hours.
     let guards = (guard, call.limit.lift());
@@ -281,8 +284,9 @@ mod tests {
             pod["status"]["containerStatuses"] = json!([status]);
             pod
         };
-        let waiting =
-            with_status(json!({"name": "a", "state": {"waiting": {"reason": "ContainerCreating"}}}));
+        let waiting = with_status(
+            json!({"name": "a", "state": {"waiting": {"reason": "ContainerCreating"}}}),
+        );
         let error = check_started(&waiting, "a", false).unwrap_err();
         assert_eq!(
             error.message,

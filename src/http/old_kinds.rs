@@ -23,7 +23,8 @@ pub(super) async fn bind(mut call: Call, body: CompleteBody) -> Result<HttpRespo
         let binding = body::object(&call, &body, &mut None).await?.value;
         binding["metadata"]["name"].as_str().map(str::to_owned)
     };
-    let name_required = || Status::bad_request("metadata.name: Required value: the name of the pod");
+    let name_required =
+        || Status::bad_request("metadata.name: Required value: the name of the pod");
     let pods = registry::find("", "v1", "pods").expect("the registry has pods");
     call.path.name = Some(name.ok_or_else(name_required)?);
     call.path.kind = AnyKind::BuiltIn(pods);

@@ -39,7 +39,8 @@ async fn respond_v2(request: &HttpRequest, context: &Context) -> Result<HttpResp
         ("openapi v2", "application/json")
     };
     let served = documents::served_kinds();
-    let build = move |custom: &[Resource], _| openapi::v2::hashed_document(&served, custom, is_protobuf);
+    let build =
+        move |custom: &[Resource], _| openapi::v2::hashed_document(&served, custom, is_protobuf);
     let view = context.definitions().await?;
     let mut hash = context
         .cached_response(view, format, Vec::new(), build)
@@ -144,7 +145,10 @@ async fn built_in_document(
     let owned_path = path.to_owned();
     let build = move || documents::build(&owned_path);
     let document = context.state.workers.run(LONG_BYTES_MIN, build).await?;
-    Ok((context.documents.insert(path, document.ok_or(unknown)?), hash))
+    Ok((
+        context.documents.insert(path, document.ok_or(unknown)?),
+        hash,
+    ))
 }
 
 /// The document of the extension API server that serves this group and version, if there is one.

@@ -54,7 +54,9 @@ pub(super) async fn connect(call: Call) -> Result<HttpResponse, Status> {
     }
     let upgrade_request = UpgradeRequest::of(&call.headers).ok_or_else(upgrade_required)?;
     let protocol = match upgrade_request {
-        UpgradeRequest::WebSocket { .. } => upgrade_request.choose(&[SPDY_IN_WEBSOCKET, CHANNELS])?,
+        UpgradeRequest::WebSocket { .. } => {
+            upgrade_request.choose(&[SPDY_IN_WEBSOCKET, CHANNELS])?
+        }
         UpgradeRequest::Spdy { .. } => upgrade_request.choose(&[SPDY])?,
     };
     let ports = match protocol {
@@ -72,17 +74,19 @@ pub(super) async fn connect(call: Call) -> Result<HttpResponse, Status> {
         streams: call.context.state.streams.clone(),
         open,
     };
-    Ok(call.upgrade.accept(&upgrade_request, protocol, async move |stream| {
-        let _guards = (reservation, guard);
-        let result = match protocol {
-            CHANNELS => by_channels::serve(stream, &pod, ports).await,
-            SPDY_IN_WEBSOCKET => serve_spdy_tunnel(stream, &pod).await,
-            _ => by_spdy::serve(stream, &pod).await,
-        };
-        if let Err(error) = result {
-            tracing::debug!(%error, "a client of a pod's port disconnected");
-        }
-    }))
+    Ok(call
+        .upgrade
+        .accept(&upgrade_request, protocol, async move |stream| {
+            let _guards = (reservation, guard);
+            let result = match protocol {
+                CHANNELS => by_channels::serve(stream, &pod, ports).await,
+                SPDY_IN_WEBSOCKET => serve_spdy_tunnel(stream, &pod).await,
+                _ => by_spdy::serve(stream, &pod).await,
+            };
+            if let Err(error) = result {
+                tracing::debug!(%error, "a client of a pod's port disconnected");
+            }
+        }))
 }
 
 /// The ports of a query: `ports=80&ports=81,82`.
@@ -136,7 +140,9 @@ impl Pod {
             stdin, mut output, ..
         } = match connected {
             Ok(connected) => connected,
-            Err(status) => return emit(PortEvent::Ended(Some(error_message(&status.message)))).await,
+            Err(status) => {
+                return emit(PortEvent::Ended(Some(error_message(&status.message)))).await;
+            }
         };
         let forward_input = async {
             if let Some(stdin) = stdin {
@@ -154,7 +160,8 @@ impl Pod {
                 match output.recv().await {
                     Some(ExecOutput::Stdout(bytes)) => emit(PortEvent::Data(bytes)).await,
                     Some(ExecOutput::Ended(Err(error))) => {
-                        return emit(PortEvent::Ended(Some(error_message(&error.to_string())))).await;
+                        return emit(PortEvent::Ended(Some(error_message(&error.to_string()))))
+                            .await;
                     }
                     Some(ExecOutput::Ended(Ok(_))) | None => {
                         return emit(PortEvent::Ended(None)).await;

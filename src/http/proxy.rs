@@ -99,7 +99,9 @@ pub(super) async fn forward(
         // Without a slash at the end, the page's relative links would lead to the wrong place.
         let location = format!("{}{}", target.prefix, target.path_and_query());
         let mut redirect = HttpResponse::MovedPermanently();
-        return Ok(redirect.insert_header((header::LOCATION, location)).finish());
+        return Ok(redirect
+            .insert_header((header::LOCATION, location))
+            .finish());
     }
     let view = call.context.view(Consistency::Linearizable).await?;
     let server = Server::find(
@@ -122,14 +124,19 @@ pub(super) async fn forward(
     let request = request(&call.headers, method, &target, body.bytes())?;
     let sending = async {
         if server.has_tls {
-            send(kagero_ingress::connect_tls_unverified(stream, None).await?, request).await
+            send(
+                kagero_ingress::connect_tls_unverified(stream, None).await?,
+                request,
+            )
+            .await
         } else {
             send(stream, request).await
         }
     };
     let result = tokio::time::timeout(RESPONSE_TIMEOUT, sending).await;
-    let upstream_response =
-        result.map_err(|_| Status::timeout(format!("no answer within {} s", RESPONSE_TIMEOUT.as_secs())))?;
+    let upstream_response = result.map_err(|_| {
+        Status::timeout(format!("no answer within {} s", RESPONSE_TIMEOUT.as_secs()))
+    })?;
     let upstream_response = upstream_response.map_err(|error| unreachable(error.to_string()))?;
     let guard = call.context.metrics.stream(Label {
         verb: "CONNECT",

@@ -28,7 +28,11 @@ pub(super) async fn get(call: &Call) -> Result<HttpResponse, Status> {
     }
     let renderer = Renderer::new(&call.path.kind, form, &call.query)?;
     let (value, revision) = (record.value.clone(), record.mod_revision);
-    let work_bytes = if renderer.needs_decoding() { value.len() } else { 0 };
+    let work_bytes = if renderer.needs_decoding() {
+        value.len()
+    } else {
+        0
+    };
     let (has_columns, now) = (form == Form::Table, call.context.wall());
     let render = move || {
         let mut out = Text::default();

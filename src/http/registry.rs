@@ -94,7 +94,11 @@ async fn respond(
 }
 
 /// Why a request is not allowed.
-fn refusal_reason<B>(client: LocalClient, is_worker: bool, request: &Request<B>) -> Option<&'static str> {
+fn refusal_reason<B>(
+    client: LocalClient,
+    is_worker: bool,
+    request: &Request<B>,
+) -> Option<&'static str> {
     let headers = request.headers();
     let host = headers
         .get(HOST)
@@ -121,7 +125,10 @@ fn refusal_reason<B>(client: LocalClient, is_worker: bool, request: &Request<B>)
     }
 }
 
-async fn route(registry: &Rc<Registry>, request: Request<Incoming>) -> Result<ResponseParts, Status> {
+async fn route(
+    registry: &Rc<Registry>,
+    request: Request<Incoming>,
+) -> Result<ResponseParts, Status> {
     let (method, uri) = (request.method().clone(), request.uri().clone());
     let not_served = || {
         not_found(format!(
@@ -183,8 +190,11 @@ async fn upload(
         return Ok(with_body(head(204), ""));
     }
     let query = request.uri().query().unwrap_or_default();
-    let digest_parameter = url::form_urlencoded::parse(query.as_bytes()).find(|(key, _)| key == "digest");
-    let digest = digest_parameter.map(|(_, text)| digest(&text)).transpose()?;
+    let digest_parameter =
+        url::form_urlencoded::parse(query.as_bytes()).find(|(key, _)| key == "digest");
+    let digest = digest_parameter
+        .map(|(_, text)| digest(&text))
+        .transpose()?;
     let pieces = request
         .into_body()
         .into_data_stream()

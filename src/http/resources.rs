@@ -153,7 +153,11 @@ async fn load_schema(context: &Context, kind: &AnyKind) -> Result<(), Status> {
         let parse_schema = move || {
             resource.schema();
         };
-        context.state.workers.run(LONG_BYTES_MIN, parse_schema).await?;
+        context
+            .state
+            .workers
+            .run(LONG_BYTES_MIN, parse_schema)
+            .await?;
     }
     Ok(())
 }
@@ -166,7 +170,9 @@ async fn serve(
     body: CompleteBody,
 ) -> Result<HttpResponse, Status> {
     let is_long_running = match call.path.subresource.as_deref() {
-        Some(subresource) => ["attach", "exec", "log", "portforward", "proxy"].contains(&subresource),
+        Some(subresource) => {
+            ["attach", "exec", "log", "portforward", "proxy"].contains(&subresource)
+        }
         None => matches!(verb, Verb::Watch),
     };
     if !is_long_running {

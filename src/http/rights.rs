@@ -75,7 +75,11 @@ impl Context {
         let user = &identity.user;
         if let Some(sender) = identity.sender.as_deref() {
             let needed = identity::impersonation_permissions(user);
-            if !sender.is_master() && !needed.iter().all(|permission| policy.allows(sender, permission)) {
+            if !sender.is_master()
+                && !needed
+                    .iter()
+                    .all(|permission| policy.allows(sender, permission))
+            {
                 return false;
             }
         }
@@ -182,7 +186,11 @@ pub(super) fn permission_loss(call: &Call, verb: Verb) -> LocalBoxFuture<'static
 }
 
 /// Completes when the client loses this permission, or when the secret that signed its token is retired.
-pub(super) async fn until_permission_lost(context: &Context, identity: &Identity, access: &Access<'_>) {
+pub(super) async fn until_permission_lost(
+    context: &Context,
+    identity: &Identity,
+    access: &Access<'_>,
+) {
     let mut verified_keys = None;
     while context.is_still_allowed(identity, access).await {
         if let Some(token) = &identity.token
@@ -219,7 +227,11 @@ impl MessageBody for WhileAllowed {
 }
 
 /// The access that a request for a resource needs, as roles describe it.
-pub(super) fn access<'a>(verb: Verb, path: &'a ResourcePath, field_selector: &'a str) -> Access<'a> {
+pub(super) fn access<'a>(
+    verb: Verb,
+    path: &'a ResourcePath,
+    field_selector: &'a str,
+) -> Access<'a> {
     let subresource = path.subresource.as_deref().unwrap_or_default();
     let verb = match (verb, subresource) {
         // With WebSocket these requests are GETs, but the right to read must not be enough to run commands.
@@ -242,7 +254,9 @@ pub(super) fn access<'a>(verb: Verb, path: &'a ResourcePath, field_selector: &'a
             group: kind.group,
             resource: kind.plural,
             subresource,
-            namespace: own_namespace.or(path.namespace.as_deref()).unwrap_or_default(),
+            namespace: own_namespace
+                .or(path.namespace.as_deref())
+                .unwrap_or_default(),
             name,
         },
     }

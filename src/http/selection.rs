@@ -41,8 +41,9 @@ impl Selection {
         let single_key = required_name(field_selector)
             .filter(|_| is_name_unique)
             .map(|name| kind.key(namespace, name));
-        let is_key_enough =
-            single_key.is_some() && !field_selector.contains(',') && query.text("labelSelector").is_empty();
+        let is_key_enough = single_key.is_some()
+            && !field_selector.contains(',')
+            && query.text("labelSelector").is_empty();
         Ok(Self {
             prefix: kind.key_prefix(namespace),
             single_key,
@@ -83,21 +84,34 @@ impl Selection {
     }
 
     /// The size of the next batch from a key on: the number of records, and their bytes (0 unless `should_count_bytes`).
-    pub(super) fn batch_size(&self, view: &View, start: &str, should_count_bytes: bool) -> (usize, usize) {
+    pub(super) fn batch_size(
+        &self,
+        view: &View,
+        start: &str,
+        should_count_bytes: bool,
+    ) -> (usize, usize) {
         let (mut records, mut bytes) = (0, 0);
         for (_, record) in view.range_from(self.range(), start) {
             if records == BATCH_RECORDS || bytes >= BATCH_BYTES {
                 break;
             }
             records += 1;
-            bytes += if should_count_bytes { record.value.len() } else { 0 };
+            bytes += if should_count_bytes {
+                record.value.len()
+            } else {
+                0
+            };
         }
         (records, bytes)
     }
 
     /// Whether a record is selected.
     pub(super) fn matches(&self, key: &str, record: &Record) -> bool {
-        if self.single_key.as_deref().is_some_and(|single_key| single_key != key) {
+        if self
+            .single_key
+            .as_deref()
+            .is_some_and(|single_key| single_key != key)
+        {
             return false;
         }
         let matches = |selector: &Selector| {

@@ -30,7 +30,7 @@ use super::context::Context;
 use super::state::State;
 use super::upgrade::Upgrade;
 use crate::actors::protocol::messages::Consistency;
-use crate::env::crowd::{ConnectionLimiter, ConnectionGuard};
+use crate::env::crowd::{ConnectionGuard, ConnectionLimiter};
 use crate::env::network::{BoxStream, Listener, Remote};
 use crate::env::timers;
 use crate::env::turns::{Turn, Turns};
@@ -128,7 +128,8 @@ pub async fn serve(mut listener: Box<dyn Listener>, state: State) {
 /// Whether a client has no valid certificate, and so must authenticate with a token.
 fn needs_token(context: &Context, peer: &Remote) -> bool {
     let presented = peer.certificate.as_deref();
-    context.state.signer.keys().is_some() && presented.is_none_or(|presented| presented.problem.is_some())
+    context.state.signer.keys().is_some()
+        && presented.is_none_or(|presented| presented.problem.is_some())
 }
 
 /// Whether a response proves that the client is authenticated. An unauthenticated client gets an error, or its
@@ -154,7 +155,8 @@ async fn serve_requests(
     let unauthenticated_slot = Cell::new(unauthenticated_slot);
     let service = service_fn(|request| {
         let in_progress = activity.begin();
-        let (application, activity, peer, unauthenticated_slot) = (&application, &activity, &peer, &unauthenticated_slot);
+        let (application, activity, peer, unauthenticated_slot) =
+            (&application, &activity, &peer, &unauthenticated_slot);
         let shared = (limit.clone(), upgrade.clone());
         async move {
             activity.yield_between_requests().await;
@@ -206,7 +208,13 @@ mod tests {
             proves_authentication(&answer.header(header::CONNECTION, next).body(()).unwrap())
         };
         assert!(is_proof(200, "keep-alive") && is_proof(101, "Upgrade"));
-        assert!(!is_proof(200, "close"), "a public path such as /healthz proves nothing");
-        assert!(!is_proof(400, "keep-alive"), "an error response proves nothing");
+        assert!(
+            !is_proof(200, "close"),
+            "a public path such as /healthz proves nothing"
+        );
+        assert!(
+            !is_proof(400, "keep-alive"),
+            "an error response proves nothing"
+        );
     }
 }

@@ -124,8 +124,12 @@ impl<R: AsyncRead + Unpin> Reader<R> {
                 if available == 0 && remaining > 0 {
                     return Ok(None);
                 }
-                self.data = (available < remaining).then_some((stream, remaining - available, is_last));
-                let (bytes, ends) = (self.buffer.split_to(available).freeze(), is_last && available == remaining);
+                self.data =
+                    (available < remaining).then_some((stream, remaining - available, is_last));
+                let (bytes, ends) = (
+                    self.buffer.split_to(available).freeze(),
+                    is_last && available == remaining,
+                );
                 return Ok(Some(Frame::Data {
                     stream,
                     bytes,
@@ -362,8 +366,12 @@ mod tests {
             let length = remaining[7] as usize;
             assert_eq!(remaining[8..12], [0, 0, 0, stream]);
             let mut uncompressed = Vec::with_capacity(64);
-            zlib.decompress_vec(&remaining[12..8 + length], &mut uncompressed, FlushDecompress::Sync)
-                .unwrap();
+            zlib.decompress_vec(
+                &remaining[12..8 + length],
+                &mut uncompressed,
+                FlushDecompress::Sync,
+            )
+            .unwrap();
             assert_eq!(uncompressed, [0; 4]);
             remaining = &remaining[8 + length..];
         }

@@ -62,7 +62,8 @@ impl Text {
 
     /// Appends a JSON value.
     pub(super) fn put_json(&mut self, value: &Value) {
-        serde_json::to_writer(&mut self.buffer, value).expect("a JSON value always has a JSON form");
+        serde_json::to_writer(&mut self.buffer, value)
+            .expect("a JSON value always has a JSON form");
     }
 
     /// Appends a stored object with its resourceVersion.

@@ -19,7 +19,9 @@ use super::context::Context;
 use super::{accept, answer, body};
 use crate::actors::protocol::messages::Consistency;
 use crate::resource::Status;
-use crate::resource::account_token::{Claims, ISSUER, SECONDS_DEFAULT, TokenParams, common_audiences};
+use crate::resource::account_token::{
+    Claims, ISSUER, SECONDS_DEFAULT, TokenParams, common_audiences,
+};
 use crate::resource::rbac::User;
 use crate::resource::request::time;
 
@@ -99,7 +101,8 @@ pub(super) async fn issue(call: &Call, body: &CompleteBody) -> Result<HttpRespon
         json!({"name": account, "namespace": namespace, "creationTimestamp": time::text(now)});
     request["spec"]["expirationSeconds"] = seconds.into();
     request["spec"]["audiences"] = json!(claims.all_audiences());
-    request["status"] = json!({"token": keys.sign(&text), "expirationTimestamp": time::text(expires_at)});
+    request["status"] =
+        json!({"token": keys.sign(&text), "expirationTimestamp": time::text(expires_at)});
     Ok(HttpResponse::build(StatusCode::CREATED)
         .content_type("application/json")
         .body(request.to_string()))
@@ -116,12 +119,17 @@ pub(super) async fn review(context: &Context, spec: &Value) -> Result<Value, Sta
         ));
     }
     let requested_audiences = spec.audiences.unwrap_or_default();
-    Ok(match context.authenticate_token(&token, &requested_audiences).await {
-        Ok((user, audiences, _)) => {
-            json!({"authenticated": true, "user": user_info(&user), "audiences": audiences})
-        }
-        Err(why) => json!({"user": {}, "error": why}),
-    })
+    Ok(
+        match context
+            .authenticate_token(&token, &requested_audiences)
+            .await
+        {
+            Ok((user, audiences, _)) => {
+                json!({"authenticated": true, "user": user_info(&user), "audiences": audiences})
+            }
+            Err(why) => json!({"user": {}, "error": why}),
+        },
+    )
 }
 
 /// `/.well-known/openid-configuration`: where others find the keys (OpenID Connect Discovery 1.0, 3).

@@ -127,7 +127,9 @@ pub(super) async fn get(
 
 /// The objects under a key, or under the keys that start with it.
 fn objects(view: &View, key: &str, is_exact_key: bool, labels: &Labels) -> Vec<Object> {
-    let records = view.range(key).take(if is_exact_key { 1 } else { usize::MAX });
+    let records = view
+        .range(key)
+        .take(if is_exact_key { 1 } else { usize::MAX });
     let records = records.filter(|(found, _)| !is_exact_key || *found == key);
     let objects = records.filter_map(|(_, record)| serde_json::from_slice(&record.value).ok());
     objects
@@ -198,7 +200,8 @@ fn object_or_list(kind: &str, name: Option<&str>, items: Vec<Value>) -> Result<V
 
 fn item(kind: &str, metadata: &Metadata, usage: &NodeUsage) -> Value {
     let measured_at = Timestamp::from_millisecond(usage.at_ms).unwrap_or_default();
-    let mut item_metadata = json!({"name": metadata.name, "creationTimestamp": time::text(measured_at)});
+    let mut item_metadata =
+        json!({"name": metadata.name, "creationTimestamp": time::text(measured_at)});
     if let Some(namespace) = &metadata.namespace {
         item_metadata["namespace"] = json!(namespace);
     }

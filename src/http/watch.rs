@@ -84,17 +84,22 @@ pub(super) async fn watch(call: Call) -> Result<HttpResponse, Status> {
     let reservation = call.context.answers.hold(subscription.backlog.len())?;
     let now = Instant::now();
     let watcher = Watcher {
-        bookmarks: match (call.query.flag("allowWatchBookmarks"), plan.should_mark_initial_end) {
+        bookmarks: match (
+            call.query.flag("allowWatchBookmarks"),
+            plan.should_mark_initial_end,
+        ) {
             (false, _) => Bookmarks::Disabled,
             (true, false) => Bookmarks::Periodic,
             (true, true) => Bookmarks::WithInitialEnd,
         },
         guard: call.context.metrics.stream(call.label),
         limit: call.limit.set(now + timeout + END_GRACE),
-        initial: view.filter(|_| plan.should_send_initial).map(|view| Initial {
-            start: selection.range().to_owned(),
-            view,
-        }),
+        initial: view
+            .filter(|_| plan.should_send_initial)
+            .map(|view| Initial {
+                start: selection.range().to_owned(),
+                view,
+            }),
         context: call.context,
         encoder: EventEncoder {
             selection,
@@ -153,7 +158,9 @@ impl Plan {
                 0,
                 send_initial != Some(false),
             ),
-            Some(revision) if should_mark_initial_end => (Some(Consistency::AtLeast(revision)), 0, true),
+            Some(revision) if should_mark_initial_end => {
+                (Some(Consistency::AtLeast(revision)), 0, true)
+            }
             Some(revision) => (None, revision, false),
         };
         Ok(Self {
@@ -491,7 +498,9 @@ impl Watcher {
 
     fn put_bookmark(&self, out: &mut Text, revision: Revision, annotations: Value) {
         put_event_start(out, "BOOKMARK");
-        self.encoder.renderer.put_bookmark(out, revision, annotations);
+        self.encoder
+            .renderer
+            .put_bookmark(out, revision, annotations);
         out.put(b"}\n");
     }
 }

@@ -76,7 +76,9 @@ pub(super) async fn write(
     reply.body = translate_body(reply.body, translate);
     if form == Form::Partial {
         let (workers, full_body) = (&context.state.workers, reply.body);
-        reply.body = workers.run(full_body.len(), || metadata_only(full_body)).await?;
+        reply.body = workers
+            .run(full_body.len(), || metadata_only(full_body))
+            .await?;
     }
     drop(reservation);
     let created = (is_audited && reply.code == 201)

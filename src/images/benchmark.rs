@@ -45,7 +45,9 @@ fn compare(image: &str) -> Result<()> {
     let (mut docker, mut ours) = (Vec::new(), Vec::new());
     for round in 1..=ROUNDS {
         run("sync", &[])?;
-        let docker_pull = measure(&docker_pids()?, || run("docker", &["pull", "--quiet", image]))?;
+        let docker_pull = measure(&docker_pids()?, || {
+            run("docker", &["pull", "--quiet", image])
+        })?;
         run("docker", &["image", "rm", image])?;
         run("sync", &[])?;
         let store = TempDir::new_in("/var/tmp")?;

@@ -53,7 +53,9 @@ impl Blobs {
 
     /// Adds to an upload, and returns its size.
     pub fn append(&self, upload: u64, piece: &[u8]) -> io::Result<u64> {
-        let mut file = File::options().append(true).open(self.upload_path(upload))?;
+        let mut file = File::options()
+            .append(true)
+            .open(self.upload_path(upload))?;
         let disk = rustix::fs::fstatvfs(&file)?;
         let usable = disk.f_blocks.saturating_sub(disk.f_bfree) + disk.f_bavail;
         if disk.f_bavail * 100 < usable * FREE_PERCENT_MIN {
@@ -70,7 +72,10 @@ impl Blobs {
     /// Turns an upload into the blob with this digest. Fails with `InvalidData` if the content has a different digest.
     pub fn finish(&self, upload: u64, digest: &Digest) -> io::Result<()> {
         let mut file = File::open(self.upload_path(upload))?;
-        let (mut hasher, mut piece) = (Hasher::with_algorithm_of(digest), vec![0; HASH_BUFFER_BYTES]);
+        let (mut hasher, mut piece) = (
+            Hasher::with_algorithm_of(digest),
+            vec![0; HASH_BUFFER_BYTES],
+        );
         while let length @ 1.. = file.read(&mut piece)? {
             hasher.update(&piece[..length]);
         }
@@ -116,15 +121,25 @@ fn digest_of(entry: &fs::DirEntry) -> Option<Digest> {
 }
 
 /// Returns the digests that a manifest or index refers to: first the manifests, then the other blobs.
-pub fn referenced_digests(name: &str, text: &[u8]) -> Result<(Vec<Digest>, Vec<Digest>), ImageError> {
+pub fn referenced_digests(
+    name: &str,
+    text: &[u8],
+) -> Result<(Vec<Digest>, Vec<Digest>), ImageError> {
     Ok(match manifest::read(name, text)? {
         Document::Index(index) => (
-            index.manifests.into_iter().map(|descriptor| descriptor.digest).collect(),
+            index
+                .manifests
+                .into_iter()
+                .map(|descriptor| descriptor.digest)
+                .collect(),
             Vec::new(),
         ),
         Document::Manifest(image) => {
             let all = image.layers.into_iter().chain([image.config]);
-            (Vec::new(), all.map(|descriptor| descriptor.digest).collect())
+            (
+                Vec::new(),
+                all.map(|descriptor| descriptor.digest).collect(),
+            )
         }
     })
 }

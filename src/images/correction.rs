@@ -55,13 +55,16 @@ impl<'a> Correction<'a> {
                 continue;
             };
             // A later entry may have replaced this path or a parent with a link, which could lead to the node's files.
-            let in_layer = look_up(std::slice::from_ref(&layer), path)?.map(|in_layer| in_layer.metadata);
+            let in_layer =
+                look_up(std::slice::from_ref(&layer), path)?.map(|in_layer| in_layer.metadata);
             let Some(in_layer) = in_layer.filter(Metadata::is_dir) else {
                 continue;
             };
-            let owner_and_mode = |metadata: &Metadata| (metadata.mode(), metadata.uid(), metadata.gid());
+            let owner_and_mode =
+                |metadata: &Metadata| (metadata.mode(), metadata.uid(), metadata.gid());
             if found.metadata.is_symlink()
-                || (found.metadata.is_dir() && owner_and_mode(&found.metadata) != owner_and_mode(&in_layer))
+                || (found.metadata.is_dir()
+                    && owner_and_mode(&found.metadata) != owner_and_mode(&in_layer))
             {
                 mismatches.push((path.clone(), found));
             }
@@ -130,7 +133,9 @@ impl<'a> Correction<'a> {
             look_up(self.below, path)?.or(in_layer)
         };
         let (mode, uid, gid) = match template {
-            Some(FileInfo { metadata, .. }) if metadata.is_dir() => (metadata.mode(), metadata.uid(), metadata.gid()),
+            Some(FileInfo { metadata, .. }) if metadata.is_dir() => {
+                (metadata.mode(), metadata.uid(), metadata.gid())
+            }
             _ => (0o755, 0, 0),
         };
         chown(to.join(path), Some(uid), Some(gid))?;
@@ -142,7 +147,8 @@ impl<'a> Correction<'a> {
         self.create_directory(target, to)?;
         for entry in fs::read_dir(self.layer.join(from))? {
             let entry = entry?;
-            let (source_path, target_path) = (from.join(entry.file_name()), target.join(entry.file_name()));
+            let (source_path, target_path) =
+                (from.join(entry.file_name()), target.join(entry.file_name()));
             if !entry.file_type()?.is_dir() {
                 match fs::hard_link(entry.path(), to.join(target_path)) {
                     Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {} // two links lead here
@@ -153,7 +159,11 @@ impl<'a> Correction<'a> {
             self.copy_content(&source_path, &target_path, to)?;
             if !self.undescribed.contains(&source_path) {
                 let metadata = entry.metadata()?;
-                chown(to.join(&target_path), Some(metadata.uid()), Some(metadata.gid()))?;
+                chown(
+                    to.join(&target_path),
+                    Some(metadata.uid()),
+                    Some(metadata.gid()),
+                )?;
                 fs::set_permissions(to.join(&target_path), metadata.permissions())?;
             }
             if is_opaque(&entry.path())? {
@@ -178,7 +188,10 @@ fn look_up(stack: &[PathBuf], path: &Path) -> io::Result<Option<FileInfo>> {
             };
             if !metadata.is_dir() {
                 if metadata.is_symlink() && next.is_empty() && level + 1 == depth {
-                    return Ok(Some(FileInfo { disk_path, metadata }));
+                    return Ok(Some(FileInfo {
+                        disk_path,
+                        metadata,
+                    }));
                 }
                 break; // it hides what is below, as a whiteout does
             }
@@ -191,8 +204,13 @@ fn look_up(stack: &[PathBuf], path: &Path) -> io::Result<Option<FileInfo>> {
         merged = next;
     }
     let top = merged.into_iter().next();
-    top.map(|disk_path| fs::symlink_metadata(&disk_path).map(|metadata| FileInfo { disk_path, metadata }))
-        .transpose()
+    top.map(|disk_path| {
+        fs::symlink_metadata(&disk_path).map(|metadata| FileInfo {
+            disk_path,
+            metadata,
+        })
+    })
+    .transpose()
 }
 
 fn is_opaque(directory: &Path) -> io::Result<bool> {
@@ -222,7 +240,8 @@ fn resolve(stack: &[PathBuf], path: &Path) -> io::Result<PathBuf> {
             Some(Component::Normal(name)) => resolved.push(name),
             _ => {}
         }
-        if let Some(found) = look_up(stack, &resolved)?.filter(|found| found.metadata.is_symlink()) {
+        if let Some(found) = look_up(stack, &resolved)?.filter(|found| found.metadata.is_symlink())
+        {
             links += 1;
             if links > LINKS_MAX {
                 return Err(Errno::LOOP.into());

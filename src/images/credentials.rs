@@ -175,7 +175,10 @@ impl Credentials {
                 .filter(|helper| !helper.is_empty())
                 .map(|helper| (String::new(), helper)),
         );
-        Ok(Self { logins_by_pattern, helpers })
+        Ok(Self {
+            logins_by_pattern,
+            helpers,
+        })
     }
 
     /// The most specific user name and password for an image, for an engine that accepts only one. Helpers are not run.

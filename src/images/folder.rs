@@ -102,7 +102,10 @@ impl<W: Write> Packer<'_, W> {
         } else {
             let no_follow = i32::try_from(OFlags::NOFOLLOW.bits()).unwrap_or_default();
             let mut options = OpenOptions::new();
-            let mut file = options.read(true).custom_flags(no_follow).open(&full_path)?;
+            let mut file = options
+                .read(true)
+                .custom_flags(no_follow)
+                .open(&full_path)?;
             self.append_pax_header(&full_path, &metadata, None)?;
             self.archive.append_file(path, &mut file)?;
         }
@@ -198,7 +201,11 @@ mod tests {
             } else {
                 attributes(&path).unwrap()
             };
-            let links = if metadata.is_dir() { 0 } else { metadata.nlink() };
+            let links = if metadata.is_dir() {
+                0
+            } else {
+                metadata.nlink()
+            };
             let text = format!(
                 "{:o} {}:{} {}.{} {links} {attributes:?} {content}",
                 metadata.mode(),

@@ -125,7 +125,8 @@ async fn on_a_full_disk_the_least_recently_used_images_are_removed_first() {
     assert!(all.is_stuck, "{all:?}");
     let remaining = store.list().unwrap();
     assert_eq!(
-        remaining.iter()
+        remaining
+            .iter()
             .map(|image| image.names[0].clone())
             .collect::<Vec<_>>(),
         [format!("{}:latest", name("a"))]

@@ -16,7 +16,7 @@ use crate::digest::Digest;
 use crate::layer::{self, Archive, Kind};
 use crate::layers::LayerLock;
 use crate::lock::Lock;
-use crate::manifest::{self, ImageDescription, Document};
+use crate::manifest::{self, Document, ImageDescription};
 use crate::name::Reference;
 use crate::platform::Platform;
 use crate::specification::Descriptor;
@@ -86,7 +86,11 @@ impl ImageStore {
             .collect()
     }
 
-    fn import_image(&self, names: &[String], image: &ImageDescription) -> Result<Image, ImageError> {
+    fn import_image(
+        &self,
+        names: &[String],
+        image: &ImageDescription,
+    ) -> Result<Image, ImageError> {
         let mut locks = Vec::new();
         for layer in &image.layers {
             match self
@@ -175,7 +179,10 @@ impl Documents {
     }
 
     /// The images for a platform, with their names.
-    fn images(&self, platform: &Platform) -> Result<Vec<(Vec<String>, ImageDescription)>, ImageError> {
+    fn images(
+        &self,
+        platform: &Platform,
+    ) -> Result<Vec<(Vec<String>, ImageDescription)>, ImageError> {
         if let Some(index) = self.0.get(Path::new("index.json")) {
             let Document::Index(index) = manifest::read("the archive", index)? else {
                 return Err(ImageError::Corrupt(
@@ -197,15 +204,22 @@ impl Documents {
             .collect()
     }
 
-    fn docker_image(&self, saved: DockerManifestEntry, platform: &Platform) -> Result<(Vec<String>, ImageDescription), ImageError> {
+    fn docker_image(
+        &self,
+        saved: DockerManifestEntry,
+        platform: &Platform,
+    ) -> Result<(Vec<String>, ImageDescription), ImageError> {
         let names = saved.repo_tags.unwrap_or_default();
         let names: Vec<String> = names
             .iter()
             .map(|name| full_name(name))
             .collect::<Result<_, _>>()?;
         let display_name = names.first().map_or("the archive's image", String::as_str);
-        let missing =
-            || ImageError::Corrupt(format!("the archive lacks the configuration of {display_name}"));
+        let missing = || {
+            ImageError::Corrupt(format!(
+                "the archive lacks the configuration of {display_name}"
+            ))
+        };
         let config = self.0.get(&saved.config).ok_or_else(missing)?.clone();
         let id = Digest::of(&config);
         let layers = manifest::layers(display_name, &config, platform)?;
@@ -258,7 +272,9 @@ impl Documents {
         let mut manifest = digest.clone();
         for _ in 0..=INDEXES_MAX {
             match manifest::read(name, self.blob(name, &manifest)?)? {
-                Document::Index(index) => manifest = platform.choose_from_index(name, &index)?.digest.clone(),
+                Document::Index(index) => {
+                    manifest = platform.choose_from_index(name, &index)?.digest.clone()
+                }
                 Document::Manifest(document) => {
                     let id = document.config.digest;
                     let config = self.blob(name, &id)?.to_vec();

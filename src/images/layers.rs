@@ -113,7 +113,11 @@ impl Layers {
     }
 
     /// Takes the lock for downloading a blob from a registry; `None` if another pull holds it.
-    pub fn try_lock_download(&self, registry: &str, blob: &Digest) -> io::Result<Option<DownloadLock>> {
+    pub fn try_lock_download(
+        &self,
+        registry: &str,
+        blob: &Digest,
+    ) -> io::Result<Option<DownloadLock>> {
         let key = Digest::of(format!("{registry} {blob}").as_bytes());
         let name = format!("pull-{}", key.hex());
         let file = self.lock_file(&name);

@@ -56,9 +56,10 @@ impl Lock {
                 other => other?,
             }
             // The previous holder may have removed the file. A lock on a removed file protects nothing.
-            if std::fs::metadata(path)
-                .is_ok_and(|at_path| file.metadata().is_ok_and(|opened| opened.ino() == at_path.ino()))
-            {
+            if std::fs::metadata(path).is_ok_and(|at_path| {
+                file.metadata()
+                    .is_ok_and(|opened| opened.ino() == at_path.ino())
+            }) {
                 return Ok(Some(Self(file)));
             }
         }

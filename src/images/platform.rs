@@ -219,7 +219,8 @@ mod tests {
     fn this_machine_has_a_platform() {
         let local = Platform::of_this_machine();
         assert!(
-            local.choose(&index(&[("linux", &local.architecture, "")]))
+            local
+                .choose(&index(&[("linux", &local.architecture, "")]))
                 .is_some(),
             "{local}"
         );

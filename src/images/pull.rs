@@ -14,7 +14,7 @@ use crate::digest::Digest;
 use crate::layer::{self, FreeSpace};
 use crate::layers::{DownloadLock, LayerLock};
 use crate::lock::Lock;
-use crate::manifest::{self, ImageDescription, Document};
+use crate::manifest::{self, Document, ImageDescription};
 use crate::name::{Reference, Version};
 use crate::registry::{Registry, Source, pipe};
 use crate::specification::{Descriptor, Manifest};
@@ -80,12 +80,7 @@ impl ImageStore {
     ) -> Result<Image, ImageError> {
         let host = source.login_key(&reference.registry);
         let logins = credentials.logins(host, &reference.repository).await;
-        let registry = Registry::new(
-            source,
-            &reference.repository,
-            logins,
-            self.options.timeouts,
-        )?;
+        let registry = Registry::new(source, &reference.repository, logins, self.options.timeouts)?;
         progress.send_replace(Progress::default());
         if let Some(image) = self.find_if_unchanged(&registry, reference).await? {
             return Ok(image);
@@ -219,19 +214,30 @@ impl ImageStore {
         locks: &Mutex<Vec<Lock>>,
     ) -> Result<(), ImageError> {
         loop {
-            let lock = match self.layers.try_lock(id).map_err(|error| self.failure(error))? {
+            let lock = match self
+                .layers
+                .try_lock(id)
+                .map_err(|error| self.failure(error))?
+            {
                 LayerLock::Present(lock) => lock,
                 LayerLock::Missing(lock) => {
                     // Taken under the layer's lock, so that no other download has finished in between.
-                    let download_lock = self.layers.try_lock_download(&registry.url(), &layer.digest);
+                    let download_lock = self
+                        .layers
+                        .try_lock_download(&registry.url(), &layer.digest);
                     drop(lock);
-                    let Some(download_lock) = download_lock.map_err(|error| self.failure(error))? else {
+                    let Some(download_lock) = download_lock.map_err(|error| self.failure(error))?
+                    else {
                         sleep(BUSY_POLL_INTERVAL).await;
                         continue;
                     };
                     progress.send_modify(|progress| progress.total += layer.size);
-                    let lock = self.download(registry, id, layer, progress, download_lock).await?;
-                    if !lock.downgrade().map_err(|error| self.failure(error))? || !self.layers.has(id) {
+                    let lock = self
+                        .download(registry, id, layer, progress, download_lock)
+                        .await?;
+                    if !lock.downgrade().map_err(|error| self.failure(error))?
+                        || !self.layers.has(id)
+                    {
                         continue; // another process removed the layer meanwhile
                     }
                     lock
@@ -241,7 +247,8 @@ impl ImageStore {
                     continue;
                 }
             };
-            locks.lock()
+            locks
+                .lock()
                 .expect("nothing panics while it is locked")
                 .push(lock);
             return Ok(());
@@ -277,7 +284,9 @@ impl ImageStore {
                 // A pull from another registry has finished first.
                 LayerLock::Present(lock) => return Ok(lock),
                 LayerLock::Missing(lock) => lock,
-                LayerLock::Busy => unreachable!("`wait_for_lock` returns only when the layer is free"),
+                LayerLock::Busy => {
+                    unreachable!("`wait_for_lock` returns only when the layer is free")
+                }
             };
             store
                 .layers

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 
 use crate::testing::registry::{Answer, DockerRegistry, PackedImage, Request, Server};
 use crate::testing::{Mounted, Tar};
-use crate::{Credentials, Timeouts, Digest, Image, ImageError, ImageStore, Options, Progress};
+use crate::{Credentials, Digest, Image, ImageError, ImageStore, Options, Progress, Timeouts};
 
 struct Store {
     store: ImageStore,

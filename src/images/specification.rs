@@ -116,7 +116,10 @@ mod tests {
             "rootfs": {"type": "layers", "diff_ids": null}, "history": []}"#;
         let parsed: Configuration = serde_json::from_str(text).unwrap();
         assert_eq!(
-            (parsed.target.architecture.as_str(), parsed.target.os.as_str()),
+            (
+                parsed.target.architecture.as_str(),
+                parsed.target.os.as_str()
+            ),
             ("amd64", "")
         );
         let expected = ImageConfig {

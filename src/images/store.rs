@@ -221,7 +221,8 @@ impl ImageStore {
                 self.layers.sync()?; // there may be no other copy
             }
             self.catalog_files.change(|catalog| {
-                self.catalog_files.write_configuration(&image.id, &image.config)?;
+                self.catalog_files
+                    .write_configuration(&image.id, &image.config)?;
                 let mut stored = StoredImage {
                     manifest: image.manifest.clone(),
                     layers,

@@ -75,7 +75,12 @@ fn main() -> Result<()> {
     }
     for (name, results) in [("nginx", &mut nginx), ("kagero-ingress", &mut ours)] {
         let rate = median(results.iter().map(|(rate, _)| *rate).collect());
-        let p99_latency = median(results.iter().map(|(_, p99_latency)| *p99_latency).collect());
+        let p99_latency = median(
+            results
+                .iter()
+                .map(|(_, p99_latency)| *p99_latency)
+                .collect(),
+        );
         println!(
             "{name:15} {rate:8.0} requests/s, 99 % within {p99_latency:.2} ms (medians of {ROUNDS})"
         );
@@ -149,7 +154,9 @@ fn start_nginx(
 fn spawn_on_processor(number: &str, command: &[&str]) -> Result<ChildGuard> {
     let mut taskset = Command::new("taskset");
     let child = taskset.args(["-c", number]).args(command).spawn();
-    Ok(ChildGuard(child.map_err(|error| format!("taskset: {error}"))?))
+    Ok(ChildGuard(
+        child.map_err(|error| format!("taskset: {error}"))?,
+    ))
 }
 
 /// Runs `wrk`. Returns the requests per second and the 99th percentile of the latency in milliseconds.

@@ -151,7 +151,8 @@ impl Body for Upload {
         };
         let frame = ready!(Pin::new(body).poll_frame(cx));
         let progress = self.source.progress.clone();
-        let elapsed_ms = u64::try_from(progress.started_at.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let elapsed_ms =
+            u64::try_from(progress.started_at.elapsed().as_millis()).unwrap_or(u64::MAX);
         progress.last_read_ms.store(elapsed_ms, Ordering::Relaxed);
         let bytes = match &frame {
             Some(Ok(frame)) => frame.data_ref().map_or(0, Bytes::len) as u64,
@@ -236,7 +237,10 @@ pub(crate) struct GuardedBody<T> {
 
 impl<T> GuardedBody<T> {
     pub(crate) fn new(body: ResponseBody, guard: T) -> Self {
-        Self { body, _guard: guard }
+        Self {
+            body,
+            _guard: guard,
+        }
     }
 }
 

@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep_until, timeout};
 
 use crate::State;
-use crate::bodies::{ResponseBody, Download, Source, text_body};
+use crate::bodies::{Download, ResponseBody, Source, text_body};
 use crate::path::{has_parent_segment, lenient_form, normalize};
 use crate::spawner::Spawner;
 use crate::table::{AddressRanges, Protocol, Route};
@@ -95,7 +95,9 @@ pub(crate) fn reply(code: StatusCode, message: impl Into<String>) -> Response<Re
     let mut response = Response::new(text_body(message.into() + "\n"));
     *response.status_mut() = code;
     let content_type = HeaderValue::from_static("text/plain; charset=utf-8");
-    response.headers_mut().insert(header::CONTENT_TYPE, content_type);
+    response
+        .headers_mut()
+        .insert(header::CONTENT_TYPE, content_type);
     response
 }
 
@@ -125,7 +127,9 @@ impl Forwarder {
             return reply(StatusCode::NOT_FOUND, "no Ingress leads here");
         };
         // `/admin/../a` was matched as `/a`, and a rewrite to `/static/$1` may turn `/app../a` into `/static/../a`.
-        if has_parent_segment(request.uri().path()) || matched.path.as_deref().is_some_and(has_parent_segment) {
+        if has_parent_segment(request.uri().path())
+            || matched.path.as_deref().is_some_and(has_parent_segment)
+        {
             return reply(StatusCode::BAD_REQUEST, "the path must not contain `..`");
         }
         let route = matched.route;
@@ -222,7 +226,8 @@ impl Forwarder {
     ) -> Response<ResponseBody> {
         let is_http1 = request.version() <= Version::HTTP_11;
         let upgrade = request.headers().get(header::UPGRADE).cloned();
-        let upgrade = upgrade.filter(|to| is_http1 && !is_grpc(route.protocol) && !is_http2_upgrade(to));
+        let upgrade =
+            upgrade.filter(|to| is_http1 && !is_grpc(route.protocol) && !is_http2_upgrade(to));
         let client_upgrade = upgrade.as_ref().map(|_| hyper::upgrade::on(&mut request));
         let (mut parts, body) = request.into_parts();
         // The remaining extensions belong to the client's connection.
@@ -277,7 +282,9 @@ impl Forwarder {
         for attempt in 0..attempts_max {
             let index = endpoint_to_try(offset, attempt, route.endpoints.len());
             let endpoint = &route.endpoints[index];
-            let Some(request) = Self::backend_request(route.protocol, parts, endpoint, path, source) else {
+            let Some(request) =
+                Self::backend_request(route.protocol, parts, endpoint, path, source)
+            else {
                 return Err(Box::new(reply(
                     StatusCode::BAD_REQUEST,
                     "the path leads nowhere",
@@ -543,7 +550,8 @@ mod tests {
         for count in 2..40 {
             for offset in (0..count).chain([usize::MAX]) {
                 let failures = 0..ENDPOINTS_TRIED_MAX;
-                let mut tried = failures.map(|failed_attempts| endpoint_to_try(offset, failed_attempts, count));
+                let mut tried =
+                    failures.map(|failed_attempts| endpoint_to_try(offset, failed_attempts, count));
                 assert!(tried.any(|index| index >= count / 2), "{offset} of {count}");
             }
         }

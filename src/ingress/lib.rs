@@ -34,7 +34,7 @@ pub use passwords::Users;
 pub use server::{Listeners, Observer, Proxy, Settings, bind};
 pub use spawner::{Guard, Guarded};
 pub use table::{AddressRanges, ExternalAuth, PathMatch, Protocol, Route, Rule, Table};
-pub use upstream::{ClientIdentity, is_remote_address, connect_tls_unverified};
+pub use upstream::{ClientIdentity, connect_tls_unverified, is_remote_address};
 
 /// The proxy's routing rules and certificates. They are replaced together.
 #[derive(Debug)]

@@ -21,7 +21,8 @@ const PASSWORD_BYTES_MAX: usize = 1 << 10;
 /// The size of the cache of correct passwords, which avoids a check for every request. A full cache is cleared.
 const CACHED_MAX: usize = 1_000;
 /// The base-64 alphabet of the MD5 scheme.
-const CRYPT_ALPHABET: &[u8; 64] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
+const CRYPT_ALPHABET: &[u8; 64] =
+    b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
 
 /// The users of a route with basic authentication.
 pub struct Users {
@@ -164,7 +165,10 @@ impl Hash {
             let rest = text.strip_prefix(magic);
             if rest.is_some_and(|rest| rest.split('$').count() == 2) {
                 let encoded_hash = text.to_owned();
-                return Some(Self::Md5 { magic, encoded_hash });
+                return Some(Self::Md5 {
+                    magic,
+                    encoded_hash,
+                });
             }
         }
         let mut magics = ["$2a$", "$2b$", "$2y$"].iter();
@@ -179,7 +183,10 @@ impl Hash {
             Self::Sha1(hash) => {
                 digest(&SHA1_FOR_LEGACY_USE_ONLY, password.as_bytes()).as_ref() == hash
             }
-            Self::Md5 { magic, encoded_hash } => {
+            Self::Md5 {
+                magic,
+                encoded_hash,
+            } => {
                 let salt = encoded_hash[magic.len()..].split('$').next();
                 md5_crypt(magic, salt.unwrap_or_default(), password) == *encoded_hash
             }

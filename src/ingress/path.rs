@@ -24,7 +24,9 @@ pub(crate) fn normalize(path: &str) -> Option<Cow<'_, str>> {
         }
     }
     let mut normalized = format!("/{}", elements.join("/"));
-    let is_directory = ["/", "/.", "/.."].iter().any(|suffix| decoded.ends_with(suffix));
+    let is_directory = ["/", "/.", "/.."]
+        .iter()
+        .any(|suffix| decoded.ends_with(suffix));
     if is_directory && !elements.is_empty() {
         normalized.push('/');
     }
@@ -127,7 +129,11 @@ mod tests {
         for (path, expected) in table {
             assert_eq!(normalize(path).as_deref(), expected, "{path}");
         }
-        assert!(has_parent_segment("/static/../a") && has_parent_segment("/a/.%2e%2fb") && !has_parent_segment("/a..b/%20"));
+        assert!(
+            has_parent_segment("/static/../a")
+                && has_parent_segment("/a/.%2e%2fb")
+                && !has_parent_segment("/a..b/%20")
+        );
         assert_eq!(encode("/a b?%ä"), "/a%20b%3F%25%C3%A4");
     }
 }

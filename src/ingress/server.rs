@@ -274,7 +274,9 @@ impl PortServer {
                 observer.on_answer(response.status().as_u16(), started_at.elapsed());
                 // Keep the request counted until the client has received the whole response.
                 let guard = (permit, in_flight);
-                Ok::<_, io::Error>(response.map(|body| GuardedBody::new(body, guard).boxed_unsync()))
+                Ok::<_, io::Error>(
+                    response.map(|body| GuardedBody::new(body, guard).boxed_unsync()),
+                )
             }
         });
         let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
@@ -370,7 +372,9 @@ mod tests {
     fn one_client_cannot_use_all_connections() {
         let connections = Arc::new(ClientLimiter::new(8));
         let (greedy, other) = ("10.0.0.1".parse().unwrap(), "10.0.0.2".parse().unwrap());
-        let permits: Vec<_> = (0..9).filter_map(|_| connections.try_acquire(greedy)).collect();
+        let permits: Vec<_> = (0..9)
+            .filter_map(|_| connections.try_acquire(greedy))
+            .collect();
         assert_eq!(permits.len(), 2);
         assert!(connections.try_acquire(other).is_some());
         drop(permits);

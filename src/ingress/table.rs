@@ -147,7 +147,8 @@ impl AddressRanges {
 
     /// Whether an address is in one of the ranges.
     pub fn contains(&self, client: IpAddr) -> bool {
-        let contains_client = |(range, bits): &(IpAddr, u32)| match (*range, client.to_canonical()) {
+        let contains_client = |(range, bits): &(IpAddr, u32)| match (*range, client.to_canonical())
+        {
             (IpAddr::V4(range), IpAddr::V4(client)) => {
                 let differing_bits = range.to_bits() ^ client.to_bits();
                 differing_bits.leading_zeros() >= *bits
@@ -427,7 +428,9 @@ mod tests {
         ];
         for (path, target, request_path, expected) in cases {
             let (table, _) = Table::new(vec![rewriting(path, target)]);
-            let found = table.find("h", request_path).map(|found| found.path.unwrap());
+            let found = table
+                .find("h", request_path)
+                .map(|found| found.path.unwrap());
             assert_eq!(found.as_deref(), expected, "{path} {request_path}");
         }
         let (table, errors) = Table::new(vec![rewriting("/a(", "/"), rewriting("/b", "/")]);

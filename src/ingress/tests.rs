@@ -344,7 +344,10 @@ async fn http2_by_tls_reaches_a_backend_that_speaks_grpc() {
     let refused = TlsConnector::from(Arc::new(strict))
         .connect(name.clone(), stream)
         .await;
-    assert!(refused.is_err(), "a self-signed certificate must not be trusted");
+    assert!(
+        refused.is_err(),
+        "a self-signed certificate must not be trusted"
+    );
 
     let verifier = Arc::new(crate::upstream::AcceptAny(provider));
     let mut tls = tls
@@ -357,7 +360,8 @@ async fn http2_by_tls_reaches_a_backend_that_speaks_grpc() {
         .connect(name, stream)
         .await
         .unwrap();
-    let handshake = hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream));
+    let handshake =
+        hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream));
     let (mut sender, connection) = handshake.await.unwrap();
     tokio::spawn(connection);
     let request = Request::post("https://a.example.com/pkg.Service/Method")
@@ -475,7 +479,14 @@ async fn streams_beyond_a_clients_share_are_reset() {
         let request = Request::get("http://a/").body(Empty::<Bytes>::new());
         pending_responses.spawn(sender.send_request(request.unwrap()));
     }
-    assert!(pending_responses.join_next().await.unwrap().unwrap().is_err());
+    assert!(
+        pending_responses
+            .join_next()
+            .await
+            .unwrap()
+            .unwrap()
+            .is_err()
+    );
 }
 
 #[tokio::test]
@@ -490,7 +501,10 @@ async fn neither_a_malformed_host_nor_an_upgrade_bypasses_the_rules() {
     ] {
         let head = format!("Host: {host}\r\nUpgrade: h2c\r\nConnection: close");
         let response = send_raw(server.http, &format!("GET / HTTP/1.1\r\n{head}\r\n\r\n")).await;
-        assert!(response.starts_with(&format!("HTTP/1.1 {code}")), "{response}");
+        assert!(
+            response.starts_with(&format!("HTTP/1.1 {code}")),
+            "{response}"
+        );
         assert!(!response.contains("h2c"), "{response}");
     }
 }

@@ -64,7 +64,9 @@ impl Service<Name> for ExternalResolver {
     fn call(&mut self, name: Name) -> Self::Future {
         let addresses = self.0.call(name);
         Box::pin(async move {
-            let addresses = addresses.await?.filter(|address| is_remote_address(address.ip()));
+            let addresses = addresses
+                .await?
+                .filter(|address| is_remote_address(address.ip()));
             let addresses: Vec<_> = addresses.collect();
             if addresses.is_empty() {
                 return Err(io::Error::other("the name leads to this machine itself"));
@@ -89,7 +91,10 @@ pub fn is_remote_address(address: IpAddr) -> bool {
             address.is_unicast_link_local() || is_metadata_service
         }
     };
-    !(is_link_local_or_metadata || address.is_loopback() || address.is_unspecified() || address.is_multicast())
+    !(is_link_local_or_metadata
+        || address.is_loopback()
+        || address.is_unspecified()
+        || address.is_multicast())
 }
 
 impl Upstream {
@@ -136,7 +141,10 @@ impl Upstream {
 pub type ClientIdentity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
 /// Starts TLS on a connection to a pod and accepts any certificate. Presents `client_identity`, if there is one.
-pub async fn connect_tls_unverified<S>(stream: S, client_identity: Option<ClientIdentity>) -> io::Result<TlsStream<S>>
+pub async fn connect_tls_unverified<S>(
+    stream: S,
+    client_identity: Option<ClientIdentity>,
+) -> io::Result<TlsStream<S>>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
@@ -147,7 +155,9 @@ where
         .await
 }
 
-fn unverified_tls_config(client_identity: Option<ClientIdentity>) -> Result<ClientConfig, rustls::Error> {
+fn unverified_tls_config(
+    client_identity: Option<ClientIdentity>,
+) -> Result<ClientConfig, rustls::Error> {
     let provider = Arc::new(ring::default_provider());
     let tls = ClientConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()?
@@ -219,7 +229,11 @@ mod tests {
             ("fe80::1", false),
             ("fd00:ec2::254", false),
         ] {
-            assert_eq!(is_remote_address(address.parse().unwrap()), expected, "{address}");
+            assert_eq!(
+                is_remote_address(address.parse().unwrap()),
+                expected,
+                "{address}"
+            );
         }
     }
 }

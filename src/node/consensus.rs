@@ -83,7 +83,8 @@ impl Consensus {
                 keepers::archive_owner(env, options, (id, contact), &rpc_client, &peer);
             let store_service =
                 StoreService::new(id, sender, peer.clone(), rpc_client.clone(), env, voters);
-            let store_service = store_service.with_status_sources(snapshot_status, cluster_metrics.usage());
+            let store_service =
+                store_service.with_status_sources(snapshot_status, cluster_metrics.usage());
             let store_service = store_service.with_security(options.pod_security).start();
             let outbound = OutboundActors::start(env, &store_service);
             let submit = LeaderOnly::new(store_service.clone()).start().recipient();
@@ -118,7 +119,8 @@ impl Consensus {
                 .with_history(options.history)
                 .with_memory_limit(env.machine.clone(), options.process_memory_bytes)
         });
-        let (store_service, membership, archive_owner, save_now, outbound) = created.expect("the closure ran");
+        let (store_service, membership, archive_owner, save_now, outbound) =
+            created.expect("the closure ran");
         Ok(Self {
             outbound,
             peer,
@@ -202,7 +204,12 @@ fn start_informer(
         entropy: entropy.clone(),
     };
     let latest_view = cluster_view.clone();
-    let view = move || latest_view.borrow().as_ref().map(|cluster_view| cluster_view.view.clone());
+    let view = move || {
+        latest_view
+            .borrow()
+            .as_ref()
+            .map(|cluster_view| cluster_view.view.clone())
+    };
     let (metrics_reader, outside_metrics) = MetricsReader::new(servers, view);
     let metrics_reader = metrics_reader.start();
     // Controllers write through the dispatcher, which knows which node may still run a unique pod.

@@ -110,7 +110,8 @@ pub(super) fn listen_for_pods(
         return Ok((api, false));
     }
     // `::` covers all addresses of both families, and `0.0.0.0` all IPv4 addresses, including the gateway.
-    let has_ipv4_gateway = pod_ranges.is_some_and(|pod_ranges| pod_ranges.first().first().is_ipv4());
+    let has_ipv4_gateway =
+        pod_ranges.is_some_and(|pod_ranges| pod_ranges.first().first().is_ipv4());
     if address.ip().is_unspecified() && (address.is_ipv6() || has_ipv4_gateway) {
         return Ok((api, true));
     }

@@ -7,7 +7,7 @@
 use actix::prelude::*;
 use tokio::sync::watch;
 
-use super::{Options, NodeActors};
+use super::{NodeActors, Options};
 use crate::actors::account_secrets::AccountSecrets;
 use crate::actors::api::store_service::StoreService;
 use crate::actors::archive::Archive;
@@ -80,7 +80,11 @@ pub(super) fn start_manifests(
 }
 
 /// Starts the actor that warns when the state is full.
-pub(super) fn start_alarm(env: &Env, submit: &Recipient<Submit>, room: QuotaMetrics) -> LeaderMember {
+pub(super) fn start_alarm(
+    env: &Env,
+    submit: &Recipient<Submit>,
+    room: QuotaMetrics,
+) -> LeaderMember {
     let (clock, entropy) = (env.clock.clone(), env.entropy.clone());
     LeaderMember::of(&StateAlarm::new(submit.clone(), clock, entropy, room).start())
 }
@@ -218,7 +222,9 @@ pub(super) fn watch_for_end(
     let has_unsaved_volumes = unsaved_volumes_check(env, &contact.name, cluster_view.clone());
     let is_voter = move || {
         let cluster_view = cluster_view.borrow();
-        let soft_state = cluster_view.as_ref().map(|cluster_view| &cluster_view.soft_state);
+        let soft_state = cluster_view
+            .as_ref()
+            .map(|cluster_view| &cluster_view.soft_state);
         // A node that is not a member has no configuration.
         soft_state.is_some_and(|state| state.configuration.voters.contains(&state.id))
     };

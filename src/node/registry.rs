@@ -11,7 +11,7 @@ use kagero_images::Blobs;
 use tokio::task::spawn_local;
 
 use super::contact::cannot_listen;
-use super::{Options, NodeActors, StartError};
+use super::{NodeActors, Options, StartError};
 use crate::actors::protocol::client::RpcClient;
 use crate::actors::registry::Registry;
 use crate::actors::registry::desk::ImageDesk;

@@ -9,7 +9,8 @@ use rustix::io::Errno;
 
 use crate::address::{IpFamily, read_address};
 use crate::netlink::{
-    Attributes, Family, ReceivedAttributes, Message, NetlinkError, Socket, body_and_attributes, flags,
+    Attributes, Family, Message, NetlinkError, ReceivedAttributes, Socket, body_and_attributes,
+    flags,
 };
 
 const SUBSYSTEM: u16 = 1;
@@ -48,8 +49,12 @@ impl Conntrack {
     pub fn delete_udp_flows_to(&mut self, address: IpAddr) -> Result<(), NetlinkError> {
         let flows = self.udp_flows(IpFamily::of(address))?;
         // The kernel could filter by address, but many versions invert the comparison of IPv6 addresses.
-        let to_address = flows.iter().filter(|flow| flow.translated_destination.0 == address);
-        self.delete(to_address.filter(|flow| flow.original_destination != flow.translated_destination))
+        let to_address = flows
+            .iter()
+            .filter(|flow| flow.translated_destination.0 == address);
+        self.delete(
+            to_address.filter(|flow| flow.original_destination != flow.translated_destination),
+        )
     }
 
     /// All UDP flows of a family.
@@ -60,7 +65,9 @@ impl Conntrack {
         let attributes = Attributes::new()
             .nested(REPLY, &tuple)
             .nested(FILTER, &filter);
-        let responses = self.0.query(&message(family, GET, flags::DUMP, &attributes))?;
+        let responses = self
+            .0
+            .query(&message(family, GET, flags::DUMP, &attributes))?;
         Ok(responses
             .iter()
             .filter_map(|response| read_flow(family, body_and_attributes(response, 4).1))
@@ -68,7 +75,10 @@ impl Conntrack {
     }
 
     /// Deletes flows. Flows that have already ended are ignored.
-    pub fn delete<'a>(&mut self, flows: impl IntoIterator<Item = &'a Flow>) -> Result<(), NetlinkError> {
+    pub fn delete<'a>(
+        &mut self,
+        flows: impl IntoIterator<Item = &'a Flow>,
+    ) -> Result<(), NetlinkError> {
         for flow in flows {
             let family = IpFamily::of(flow.original_destination.0);
             match self

@@ -125,8 +125,14 @@ impl Firewall {
         let (pods, metadata_clients) = (self.addresses(pods), self.addresses(metadata_clients));
         self.change(|table, range| {
             add_forwardings(base_table(table, range), forwardings)
-                .add_elements(HAIRPIN_SET, &elements(range.family(), &pods, hairpin_element))
-                .add_elements(METADATA_SET, &elements(range.family(), &metadata_clients, address_element))
+                .add_elements(
+                    HAIRPIN_SET,
+                    &elements(range.family(), &pods, hairpin_element),
+                )
+                .add_elements(
+                    METADATA_SET,
+                    &elements(range.family(), &metadata_clients, address_element),
+                )
         })
     }
 
@@ -145,12 +151,19 @@ impl Firewall {
     pub fn add_pod(&mut self, pod: IpAddr) -> Result<(), NetlinkError> {
         let pod = self.addresses(&[pod]);
         self.change(|table, range| {
-            table.add_elements(HAIRPIN_SET, &elements(range.family(), &pod, hairpin_element))
+            table.add_elements(
+                HAIRPIN_SET,
+                &elements(range.family(), &pod, hairpin_element),
+            )
         })
     }
 
     /// Allows or denies a pod access to the cloud's metadata service.
-    pub fn set_metadata_access(&mut self, pod: IpAddr, is_allowed: bool) -> Result<(), NetlinkError> {
+    pub fn set_metadata_access(
+        &mut self,
+        pod: IpAddr,
+        is_allowed: bool,
+    ) -> Result<(), NetlinkError> {
         let pod = self.addresses(&[pod]);
         self.change(|table, range| {
             let pod = elements(range.family(), &pod, address_element);
@@ -170,13 +183,19 @@ impl Firewall {
     ) -> Result<(), NetlinkError> {
         let pods = self.addresses(pods);
         self.change(|table, range| {
-            delete_forwardings(table, forwardings)
-                .delete_elements(HAIRPIN_SET, &elements(range.family(), &pods, hairpin_element))
+            delete_forwardings(table, forwardings).delete_elements(
+                HAIRPIN_SET,
+                &elements(range.family(), &pods, hairpin_element),
+            )
         })
     }
 
     /// Removes and adds host ports in one transaction.
-    pub fn update_forwardings(&mut self, removed: &[Forwarding], added: &[Forwarding]) -> Result<(), NetlinkError> {
+    pub fn update_forwardings(
+        &mut self,
+        removed: &[Forwarding],
+        added: &[Forwarding],
+    ) -> Result<(), NetlinkError> {
         self.change(|table, _| add_forwardings(delete_forwardings(table, removed), added))
     }
 
@@ -192,8 +211,10 @@ impl Firewall {
         &mut self,
         changes: impl Fn(Transaction, Range) -> Transaction,
     ) -> Result<(), NetlinkError> {
-        let transaction_for = |range: Range| changes(Transaction::new(range.family(), &self.table), range);
-        self.nftables.commit_all(self.ranges.all().map(transaction_for))
+        let transaction_for =
+            |range: Range| changes(Transaction::new(range.family(), &self.table), range);
+        self.nftables
+            .commit_all(self.ranges.all().map(transaction_for))
     }
 
     /// The nftables generation, which changes whenever any process changes any rule.
@@ -223,7 +244,10 @@ impl Firewall {
         };
         let mut was_missing = false;
         for family in self.ranges.families() {
-            let Some(handles) = self.accept_rule_handles(family)?.filter(|handles| handles.len() < 2) else {
+            let Some(handles) = self
+                .accept_rule_handles(family)?
+                .filter(|handles| handles.len() < 2)
+            else {
                 continue;
             };
             let changes = delete_accept_rules(family, &handles)
@@ -263,9 +287,9 @@ impl Firewall {
 
 fn delete_accept_rules(family: IpFamily, rules: &[u64]) -> Transaction {
     let empty = Transaction::new(family, IPTABLES_TABLE);
-    rules
-        .iter()
-        .fold(empty, |transaction, rule| transaction.delete_rule(FORWARD, *rule))
+    rules.iter().fold(empty, |transaction, rule| {
+        transaction.delete_rule(FORWARD, *rule)
+    })
 }
 
 const R0: Register = Register(0);
@@ -393,7 +417,12 @@ fn drop_from_loopback() -> Vec<Expression> {
         equal(R0, DEVICE_PREFIX.as_bytes()),
     ];
     let from_loopback = compare_range(Part::Source(family), equal, family.loopback(), R0);
-    [&from_our_device[..], &from_loopback, &[verdict(&Verdict::Drop)]].concat()
+    [
+        &from_our_device[..],
+        &from_loopback,
+        &[verdict(&Verdict::Drop)],
+    ]
+    .concat()
 }
 
 /// A pod may send only from the address whose route leads to its device. A link-local address has no such route.
@@ -448,7 +477,12 @@ fn drop_from_outside(gateway: IpAddr) -> Vec<Expression> {
         meta(Meta::InputDevice, R0),
         differs(R0, LOOPBACK_DEVICE),
     ];
-    [&from_other_device[..], &is_new(R0), &[verdict(&Verdict::Drop)]].concat()
+    [
+        &from_other_device[..],
+        &is_new(R0),
+        &[verdict(&Verdict::Drop)],
+    ]
+    .concat()
 }
 
 /// Drops DNS queries that arrive through a tunnel. Pods always use the DNS server of their own machine, so such a query
@@ -528,16 +562,27 @@ fn read_forwarding((key, value): &Element) -> Option<Forwarding> {
 }
 
 /// Splits host ports into the elements for a family's two maps.
-fn elements_by_map(family: IpFamily, forwardings: &[Forwarding]) -> [(&'static str, Vec<Element>); 2] {
+fn elements_by_map(
+    family: IpFamily,
+    forwardings: &[Forwarding],
+) -> [(&'static str, Vec<Element>); 2] {
     let elements_with = |has_address: bool| {
-        let matching = forwardings
-            .iter()
-            .filter(|forwarding| family.has(forwarding.address) && forwarding.binding.address.is_some() == has_address);
+        let matching = forwardings.iter().filter(|forwarding| {
+            family.has(forwarding.address) && forwarding.binding.address.is_some() == has_address
+        });
         matching
-            .map(|forwarding| (binding_key(forwarding.binding), destination(forwarding.address, forwarding.port)))
+            .map(|forwarding| {
+                (
+                    binding_key(forwarding.binding),
+                    destination(forwarding.address, forwarding.port),
+                )
+            })
             .collect()
     };
-    [(PORTS, elements_with(false)), (ADDRESS_PORTS, elements_with(true))]
+    [
+        (PORTS, elements_with(false)),
+        (ADDRESS_PORTS, elements_with(true)),
+    ]
 }
 
 fn add_forwardings(changes: Transaction, forwardings: &[Forwarding]) -> Transaction {

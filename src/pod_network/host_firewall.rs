@@ -71,7 +71,10 @@ impl Traffic {
             Self::Forwarded => {
                 let device = DEVICE_PREFIX.as_bytes();
                 let on_plain_route = [meta(Meta::OutputDevice, R0), differs(R0, device)];
-                (Point::Forward, [&is_from_outside()[..], &on_plain_route].concat())
+                (
+                    Point::Forward,
+                    [&is_from_outside()[..], &on_plain_route].concat(),
+                )
             }
         }
     }
@@ -154,7 +157,9 @@ impl HostFirewall {
             self.load()?;
         }
         let dropped = self.counters.iter().filter(|entry| entry.is_dropped);
-        let problems: BTreeSet<_> = dropped.map(|entry| entry.traffic.problem(self.pods)).collect();
+        let problems: BTreeSet<_> = dropped
+            .map(|entry| entry.traffic.problem(self.pods))
+            .collect();
         Ok((!problems.is_empty()).then(|| Vec::from_iter(problems).join("; ")))
     }
 

@@ -55,8 +55,11 @@ pub fn guard_pod_device(device: &str, has_ipv6: bool) -> Result<(), KernelError>
     const NO_LINK_LOCAL_ADDRESS: &str = "1";
     let set = |name, value| fs::write(Path::new(IPV6_CONF_DIR).join(device).join(name), value);
     if has_ipv6 {
-        let result = set("accept_ra", "0").and_then(|()| set("addr_gen_mode", NO_LINK_LOCAL_ADDRESS));
-        return result.map_err(errno).step("set up IPv6 on the pod's device");
+        let result =
+            set("accept_ra", "0").and_then(|()| set("addr_gen_mode", NO_LINK_LOCAL_ADDRESS));
+        return result
+            .map_err(errno)
+            .step("set up IPv6 on the pod's device");
     }
     // The file is absent in a kernel without IPv6, and read-only in a container. IPv4 works in both.
     if let Err(error) = set("disable_ipv6", "1")
@@ -101,7 +104,8 @@ fn enable_ipv6_forwarding() -> Result<(), OpenError> {
 fn keep_router_advertisements(device: &fs::DirEntry) -> Result<(), Errno> {
     let name = device.file_name().to_string_lossy().into_owned();
     let accept_ra = device.path().join("accept_ra");
-    let accepts_advertisements = has_value(&accept_ra, "1")? && has_value(&device.path().join("forwarding"), "0")?;
+    let accepts_advertisements =
+        has_value(&accept_ra, "1")? && has_value(&device.path().join("forwarding"), "0")?;
     if accepts_advertisements && name != "all" && name != "lo" && !name.starts_with(DEVICE_PREFIX) {
         fs::write(accept_ra, "2").map_err(errno)?;
         tracing::info!(

@@ -9,7 +9,9 @@ use std::os::fd::{AsRawFd, BorrowedFd};
 use rustix::io::Errno;
 
 use crate::address::{IpFamily, Range, octets, read_address};
-use crate::netlink::{Attributes, Family, Message, NetlinkError, Socket, body_and_attributes, flags};
+use crate::netlink::{
+    Attributes, Family, Message, NetlinkError, Socket, body_and_attributes, flags,
+};
 
 /// Kinds of messages.
 mod kind {

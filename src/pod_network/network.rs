@@ -18,11 +18,11 @@ use crate::error::{
     AttachError, KernelError, NODE_NAME_BYTES_MAX, OpenError, POD_ID_BYTES_MAX, PublishError, Step,
 };
 use crate::firewall::{Firewall, Forwarding};
-use crate::host_port::{Binding, ReservedPort, HostPort, Protocol, reserve_port};
+use crate::host_port::{Binding, HostPort, Protocol, ReservedPort, reserve_port};
 use crate::kernel::errno;
 use crate::links::{LOOPBACK_INDEX, Link, Links};
 use crate::namespace::Namespace;
-use crate::wiring::{Wiring, address_of_device, device_name, find_pods, pod_mtu, check_no_overlap};
+use crate::wiring::{Wiring, address_of_device, check_no_overlap, device_name, find_pods, pod_mtu};
 use crate::{host_firewall, kernel, legacy_iptables, node_routes, overlay, policies, services};
 
 /// The pods' network of one node.

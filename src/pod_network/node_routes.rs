@@ -276,7 +276,9 @@ impl NodeRoutes {
         let mut wanted = BTreeMap::new();
         for (range, (address, way)) in &self.peers {
             let route = match (way, &self.wireguard) {
-                (Way::WireGuard(Some(_)), Some(wireguard)) => Route::direct(*range, wireguard.device),
+                (Way::WireGuard(Some(_)), Some(wireguard)) => {
+                    Route::direct(*range, wireguard.device)
+                }
                 (Way::Direct, _) => {
                     let containing = networks
                         .iter()
@@ -352,7 +354,8 @@ impl NodeRoutes {
             let is_in = |part| is_in_set(part, ranges[0].mask(), &name);
             table = if is_direct {
                 let first = family.address(bits(gateway) & bits(ranges[0].mask()));
-                let own_range = Range::new(first, prefix).expect("the mask has cleared the other bits");
+                let own_range =
+                    Range::new(first, prefix).expect("the mask has cleared the other bits");
                 let from_pod = compare_range(source, equal, own_range, R0);
                 table.add_rule(
                     LAST_CHAIN,

@@ -55,7 +55,9 @@ impl Overlay {
         own_ipv6: Option<Ipv6Addr>,
     ) -> Result<Self, KernelError> {
         let mut links = Links::open().step("open netlink")?;
-        let address_suffix = own_ipv6.map(|own_ipv6| format!(" of {own_ipv6}")).unwrap_or_default();
+        let address_suffix = own_ipv6
+            .map(|own_ipv6| format!(" of {own_ipv6}"))
+            .unwrap_or_default();
         let alias = format!("kagero overlay at UDP port {port}{address_suffix}");
         let is_reusable = |link: &Link| link.alias.as_ref() == Some(&alias) && link.mtu == mtu;
         let previous = links.find(VXLAN_DEVICE).step("find the overlay's device")?;
@@ -193,7 +195,14 @@ impl Overlay {
             meta(Meta::OutputDevice, R0),
             differs(R0, DEVICE_PREFIX.as_bytes()),
         ];
-        let to_outside = [&to_overlay[..], &from_pod, &to_other_device, &is_new(R0), &drop].concat();
+        let to_outside = [
+            &to_overlay[..],
+            &from_pod,
+            &to_other_device,
+            &is_new(R0),
+            &drop,
+        ]
+        .concat();
         let hook = |point| {
             Some(Hook {
                 kind: "filter",
@@ -223,7 +232,10 @@ impl Overlay {
             payload(Part::Destination(family), R0),
             differs(R0, &own_ipv6.octets()),
         ];
-        table.add_rule("input", &[&to_overlay[..], &to_other_address, &drop].concat())
+        table.add_rule(
+            "input",
+            &[&to_overlay[..], &to_other_address, &drop].concat(),
+        )
     }
 }
 

@@ -186,8 +186,11 @@ impl<'a, T: Ord> NameRegistry<'a, T> {
 
 /// The whole table.
 fn table(family: IpFamily, pods: &BTreeMap<IpAddr, PodPolicy>) -> Transaction {
-    let (mut sets, mut from_chains, mut to_chains) =
-        (NameRegistry::new("peers"), NameRegistry::new("from"), NameRegistry::new("to"));
+    let (mut sets, mut from_chains, mut to_chains) = (
+        NameRegistry::new("peers"),
+        NameRegistry::new("from"),
+        NameRegistry::new("to"),
+    );
     let (mut from, mut to) = (Vec::new(), Vec::new());
     let jump = |address: IpAddr, chain: String| -> Element {
         (octets(address), Value::Verdict(Verdict::Jump(chain)))
@@ -263,7 +266,10 @@ fn add_forward(table: Transaction) -> Transaction {
     table
         .add_chain("new", None)
         .add_rule("new", &to_itself)
-        .add_rule("new", &drop_unknown_pod(Meta::InputDevice, Part::Source(family)))
+        .add_rule(
+            "new",
+            &drop_unknown_pod(Meta::InputDevice, Part::Source(family)),
+        )
         .add_rule(
             "new",
             &drop_unknown_pod(Meta::OutputDevice, Part::Destination(family)),
@@ -298,9 +304,10 @@ fn rules_of(
         Peers::Pods(pods) => vec![vec![payload(peer, R0), lookup(&sets[&**pods], R0)]],
         Peers::Block { range, .. } if range.family() != family => Vec::new(),
         // One rule cannot name all exceptions: with more than 128 expressions, the kernel refuses the whole table.
-        Peers::Block { range, except } => {
-            subtract_ranges(*range, except).into_iter().map(match_addresses).collect()
-        }
+        Peers::Block { range, except } => subtract_ranges(*range, except)
+            .into_iter()
+            .map(match_addresses)
+            .collect(),
     };
     let match_ports = |ports: &Ports| {
         vec![

@@ -25,7 +25,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::os::fd::AsFd;
 
-use self::chains::{AddressKind, LAST_CHAIN, chain_name, base_table};
+use self::chains::{AddressKind, LAST_CHAIN, base_table, chain_name};
 use crate::address::{IpFamily, Range};
 use crate::conntrack::{Conntrack, Flow};
 use crate::error::{KernelError, OpenError, Step};
@@ -37,7 +37,7 @@ use crate::namespace::Namespace;
 use crate::netlink::expression::Verdict;
 use crate::netlink::nftables::{Element, Nftables, Transaction, Value};
 use crate::slots::{Endpoint, fill_evenly, fill_sticky};
-use crate::wiring::{index, check_no_overlap};
+use crate::wiring::{check_no_overlap, index};
 
 /// The nftables table of Services. All nodes of the machine share it.
 pub const TABLE: &str = "kagero_services";
@@ -229,7 +229,9 @@ impl Services {
             return None;
         }
         let mut in_family = backends.clone();
-        in_family.endpoints.retain(|(address, _)| family.has(*address));
+        in_family
+            .endpoints
+            .retain(|(address, _)| family.has(*address));
         row(self.rows.get(&binding), &in_family)
     }
 
@@ -256,7 +258,10 @@ impl Services {
 
     /// Deletes UDP flows to removed endpoints. Otherwise a flow keeps its endpoint as long as packets arrive, regardless of
     /// the rules (kubernetes#139628).
-    fn delete_stale_flows(&mut self, is_changed: impl Fn(&Binding) -> bool) -> Result<(), KernelError> {
+    fn delete_stale_flows(
+        &mut self,
+        is_changed: impl Fn(&Binding) -> bool,
+    ) -> Result<(), KernelError> {
         let flows = self
             .conntrack
             .udp_flows(self.range.family())
@@ -281,7 +286,9 @@ impl Services {
                 .rows
                 .get(&binding)
                 .is_some_and(|row| row.slots.contains(&flow.translated_destination));
-            flow.original_destination != flow.translated_destination && is_changed(&binding) && !is_served
+            flow.original_destination != flow.translated_destination
+                && is_changed(&binding)
+                && !is_served
         };
         let stale: Vec<_> = flows.iter().filter(is_stale).collect();
         self.conntrack
@@ -379,7 +386,10 @@ impl Difference {
 }
 
 /// The elements of one Service port, with the maps that they belong to.
-fn elements((binding, address_kind): (Binding, AddressKind), row: &Row) -> Vec<(&'static str, Element)> {
+fn elements(
+    (binding, address_kind): (Binding, AddressKind),
+    row: &Row,
+) -> Vec<(&'static str, Element)> {
     let key = binding_key(binding);
     let (services, endpoints) = if address_kind == AddressKind::Node {
         (NODE_PORTS, NODE_ENDPOINTS)

@@ -141,7 +141,8 @@ mod tests {
             assert_eq!(counts.keys().copied().collect::<BTreeSet<_>>(), wanted);
             let (min_slots, max_slots) = (counts.values().min(), counts.values().max());
             assert!(
-                max_slots.zip(min_slots)
+                max_slots
+                    .zip(min_slots)
                     .is_none_or(|(max_slots, min_slots)| max_slots - min_slots <= 1),
                 "{counts:?}"
             );

@@ -150,9 +150,9 @@ impl WireGuard {
     pub fn set_peers(&mut self, wanted: KeyedPeers) -> Result<(), KernelError> {
         let removed = self.peers.keys().filter(|key| !wanted.contains_key(*key));
         let removed = removed.map(|key| peer_attributes(key, peer::REMOVE));
-        let changed = wanted
-            .iter()
-            .filter(|(key, endpoint)| self.peers.get(*key).and_then(Option::as_ref) != Some(*endpoint));
+        let changed = wanted.iter().filter(|(key, endpoint)| {
+            self.peers.get(*key).and_then(Option::as_ref) != Some(*endpoint)
+        });
         let changed = changed.map(|(key, (address, ranges))| {
             let ranges = ranges.iter().fold(Attributes::new(), |all, range| {
                 all.nested(0, &range_attributes(*range))
@@ -237,9 +237,7 @@ impl Settings {
     fn set(&mut self, change: impl FnOnce(Attributes) -> Attributes) -> Result<(), Errno> {
         let attributes = change(Attributes::new().text(device::NAME, WIREGUARD_DEVICE));
         let message = Message::new(self.kind, flags::ACK, &body(device::SET), &attributes);
-        self.socket
-            .perform(&[message])
-            .map_err(|error| error.errno)
+        self.socket.perform(&[message]).map_err(|error| error.errno)
     }
 
     /// All settings. The first answer has the keys; many peers take several answers.

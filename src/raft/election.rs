@@ -63,8 +63,9 @@ impl Raft {
     }
 
     pub(super) fn on_pre_vote(&mut self, from: PeerId, term: Term, last: Index, last_term: Term) {
-        let granted =
-            term >= self.term() && !self.has_live_leader() && self.log.is_up_to_date(last, last_term);
+        let granted = term >= self.term()
+            && !self.has_live_leader()
+            && self.log.is_up_to_date(last, last_term);
         if granted {
             self.yield_to(from);
         }

@@ -100,7 +100,11 @@ impl Leadership {
 
     /// Number of reads and batches in the current round and for the next one.
     pub fn reads_waiting(&self) -> usize {
-        self.readers.len() + self.current_round.as_ref().map_or(0, |round| round.readers.len())
+        self.readers.len()
+            + self
+                .current_round
+                .as_ref()
+                .map_or(0, |round| round.readers.len())
     }
 
     /// True if this peer and the peers for which `has_agreed` is true form a quorum.

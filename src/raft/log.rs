@@ -234,7 +234,10 @@ impl Log {
             && ((self.applied - self.base) as usize > entries_kept
                 || self.committed_bytes > bytes_kept)
         {
-            let entry = self.entries.pop_front().expect("applied is not beyond last");
+            let entry = self
+                .entries
+                .pop_front()
+                .expect("applied is not beyond last");
             self.bytes -= entry_bytes(&entry);
             self.committed_bytes -= entry_bytes(&entry);
             (self.base, self.base_term) = (entry.index, entry.term);
@@ -331,7 +334,11 @@ mod tests {
         assert_eq!(log.last(), 4, "an old message shortens nothing");
         assert_eq!(log.splice(2, vec![command(3, 3)]), 3);
         assert_eq!((log.last(), log.last_term()), (3, 3));
-        assert_eq!(log.uncommitted_bytes(), 200, "replaced entries are not counted");
+        assert_eq!(
+            log.uncommitted_bytes(),
+            200,
+            "replaced entries are not counted"
+        );
     }
 
     #[test]
@@ -379,7 +386,11 @@ mod tests {
         log.compact(1, 400, 9);
         assert_eq!(log.base(), 8);
         log.compact(0, 0, Index::MAX);
-        assert_eq!((log.base(), log.last()), (9, 11), "only applied entries are removed");
+        assert_eq!(
+            (log.base(), log.last()),
+            (9, 11),
+            "only applied entries are removed"
+        );
     }
 
     #[test]
@@ -400,7 +411,11 @@ mod tests {
         assert_eq!(log.find_match_hint(6, 4), 5);
         assert_eq!(log.find_match_hint(4, 4), 4);
         assert_eq!(log.find_match_hint(6, 2), 2);
-        assert_eq!(log.find_match_hint(6, 0), 0, "the base does not match either");
+        assert_eq!(
+            log.find_match_hint(6, 0),
+            0,
+            "the base does not match either"
+        );
     }
 
     #[test]

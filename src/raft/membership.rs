@@ -87,7 +87,10 @@ impl Raft {
         if let Some(leadership) = self.leadership() {
             for member in configuration.members().filter(|member| *member != id) {
                 let new_progress = || Progress::new(last, now);
-                leadership.progress.entry(member).or_insert_with(new_progress);
+                leadership
+                    .progress
+                    .entry(member)
+                    .or_insert_with(new_progress);
             }
         }
         self.log

@@ -124,11 +124,17 @@ impl Plan<'_> {
 
     /// Reduces the change so that the voters that stay are a quorum of the new set, because the new voters may all have
     /// died a moment ago. To do so, it keeps some current living voters in place of new ones for now.
-    fn limit_to_safe_step(&self, mut voters: BTreeSet<PeerId>, count_notices: bool) -> BTreeSet<PeerId> {
+    fn limit_to_safe_step(
+        &self,
+        mut voters: BTreeSet<PeerId>,
+        count_notices: bool,
+    ) -> BTreeSet<PeerId> {
         let current_voters = &self.status.configuration.voters;
         let ranked = self.ranked_members(true);
         let is_removed = |peer: &&PeerId| {
-            current_voters.contains(peer) && !voters.contains(peer) && self.counts_as_alive(**peer, count_notices)
+            current_voters.contains(peer)
+                && !voters.contains(peer)
+                && self.counts_as_alive(**peer, count_notices)
         };
         let is_added = |peer: &&PeerId| voters.contains(peer) && !current_voters.contains(peer);
         let removed = ranked.iter().filter(is_removed);
@@ -148,15 +154,22 @@ impl Plan<'_> {
     /// both the current and the new set. Then the change is committed even if the new voters have died since.
     fn is_safe(&self, voters: &BTreeSet<PeerId>, count_notices: bool) -> bool {
         let current_voters = &self.status.configuration.voters;
-        let removes_only_dead = current_voters.difference(voters).all(|peer| !self.is_alive(*peer));
+        let removes_only_dead = current_voters
+            .difference(voters)
+            .all(|peer| !self.is_alive(*peer));
         let is_heard = |peer: &PeerId| self.is_recently_heard(*peer);
-        let is_state_known = |peer: &PeerId| is_heard(peer) || !self.counts_as_alive(*peer, count_notices);
+        let is_state_known =
+            |peer: &PeerId| is_heard(peer) || !self.counts_as_alive(*peer, count_notices);
         let has_heard_quorum = |voter_set: &BTreeSet<PeerId>| {
-            let heard_voters = voter_set.intersection(current_voters).filter(|peer| is_heard(peer));
+            let heard_voters = voter_set
+                .intersection(current_voters)
+                .filter(|peer| is_heard(peer));
             heard_voters.count() >= majority(voter_set.len())
         };
         removes_only_dead
-            || (voters.iter().all(is_state_known) && has_heard_quorum(current_voters) && has_heard_quorum(voters))
+            || (voters.iter().all(is_state_known)
+                && has_heard_quorum(current_voters)
+                && has_heard_quorum(voters))
     }
 
     fn remove_dead_learners(&self) -> Option<Change> {
@@ -171,7 +184,9 @@ impl Plan<'_> {
 
     /// Adds a learner while there are fewer healthy members than the wanted voters and standbys.
     fn add_learner(&self) -> Option<Change> {
-        let (peer, candidate) = self.next_learner().filter(|_| !self.has_enough_standbys())?;
+        let (peer, candidate) = self
+            .next_learner()
+            .filter(|_| !self.has_enough_standbys())?;
         Some(Change::AddLearner(peer, candidate.contact.clone()))
     }
 
@@ -194,7 +209,9 @@ impl Plan<'_> {
         let has_surplus = self.healthy_members().count() > self.desired_member_count();
         let makes_room = || {
             let next = self.next_learner().filter(|_| self.has_enough_standbys());
-            next.is_some_and(|(_, next)| members_in_zone(&spare) > self.healthy_count_in(&next.zone) + 1)
+            next.is_some_and(|(_, next)| {
+                members_in_zone(&spare) > self.healthy_count_in(&next.zone) + 1
+            })
         };
         (has_surplus || makes_room()).then(|| Change::RemoveLearners([spare].into()))
     }

@@ -312,7 +312,11 @@ mod tests {
         progress.on_sent(11, 70);
         assert_eq!(progress.window(&config), Some(30), "bytes left");
         progress.on_sent(12, 10);
-        assert_eq!(progress.window(&config), None, "the message limit is reached");
+        assert_eq!(
+            progress.window(&config),
+            None,
+            "the message limit is reached"
+        );
         progress.on_matched(11, 0, 12, at(1));
         assert_eq!(progress.window(&config), Some(80));
         progress.on_sent(13, 90);
@@ -352,7 +356,10 @@ mod tests {
         progress.on_unreachable(at(100));
         assert!(progress.is_gone(HEARTBEAT));
         progress.heard = at(149);
-        assert!(progress.is_gone(HEARTBEAT), "the message may be a delayed one");
+        assert!(
+            progress.is_gone(HEARTBEAT),
+            "the message may be a delayed one"
+        );
         progress.heard = at(150);
         assert!(!progress.is_gone(HEARTBEAT));
     }
@@ -371,6 +378,9 @@ mod tests {
         assert!(!progress.caught_up(ROUND, at(1_500)), "silent too long");
         progress.on_tick(ROUND, at(1_500));
         progress.on_matched(11, 0, 11, at(1_510));
-        assert!(!progress.caught_up(ROUND, at(1_510)), "the second starts again");
+        assert!(
+            !progress.caught_up(ROUND, at(1_510)),
+            "the second starts again"
+        );
     }
 }

@@ -128,7 +128,10 @@ mod tests {
         let joint = configuration(&[1, 2, 3], &[3, 4, 5]);
         assert!(!joint.is_quorum(|peer| peer.0 <= 3));
         assert!(joint.is_quorum(|peer| [2, 3, 4].contains(&peer.0)));
-        assert_eq!(joint.quorum_index(|peer| if peer.0 <= 3 { 10 } else { 4 }), 4);
+        assert_eq!(
+            joint.quorum_index(|peer| if peer.0 <= 3 { 10 } else { 4 }),
+            4
+        );
     }
 
     #[test]

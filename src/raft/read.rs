@@ -7,7 +7,7 @@
 
 use super::message::Message;
 use super::node::{Raft, RoleState};
-use super::pending_reads::{SentBatch, Round};
+use super::pending_reads::{Round, SentBatch};
 use super::types::{Index, PeerId, Rejected, Tag};
 
 /// Maximum reads that wait for a round or for the leader's answer; more are refused. About 1 MiB of memory.
@@ -91,7 +91,10 @@ impl Raft {
         let Some(leadership) = self.leadership() else {
             return;
         };
-        let asked = leadership.current_round.take().map(|round| round.readers.own);
+        let asked = leadership
+            .current_round
+            .take()
+            .map(|round| round.readers.own);
         let readers = std::mem::take(&mut leadership.readers).own;
         for tag in asked.into_iter().flatten().chain(readers) {
             let refusal = Rejected::NotLeader { leader: None };
@@ -114,7 +117,9 @@ impl Raft {
             return false;
         };
         // A new leader knows what is committed only after it has committed an entry of its own term.
-        if leadership.current_round.is_some() || leadership.readers.len() == 0 || commit < leadership.first
+        if leadership.current_round.is_some()
+            || leadership.readers.len() == 0
+            || commit < leadership.first
         {
             return false;
         }

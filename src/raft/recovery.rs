@@ -387,7 +387,10 @@ impl Evaluation<'_> {
     }
 
     /// Checks that the voters that answer and may still vote are not a quorum.
-    fn ensure_majority_is_lost(&self, configuration: &Configuration) -> Result<(), RecoveryRefused> {
+    fn ensure_majority_is_lost(
+        &self,
+        configuration: &Configuration,
+    ) -> Result<(), RecoveryRefused> {
         let can_vote = |id| self.summary(id).is_some_and(|summary| !summary.frozen);
         if !configuration.is_quorum(can_vote) {
             return Ok(());
@@ -444,7 +447,9 @@ impl Evaluation<'_> {
                     };
                     members.insert(id, member);
                 }
-                None => silent_members.push((self.name(id), if votes { "voter" } else { "standby" })),
+                None => {
+                    silent_members.push((self.name(id), if votes { "voter" } else { "standby" }))
+                }
             }
         }
         silent_members.sort();
@@ -452,7 +457,9 @@ impl Evaluation<'_> {
         if silent_members.is_empty() {
             Ok(members)
         } else {
-            Err(RecoveryRefused::Silent { members: silent_members })
+            Err(RecoveryRefused::Silent {
+                members: silent_members,
+            })
         }
     }
 

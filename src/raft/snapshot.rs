@@ -229,7 +229,8 @@ impl Transfer {
             .clamp(1, config.inflight_messages_max)
             .max(1) as u64;
         let until = pieces.min(self.acked + window);
-        let chunks = (self.sent..until).map(|piece| chunk_at(snapshot, piece as usize * bytes, bytes));
+        let chunks =
+            (self.sent..until).map(|piece| chunk_at(snapshot, piece as usize * bytes, bytes));
         let chunks = chunks.collect();
         self.sent = self.sent.max(until);
         chunks
@@ -320,9 +321,19 @@ mod tests {
             let ticked = raft.step(Input::Tick, at(round * 50));
             refuse_and_propose(&mut raft, at(round * 50)) | ticked.snapshot_wanted
         });
-        assert_eq!(repeated_requests.count(), 1, "the request is repeated once, after 10 s");
+        assert_eq!(
+            repeated_requests.count(),
+            1,
+            "the request is repeated once, after 10 s"
+        );
         let data = Bytes::from_static(b"state");
-        let ready = raft.step(Input::Snapshot { index: asked_index, data }, at(15_000));
+        let ready = raft.step(
+            Input::Snapshot {
+                index: asked_index,
+                data,
+            },
+            at(15_000),
+        );
         let is_chunk = |envelope: &Envelope| matches!(&envelope.message, Message::Chunk(chunk) if chunk.index == asked_index);
         assert!(ready.messages.iter().any(is_chunk), "{ready:?}");
         assert!(!ready.snapshot_wanted);

@@ -36,7 +36,8 @@ impl Raft {
             return;
         };
         let target = leadership.progress.get(&transfer.target);
-        if !transfer.is_timeout_now_sent && target.is_some_and(|progress| progress.matched == last) {
+        if !transfer.is_timeout_now_sent && target.is_some_and(|progress| progress.matched == last)
+        {
             transfer.is_timeout_now_sent = true;
             self.out.send(transfer.target, Message::TimeoutNow);
         }

@@ -115,7 +115,8 @@ impl Claims {
             Status::not_found(kind, name)
         };
         let service_account = find(view, "serviceaccounts", namespace, account);
-        let service_account = service_account.ok_or_else(|| not_found("serviceaccounts", account))?;
+        let service_account =
+            service_account.ok_or_else(|| not_found("serviceaccounts", account))?;
         if !(SECONDS_MIN..=SECONDS_MAX).contains(&params.seconds) {
             return Err(Status::bad_request(format!(
                 "spec.expirationSeconds: Invalid value: {}: must be from {SECONDS_MIN} (10 minutes) to {SECONDS_MAX}",
@@ -134,7 +135,8 @@ impl Claims {
                 "Pod" => "pods",
                 "Secret" => "secrets",
                 _ => {
-                    let message = "spec.boundObjectRef.kind: a token can be bound to a Pod or a Secret";
+                    let message =
+                        "spec.boundObjectRef.kind: a token can be bound to a Pod or a Secret";
                     return Err(Status::bad_request(message));
                 }
             };
@@ -153,8 +155,9 @@ impl Claims {
             } else {
                 let pod_account = text(&object, "/spec/serviceAccountName");
                 if pod_account != account {
-                    let message =
-                        format!("spec.boundObjectRef: pod {name:?} has the ServiceAccount {pod_account:?}");
+                    let message = format!(
+                        "spec.boundObjectRef: pod {name:?} has the ServiceAccount {pod_account:?}"
+                    );
                     return Err(Status::bad_request(message));
                 }
                 bound.pod = Some(reference);
@@ -380,8 +383,14 @@ fn lifetime(audience: Option<&String>, seconds: i64) -> i64 {
 /// Returns the `requested` audiences that are also in `token_audiences`. An empty `requested` means the API itself.
 pub fn common_audiences(token_audiences: &[String], requested: &[String]) -> Vec<String> {
     let api = [ISSUER.to_owned()];
-    let requested = if requested.is_empty() { &api } else { requested };
-    let common = requested.iter().filter(|audience| token_audiences.contains(audience));
+    let requested = if requested.is_empty() {
+        &api
+    } else {
+        requested
+    };
+    let common = requested
+        .iter()
+        .filter(|audience| token_audiences.contains(audience));
     common.cloned().collect()
 }
 
@@ -501,7 +510,10 @@ mod tests {
         );
         let (_, vault) = &claims[1];
         assert_eq!(vault.audiences(&["vault".to_owned()]), ["vault"]);
-        assert!(vault.audiences(&[]).is_empty(), "the vault token is not for the API");
+        assert!(
+            vault.audiences(&[]).is_empty(),
+            "the vault token is not for the API"
+        );
         for (_, claims) in &claims {
             assert!(claims.user(&world.view(), world.now).is_ok());
         }

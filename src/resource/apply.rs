@@ -18,7 +18,7 @@ mod tests;
 
 pub use form::Form;
 pub use managers::{Conflict, Managers, Writer, last_applied};
-pub use merge::{merge, find_duplicate_key};
+pub use merge::{find_duplicate_key, merge};
 pub use set::Set;
 
 /// The manager of all fields that an object has when the first configuration is applied to it. Kubernetes uses the

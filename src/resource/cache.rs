@@ -56,7 +56,7 @@ pub const SERVICE_NAME: &str = "kubernetes.io/service-name";
 pub use custom::{CustomDefinition, CustomObject, untyped_kinds};
 use entry::Entry;
 pub use entry::PodSummary;
-pub use filling::{Filling, AppliedChanges};
+pub use filling::{AppliedChanges, Filling};
 use index::Index;
 pub use partial::{Decode, Partial};
 pub use release::{PodRelease, SweepResult};

@@ -121,7 +121,10 @@ pub fn find(view: &View, group: &str, version: &str, plural: &str) -> Option<Res
 }
 
 /// The name and the JSON of each definition in a group, or in all groups.
-fn stored_definitions<'a>(view: &'a View, group: Option<&'a str>) -> impl Iterator<Item = (&'a str, &'a Bytes)> {
+fn stored_definitions<'a>(
+    view: &'a View,
+    group: Option<&'a str>,
+) -> impl Iterator<Item = (&'a str, &'a Bytes)> {
     view.range(DEFINITIONS).filter_map(move |(key, record)| {
         let name = key.rsplit('/').next()?;
         let (_, own_group) = name.split_once('.')?;
@@ -133,7 +136,9 @@ fn stored_definitions<'a>(view: &'a View, group: Option<&'a str>) -> impl Iterat
 /// The number of bytes that [`all`] parses for this `group`. Above some tens of kilobytes, call [`all`] on another
 /// thread.
 pub fn work_bytes(view: &View, group: Option<&str>) -> usize {
-    stored_definitions(view, group).map(|(_, text)| text.len()).sum()
+    stored_definitions(view, group)
+        .map(|(_, text)| text.len())
+        .sum()
 }
 
 /// A value that changes whenever a definition changes: the number of definitions, and their newest revision.
@@ -141,7 +146,9 @@ pub fn definitions_version(view: &View) -> (usize, Revision) {
     let revisions = view
         .range(DEFINITIONS)
         .map(|(_, record)| record.mod_revision);
-    revisions.fold((0, 0), |(count, last), revision| (count + 1, last.max(revision)))
+    revisions.fold((0, 0), |(count, last), revision| {
+        (count + 1, last.max(revision))
+    })
 }
 
 /// The definitions of a group, by their names.
@@ -205,7 +212,8 @@ impl Resource {
     pub fn schema_text(&self) -> Value {
         let definition: Value =
             serde_json::from_slice(self.definition.source()).unwrap_or_default();
-        let schema = &definition["spec"]["versions"][self.version_index]["schema"]["openAPIV3Schema"];
+        let schema =
+            &definition["spec"]["versions"][self.version_index]["schema"]["openAPIV3Schema"];
         if schema.is_object() {
             schema.clone()
         } else {

@@ -36,7 +36,9 @@ pub fn aggregated(is_core: bool, custom: &[Resource]) -> Value {
         json!({"metadata": metadata, "versions": versions})
     };
     let groups = by_group(rows(custom));
-    let items = groups.iter().filter(|(group, _)| group.is_empty() == is_core);
+    let items = groups
+        .iter()
+        .filter(|(group, _)| group.is_empty() == is_core);
     let items = items.map(item).chain((!is_core).then(measured::aggregated));
     json!({
         "kind": "APIGroupDiscoveryList",
@@ -47,7 +49,9 @@ pub fn aggregated(is_core: bool, custom: &[Resource]) -> Value {
 }
 
 fn aggregated_version(rows: &[Row<'_>], group: &str, version: &str) -> Value {
-    let resources: Vec<Value> = rows_in(rows, group, version).map(aggregated_resource).collect();
+    let resources: Vec<Value> = rows_in(rows, group, version)
+        .map(aggregated_resource)
+        .collect();
     json!({"version": version, "resources": resources, "freshness": "Current"})
 }
 

@@ -126,7 +126,9 @@ impl Schemas {
             return self.0.iter().find(|schema| schema.name == EXEMPT);
         }
         let matches = |rule: &Rule| rule.matches(user, access);
-        self.0.iter().find(|schema| schema.rules.iter().any(matches))
+        self.0
+            .iter()
+            .find(|schema| schema.rules.iter().any(matches))
     }
 }
 

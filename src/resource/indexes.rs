@@ -173,7 +173,10 @@ mod tests {
             let missing: Vec<i32> = (0..11).filter(|n| !model.contains(n)).collect();
             assert_eq!(indexes.missing(11).collect::<Vec<_>>(), missing);
             let reparsed = Indexes::parse(&indexes.to_string()).unwrap();
-            assert_eq!(reparsed, indexes, "the intervals must stay sorted and merged");
+            assert_eq!(
+                reparsed, indexes,
+                "the intervals must stay sorted and merged"
+            );
             let others = Indexes::parse("1-4,9,11-20").unwrap();
             let common = model.iter().filter(|n| others.contains(**n)).count();
             assert_eq!(

@@ -38,7 +38,12 @@ impl Range {
 
 impl std::fmt::Display for Range {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}/{}", self.first, address_bits(self.first) - self.host_bits)
+        write!(
+            f,
+            "{}/{}",
+            self.first,
+            address_bits(self.first) - self.host_bits
+        )
     }
 }
 

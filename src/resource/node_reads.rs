@@ -189,7 +189,10 @@ mod tests {
             select(by_signer(json!({"matchLabels": {"is": "live"}}))).as_deref(),
             Some("BBBB")
         );
-        assert_eq!(select(by_signer(json!({"matchLabels": {"is": "new"}}))), None);
+        assert_eq!(
+            select(by_signer(json!({"matchLabels": {"is": "new"}}))),
+            None
+        );
         assert_eq!(select(by_signer(Value::Null)), None);
     }
 }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use serde_json::Value;
 
-use super::schema::json::{non_empty_str, hash};
+use super::schema::json::{hash, non_empty_str};
 
 /// The default port of a webhook's Service.
 const HTTPS_PORT: u16 = 443;
@@ -71,7 +71,9 @@ impl Server {
             None => Address::Service {
                 namespace: text(&service["namespace"]),
                 name: text(&service["name"]),
-                port: port.and_then(|port| port.try_into().ok()).unwrap_or(HTTPS_PORT),
+                port: port
+                    .and_then(|port| port.try_into().ok())
+                    .unwrap_or(HTTPS_PORT),
                 path: non_empty_str(&service["path"]).unwrap_or("/").to_owned(),
             },
         };

@@ -60,7 +60,7 @@ mod unsupported_fields;
 mod update;
 mod webhooks;
 
-pub use account::{TOKENS_ANNOTATION, ROOT_CA};
+pub use account::{ROOT_CA, TOKENS_ANNOTATION};
 pub use admission::charged_namespace;
 pub use allocation::{SERVICE_RANGE, first_service_address};
 pub use definitions::CLEANUP_FINALIZER;
@@ -344,7 +344,10 @@ struct Context<'a> {
 }
 
 /// Adds changes of other objects to the plan's first transaction, so that all are written or none.
-fn add_changes(transactions: &mut [Transaction], changes: impl IntoIterator<Item = (Compare, Operation)>) {
+fn add_changes(
+    transactions: &mut [Transaction],
+    changes: impl IntoIterator<Item = (Compare, Operation)>,
+) {
     let Some(transaction) = transactions.first_mut() else {
         return;
     };

@@ -139,7 +139,8 @@ impl Verdict {
             return Self::Pending;
         };
         if final_condition["type"] != "Issued" {
-            let [kind, reason, message] = ["type", "reason", "message"].map(|key| text(&final_condition[key]));
+            let [kind, reason, message] =
+                ["type", "reason", "message"].map(|key| text(&final_condition[key]));
             return Self::Refused(format!(
                 "PodCertificateRequest {name}: {kind} ({reason}): {message}"
             ));
@@ -181,6 +182,9 @@ mod tests {
         assert!(matches!(verdict("Issued", json!({})), Verdict::Refused(_)));
         let status = json!({"certificateChain": "c", "beginRefreshAt": "1970-01-01T00:01:00Z"});
         let (chain, refresh_at) = ("c".to_owned(), 60);
-        assert_eq!(verdict("Issued", status), Verdict::Issued { chain, refresh_at });
+        assert_eq!(
+            verdict("Issued", status),
+            Verdict::Issued { chain, refresh_at }
+        );
     }
 }

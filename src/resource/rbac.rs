@@ -206,7 +206,10 @@ impl Rule {
                     _ if rule == "*" => true,
                     None => subresource.is_empty() && rule == resource,
                     Some((_, "")) => false,
-                    Some((rule_resource, rule_subresource)) => rule_subresource == subresource && (rule_resource == "*" || rule_resource == resource),
+                    Some((rule_resource, rule_subresource)) => {
+                        rule_subresource == subresource
+                            && (rule_resource == "*" || rule_resource == resource)
+                    }
                 };
                 contains_or_wildcard(&self.api_groups, group)
                     && self.resources.iter().any(matches_resource)

@@ -144,7 +144,10 @@ impl Labels {
                 }
             };
             let key = expression.key.clone();
-            push(&mut requirements, Requirement { key, operator }.validated()?)?;
+            push(
+                &mut requirements,
+                Requirement { key, operator }.validated()?,
+            )?;
         }
         Ok(Self(requirements))
     }
@@ -380,7 +383,10 @@ fn is_operator(token: &str) -> bool {
 }
 
 fn unexpected(found: &str, expected: &str) -> SelectorError {
-    SelectorError(format!("found '{}', expected: {expected}", truncated(found)))
+    SelectorError(format!(
+        "found '{}', expected: {expected}",
+        truncated(found)
+    ))
 }
 
 #[derive(Debug)]

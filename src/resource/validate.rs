@@ -297,7 +297,11 @@ fn check_lengths_at(value: &Value, path: &str, causes: &mut Causes) {
     match value {
         Value::Array(items) => {
             at_most(ITEMS_MAX, items.len(), path, causes);
-            for (index, item) in items.iter().enumerate().filter(|(_, item)| has_long_collection(item)) {
+            for (index, item) in items
+                .iter()
+                .enumerate()
+                .filter(|(_, item)| has_long_collection(item))
+            {
                 check_lengths_at(item, &format!("{path}[{index}]"), causes);
             }
         }

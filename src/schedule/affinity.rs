@@ -63,7 +63,9 @@ pub(crate) fn matches_node(pod: &Pod, node: &Node) -> bool {
 /// The total weight of the preferred terms that the node does not meet; 0 for the best node.
 pub(crate) fn missed_preference_weight(pod: &Pod, node: &Node) -> i64 {
     let terms = pod.spec.as_ref().map(preferred_terms).unwrap_or_default();
-    let missed = terms.iter().filter(|term| !matches_term(&term.preference, node));
+    let missed = terms
+        .iter()
+        .filter(|term| !matches_term(&term.preference, node));
     missed.map(|term| i64::from(term.weight)).sum()
 }
 
@@ -130,6 +132,9 @@ mod tests {
         assert!(!matches_term(&NodeSelectorTerm::default(), &node));
         let by_name =
             json!({"matchFields": [{"key": "metadata.name", "operator": "In", "values": ["n"]}]});
-        assert!(matches_term(&serde_json::from_value(by_name).unwrap(), &node));
+        assert!(matches_term(
+            &serde_json::from_value(by_name).unwrap(),
+            &node
+        ));
     }
 }

@@ -86,11 +86,18 @@ impl Candidates {
         candidates
             .groups
             .extend(topology_map.groups().iter().map(|nodes| Group {
-                checked: if required_names.is_some() { nodes.len() } else { 0 },
+                checked: if required_names.is_some() {
+                    nodes.len()
+                } else {
+                    0
+                },
                 ..Group::default()
             }));
         if let Some(required_names) = required_names {
-            for node in required_names.into_iter().filter_map(|name| topology_map.find(name)) {
+            for node in required_names
+                .into_iter()
+                .filter_map(|name| topology_map.find(name))
+            {
                 candidates.check_node(node, search);
             }
         } else if !is_small {
@@ -115,14 +122,21 @@ impl Candidates {
         self.unpark(neighbours);
         let mut best: Option<(Cost, u32, usize)> = None;
         for (group, nodes) in neighbours.topology_map().groups().iter().enumerate() {
-            if neighbours.rejection_by_rules(RuleScope::Group, nodes[0]).is_some() {
+            if neighbours
+                .rejection_by_rules(RuleScope::Group, nodes[0])
+                .is_some()
+            {
                 continue;
             }
             let Some(top) = self.best_of_group(group, search) else {
                 continue;
             };
             let group_cost = neighbours.cost(RuleScope::Group, nodes[0]);
-            let ranking = (add_neighbour_cost(top.cost, group_cost), top.tiebreak, group);
+            let ranking = (
+                add_neighbour_cost(top.cost, group_cost),
+                top.tiebreak,
+                group,
+            );
             best = best.into_iter().chain([ranking]).min();
         }
         let Reverse(best) = self.groups[best?.2].best.pop()?;
@@ -158,7 +172,8 @@ impl Candidates {
                 let Some(Reverse(top)) = self.groups[group].best.pop() else {
                     break;
                 };
-                if let Some(condition) = neighbours.unpark_condition(top.node).filter(|_| !is_stale) {
+                if let Some(condition) = neighbours.unpark_condition(top.node).filter(|_| !is_stale)
+                {
                     self.parked.entry(condition).or_default().push(top);
                 }
             }
@@ -219,7 +234,10 @@ impl Candidates {
             return;
         }
         for (rule, min_count) in neighbours.min_counts() {
-            while let Some((&condition, _)) = self.parked.range((rule, i64::MIN)..=(rule, min_count)).next()
+            while let Some((&condition, _)) = self
+                .parked
+                .range((rule, i64::MIN)..=(rule, min_count))
+                .next()
             {
                 for candidate in self.parked.remove(&condition).into_iter().flatten() {
                     let group = neighbours.topology_map().group_of(candidate.node);

@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::Pod;
 
 use super::demand::{Demand, controller_uid};
 use super::pods_by_traits::PodTraits;
-use super::work::{requirement_count, pod_rule_count};
+use super::work::{pod_rule_count, requirement_count};
 use crate::resource::ObjectKey;
 use crate::resource::schema::quantity::QuantityError;
 
@@ -85,9 +85,13 @@ pub(super) fn classes<'a>(
         let traits = Arc::new(PodTraits::of(key, pod));
         let mut class_indexes =
             controller_uid(pod).map(|uid| by_controller.entry((&key.namespace, uid)).or_default());
-        let latest = class_indexes.iter().flat_map(|indexes| indexes.iter().rev());
+        let latest = class_indexes
+            .iter()
+            .flat_map(|indexes| indexes.iter().rev());
         let mut latest = latest.take(CLASSES_COMPARED_MAX);
-        if let Some(&index) = latest.find(|index| classes[**index].accepts(pod, &demand, &traits, has_single_pod_rules)) {
+        if let Some(&index) = latest
+            .find(|index| classes[**index].accepts(pod, &demand, &traits, has_single_pod_rules))
+        {
             classes[index].pods.push(item);
             classes[index].traits.push(traits);
             continue;

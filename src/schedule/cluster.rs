@@ -113,7 +113,13 @@ impl Cluster {
 
     /// Applies one change. Returns which pods may run now that did not fit before.
     pub fn apply_change(&mut self, change: &Change, cache: &Cache) -> Retry {
-        let retry_all_if = |should_retry: bool| if should_retry { Retry::All } else { Retry::None };
+        let retry_all_if = |should_retry: bool| {
+            if should_retry {
+                Retry::All
+            } else {
+                Retry::None
+            }
+        };
         if change.prefix == Node::PREFIX {
             // Heartbeats are not stored.
             self.refresh_node(cache, &change.key.name);
@@ -127,7 +133,9 @@ impl Cluster {
             self.refresh_pod(cache, &change.key);
             match (was_placed, self.placed.contains_key(&change.key)) {
                 (true, false) => Retry::All,
-                (was_placed, true) if !was_placed || was_assumed || change.labels_before.is_some() => {
+                (was_placed, true)
+                    if !was_placed || was_assumed || change.labels_before.is_some() =>
+                {
                     Retry::WithPodRules
                 }
                 _ => Retry::None,

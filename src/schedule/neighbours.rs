@@ -115,12 +115,15 @@ impl<'a> Neighbours<'a> {
         topology_maps: &mut TopologyMaps<'a>,
     ) -> (Self, usize) {
         let mut rules = rules(pod, traits, cache);
-        let queries = rules.iter().map(|rule| (rule.key, rule.kind.node_inclusion()));
+        let queries = rules
+            .iter()
+            .map(|rule| (rule.key, rule.kind.node_inclusion()));
         let (topology_map, mut work) = topology_maps.find(cluster, pod, queries.collect());
         for rule in &mut rules {
             rule.topology = topology_map.topology(rule.key);
             rule.is_wide = topology_map.is_wide(rule.topology);
-            rule.tally = Tally::new(topology_map.zero_counts(rule.topology, rule.kind.node_inclusion()));
+            rule.tally =
+                Tally::new(topology_map.zero_counts(rule.topology, rule.kind.node_inclusion()));
         }
         let mut neighbours = Self {
             cache,
@@ -176,7 +179,9 @@ impl<'a> Neighbours<'a> {
         if !sums.contains_key(&term.topology_key) {
             sums.insert(term.topology_key.clone(), BTreeMap::new());
         }
-        let sums = sums.get_mut(&term.topology_key).expect("the key was just inserted");
+        let sums = sums
+            .get_mut(&term.topology_key)
+            .expect("the key was just inserted");
         match sums.get_mut(value) {
             Some(sum) => *sum += weight * pods,
             None => drop(sums.insert(value.to_owned(), weight * pods)),
@@ -215,7 +220,9 @@ impl<'a> Neighbours<'a> {
         for &index in matching_rules {
             let rule = &mut self.rules[index];
             if let Some(domain) = self.topology_map.domain(rule.topology, node)
-                && self.topology_map.is_included(rule.kind.node_inclusion(), node)
+                && self
+                    .topology_map
+                    .is_included(rule.kind.node_inclusion(), node)
             {
                 rule.tally.add(domain, pods);
             }
@@ -338,7 +345,8 @@ impl<'a> Neighbours<'a> {
             };
             let domain = self.topology_map.domain(rule.topology, node)?;
             let needed = rule.min_needed_for(spread, rule.tally.get(domain)?);
-            (!rule.is_wide && spread.required && needed > rule.min_count(spread)).then_some((index, needed))
+            (!rule.is_wide && spread.required && needed > rule.min_count(spread))
+                .then_some((index, needed))
         });
         conditions.next()
     }
@@ -379,7 +387,9 @@ impl<'a> Neighbours<'a> {
                 .copied()
                 .unwrap_or(0);
             match &rule.kind {
-                RuleKind::Spread(spread) if !spread.required => cost[1] += count.unwrap_or(MISSING_LABEL_COST),
+                RuleKind::Spread(spread) if !spread.required => {
+                    cost[1] += count.unwrap_or(MISSING_LABEL_COST)
+                }
                 kind => match kind.term_kind() {
                     Some(TermKind::Prefer(weight)) => {
                         cost[0] -= weight * (count.unwrap_or(0) + placed)
@@ -413,8 +423,13 @@ impl Rule<'_> {
     /// How many pods the emptiest domain has.
     fn min_count(&self, spread: &Spread<'_>) -> i64 {
         let min_domains = spread.constraint.min_domains.unwrap_or(1);
-        let has_enough_domains = i64::try_from(self.tally.domains()).is_ok_and(|n| n >= min_domains.into());
-        if has_enough_domains { self.tally.min_count() } else { 0 }
+        let has_enough_domains =
+            i64::try_from(self.tally.domains()).is_ok_and(|n| n >= min_domains.into());
+        if has_enough_domains {
+            self.tally.min_count()
+        } else {
+            0
+        }
     }
 
     /// The number of pods that the emptiest domain must have before a domain with `count` pods may get another.

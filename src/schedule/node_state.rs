@@ -97,8 +97,9 @@ impl NodeState {
             return self.ports.contains_key(host_port) || self.ports.contains_key(&wildcard);
         }
         let first = self.ports.range(wildcard..).next();
-        first
-            .is_some_and(|(port, _)| (port.port, &port.protocol) == (host_port.port, &host_port.protocol))
+        first.is_some_and(|(port, _)| {
+            (port.port, &port.protocol) == (host_port.port, &host_port.protocol)
+        })
     }
 
     pub(super) fn subtract(&mut self, demand: &Demand) {

@@ -96,8 +96,13 @@ pub(super) fn place<'a>(
         return plan.awaiting_volumes.extend(keys());
     }
     let traits = &class.traits[0];
-    let (neighbours, work) =
-        Neighbours::of(cluster, storage, pod, traits, &mut search_state.topology_maps);
+    let (neighbours, work) = Neighbours::of(
+        cluster,
+        storage,
+        pod,
+        traits,
+        &mut search_state.topology_maps,
+    );
     search_state.checks += work;
     let placing = Placing {
         class,
@@ -137,8 +142,9 @@ impl Placing<'_> {
                 entropy,
                 checks: &mut search_state.checks,
             };
-            let feasible = candidates
-                .get_or_insert_with(|| Candidates::new(&mut search, nodes_min, search_state.offset));
+            let feasible = candidates.get_or_insert_with(|| {
+                Candidates::new(&mut search, nodes_min, search_state.offset)
+            });
             let best = feasible.pop(&mut search);
             search_state.offset = feasible.next_offset();
             if let Some(best) = best {
@@ -169,18 +175,29 @@ impl Placing<'_> {
 
     /// The keys of the class's pods after this one.
     fn keys_after(&self, index: usize) -> impl Iterator<Item = ObjectKey> {
-        self.class.pods[index + 1..].iter().map(|(key, _)| key.clone())
+        self.class.pods[index + 1..]
+            .iter()
+            .map(|(key, _)| key.clone())
     }
 
     /// Counts a pod on a node, so that the following placements take it into account.
     fn count_on_node(&mut self, index: usize, node: &str, cluster: &mut Cluster) {
-        let (key, traits) = (self.class.pods[index].0.clone(), self.class.traits[index].clone());
+        let (key, traits) = (
+            self.class.pods[index].0.clone(),
+            self.class.traits[index].clone(),
+        );
         cluster.place(key, node, self.demand.clone(), traits);
         self.neighbours.on_placed(node);
     }
 
     /// Gives a pod its node. Returns whether the next pod can be placed at once.
-    fn assign_node(&mut self, index: usize, best: &str, cluster: &mut Cluster, plan: &mut Plan) -> bool {
+    fn assign_node(
+        &mut self,
+        index: usize,
+        best: &str,
+        cluster: &mut Cluster,
+        plan: &mut Plan,
+    ) -> bool {
         let key = &self.class.pods[index].0;
         self.count_on_node(index, best, cluster);
         if self.needs.unbound_claims().next().is_some() {
@@ -255,7 +272,9 @@ impl Placing<'_> {
 /// `0/3 nodes are available: 1 Insufficient cpu, 2 node(s) had untolerated taint {a: b}.`
 fn explain(pod_info: PodInfo<'_>, cluster: &Cluster) -> String {
     let node_reasons = cluster.nodes.values();
-    let node_reasons: Vec<_> = node_reasons.filter_map(|s| rejections(pod_info, s)).collect();
+    let node_reasons: Vec<_> = node_reasons
+        .filter_map(|s| rejections(pod_info, s))
+        .collect();
     if node_reasons.is_empty() {
         return "no nodes available to schedule pods".into();
     }

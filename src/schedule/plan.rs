@@ -11,7 +11,7 @@ use rand::RngCore;
 use super::classes::{Class, classes, priority};
 use super::cluster::Cluster;
 use super::outcome::Plan;
-use super::placing::{SearchState, NODES_COMPARED_MIN, place};
+use super::placing::{NODES_COMPARED_MIN, SearchState, place};
 use super::work::check_cost;
 use crate::resource::ObjectKey;
 
@@ -94,7 +94,10 @@ impl Reservations {
     /// Reserves capacity for the pods whose priority is at least that of this class, except for the class's own pods.
     fn begin_class(&mut self, cluster: &mut Cluster, class: &Class<'_>) {
         let priority_min = priority(&class.pods[0].1);
-        while let Some((_, key, node)) = self.deferred.pop_if(|(priority, ..)| *priority >= priority_min) {
+        while let Some((_, key, node)) = self
+            .deferred
+            .pop_if(|(priority, ..)| *priority >= priority_min)
+        {
             reserve(cluster, &key, &node);
             self.active.insert(key, node);
         }

@@ -40,10 +40,11 @@ impl PodTraits {
     pub(super) fn of(key: &ObjectKey, pod: &Pod) -> Self {
         let labels = pod.metadata.labels.clone().unwrap_or_default();
         let affinity = pod.spec.as_ref().and_then(|spec| spec.affinity.as_ref());
-        let pod_rules = affinity.map(|affinity| (&affinity.pod_affinity, &affinity.pod_anti_affinity));
+        let pod_rules =
+            affinity.map(|affinity| (&affinity.pod_affinity, &affinity.pod_anti_affinity));
         let pod_rules = pod_rules.filter(|(near, apart)| near.is_some() || apart.is_some());
-        let terms_text =
-            pod_rules.map(|rules| serde_json::to_string(&rules).expect("an affinity can be serialized"));
+        let terms_text = pod_rules
+            .map(|rules| serde_json::to_string(&rules).expect("an affinity can be serialized"));
         let terms = match (&terms_text, &pod.spec) {
             (Some(_), Some(spec)) => terms(spec, &key.namespace, &labels),
             _ => Vec::new(),
@@ -215,20 +216,31 @@ fn terms(spec: &PodSpec, namespace: &str, labels: &BTreeMap<String, String>) -> 
         let required = near
             .required_during_scheduling_ignored_during_execution
             .iter();
-        terms.extend(required.flatten().map(|entry| term(TermKind::Affinity, entry)));
+        terms.extend(
+            required
+                .flatten()
+                .map(|entry| term(TermKind::Affinity, entry)),
+        );
         let preferred = near
             .preferred_during_scheduling_ignored_during_execution
             .iter();
         let preferred = preferred.flatten();
-        terms.extend(
-            preferred.map(|entry| term(TermKind::Prefer(entry.weight.into()), &entry.pod_affinity_term)),
-        );
+        terms.extend(preferred.map(|entry| {
+            term(
+                TermKind::Prefer(entry.weight.into()),
+                &entry.pod_affinity_term,
+            )
+        }));
     }
     if let Some(apart) = &affinity.pod_anti_affinity {
         let required = apart
             .required_during_scheduling_ignored_during_execution
             .iter();
-        terms.extend(required.flatten().map(|entry| term(TermKind::AntiAffinity, entry)));
+        terms.extend(
+            required
+                .flatten()
+                .map(|entry| term(TermKind::AntiAffinity, entry)),
+        );
         let preferred = apart
             .preferred_during_scheduling_ignored_during_execution
             .iter();
@@ -358,9 +370,7 @@ impl PodsByTraits {
                 None => ids.extend(self.counts.keys().copied()),
             }
         }
-        let counts = ids
-            .into_iter()
-            .filter_map(|id| self.counts.get(&id));
+        let counts = ids.into_iter().filter_map(|id| self.counts.get(&id));
         counts.map(|count| (&count.traits, &count.pods_per_node))
     }
 
@@ -421,5 +431,7 @@ fn required_labels(selector: &LabelSelector) -> impl Iterator<Item = LabelHash> 
         Some([value]) if expression.operator == "In" => Some(hash(&expression.key, value)),
         _ => None,
     });
-    labels.map(|(key, value)| hash(key, value)).chain(single_valued)
+    labels
+        .map(|(key, value)| hash(key, value))
+        .chain(single_valued)
 }

@@ -126,9 +126,14 @@ impl Preemptor<'_, '_> {
             .chain(cluster.nodes.iter().take(start));
         let others = others.filter(|(name, _)| nominated != Some(&***name));
         let options = first.into_iter().chain(others).filter_map(|(name, state)| {
-            let (victims, violations) = self.select_victims(name, state, cluster, cache, budgets)?;
+            let (victims, violations) =
+                self.select_victims(name, state, cluster, cache, budgets)?;
             let is_not_nominated = nominated != Some(&**name);
-            Some((victim_cost(&victims, violations, is_not_nominated), name, victims))
+            Some((
+                victim_cost(&victims, violations, is_not_nominated),
+                name,
+                victims,
+            ))
         });
         let options = options.take(NODES_COMPARED_MAX);
         let (_, node, victims) = options.min_by(|(one, ..), (other, ..)| one.cmp(other))?;
@@ -239,7 +244,11 @@ impl Preemptor<'_, '_> {
     }
 }
 
-fn victim_cost(victims: &[PossibleVictim<'_>], violations: usize, is_not_nominated: bool) -> VictimCost {
+fn victim_cost(
+    victims: &[PossibleVictim<'_>],
+    violations: usize,
+    is_not_nominated: bool,
+) -> VictimCost {
     let highest = victims.iter().map(|victim| victim.demand.priority).max();
     // Priorities may be negative, but each victim must cost something.
     let cost =

@@ -34,7 +34,8 @@ pub fn wants_node(pod: &Pod) -> bool {
     let scheduler = spec.and_then(|s| s.scheduler_name.as_deref());
     let gates = spec.and_then(|s| s.scheduling_gates.as_ref());
     let is_ours = scheduler.is_none_or(|name| matches!(name, "" | "default-scheduler"));
-    is_ours && gates.is_none_or(Vec::is_empty)
+    is_ours
+        && gates.is_none_or(Vec::is_empty)
         && !is_bound(pod)
         && !is_terminated(pod)
         && !is_terminating(pod)

@@ -24,7 +24,9 @@ pub(crate) enum Reason {
 impl Reason {
     /// Whether evicting pods from the node may remove this reason.
     pub(super) fn is_resolvable_by_preemption(&self) -> bool {
-        use Reason::{ExistingAntiAffinity, Insufficient, PodAntiAffinity, Ports, Spread, TooManyPods};
+        use Reason::{
+            ExistingAntiAffinity, Insufficient, PodAntiAffinity, Ports, Spread, TooManyPods,
+        };
         matches!(
             self,
             Ports | TooManyPods | Insufficient(_) | Spread | PodAntiAffinity | ExistingAntiAffinity

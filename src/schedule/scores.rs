@@ -51,12 +51,16 @@ fn avoided_taints(pod_info: PodInfo<'_>, state: &NodeState) -> i64 {
 
 fn missed_preferences(pod_info: PodInfo<'_>, state: &NodeState) -> i64 {
     let node = state.node.as_deref();
-    node.map_or(0, |node| affinity::missed_preference_weight(pod_info.pod, node))
+    node.map_or(0, |node| {
+        affinity::missed_preference_weight(pod_info.pod, node)
+    })
 }
 
 fn affinity_cost_from_others(pod_info: PodInfo<'_>, state: &NodeState) -> i64 {
     let node = state.node.as_deref();
-    node.map_or(0, |node| pod_info.neighbours.affinity_cost_from_others(node))
+    node.map_or(0, |node| {
+        pod_info.neighbours.affinity_cost_from_others(node)
+    })
 }
 
 fn replicas_here(pod_info: PodInfo<'_>, state: &NodeState) -> i64 {

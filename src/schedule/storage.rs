@@ -12,8 +12,8 @@ use serde_json::json;
 use super::reason::Reason;
 use crate::resource::cache::nodes::join_token;
 use crate::resource::cache::storage::{
-    LOCAL_PATH, SELECTED_NODE, annotation, bound_volume, claims_of, class_of, best_available_volume, phase,
-    is_usable_on, volume_name, waits_for_pod,
+    LOCAL_PATH, SELECTED_NODE, annotation, best_available_volume, bound_volume, claims_of,
+    class_of, is_usable_on, phase, volume_name, waits_for_pod,
 };
 use crate::resource::{Cache, ObjectKey, Request, Writer};
 
@@ -78,14 +78,17 @@ impl<'a> VolumeNeeds<'a> {
             if let Some(volume) = bound_volume(cache, &claim_key) {
                 // If the volume's node is gone, the claim's controller explains that better than "no node matches"
                 // does.
-                let is_reachable = cache.list::<Node>().any(|(_, node)| is_usable_on(volume, node));
+                let is_reachable = cache
+                    .list::<Node>()
+                    .any(|(_, node)| is_usable_on(volume, node));
                 if let Some(why) = unbound_message(claim).filter(|_| !is_reachable) {
                     return Err(format!("persistentvolumeclaim {name:?}: {why}"));
                 }
                 needs.volumes.push(volume);
                 continue;
             }
-            let is_provisioned_later = class_of(cache, claim).is_some_and(|class| waits_for_pod(class));
+            let is_provisioned_later =
+                class_of(cache, claim).is_some_and(|class| waits_for_pod(class));
             if is_provisioned_later && phase(claim) == "Pending" {
                 needs.unbound_claims.push((claim_key, claim));
                 continue;
@@ -101,7 +104,11 @@ impl<'a> VolumeNeeds<'a> {
 
     /// Why the pod's claims cannot be used on this node.
     pub(super) fn rejection(&self, node: &Node) -> Option<Reason> {
-        if self.volumes.iter().any(|volume| !is_usable_on(volume, node)) {
+        if self
+            .volumes
+            .iter()
+            .any(|volume| !is_usable_on(volume, node))
+        {
             return Some(Reason::VolumeElsewhere);
         }
         let cache = self.cache?;
@@ -113,10 +120,12 @@ impl<'a> VolumeNeeds<'a> {
             let class = class_of(cache, claim)?;
             let has_provisioner = class.provisioner != "kubernetes.io/no-provisioner";
             let has_free_volume = |claim| {
-                volume_name(claim).is_none() && best_available_volume(cache, claim, Some(node)).is_some()
+                volume_name(claim).is_none()
+                    && best_available_volume(cache, claim, Some(node)).is_some()
             };
             let cannot_provision = class.provisioner == LOCAL_PATH && join_token(node).is_some();
-            ((!has_provisioner || cannot_provision) && !has_free_volume(claim)).then_some(Reason::NoVolume)
+            ((!has_provisioner || cannot_provision) && !has_free_volume(claim))
+                .then_some(Reason::NoVolume)
         })
     }
 
@@ -130,7 +139,8 @@ impl<'a> VolumeNeeds<'a> {
         let unbound_claims = self.unbound_claims.iter();
         let has_node =
             |claim: &PersistentVolumeClaim| annotation(&claim.metadata, SELECTED_NODE).is_some();
-        unbound_claims.filter(move |(_, claim)| !has_node(claim))
+        unbound_claims
+            .filter(move |(_, claim)| !has_node(claim))
             .map(|(key, _)| key)
     }
 }

@@ -214,9 +214,13 @@ fn unschedulable_pod_is_explained_in_kubernetes_words() {
         failure_message(&cache(&[cordoned]), json!({})),
         "0/1 nodes are available: 1 node(s) were unschedulable."
     );
-    let unknown_status = json!({"status": {"conditions": [{"type": "Ready", "status": "Unknown"}]}});
+    let unknown_status =
+        json!({"status": {"conditions": [{"type": "Ready", "status": "Unknown"}]}});
     assert_eq!(
-        failure_message(&cache(&[with(node("n1", "1", "1Gi"), unknown_status)]), json!({})),
+        failure_message(
+            &cache(&[with(node("n1", "1", "1Gi"), unknown_status)]),
+            json!({})
+        ),
         "0/1 nodes are available: 1 node(s) had untolerated taint {node.kubernetes.io/not-ready: }."
     );
     let full = with(
@@ -254,7 +258,10 @@ fn replaced_pod_is_not_placed_on_a_node_that_goes_away() {
     assert!(plan.bindings.iter().all(|b| b.node == "n2"), "{plan:?}");
     assert_eq!(plan.bindings.len(), 3);
     // This pod has no controller that replaces it.
-    assert_eq!(run(&single_node, &[pod("p", tolerate_all)]).bindings[0].node, "n1");
+    assert_eq!(
+        run(&single_node, &[pod("p", tolerate_all)]).bindings[0].node,
+        "n1"
+    );
 }
 
 #[test]
@@ -357,7 +364,10 @@ fn the_more_important_pod_goes_first() {
     let cache = cache(&[node("n1", "1", "1Gi")]);
     let mut important = requesting("1", "1Mi");
     important["priority"] = json!(10);
-    let plan = run(&cache, &[pod("a", requesting("1", "1Mi")), pod("b", important)]);
+    let plan = run(
+        &cache,
+        &[pod("a", requesting("1", "1Mi")), pod("b", important)],
+    );
     assert_eq!(plan.bindings[0].pod.name, "b");
     assert_eq!(plan.unschedulable[0].0.name, "a");
 }

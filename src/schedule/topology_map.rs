@@ -201,7 +201,8 @@ impl TopologyMap {
             return vec![Some(0); topology.domains];
         };
         let mut counts = vec![None; topology.domains];
-        for (node_domain, is_included) in topology.domain_of.iter().zip(&self.included[&inclusion]) {
+        for (node_domain, is_included) in topology.domain_of.iter().zip(&self.included[&inclusion])
+        {
             if let Some(domain) = node_domain.filter(|_| *is_included) {
                 counts[domain] = Some(0);
             }

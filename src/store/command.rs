@@ -118,10 +118,7 @@ mod tests {
         assert!(matches!(error, CommandError::Trailing), "{error}");
         bytes[0] = COMMAND_VERSION + 1;
         let error = Command::decode(&bytes).unwrap_err();
-        assert!(
-            matches!(error, CommandError::UnknownVersion(2)),
-            "{error}"
-        );
+        assert!(matches!(error, CommandError::UnknownVersion(2)), "{error}");
         let error = Command::decode(&[]).unwrap_err();
         assert!(matches!(error, CommandError::Empty), "{error}");
         // The start of an array, the start of a map, and nil.

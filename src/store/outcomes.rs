@@ -40,10 +40,11 @@ impl Outcomes {
             Outcome::Conflict { .. } => None,
         };
         let is_full = self.len() == OUTCOMES_REMEMBERED_MAX;
-        is_full && self
-            .iter()
-            .find_map(commit_revision)
-            .is_none_or(|first| first > since)
+        is_full
+            && self
+                .iter()
+                .find_map(commit_revision)
+                .is_none_or(|first| first > since)
     }
 
     /// Stores a new proposal's outcome, and drops the oldest one beyond the limit.

@@ -265,7 +265,9 @@ mod tests {
     use crate::store::Store;
 
     fn restore_error(body: Vec<u8>) -> String {
-        Store::restore(&with_checksum(body)).unwrap_err().to_string()
+        Store::restore(&with_checksum(body))
+            .unwrap_err()
+            .to_string()
     }
 
     fn body(header: &Header, records: &[(&str, u64, u64, u64)]) -> Vec<u8> {
@@ -316,7 +318,10 @@ mod tests {
         flipped[1] ^= 1;
         assert!(matches!(error(&flipped), RestoreError::Checksum));
         flipped.truncate(1);
-        assert!(matches!(error(&with_checksum(flipped)), RestoreError::Unreadable(_)));
+        assert!(matches!(
+            error(&with_checksum(flipped)),
+            RestoreError::Unreadable(_)
+        ));
     }
 
     #[test]
@@ -330,7 +335,10 @@ mod tests {
         let two = header(2);
         assert!(Store::restore(&with_checksum(body(&one, &[("a", 1, 5, 2)]))).is_ok());
         let duplicate_key = body(&two, &[("a", 1, 1, 1), ("a", 2, 2, 1)]);
-        assert_eq!(restore_error(duplicate_key), "impossible snapshot: keys out of order");
+        assert_eq!(
+            restore_error(duplicate_key),
+            "impossible snapshot: keys out of order"
+        );
         let future = body(&one, &[("a", 1, 6, 1)]);
         assert_eq!(
             restore_error(future),
@@ -362,6 +370,9 @@ mod tests {
             ..header(0)
         };
         let too_many = body(&outcomes, &[]);
-        assert_eq!(restore_error(too_many), "impossible snapshot: too many outcomes");
+        assert_eq!(
+            restore_error(too_many),
+            "impossible snapshot: too many outcomes"
+        );
     }
 }

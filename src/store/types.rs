@@ -101,7 +101,8 @@ impl PartialEq for Record {
     /// Skips comparing the bytes if both records share the same value. This matters because diffing two views also
     /// compares the unchanged records next to each change.
     fn eq(&self, other: &Self) -> bool {
-        let revisions = |record: &Self| (record.create_revision, record.mod_revision, record.version);
+        let revisions =
+            |record: &Self| (record.create_revision, record.mod_revision, record.version);
         let is_shared = std::ptr::eq::<[u8]>(self.value.as_ref(), other.value.as_ref());
         revisions(self) == revisions(other) && (is_shared || self.value == other.value)
     }

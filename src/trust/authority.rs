@@ -124,7 +124,10 @@ impl Authorities {
             [newest, older, ..] => Some(older.cross_sign(newest)),
             _ => None,
         };
-        Self { all, cross_certificate }
+        Self {
+            all,
+            cross_certificate,
+        }
     }
 
     /// The certificates to trust, in DER, the newest first.
@@ -199,7 +202,8 @@ impl Authority {
         let key = SigningKey::from(&secret_key(secret, purpose));
         let fingerprint = fingerprint(secret);
         // The authorities of two secrets need different names, because Go and OpenSSL look up issuers by name first.
-        let name = subject(&format!("{prefix}-{fingerprint}"), &[]).expect("the authority's name is valid");
+        let name = subject(&format!("{prefix}-{fingerprint}"), &[])
+            .expect("the authority's name is valid");
         let certificate = authority_certificate(&name, &name, 1, &key, &key);
         Self {
             name,
@@ -327,7 +331,9 @@ impl BuilderProfile for Profile {
     ) -> builder::Result<Vec<Extension>> {
         let mut extensions = Vec::new();
         let subject = &self.subject;
-        let mut add = |extension: Result<Extension, der::Error>| extension.map(|built| extensions.push(built));
+        let mut add = |extension: Result<Extension, der::Error>| {
+            extension.map(|built| extensions.push(built))
+        };
         add((&SubjectKeyIdentifier::try_from(own_key)?).to_extension(subject, &[]))?;
         add((&AuthorityKeyIdentifier::try_from(issuers_key)?).to_extension(subject, &[]))?;
         match &self.kind {

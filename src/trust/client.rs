@@ -65,7 +65,11 @@ impl Authorities {
     }
 
     fn find_problem(&self, certificate: &Certificate, now: SystemTime) -> Option<String> {
-        if !self.all.iter().any(|authority| authority.has_signed(certificate)) {
+        if !self
+            .all
+            .iter()
+            .any(|authority| authority.has_signed(certificate))
+        {
             // Only the common name is shown, because formatting a thousand attributes takes 5 ms.
             let issuer = texts(certificate.tbs_certificate().issuer(), COMMON_NAME).pop();
             let issuer: String = issuer
@@ -106,8 +110,7 @@ impl Authority {
         if *tbs.issuer() != self.name {
             return false;
         }
-        let (Some(signature), Ok(tbs)) = (certificate.signature().as_bytes(), tbs.to_der())
-        else {
+        let (Some(signature), Ok(tbs)) = (certificate.signature().as_bytes(), tbs.to_der()) else {
             return false;
         };
         // ring takes a tenth of the time of `p256`, and an attacker may make us do this often.
@@ -205,7 +208,8 @@ mod tests {
     #[test]
     fn rejected_certificate_says_why() {
         let (ours, theirs) = (api(&["one"]), api(&["two"]));
-        let problem = |certificate: &[u8], now| ours.verify_client(certificate, now).problem.unwrap();
+        let problem =
+            |certificate: &[u8], now| ours.verify_client(certificate, now).problem.unwrap();
         let foreign = problem(&issue(&theirs, Uses::Client), now());
         assert!(foreign.contains("another cluster"), "{foreign}");
         let expired = problem(&issue(&ours, Uses::Client), now() + DAY);
@@ -232,8 +236,11 @@ mod tests {
         let (old, new, both) = (api(&["old"]), api(&["new"]), api(&["new", "old"]));
         assert_eq!(roots(&old), roots(&api(&["old"])));
         assert_eq!(roots(&both), [roots(&new), roots(&old)].concat());
-        let problem_of =
-            |verifier: &Authorities, signer| verifier.verify_client(&issue(signer, Uses::Client), now()).problem;
+        let problem_of = |verifier: &Authorities, signer| {
+            verifier
+                .verify_client(&issue(signer, Uses::Client), now())
+                .problem
+        };
         assert_eq!(problem_of(&both, &old), None);
         assert_eq!(problem_of(&both, &new), None);
         assert_eq!(problem_of(&new, &both), None);

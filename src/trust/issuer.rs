@@ -71,7 +71,8 @@ impl IssuerKeys {
         let set: Set = serde_json::from_slice(text)?;
         let keys = set.keys.into_iter();
         let keys = keys.filter_map(|key| serde_json::from_value::<Key>(key).ok());
-        let is_signing_key = |key: &Key| key.r#use.as_deref().is_none_or(|key_use| key_use == "sig");
+        let is_signing_key =
+            |key: &Key| key.r#use.as_deref().is_none_or(|key_use| key_use == "sig");
         Ok(Self(keys.filter(is_signing_key).collect()))
     }
 
@@ -185,10 +186,22 @@ mod tests {
             keys().claims(&token).unwrap_err()
         };
         let algorithm = |name: &str| VerifyError::Algorithm(name.to_owned());
-        assert_eq!(error_with(r#"{"alg":"none","kid":"rsa"}"#), algorithm("none"));
-        assert_eq!(error_with(r#"{"alg":"HS256","kid":"rsa"}"#), algorithm("HS256"));
-        assert_eq!(error_with(r#"{"alg":"RS256","kid":"p256"}"#), algorithm("RS256"));
-        assert_eq!(error_with(r#"{"alg":"PS256","kid":"rsa"}"#), VerifyError::Forged);
+        assert_eq!(
+            error_with(r#"{"alg":"none","kid":"rsa"}"#),
+            algorithm("none")
+        );
+        assert_eq!(
+            error_with(r#"{"alg":"HS256","kid":"rsa"}"#),
+            algorithm("HS256")
+        );
+        assert_eq!(
+            error_with(r#"{"alg":"RS256","kid":"p256"}"#),
+            algorithm("RS256")
+        );
+        assert_eq!(
+            error_with(r#"{"alg":"PS256","kid":"rsa"}"#),
+            VerifyError::Forged
+        );
         assert_eq!(
             error_with(r#"{"alg":"RS256","kid":"later"}"#),
             VerifyError::UnknownKey("later".to_owned())

@@ -95,7 +95,10 @@ impl TokenKeys {
 impl PublicKey {
     fn new(key: &SigningKey, id: &str) -> Self {
         let point = key.verifying_key().to_sec1_point(false).as_bytes().to_vec();
-        assert_eq!(point[0], UNCOMPRESSED, "an uncompressed point was requested");
+        assert_eq!(
+            point[0], UNCOMPRESSED,
+            "an uncompressed point was requested"
+        );
         let (x, y) = point[1..].split_at(32);
         Self {
             id: id.to_owned(),
@@ -124,7 +127,10 @@ mod tests {
             claims(&format!("{new}\n{old}")).is_some(),
             "the old token is valid during a rotation"
         );
-        assert!(claims(&new).is_none(), "the old token is invalid after the rotation");
+        assert!(
+            claims(&new).is_none(),
+            "the old token is invalid after the rotation"
+        );
         let signer = signers_fingerprint(&token);
         assert_eq!(signer, Some(secret(&old).fingerprint()));
     }

@@ -26,7 +26,7 @@ pub use request::{CertificateRequest, RequestError};
 pub use seal::Seals;
 pub use secret::{ClusterSecret, SecretError};
 pub use worker::{
-    Allowed, JoinToken, JoinTokens, WorkerKey, TokenError, WorkerCertificate, JoinRequest,
+    Allowed, JoinRequest, JoinToken, JoinTokens, TokenError, WorkerCertificate, WorkerKey,
 };
 
 use x509_cert::der::pem::{LineEnding, encode_string};

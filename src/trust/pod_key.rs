@@ -81,7 +81,10 @@ impl PodKey {
 /// The signed part of a request (RFC 2986, 4.1): version 0, an empty subject, the key, and no attributes.
 fn request_info(algorithm: &[u8], public: &[u8]) -> Vec<u8> {
     let algorithm = der_element(SEQUENCE, &[algorithm]);
-    let key = der_element(SEQUENCE, &[&algorithm, &der_element(BIT_STRING, &[&[0], public])]);
+    let key = der_element(
+        SEQUENCE,
+        &[&algorithm, &der_element(BIT_STRING, &[&[0], public])],
+    );
     der_element(SEQUENCE, &[b"\x02\x01\x00\x30\x00", &key, b"\xa0\x00"])
 }
 
@@ -89,7 +92,11 @@ fn signed_request(info: &[u8], algorithm: &[u8], signature: &[u8]) -> Vec<u8> {
     let algorithm = der_element(SEQUENCE, &[algorithm]);
     der_element(
         SEQUENCE,
-        &[info, &algorithm, &der_element(BIT_STRING, &[&[0], signature])],
+        &[
+            info,
+            &algorithm,
+            &der_element(BIT_STRING, &[&[0], signature]),
+        ],
     )
 }
 

@@ -55,8 +55,10 @@ impl CertificateRequest {
             .to_der()
             .map_err(|_| RequestError::Unreadable)?;
         let (key, signature_bytes) = (&request.info.public_key, &request.signature);
-        let (Some(key_bytes), Some(signature_bytes)) = (key.subject_public_key.as_bytes(), signature_bytes.as_bytes())
-        else {
+        let (Some(key_bytes), Some(signature_bytes)) = (
+            key.subject_public_key.as_bytes(),
+            signature_bytes.as_bytes(),
+        ) else {
             return Err(RequestError::Unreadable);
         };
         let curve = key.algorithm.parameters.as_ref();

@@ -48,7 +48,10 @@ pub enum OpenError {
 impl SealedObject {
     /// Starts a new object, and also returns its head. `salt` must be fresh random bytes.
     pub fn create(secret: &ClusterSecret, path: &str, salt: [u8; SALT_BYTES]) -> (Vec<u8>, Self) {
-        let newest = secret.all().next().expect("there is always a current secret");
+        let newest = secret
+            .all()
+            .next()
+            .expect("there is always a current secret");
         let head = [&MAGIC[..], fingerprint(newest).as_bytes(), &salt].concat();
         (head, Self::new(newest, path, &salt))
     }
@@ -62,7 +65,8 @@ impl SealedObject {
         let salt = rest.get(..SALT_BYTES).ok_or(OpenError::Changed)?;
         let mut secrets = secret.all();
         let secret = secrets.find(|secret| fingerprint(secret).as_bytes() == stored_fingerprint);
-        let unknown_secret = || OpenError::Secret(String::from_utf8_lossy(stored_fingerprint).into_owned());
+        let unknown_secret =
+            || OpenError::Secret(String::from_utf8_lossy(stored_fingerprint).into_owned());
         Ok(Self::new(secret.ok_or_else(unknown_secret)?, path, salt))
     }
 

@@ -153,7 +153,10 @@ impl JoinTokens {
         let claims = BASE64.encode(claims);
         let seal = BASE64.encode(hmac::sign(&self.keys[0], claims.as_bytes()));
         let members = Authorities::new(&self.secret, Realm::Members);
-        let authority = members.roots().next().expect("there is always an authority");
+        let authority = members
+            .roots()
+            .next()
+            .expect("there is always an authority");
         format!("{PREFIX}.{claims}.{seal}.{}", BASE64.encode(authority))
     }
 
@@ -211,7 +214,9 @@ impl JoinTokens {
 impl Allowed {
     /// Whether a node may have this name.
     pub fn allows_node(&self, node: &str) -> bool {
-        self.nodes.iter().any(|pattern| matches_pattern(pattern, node))
+        self.nodes
+            .iter()
+            .any(|pattern| matches_pattern(pattern, node))
     }
 
     /// The labels of a node.
@@ -274,7 +279,10 @@ impl WorkerCertificate {
         Some(Self {
             node: texts(subject, COMMON_NAME).pop()?,
             token: values_with(TOKEN_PART_PREFIX).next()?.to_owned(),
-            process: values_with(PROCESS_PART_PREFIX).next().unwrap_or_default().to_owned(),
+            process: values_with(PROCESS_PART_PREFIX)
+                .next()
+                .unwrap_or_default()
+                .to_owned(),
             labels: labels
                 .map(|(key, value)| (key.to_owned(), value.to_owned()))
                 .collect(),
@@ -377,7 +385,11 @@ mod tests {
         assert_eq!(issued.labels, map(&[("pool", "spot"), ("zone", "a=b")]));
         let [before, soon, late] =
             [0, 3_601, 90_002].map(|s| now - CLOCK_SKEW + Duration::from_secs(s));
-        assert!(!issued.is_valid(before - CLOCK_SKEW) && issued.is_valid(soon) && !issued.is_valid(late));
+        assert!(
+            !issued.is_valid(before - CLOCK_SKEW)
+                && issued.is_valid(soon)
+                && !issued.is_valid(late)
+        );
         let error_of = |node, labels: &[_]| issue(wish(node, labels)).unwrap_err();
         assert!(error_of("n1", &[]).contains("spot-*"));
         assert!(error_of("spot-7", &[("pool", "db")]).contains("pool=db"));

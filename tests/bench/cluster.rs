@@ -89,8 +89,11 @@ fn spawn(command: &mut Command, log: &Path) -> Result<Child> {
 impl Cluster {
     /// Starts three members of only the replicated store; they run this benchmark's own program.
     pub async fn start_members() -> Result<Self> {
-        let (contacts, client_addresses, files) =
-            (free_addresses(MEMBERS).await?, free_addresses(MEMBERS).await?, tmpfs_dir()?);
+        let (contacts, client_addresses, files) = (
+            free_addresses(MEMBERS).await?,
+            free_addresses(MEMBERS).await?,
+            tmpfs_dir()?,
+        );
         let members = (0..MEMBERS).map(|at| {
             let mut command = Command::new(std::env::current_exe()?);
             command
@@ -148,8 +151,11 @@ impl Cluster {
     }
 
     async fn start_nodes_with(secret: Option<&Path>) -> Result<Self> {
-        let (peers, client_addresses, files) =
-            (free_addresses(MEMBERS).await?, free_addresses(MEMBERS).await?, tmpfs_dir()?);
+        let (peers, client_addresses, files) = (
+            free_addresses(MEMBERS).await?,
+            free_addresses(MEMBERS).await?,
+            tmpfs_dir()?,
+        );
         let members = (0..MEMBERS).map(|at| {
             let name = format!("n{}", at + 1);
             let mut command = kagero();
@@ -178,8 +184,11 @@ impl Cluster {
 
     /// Starts three members of etcd, with their data in memory.
     pub async fn start_etcd() -> Result<Self> {
-        let (peers, client_addresses, files) =
-            (free_addresses(MEMBERS).await?, free_addresses(MEMBERS).await?, tmpfs_dir()?);
+        let (peers, client_addresses, files) = (
+            free_addresses(MEMBERS).await?,
+            free_addresses(MEMBERS).await?,
+            tmpfs_dir()?,
+        );
         let initial: Vec<String> = (0..MEMBERS)
             .map(|at| format!("e{at}=http://{}", peers[at]))
             .collect();
@@ -263,8 +272,12 @@ impl Cluster {
         while Instant::now() < deadline {
             for client_address in &self.client_addresses {
                 let is_leader = match kind {
-                    Kind::Members => async { Frames::connect(client_address).await?.is_leader().await }.await,
-                    Kind::Etcd => async { Etcd::connect(client_address).await?.is_leader().await }.await,
+                    Kind::Members => {
+                        async { Frames::connect(client_address).await?.is_leader().await }.await
+                    }
+                    Kind::Etcd => {
+                        async { Etcd::connect(client_address).await?.is_leader().await }.await
+                    }
                     Kind::Nodes => self.api(client_address).is_leader().await,
                 };
                 // An error means that this member is not ready yet.

@@ -12,7 +12,7 @@ use kagero::env::tcp::Tcp;
 use tokio::sync::oneshot;
 
 use super::load::{LocalFuture, Store};
-use super::member::{Answer, RequestKind, Request, Reply};
+use super::member::{Answer, Reply, Request, RequestKind};
 
 /// One connection.
 pub struct Frames {

@@ -113,7 +113,9 @@ pub async fn drive(
                         anyhow::ensure!(bytes == shape.value_bytes, "a value of {bytes} bytes");
                     }
                 }
-                micros.borrow_mut().push(sent_at.elapsed().as_micros() as u32);
+                micros
+                    .borrow_mut()
+                    .push(sent_at.elapsed().as_micros() as u32);
             }
             Ok(())
         }));

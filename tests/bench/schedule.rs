@@ -54,7 +54,9 @@ fn main() -> Result<()> {
     ] {
         for nodes in NODES {
             let rate = measure_rate(nodes, constraints, replicas)?;
-            println!("{nodes:>5} nodes, {constraints:?}, Deployments of {replicas:>3} pods: {rate:>8.0}");
+            println!(
+                "{nodes:>5} nodes, {constraints:?}, Deployments of {replicas:>3} pods: {rate:>8.0}"
+            );
         }
     }
     Ok(())
@@ -67,7 +69,14 @@ fn measure_rate(size: usize, constraints: Constraints, replicas: usize) -> Resul
     // A tenth, so that all clusters are nearly full.
     let measured = (pods / 10).min(MEASURED_MAX);
     let preplaced = pods - measured;
-    schedule_pods(&mut cluster, &cache, Constraints::Simple, 100, preplaced, "before")?;
+    schedule_pods(
+        &mut cluster,
+        &cache,
+        Constraints::Simple,
+        100,
+        preplaced,
+        "before",
+    )?;
     #[expect(clippy::disallowed_methods, reason = "a benchmark measures time")]
     let started = Instant::now();
     schedule_pods(&mut cluster, &cache, constraints, replicas, measured, "app")?;

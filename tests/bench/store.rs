@@ -23,7 +23,7 @@ use clap::Parser;
 use cluster::{Cluster, Kind};
 use etcd::Etcd;
 use frames::Frames;
-use load::{Outcome, Dataset, Store, RequestType, drive, fill};
+use load::{Dataset, Outcome, RequestType, Store, drive, fill};
 
 /// The allocator of the shipped program.
 #[global_allocator]
@@ -199,13 +199,16 @@ async fn measure_tls(args: &Args) -> Result<()> {
     ];
     let mut measurements = [Measurements::default(), Measurements::default()];
     for subject in &subjects {
-        watched::wait_until_ready(&subject.cluster.api(&subject.cluster.client_addresses[0])).await?;
+        watched::wait_until_ready(&subject.cluster.api(&subject.cluster.client_addresses[0]))
+            .await?;
         fill(subject.connections[0].as_ref(), shape).await?;
     }
     let turns = args.rounds as u128 * u128::from(args.seconds) * 1_000 / TLS_TURN.as_millis();
     for _ in 0..turns {
         for (subject, measurements) in subjects.iter().zip(&mut measurements) {
-            measurements.add_round(subject, RequestType::Put, shape, 1, TLS_TURN).await?;
+            measurements
+                .add_round(subject, RequestType::Put, shape, 1, TLS_TURN)
+                .await?;
         }
     }
     print_measurements(&subjects, &measurements);
@@ -269,7 +272,8 @@ async fn measure_in_turns(
     shape: Dataset,
     outstanding: usize,
 ) -> Result<Vec<Measurements>> {
-    let mut measurements: Vec<Measurements> = subjects.iter().map(|_| Measurements::default()).collect();
+    let mut measurements: Vec<Measurements> =
+        subjects.iter().map(|_| Measurements::default()).collect();
     for _ in 0..args.rounds {
         for (subject, measurements) in subjects.iter().zip(&mut measurements) {
             let duration = Duration::from_secs(args.seconds);
@@ -309,7 +313,9 @@ async fn measure_with_watches(args: &Args, subjects: &[Subject], shape: Dataset)
         let seen = Rc::new(Cell::new(0));
         let watches_per_connection = args.watches / subject.connections.len();
         for connection in &subject.connections {
-            connection.watch(watches_per_connection, seen.clone()).await?;
+            connection
+                .watch(watches_per_connection, seen.clone())
+                .await?;
         }
         let duration = Duration::from_secs(args.seconds);
         let outcome = drive(&subject.connections, RequestType::Put, shape, 16, duration).await?;

@@ -54,8 +54,7 @@ fn write_files(folder: &Path, bytes: usize) -> Result<()> {
             match number % 3 {
                 0 => rng.fill_bytes(&mut piece),
                 1 => {
-                    let text =
-                        std::iter::repeat_with(|| &words[rng.random_range(0..words.len())]);
+                    let text = std::iter::repeat_with(|| &words[rng.random_range(0..words.len())]);
                     let text = text.flat_map(|word| word.bytes());
                     piece
                         .iter_mut()

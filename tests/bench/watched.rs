@@ -208,7 +208,11 @@ async fn watch(api: Rc<Api>, started_at: Instant, delays: Rc<Latencies>) -> Resu
                 .next()
                 .unwrap_or_default();
             let sent: u64 = std::str::from_utf8(text)?.parse()?;
-            delays.add(started_at.elapsed().saturating_sub(Duration::from_micros(sent)));
+            delays.add(
+                started_at
+                    .elapsed()
+                    .saturating_sub(Duration::from_micros(sent)),
+            );
             done += end + 1;
         }
         unread.drain(..done);
@@ -322,7 +326,10 @@ where
     let mut running = tokio::task::JoinSet::new();
     for at in 0..count {
         if running.len() == CREATORS {
-            running.join_next().await.context("no task is running")???;
+            running
+                .join_next()
+                .await
+                .context("no task is running")???;
         }
         running.spawn_local(task(at));
     }

@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::node::Node;
-use crate::pods::{BUSYBOX, IMAGE, await_text, wait_for_exit, log};
+use crate::pods::{BUSYBOX, IMAGE, await_text, log, wait_for_exit};
 use crate::support::client::{Answer, Api, get, post};
 
 pub const PODS: &str = "/api/v1/namespaces/default/pods";
@@ -53,7 +53,13 @@ impl<A: Api> Cluster<'_, A> {
     }
 
     /// Creates a pod with one volume at `/v`, and returns it as the API stored it.
-    pub async fn create_pod(&self, name: &str, volume: Value, script: &str, overrides: Value) -> Pod {
+    pub async fn create_pod(
+        &self,
+        name: &str,
+        volume: Value,
+        script: &str,
+        overrides: Value,
+    ) -> Pod {
         let mut source = volume;
         source["name"] = json!("v");
         let mut pod = json!({"metadata": {"name": name, "labels": {"a": "1"}, "annotations": {"b": "2"}}, "spec": {
@@ -109,8 +115,8 @@ impl<A: Api> Cluster<'_, A> {
         };
         let bundles = list("/apis/certificates.k8s.io/v1/clustertrustbundles").await;
         let classes = list("/apis/node.k8s.io/v1/runtimeclasses").await;
-        let found =
-            NodeReads::of(pod).map(|node_reads| NodeObjects::new(bundles, classes).find(&node_reads));
+        let found = NodeReads::of(pod)
+            .map(|node_reads| NodeObjects::new(bundles, classes).find(&node_reads));
         let secret = Secret {
             data: found,
             ..Secret::default()

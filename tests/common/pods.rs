@@ -190,7 +190,11 @@ pub async fn await_text(runtime: &dyn ContainerRuntime, id: &str, awaited: &str)
     let mut text = String::new();
     let read = async {
         while !text.contains(awaited) {
-            let piece = pieces.recv().await.expect("the log contains the awaited text").unwrap();
+            let piece = pieces
+                .recv()
+                .await
+                .expect("the log contains the awaited text")
+                .unwrap();
             text.push_str(std::str::from_utf8(&piece).unwrap());
         }
     };

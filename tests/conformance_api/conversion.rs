@@ -18,7 +18,10 @@ fn convert(path: &str, review: &Value) -> Value {
     let desired_version = request["desiredAPIVersion"].as_str().unwrap();
     let converted = request["objects"].as_array().unwrap().iter().map(|object| {
         let mut object = object.clone();
-        assert_ne!(object["apiVersion"], desired_version, "the object already has that version");
+        assert_ne!(
+            object["apiVersion"], desired_version,
+            "the object already has that version"
+        );
         object["apiVersion"] = json!(desired_version);
         let members = object.as_object_mut().unwrap();
         if desired_version.ends_with("/v2") {
@@ -138,7 +141,11 @@ async fn crd_convert_mixed_list() {
         let item = &list["items"][at];
         format!("{} {} {}", item["apiVersion"], item["host"], item["port"])
     };
-    assert_eq!(describe_item(0), r#""stable.example.com/v2" "x" "80""#, "{list}");
+    assert_eq!(
+        describe_item(0),
+        r#""stable.example.com/v2" "x" "80""#,
+        "{list}"
+    );
     assert_eq!(describe_item(1), r#""stable.example.com/v2" "y" "81""#);
     assert_eq!(
         hooks.paths().len(),

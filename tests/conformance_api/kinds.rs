@@ -53,7 +53,11 @@ async fn assert_all_writes_work(uri: &str, object: Value, status: Value) {
     }
     for (patch_type, patch_uri, change) in [
         (MERGE, object_uri.clone(), label("merged")),
-        ("application/json-patch+json", object_uri.clone(), json_patch),
+        (
+            "application/json-patch+json",
+            object_uri.clone(),
+            json_patch,
+        ),
         (
             "application/strategic-merge-patch+json",
             object_uri.clone(),
@@ -80,7 +84,12 @@ async fn assert_all_writes_work(uri: &str, object: Value, status: Value) {
         assert_eq!(watch.event().await, event("MODIFIED", "a"));
     }
     assert_eq!(names(&get(&api, uri).await.json()), ["a", "b", "c"]);
-    assert_eq!(send(&api, TestRequest::delete().uri(&object_uri)).await.code, 200);
+    assert_eq!(
+        send(&api, TestRequest::delete().uri(&object_uri))
+            .await
+            .code,
+        200
+    );
     assert_eq!(watch.event().await, event("DELETED", "a"));
     get(&api, &object_uri).await.fails(404, "NotFound");
     let delete_rest = TestRequest::delete().uri(&format!("{uri}?labelSelector=test%3Dyes"));
@@ -245,7 +254,10 @@ async fn events_v1_lifecycle() {
     patch(&api, &event_uri, strategic, &change("note", json!("no")))
         .await
         .fails(422, "Invalid");
-    assert_eq!(send(&api, TestRequest::delete().uri(&event_uri)).await.code, 200);
+    assert_eq!(
+        send(&api, TestRequest::delete().uri(&event_uri)).await.code,
+        200
+    );
     assert!(names(&get(&api, EVENTS).await.json()).is_empty());
 }
 
@@ -277,7 +289,10 @@ async fn discovery_group_resources() {
                     "{group_version}"
                 );
             }
-            assert!(!first["verbs"].as_array().unwrap().is_empty(), "{group_version}");
+            assert!(
+                !first["verbs"].as_array().unwrap().is_empty(),
+                "{group_version}"
+            );
         }
     }
 }
@@ -372,7 +387,11 @@ async fn csr_api() {
     assert_eq!(patched.code, 200, "{}", patched.text());
     let mut stored = get(&api, &status).await.json();
     assert_eq!(stored["status"]["certificate"], json!(certificate));
-    assert_eq!(types(&stored), ["Approved"], "`/status` must not change the approval");
+    assert_eq!(
+        types(&stored),
+        ["Approved"],
+        "`/status` must not change the approval"
+    );
     stored["status"]["conditions"]
         .as_array_mut()
         .unwrap()

@@ -123,9 +123,12 @@ async fn pod_lifecycle_status_and_pod_status_patch() {
     assert_eq!(send(&api, put).await.code, 200);
     let force_delete = TestRequest::delete().uri(&format!("{PODS}?labelSelector=b%3D2"));
     assert_eq!(
-        send(&api, force_delete.set_json(json!({"gracePeriodSeconds": 0})))
-            .await
-            .code,
+        send(
+            &api,
+            force_delete.set_json(json!({"gracePeriodSeconds": 0}))
+        )
+        .await
+        .code,
         200
     );
     let mut events = Vec::new();
@@ -137,7 +140,10 @@ async fn pod_lifecycle_status_and_pod_status_patch() {
         let event_type = event["type"].as_str().unwrap().to_owned();
         events.push((event_type, event["object"]["status"]["phase"].clone()));
     }
-    let kinds: Vec<&str> = events.iter().map(|(event_type, _)| event_type.as_str()).collect();
+    let kinds: Vec<&str> = events
+        .iter()
+        .map(|(event_type, _)| event_type.as_str())
+        .collect();
     assert_eq!(
         kinds,
         [

@@ -36,7 +36,14 @@ async fn create_bound_policy(api: &impl Api, kind_prefix: &str, mut spec: Value,
         spec["validationActions"] = actions;
     }
     let binding = json!({"metadata": {"name": "b"}, "spec": spec});
-    assert_created(&post(api, &format!("{GROUP}/{kind_prefix}policybindings"), &binding).await);
+    assert_created(
+        &post(
+            api,
+            &format!("{GROUP}/{kind_prefix}policybindings"),
+            &binding,
+        )
+        .await,
+    );
 }
 
 async fn assert_listed(plural: &str) {
@@ -68,7 +75,10 @@ async fn vap_policy_api() {
         patch(&api, &status, MERGE, &status_patch).await.json()["status"],
         status_patch["status"]
     );
-    assert_eq!(get(&api, &status).await.json()["status"], status_patch["status"]);
+    assert_eq!(
+        get(&api, &status).await.json()["status"],
+        status_patch["status"]
+    );
 }
 
 #[actix::test]
@@ -113,7 +123,10 @@ async fn vap_checks_deployment() {
         .fails(422, "Invalid");
     let expected_message = "ValidatingAdmissionPolicy 'p' with binding 'b' denied request: wants 1";
     assert!(
-        refused["message"].as_str().unwrap().ends_with(expected_message),
+        refused["message"]
+            .as_str()
+            .unwrap()
+            .ends_with(expected_message),
         "{refused}"
     );
     let cause = &refused["details"]["causes"][0]["message"];
@@ -165,7 +178,10 @@ async fn map_mutates_deployment() {
     create_bound_policy(&api, "mutatingadmission", spec, Value::Null).await;
     let created = post(&api, DEPLOYMENTS, &deployment("a", 1)).await.json();
     assert_eq!(
-        (&created["spec"]["replicas"], &created["spec"]["minReadySeconds"]),
+        (
+            &created["spec"]["replicas"],
+            &created["spec"]["minReadySeconds"]
+        ),
         (&json!(2), &json!(2)),
         "{created}"
     );
@@ -179,8 +195,7 @@ async fn map_mutates_deployment() {
 async fn map_adds_annotations() {
     let (_backend, api) = start().await;
     let apply_expression = "Object{metadata: Object.metadata{annotations: {'my-annotation': 'yes', 'of': object.metadata.name}}}";
-    let mutation =
-        json!({"patchType": "ApplyConfiguration", "applyConfiguration": {"expression": apply_expression}});
+    let mutation = json!({"patchType": "ApplyConfiguration", "applyConfiguration": {"expression": apply_expression}});
     create_bound_policy(
         &api,
         "mutatingadmission",

@@ -4,7 +4,9 @@ use actix_web::test::TestRequest;
 use serde_json::{Value, json};
 
 use super::{MAPS, MERGE, PODS, assert_created};
-use crate::hooks::{MUTATING, VALIDATING, denied_map, configure, allowed_map, hook, hooks, config_map_hook};
+use crate::hooks::{
+    MUTATING, VALIDATING, allowed_map, config_map_hook, configure, denied_map, hook, hooks,
+};
 use crate::support::client::{Answer, Api, get, names, patch, post, send, start};
 use crate::support::custom::{CRON_TABS, DEFINITIONS, cron_tab, definition, schema};
 
@@ -185,7 +187,10 @@ async fn webhook_fail_closed() {
         let response = response.fails(500, "InternalError")["message"].to_string();
         assert!(response.contains("failed calling webhook"), "{response}");
     }
-    assert!(hooks.paths().is_empty(), "an untrusted webhook must not be called");
+    assert!(
+        hooks.paths().is_empty(),
+        "an untrusted webhook must not be called"
+    );
 }
 
 #[actix::test]
@@ -196,7 +201,13 @@ async fn webhook_mutation_order() {
     let mut second = config_map_hook(hooks.at("/stage-2"));
     second["reinvocationPolicy"] = json!("IfNeeded");
     configure(&api, MUTATING, "a", json!([second])).await;
-    configure(&api, MUTATING, "b", json!([config_map_hook(hooks.at("/stage-1"))])).await;
+    configure(
+        &api,
+        MUTATING,
+        "b",
+        json!([config_map_hook(hooks.at("/stage-1"))]),
+    )
+    .await;
     let created = post(&api, MAPS, &allowed_map("m")).await.json();
     let expected =
         json!({"mutation-start": "yes", "mutation-stage-1": "yes", "mutation-stage-2": "yes"});
@@ -378,14 +389,24 @@ async fn webhook_mutating_rule_change_and_webhook_validating_rule_change() {
         let config_uri = format!("{uri}/a");
         let mut update_only = configured.json();
         update_only["webhooks"][0]["rules"][0]["operations"] = json!(["UPDATE"]);
-        let updated = send(&api, TestRequest::put().uri(&config_uri).set_json(&update_only)).await;
+        let updated = send(
+            &api,
+            TestRequest::put().uri(&config_uri).set_json(&update_only),
+        )
+        .await;
         assert_eq!(updated.code, 200, "{}", updated.text());
         let unhooked = post(&api, MAPS, &object).await;
         assert_created(&unhooked);
         assert_eq!(unhooked.json()["data"], object["data"]);
         delete(&api, &format!("{MAPS}/m")).await;
         let restore_create = json!([{"op": "replace", "path": "/webhooks/0/rules/0/operations", "value": ["CREATE"]}]);
-        let patched = patch(&api, &config_uri, "application/json-patch+json", &restore_create).await;
+        let patched = patch(
+            &api,
+            &config_uri,
+            "application/json-patch+json",
+            &restore_create,
+        )
+        .await;
         assert_eq!(patched.code, 200, "{}", patched.text());
         let response = post(&api, MAPS, &object).await;
         let is_altered = response.json()["data"]["mutation-stage-1"] == "yes";

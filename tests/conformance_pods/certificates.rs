@@ -28,7 +28,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use crate::cluster::{Cluster, PODS, assert_created, merge};
-use crate::pods::{wait_for_exit, log};
+use crate::pods::{log, wait_for_exit};
 use crate::support::client::{Api, get, patch, post, start};
 use crate::with_cluster;
 
@@ -88,7 +88,10 @@ impl Signer {
         let bundle = json!({"metadata": {"name": "example.com:pods:a"}, "spec": spec});
         assert_created(&post(api, BUNDLES, &bundle).await);
         let not_before = UnixTime::now().as_secs() - 60;
-        Self { authority, not_before }
+        Self {
+            authority,
+            not_before,
+        }
     }
 
     /// Answers a request; returns it with its new status.
@@ -162,7 +165,12 @@ impl Files {
                 .verify_client_cert(&self.chain[0], &[], time);
             verified.is_ok()
         };
-        let times = [not_before - 1, not_before, not_before + seconds, not_before + seconds + 1];
+        let times = [
+            not_before - 1,
+            not_before,
+            not_before + seconds,
+            not_before + seconds + 1,
+        ];
         assert_eq!(times.map(is_valid), [false, true, true, false]);
     }
 }
@@ -195,7 +203,9 @@ async fn run_pod_and_read_files<A: Api>(
     name: &str,
     overrides: Value,
 ) -> Files {
-    let pod = cluster.create_pod(name, volume(&overrides), PRINT_FILES, json!({})).await;
+    let pod = cluster
+        .create_pod(name, volume(&overrides), PRINT_FILES, json!({}))
+        .await;
     assert!(matches!(
         cluster.volume_error(&pod).await,
         ConfigError::Certificate { .. }
@@ -234,13 +244,15 @@ async fn greeting(server: &Files, client: &Files) -> String {
     let server_config = server_config
         .unwrap()
         .with_client_cert_verifier(server.verifier());
-    let server_config = server_config.with_single_cert(server.chain.clone(), server.key.clone_key());
+    let server_config =
+        server_config.with_single_cert(server.chain.clone(), server.key.clone_key());
     let client_config =
         ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
     let client_config = client_config
         .unwrap()
         .with_root_certificates(client.roots.clone());
-    let client_config = client_config.with_client_auth_cert(client.chain.clone(), client.key.clone_key());
+    let client_config =
+        client_config.with_client_auth_cert(client.chain.clone(), client.key.clone_key());
     let (client_stream, server_stream) = tokio::io::duplex(1 << 16);
     let accepted = TlsAcceptor::from(Arc::new(server_config.unwrap())).accept(server_stream);
     let connector = TlsConnector::from(Arc::new(client_config.unwrap()));

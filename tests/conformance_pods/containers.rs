@@ -6,7 +6,7 @@ use kagero::env::runtime::LogQuery;
 use serde_json::{Value, json};
 
 use crate::cluster::PODS;
-use crate::pods::{BUSYBOX, await_text, wait_for_exit, log};
+use crate::pods::{BUSYBOX, await_text, log, wait_for_exit};
 use crate::support::client::{patch, send};
 use crate::with_cluster;
 

@@ -6,7 +6,7 @@ use kagero::env::runtime::LogQuery;
 use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, assert_created};
-use crate::pods::{BUSYBOX, wait_for_exit, log};
+use crate::pods::{BUSYBOX, log, wait_for_exit};
 use crate::support::client::{Api, post};
 use crate::with_cluster;
 
@@ -114,7 +114,9 @@ async fn assert_one_volume_per_bundle<A: Api>(cluster: &Cluster<'_, A>) {
     let mounts: Value = (0..BUNDLE_COUNT).map(mount).collect();
     let command = json!([BUSYBOX, "sh", "-c", "cat /v/*/p | grep -c BEGIN"]);
     let container = json!({"command": command, "volumeMounts": mounts});
-    let (exit, printed) = cluster.run_to_exit(container, json!({ "volumes": volumes })).await;
+    let (exit, printed) = cluster
+        .run_to_exit(container, json!({ "volumes": volumes }))
+        .await;
     assert_eq!((exit.code, printed.as_str()), (0, "150\n"));
 }
 

@@ -8,7 +8,7 @@ use kagero::env::runtime::LogQuery;
 use serde_json::{Value, json};
 
 use crate::cluster::{CONFIG_MAPS, PODS, SECRETS, assert_created};
-use crate::pods::{IMAGE, await_text, wait_for_exit, log};
+use crate::pods::{IMAGE, await_text, log, wait_for_exit};
 use crate::support::client::{patch, post, send};
 use crate::with_cluster;
 

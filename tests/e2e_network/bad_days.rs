@@ -5,7 +5,9 @@ use serde_json::json;
 
 use crate::dev::{STEP_TIMEOUT, signal, until};
 use crate::network_lab::{Lab, Setup};
-use crate::{addresses, all_answer, await_event, has_event, http, await_only_responders, service, services};
+use crate::{
+    addresses, all_answer, await_event, await_only_responders, has_event, http, service, services,
+};
 
 #[test]
 fn a_node_refuses_ranges_that_its_machine_reaches_elsewhere() {
@@ -16,7 +18,9 @@ fn a_node_refuses_ranges_that_its_machine_reaches_elsewhere() {
     ] {
         lab.on("n1", &format!("ip route add {route} dev eth0"));
         lab.start(1);
-        let log = until("the node exits", STEP_TIMEOUT, || lab.failure(1).ok_or_else(String::new));
+        let log = until("the node exits", STEP_TIMEOUT, || {
+            lab.failure(1).ok_or_else(String::new)
+        });
         assert!(log.contains(&format!("{flag} overlaps {route}")), "{log}");
         lab.on("n1", &format!("ip route del {route}"));
     }
@@ -72,7 +76,8 @@ fn flushed_policies_return_while_services_keep_changing(lab: &Lab) {
 
 /// Sets up the firewall like a ufw on which the administrator has opened only the TCP ports.
 fn a_firewall_is_reported_with_the_command_that_opens_it(lab: &Lab) {
-    let allowed = ["-p tcp", "-i lo"].map(|filter| format!("iptables-nft -A INPUT {filter} -j ACCEPT"));
+    let allowed =
+        ["-p tcp", "-i lo"].map(|filter| format!("iptables-nft -A INPUT {filter} -j ACCEPT"));
     lab.on(
         "n2",
         &format!("{}; iptables-nft -P INPUT DROP", allowed.join("; ")),

@@ -8,9 +8,9 @@ use crate::network_lab::Family::{V4, V6};
 use crate::network_lab::{IMAGE, Lab, ROUTER, Setup, ask_by_udp};
 use crate::pods::serviceaccount_files_mounted;
 use crate::{
-    NODES, addresses, all_pod_names, all_answer, cluster, cluster_on,
+    NODES, addresses, all_answer, all_pod_names, await_event, cluster, cluster_on,
     dns_pod_hostname_and_dns_pod_subdomain_and_dns_etc_hosts, http, ingress, ips, node_port,
-    pods_reach_each_other, await_event, records, service, traffic,
+    pods_reach_each_other, records, service, traffic,
 };
 
 #[test]
@@ -48,7 +48,8 @@ fn nodes_may_talk_in_another_family_than_pods() {
     });
     let remote_pod = http(&addresses(&lab, "pod-3")[0]);
     assert_eq!(
-        until("pod-3 answers", STEP_TIMEOUT, || lab.ask_from("pod-1", &remote_pod)),
+        until("pod-3 answers", STEP_TIMEOUT, || lab
+            .ask_from("pod-1", &remote_pod)),
         "pod-3"
     );
     pods_reach_the_api(&lab);
@@ -78,7 +79,9 @@ fn check(setup: Setup) {
 
 fn pods_reach_the_api(lab: &Lab) {
     let script = "curl -sSk -m 5 https://${KUBERNETES_PORT#tcp://}/version";
-    until("the API answers", STEP_TIMEOUT, || lab.run_in("pod-1", script));
+    until("the API answers", STEP_TIMEOUT, || {
+        lab.run_in("pod-1", script)
+    });
     serviceaccount_files_mounted(lab);
 }
 
@@ -135,12 +138,16 @@ fn clients_outside_reach_services_and_ingresses(lab: &Lab) {
         .flat_map(|family| (1..=NODES).map(|number| family.at(number, 0)));
     let nodes: Vec<_> = nodes.map(|node| node.ip().to_string()).collect();
     for object in ["service balanced", "ingress web"] {
-        until(&format!("{object} has all nodes' addresses"), STEP_TIMEOUT, || {
-            let published = ips(&lab.get(1, object)?["status"]["loadBalancer"]["ingress"]);
-            (published == nodes)
-                .then_some(())
-                .ok_or_else(|| format!("{published:?}"))
-        });
+        until(
+            &format!("{object} has all nodes' addresses"),
+            STEP_TIMEOUT,
+            || {
+                let published = ips(&lab.get(1, object)?["status"]["loadBalancer"]["ingress"]);
+                (published == nodes)
+                    .then_some(())
+                    .ok_or_else(|| format!("{published:?}"))
+            },
+        );
     }
     for port in [node_port(lab).parse().unwrap(), 8080, 80] {
         for family in families {
@@ -236,12 +243,16 @@ fn apply_policy(lab: &Lab, spec: &Value) {
 
 /// Waits until a pod's connections to an address get no answer at all.
 fn await_dropped(lab: &Lab, pod: &str, address: &str) {
-    until(&format!("{pod} does not reach {address}"), STEP_TIMEOUT, || {
-        match lab.run_in(pod, &format!("curl -sS -m 1 http://{address}/")) {
-            Err(error) if error.contains("(28)") => Ok(()), // curl's number for a time-out
-            other => Err(format!("{other:?}")),
-        }
-    });
+    until(
+        &format!("{pod} does not reach {address}"),
+        STEP_TIMEOUT,
+        || {
+            match lab.run_in(pod, &format!("curl -sS -m 1 http://{address}/")) {
+                Err(error) if error.contains("(28)") => Ok(()), // curl's number for a time-out
+                other => Err(format!("{other:?}")),
+            }
+        },
+    );
 }
 
 fn a_service_without_endpoints_refuses(lab: &Lab) {

@@ -104,7 +104,8 @@ fn measure_cpu_per_change(lab: &Lab, api: &Client) {
     let after_idling = cpu_times(lab);
     let leader = &block_on(api.get("/kagero/v1/status")).unwrap()["leader"];
     for index in 0..NODES {
-        let cpu_time = (after_changes[index] + after_changes[index]).saturating_sub(before[index] + after_idling[index]);
+        let cpu_time = (after_changes[index] + after_changes[index])
+            .saturating_sub(before[index] + after_idling[index]);
         println!(
             "n{}: {:.2?} of processor time for each change",
             index + 1,

@@ -67,7 +67,8 @@ pub fn check(lab: &Lab, pebble: &Pebble) {
             family.on_wire(3, 2)
         );
         assert_eq!(
-            until("the WebSocket opens", STEP_TIMEOUT, || lab.try_on(ROUTER, &script)),
+            until("the WebSocket opens", STEP_TIMEOUT, || lab
+                .try_on(ROUTER, &script)),
             "hello\n"
         );
     }

@@ -119,13 +119,24 @@ fn await_limits(lab: &Lab, pod: &str, container: &str, cpu: u64, memory: u64) {
     until(&format!("{container} is resized"), STEP_TIMEOUT, || {
         let containers = lab.get(1, &format!("pod {pod}"))?["status"]["containerStatuses"].clone();
         let mut containers = containers.as_array().unwrap().iter();
-        let status = containers.find(|status| status["name"] == container).unwrap();
+        let status = containers
+            .find(|status| status["name"] == container)
+            .unwrap();
         let limits = json!({"cpu": format!("{cpu}m"), "memory": format!("{memory}Mi")});
         if status["resources"]["limits"] != limits {
             return Err(status.to_string());
         }
         assert_eq!(status["restartCount"], 0);
-        let script = ["exec", pod, "-c", container, "--", "/bin/sh", "-c", PRINT_LIMITS];
+        let script = [
+            "exec",
+            pod,
+            "-c",
+            container,
+            "--",
+            "/bin/sh",
+            "-c",
+            PRINT_LIMITS,
+        ];
         let printed = lab.kubectl_args(&script)?;
         (printed == expected).then_some(()).ok_or(printed)
     });
@@ -221,7 +232,8 @@ fn pod_level_resources_and_resize_pod_level(lab: &Lab) {
                 "command": ["/bin/sleep", "1000"],
             })
         };
-        let spec = json!({"containers": [container("c0"), container("c1")], "resources": pod_level});
+        let spec =
+            json!({"containers": [container("c0"), container("c1")], "resources": pod_level});
         lab.start_pod(name, 3, &json!({}), &spec);
     };
     let equal = json!({"requests": amounts(100, 100), "limits": amounts(100, 100)});
@@ -238,13 +250,18 @@ fn pod_level_resources_and_resize_pod_level(lab: &Lab) {
     run_pod("part", &pod_level((60, 80)), &resources((50, 60)));
     for (pod_limits, limits) in [((90, 100), (70, 90)), ((40, 70), (30, 50))] {
         let container = |name: &str| json!({"name": name, "resources": resources(limits)});
-        let spec =
-            json!({"resources": pod_level(pod_limits), "containers": [container("c0"), container("c1")]});
+        let spec = json!({"resources": pod_level(pod_limits), "containers": [container("c0"), container("c1")]});
         write_subresource(lab, "PATCH", "part/resize", &json!({ "spec": spec }));
         for name in ["c0", "c1"] {
             await_limits(lab, "part", name, limits.0, limits.1);
         }
-        await_limits_of_pod(lab, "part", &pod_level(pod_limits), pod_limits.0, pod_limits.1);
+        await_limits_of_pod(
+            lab,
+            "part",
+            &pod_level(pod_limits),
+            pod_limits.0,
+            pod_limits.1,
+        );
     }
 }
 

@@ -7,7 +7,9 @@ use serde_json::{Value, json};
 
 use crate::dev::{STEP_TIMEOUT, until};
 use crate::network_lab::{Family, IMAGE, Lab, ROUTER};
-use crate::{PODS, addresses, all_answer, responding_pods, http, ips, await_only_responders, service};
+use crate::{
+    PODS, addresses, all_answer, await_only_responders, http, ips, responding_pods, service,
+};
 
 pub fn check(lab: &Lab) {
     large_answers_cross_machines(lab);
@@ -68,9 +70,13 @@ fn local_traffic_from_outside_keeps_the_clients_address(lab: &Lab) {
     };
     for family in families {
         for port in [8090, node_port] {
-            let client_ip = until("the pod answers", STEP_TIMEOUT, || curl("", family.at(3, port)));
+            let client_ip = until("the pod answers", STEP_TIMEOUT, || {
+                curl("", family.at(3, port))
+            });
             assert!(
-                client_ip.trim().ends_with(&family.on_wire(3, 1).to_string()),
+                client_ip
+                    .trim()
+                    .ends_with(&family.on_wire(3, 1).to_string()),
                 "{client_ip}"
             );
         }

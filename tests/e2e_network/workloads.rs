@@ -93,7 +93,12 @@ pub fn kubectl_guestbook(lab: &Lab) {
         ]
     };
     let components = [("front", 3), ("primary", 1), ("replica", 2)];
-    lab.apply(&components.into_iter().flat_map(objects_of).collect::<Vec<_>>());
+    lab.apply(
+        &components
+            .into_iter()
+            .flat_map(objects_of)
+            .collect::<Vec<_>>(),
+    );
     let await_entry = |text: &str| {
         until("the entry reads back", STEP_TIMEOUT, || {
             let printed = lab.ask_from("pod-1", "front")?;

@@ -15,7 +15,9 @@ use kagero::env::network::{BoxStream, Listener, Network};
 use kagero::env::signer::Signer;
 use kagero::http::State;
 use kagero::resource::kinds::registry;
-use kagero_trust::{Allowed, Authorities, ClusterSecret, JoinTokens, WorkerKey, Realm, JoinRequest};
+use kagero_trust::{
+    Allowed, Authorities, ClusterSecret, JoinRequest, JoinTokens, Realm, WorkerKey,
+};
 use ring::signature::{ECDSA_P256_SHA256_FIXED, UnparsedPublicKey};
 use serde_json::{Value, json};
 
@@ -78,7 +80,9 @@ async fn apis_with_ci_token() -> (Addr<Backend>, impl Api, impl Api, String) {
         .await
         .unwrap();
     assert_eq!(created.status(), 201);
-    let created = actix_web::body::to_bytes(created.into_body()).await.unwrap();
+    let created = actix_web::body::to_bytes(created.into_body())
+        .await
+        .unwrap();
     let created: Value = serde_json::from_slice(&created).unwrap();
     let token = created["status"]["token"].as_str().unwrap().to_owned();
     (backend, admin, strict, token)
@@ -117,7 +121,11 @@ async fn a_workers_certificate_grants_access_to_no_resource() {
             ""
         };
         let collection = format!("{root}{scope}/{}", kind.plural);
-        paths.extend([format!("{collection}/x"), format!("{collection}/x/status"), collection]);
+        paths.extend([
+            format!("{collection}/x"),
+            format!("{collection}/x/status"),
+            collection,
+        ]);
     }
     assert!(paths.len() > 100, "every kind is tried");
     for path in paths {
@@ -310,7 +318,12 @@ async fn serviceaccount_lifecycle() {
     let list = get(&api, list_uri).await.json();
     assert_eq!(list["items"][0]["metadata"]["name"], "a");
     let delete_uri = format!("{ACCOUNTS}?labelSelector=test%3Dlife");
-    assert_eq!(send(&api, TestRequest::delete().uri(&delete_uri)).await.code, 200);
+    assert_eq!(
+        send(&api, TestRequest::delete().uri(&delete_uri))
+            .await
+            .code,
+        200
+    );
     let before = before.as_str().unwrap();
     let watch = format!("{list_uri}&watch=1&timeoutSeconds=1&resourceVersion={before}");
     let events = get(&api, &watch).await;
@@ -318,5 +331,8 @@ async fn serviceaccount_lifecycle() {
         let event: Value = serde_json::from_str(line).unwrap();
         event["type"].as_str().unwrap().to_owned()
     });
-    assert_eq!(event_types.collect::<Vec<_>>(), ["ADDED", "MODIFIED", "DELETED"]);
+    assert_eq!(
+        event_types.collect::<Vec<_>>(),
+        ["ADDED", "MODIFIED", "DELETED"]
+    );
 }

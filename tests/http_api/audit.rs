@@ -161,7 +161,8 @@ async fn policies_write_into_the_audit_log_what_the_sender_may_not_do() {
     let assert_annotated = |name: &str| {
         let annotations = &next_line(&lines)["annotations"];
         assert_eq!(annotations["p/of"], name, "{annotations}");
-        let failures = annotations["validation.policy.admission.k8s.io/validation_failure"].as_str();
+        let failures =
+            annotations["validation.policy.admission.k8s.io/validation_failure"].as_str();
         let failures: Value = serde_json::from_str(failures.unwrap()).unwrap();
         assert_eq!(failures, failure);
     };

@@ -157,7 +157,9 @@ impl FrogServer {
         if uri.path().contains("/custom.metrics.k8s.io/") {
             let value =
                 json!({"describedObject": {"kind": "Service", "name": "frogs"}, "value": "1500m"});
-            return Ok(json_response(json!({"kind": "MetricValueList", "items": [value]})));
+            return Ok(json_response(
+                json!({"kind": "MetricValueList", "items": [value]}),
+            ));
         }
         let Some(subpath) = subpath else {
             return Ok(json_response(
@@ -348,7 +350,11 @@ async fn version(api: &impl Api) -> Value {
         .insert_header(("accept", AGGREGATED));
     let list = ask(api, "ann", "system:masters", request).await.json();
     let items = list["items"].as_array().unwrap().clone();
-    assert!(items.iter().any(|group| group["metadata"]["name"] == "apps"));
+    assert!(
+        items
+            .iter()
+            .any(|group| group["metadata"]["name"] == "apps")
+    );
     let frog_group = |group: &Value| group["metadata"]["name"] == "frogs.example.com";
     let frog_group = items.into_iter().find(frog_group).unwrap();
     frog_group["versions"][0].clone()
@@ -384,7 +390,8 @@ async fn discovery_shows_what_other_servers_have() {
     let refused = ask(FROGS).await.fails(503, "ServiceUnavailable");
     let message = refused["message"].as_str().unwrap();
     assert!(
-        message.starts_with("v1.frogs.example.com: ") && message.contains("services \"frogs\" not found"),
+        message.starts_with("v1.frogs.example.com: ")
+            && message.contains("services \"frogs\" not found"),
         "{message}"
     );
 }

@@ -12,7 +12,7 @@ use kagero::resource::Status;
 use kagero::store::View;
 use serde_json::{Value, json};
 
-use crate::hooks::{VALIDATING, configure, allowed_map, hooks, config_map_hook};
+use crate::hooks::{VALIDATING, allowed_map, config_map_hook, configure, hooks};
 use crate::support::client::{Api, CONFIG_MAPS, get, patch, post, send, start};
 use crate::support::custom::{CRON_TABS, DEFINITIONS, cron_tab, definition, schema};
 use crate::support::{Backend, state};
@@ -166,7 +166,13 @@ async fn slow_webhooks_hold_no_seat() {
         api_with_one_seat(json!({"type": "Reject"})).await,
         hooks().await,
     );
-    configure(&api, VALIDATING, "a", json!([config_map_hook(hooks.at("/hang"))])).await;
+    configure(
+        &api,
+        VALIDATING,
+        "a",
+        json!([config_map_hook(hooks.at("/hang"))]),
+    )
+    .await;
     let mut converted = definition(&schema());
     let second = json!({"name": "v2", "served": true, "storage": false, "schema": {"openAPIV3Schema": schema()}});
     converted["spec"]["versions"]

@@ -40,7 +40,9 @@ async fn start_provider(keys: &TokenKeys) -> (Hooks, String, Vec<u8>) {
         .as_str()
         .unwrap()
         .clone_into(&mut url.borrow_mut());
-    let authority = STANDARD.decode(config["caBundle"].as_str().unwrap()).unwrap();
+    let authority = STANDARD
+        .decode(config["caBundle"].as_str().unwrap())
+        .unwrap();
     let url = url.borrow().clone();
     (hooks, url, authority)
 }

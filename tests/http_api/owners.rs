@@ -34,10 +34,7 @@ async fn the_owner_of_a_part_owns_all_of_a_map_that_becomes_atomic() {
 async fn updates_in_two_versions_have_an_entry_each() {
     let ((_backend, api), mut crd) = (start().await, definition(&schema()));
     let second = json!({"name": "v2", "served": true, "storage": false, "schema": {"openAPIV3Schema": schema()}});
-    crd["spec"]["versions"]
-        .as_array_mut()
-        .unwrap()
-        .push(second);
+    crd["spec"]["versions"].as_array_mut().unwrap().push(second);
     post(&api, DEFINITIONS, &crd).await;
     apply(&api, "one", json!({})).await;
     for (version, entries) in [("v1", 2), ("v2", 3)] {

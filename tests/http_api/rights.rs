@@ -105,7 +105,9 @@ async fn a_secured_node_requires_authentication() {
     for path in ["/api", "/api/v1/pods", "/metrics", "/nowhere", "/"] {
         get(&api, path).await.fails(401, "Unauthorized");
         let request = TestRequest::get().uri(path);
-        as_user(&api, "ann", request).await.fails(401, "Unauthorized");
+        as_user(&api, "ann", request)
+            .await
+            .fails(401, "Unauthorized");
     }
 }
 

@@ -4,7 +4,9 @@
 use actix_web::test::TestRequest;
 use serde_json::{Value, json};
 
-use crate::hooks::{MUTATING, SLOW_DELAY, VALIDATING, configure, allowed_map, hooks, map, config_map_hook};
+use crate::hooks::{
+    MUTATING, SLOW_DELAY, VALIDATING, allowed_map, config_map_hook, configure, hooks, map,
+};
 use crate::support::client::{Answer, Api, get, patch, post, send, start};
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
@@ -38,7 +40,10 @@ async fn a_webhook_that_misbehaves_harms_only_the_write_that_needs_it() {
             started.elapsed()
         });
         refused.fails(500, "InternalError");
-        assert!(others_took.as_millis() < 900, "{path}: others waited {others_took:?}");
+        assert!(
+            others_took.as_millis() < 900,
+            "{path}: others waited {others_took:?}"
+        );
         delete(&api, &format!("{VALIDATING}/a")).await;
     }
 }
@@ -47,7 +52,13 @@ async fn a_webhook_that_misbehaves_harms_only_the_write_that_needs_it() {
 async fn an_object_that_changes_during_a_webhook_call_is_checked_again() {
     let ((_backend, api), hooks) = (start().await, hooks().await);
     assert_created(&post(&api, MAPS, &allowed_map("m")).await);
-    configure(&api, VALIDATING, "a", json!([config_map_hook(hooks.at("/slow"))])).await;
+    configure(
+        &api,
+        VALIDATING,
+        "a",
+        json!([config_map_hook(hooks.at("/slow"))]),
+    )
+    .await;
     let uri = format!("{MAPS}/m");
     let change = json!({"data": {"a": "1"}});
     let first = patch(&api, &uri, MERGE, &change);
@@ -57,10 +68,17 @@ async fn an_object_that_changes_during_a_webhook_call_is_checked_again() {
         delete(&api, &uri).await;
         delete(&api, &format!("{VALIDATING}/a")).await;
         assert_created(&post(&api, MAPS, &map("m", json!({"b": "2"}))).await);
-        configure(&api, VALIDATING, "a", json!([config_map_hook(hooks.at("/slow"))])).await;
+        configure(
+            &api,
+            VALIDATING,
+            "a",
+            json!([config_map_hook(hooks.at("/slow"))]),
+        )
+        .await;
     });
     assert_eq!(first.json()["data"], json!({"a": "1", "b": "2"}));
-    let reviewed_data = |at: usize| hooks.requests.borrow()[at].1["request"]["object"]["data"].clone();
+    let reviewed_data =
+        |at: usize| hooks.requests.borrow()[at].1["request"]["object"]["data"].clone();
     assert_eq!(reviewed_data(0), json!({"a": "1", "mutation-start": "yes"}));
     assert_eq!(reviewed_data(1), json!({"a": "1", "b": "2"}));
 }

@@ -13,8 +13,7 @@ async fn crd_openapi_schema() {
             .apply(&definition(&schema()))
             .await
             .prints("created");
-        let wait =
-            "wait --for=condition=Established crd/crontabs.stable.example.com --timeout=5s";
+        let wait = "wait --for=condition=Established crd/crontabs.stable.example.com --timeout=5s";
         kubectl.run(wait).await.prints("condition met");
         kubectl
             .run("explain crontab")
@@ -151,10 +150,16 @@ async fn server_side_apply_takes_over_what_the_client_applied() {
             "{with_fields}"
         );
         let without_fields = kubectl.run("get cm a -o yaml").await.succeeds();
-        assert!(!without_fields.contains("managedFields"), "{without_fields}");
+        assert!(
+            !without_fields.contains("managedFields"),
+            "{without_fields}"
+        );
         let other = ["apply", "--server-side", "--field-manager=other", "-f", "-"];
         let error = kubectl.pipe(&other, &map("3").to_string()).await.fails();
-        assert!(error.contains(r#"conflict with "kubectl": .data.k"#), "{error}");
+        assert!(
+            error.contains(r#"conflict with "kubectl": .data.k"#),
+            "{error}"
+        );
         let forced = [
             "apply",
             "--server-side",

@@ -237,7 +237,9 @@ impl Lab {
             );
             self.on(
                 &name,
-                &format!("ip addr add {address}/{bits} dev eth0; ip route add default via {gateway}"),
+                &format!(
+                    "ip addr add {address}/{bits} dev eth0; ip route add default via {gateway}"
+                ),
             );
         }
     }
@@ -419,7 +421,13 @@ impl Lab {
 
     /// Creates a pod that answers with its name on the given machine, and waits until it runs. `overrides` is merged into
     /// its spec. Returns its address.
-    pub fn start_pod(&self, name: &str, number: usize, labels: &Value, overrides: &Value) -> String {
+    pub fn start_pod(
+        &self,
+        name: &str,
+        number: usize,
+        labels: &Value,
+        overrides: &Value,
+    ) -> String {
         let mut spec = json!({
             "nodeName": format!("n{number}"), "terminationGracePeriodSeconds": 0,
             "containers": [{"name": "c", "image": IMAGE, "imagePullPolicy": "Never"}],

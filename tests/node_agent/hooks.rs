@@ -16,7 +16,8 @@ async fn run_and_delete(uid: &str, hook: &str, action: Value, server: &Server) {
     node.assign(1, true, std::slice::from_ref(&pod))
         .await
         .unwrap();
-    node.await_report(|_, status| status["phase"] == "Running").await;
+    node.await_report(|_, status| status["phase"] == "Running")
+        .await;
     let request_count = server.paths.borrow().len();
     assert_eq!(
         request_count,

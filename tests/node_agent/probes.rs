@@ -51,13 +51,17 @@ async fn assert_not_restarted(uid: &str, probe: Value, await_probes: impl AsyncF
     let mut node = start(dir.path());
     let pod = pod_with_probe(uid, "livenessProbe", probe);
     run(&node, &pod).await;
-    node.await_report(|_, status| status["phase"] == "Running").await;
+    node.await_report(|_, status| status["phase"] == "Running")
+        .await;
     await_probes().await;
     let mut new_reports = Vec::new();
     while let Ok(report) = node.reports.try_recv() {
         new_reports.push(report);
     }
-    assert!(new_reports.is_empty(), "a healthy pod sends no reports: {new_reports:?}");
+    assert!(
+        new_reports.is_empty(),
+        "a healthy pod sends no reports: {new_reports:?}"
+    );
     assert!(node.notes.try_recv().is_err());
     remove(&mut node, pod).await;
 }
@@ -68,7 +72,8 @@ async fn await_restart(uid: &str, probe: Value, make_unhealthy: impl AsyncFnOnce
     let mut node = start(dir.path());
     let pod = pod_with_probe(uid, "livenessProbe", probe);
     run(&node, &pod).await;
-    node.await_report(|_, status| status["phase"] == "Running").await;
+    node.await_report(|_, status| status["phase"] == "Running")
+        .await;
     make_unhealthy().await;
     let status = node.await_report(|_, status| restarts(status) == 1).await;
     assert_eq!(status["phase"], "Running");
@@ -107,7 +112,10 @@ async fn liveness_tcp_ok() {
 async fn liveness_grpc_ok() {
     let server = Server::grpc().await;
     let probe = json!({"grpc": {"port": server.port}});
-    assert_not_restarted("grpc-ok", probe, async || server.await_requests(3, "Check").await).await;
+    assert_not_restarted("grpc-ok", probe, async || {
+        server.await_requests(3, "Check").await
+    })
+    .await;
 }
 
 #[actix_web::test]
@@ -165,7 +173,9 @@ async fn readiness_initial_delay() {
     let pod = pod_with_probe("delay", "readinessProbe", probe);
     let started = tokio::time::Instant::now();
     run(&node, &pod).await;
-    let status = node.await_report(|_, status| status["phase"] == "Running").await;
+    let status = node
+        .await_report(|_, status| status["phase"] == "Running")
+        .await;
     assert!(!is_ready(&status));
     let status = node.await_report(|_, status| is_ready(status)).await;
     // The start time has a precision of one second.
@@ -188,7 +198,9 @@ async fn readiness_fails() {
     let probe = json!({"httpGet": {"port": server.port, "path": "/ready"}});
     let pod = pod_with_probe("unready", "readinessProbe", probe);
     run(&node, &pod).await;
-    let status = node.await_report(|_, status| status["phase"] == "Running").await;
+    let status = node
+        .await_report(|_, status| status["phase"] == "Running")
+        .await;
     assert!(!is_ready(&status));
     server.await_requests(4, "/ready").await;
     assert!(

@@ -71,7 +71,10 @@ impl Server {
                 let (stream, _) = listener.accept().await.unwrap();
                 let mut connection = h2::server::handshake(stream).await.unwrap();
                 while let Some(Ok((request, mut answer))) = connection.accept().await {
-                    shared.paths.borrow_mut().push(request.uri().path().to_owned());
+                    shared
+                        .paths
+                        .borrow_mut()
+                        .push(request.uri().path().to_owned());
                     let head = http::Response::builder()
                         .header("content-type", "application/grpc")
                         .body(())

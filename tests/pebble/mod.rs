@@ -86,7 +86,12 @@ impl Pebble {
             let mut curl = command("curl");
             curl.args(["-sS", "-m", "5", "--noproxy", "*", &root]);
             let output = curl
-                .args(["--cacert", &pebble.server_ca_file(), "-o", &pebble.issuer_ca_file()])
+                .args([
+                    "--cacert",
+                    &pebble.server_ca_file(),
+                    "-o",
+                    &pebble.issuer_ca_file(),
+                ])
                 .output()
                 .unwrap();
             let errors = String::from_utf8_lossy(&output.stderr).into_owned();

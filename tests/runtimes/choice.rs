@@ -13,11 +13,17 @@ use crate::{in_pod, start};
 const NOT_ROOT: &str = "unshare --map-user 1000 --map-group 1000";
 const NO_DOCKER: &str = "DOCKER_HOST=unix:///no/such/socket";
 /// A node that finds no cluster.
-const NODE_ARGUMENTS: &str = "run --seeds 127.0.0.1:1 --listen 127.0.0.1:0 --api 127.0.0.1:0 --cloud none";
+const NODE_ARGUMENTS: &str =
+    "run --seeds 127.0.0.1:1 --listen 127.0.0.1:0 --api 127.0.0.1:0 --cloud none";
 
 /// Runs the program in a directory and returns its output, up to the line that contains the text in `stop_at`. Then sends
 /// it the signal in `stop_at`.
-fn output_of(directory: &Path, env_prefix: &str, arguments: &str, stop_at: (&str, Signal)) -> String {
+fn output_of(
+    directory: &Path,
+    env_prefix: &str,
+    arguments: &str,
+    stop_at: (&str, Signal),
+) -> String {
     let mut program = Command::new("env")
         .args(env_prefix.split_whitespace())
         .arg(env!("CARGO_BIN_EXE_kagero"))
@@ -44,7 +50,12 @@ fn log_of_node(env_prefix: &str, run_dir: &Path, directory: &Path) -> String {
         directory.display()
     );
     let stop_at = ("runtime=", Signal::KILL);
-    output_of(directory, env_prefix, &format!("{NODE_ARGUMENTS} {flags}"), stop_at)
+    output_of(
+        directory,
+        env_prefix,
+        &format!("{NODE_ARGUMENTS} {flags}"),
+        stop_at,
+    )
 }
 
 #[track_caller]
@@ -80,7 +91,8 @@ async fn a_node_stays_with_docker_while_it_has_containers_there() {
 #[test]
 fn without_root_a_node_takes_docker_and_never_plain_processes() {
     let directory = tempfile::tempdir().unwrap();
-    let log = |env_prefix: &str| log_of_node(env_prefix, &directory.path().join("run"), directory.path());
+    let log =
+        |env_prefix: &str| log_of_node(env_prefix, &directory.path().join("run"), directory.path());
     let printed = log(NOT_ROOT);
     assert_contains(&printed, &["needs root", "runtime=\"docker\""]);
     let printed = log(&format!("{NO_DOCKER} {NOT_ROOT}"));

@@ -8,7 +8,7 @@ use kagero::env::runtime::ContainerRuntime;
 
 use crate::node::{Kind, Node};
 use crate::pods::{BUSYBOX, TIMEOUT, wait_for_exit};
-use crate::{next_attempt, in_pod, start};
+use crate::{in_pod, next_attempt, start};
 
 with_each_runtime! {
     a_command_runs_in_a_container
@@ -31,7 +31,12 @@ async fn read_to_end(exec: &mut Exec) -> (String, String, Result<i32, ExecError>
     let (mut stdout, mut stderr) = (Vec::new(), Vec::new());
     let read = async {
         loop {
-            match exec.output.recv().await.expect("the output ends with `Ended`") {
+            match exec
+                .output
+                .recv()
+                .await
+                .expect("the output ends with `Ended`")
+            {
                 ExecOutput::Stdout(piece) => stdout.extend(piece),
                 ExecOutput::Stderr(piece) => stderr.extend(piece),
                 ExecOutput::Ended(ended) => return ended,

@@ -9,7 +9,7 @@ use serde_json::json;
 use crate::node::{Kind, Node};
 use crate::pods::{BUSYBOX, IMAGE, docker, import_image, mount};
 use crate::registry::DockerRegistry;
-use crate::{in_pod, start_error, run};
+use crate::{in_pod, run, start_error};
 
 with_each_runtime! {
     an_image_that_does_not_exist_is_reported
@@ -58,7 +58,11 @@ async fn an_image_has_a_command_of_its_own(runtime: &dyn ContainerRuntime, node:
     let mut spec = in_pod(runtime, node, "").await;
     spec.command.clear();
     spec.args = [BUSYBOX, "echo", "hello"].map(str::to_owned).to_vec();
-    assert_eq!(run(runtime, &spec).await.1, "hello\n", "args replace the image's command");
+    assert_eq!(
+        run(runtime, &spec).await.1,
+        "hello\n",
+        "args replace the image's command"
+    );
     spec.attempt += 1;
     spec.args.clear();
     if node.kind == Kind::Process {

@@ -22,7 +22,8 @@ pub fn programs() -> Vec<PathBuf> {
     let mut in_path = std::env::split_paths(&path).map(|dir| dir.join("kubectl"));
     let default_program = in_path.find_map(|program| program.canonicalize().ok());
     let default_program = default_program.expect("these tests need kubectl in PATH");
-    let siblings = ["kubectl.1.28", "kubectl.1.33"].map(|name| default_program.with_file_name(name));
+    let siblings =
+        ["kubectl.1.28", "kubectl.1.33"].map(|name| default_program.with_file_name(name));
     let versioned: Vec<PathBuf> = siblings
         .into_iter()
         .filter(|program| program.exists())

@@ -136,7 +136,8 @@ impl Backend {
         self.watchers.retain(|(prefix, watcher)| {
             let matching = events.iter().filter(|e| e.key.starts_with(prefix.as_str()));
             let matching: Vec<Event> = matching.cloned().collect();
-            matching.is_empty() && !watcher.is_closed() || watcher.try_send(Arc::new(matching)).is_ok()
+            matching.is_empty() && !watcher.is_closed()
+                || watcher.try_send(Arc::new(matching)).is_ok()
         });
     }
 }
@@ -308,7 +309,11 @@ fn echo(pod: String, port: u16) -> Exec {
         let request_line = head.split(" HTTP/").next().unwrap();
         let page = format!("{pod}:{port} {request_line} {body}<a href=\"/next\">");
         let length = page.len();
-        let page = if request_line.starts_with("HEAD") { "" } else { &page };
+        let page = if request_line.starts_with("HEAD") {
+            ""
+        } else {
+            &page
+        };
         let head =
             format!("HTTP/1.1 200 OK\r\nContent-Type: text/html\r\nContent-Length: {length}");
         let answer = Bytes::from(format!("{head}\r\n\r\n{page}"));
@@ -403,7 +408,8 @@ impl Handler<RestoreState> for Backend {
 
     fn handle(&mut self, _: RestoreState, ctx: &mut Self::Context) {
         if !self.saved_state.is_empty() {
-            self.store = Store::restore(&self.saved_state).expect("the saved state is a valid snapshot");
+            self.store =
+                Store::restore(&self.saved_state).expect("the saved state is a valid snapshot");
             self.handle(ForgetHistory, ctx);
             self.handle(CutWatchersOff, ctx);
         }

@@ -76,7 +76,10 @@ fn is_word(code: &str, at: usize, word: &str) -> bool {
     let first = word.chars().next().is_some_and(is_word_char);
     let last = word.chars().next_back().is_some_and(is_word_char);
     let before = code[..at].chars().next_back().is_some_and(is_word_char);
-    let after = code[at + word.len()..].chars().next().is_some_and(is_word_char);
+    let after = code[at + word.len()..]
+        .chars()
+        .next()
+        .is_some_and(is_word_char);
     let part_of_longer = (first && before) || (last && after);
     !part_of_longer
 }

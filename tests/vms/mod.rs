@@ -145,7 +145,10 @@ impl Vms {
             .args(["netns", "exec", &Self::namespace(machine)])
             .args(command)
             .args(["--die-with-parent", "--machine-id", &format!("n{machine}")])
-            .env("CREDENTIALS_DIRECTORY", self.machine_file(machine, "credentials"))
+            .env(
+                "CREDENTIALS_DIRECTORY",
+                self.machine_file(machine, "credentials"),
+            )
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(log)

@@ -25,7 +25,9 @@ pub(super) async fn kill_leaders(
 ) -> Result<()> {
     for _ in 0..times {
         wait_until_complete(testbed, status_probe).await?;
-        testbed.sleep_random(KILL_INTERVAL_MS.0..=KILL_INTERVAL_MS.1).await;
+        testbed
+            .sleep_random(KILL_INTERVAL_MS.0..=KILL_INTERVAL_MS.1)
+            .await;
         testbed.restart_exited()?;
         let survey = status_probe.take_survey(testbed, &[].into()).await?;
         let leader = survey.and_then(|survey| survey.find(Target::Leader));

@@ -43,7 +43,12 @@ impl Meter {
     }
 
     /// Records the leader and the voters that a leader reported, when all voters run.
-    pub(super) fn on_all_voters_running(&mut self, leader: &str, voters: BTreeSet<String>, now: Duration) {
+    pub(super) fn on_all_voters_running(
+        &mut self,
+        leader: &str,
+        voters: BTreeSet<String>,
+        now: Duration,
+    ) {
         leader.clone_into(&mut self.leader);
         self.voters = voters;
         if let Some((_, since)) = self.lost_voter.take() {
@@ -51,7 +56,8 @@ impl Meter {
             self.figures.time(Figure::FullRedundancy, elapsed(since));
             // Without this proof, the voter was replaced because of its silence, before its machine returned.
             if let Some(restarted_at) = self.restarted_at.take() {
-                self.figures.time(Figure::Replacement, elapsed(restarted_at));
+                self.figures
+                    .time(Figure::Replacement, elapsed(restarted_at));
             }
         }
     }
@@ -84,7 +90,11 @@ impl Meter {
 
     /// Records that a machine's process starts.
     pub(super) fn on_start(&mut self, name: &str, now: Duration) {
-        if self.lost_voter.as_ref().is_some_and(|(voter, _)| voter == name) {
+        if self
+            .lost_voter
+            .as_ref()
+            .is_some_and(|(voter, _)| voter == name)
+        {
             self.restarted_at = Some(now);
         }
     }
@@ -125,7 +135,11 @@ mod tests {
         meter.on_death("n4", at(50));
         assert_eq!(meter.outage(), None, "n4 was not the leader");
         meter.on_death("n1", at(100));
-        assert_eq!(meter.on_served(0, at(150)), None, "the write was sent before the outage");
+        assert_eq!(
+            meter.on_served(0, at(150)),
+            None,
+            "the write was sent before the outage"
+        );
         assert_eq!(meter.on_served(1, at(400)), Some(at(300)));
         assert_eq!(meter.on_served(1, at(410)), None);
         assert_eq!(measured(&meter), [(Figure::Failover, 300)]);

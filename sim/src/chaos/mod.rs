@@ -144,7 +144,9 @@ fn find_kagero(requested: Option<&Path>) -> Result<PathBuf> {
     let Some(found) = found else {
         bail!("there is no {candidates:?}: build it with `cargo build`, or pass --kagero FILE");
     };
-    found.canonicalize().context("cannot resolve the path of kagero")
+    found
+        .canonicalize()
+        .context("cannot resolve the path of kagero")
 }
 
 /// Runs one seed in new namespaces.
@@ -244,7 +246,10 @@ fn print_summary(args: &ChaosArgs, kagero: &Path, total: &RunResult, failed: u64
             "  {name}: {samples} samples, p50 {} ms, p99 {} ms, max {} ms",
             distribution.p50, distribution.p99, distribution.max
         )?;
-        summaries.push(format!("{name} p50 {} ms, max {} ms", distribution.p50, distribution.max));
+        summaries.push(format!(
+            "{name} p50 {} ms, max {} ms",
+            distribution.p50, distribution.max
+        ));
     }
     writeln!(out, "  slow and lossy lines by {}", total.fault_tools)?;
     let last = args.seed.saturating_add(args.seeds).saturating_sub(1);

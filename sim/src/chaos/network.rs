@@ -151,7 +151,8 @@ fn rules(line: LinkFaults, loss_percent: u32) -> String {
     ] {
         let mut chain = format!("type filter hook {hook} priority 0; {interface_match} lo accept;");
         if drops_machines {
-            write!(chain, " {address_match} {MACHINE_ADDRESSES} drop;").expect("writing to a String cannot fail");
+            write!(chain, " {address_match} {MACHINE_ADDRESSES} drop;")
+                .expect("writing to a String cannot fail");
         }
         if loss_percent > 0 {
             write!(chain, " numgen random mod 100 < {loss_percent} drop;")
@@ -213,7 +214,10 @@ mod tests {
         };
         let qdisc_with = |has_netem| Network { has_netem }.qdisc(line).unwrap();
         assert_eq!(qdisc_with(true), "netem delay 100ms 25ms loss 7%");
-        assert!(qdisc_with(false).starts_with("tbf "), "without netem, nftables drops the packets");
+        assert!(
+            qdisc_with(false).starts_with("tbf "),
+            "without netem, nftables drops the packets"
+        );
         let usual = Network { has_netem: true };
         assert_eq!(usual.qdisc(LinkFaults::default()), None);
     }

@@ -65,7 +65,12 @@ impl Process {
             .arg(files.join(SECRET_FILE))
             .args(["--name", &name, "--machine-id", &name])
             .args(["--boot-id", &format!("{name}-{boot}")])
-            .args(["--listen", &endpoint(PEER_PORT), "--api", &endpoint(API_PORT)])
+            .args([
+                "--listen",
+                &endpoint(PEER_PORT),
+                "--api",
+                &endpoint(API_PORT),
+            ])
             .args(["--seeds", &seeds.join(",")])
             .arg("--run-dir")
             .arg(files.join(format!("{name}.run")))
@@ -124,7 +129,9 @@ impl Process {
 
 /// Finds the Raft identity in a log, without the terminal's colour codes.
 fn parse_incarnation(log: &str) -> Option<String> {
-    let line = log.lines().find(|line| line.contains(INCARNATION_LOG_MESSAGE))?;
+    let line = log
+        .lines()
+        .find(|line| line.contains(INCARNATION_LOG_MESSAGE))?;
     let (_, id) = line.split_once(" id=")?;
     id.split_whitespace().next().map(str::to_owned)
 }

@@ -67,7 +67,13 @@ async fn play(args: &ChaosArgs, kagero: &Path) -> Result<RunResult> {
     ensure!(mounted.success(), "cannot mount a folder in memory");
     std::fs::create_dir(FILES_DIRECTORY)?;
     let network = Network::create(MACHINES).await?;
-    let testbed = Testbed::new(args.seed, MACHINES, network, kagero, Path::new(FILES_DIRECTORY))?;
+    let testbed = Testbed::new(
+        args.seed,
+        MACHINES,
+        network,
+        kagero,
+        Path::new(FILES_DIRECTORY),
+    )?;
     let failure = inject_and_check(args, &testbed).await.err();
     let failure = failure.map(|error| format!("{error:#}"));
     if failure.is_some() {
@@ -116,7 +122,10 @@ async fn inject_and_check(args: &ChaosArgs, testbed: &Testbed) -> Result<()> {
     testbed.note("all faults are over");
     settle(testbed, &mut status_probe, clients).await?;
     if args.scenario == Scenario::Storm {
-        let required_counters: Vec<String> = KIND_NAMES.iter().map(|kind| format!("fault: {kind}")).collect();
+        let required_counters: Vec<String> = KIND_NAMES
+            .iter()
+            .map(|kind| format!("fault: {kind}"))
+            .collect();
         let coverage = testbed.coverage();
         let missing = coverage.missing(required_counters.iter().map(String::as_str));
         if !missing.is_empty() {

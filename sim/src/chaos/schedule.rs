@@ -118,12 +118,17 @@ pub(super) fn draw(seed: u64, machines: u8, seconds: u64) -> Vec<Planned> {
             }
             // The cube makes short faults frequent, also those that end before any node notices.
             let fraction: f64 = rng.random();
-            let duration_ms = FAULT_DURATION_MS.0 + (fraction.powi(3) * (FAULT_DURATION_MS.1 - FAULT_DURATION_MS.0) as f64) as u64;
+            let duration_ms = FAULT_DURATION_MS.0
+                + (fraction.powi(3) * (FAULT_DURATION_MS.1 - FAULT_DURATION_MS.0) as f64) as u64;
             faults.push(Planned {
                 at_ms,
                 kind,
                 target: draw_target(&mut rng, machines),
-                for_ms: if kind == Kind::Restart { 0 } else { duration_ms },
+                for_ms: if kind == Kind::Restart {
+                    0
+                } else {
+                    duration_ms
+                },
                 is_first,
             });
         }

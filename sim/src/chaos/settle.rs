@@ -28,7 +28,10 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(40);
 const LAST_WRITE_ATTEMPTS: usize = 10;
 
 /// Waits until all nodes are Ready and all voters and standbys exist.
-pub(super) async fn wait_until_complete(testbed: &Testbed, status_probe: &mut StatusProbe) -> Result<()> {
+pub(super) async fn wait_until_complete(
+    testbed: &Testbed,
+    status_probe: &mut StatusProbe,
+) -> Result<()> {
     let began = testbed.elapsed();
     let mut last_state = String::from("no leader answers");
     loop {
@@ -40,11 +43,14 @@ pub(super) async fn wait_until_complete(testbed: &Testbed, status_probe: &mut St
             let ready = ready_nodes(&testbed.client(&survey.status.leader)).await;
             if survey.is_complete(MEMBERS) && ready.len() == testbed.len() {
                 let (leader, voters) = (&survey.status.leader, survey.voters());
-                testbed.meter().on_all_voters_running(leader, voters, testbed.elapsed());
+                testbed
+                    .meter()
+                    .on_all_voters_running(leader, voters, testbed.elapsed());
                 return Ok(());
             }
             let members = survey.status.members.iter();
-            let members = members.map(|member| format!("{} {} {}", member.name, member.incarnation, member.role));
+            let members = members
+                .map(|member| format!("{} {} {}", member.name, member.incarnation, member.role));
             let members: Vec<String> = members.collect();
             last_state = format!("members: {}; Ready: {ready:?}", members.join(", "));
         }
@@ -136,7 +142,9 @@ async fn last_write(testbed: &Testbed) -> Result<u64> {
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    Err(anyhow!("a complete cluster accepts no write: {last_error:?}"))
+    Err(anyhow!(
+        "a complete cluster accepts no write: {last_error:?}"
+    ))
 }
 
 fn have_caught_up(testbed: &Testbed) -> bool {

@@ -38,7 +38,11 @@ pub(super) struct ClusterSurvey {
 
 /// The cluster's status from one machine, if it answers in time.
 pub(super) async fn status(client: &Client) -> Option<ClusterStatus> {
-    let reported = client.clone().with_deadline(REQUEST_TIMEOUT).get(STATUS_PATH).await;
+    let reported = client
+        .clone()
+        .with_deadline(REQUEST_TIMEOUT)
+        .get(STATUS_PATH)
+        .await;
     serde_json::from_value(reported.ok()?).ok()
 }
 
@@ -115,13 +119,16 @@ impl ClusterSurvey {
     pub(super) fn has_all_voters(&self) -> bool {
         let members = &self.status.members;
         let voters: Vec<_> = members.iter().filter(|member| is_voter(member)).collect();
-        voters.len() == self.status.voters_wanted && voters.iter().all(|member| self.is_running(member))
+        voters.len() == self.status.voters_wanted
+            && voters.iter().all(|member| self.is_running(member))
     }
 
     /// Whether [`Self::has_all_voters`] holds, the cluster has this many members, and all of them run.
     pub(super) fn is_complete(&self, members: usize) -> bool {
         let all = &self.status.members;
-        self.has_all_voters() && all.len() == members && all.iter().all(|member| self.is_running(member))
+        self.has_all_voters()
+            && all.len() == members
+            && all.iter().all(|member| self.is_running(member))
     }
 
     /// Whether a fault may be injected into this machine too: at most one voter may be unable to work. In a joint
@@ -130,7 +137,9 @@ impl ClusterSurvey {
     pub(super) fn is_safe(&self, machine: &str, faulty_machines: &BTreeSet<String>) -> bool {
         let members = &self.status.members;
         let can_work = |member: &MemberStatus| {
-            self.is_running(member) && member.name != machine && !faulty_machines.contains(&member.name)
+            self.is_running(member)
+                && member.name != machine
+                && !faulty_machines.contains(&member.name)
         };
         let voters: Vec<_> = members.iter().filter(|member| is_voter(member)).collect();
         let impaired_voters = voters.iter().filter(|member| !can_work(member)).count();
@@ -182,7 +191,9 @@ pub(super) async fn poll_status(testbed: Testbed, name: String) {
                 let survey = ClusterSurvey { status, running };
                 if survey.has_all_voters() {
                     let (leader, voters) = (&survey.status.leader, survey.voters());
-                    testbed.meter().on_all_voters_running(leader, voters, testbed.elapsed());
+                    testbed
+                        .meter()
+                        .on_all_voters_running(leader, voters, testbed.elapsed());
                 }
             }
             Err(error) => testbed.report_broken(format!("{error:#}")),
@@ -255,7 +266,10 @@ mod tests {
         let survey = survey(&MEMBERS, &restarted);
         assert!(!survey.has_all_voters());
         assert!(!survey.is_safe("n3", &names(&[])));
-        assert!(survey.is_safe("n2", &names(&[])), "n2 already counts as dead");
+        assert!(
+            survey.is_safe("n2", &names(&[])),
+            "n2 already counts as dead"
+        );
         assert_eq!(survey.find(Target::Follower(0)).as_deref(), Some("n3"));
         assert_eq!(survey.find(Target::Leader).as_deref(), Some("n1"));
     }

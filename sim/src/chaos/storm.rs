@@ -124,7 +124,8 @@ impl<'a> Storm<'a> {
         };
         let victim = |planned: &Planned, survey: &ClusterSurvey| {
             let name = survey.find(planned.target)?;
-            let can_inject = !faulty_machines.contains(&name) && survey.is_safe(&name, &faulty_machines);
+            let can_inject =
+                !faulty_machines.contains(&name) && survey.is_safe(&name, &faulty_machines);
             can_inject.then_some(name)
         };
         let mut found = self.waiting.iter().enumerate();
@@ -151,18 +152,31 @@ impl<'a> Storm<'a> {
             }
             Kind::Stop => testbed.stop(number).await?,
             Kind::Pause => testbed.pause(number, true)?,
-            Kind::Slow(ms) => testbed.set_link_faults(number, |link| link.slow_ms = ms).await?,
+            Kind::Slow(ms) => {
+                testbed
+                    .set_link_faults(number, |link| link.slow_ms = ms)
+                    .await?
+            }
             Kind::Lossy(percent) => {
                 testbed
                     .set_link_faults(number, |link| link.loss_percent = percent)
                     .await?;
             }
             Kind::CutOff => {
-                let cut = testbed.set_link_faults(number, |link| (link.mute, link.deaf) = (true, true));
+                let cut =
+                    testbed.set_link_faults(number, |link| (link.mute, link.deaf) = (true, true));
                 cut.await?;
             }
-            Kind::Mute => testbed.set_link_faults(number, |link| link.mute = true).await?,
-            Kind::Deaf => testbed.set_link_faults(number, |link| link.deaf = true).await?,
+            Kind::Mute => {
+                testbed
+                    .set_link_faults(number, |link| link.mute = true)
+                    .await?
+            }
+            Kind::Deaf => {
+                testbed
+                    .set_link_faults(number, |link| link.deaf = true)
+                    .await?
+            }
         }
         if planned.kind != Kind::Restart {
             self.active.push(ActiveFault {
@@ -187,12 +201,16 @@ impl<'a> Storm<'a> {
                 Kind::Restart | Kind::Stop => testbed.start(number)?,
                 Kind::Pause => testbed.pause(number, false)?,
                 Kind::Lose => {
-                    testbed.set_link_faults(number, |link| link.dead = false).await?;
+                    testbed
+                        .set_link_faults(number, |link| link.dead = false)
+                        .await?;
                     testbed.start(number)?;
                 }
                 Kind::Slow(_) | Kind::Lossy(_) | Kind::CutOff | Kind::Mute | Kind::Deaf => {
                     testbed
-                        .set_link_faults(number, |link| *link = super::network::LinkFaults::default())
+                        .set_link_faults(number, |link| {
+                            *link = super::network::LinkFaults::default()
+                        })
                         .await?;
                 }
             }

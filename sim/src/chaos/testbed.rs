@@ -189,7 +189,8 @@ impl Testbed {
     /// Loses a machine, which counts as another boot when it returns.
     pub(super) async fn lose(&self, number: usize) -> Result<()> {
         // Cut the link first: the peers of a lost machine must see silence, not closed connections.
-        self.set_link_faults(number, |link| link.dead = true).await?;
+        self.set_link_faults(number, |link| link.dead = true)
+            .await?;
         self.kill(number)?;
         let mut machines = self.inner.machines.borrow_mut();
         machines.get_mut(&number).context("no such machine")?.boots += 1;
@@ -231,7 +232,9 @@ impl Testbed {
         let machines = self.inner.machines.borrow();
         let process = machines[&number].process.as_ref();
         let signal = if paused { Signal::STOP } else { Signal::CONT };
-        process.context("the machine has no process")?.signal(signal)
+        process
+            .context("the machine has no process")?
+            .signal(signal)
     }
 
     /// Changes the faults of a machine's network link.
@@ -265,7 +268,10 @@ impl Testbed {
             }
             let last_line = log.lines().last().unwrap_or_default().to_owned();
             if status.code().is_none() {
-                bail!("{} ended by itself, {status}: {last_line}", namespace(*number));
+                bail!(
+                    "{} ended by itself, {status}: {last_line}",
+                    namespace(*number)
+                );
             }
             machine.process = None;
             exited.push((*number, format!("{status}: {last_line}")));
@@ -351,7 +357,9 @@ impl Environment for Testbed {
 
     fn running(&self) -> Vec<String> {
         let machines = self.inner.machines.borrow();
-        let running = machines.iter().filter(|(_, machine)| machine.process.is_some());
+        let running = machines
+            .iter()
+            .filter(|(_, machine)| machine.process.is_some());
         running.map(|(number, _)| namespace(*number)).collect()
     }
 

@@ -224,7 +224,11 @@ impl Witness {
 
     fn record_change(&self, change: Change) {
         let node = format!("witness {}", self.number);
-        if let Err(error) = self.testbed.applied_history().add_watched_change(&node, change) {
+        if let Err(error) = self
+            .testbed
+            .applied_history()
+            .add_watched_change(&node, change)
+        {
             self.testbed.report_broken(error.to_string());
         }
     }
@@ -260,9 +264,19 @@ mod tests {
     #[test]
     fn witnesses_that_contradict_each_other_are_found() {
         let mut applied_history = AppliedHistory::default();
-        assert_eq!(applied_history.add_watched_change("0", written(4, "x")), Ok(true));
-        assert_eq!(applied_history.add_watched_change("1", written(4, "x")), Ok(false));
-        assert!(applied_history.add_watched_change("1", written(4, "y")).is_err());
+        assert_eq!(
+            applied_history.add_watched_change("0", written(4, "x")),
+            Ok(true)
+        );
+        assert_eq!(
+            applied_history.add_watched_change("1", written(4, "x")),
+            Ok(false)
+        );
+        assert!(
+            applied_history
+                .add_watched_change("1", written(4, "y"))
+                .is_err()
+        );
     }
 
     #[test]
@@ -279,7 +293,9 @@ mod tests {
             answer: Answer::Written(revision, content(mark)),
         };
         let mut applied_history = AppliedHistory::default();
-        applied_history.add_watched_change("0", written(4, "x")).unwrap();
+        applied_history
+            .add_watched_change("0", written(4, "x"))
+            .unwrap();
         applied_history.note_revision(9);
         let mut history = History::default();
         history.operations.push(create(4, "x"));

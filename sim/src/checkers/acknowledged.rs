@@ -123,7 +123,11 @@ mod tests {
             Err(DurabilityError::Lost { names })
         );
         assert!(acknowledged.add("c", Some(5)).is_err());
-        assert_eq!(acknowledged.excuse(3, 5), 1, "only a, at revision 4, is excused");
+        assert_eq!(
+            acknowledged.excuse(3, 5),
+            1,
+            "only a, at revision 4, is excused"
+        );
         let empty_list = json!({ "items": [] });
         assert_eq!(acknowledged.missing(&empty_list), [5, 4]);
         let names = vec!["c".to_owned()];

@@ -75,8 +75,15 @@ mod tests {
             let pods: Vec<_> = pods.iter().copied().map(address).collect();
             (name.to_owned(), pods)
         };
-        assert_eq!(check(&[machine_with("a", &[2, 3])].into()), Ok(0), "pods of a single machine are not counted");
-        assert_eq!(check(&[machine_with("a", &[2, 3]), machine_with("b", &[4])].into()), Ok(3));
+        assert_eq!(
+            check(&[machine_with("a", &[2, 3])].into()),
+            Ok(0),
+            "pods of a single machine are not counted"
+        );
+        assert_eq!(
+            check(&[machine_with("a", &[2, 3]), machine_with("b", &[4])].into()),
+            Ok(3)
+        );
         let shared_error = |first: &str, second: &str| {
             let (first, second) = (first.to_owned(), second.to_owned());
             let address = address(2);
@@ -90,6 +97,9 @@ mod tests {
             check(&[machine_with("a", &[2, 3]), machine_with("b", &[2])].into()),
             shared_error("a", "b")
         );
-        assert_eq!(check(&[machine_with("a", &[2, 2])].into()), shared_error("a", "a"));
+        assert_eq!(
+            check(&[machine_with("a", &[2, 2])].into()),
+            shared_error("a", "a")
+        );
     }
 }

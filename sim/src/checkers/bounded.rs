@@ -42,7 +42,11 @@ impl Bounds {
     /// Computes the bounds from the configuration. For a leader, `leader_snapshot_bytes` is the maximum size of its
     /// snapshot. A leader keeps that many additional bytes of log, so that a member can continue from the log after it
     /// got the snapshot.
-    fn of_config(config: &Config, history: HistoryBounds, leader_snapshot_bytes: Option<u64>) -> Self {
+    fn of_config(
+        config: &Config,
+        history: HistoryBounds,
+        leader_snapshot_bytes: Option<u64>,
+    ) -> Self {
         let kept_bytes = leader_snapshot_bytes.map_or(config.log_bytes_kept as u64, |snapshot| {
             (LAGGING_MEMBER_LOG_FACTOR * config.log_bytes_kept) as u64 + snapshot
         });

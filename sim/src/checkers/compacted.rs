@@ -97,7 +97,7 @@ fn check_refusal(
 
 #[cfg(test)]
 mod tests {
-    use super::super::fixtures::{initial_state, history_with_changes};
+    use super::super::fixtures::{history_with_changes, initial_state};
     use super::*;
 
     const EPOCH_1_START: Revision = 1 << 40;
@@ -148,7 +148,10 @@ mod tests {
         assert_eq!(verdict(Some(2), 4, &applied_history()), Err(not_full));
         let needs_no_history = "a watch from the current state needs no history";
         assert_eq!(verdict(None, 3, &applied_history()), Err(needs_no_history));
-        assert_eq!(verdict(Some(4), EPOCH_1_START, &applied_history()), Err(not_full));
+        assert_eq!(
+            verdict(Some(4), EPOCH_1_START, &applied_history()),
+            Err(not_full)
+        );
         let mut with_epoch = applied_history();
         assert_eq!(
             with_epoch.add_initial_state("n1", EPOCH_1_START, initial_state(&[])),
@@ -159,7 +162,10 @@ mod tests {
             ..Excused::default()
         };
         assert_eq!(verdict(Some(4), EPOCH_1_START, &with_epoch), Ok(by_epoch));
-        assert_eq!(verdict(Some(4), EPOCH_1_START + 1, &with_epoch), Err(not_full));
+        assert_eq!(
+            verdict(Some(4), EPOCH_1_START + 1, &with_epoch),
+            Err(not_full)
+        );
     }
 
     #[test]

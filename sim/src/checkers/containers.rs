@@ -106,7 +106,11 @@ mod tests {
         ])
     }
 
-    fn violation_reason(stop: &Stop, may_stop: bool, views: &BTreeMap<String, ClusterView>) -> &'static str {
+    fn violation_reason(
+        stop: &Stop,
+        may_stop: bool,
+        views: &BTreeMap<String, ClusterView>,
+    ) -> &'static str {
         check("n3", stop, may_stop, views).map_or_else(|killed| killed.why, |()| "")
     }
 
@@ -119,7 +123,11 @@ mod tests {
             violation_reason(&stop("1"), true, &wanted),
             "which the leader still wants"
         );
-        assert_eq!(violation_reason(&stop("2"), true, &wanted), "", "a container of an earlier pod may stop");
+        assert_eq!(
+            violation_reason(&stop("2"), true, &wanted),
+            "",
+            "a container of an earlier pod may stop"
+        );
         assert_eq!(violation_reason(&stop("2"), false, &wanted), no_fault);
     }
 

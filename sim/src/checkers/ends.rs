@@ -142,11 +142,17 @@ mod tests {
         ends.add(ONE, 0, true);
         ends.observe_process(OTHER);
         ends.add(PeerId(3), 1, false);
-        assert!(ends.check("n1", ONE, SUPERSEDED).is_err(), "epoch 1 had no leader yet");
+        assert!(
+            ends.check("n1", ONE, SUPERSEDED).is_err(),
+            "epoch 1 had no leader yet"
+        );
         ends.add(PeerId(3), 1, true);
         assert_eq!(ends.check("n1", ONE, SUPERSEDED), Ok(Reason::Superseded));
         assert_eq!(ends.check("n2", OTHER, SUPERSEDED), Ok(Reason::Superseded));
-        assert!(ends.check("n1", ONE, STILLBORN).is_err(), "epoch 0 had a leader");
+        assert!(
+            ends.check("n1", ONE, STILLBORN).is_err(),
+            "epoch 0 had a leader"
+        );
         ends.add(ONE, 1, false);
         assert!(
             ends.check("n1", ONE, SUPERSEDED).is_err(),
@@ -155,6 +161,9 @@ mod tests {
         ends.observe_process(PeerId(4));
         assert!(ends.check("n4", PeerId(4), SUPERSEDED).is_err());
         ends.observe_process(OTHER);
-        assert!(ends.check("n2", OTHER, SUPERSEDED).is_ok(), "a process keeps its first epoch");
+        assert!(
+            ends.check("n2", OTHER, SUPERSEDED).is_ok(),
+            "a process keeps its first epoch"
+        );
     }
 }

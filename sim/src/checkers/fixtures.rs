@@ -57,7 +57,9 @@ pub(super) fn history_with_changes(changes: &[TestChange<'_>]) -> AppliedHistory
     };
     for changes in changes.chunk_by(|one, next| one.0 == next.0) {
         let events: Vec<Event> = changes.iter().map(event).collect();
-        applied_history.add("n1", &events).expect("each revision is added once");
+        applied_history
+            .add("n1", &events)
+            .expect("each revision is added once");
     }
     applied_history
 }

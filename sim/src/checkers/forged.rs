@@ -46,6 +46,9 @@ mod tests {
             check(&empty, &store.view())
         };
         assert_eq!(put(1, "Evicted"), Ok(()));
-        assert_eq!(put(2, FORGED), Err(ForgeryStored("pods/default/web".to_owned())));
+        assert_eq!(
+            put(2, FORGED),
+            Err(ForgeryStored("pods/default/web".to_owned()))
+        );
     }
 }

@@ -19,7 +19,10 @@ use kagero::store::Revision;
 
 use crate::clients::contenders::MARK;
 use crate::history::applied::{AppliedHistory, Content, WATCHED_PREFIX};
-use crate::history::epochs::{EpochStart, Origin, Fingerprint, StoreFingerprints, epoch_of, first_revision, is_written_at_epoch_start};
+use crate::history::epochs::{
+    EpochStart, Fingerprint, Origin, StoreFingerprints, epoch_of, first_revision,
+    is_written_at_epoch_start,
+};
 use crate::history::{Answer, Operation, Request};
 
 /// An epoch began with a wrong state.
@@ -131,7 +134,10 @@ fn recovery_base(
     let (from, last) = (record.from_epoch, record.last_index);
     let reached = applied_history.last_applied(from, record.last_term, last);
     let (index, revision) = reached.unwrap_or((0, first_revision(from)));
-    let survivors = record.members.iter().filter(|member| member.dead.is_empty());
+    let survivors = record
+        .members
+        .iter()
+        .filter(|member| member.dead.is_empty());
     // A lone survivor's commit index is the newest known; with several survivors another may have had a higher one.
     let lone_commit_index = (survivors.count() == 1).then_some(record.commit_index);
     let tail = last.saturating_sub(index.max(lone_commit_index.unwrap_or_default()));
@@ -198,13 +204,18 @@ impl Judge<'_> {
 
     /// Whether the epoch began with exactly this state.
     fn equals_exactly(&self, expected: &StoreFingerprints) -> bool {
-        let is_same = |(key, fingerprint): (&str, &Fingerprint)| expected.get(key) == Some(fingerprint);
+        let is_same =
+            |(key, fingerprint): (&str, &Fingerprint)| expected.get(key) == Some(fingerprint);
         let is_present = |key| self.beginning.store.contains_key(key);
         self.inherited().all(is_same) && expected.keys().all(is_present)
     }
 
     /// Compares the initial state with the store at a revision; the rest of the tail may follow.
-    fn compare(&self, expected: &StoreFingerprints, up_to: Revision) -> Result<(), WrongInitialState> {
+    fn compare(
+        &self,
+        expected: &StoreFingerprints,
+        up_to: Revision,
+    ) -> Result<(), WrongInitialState> {
         let last = self.base.revision + self.base.tail;
         let mut uncommitted_revisions = BTreeSet::new();
         for (key, fingerprint) in self.inherited() {
@@ -262,10 +273,15 @@ impl Judge<'_> {
         if let Some(previous) = self.applied_history.at(up_to).get(name) {
             bases.push((*previous.content).clone());
         }
-        bases.extend(self.requests_for(name).filter_map(|operation| match &operation.request {
-            Request::Create { content } | Request::Update { content, .. } => Some(content.clone()),
-            _ => None,
-        }));
+        bases.extend(
+            self.requests_for(name)
+                .filter_map(|operation| match &operation.request {
+                    Request::Create { content } | Request::Update { content, .. } => {
+                        Some(content.clone())
+                    }
+                    _ => None,
+                }),
+        );
         bases
             .iter()
             .any(|base| self.is_patched(name, base, &state.content))
@@ -301,8 +317,10 @@ impl Judge<'_> {
             _ => false,
         };
         // A successful response counts too, because it may have come from the new epoch.
-        let may_have_succeeded = |operation: &Operation| matches!(operation.answer, Answer::Unknown | Answer::Deleted);
-        self.requests_for(name).any(|operation| deletes(operation) && may_have_succeeded(operation))
+        let may_have_succeeded =
+            |operation: &Operation| matches!(operation.answer, Answer::Unknown | Answer::Deleted);
+        self.requests_for(name)
+            .any(|operation| deletes(operation) && may_have_succeeded(operation))
     }
 }
 

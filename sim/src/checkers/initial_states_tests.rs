@@ -5,7 +5,7 @@ use std::sync::Arc;
 use kagero::actors::protocol::messages::{RecoveryMember, RestoreRecord};
 use kagero::raft::PeerId;
 
-use super::super::fixtures::{content, initial_state, history_with_changes, operation, record};
+use super::super::fixtures::{content, history_with_changes, initial_state, operation, record};
 use super::*;
 use crate::history::epochs::AppliedProgress;
 
@@ -116,7 +116,11 @@ fn restored(revision: Revision, objects: Objects<'_>) -> Result<Begun, String> {
     )
 }
 
-fn recovered(last: (u64, u64), operations: &[Operation], objects: Objects<'_>) -> Result<Begun, String> {
+fn recovered(
+    last: (u64, u64),
+    operations: &[Operation],
+    objects: Objects<'_>,
+) -> Result<Begun, String> {
     let (term, index) = last;
     judge(
         applied_history(),
@@ -151,7 +155,10 @@ fn a_restored_state_must_match_its_record_exactly() {
     let more = restored(4, &[a, b, ("c", 6, "9")]);
     assert_eq!(more, error_with("this key is newer than the log"));
     let own = restored(4, &[a, b, ("c", EPOCH_1_START, "9")]);
-    assert_eq!(own, error_with("this key must not change when an epoch begins"));
+    assert_eq!(
+        own,
+        error_with("this key must not change when an epoch begins")
+    );
 }
 
 #[test]
@@ -171,7 +178,11 @@ fn an_epoch_must_have_exactly_one_correct_record() {
     knew_more.record_process_revision(PeerId(2), 5);
     let good = beginning(recovery(2, INDEX_OF_REVISION_0 + 5), &[("a", 4, "3")]);
     let judged = judge(knew_more, &[], good.clone());
-    assert_eq!(judged, Ok(Begun::Recovered), "a member other than the winner may have applied more");
+    assert_eq!(
+        judged,
+        Ok(Begun::Recovered),
+        "a member other than the winner may have applied more"
+    );
     let mut knew_more = applied_history();
     knew_more.record_process_revision(PeerId(1), 5);
     let wrong = error_with("its winner had applied more than the record says");
@@ -229,7 +240,11 @@ fn uncommitted_changes_were_requested_and_fit_into_the_log() {
         error_with("this key is lost")
     );
     assert_eq!(
-        recovered((2, INDEX_OF_REVISION_0 + 5), &[delete(Answer::Unknown)], &[]),
+        recovered(
+            (2, INDEX_OF_REVISION_0 + 5),
+            &[delete(Answer::Unknown)],
+            &[]
+        ),
         error_with("this key is lost"),
         "the log had no room for it"
     );

@@ -57,7 +57,11 @@ mod tests {
         let mut leaders = Leaders::default();
         assert_eq!(leaders.add(0, 1, PeerId(1)), Ok(()));
         assert_eq!(leaders.add(0, 2, PeerId(2)), Ok(()));
-        assert_eq!(leaders.add(1, 1, PeerId(3)), Ok(()), "each epoch has its own terms");
+        assert_eq!(
+            leaders.add(1, 1, PeerId(3)),
+            Ok(()),
+            "each epoch has its own terms"
+        );
         assert!(leaders.add(0, 1, PeerId(2)).is_err());
     }
 }

@@ -44,7 +44,10 @@ struct Point {
 type StateHistory = Vec<Point>;
 
 /// Checks all requests.
-pub fn check(operations: &[Operation], applied_history: &AppliedHistory) -> Result<(), NotLinearizable> {
+pub fn check(
+    operations: &[Operation],
+    applied_history: &AppliedHistory,
+) -> Result<(), NotLinearizable> {
     let state_histories = state_histories(applied_history);
     let bounds = Bounds::new(operations);
     let judge = Judge {
@@ -153,7 +156,10 @@ impl Bounds {
             oldest = oldest.min(*revision);
             *revision = oldest;
         }
-        Self { answered, later_writes }
+        Self {
+            answered,
+            later_writes,
+        }
     }
 
     fn of(&self, operation: &Operation, newest: Revision) -> (Revision, Revision) {
@@ -166,7 +172,10 @@ impl Bounds {
         let after = self
             .later_writes
             .partition_point(|(at, _)| *at < operation.returned);
-        let next = self.later_writes.get(after).map(|(_, revision)| revision - 1);
+        let next = self
+            .later_writes
+            .get(after)
+            .map(|(_, revision)| revision - 1);
         (floor, next.unwrap_or(newest))
     }
 }
@@ -210,7 +219,8 @@ impl Judge<'_> {
             .states_of(name)
             .iter()
             .filter(|point| point.at > floor && point.at <= ceiling);
-        condition(changed, content) || within.any(|point| condition(point.changed, point.content.as_deref()))
+        condition(changed, content)
+            || within.any(|point| condition(point.changed, point.content.as_deref()))
     }
 
     fn check(
@@ -251,13 +261,15 @@ impl Judge<'_> {
             (Answer::Missing, _) => {
                 let absent = |_, content: Option<&Content>| content.is_none();
                 let is_possible = self.was_ever_true(name, floor, ceiling, absent);
-                is_possible.then_some(())
+                is_possible
+                    .then_some(())
                     .ok_or("not found, but the object existed the whole time")
             }
             (Answer::Exists, _) => {
                 let present = |_, content: Option<&Content>| content.is_some();
                 let is_possible = self.was_ever_true(name, floor, ceiling, present);
-                is_possible.then_some(())
+                is_possible
+                    .then_some(())
                     .ok_or("already exists, but the object was missing the whole time")
             }
             (
@@ -270,7 +282,8 @@ impl Judge<'_> {
                 let has_changed =
                     |changed, content: Option<&Content>| content.is_none() || changed != *base;
                 let is_possible = self.was_ever_true(name, floor, ceiling, has_changed);
-                is_possible.then_some(())
+                is_possible
+                    .then_some(())
                     .ok_or("a conflict, but the object was at the base revision the whole time")
             }
             (Answer::Conflict, _) => Err("a conflict without a condition"),

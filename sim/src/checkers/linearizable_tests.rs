@@ -1,6 +1,6 @@
 //! Correct and wrong histories of clients, compared with a handmade history of the store.
 
-use super::super::fixtures::{content, initial_state, history_with_changes, operation};
+use super::super::fixtures::{content, history_with_changes, initial_state, operation};
 use super::*;
 
 /// `a` is created at revision 2 and replaced at 4, `b` is created at 3, `a` is deleted at 5.
@@ -60,15 +60,33 @@ fn history_and(operation: Operation) -> Vec<Operation> {
 fn a_good_history_holds() {
     assert_eq!(violation(&history()), "");
     assert_eq!(
-        violation(&history_and(operation("a", 8, 9, Request::Get, found(2, "1")))),
+        violation(&history_and(operation(
+            "a",
+            8,
+            9,
+            Request::Get,
+            found(2, "1")
+        ))),
         ""
     );
     assert_eq!(
-        violation(&history_and(operation("a", 8, 9, Request::Get, found(4, "3")))),
+        violation(&history_and(operation(
+            "a",
+            8,
+            9,
+            Request::Get,
+            found(4, "3")
+        ))),
         ""
     );
     assert_eq!(
-        violation(&history_and(operation("a", 11, 12, Request::Get, Answer::Missing))),
+        violation(&history_and(operation(
+            "a",
+            11,
+            12,
+            Request::Get,
+            Answer::Missing
+        ))),
         ""
     );
     assert_eq!(
@@ -82,7 +100,10 @@ fn a_good_history_holds() {
         ""
     );
     let late = Answer::Conflict;
-    assert_eq!(violation(&history_and(operation("a", 8, 9, update("9", 2), late))), "");
+    assert_eq!(
+        violation(&history_and(operation("a", 8, 9, update("9", 2), late))),
+        ""
+    );
 }
 
 #[test]
@@ -90,7 +111,11 @@ fn a_stale_read_is_found() {
     let stale = operation("a", 11, 12, Request::Get, found(2, "1"));
     assert_eq!(violation(&history_and(stale)), "a stale read");
     let too_late = operation("a", 2, 3, Request::Get, Answer::Missing);
-    assert_eq!(violation(&history_and(too_late)), "", "the read overlapped the creation");
+    assert_eq!(
+        violation(&history_and(too_late)),
+        "",
+        "the read overlapped the creation"
+    );
     let missing = operation("b", 11, 12, Request::Get, Answer::Missing);
     assert_eq!(
         violation(&history_and(missing)),
@@ -104,7 +129,10 @@ fn reads_of_later_and_of_invented_contents_are_found() {
     // This read must be judged first: otherwise the later writes fail, because they come too late.
     let mut history = history();
     history.insert(0, future);
-    assert_eq!(violation(&history), "the object was read before it was written");
+    assert_eq!(
+        violation(&history),
+        "the object was read before it was written"
+    );
     let invented = operation("a", 8, 9, Request::Get, found(2, "7"));
     assert_eq!(
         violation(&history_and(invented)),
@@ -224,7 +252,11 @@ fn an_object_that_a_later_epoch_lost_does_not_return() {
     };
     let read = |name, at, answer| operation(name, at, at + 1, Request::Get, answer);
     let acknowledged = operation("d", 11, 12, create("5"), written(FIRST_NEW_REVISION, "5"));
-    assert_eq!(history_and(&[]), "", "the lost writes were valid in their epoch");
+    assert_eq!(
+        history_and(&[]),
+        "",
+        "the lost writes were valid in their epoch"
+    );
     let good = [
         acknowledged.clone(),
         read("a", 13, found(2, "1")),

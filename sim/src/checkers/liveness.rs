@@ -13,7 +13,9 @@ pub const COMPLETE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The cluster took too long to become complete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the cluster was complete only {took:?} after the last fault, more than {COMPLETE_TIMEOUT:?}")]
+#[error(
+    "the cluster was complete only {took:?} after the last fault, more than {COMPLETE_TIMEOUT:?}"
+)]
 pub struct TooSlow {
     /// The actual time.
     pub took: Duration,

@@ -81,7 +81,9 @@ fn check_changes(
     if overlap(before, after) {
         return Ok(change_names);
     }
-    let halves = |configuration: &Configuration| [configuration.voters.clone(), configuration.outgoing.clone()];
+    let halves = |configuration: &Configuration| {
+        [configuration.voters.clone(), configuration.outgoing.clone()]
+    };
     Err(Unsafe {
         term,
         before: halves(before),
@@ -97,7 +99,9 @@ fn overlap(before: &Configuration, after: &Configuration) -> bool {
         both.into_iter().filter(|half| !half.is_empty())
     };
     let mut earlier_halves = halves(before);
-    earlier_halves.any(|half| halves(after).any(|other| half == other || differ_by_one_at_most(&half, &other)))
+    earlier_halves.any(|half| {
+        halves(after).any(|other| half == other || differ_by_one_at_most(&half, &other))
+    })
 }
 
 /// Whether two sets differ by one voter at most. Then their majorities always share a voter (dissertation 4.1).

@@ -195,7 +195,8 @@ impl Checks {
             applied,
             revision,
         });
-        applied_history.record_process_revision(cluster_view.soft_state.id, cluster_view.view.revision());
+        applied_history
+            .record_process_revision(cluster_view.soft_state.id, cluster_view.view.revision());
         drop(applied_history);
         for counter in self.membership.observe(&cluster_view.soft_state)? {
             world.count(counter, 1);

@@ -23,7 +23,10 @@ pub fn check(replicas: &BTreeMap<String, ClusterView>) -> Result<(), Diverged> {
         *replicas_at.entry(replica.view.revision()).or_default() += 1;
     }
     let has_counterpart = |replica: &ClusterView| replicas_at[&replica.view.revision()] > 1;
-    for (name, replica) in replicas.iter().filter(|(_, replica)| has_counterpart(replica)) {
+    for (name, replica) in replicas
+        .iter()
+        .filter(|(_, replica)| has_counterpart(replica))
+    {
         let digests = by_revision.entry(replica.view.revision()).or_default();
         digests.insert(name.clone(), replica.view.digest());
     }

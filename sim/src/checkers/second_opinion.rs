@@ -60,7 +60,11 @@ impl Model for Object {
 
 /// The object's state after this request and answer; `None` if the answer is impossible in the state `previous`.
 fn next_state(previous: &State, request: &Request, answer: &Answer) -> Option<State> {
-    let is_at_revision = |base: Revision| previous.as_ref().is_some_and(|(revision, _)| *revision == base);
+    let is_at_revision = |base: Revision| {
+        previous
+            .as_ref()
+            .is_some_and(|(revision, _)| *revision == base)
+    };
     let content = previous.as_ref().map(|(_, content)| content);
     let (is_possible, next) = match (request, answer) {
         (Request::DeleteAll { label, value }, _) => {
@@ -90,11 +94,15 @@ fn next_state(previous: &State, request: &Request, answer: &Answer) -> Option<St
                 content.data.insert(member.clone(), value.clone());
                 content == *written
             });
-            (has_right_base && is_patched, Some((*revision, written.clone())))
+            (
+                has_right_base && is_patched,
+                Some((*revision, written.clone())),
+            )
         }
-        (_, Answer::Found(revision, found)) => {
-            (is_at_revision(*revision) && content == Some(found), previous.clone())
-        }
+        (_, Answer::Found(revision, found)) => (
+            is_at_revision(*revision) && content == Some(found),
+            previous.clone(),
+        ),
         (_, Answer::Deleted) => (previous.is_some(), None),
         (_, Answer::Missing) => (previous.is_none(), None),
         (_, Answer::Exists) => (previous.is_some(), previous.clone()),
@@ -159,14 +167,19 @@ fn concerns_all(operation: &Operation) -> bool {
 
 /// Prepares a request for the search. A request without an answer never ends. If it is a write, its answer is taken
 /// from the replicas' history; if it is not there, the request is left out.
-fn to_search_operation(operation: &Operation, applied_history: &AppliedHistory) -> Option<SearchOperation<Object>> {
+fn to_search_operation(
+    operation: &Operation,
+    applied_history: &AppliedHistory,
+) -> Option<SearchOperation<Object>> {
     let moment = |at: u64| i64::try_from(at).expect("a run has few moments");
     let (mut answer, mut returned) = (operation.answer.clone(), moment(operation.returned));
     if answer == Answer::Unknown {
         returned = i64::MAX;
         match &operation.request {
             Request::Delete | Request::DeleteAll { .. } => {}
-            request => answer = find_write_answer(&operation.name, mark(request)?, applied_history)?,
+            request => {
+                answer = find_write_answer(&operation.name, mark(request)?, applied_history)?
+            }
         }
     }
     Some(SearchOperation {

@@ -80,13 +80,15 @@ impl Services {
             let machine = world.machine(node);
             let state = &view.soft_state;
             // A node that cannot answer still receives heartbeats, but the leader sends it no entries.
-            let is_unreachable = machine.pause_switch().is_paused() || world.quiet_period().is_silenced(node);
+            let is_unreachable =
+                machine.pause_switch().is_paused() || world.quiet_period().is_silenced(node);
             if state.leader.is_none() || state.term != term || is_unreachable {
                 continue;
             }
             let endpoints = machine.endpoints();
             let gone = endpoints.iter().filter(|pod| !running_pods.contains(*pod));
-            let is_reached = |pod: &&IpAddr| endpoints.contains(pod) && has_route(world, node, **pod);
+            let is_reached =
+                |pod: &&IpAddr| endpoints.contains(pod) && has_route(world, node, **pod);
             let missing = expected_pods.iter().filter(|pod| !is_reached(pod));
             let wrong_rule = |pod: &IpAddr, gone| WrongRule {
                 node: node.clone(),
@@ -103,12 +105,22 @@ impl Services {
         Ok(correct_count)
     }
 
-    fn check_durations(&mut self, wrong: BTreeSet<WrongRule>, now: Duration) -> Result<(), Outdated> {
+    fn check_durations(
+        &mut self,
+        wrong: BTreeSet<WrongRule>,
+        now: Duration,
+    ) -> Result<(), Outdated> {
         self.wrong.retain(|earlier, _| wrong.contains(earlier));
         for rule in wrong {
             let since = *self.wrong.entry(rule.clone()).or_insert(now);
             let lasted = now.saturating_sub(since);
-            if lasted > if rule.gone { STALE_ENDPOINT_TIMEOUT } else { MISSING_ENDPOINT_TIMEOUT } {
+            if lasted
+                > if rule.gone {
+                    STALE_ENDPOINT_TIMEOUT
+                } else {
+                    MISSING_ENDPOINT_TIMEOUT
+                }
+            {
                 return Err(Outdated {
                     node: rule.node,
                     pod: rule.pod,
@@ -138,9 +150,12 @@ fn ready_pod_addresses(view: &View) -> BTreeSet<IpAddr> {
     let mut pods = BTreeSet::new();
     for slice in slices {
         let endpoints = slice["endpoints"].as_array().into_iter().flatten();
-        let ready = endpoints
-            .filter(|endpoint| endpoint["conditions"]["ready"] != false && endpoint["targetRef"]["kind"] == "Pod");
-        pods.extend(ready.filter_map(|endpoint| endpoint["addresses"][0].as_str()?.parse::<IpAddr>().ok()));
+        let ready = endpoints.filter(|endpoint| {
+            endpoint["conditions"]["ready"] != false && endpoint["targetRef"]["kind"] == "Pod"
+        });
+        pods.extend(
+            ready.filter_map(|endpoint| endpoint["addresses"][0].as_str()?.parse::<IpAddr>().ok()),
+        );
     }
     pods
 }
@@ -171,10 +186,20 @@ mod tests {
             "a new leader restarts the time limit"
         );
         assert_eq!(services.check_durations(wrong(2, true), at(51)), Ok(()));
-        assert!(services.check_durations(wrong(2, true), at(52)).unwrap_err().gone);
+        assert!(
+            services
+                .check_durations(wrong(2, true), at(52))
+                .unwrap_err()
+                .gone
+        );
         assert_eq!(services.check_durations(wrong(2, false), at(60)), Ok(()));
         assert_eq!(services.check_durations(BTreeSet::new(), at(64)), Ok(()));
         assert_eq!(services.check_durations(wrong(2, false), at(66)), Ok(()));
-        assert!(!services.check_durations(wrong(2, false), at(72)).unwrap_err().gone);
+        assert!(
+            !services
+                .check_durations(wrong(2, false), at(72))
+                .unwrap_err()
+                .gone
+        );
     }
 }

@@ -60,12 +60,17 @@ impl Unique {
         self.lost.extend(pods);
     }
 
-    fn check_running(&mut self, running: &[(&str, Vec<Name>)]) -> Result<Vec<&'static str>, RunsTwice> {
+    fn check_running(
+        &mut self,
+        running: &[(&str, Vec<Name>)],
+    ) -> Result<Vec<&'static str>, RunsTwice> {
         let mut machine_by_pod: BTreeMap<&Name, &str> = BTreeMap::new();
         let mut counters = Vec::new();
         for (machine, pods) in running {
             for pod in pods {
-                let first = machine_by_pod.insert(pod, machine).filter(|first| first != machine);
+                let first = machine_by_pod
+                    .insert(pod, machine)
+                    .filter(|first| first != machine);
                 if let Some(first) = first {
                     return Err(RunsTwice {
                         namespace: pod.0.clone(),
@@ -123,7 +128,11 @@ mod tests {
         let namespaces = [("n1", vec![pod("db-0")]), ("n2", vec![other])];
         assert_eq!(unique.check_running(&namespaces), Ok(Vec::new()));
         let containers = [("n1", vec![pod("db-0"), pod("db-0")])];
-        assert_eq!(unique.check_running(&containers), Ok(Vec::new()), "one pod may have two containers");
+        assert_eq!(
+            unique.check_running(&containers),
+            Ok(Vec::new()),
+            "one pod may have two containers"
+        );
     }
 
     #[test]
@@ -144,7 +153,11 @@ mod tests {
         unique.on_stop(&stop);
         let replaced = "unique: replaced after its node had stopped it";
         assert_eq!(unique.check_running(&running_on("n2")), Ok(vec![replaced]));
-        assert_eq!(unique.check_running(&running_on("n3")), Ok(Vec::new()), "a requested move is not counted");
+        assert_eq!(
+            unique.check_running(&running_on("n3")),
+            Ok(Vec::new()),
+            "a requested move is not counted"
+        );
         unique.on_loss(vec![pod("db-0")]);
         let lost = "unique: replaced after its machine was lost";
         assert_eq!(unique.check_running(&running_on("n1")), Ok(vec![lost]));

@@ -195,7 +195,11 @@ impl<'a> Judge<'a> {
         self.position = after;
     }
 
-    fn check_event(&mut self, line: &Line, is_first: bool) -> Result<(), (Guarantee, Option<Line>)> {
+    fn check_event(
+        &mut self,
+        line: &Line,
+        is_first: bool,
+    ) -> Result<(), (Guarantee, Option<Line>)> {
         let due = self.due.get(self.sent);
         let (_, revision) = name_and_revision(line);
         if let Line::Bookmark(_) | Line::InitialEnd(_) = line {
@@ -234,7 +238,9 @@ impl<'a> Judge<'a> {
                 }
                 _ => Guarantee::IsCreate,
             },
-            (Some(_), Some(next)) if name_and_revision(next).1 == self.position => Guarantee::Atomic,
+            (Some(_), Some(next)) if name_and_revision(next).1 == self.position => {
+                Guarantee::Atomic
+            }
             (Some(_), _) if is_first => Guarantee::Resumable,
             (Some(_), _) => Guarantee::Reliable,
         }

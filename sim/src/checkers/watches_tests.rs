@@ -80,7 +80,10 @@ fn a_good_chain_holds_over_connections_and_selectors() {
         added("a", 5, "left"),
         deleted("a", 6, "left"),
     ];
-    assert_eq!(violated_by_legs(Some("left"), vec![leg(Some(1), left)]), None);
+    assert_eq!(
+        violated_by_legs(Some("left"), vec![leg(Some(1), left)]),
+        None
+    );
     let initial = vec![
         added("b", 3, "right"),
         added("a", 2, "left"),
@@ -143,7 +146,10 @@ fn initial_objects_that_match_no_revision_are_found() {
         Some(Guarantee::Reliable)
     );
     let gone = vec![added("a", 2, "left"), Line::InitialEnd(4)];
-    assert_eq!(violated_by_legs(None, vec![leg(None, gone)]), Some(Guarantee::Filter));
+    assert_eq!(
+        violated_by_legs(None, vec![leg(None, gone)]),
+        Some(Guarantee::Filter)
+    );
 }
 
 #[test]

@@ -55,7 +55,9 @@ impl<W: Environment> Contender<W> {
         while self.world.writing() {
             let (name, request) = self.draw_request();
             self.send_and_record(name, request).await;
-            self.world.sleep_random(REQUEST_INTERVAL_MS.0..=REQUEST_INTERVAL_MS.1).await;
+            self.world
+                .sleep_random(REQUEST_INTERVAL_MS.0..=REQUEST_INTERVAL_MS.1)
+                .await;
         }
     }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use super::{REQUEST_TIMEOUT, Environment};
+use super::{Environment, REQUEST_TIMEOUT};
 
 /// Pause between two rounds of writes, one to each running machine; this is the measurement's precision.
 const PROBE_INTERVAL: Duration = Duration::from_millis(20);

@@ -73,7 +73,9 @@ impl<W: Environment> Watcher<W> {
         while self.world.watching() {
             let chain = self.watch_chain().await;
             self.world.history().chains.push(chain);
-            self.world.sleep_random(RECONNECT_DELAY_MS.0..=RECONNECT_DELAY_MS.1).await;
+            self.world
+                .sleep_random(RECONNECT_DELAY_MS.0..=RECONNECT_DELAY_MS.1)
+                .await;
         }
     }
 
@@ -92,7 +94,9 @@ impl<W: Environment> Watcher<W> {
             if end == End::MustRestart {
                 break;
             }
-            self.world.sleep_random(RECONNECT_DELAY_MS.0..=RECONNECT_DELAY_MS.1).await;
+            self.world
+                .sleep_random(RECONNECT_DELAY_MS.0..=RECONNECT_DELAY_MS.1)
+                .await;
         }
         chain
     }
@@ -162,14 +166,19 @@ impl<W: Environment> Watcher<W> {
         self.world.count("watch: 410 Gone", 1);
         // This server has applied all changes itself, so it dropped old ones only because its history is bounded.
         let is_due_to_bounds = self.world.was_never_restored(&leg.node);
-        self.world
-            .count("watch: 410 from a floor of history", u64::from(is_due_to_bounds));
+        self.world.count(
+            "watch: 410 from a floor of history",
+            u64::from(is_due_to_bounds),
+        );
         leg.gone = Some(parse_floor(message).unwrap_or_default());
         End::MustRestart
     }
 
     async fn read_events(&mut self, mut lines: Lines, leg: &mut Leg) -> End {
-        let duration = Duration::from_millis(self.world.draw_from(CONNECTION_DURATION_MS.0..=CONNECTION_DURATION_MS.1));
+        let duration = Duration::from_millis(
+            self.world
+                .draw_from(CONNECTION_DURATION_MS.0..=CONNECTION_DURATION_MS.1),
+        );
         let disconnect_at = Instant::now() + duration;
         let mut last_received = Instant::now();
         while self.world.watching() && Instant::now() < disconnect_at {

@@ -45,7 +45,9 @@ async fn write(world: impl Environment, writer: usize) {
             }
             read_back(&world, &name).await;
         }
-        world.sleep_random(WRITE_INTERVAL_MS.0..=WRITE_INTERVAL_MS.1).await;
+        world
+            .sleep_random(WRITE_INTERVAL_MS.0..=WRITE_INTERVAL_MS.1)
+            .await;
     }
 }
 

@@ -45,11 +45,16 @@ pub fn run(args: &CoreArgs) -> Result<bool> {
     let last_printed_at = Mutex::new(began);
     let is_terminal = std::io::stderr().is_terminal();
     let progress = |done: u64| {
-        let mut last_printed_at = last_printed_at.lock().expect("no holder of the lock panics");
+        let mut last_printed_at = last_printed_at
+            .lock()
+            .expect("no holder of the lock panics");
         if is_terminal && last_printed_at.elapsed() >= PROGRESS_INTERVAL {
             *last_printed_at = wall();
             let runs_per_minute = per_minute(done, began.elapsed());
-            eprint!("\r{done} of {} runs, {runs_per_minute:.0} per minute ", args.runs);
+            eprint!(
+                "\r{done} of {} runs, {runs_per_minute:.0} per minute ",
+                args.runs
+            );
         }
     };
     let seeds = args.seed..args.seed.saturating_add(args.runs);

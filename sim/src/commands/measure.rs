@@ -60,7 +60,10 @@ pub fn measure(measure: &Measure) -> Result<bool> {
     }
     let mut out = std::io::stdout().lock();
     if measure.json {
-        let results: Vec<Value> = results.iter().map(|result| to_json(measure, result)).collect();
+        let results: Vec<Value> = results
+            .iter()
+            .map(|result| to_json(measure, result))
+            .collect();
         writeln!(out, "{}", serde_json::to_string_pretty(&results)?)?;
     } else {
         write!(out, "{}", table(&results))?;
@@ -123,7 +126,8 @@ fn table(results: &[Measured]) -> String {
     {
         for (figure, distribution) in figures.distributions() {
             let Distribution { samples, .. } = distribution;
-            let [p50, p99, max] = [distribution.p50, distribution.p99, distribution.max].map(|value| with_unit(figure, value));
+            let [p50, p99, max] = [distribution.p50, distribution.p99, distribution.max]
+                .map(|value| with_unit(figure, value));
             let (name, figure) = (scenario.name, figure.name());
             let row = [name, figure, &samples.to_string(), &p50, &p99, &max];
             text.extend(["| ", &row.join(" | "), " |\n"]);

@@ -25,7 +25,8 @@ pub fn scenario(name: &str) -> Result<&'static Scenario, String> {
 
 /// Number of parallel runs: as requested, or one per processor.
 fn parallel_jobs(requested: Option<usize>) -> usize {
-    requested.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, std::num::NonZero::get))
+    requested
+        .unwrap_or_else(|| std::thread::available_parallelism().map_or(1, std::num::NonZero::get))
 }
 
 /// The progress bar of a batch.

@@ -55,7 +55,10 @@ pub fn repeat(repeat: &Repeat) -> Result<bool> {
 }
 
 fn is_seed_repeatable(scenario: &Scenario, seed: u64) -> Result<bool> {
-    let (first, second) = (spawn_traced_run(scenario, seed)?, spawn_traced_run(scenario, seed)?);
+    let (first, second) = (
+        spawn_traced_run(scenario, seed)?,
+        spawn_traced_run(scenario, seed)?,
+    );
     let read = |child: std::process::Child| -> Result<Vec<String>> {
         let output = child.wait_with_output()?;
         ensure!(

@@ -78,7 +78,8 @@ impl Run {
     /// Checks combinations of options, which the parsers of single options cannot check.
     pub fn check(&self) -> Result<(), String> {
         if self.schedule.is_some() {
-            let has_fixed_faults = |scenario: &&Scenario| scenario.plan(self.seed).schedule.is_empty();
+            let has_fixed_faults =
+                |scenario: &&Scenario| scenario.plan(self.seed).schedule.is_empty();
             if let Some(scenario) = self.scenarios().into_iter().find(has_fixed_faults) {
                 return Err(format!(
                     "--schedule: {} injects fixed faults; only scenarios with random faults accept a schedule",
@@ -88,7 +89,8 @@ impl Run {
         }
         if let Some(path) = &self.trace {
             let created = std::fs::File::create(path);
-            created.map_err(|error| format!("--trace: cannot write {}: {error}", path.display()))?;
+            created
+                .map_err(|error| format!("--trace: cannot write {}: {error}", path.display()))?;
         }
         Ok(())
     }
@@ -187,12 +189,17 @@ impl Totals {
     /// The coverage of all runs.
     fn total_coverage(&self) -> Coverage {
         let mut total_coverage = Coverage::default();
-        self.coverage.values().for_each(|coverage| total_coverage.merge(coverage));
+        self.coverage
+            .values()
+            .for_each(|coverage| total_coverage.merge(coverage));
         total_coverage
     }
 
     fn faults(&self) -> u64 {
-        self.coverage.values().map(|coverage| coverage.sum("fault")).sum()
+        self.coverage
+            .values()
+            .map(|coverage| coverage.sum("fault"))
+            .sum()
     }
 
     fn progress_message(&self) -> String {
@@ -249,7 +256,11 @@ fn report(
         print!("{text}");
         let step = |runs: usize| runs * 100 / PROGRESS_STEP_PERCENT / total_runs.max(1);
         if total_runs > LISTED_RUNS_MAX && step(totals.runs) != step(totals.runs - 1) {
-            eprintln!("{}/{total_runs}: {}", totals.runs, totals.progress_message());
+            eprintln!(
+                "{}/{total_runs}: {}",
+                totals.runs,
+                totals.progress_message()
+            );
         }
     }
     Ok(())

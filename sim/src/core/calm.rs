@@ -69,7 +69,12 @@ impl World {
             && !configuration.is_joint()
             && configuration.is_voter(leader.raft.id());
         let members = configuration.members().filter_map(|id| self.peers.get(&id));
-        is_settled && self.clients.reads.pending_count(|id| configuration.is_member(id)) == 0
+        is_settled
+            && self
+                .clients
+                .reads
+                .pending_count(|id| configuration.is_member(id))
+                == 0
             && members.into_iter().all(|peer| {
                 peer.machine.applied == leader.machine.applied
                     && peer.raft.leader() == leader.raft.leader()
@@ -100,7 +105,10 @@ impl World {
     fn describe_peers(&self) -> String {
         let peers = self.peers.values();
         let lines = peers.map(|peer| format!("{:?}", peer.raft.status(peer.local_time)));
-        let reads = format!("{} reads are open", self.clients.reads.pending_count(|_| true));
+        let reads = format!(
+            "{} reads are open",
+            self.clients.reads.pending_count(|_| true)
+        );
         lines.chain([reads]).collect::<Vec<_>>().join("\n")
     }
 }

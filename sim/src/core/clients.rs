@@ -13,7 +13,7 @@ use rand::seq::{IndexedRandom, IteratorRandom};
 
 use super::checkers::acknowledged::Acknowledged;
 use super::checkers::reads::Reads;
-use super::checkers::{Cause, Verdict, CauseKind, watches};
+use super::checkers::{Cause, CauseKind, Verdict, watches};
 use super::coverage::Mark;
 use super::peer::Machine;
 use super::world::World;
@@ -63,7 +63,11 @@ impl World {
         match self.rng.random_range(0..100) {
             0..40 => {
                 let likely_leader = self.self_declared_leader().unwrap_or(peer);
-                let to = if self.chance(800) { likely_leader } else { peer };
+                let to = if self.chance(800) {
+                    likely_leader
+                } else {
+                    peer
+                };
                 let count = if self.chance(60) {
                     BURST_COMMANDS
                 } else {
@@ -97,7 +101,9 @@ impl World {
         self.coverage.mark_if(Mark::ProposedToFollower, !is_leader);
         let tag = self.clients.next_number();
         let unacknowledged = &self.clients.unacknowledged;
-        let payloads = numbers.iter().filter_map(|number| unacknowledged.get(number));
+        let payloads = numbers
+            .iter()
+            .filter_map(|number| unacknowledged.get(number));
         let payloads: Vec<Bytes> = payloads.map(|write| write.command.clone()).collect();
         let count = payloads.len();
         self.clients.proposed.insert(tag, numbers);
@@ -109,7 +115,13 @@ impl World {
     }
 
     fn retry(&mut self, peer: PeerId) {
-        let Some(number) = self.clients.unacknowledged.keys().copied().choose(&mut self.rng) else {
+        let Some(number) = self
+            .clients
+            .unacknowledged
+            .keys()
+            .copied()
+            .choose(&mut self.rng)
+        else {
             return;
         };
         let to = self.self_declared_leader().unwrap_or(peer);
@@ -156,7 +168,9 @@ impl World {
             transaction,
         };
         let command = command.encode();
-        self.clients.unacknowledged.insert(number, Write { id, command });
+        self.clients
+            .unacknowledged
+            .insert(number, Write { id, command });
         number
     }
 

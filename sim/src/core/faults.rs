@@ -77,7 +77,11 @@ impl World {
     fn report_unreachable(&mut self) {
         if let (Some(observer), Some(unreachable_peer)) = (self.any_running(), self.any_running()) {
             self.coverage.mark(Mark::GoneFalse);
-            self.step(observer, Input::Unreachable(unreachable_peer), Cause::new(CauseKind::Other));
+            self.step(
+                observer,
+                Input::Unreachable(unreachable_peer),
+                Cause::new(CauseKind::Other),
+            );
         }
     }
 
@@ -96,7 +100,9 @@ impl World {
             return;
         }
         let isolated_count = self.rng.random_range(1..=2);
-        let isolated = peers.choose_multiple(&mut self.rng, isolated_count).copied();
+        let isolated = peers
+            .choose_multiple(&mut self.rng, isolated_count)
+            .copied();
         let mut isolated: BTreeSet<PeerId> = isolated.collect();
         // An isolated leader writes entries that others must replace later.
         if self.chance(500)
@@ -139,7 +145,11 @@ impl World {
         for peer in self.peers.keys().copied().collect::<Vec<_>>() {
             if self.chance(400) && !self.peers[&peer].paused {
                 self.coverage.mark(Mark::GoneTrue);
-                self.step(peer, Input::Unreachable(victim), Cause::new(CauseKind::Other));
+                self.step(
+                    peer,
+                    Input::Unreachable(victim),
+                    Cause::new(CauseKind::Other),
+                );
             }
         }
         if self.weather.planned && self.next_peer <= PEERS_MAX {

@@ -155,7 +155,8 @@ impl History {
         let mut replaced = None;
         if log.last() < peer_log.last() {
             replaced = Some(log.last() + 1);
-            peer_log.terms
+            peer_log
+                .terms
                 .truncate((log.last().saturating_sub(peer_log.start)) as usize);
         }
         for index in from..=log.last() {

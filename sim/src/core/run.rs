@@ -69,7 +69,9 @@ fn run(world: &mut World, seed: u64) -> Outcome {
     }));
     RUNNING_SEED.set(None);
     if recovered_in.is_err() {
-        let text = PANIC_MESSAGE.take().unwrap_or_else(|| "without a text".into());
+        let text = PANIC_MESSAGE
+            .take()
+            .unwrap_or_else(|| "without a text".into());
         world.fail(ASSERTION, text);
     }
     let at = world.now;

@@ -15,7 +15,7 @@ use rand::seq::IteratorRandom;
 use rand::{Rng, SeedableRng};
 
 use super::checkers::state_machine::{HISTORY_BOUNDS, StateMachine};
-use super::checkers::{Before, Cause, Checkers, Step, Verdicts, Violation, CauseKind, is_quorum};
+use super::checkers::{Before, Cause, CauseKind, Checkers, Step, Verdicts, Violation, is_quorum};
 use super::clients::Clients;
 use super::coverage::{Coverage, Mark};
 use super::history::{History, PeerLog, Written};
@@ -366,7 +366,8 @@ impl World {
                 .is_some_and(|term| term < peer.raft.term());
             marks.mark_if(
                 Mark::OwnTermHeld,
-                is_of_earlier_term && is_quorum(configuration, |peer| last_index_of(peer) >= next_index),
+                is_of_earlier_term
+                    && is_quorum(configuration, |peer| last_index_of(peer) >= next_index),
             );
         }
     }
@@ -391,7 +392,8 @@ impl World {
             self.random_up_to(self.weather.latency_max)
         };
         // An old TimeoutNow does most harm, so delay some.
-        let may_delay_timeout_now = self.weather.very_late > 0 && envelope.message == Message::TimeoutNow;
+        let may_delay_timeout_now =
+            self.weather.very_late > 0 && envelope.message == Message::TimeoutNow;
         if self.chance(self.weather.very_late) || may_delay_timeout_now && self.chance(300) {
             self.coverage.mark(Mark::VeryLate);
             latency += weather::ELECTION_TIMEOUT.mul_f64(self.rng.random_range(0.5..4.0));
@@ -417,7 +419,11 @@ impl World {
         };
         let machine = &peer.machine;
         let (index, data) = (machine.applied, machine.store.snapshot().encode());
-        self.step(id, Input::Snapshot { index, data }, Cause::new(CauseKind::Other));
+        self.step(
+            id,
+            Input::Snapshot { index, data },
+            Cause::new(CauseKind::Other),
+        );
     }
 
     /// True with a chance of `per_mille` in a thousand.
@@ -477,7 +483,13 @@ impl World {
         }
     }
 
-    fn trace_step(&mut self, id: PeerId, before: &Before, input_text: Option<String>, ready: &Ready) {
+    fn trace_step(
+        &mut self,
+        id: PeerId,
+        before: &Before,
+        input_text: Option<String>,
+        ready: &Ready,
+    ) {
         let Some(peer) = self.peers.get(&id) else {
             return;
         };

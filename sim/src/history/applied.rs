@@ -21,7 +21,9 @@ use serde_json::Value;
 use tokio::sync::watch;
 
 use crate::clients::watchers::parse_floor;
-use crate::history::epochs::{EpochStart, Fnv, AppliedProgress, Fingerprint, StoreFingerprints, epoch_of, first_revision};
+use crate::history::epochs::{
+    AppliedProgress, EpochStart, Fingerprint, Fnv, StoreFingerprints, epoch_of, first_revision,
+};
 use crate::world::World;
 
 /// Key prefix of the objects that clients write and watch.
@@ -155,7 +157,12 @@ impl AppliedHistory {
             return Ok(false);
         };
         let changes = events.iter().filter_map(change).collect();
-        let key_change = |event: &Event| (event.key.clone(), event.current.as_ref().map(Fingerprint::of));
+        let key_change = |event: &Event| {
+            (
+                event.key.clone(),
+                event.current.as_ref().map(Fingerprint::of),
+            )
+        };
         let key_changes = events.iter().map(key_change).collect();
         let weight = Weight::of(events);
         let applied = Applied {
@@ -170,7 +177,11 @@ impl AppliedHistory {
 
     /// Adds one change that a watcher received; a watcher does not see the other changes of that revision. Returns
     /// whether the change is new.
-    pub fn add_watched_change(&mut self, node: &str, change: Change) -> Result<bool, ChangesDiffer> {
+    pub fn add_watched_change(
+        &mut self,
+        node: &str,
+        change: Change,
+    ) -> Result<bool, ChangesDiffer> {
         let mut digest = Fnv::default();
         digest.feed(format!("{change:?}").as_bytes());
         let revision = change.revision;
@@ -270,7 +281,10 @@ impl AppliedHistory {
 
     /// Records that a process showed this revision.
     pub fn record_process_revision(&mut self, id: PeerId, revision: Revision) {
-        let newest = self.newest_by_process.entry((epoch_of(revision), id)).or_default();
+        let newest = self
+            .newest_by_process
+            .entry((epoch_of(revision), id))
+            .or_default();
         *newest = revision.max(*newest);
     }
 
@@ -278,7 +292,8 @@ impl AppliedHistory {
     pub fn newest_revision(&self, epoch: u64, incarnation: &str) -> Revision {
         let range = (epoch, PeerId(u64::MIN))..=(epoch, PeerId(u64::MAX));
         let mut processes = self.newest_by_process.range(range);
-        processes.find(|((_, id), _)| id.to_string() == incarnation)
+        processes
+            .find(|((_, id), _)| id.to_string() == incarnation)
             .map_or(0, |(_, revision)| *revision)
     }
 
@@ -304,9 +319,10 @@ impl AppliedHistory {
     /// The whole store at a revision.
     pub fn store_at(&self, revision: Revision) -> StoreFingerprints {
         let epoch_start = self.beginnings.range(..=revision).next_back();
-        let (epoch_start, mut store) = epoch_start.map_or_else(Default::default, |(epoch_start, beginning)| {
-            (*epoch_start, beginning.store.clone())
-        });
+        let (epoch_start, mut store) = epoch_start
+            .map_or_else(Default::default, |(epoch_start, beginning)| {
+                (*epoch_start, beginning.store.clone())
+            });
         for (_, applied) in self.revisions.range(epoch_start..=revision) {
             apply_key_changes(&mut store, &applied.key_changes);
         }
@@ -364,7 +380,8 @@ impl AppliedHistory {
         let mut last = 0;
         for revision in self.revisions.keys() {
             let epoch_start = revision - 1;
-            let is_epoch_start = epoch_start > last && self.initial_states.contains_key(&epoch_start);
+            let is_epoch_start =
+                epoch_start > last && self.initial_states.contains_key(&epoch_start);
             if *revision != last + 1 && !is_epoch_start {
                 gaps.push((last, *revision));
             }
@@ -439,7 +456,10 @@ pub(crate) async fn tap(
     cluster_view: watch::Receiver<Option<ClusterView>>,
 ) {
     let initial_states = tap_initial_states(&world, &node, cluster_view.clone());
-    tokio::join!(tap_changes(&world, &node, watch, cluster_view), initial_states);
+    tokio::join!(
+        tap_changes(&world, &node, watch, cluster_view),
+        initial_states
+    );
 }
 
 async fn tap_initial_states(
@@ -520,7 +540,9 @@ async fn tap_changes(
 fn record_events(world: &World, node: &str, events: &[Event]) {
     for transaction in events.chunk_by(|one, next| one.revision == next.revision) {
         match world.applied_history().add(node, transaction) {
-            Ok(true) => transaction.iter().for_each(|event| count_event(world, event)),
+            Ok(true) => transaction
+                .iter()
+                .for_each(|event| count_event(world, event)),
             Ok(false) => {}
             Err(error) => world.report_broken(error.to_string()),
         }
@@ -532,7 +554,9 @@ fn count_event(world: &World, event: &Event) {
     let ready = |record: &Option<Record>| {
         let node: Value = serde_json::from_slice(&record.as_ref()?.value).ok()?;
         let conditions = node["status"]["conditions"].as_array()?;
-        let ready = conditions.iter().find(|condition| condition["type"] == "Ready")?;
+        let ready = conditions
+            .iter()
+            .find(|condition| condition["type"] == "Ready")?;
         Some(ready["status"] == "True")
     };
     match event.key.split('/').next() {

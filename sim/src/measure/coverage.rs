@@ -66,7 +66,8 @@ impl Coverage {
 }
 
 fn is_in_group(name: &str, group: &str) -> bool {
-    name.split_once(": ").is_some_and(|(prefix, _)| prefix == group)
+    name.split_once(": ")
+        .is_some_and(|(prefix, _)| prefix == group)
 }
 
 /// Counts events from a given moment on, although each process counts from its own start.

@@ -84,7 +84,8 @@ impl Figures {
     /// Adds a time.
     pub fn time(&mut self, figure: Figure, took: Duration) {
         debug_assert_eq!(figure.unit(), Unit::Milliseconds);
-        let millis = u64::try_from(took.as_millis()).expect("the milliseconds of a run fit into a u64");
+        let millis =
+            u64::try_from(took.as_millis()).expect("the milliseconds of a run fit into a u64");
         self.0.entry(figure).or_default().push(millis);
     }
 

@@ -212,7 +212,8 @@ mod tests {
 
     fn measured(meter: &Meter) -> Vec<(Figure, u64)> {
         let all = meter.figures().distributions();
-        all.map(|(figure, distribution)| (figure, distribution.max)).collect()
+        all.map(|(figure, distribution)| (figure, distribution.max))
+            .collect()
     }
 
     #[test]
@@ -261,7 +262,11 @@ mod tests {
         after.term = 9;
         meter.observe(at(2_100), &[(&after, 9)], &alive(&[1]), 3);
         meter.on_acknowledged(at(2_150), 10);
-        assert_eq!(measured(&meter), [], "a write in the same epoch ends no recovery");
+        assert_eq!(
+            measured(&meter),
+            [],
+            "a write in the same epoch ends no recovery"
+        );
         after.cluster.epoch = 1;
         meter.observe(at(2_200), &[(&after, 1 << 40)], &alive(&[1]), 3);
         meter.on_acknowledged(at(2_250), (1 << 40) + 1);

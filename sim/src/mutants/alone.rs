@@ -47,7 +47,9 @@ pub(super) struct FindingsByProperty {
 
 /// The properties that must find this mutant.
 pub(super) fn targeted_properties(mutant: &str) -> impl Iterator<Item = &'static str> {
-    let pairs = TARGETED_MUTANTS.iter().filter(move |(_, name)| *name == mutant);
+    let pairs = TARGETED_MUTANTS
+        .iter()
+        .filter(move |(_, name)| *name == mutant);
     pairs.map(|(property, _)| *property)
 }
 
@@ -80,7 +82,9 @@ impl FindingsByProperty {
             let mutants = self.by_property.entry(property.clone()).or_default();
             mutants.push((mutant, *seed));
         }
-        for property in targeted_properties(mutant).filter(|property| !found.contains_key(*property)) {
+        for property in
+            targeted_properties(mutant).filter(|property| !found.contains_key(*property))
+        {
             self.missed.push(format!(
                 "{property} did not find {mutant}, which was made for it"
             ));
@@ -110,7 +114,8 @@ impl FindingsByProperty {
     /// Lists the mutants that properties should have found but did not. `all` is true if every mutant was run.
     pub(super) fn failures(&self, has_run_all: bool) -> Vec<String> {
         let mut failures = self.missed.clone();
-        let is_exempt = |property: &str| EXEMPT_PROPERTIES.iter().any(|(name, _)| *name == property);
+        let is_exempt =
+            |property: &str| EXEMPT_PROPERTIES.iter().any(|(name, _)| *name == property);
         for property in PROPERTIES {
             let found = self.by_property.contains_key(property);
             if has_run_all && !found && !is_exempt(property) {
@@ -153,7 +158,10 @@ mod tests {
         alone.add("double_vote", &found);
         assert!(alone.failures(false).is_empty());
         let failures = alone.failures(true);
-        assert_eq!(failures.len(), PROPERTIES.len() - 2 - EXEMPT_PROPERTIES.len());
+        assert_eq!(
+            failures.len(),
+            PROPERTIES.len() - 2 - EXEMPT_PROPERTIES.len()
+        );
         alone.add("no_pre_vote", &found);
         let expected = "pre_votes did not find no_pre_vote, which was made for it";
         assert_eq!(alone.failures(false), [expected]);

@@ -13,7 +13,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow, bail};
 use clap::Args;
 
-use super::alone::{FindingsByProperty, Found, EXEMPT_PROPERTIES, format_cell, targeted_properties, parse_probe_output};
+use super::alone::{
+    EXEMPT_PROPERTIES, FindingsByProperty, Found, format_cell, parse_probe_output,
+    targeted_properties,
+};
 use super::{Mutant, all};
 use crate::core::checkers::PROPERTIES;
 
@@ -299,7 +302,11 @@ fn parse_verdict(output: &str) -> Verdict {
 }
 
 /// Reads every Rust file below a directory, as pairs of path and content.
-fn read_rust_files(root: &Path, relative_path: &str, into: &mut Vec<(String, String)>) -> Result<()> {
+fn read_rust_files(
+    root: &Path,
+    relative_path: &str,
+    into: &mut Vec<(String, String)>,
+) -> Result<()> {
     let directory = root.join(relative_path);
     let entries = fs::read_dir(&directory).with_context(|| directory.display().to_string())?;
     for entry in entries {

@@ -115,7 +115,10 @@ fn have_caught_up(world: &World) -> bool {
 /// Checks how long it took until clients were served and until the cluster was complete.
 fn check_recovery_times(world: &World) -> turmoil::Result {
     liveness::check(world.quiet_period().since(), world.elapsed())?;
-    let (able_at, served_at) = (world.quiet_period().able_since(), world.quiet_period().first_served_at());
+    let (able_at, served_at) = (
+        world.quiet_period().able_since(),
+        world.quiet_period().first_served_at(),
+    );
     liveness::check_served(able_at, served_at, world.elapsed())?;
     if let (Some(able_at), Some(served_at)) = (able_at, served_at) {
         let took = served_at.saturating_sub(able_at);

@@ -168,7 +168,10 @@ mod tests {
         );
         quiet_period.on_fault(at(14), &DriverAction::ReturnMachine(name()));
         assert!(quiet_period.may_be_surplus(at(15), at(11)));
-        assert!(!quiet_period.may_be_surplus(at(15), at(9)), "started before the notice");
+        assert!(
+            !quiet_period.may_be_surplus(at(15), at(9)),
+            "started before the notice"
+        );
         assert!(
             quiet_period.may_be_surplus(at(16), at(15)),
             "may have been scheduled before the return"
@@ -189,14 +192,20 @@ mod tests {
     fn containers_may_end_during_a_fault_and_some_time_after() {
         let mut quiet_period = QuietPeriod::default();
         quiet_period.on_fault(at(1), &DriverAction::Slow(name(), 100));
-        assert!(!quiet_period.may_stop(at(2), "n1"), "stops were not allowed");
+        assert!(
+            !quiet_period.may_stop(at(2), "n1"),
+            "stops were not allowed"
+        );
         quiet_period.allow_stops(at(5), "n1");
         quiet_period.on_fault(at(5), &DriverAction::CutOff(name()));
         quiet_period.on_fault(at(80), &DriverAction::Slow(name(), 0));
         assert!(quiet_period.may_stop(at(200), "n1"), "n1 is still cut off");
         quiet_period.on_fault(at(200), &DriverAction::Heal(name()));
         assert!(quiet_period.may_stop(at(230), "n1"));
-        assert!(!quiet_period.may_stop(at(231), "n1"), "the grace period is over");
+        assert!(
+            !quiet_period.may_stop(at(231), "n1"),
+            "the grace period is over"
+        );
         quiet_period.on_fault(at(300), &DriverAction::CutOff(name()));
         assert!(!quiet_period.may_stop(at(331), "n2"));
     }
@@ -223,6 +232,10 @@ mod tests {
             (quiet_period.able_since(), quiet_period.first_served_at()),
             (Some(at(20)), None)
         );
-        assert_eq!(quiet_period.since(), Some(at(10)), "a command is not a fault");
+        assert_eq!(
+            quiet_period.since(),
+            Some(at(10)),
+            "a command is not a fault"
+        );
     }
 }

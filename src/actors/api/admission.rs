@@ -84,7 +84,9 @@ impl Admission {
             let replies = replies.await;
             let reply = replies.map_err(|_| stopping())?.pop();
             match reply.unwrap_or_else(|| Err(stopping())) {
-                Err(status) if status.is_awaiting_webhook() => consistency = Consistency::Linearizable,
+                Err(status) if status.is_awaiting_webhook() => {
+                    consistency = Consistency::Linearizable
+                }
                 reply => return reply,
             }
         }

@@ -35,7 +35,11 @@ pub async fn connect(
 }
 
 /// Sets the headers that name the target server and the requesting user, as Kubernetes does.
-pub fn set_request_headers(headers: &mut HeaderMap, server: &Extension, user: &User) -> io::Result<()> {
+pub fn set_request_headers(
+    headers: &mut HeaderMap,
+    server: &Extension,
+    user: &User,
+) -> io::Result<()> {
     headers.insert(HOST, header_value(&host(server))?);
     set_user_headers(headers, user)
 }

@@ -62,10 +62,7 @@ pub(super) struct LeaderClient {
 }
 
 /// Where the leader is.
-#[expect(
-    clippy::large_enum_variant,
-    reason = "the value is short-lived"
-)]
+#[expect(clippy::large_enum_variant, reason = "the value is short-lived")]
 enum Leader {
     Here,
     At(Contact),
@@ -83,7 +80,12 @@ impl LeaderClient {
                 .as_ref()
                 .is_some_and(|known| known.view.revision() >= revision)
         };
-        match timeout_at(deadline_in(READ_TIMEOUT_MS), self.known.wait_for(has_reached)).await {
+        match timeout_at(
+            deadline_in(READ_TIMEOUT_MS),
+            self.known.wait_for(has_reached),
+        )
+        .await
+        {
             Ok(Ok(known)) => Ok(known
                 .as_ref()
                 .expect("the condition just held")
@@ -102,7 +104,8 @@ impl LeaderClient {
         let deadline = deadline_in(READ_TIMEOUT_MS);
         loop {
             let attempt_deadline = deadline.min(deadline_in(ATTEMPT_TIMEOUT_MS));
-            if let Ok(Ok(Ok(view))) = timeout_at(attempt_deadline, self.peer.send(ReadIndex)).await {
+            if let Ok(Ok(Ok(view))) = timeout_at(attempt_deadline, self.peer.send(ReadIndex)).await
+            {
                 // Watchers must have received every change up to a view before any client sees that view.
                 return self.read_at_least(view.revision()).await;
             }
@@ -226,9 +229,11 @@ impl LeaderClient {
             };
             leader.map(|leader| (soft_state.term, leader))
         };
-        let leader_known = self
-            .known
-            .wait_for(|known| known.as_ref().is_some_and(|known| leader_of(known).is_some()));
+        let leader_known = self.known.wait_for(|known| {
+            known
+                .as_ref()
+                .is_some_and(|known| leader_of(known).is_some())
+        });
         match timeout_at(deadline, leader_known).await {
             Ok(Ok(known)) => Ok(known
                 .as_ref()

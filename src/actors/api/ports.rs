@@ -132,7 +132,8 @@ pub fn service_endpoint(
             continue;
         }
         let mut ports = items(&slice["ports"]).iter();
-        let slice_port = ports.find(|slice_port| slice_port["name"].as_str().unwrap_or_default() == port);
+        let slice_port =
+            ports.find(|slice_port| slice_port["name"].as_str().unwrap_or_default() == port);
         let Some(slice_port) = slice_port.and_then(|slice_port| number(&slice_port["port"])) else {
             continue;
         };

@@ -281,7 +281,11 @@ impl Actor for StoreService {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         ctx.set_mailbox_capacity(1_024);
-        every(ctx, Duration::from_millis(MEMBERSHIP_CHECK_INTERVAL_MS), Self::check_membership);
+        every(
+            ctx,
+            Duration::from_millis(MEMBERSHIP_CHECK_INTERVAL_MS),
+            Self::check_membership,
+        );
     }
 }
 

@@ -21,7 +21,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 use url::Url;
 
-use super::ports::{Backend, service_endpoint, into_stream};
+use super::ports::{Backend, into_stream, service_endpoint};
 use crate::actors::protocol::errors::stopping;
 use crate::actors::protocol::streams::OpenStream;
 use crate::env::network::{BoxStream, Network};
@@ -81,8 +81,11 @@ impl Webhooks {
         let tls = User::new(network, &question.server.ca_bundle, None, &host)?;
         let stream = tls.secure(stream).await?;
         let body = question.body.to_string();
-        let request =
-            hyper::Request::post(format!("{}?timeout={}s", url.path(), question.timeout_seconds));
+        let request = hyper::Request::post(format!(
+            "{}?timeout={}s",
+            url.path(),
+            question.timeout_seconds
+        ));
         let request = request
             .header(HOST, url.authority())
             .header(ACCEPT, "application/json")
@@ -133,7 +136,8 @@ impl Webhooks {
         let counter = self.calls.get();
         self.calls.set(counter.wrapping_add(1));
         let backend = service_endpoint(view, namespace, name, port, counter);
-        self.connect_backend(backend.map_err(io::Error::other)?).await
+        self.connect_backend(backend.map_err(io::Error::other)?)
+            .await
     }
 
     /// Opens TLS with a server whose certificate is signed by one of `authorities` (PEM). Without them, the
@@ -147,14 +151,24 @@ impl Webhooks {
     ) -> io::Result<BoxStream> {
         let Some(authorities) = authorities else {
             let client_identity = client_identity.map(|client_identity| {
-                let chain = client_identity.chain.iter().cloned().map(CertificateDer::from);
+                let chain = client_identity
+                    .chain
+                    .iter()
+                    .cloned()
+                    .map(CertificateDer::from);
                 let key = PrivatePkcs8KeyDer::from(client_identity.key.clone());
                 (chain.collect(), key.into())
             });
-            return Ok(Box::new(kagero_ingress::connect_tls_unverified(stream, client_identity).await?));
+            return Ok(Box::new(
+                kagero_ingress::connect_tls_unverified(stream, client_identity).await?,
+            ));
         };
         let client_identity = client_identity.map(|client_identity| {
-            let chain: String = client_identity.chain.iter().map(|der| certificate_pem(der)).collect();
+            let chain: String = client_identity
+                .chain
+                .iter()
+                .map(|der| certificate_pem(der))
+                .collect();
             (chain, key_pem(&client_identity.key))
         });
         let client_identity = client_identity
@@ -204,7 +218,10 @@ impl Webhooks {
                 return Err(io::Error::other(reason));
             }
             buffer.extend_from_slice(&chunk);
-            let needed = buffer.len().saturating_sub(UNBUDGETED_BYTES_MAX).div_ceil(1 << 10);
+            let needed = buffer
+                .len()
+                .saturating_sub(UNBUDGETED_BYTES_MAX)
+                .div_ceil(1 << 10);
             let held: usize = permits.iter().map(SemaphorePermit::num_permits).sum();
             if needed > held {
                 let more = self.budget.try_acquire_many((needed - held) as u32);

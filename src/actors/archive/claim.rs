@@ -228,7 +228,11 @@ impl Claim {
     ///
     /// `reports` must include the reports from the claim's [addresses](Self::addresses), keyed by the queried address.
     /// `has_archived_data` is true if the archive holds any data of this epoch or a later one.
-    pub fn never_begun(&self, reports: &BTreeMap<String, RecoveryReport>, has_archived_data: bool) -> bool {
+    pub fn never_begun(
+        &self,
+        reports: &BTreeMap<String, RecoveryReport>,
+        has_archived_data: bool,
+    ) -> bool {
         let summaries = || {
             reports
                 .values()
@@ -236,7 +240,8 @@ impl Claim {
         };
         let continues_epoch =
             |cluster: ClusterId| cluster.id == self.cluster && cluster.epoch >= self.epoch;
-        if self.purpose == Purpose::Keeping || summaries().any(|(_, a)| continues_epoch(a.cluster)) {
+        if self.purpose == Purpose::Keeping || summaries().any(|(_, a)| continues_epoch(a.cluster))
+        {
             return false;
         }
         // The node that claimed a recovery belongs to the previous epoch until it begins the next.
@@ -360,7 +365,11 @@ mod tests {
         let some = seeds(&["a:1", "c:1"]);
         let refused = claim.may_be_followed(&some, "c:1").unwrap_err();
         assert!(refused.to_string().contains("a:1, b:1"), "{refused}");
-        assert_eq!(claim.may_be_followed(&some, "b:1"), Ok(()), "the own address counts as a seed");
+        assert_eq!(
+            claim.may_be_followed(&some, "b:1"),
+            Ok(()),
+            "the own address counts as a seed"
+        );
     }
 
     #[test]
@@ -433,8 +442,14 @@ mod tests {
             !is_void(Formation, died, seed(earlier), true),
             "the archive has data of the epoch"
         );
-        assert!(!is_void(Formation, died, None, false), "a seed does not answer");
-        assert!(!is_void(Formation, died, died, false), "one process answers for both seeds");
+        assert!(
+            !is_void(Formation, died, None, false),
+            "a seed does not answer"
+        );
+        assert!(
+            !is_void(Formation, died, died, false),
+            "one process answers for both seeds"
+        );
         assert!(
             !is_void(Formation, died, seed(later), false),
             "a seed is in a later epoch"

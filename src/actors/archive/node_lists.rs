@@ -16,7 +16,7 @@ use super::snapshots::SnapshotMetrics;
 use super::{Listed, NodeList, listed_nodes};
 use crate::actors::protocol::messages::{Applied, BecameLeader, LostLeadership};
 use crate::actors::protocol::registration::registered;
-use crate::actors::raft::peer::archive::{TakeSnapshot, LeaderSnapshot};
+use crate::actors::raft::peer::archive::{LeaderSnapshot, TakeSnapshot};
 use crate::store::{Event, Record};
 
 /// Shortest time between two writes, so that many nodes that join at once cost one or two writes. Each write comes
@@ -85,7 +85,9 @@ impl NodeLists {
 
     fn write_delay(&self) -> Duration {
         let factor = 1_u64.checked_shl(self.failures).unwrap_or(u64::MAX);
-        let millis = WRITE_INTERVAL_MS.saturating_mul(factor).min(RETRY_DELAY_MS_MAX);
+        let millis = WRITE_INTERVAL_MS
+            .saturating_mul(factor)
+            .min(RETRY_DELAY_MS_MAX);
         Duration::from_millis(millis)
     }
 
@@ -95,7 +97,8 @@ impl NodeLists {
         self.last_write_at = Some(Instant::now());
         let (archive_owner, saved_nodes) = (self.archive_owner.clone(), self.saved_nodes.clone());
         let me = ctx.address();
-        let writing = async move { me.do_send(WriteFinished(write(&archive_owner, saved_nodes).await)) };
+        let writing =
+            async move { me.do_send(WriteFinished(write(&archive_owner, saved_nodes).await)) };
         ctx.spawn(writing.into_actor(self));
     }
 }

@@ -91,14 +91,22 @@ impl ArchiveOwner {
         let claims = self.archive.claims().await.map_err(unavailable_error)?;
         let survivors = plan.survivors().map(|(id, ..)| id).collect();
         for epoch in claims.after(plan.from.epoch) {
-            let claim = self.archive.claim_of(epoch).await.map_err(unavailable_error)?;
+            let claim = self
+                .archive
+                .claim_of(epoch)
+                .await
+                .map_err(unavailable_error)?;
             if claim.cluster != plan.from.id {
                 return Ok(plan.epoch);
             }
             let is_void = claim.is_aborted_recovery(&survivors)
                 || self.never_begun(&claim).await.map_err(unavailable_error)?;
             if !is_void {
-                return Err(Status::new(409, "Conflict", claim.superseded_error().to_string()));
+                return Err(Status::new(
+                    409,
+                    "Conflict",
+                    claim.superseded_error().to_string(),
+                ));
             }
         }
         let next = claims.latest.map_or(0, |latest| latest + 1);

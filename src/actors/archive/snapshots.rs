@@ -20,7 +20,7 @@ use crate::actors::metrics::registered;
 use crate::actors::protocol::messages::{
     Applied, BecameLeader, LostLeadership, SnapshotStatus, Submit,
 };
-use crate::actors::raft::peer::archive::{TakeSnapshot, LeaderSnapshot};
+use crate::actors::raft::peer::archive::{LeaderSnapshot, TakeSnapshot};
 use crate::actors::raft::peer::snapshot::encode;
 use crate::control::{EventSource, Level, event};
 use crate::env::clock::Clock;
@@ -190,7 +190,11 @@ impl Snapshots {
         let (began, wall_time) = (Instant::now(), job.wall_time);
         let job = async move {
             let result = job.save().await;
-            me.do_send(SaveFinished { began, wall_time, result });
+            me.do_send(SaveFinished {
+                began,
+                wall_time,
+                result,
+            });
         };
         ctx.spawn(job.into_actor(self));
     }
@@ -386,7 +390,11 @@ impl Handler<SaveFinished> for Snapshots {
         if self.leader_term.is_none() {
             return;
         }
-        let SaveFinished { began, wall_time, result } = finished;
+        let SaveFinished {
+            began,
+            wall_time,
+            result,
+        } = finished;
         let wait = match result {
             Err(error) => {
                 self.on_failure(&error);

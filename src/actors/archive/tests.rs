@@ -92,7 +92,11 @@ async fn an_epoch_is_claimed_once() {
         Ok(claim(1)),
         "the first claim wins"
     );
-    assert_eq!(archive.claim(&claim(1)).await, Ok(claim(1)), "claiming is idempotent");
+    assert_eq!(
+        archive.claim(&claim(1)).await,
+        Ok(claim(1)),
+        "claiming is idempotent"
+    );
     assert_eq!(archive.claim_of(3).await, Ok(claim(1)));
     let valid = archive.claims().await.unwrap().valid;
     assert_eq!(valid, [0, 3], "epoch 0 is claimed too");
@@ -129,10 +133,17 @@ async fn a_claim_whose_answer_was_lost_is_read_back() {
     bucket.unreadable.set(true);
     assert!(archive.claim(&claim(1)).await.is_err());
     bucket.objects.borrow_mut().clear();
-    assert!(archive.claim(&claim(1)).await.is_err(), "the winner is unknown");
+    assert!(
+        archive.claim(&claim(1)).await.is_err(),
+        "the winner is unknown"
+    );
     bucket.objects.borrow_mut().clear();
     bucket.loses_answers.set(false);
-    assert_eq!(archive.claim(&claim(2)).await, Ok(claim(2)), "the store confirmed the write");
+    assert_eq!(
+        archive.claim(&claim(2)).await,
+        Ok(claim(2)),
+        "the store confirmed the write"
+    );
 }
 
 #[tokio::test]

@@ -50,7 +50,9 @@ impl VolumeMoves {
                 continue;
             };
             let leaving = parse_move_id(&volume.metadata, LEAVING);
-            moves.in_progress.extend(leaving.map(|mark| (uid.clone(), mark)));
+            moves
+                .in_progress
+                .extend(leaving.map(|mark| (uid.clone(), mark)));
             if let Some(arrived) = moves.claims.get_mut(&uid) {
                 *arrived = parse_move_id(&volume.metadata, RESTORE);
             }

@@ -106,7 +106,9 @@ impl InitialState {
 
     /// The records for a node's pods. They include unbound pods, which may have been bound to this node since.
     pub(crate) fn of_node(&self, node: &str) -> KnownPods {
-        let lists = [node, ""].into_iter().filter_map(|node_name| self.pods.get(node_name));
+        let lists = [node, ""]
+            .into_iter()
+            .filter_map(|node_name| self.pods.get(node_name));
         KnownPods {
             uids: lists.flat_map(uids_of).collect(),
             lost_ranges: self.lost_ranges.clone(),
@@ -124,7 +126,9 @@ impl KnownPods {
     /// received. Otherwise it was deleted.
     pub(crate) fn was_lost(&self, uid: &str, pod: &Pod) -> bool {
         let received = revision(pod);
-        let is_in_range = |(committed, epoch_start): &(Revision, Revision)| *committed < received && received < *epoch_start;
+        let is_in_range = |(committed, epoch_start): &(Revision, Revision)| {
+            *committed < received && received < *epoch_start
+        };
         self.lost_ranges.iter().any(is_in_range) && !self.uids.contains(uid)
     }
 }
@@ -250,7 +254,11 @@ mod tests {
             ("new", 0, false),
         ];
         for (uid, received, expected) in cases {
-            assert_eq!(was_lost(&store, uid, received), expected, "{uid} at {received}");
+            assert_eq!(
+                was_lost(&store, uid, received),
+                expected,
+                "{uid} at {received}"
+            );
         }
         // Later epochs know these pods too, even if this epoch deletes them.
         apply(&mut store, delete("known"));

@@ -64,7 +64,8 @@ impl Kind {
     }
 
     fn key(self, epoch: u64) -> String {
-        let config_maps = registry::find("", "v1", "configmaps").expect("ConfigMaps are registered");
+        let config_maps =
+            registry::find("", "v1", "configmaps").expect("ConfigMaps are registered");
         config_maps.key(Some(NAMESPACE), &self.name(epoch))
     }
 }

@@ -136,7 +136,11 @@ mod tests {
             winner: PeerId(1),
             position,
             term: 6,
-            members: BTreeMap::from([member_with(1, survivor), member_with(2, superseded), member_with(3, operator)]),
+            members: BTreeMap::from([
+                member_with(1, survivor),
+                member_with(2, superseded),
+                member_with(3, operator),
+            ]),
         }
     }
 

@@ -93,7 +93,12 @@ fn renewal_time(secret: &[u8]) -> Option<Timestamp> {
         metadata: ObjectMeta,
     }
     let secret: Ordered = serde_json::from_slice(secret).ok()?;
-    secret.metadata.annotations?.get(RENEW_AT_ANNOTATION)?.parse().ok()
+    secret
+        .metadata
+        .annotations?
+        .get(RENEW_AT_ANNOTATION)?
+        .parse()
+        .ok()
 }
 
 /// The certificates that these Ingresses lack, or that expire soon.
@@ -205,7 +210,9 @@ impl Certifier {
         let submit = self.deps.submit.clone();
         let ordering = order::order(&self.options, &due.hosts, view, &submit);
         let timed_out = |_| Err(OrderError::Timeout(ORDER_TIMEOUT));
-        let issued = timeout(ORDER_TIMEOUT, ordering).await.unwrap_or_else(timed_out);
+        let issued = timeout(ORDER_TIMEOUT, ordering)
+            .await
+            .unwrap_or_else(timed_out);
         let stored = match issued {
             Ok(issued) => store_certificate(&due, &issued, &submit).await,
             Err(error) => Err(error),
@@ -225,7 +232,9 @@ impl Certifier {
                     .get(&due.secret)
                     .copied()
                     .unwrap_or((0, Instant::now()));
-                let delay = RETRY_DELAY.saturating_mul(1 << failures.min(10)).min(RETRY_DELAY_MAX);
+                let delay = RETRY_DELAY
+                    .saturating_mul(1 << failures.min(10))
+                    .min(RETRY_DELAY_MAX);
                 self.backoffs
                     .insert(due.secret.clone(), (failures + 1, Instant::now() + delay));
                 let minutes = delay.as_secs() / 60;
@@ -252,20 +261,17 @@ impl Certifier {
             meta: &ingress.metadata,
         };
         let now = self.deps.clock.wall();
-        let event = event(
-            source,
-            level,
-            reason,
-            message,
-            now,
-            &mut self.deps.entropy,
-        );
+        let event = event(source, level, reason, message, now, &mut self.deps.entropy);
         self.deps.submit.do_send(Submit(vec![event]));
     }
 }
 
 /// Writes a certificate to its Secret.
-async fn store_certificate(due: &DueCertificate, issued: &Issued, submit: &Recipient<Submit>) -> Result<(), OrderError> {
+async fn store_certificate(
+    due: &DueCertificate,
+    issued: &Issued,
+    submit: &Recipient<Submit>,
+) -> Result<(), OrderError> {
     let certificate = CertificateDer::from_pem_slice(issued.chain.as_bytes()).ok();
     let validity = certificate
         .as_ref()

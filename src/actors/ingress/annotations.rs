@@ -218,8 +218,16 @@ mod tests {
             settings_of(&[("proxy-body-size", "8m")]).body_bytes_max,
             Some(8 << 20)
         );
-        assert_eq!(settings_of(&[("proxy-body-size", "0")]).body_bytes_max, None);
-        assert_eq!(settings_of(&[("proxy-read-timeout", "7")]).read_timeout.as_secs(), 7);
+        assert_eq!(
+            settings_of(&[("proxy-body-size", "0")]).body_bytes_max,
+            None
+        );
+        assert_eq!(
+            settings_of(&[("proxy-read-timeout", "7")])
+                .read_timeout
+                .as_secs(),
+            7
+        );
     }
 
     #[test]
@@ -234,6 +242,9 @@ mod tests {
             let reason = settings_of(&[(name, value)]).closed_reason.unwrap();
             assert!(reason.contains(name), "{reason}");
         }
-        assert_eq!(settings_of(&[("enable-global-auth", "false")]).closed_reason, None);
+        assert_eq!(
+            settings_of(&[("enable-global-auth", "false")]).closed_reason,
+            None
+        );
     }
 }

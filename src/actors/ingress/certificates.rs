@@ -55,7 +55,11 @@ pub(super) fn secrets_of(key: &ObjectKey, ingress: &Ingress) -> Vec<(ObjectKey, 
         let name = tls.secret_name.as_ref().filter(|name| !name.is_empty())?;
         let tls_hosts = tls.hosts.iter().flatten();
         let tls_hosts: Vec<&String> = tls_hosts.collect();
-        let hosts = if tls_hosts.is_empty() { &rule_hosts } else { &tls_hosts };
+        let hosts = if tls_hosts.is_empty() {
+            &rule_hosts
+        } else {
+            &tls_hosts
+        };
         let hosts = hosts.iter().map(|host| host.to_ascii_lowercase());
         Some((ObjectKey::new(&key.namespace, name), hosts.collect()))
     });
@@ -96,7 +100,9 @@ impl Secrets {
                     tokio::task::yield_now().await;
                 }
                 let current_revision = revision(view, &secret);
-                let cached = old_cache.remove(&secret).filter(|entry| entry.revision == current_revision);
+                let cached = old_cache
+                    .remove(&secret)
+                    .filter(|entry| entry.revision == current_revision);
                 let entry = self.cache.entry(secret.clone()).or_insert_with(|| {
                     cached.unwrap_or_else(|| {
                         let key = match load(view, &secret) {
@@ -111,7 +117,10 @@ impl Secrets {
                                 None
                             }
                         };
-                        CachedKey { revision: current_revision, key }
+                        CachedKey {
+                            revision: current_revision,
+                            key,
+                        }
                     })
                 });
                 if let Some(key) = &entry.key {
@@ -121,7 +130,10 @@ impl Secrets {
                 }
             }
         }
-        (Certificates::new(hosts, self.default_certificate.clone()), unusable)
+        (
+            Certificates::new(hosts, self.default_certificate.clone()),
+            unusable,
+        )
     }
 }
 
@@ -130,7 +142,8 @@ fn load(view: &View, secret: &ObjectKey) -> Result<Option<Arc<CertifiedKey>>, St
     let Some(record) = view.get(&store_key(secret)) else {
         return Ok(None);
     };
-    let tls_secret: TlsSecret = serde_json::from_slice(&record.value).map_err(|error| error.to_string())?;
+    let tls_secret: TlsSecret =
+        serde_json::from_slice(&record.value).map_err(|error| error.to_string())?;
     let field = |name: &str| {
         let field = tls_secret.data.get(name).map(|bytes| bytes.0.as_slice());
         field.ok_or_else(|| format!("it has no {name}"))
@@ -202,15 +215,25 @@ mod tests {
                     .collect::<Vec<_>>(),
             )
         };
-        assert_eq!(refresh(&store), (false, vec![]), "a missing Secret is no error");
+        assert_eq!(
+            refresh(&store),
+            (false, vec![]),
+            "a missing Secret is no error"
+        );
         put(&mut store, &json!({"data": {"tls.crt": "eA=="}}));
-        assert_eq!(refresh(&store), (true, vec!["it has no tls.key".to_owned()]));
+        assert_eq!(
+            refresh(&store),
+            (true, vec!["it has no tls.key".to_owned()])
+        );
         assert_eq!(refresh(&store), (false, vec![]));
         put(
             &mut store,
             &json!({"data": {"tls.crt": "eA==", "tls.key": "eA=="}}),
         );
         let (changed, reason) = refresh(&store);
-        assert!(changed && reason[0].contains("no certificate"), "{reason:?}");
+        assert!(
+            changed && reason[0].contains("no certificate"),
+            "{reason:?}"
+        );
     }
 }

@@ -48,7 +48,7 @@ use crate::resource::cache::nodes::INCARNATION;
 use crate::resource::{ObjectKey, Request, Writer};
 use crate::store::{Revision, View};
 use certificates::{Secrets, Unusable};
-use passwords::{UsersResult, UserLists};
+use passwords::{UserLists, UsersResult};
 use routes::Rules;
 
 /// How often a busy port is tried again, and a lost write is repeated.
@@ -116,8 +116,10 @@ pub fn start(
         let certifier = acme::Certifier::new(acme, deps.clone());
         tokio::task::spawn_local(certifier.run());
     }
-    let connections_max = open_files_max.map_or(CONNECTIONS_MAX, |files| (files / FILES_DIVISOR) as usize);
-    let connections_max = connections_max.min((memory_bytes / MEMORY_BYTES_PER_CONNECTION) as usize);
+    let connections_max =
+        open_files_max.map_or(CONNECTIONS_MAX, |files| (files / FILES_DIVISOR) as usize);
+    let connections_max =
+        connections_max.min((memory_bytes / MEMORY_BYTES_PER_CONNECTION) as usize);
     match IngressServer::new(options, deps.clone(), connections_max.min(CONNECTIONS_MAX)) {
         Ok(server) => drop(tokio::task::spawn_local(server.run())),
         Err(error) => tracing::error!(%error, "cannot serve Ingresses"),
@@ -373,7 +375,8 @@ impl IngressServer {
             "cannot serve Ingresses; the ports are tried again (see --ingress)"
         );
         if let Some(meta) = own_meta {
-            let message = format!("Ingresses are not served on this node: cannot listen at {reason}");
+            let message =
+                format!("Ingresses are not served on this node: cannot listen at {reason}");
             self.write_event("Node", "v1", &meta, "IngressPortTaken", &message);
         }
     }

@@ -46,7 +46,9 @@ impl UserLists {
         for list_key in list_keys {
             let secret = secret(&list_key);
             let current_revision = secret.as_ref().map_or(0, |secret| revision(view, secret));
-            let cached = before.remove(&list_key).filter(|(read, _)| *read == current_revision);
+            let cached = before
+                .remove(&list_key)
+                .filter(|(read, _)| *read == current_revision);
             self.0.entry(list_key).or_insert_with_key(|list_key| {
                 cached.unwrap_or_else(|| {
                     (
@@ -133,7 +135,8 @@ mod tests {
             let changed = lists.have_changed(&store.view());
             lists.read(
                 &store.view(),
-                all.iter().map(|passwords| ("a".to_owned(), passwords.clone())),
+                all.iter()
+                    .map(|passwords| ("a".to_owned(), passwords.clone())),
             );
             let found = all
                 .iter()

@@ -130,10 +130,14 @@ impl<'a> Rules<'a> {
     pub(super) fn add(&mut self, key: &ObjectKey, ingress: &Ingress) {
         let Some(spec) = &ingress.spec else { return };
         let mut settings = annotations::read(ingress.metadata.annotations.as_ref());
-        let access_control = self.access_control(key, &settings).unwrap_or_else(|reason| {
-            settings.closed_reason.get_or_insert(format!("closed: {reason}"));
-            AccessControl::default()
-        });
+        let access_control = self
+            .access_control(key, &settings)
+            .unwrap_or_else(|reason| {
+                settings
+                    .closed_reason
+                    .get_or_insert(format!("closed: {reason}"));
+                AccessControl::default()
+            });
         let tls_hosts: BTreeSet<String> = spec
             .tls
             .iter()
@@ -178,7 +182,11 @@ impl<'a> Rules<'a> {
     }
 
     /// Builds the access restrictions of an Ingress. The error names the setting that cannot be used.
-    fn access_control(&self, ingress: &ObjectKey, settings: &AnnotationSettings) -> Result<AccessControl, String> {
+    fn access_control(
+        &self,
+        ingress: &ObjectKey,
+        settings: &AnnotationSettings,
+    ) -> Result<AccessControl, String> {
         let users = settings.passwords.as_ref();
         let users = users.map(|passwords| self.services.users(&ingress.namespace, passwords));
         let external_auth = settings.external_auth.as_ref().map(|auth| {
@@ -252,7 +260,8 @@ impl<'a> Rules<'a> {
             let first_family = object
                 .as_ref()
                 .and_then(|object| object.spec.as_ref()?.ip_families.as_ref()?.first());
-            let is_first_family = |slice: &Arc<EndpointSlice>| Some(&slice.address_type) == first_family;
+            let is_first_family =
+                |slice: &Arc<EndpointSlice>| Some(&slice.address_type) == first_family;
             if slices.iter().any(is_first_family) {
                 slices.retain(is_first_family);
             }
@@ -293,7 +302,8 @@ impl<'a> Rules<'a> {
         route: &mut Route,
     ) -> Result<(), String> {
         let reference = backend.service.as_ref();
-        let reference = reference.ok_or("this Ingress leads to a resource that is not a Service")?;
+        let reference =
+            reference.ok_or("this Ingress leads to a resource that is not a Service")?;
         let key = ObjectKey::new(&ingress.namespace, &reference.name);
         route.name = format!("Service {key}");
         let service = self.services.service(&key);
@@ -308,7 +318,9 @@ impl<'a> Rules<'a> {
         });
         let is_external_name = spec.type_.as_deref() == Some("ExternalName");
         // An `ExternalName` Service may have no ports. Then the port number from the Ingress is used.
-        let number = port.map(|port| port.port).or(number.filter(|_| is_external_name));
+        let number = port
+            .map(|port| port.port)
+            .or(number.filter(|_| is_external_name));
         let number = number.ok_or_else(|| format!("{} has no such port", route.name))?;
         if settings.protocol.is_none() {
             let protocol = port.and_then(|port| port.app_protocol.as_deref());
@@ -371,7 +383,8 @@ fn endpoints(slices: &[Arc<EndpointSlice>], port: &str) -> Arc<[String]> {
     let (mut ready, mut terminating) = (BTreeSet::new(), BTreeSet::new());
     for slice in slices {
         let ports = slice.ports.iter().flatten();
-        let mut ports = ports.filter(|slice_port| slice_port.name.as_deref().unwrap_or_default() == port);
+        let mut ports =
+            ports.filter(|slice_port| slice_port.name.as_deref().unwrap_or_default() == port);
         let Some(port) = ports.next().and_then(|port| u16::try_from(port.port?).ok()) else {
             continue;
         };

@@ -24,7 +24,10 @@ pub(super) fn validity(certificate: &[u8]) -> Option<(Timestamp, Timestamp)> {
     let (tag, validity, _) = element(rest)?;
     let (not_before_tag, not_before, rest) = element(validity).filter(|_| tag == SEQUENCE)?;
     let (not_after_tag, not_after, _) = element(rest)?;
-    Some((time(not_before_tag, not_before)?, time(not_after_tag, not_after)?))
+    Some((
+        time(not_before_tag, not_before)?,
+        time(not_after_tag, not_after)?,
+    ))
 }
 
 /// The tag and the content of the first element, and what follows it.

@@ -285,7 +285,10 @@ mod tests {
         let pod = cache.get::<Pod>(&adopted[0].key).unwrap();
         assert_eq!(pod.metadata.uid.as_deref(), Some("uid-lost"));
         assert_eq!(pods::phase(pod), "Running");
-        assert_eq!(pod.metadata.annotations.as_ref().unwrap()[ADOPTED_ANNOTATION], "1");
+        assert_eq!(
+            pod.metadata.annotations.as_ref().unwrap()[ADOPTED_ANNOTATION],
+            "1"
+        );
     }
 
     #[test]

@@ -476,7 +476,11 @@ impl Handler<CacheGrew> for ControllerHost {
         let now = self.clock.now();
         let leading = self.loading.get_or_insert_with(|| LeaderState {
             cache: Cache::default(),
-            queues: self.controllers.iter().map(|c| initial_queue(&**c)).collect(),
+            queues: self
+                .controllers
+                .iter()
+                .map(|c| initial_queue(&**c))
+                .collect(),
             applied: 0,
             awaiting: BTreeMap::new(),
             pace: Pace::default(),
@@ -545,7 +549,9 @@ impl Handler<CacheChanged> for ControllerHost {
         };
         let wall = self.clock.wall();
         let (changes, old) = (message.changes, &leading.cache);
-        leading.churn.count_lost_pods(&changes, old, &message.cache, wall);
+        leading
+            .churn
+            .count_lost_pods(&changes, old, &message.cache, wall);
         leading.pending_changes.add(changes, &mut leading.queues);
         leading.cache = message.cache;
         leading.events.take(&message.events, wall);

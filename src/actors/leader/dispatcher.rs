@@ -396,7 +396,9 @@ impl LeaderState {
                 update.remove.push(previous.uid);
                 update.reads.extend(previous.reads);
             }
-            if let (Some(placed_pod), Some(pod)) = (self.placed.get(&key), self.cache.get::<Pod>(&key)) {
+            if let (Some(placed_pod), Some(pod)) =
+                (self.placed.get(&key), self.cache.get::<Pod>(&key))
+            {
                 let assignment = self.assignment(pod);
                 let update = updates.entry(placed_pod.node.clone()).or_default();
                 update.upsert.push(assignment);
@@ -472,7 +474,9 @@ impl Handler<CacheBegan> for Dispatcher {
                 if let Ok(Some((cluster, status))) = status {
                     let own_contact = status.configuration.contacts.get(&status.id);
                     let own_contact = own_contact.and_then(|bytes| Contact::decode(bytes).ok());
-                    let leader = own_contact.map(|own_contact| own_contact.address).unwrap_or_default();
+                    let leader = own_contact
+                        .map(|own_contact| own_contact.address)
+                        .unwrap_or_default();
                     ctx.notify(ClusterKnown {
                         term,
                         cluster,
@@ -525,7 +529,9 @@ impl Handler<SessionReady> for Dispatcher {
     fn handle(&mut self, ready: SessionReady, ctx: &mut Self::Context) {
         let is_same_node = |handle: &SessionHandle| handle.id == ready.id;
         let leading = self.leading.as_ref();
-        if leading.is_some_and(|leading| leading.sessions.get(&ready.name).is_some_and(is_same_node)) {
+        if leading
+            .is_some_and(|leading| leading.sessions.get(&ready.name).is_some_and(is_same_node))
+        {
             self.adopt(ready, ctx);
         }
     }
@@ -544,7 +550,10 @@ impl Handler<AdoptionFinished> for Dispatcher {
         }
         if finished.outcomes.iter().any(Result::is_err) {
             // The next attempt detects the pods that this attempt may have written.
-            ctx.notify_later(finished.ready, Duration::from_millis(ADOPTION_RETRY_DELAY_MS));
+            ctx.notify_later(
+                finished.ready,
+                Duration::from_millis(ADOPTION_RETRY_DELAY_MS),
+            );
             return;
         }
         let revision = |outcome: &Result<Outcome, ProposeError>| match outcome {

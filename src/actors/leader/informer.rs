@@ -15,7 +15,7 @@ use crate::actors::protocol::messages::{Applied, BecameLeader, LostLeadership};
 use crate::env::workers::Workers;
 use crate::raft::Term;
 use crate::resource::Cache;
-use crate::resource::cache::{Change, Filling, PodRelease, AppliedChanges};
+use crate::resource::cache::{AppliedChanges, Change, Filling, PodRelease};
 use crate::store::{Event, View};
 
 /// The pause between two pieces of a sweep, in which other work has its turn.
@@ -166,7 +166,8 @@ impl Informer {
             return;
         }
         let yielded = tokio::task::yield_now().into_actor(self);
-        self.next_batch = Some(ctx.spawn(yielded.map(|(), informer, ctx| informer.read_next_batch(ctx))));
+        self.next_batch =
+            Some(ctx.spawn(yielded.map(|(), informer, ctx| informer.read_next_batch(ctx))));
         self.state = State::Filling {
             term,
             view,

@@ -17,8 +17,8 @@ use super::informer::{CacheBegan, CacheChanged, CacheEnded, CacheGrew};
 use crate::actors::metrics::MachineMetrics;
 use crate::actors::protocol::messages::Submit;
 use crate::control::machines::{
-    Fleet, Ledger, Machine, MachineOptions, Order, Power, FleetSnapshot, Started, delete_node, unready_nodes,
-    waits_for_capacity,
+    Fleet, FleetSnapshot, Ledger, Machine, MachineOptions, Order, Power, Started, delete_node,
+    unready_nodes, waits_for_capacity,
 };
 use crate::env::clock::Clock;
 use crate::env::cloud::{Cloud, CloudError, InstanceStatus};
@@ -165,7 +165,9 @@ impl MachineKeeper {
             self.send_queued_events(ctx);
         } else {
             let now = self.deps.clock.now();
-            let (since, _) = self.leaderless.get_or_insert_with(|| (now, Fleet::default()));
+            let (since, _) = self
+                .leaderless
+                .get_or_insert_with(|| (now, Fleet::default()));
             if now.saturating_sub(*since) < LEADERLESS_TIMEOUT {
                 return;
             }
@@ -222,8 +224,13 @@ impl MachineKeeper {
         let ledger = &mut leading.ledger;
         ledger.add(options, machines, interrupted_pods, &leading.stopped, now);
         leading.stopped.retain(|id| ledger.on.contains(id));
-        let running = machines.iter().filter(|machine| machine.power == Power::On).count();
-        let stopped_machines = machines.iter().filter(|machine| machine.power == Power::Off);
+        let running = machines
+            .iter()
+            .filter(|machine| machine.power == Power::On)
+            .count();
+        let stopped_machines = machines
+            .iter()
+            .filter(|machine| machine.power == Power::Off);
         metrics.set(running, stopped_machines.count(), ledger);
         let mut writes = Vec::new();
         let (written, running_before) = leading.written;
@@ -238,7 +245,9 @@ impl MachineKeeper {
             voters: &voters(),
             now,
         };
-        let orders = leading.fleet.reconcile(options, sight, ledger.cost(), entropy);
+        let orders = leading
+            .fleet
+            .reconcile(options, sight, ledger.cost(), entropy);
         writes.extend(orders.writes);
         for order in &orders.machines {
             if let Order::Stop(machine) = order {
@@ -429,7 +438,9 @@ impl Handler<StartFinished> for MachineKeeper {
         let (empty, no_voters, no_pods) = (Cache::default(), BTreeSet::new(), BTreeSet::new());
         let mut forgotten = Fleet::default();
         let (fleet, cache) = match (&mut self.leading, &mut self.leaderless) {
-            (Some(leading), _) if is_current && !was_leaderless => (&mut leading.fleet, &leading.cache),
+            (Some(leading), _) if is_current && !was_leaderless => {
+                (&mut leading.fleet, &leading.cache)
+            }
             (_, Some((_, fleet))) if is_current && was_leaderless => (fleet, &empty),
             // There is a leader again, and it does not know about this start.
             _ if was_leaderless => (&mut forgotten, &empty),

@@ -105,7 +105,10 @@ impl Manifest {
             metadata.remove("uid");
             if let Some(secret) = secret.filter(|_| self.kind.kind == "ServiceAccount") {
                 let label = format!("uid of {}/{}", self.namespace, self.name);
-                let bytes = *secret.derive(&label).first_chunk().expect("a derived key has 32 bytes");
+                let bytes = *secret
+                    .derive(&label)
+                    .first_chunk()
+                    .expect("a derived key has 32 bytes");
                 let uid = uuid::Builder::from_random_bytes(bytes).into_uuid();
                 metadata.insert("uid".to_owned(), uid.to_string().into());
             }
@@ -196,7 +199,8 @@ impl Dependencies {
             return;
         }
         if let Some(record) = view.get(&marker_key(&marker)) {
-            let had_no_manifests = String::from_utf8_lossy(&record.value).contains(NO_MANIFESTS_NOTE);
+            let had_no_manifests =
+                String::from_utf8_lossy(&record.value).contains(NO_MANIFESTS_NOTE);
             if had_no_manifests && !self.manifests.is_empty() {
                 tracing::warn!(
                     "--manifests are not applied: this epoch began under a leader that has none"

@@ -43,7 +43,8 @@ pub(super) fn node_status(
         .map(|ip| json!({ "type": "InternalIP", "address": ip.to_string() }));
     let host_name = json!({ "type": "Hostname", "address": name });
     // A patch merges addresses by their type, so two addresses of the same type would become one.
-    let replace_directive = (description.addresses.len() > 1).then(|| json!({ "$patch": "replace" }));
+    let replace_directive =
+        (description.addresses.len() > 1).then(|| json!({ "$patch": "replace" }));
     let pressures = Resource::ALL.map(|resource| pressure(resource, description));
     let conditions = [ready_condition(description)].into_iter().chain(pressures);
     let conditions: Value = conditions.chain(clock.condition()).collect();

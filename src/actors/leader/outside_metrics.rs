@@ -20,7 +20,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
 use super::informer::{CacheBegan, CacheChanged, CacheEnded, CacheGrew};
-use crate::actors::api::extension::{set_request_headers, connect};
+use crate::actors::api::extension::{connect, set_request_headers};
 use crate::actors::api::webhooks::Webhooks;
 use crate::control::metric_queries;
 use crate::env::clock::Clock;
@@ -71,8 +71,11 @@ impl MetricServers {
             let mut user = User::service_account("kube-system", "horizontal-pod-autoscaler");
             user.groups.push(MASTERS.to_owned());
             set_request_headers(request.headers_mut(), &server, &user)?;
-            let client_certificate = self.signer.front_proxy_certificate(self.clock.wall().into(), &self.entropy)?;
-            let stream = connect(&self.servers, view, &server, client_certificate.as_deref()).await?;
+            let client_certificate = self
+                .signer
+                .front_proxy_certificate(self.clock.wall().into(), &self.entropy)?;
+            let stream =
+                connect(&self.servers, view, &server, client_certificate.as_deref()).await?;
             self.servers.request_json(stream, request).await
         };
         let answer: io::Result<Value> = fetch.await;
@@ -96,7 +99,10 @@ impl MetricServers {
                 };
                 (query, readings.unwrap_or_else(|_| timed_out()))
             });
-            readings.buffer_unordered(CONCURRENT_REQUESTS_MAX).collect().await
+            readings
+                .buffer_unordered(CONCURRENT_REQUESTS_MAX)
+                .collect()
+                .await
         };
         // Custom and external metrics come from different servers. One that hangs must not delay the other.
         let is_external = |query: &MetricQuery| query.subject == Subject::External;
@@ -286,7 +292,8 @@ impl Handler<CacheChanged> for MetricsReader {
     fn handle(&mut self, message: CacheChanged, ctx: &mut Context<Self>) {
         self.cache = Some(message.cache);
         let mut changes = message.changes.iter();
-        let affects_autoscalers = changes.any(|change| change.prefix == HorizontalPodAutoscaler::PREFIX);
+        let affects_autoscalers =
+            changes.any(|change| change.prefix == HorizontalPodAutoscaler::PREFIX);
         if affects_autoscalers && !self.is_debouncing {
             self.schedule_read(DEBOUNCE_DELAY, ctx);
         }
@@ -319,7 +326,10 @@ mod tests {
         let mut queries: BTreeSet<_> = (0..100).map(|number| query("a", number)).collect();
         queries.insert(query("b", 0));
         let (accepted, refused) = split_by_limits(queries);
-        assert_eq!((accepted.len(), refused.len()), (METRICS_PER_NAMESPACE_MAX + 1, 68));
+        assert_eq!(
+            (accepted.len(), refused.len()),
+            (METRICS_PER_NAMESPACE_MAX + 1, 68)
+        );
         assert_eq!(accepted.last(), Some(&query("b", 0)));
     }
 }

@@ -29,8 +29,8 @@ use crate::env::workers::{Workers, contain};
 use crate::resource::cache::{Cached, Change};
 use crate::resource::{Cache, ObjectKey, Reply, Request, Status};
 use crate::schedule::{
-    AwaitedClaims, Cluster, PendingPods, Plan, Preemption, Retry, bind, evict, estimate_checks,
-    mark_unschedulable, has_pod_rules, plan, select_node, wants_node,
+    AwaitedClaims, Cluster, PendingPods, Plan, Preemption, Retry, bind, estimate_checks, evict,
+    has_pod_rules, mark_unschedulable, plan, select_node, wants_node,
 };
 use crate::store::Revision;
 
@@ -155,7 +155,8 @@ impl LeaderState {
     fn update_queue(&mut self, key: &ObjectKey, now: Duration) {
         let is_held = |uid: &String| self.held.contains(uid);
         let pod = self.cache.get::<Pod>(key);
-        let pod = pod.filter(|pod| wants_node(pod) && !pod.metadata.uid.as_ref().is_some_and(is_held));
+        let pod =
+            pod.filter(|pod| wants_node(pod) && !pod.metadata.uid.as_ref().is_some_and(is_held));
         self.claims.set(key, pod);
         if pod.is_some() {
             self.pending.add(key.clone(), now);
@@ -283,7 +284,8 @@ impl Scheduler {
             leading.pending.await_volumes(key, now);
         }
         let nominated_nodes = plan.preemptions.iter();
-        let nominated_nodes: BTreeMap<_, _> = nominated_nodes.map(|p| (&p.pod, p.node.as_str())).collect();
+        let nominated_nodes: BTreeMap<_, _> =
+            nominated_nodes.map(|p| (&p.pod, p.node.as_str())).collect();
         for (key, reason) in plan.unschedulable {
             let pod = by_key[&key];
             let nominated_node = nominated_nodes.get(&key).copied();
@@ -359,8 +361,9 @@ impl Scheduler {
         }
         // While too many plans are in flight, no timer is needed: an answer is followed by another turn.
         let leading = self.leading.as_ref();
-        let may_plan =
-            |leading: &&LeaderState| !leading.is_planning && leading.in_flight < PLANS_IN_FLIGHT_MAX;
+        let may_plan = |leading: &&LeaderState| {
+            !leading.is_planning && leading.in_flight < PLANS_IN_FLIGHT_MAX
+        };
         let leading = leading.filter(may_plan);
         let due = leading.and_then(|leading| leading.pending.next_due());
         if let Some(due) = due {
@@ -427,11 +430,14 @@ impl Handler<CacheBegan> for Scheduler {
             .is_some_and(|leading| !leading.held.is_empty())
         {
             let leadership = self.leadership;
-            ctx.run_later(Duration::from_millis(RECOVERY_HOLD_MS), move |scheduler, ctx| {
-                if scheduler.leadership == leadership {
-                    scheduler.release_held_pods(ctx);
-                }
-            });
+            ctx.run_later(
+                Duration::from_millis(RECOVERY_HOLD_MS),
+                move |scheduler, ctx| {
+                    if scheduler.leadership == leadership {
+                        scheduler.release_held_pods(ctx);
+                    }
+                },
+            );
         }
         self.turn(ctx);
     }

@@ -33,7 +33,7 @@ use crate::env::frames::Backoff;
 use crate::env::network::{Network, Speaker};
 use crate::raft::{ClusterId, PeerId, Term};
 use crate::resource::{ObjectKey, Reply, Request, Status, limits};
-use frames::{PART_BYTES, split_into_frames, send_frames};
+use frames::{PART_BYTES, send_frames, split_into_frames};
 use guard::Guard;
 use listening::listen;
 use notifications::{NodeReplied, SessionReady};
@@ -399,7 +399,11 @@ impl Actor for NodeSession {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         self.dial(ctx);
-        every(ctx, Duration::from_millis(CHECK_INTERVAL_MS), Self::check_silence);
+        every(
+            ctx,
+            Duration::from_millis(CHECK_INTERVAL_MS),
+            Self::check_silence,
+        );
         ctx.run_interval(Duration::from_millis(POLL_MS), |session, _| {
             session.send(ToNode::Poll);
         });

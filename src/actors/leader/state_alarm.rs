@@ -9,7 +9,7 @@ use std::time::Duration;
 use actix::prelude::*;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use crate::actors::metrics::{RefusedWrites, QuotaMetrics};
+use crate::actors::metrics::{QuotaMetrics, RefusedWrites};
 use crate::actors::periodic::every;
 use crate::actors::protocol::messages::{
     Applied, BecameLeader, LostLeadership, STATE_FULL_PERCENT, Submit,
@@ -61,7 +61,10 @@ impl StateAlarm {
 
     fn check(&mut self, _: &mut Context<Self>) {
         let now = self.clock.now();
-        let (used, quota) = (self.quota_metrics.used.get() as u64, self.quota_metrics.quota.get() as u64);
+        let (used, quota) = (
+            self.quota_metrics.used.get() as u64,
+            self.quota_metrics.quota.get() as u64,
+        );
         let before = std::mem::replace(&mut self.refused, self.quota_metrics.refused());
         let is_above = |percent: u64| quota > 0 && used * 100 >= quota * percent;
         let usage_text = format!(
@@ -201,7 +204,8 @@ mod tests {
         let quota_metrics = RaftMetrics::new(&Registry::new()).unwrap().quota_metrics();
         let writer = Writer(sender).start().recipient();
         let clock = Rc::new(SystemClock::new());
-        let alarm = StateAlarm::new(writer, clock, Entropy::from_seed(1), quota_metrics.clone()).start();
+        let alarm =
+            StateAlarm::new(writer, clock, Entropy::from_seed(1), quota_metrics.clone()).start();
         let (term, view) = (1, View::default());
         quota_metrics.quota.set(100 << 20);
         quota_metrics.used.set(94 << 20);
@@ -218,12 +222,18 @@ mod tests {
         advance_seconds(20).await;
         quota_metrics.no_space.inc();
         advance_seconds(20).await;
-        assert!(reasons.try_recv().is_err(), "a refused write keeps the alarm on");
+        assert!(
+            reasons.try_recv().is_err(),
+            "a refused write keeps the alarm on"
+        );
         advance_seconds(20).await;
         assert_eq!(reasons.try_recv().unwrap(), "StateHasRoom");
         alarm.send(LostLeadership).await.unwrap();
         quota_metrics.no_space.inc();
         advance_seconds(5).await;
-        assert!(reasons.try_recv().is_err(), "only the leader raises the alarm");
+        assert!(
+            reasons.try_recv().is_err(),
+            "only the leader raises the alarm"
+        );
     }
 }

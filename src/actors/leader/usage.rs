@@ -170,7 +170,10 @@ mod tests {
         assert_eq!(usage.pods["u"]["c"].cpu_nanos, 0);
         tokio::time::advance(Duration::from_secs(2)).await;
         let restarted = meter.measure(&description(10, "c"), 0).unwrap();
-        assert!(restarted.pods.is_empty(), "a restarted container has no rate yet");
+        assert!(
+            restarted.pods.is_empty(),
+            "a restarted container has no rate yet"
+        );
         let unmeasured = NodeDescription {
             usage_missing: true,
             ..description(used, "c")

@@ -80,7 +80,8 @@ impl Holder {
         }
         if self.is_on_machine_of(request) {
             let has_same_address = self.is_at_address_of(request);
-            let holder_responds = occupant.map_or(self.recent_contact, |occupant| occupant == self.id);
+            let holder_responds =
+                occupant.map_or(self.recent_contact, |occupant| occupant == self.id);
             if has_same_address && request.contact.token.is_some() && occupant != Some(request.id) {
                 return Err(match occupant {
                     Some(_) => self.name_taken_error(request, "process of this machine"),
@@ -225,7 +226,11 @@ mod tests {
             ("a restart in place needs no probe", RESTART, (0, false)),
             ("the holder is the leader", leader, (403, false)),
             ("a restart at another address", OTHER_ADDRESS, (0, true)),
-            ("the holder responds", with_occupant(OTHER_ADDRESS, HOLDER), (403, true)),
+            (
+                "the holder responds",
+                with_occupant(OTHER_ADDRESS, HOLDER),
+                (403, true),
+            ),
             ("the holder was heard recently", slow, (403, true)),
             (
                 "a third process has the holder's address",
@@ -233,7 +238,11 @@ mod tests {
                 (0, true),
             ),
             ("another machine", OTHER_MACHINE, (403, false)),
-            ("another machine, and the holder is silent", silent, (0, false)),
+            (
+                "another machine, and the holder is silent",
+                silent,
+                (0, false),
+            ),
         ];
         for (name, case, expected) in cases {
             assert_eq!(verdict(case), expected, "{name}");
@@ -258,7 +267,11 @@ mod tests {
             ..OTHER_MACHINE
         };
         let cases = [
-            ("a restart in place", with_occupant(worker, NEWCOMER), (0, true)),
+            (
+                "a restart in place",
+                with_occupant(worker, NEWCOMER),
+                (0, true),
+            ),
             ("the holder is gone", not_ready, (0, true)),
             (
                 "the holder is not ready but responds",
@@ -270,7 +283,11 @@ mod tests {
                 with_occupant(worker, HOLDER),
                 (403, true),
             ),
-            ("a third process responds", with_occupant(worker, PeerId(3)), (403, true)),
+            (
+                "a third process responds",
+                with_occupant(worker, PeerId(3)),
+                (403, true),
+            ),
             ("nobody answers there", worker, (503, true)),
             (
                 "the new worker has another address",
@@ -294,11 +311,23 @@ mod tests {
             ..OTHER_ADDRESS
         };
         let cases = [
-            ("the holder lives", with_occupant(RETURNING, HOLDER), (410, true)),
-            ("nobody answers at the shared address", RETURNING, (503, true)),
+            (
+                "the holder lives",
+                with_occupant(RETURNING, HOLDER),
+                (410, true),
+            ),
+            (
+                "nobody answers at the shared address",
+                RETURNING,
+                (503, true),
+            ),
             ("the holder had another address", moved, (410, true)),
             ("on another machine", elsewhere, (410, false)),
-            ("the returning process responds", with_occupant(RETURNING, NEWCOMER), (0, true)),
+            (
+                "the returning process responds",
+                with_occupant(RETURNING, NEWCOMER),
+                (0, true),
+            ),
         ];
         for (name, case, expected) in cases {
             assert_eq!(verdict(case), expected, "{name}");

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use actix::Recipient;
-use kagero_trust::{JoinToken, WorkerKey, Pair, JoinRequest};
+use kagero_trust::{JoinRequest, JoinToken, Pair, WorkerKey};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
@@ -108,7 +108,11 @@ impl Worker {
         Err(last_error)
     }
 
-    fn install(&mut self, key: WorkerKey, issued: IssuedCertificate) -> Result<(), CertificateError> {
+    fn install(
+        &mut self,
+        key: WorkerKey,
+        issued: IssuedCertificate,
+    ) -> Result<(), CertificateError> {
         let pass = WorkerPass {
             own: Some(Pair {
                 chain: issued.chain.iter().map(|der| der.to_vec()).collect(),

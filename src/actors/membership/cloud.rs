@@ -90,7 +90,8 @@ impl InstanceStatuses {
     ) -> Option<impl Future<Output = BTreeSet<PeerId>> + use<>> {
         let is_silent = |id: &PeerId| {
             let progress = status.progress.get(id);
-            progress.is_some_and(|progress| progress.silent >= Duration::from_millis(SILENCE_MS_MIN))
+            progress
+                .is_some_and(|progress| progress.silent >= Duration::from_millis(SILENCE_MS_MIN))
         };
         let contacts = status.configuration.contacts.iter();
         let unknown: Vec<(PeerId, Listed)> = contacts

@@ -12,7 +12,9 @@ use actix::prelude::*;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::formation::{BootstrapDelay, ask_identity, all_have_answered, seed_conflict, silent_seeds};
+use super::formation::{
+    BootstrapDelay, all_have_answered, ask_identity, seed_conflict, silent_seeds,
+};
 use crate::actors::protocol::client::RpcClient;
 use crate::actors::protocol::wire::{Contact, Identity};
 use crate::actors::raft::peer::StartRaft;
@@ -406,7 +408,11 @@ impl Joiner {
             .iter()
             .filter(|(_, identity)| identity.leader.is_some());
         let with_leader: Vec<_> = with_leader.copied().collect();
-        let candidates = if with_leader.is_empty() { matching } else { with_leader };
+        let candidates = if with_leader.is_empty() {
+            matching
+        } else {
+            with_leader
+        };
         let index = self.attempts.checked_rem(candidates.len())?;
         Some(candidates[index].0.clone())
     }

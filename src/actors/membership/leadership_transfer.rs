@@ -154,7 +154,10 @@ mod tests {
         assert!(!shutdown.must_wait());
         shutdown.on_attempt();
         shutdown.on_leave(Leaving::Announced);
-        assert!(shutdown.must_wait(), "a repeated notice does not end the delay");
+        assert!(
+            shutdown.must_wait(),
+            "a repeated notice does not end the delay"
+        );
         shutdown.on_leave(Leaving::Now);
         assert!(!shutdown.must_wait());
         shutdown.on_attempt();
@@ -195,7 +198,11 @@ mod tests {
             (vec![(2, 9, 0, true), (3, 8, 0, false)], Now, Some(3)),
             (vec![], Now, None),
         ] {
-            assert_eq!(successor_of(&voters, leaving), expected, "{voters:?} {leaving:?}");
+            assert_eq!(
+                successor_of(&voters, leaving),
+                expected,
+                "{voters:?} {leaving:?}"
+            );
         }
     }
 }

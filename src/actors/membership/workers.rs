@@ -401,9 +401,15 @@ mod tests {
     #[test]
     fn a_worker_never_gets_another_workers_key() {
         let view = two_nodes();
-        assert!(check_unique_key(&view, &with_key(4, 4)).is_ok(), "a worker may reuse its own key");
+        assert!(
+            check_unique_key(&view, &with_key(4, 4)).is_ok(),
+            "a worker may reuse its own key"
+        );
         assert!(check_unique_key(&view, &with_key(5, 5)).is_ok());
-        assert!(check_unique_key(&view, &with_key(5, 1)).is_ok(), "a member's key is not checked");
+        assert!(
+            check_unique_key(&view, &with_key(5, 1)).is_ok(),
+            "a member's key is not checked"
+        );
         let refused = check_unique_key(&view, &with_key(5, 4)).unwrap_err();
         assert!(refused.message.contains("kubectl delete node n4"));
     }
@@ -411,7 +417,10 @@ mod tests {
     #[test]
     fn a_worker_never_gets_a_members_name() {
         let view = two_nodes();
-        assert!(check_worker_name(&view, "n4").is_ok(), "a worker may reuse its own name");
+        assert!(
+            check_worker_name(&view, "n4").is_ok(),
+            "a worker may reuse its own name"
+        );
         assert!(check_worker_name(&view, "n5").is_ok(), "the name is unused");
         let refused = check_worker_name(&view, "n1").unwrap_err();
         assert!(refused.message.contains("kubectl delete node n1"));
@@ -420,7 +429,10 @@ mod tests {
     #[test]
     fn a_worker_never_gets_another_nodes_incarnation() {
         let view = two_nodes();
-        assert!(check_unique_id(&view, "n4", PeerId(4)).is_ok(), "a worker may reuse its own id");
+        assert!(
+            check_unique_id(&view, "n4", PeerId(4)).is_ok(),
+            "a worker may reuse its own id"
+        );
         assert!(check_unique_id(&view, "n5", PeerId(5)).is_ok());
         assert!(check_unique_id(&view, "n5", PeerId(1)).is_err());
     }

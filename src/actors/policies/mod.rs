@@ -120,7 +120,8 @@ impl PolicyKeeper {
     async fn update_data_plane(&mut self) {
         fn snapshot<T: DeserializeOwned>(objects: &Objects<T>) -> pod_policies::ObjectList<T> {
             let entries = objects.iter();
-            entries.map(|(key, object)| (key.clone(), object.clone()))
+            entries
+                .map(|(key, object)| (key.clone(), object.clone()))
                 .collect()
         }
         let wanted = match &self.peers {

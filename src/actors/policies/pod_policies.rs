@@ -182,7 +182,9 @@ pub(super) fn pod_policies(cluster: &Cluster) -> PodPolicies {
         let selected = local_pods.iter().filter(|(pod, details, _)| {
             let labels = details.metadata.labels.as_ref();
             pod.namespace == key.namespace
-                && selector.as_ref().is_none_or(|selector| selector.matches(labels))
+                && selector
+                    .as_ref()
+                    .is_none_or(|selector| selector.matches(labels))
         });
         let selected: Vec<_> = selected.collect();
         if selected.is_empty() {
@@ -241,7 +243,11 @@ fn isolate(result: &mut PodPolicies, address: IpAddr, is_egress: bool) -> &mut B
 
 /// Adds to a pod's allowed connections, and counts their `rules`. Stops beyond [`RULES_MAX`]: the pod will be cut off
 /// anyway, and all peers at all ports of one policy could take gigabytes.
-fn allow(allowed_set: &mut BTreeSet<Allowed>, rules: &mut usize, additions: impl Iterator<Item = Allowed>) {
+fn allow(
+    allowed_set: &mut BTreeSet<Allowed>,
+    rules: &mut usize,
+    additions: impl Iterator<Item = Allowed>,
+) {
     for allowed in additions {
         if *rules > RULES_MAX {
             return;
@@ -263,7 +269,9 @@ fn cut_off_over_limit<'a>(result: &mut PodPolicies, pods: impl Iterator<Item = (
             continue;
         };
         for (is_egress, allowed_set) in [(false, &mut policy.ingress), (true, &mut policy.egress)] {
-            let Some(allowed_set) = allowed_set else { continue };
+            let Some(allowed_set) = allowed_set else {
+                continue;
+            };
             let chain = (namespace, is_egress, allowed_set.clone());
             if counted.contains(&chain) {
                 continue;
@@ -328,7 +336,9 @@ impl Cluster {
         let namespaces = parse(&peer.namespace_selector).map(|parsed| {
             let matches = |(_, candidate): &&(ObjectKey, Arc<Namespace>)| {
                 let labels = candidate.metadata.labels.as_ref();
-                parsed.as_ref().is_ok_and(|selector| selector.matches(labels))
+                parsed
+                    .as_ref()
+                    .is_ok_and(|selector| selector.matches(labels))
             };
             let found = self.namespaces.iter().filter(matches);
             found.map(|(key, _)| key.name.as_str()).collect()
@@ -337,8 +347,11 @@ impl Cluster {
         let pods = parse(&peer.pod_selector);
         let matches = |(key, pod): &&(ObjectKey, Arc<Pod>)| {
             let labels = pod.metadata.labels.as_ref();
-            let is_selected =
-                |parsed: &Result<Labels, _>| parsed.as_ref().is_ok_and(|selector| selector.matches(labels));
+            let is_selected = |parsed: &Result<Labels, _>| {
+                parsed
+                    .as_ref()
+                    .is_ok_and(|selector| selector.matches(labels))
+            };
             namespaces.contains(key.namespace.as_str()) && pods.as_ref().is_none_or(is_selected)
         };
         let found = self.pods.iter().filter(matches);

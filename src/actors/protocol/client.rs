@@ -445,7 +445,10 @@ mod tests {
         ];
         for (opened, now, expected) in cases {
             let mut channel = Channel::new(1, secrets(opened));
-            assert!(!channel.is_outdated(|| secrets(now)), "a new connection is never outdated");
+            assert!(
+                !channel.is_outdated(|| secrets(now)),
+                "a new connection is never outdated"
+            );
             tokio::time::advance(RECONNECT_INTERVAL).await;
             assert_eq!(
                 channel.is_outdated(|| secrets(now)),

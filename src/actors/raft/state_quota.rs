@@ -20,7 +20,7 @@ use crate::raft::{Configuration, PeerId};
 use crate::resource::rbac::REVOKED;
 use crate::store::{Event, Operation, RECORD_BYTES, Transaction, View};
 
-use pressure::{MemoryPressure, MemoryMonitor};
+use pressure::{MemoryMonitor, MemoryPressure};
 
 mod pressure;
 
@@ -201,7 +201,9 @@ fn priority(view: &View, operation: &Operation) -> Priority {
         Priority::Removal
     } else if VITAL_PREFIXES.iter().any(|prefix| key.starts_with(prefix)) {
         Priority::Vital
-    } else if before.is_some() || key.starts_with(&format!("{EVENTS_PREFIX}default/{ALARM_NAMESPACE}.")) {
+    } else if before.is_some()
+        || key.starts_with(&format!("{EVENTS_PREFIX}default/{ALARM_NAMESPACE}."))
+    {
         Priority::Upkeep
     } else {
         Priority::Optional

@@ -118,7 +118,9 @@ impl Peers {
                 {
                     transmit(peer, outbox, latest);
                 }
-                ctx.spawn(wait_for_disconnect(inbox, peer, attempt, ctx.address()).into_actor(self));
+                ctx.spawn(
+                    wait_for_disconnect(inbox, peer, attempt, ctx.address()).into_actor(self),
+                );
             }
             Err(error) => {
                 tracing::debug!(%peer, %error, "cannot reach a peer");
@@ -268,7 +270,12 @@ fn transmit(peer: PeerId, outbox: &Outbox<FromDialler>, envelopes: Vec<Envelope>
 }
 
 /// Reads a connection only to detect when and how it ends. Peers never send anything on it.
-async fn wait_for_disconnect(mut inbox: Inbox<FromListener>, peer: PeerId, attempt: u64, peers: Addr<Peers>) {
+async fn wait_for_disconnect(
+    mut inbox: Inbox<FromListener>,
+    peer: PeerId,
+    attempt: u64,
+    peers: Addr<Peers>,
+) {
     let gone = loop {
         match inbox.next().await {
             Some(Ok(_)) => {}

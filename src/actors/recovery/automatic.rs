@@ -17,7 +17,8 @@ use actix::prelude::*;
 use tokio::time::{Instant, timeout};
 
 use super::{
-    ARCHIVE_TIMEOUT_MS, Dependencies, Recover, RecoveryAnswers, RecoveryCoordinator, conflict, archive_timeout,
+    ARCHIVE_TIMEOUT_MS, Dependencies, Recover, RecoveryAnswers, RecoveryCoordinator,
+    archive_timeout, conflict,
 };
 use crate::actors::archive::Listed;
 use crate::actors::membership::cloud;
@@ -60,16 +61,20 @@ impl RecoveryCoordinator {
     /// Starts the regular checks.
     pub(super) fn start_auto_recovery(&self, ctx: &mut Context<Self>) {
         let peer = self.deps.peer.clone();
-        every(ctx, Duration::from_millis(CHECK_INTERVAL_MS), move |_, ctx| {
-            let (peer, me) = (peer.clone(), ctx.address());
-            actix::spawn(async move {
-                // No answer means that the node is stopping.
-                if let Ok(summary) = peer.send(GetRaftSummary).await {
-                    let leaderless = summary.is_some_and(|summary| !summary.hears_leader);
-                    me.do_send(LeaderCheck { leaderless });
-                }
-            });
-        });
+        every(
+            ctx,
+            Duration::from_millis(CHECK_INTERVAL_MS),
+            move |_, ctx| {
+                let (peer, me) = (peer.clone(), ctx.address());
+                actix::spawn(async move {
+                    // No answer means that the node is stopping.
+                    if let Ok(summary) = peer.send(GetRaftSummary).await {
+                        let leaderless = summary.is_some_and(|summary| !summary.hears_leader);
+                        me.do_send(LeaderCheck { leaderless });
+                    }
+                });
+            },
+        );
     }
 }
 
@@ -158,7 +163,10 @@ impl Dependencies {
 }
 
 /// Does what an operator would do, without declaring any node dead, and confirms every plan in which this node wins.
-async fn recover_if_proven(recoverer: &Addr<RecoveryCoordinator>, own_name: &str) -> Result<(), String> {
+async fn recover_if_proven(
+    recoverer: &Addr<RecoveryCoordinator>,
+    own_name: &str,
+) -> Result<(), String> {
     let recover = async |confirm| {
         let request = Recover {
             confirm,

@@ -63,8 +63,8 @@ impl ImageDesk {
             )),
             ImageCall::Read(digest, offset) => {
                 let blobs = self.blobs.as_ref();
-                let blobs =
-                    blobs.ok_or_else(|| not_found("this node has no --registry-port".to_owned()))?;
+                let blobs = blobs
+                    .ok_or_else(|| not_found("this node has no --registry-port".to_owned()))?;
                 let read = with_blobs(blobs, move |blobs| blobs.read(&digest, offset, PIECE_BYTES));
                 read.await
                     .map(|(size, piece)| ImageAnswer::Piece(size, piece.into()))

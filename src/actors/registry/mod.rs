@@ -132,7 +132,8 @@ impl Registry {
         mut pieces: Pieces,
         digest: Option<Digest>,
     ) -> Result<u64, Status> {
-        let append = |piece: Bytes| with_blobs(&self.blobs, move |blobs| blobs.append(upload, &piece));
+        let append =
+            |piece: Bytes| with_blobs(&self.blobs, move |blobs| blobs.append(upload, &piece));
         let written = async {
             let mut size = append(Bytes::new()).await?;
             while let Some(piece) = pieces.try_next().await? {

@@ -60,7 +60,11 @@ impl Registry {
     async fn find_copy(&self, blob: &Digest, size: u64) -> Result<(), String> {
         let other_voters = self.desk.known.borrow().as_ref().map(|known| {
             let soft_state = &known.soft_state;
-            let others = soft_state.configuration.voters.iter().filter(|id| **id != soft_state.id);
+            let others = soft_state
+                .configuration
+                .voters
+                .iter()
+                .filter(|id| **id != soft_state.id);
             others.map(|id| known.contact(*id)).collect::<Vec<_>>()
         });
         let addresses: Vec<String> = match other_voters {
@@ -88,7 +92,8 @@ impl Registry {
             timers::sleep(CHECK_INTERVAL).await;
             let view = self.desk.known.borrow().as_ref().and_then(|known| {
                 let soft_state = &known.soft_state;
-                soft_state.configuration
+                soft_state
+                    .configuration
                     .voters
                     .contains(&soft_state.id)
                     .then(|| known.view.clone())

@@ -185,11 +185,13 @@ impl ServiceProxy {
         if location == self.location {
             return Vec::new();
         }
-        let has_moved = location.nodes != self.location.nodes || location.zone != self.location.zone;
+        let has_moved =
+            location.nodes != self.location.nodes || location.zone != self.location.zone;
         self.location = location;
         // Each node that joins reserves more addresses, but that matters only to Services that ask for outside
         // addresses.
-        let is_affected = |service: &Service| has_moved || outside_addresses(service).next().is_some();
+        let is_affected =
+            |service: &Service| has_moved || outside_addresses(service).next().is_some();
         let services = self.services.iter();
         let affected = services.filter(|(_, service)| is_affected(service));
         affected.map(|(key, _)| key.clone()).collect()

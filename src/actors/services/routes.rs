@@ -176,7 +176,8 @@ pub(super) fn health(
     let first = families(&service.spec).next();
     let slices = slices.iter().filter(|slice| slice.family() == first);
     let endpoints = slices.flat_map(|slice| slice.endpoints.iter().flatten());
-    let local_ready = endpoints.filter(|endpoint| is_ready(endpoint) && location.is_local(endpoint));
+    let local_ready =
+        endpoints.filter(|endpoint| is_ready(endpoint) && location.is_local(endpoint));
     let pods: BTreeSet<_> = local_ready
         .filter_map(|endpoint| endpoint.addresses.first())
         .collect();
@@ -253,7 +254,11 @@ fn bindings_of(
 fn load_balancer_ips(service: &Service) -> impl Iterator<Item = &String> {
     let ranges = service.spec.load_balancer_source_ranges.as_ref();
     let is_unrestricted = ranges.is_none_or(Vec::is_empty);
-    let balancer = service.status.load_balancer.iter().filter(move |_| is_unrestricted);
+    let balancer = service
+        .status
+        .load_balancer
+        .iter()
+        .filter(move |_| is_unrestricted);
     let ingresses = balancer.flat_map(|balancer| balancer.ingress.iter().flatten());
     let direct = ingresses.filter(|ingress| ingress.ip_mode.as_deref() != Some("Proxy"));
     direct.filter_map(|ingress| ingress.ip.as_ref())
@@ -267,7 +272,11 @@ struct Group<'a> {
 
 /// The endpoints of a Service that may get connections: at most `max_endpoints` on this machine, and at most `max_endpoints` on other
 /// machines. Also returns the number of endpoints that are left out.
-fn endpoint_groups<'a>(slices: &[&'a Slice], max_endpoints: usize, location: &NodeLocation) -> (Vec<Group<'a>>, usize) {
+fn endpoint_groups<'a>(
+    slices: &[&'a Slice],
+    max_endpoints: usize,
+    location: &NodeLocation,
+) -> (Vec<Group<'a>>, usize) {
     let mut free_slots = [max_endpoints, max_endpoints];
     let mut left_out = 0;
     let mut fits = |endpoint: &Endpoint| {
@@ -349,12 +358,16 @@ fn choose_endpoints(
     if spec.traffic_distribution.as_deref() == Some("PreferClose")
         && let Some(zone) = &location.zone
     {
-        let is_same_zone = |candidate: &&Candidate<'_>| candidate.source.zone.as_ref() == Some(zone);
+        let is_same_zone =
+            |candidate: &&Candidate<'_>| candidate.source.zone.as_ref() == Some(zone);
         if chosen.iter().any(&is_same_zone) {
             chosen.retain(is_same_zone);
         }
     }
-    chosen.into_iter().map(|candidate| candidate.endpoint).collect()
+    chosen
+        .into_iter()
+        .map(|candidate| candidate.endpoint)
+        .collect()
 }
 
 /// Whether the endpoint is ready. An endpoint without conditions counts as ready.

@@ -203,7 +203,10 @@ fn outside_addresses_and_node_ports_have_a_policy_of_their_own() {
         "there is no local endpoint for external traffic"
     );
     let inside = service(json!({"internalTrafficPolicy": "Local"}));
-    assert_eq!(route_lines(&inside, &endpoints), ["10.43.0.20:80 10.42.1.2:8080"]);
+    assert_eq!(
+        route_lines(&inside, &endpoints),
+        ["10.43.0.20:80 10.42.1.2:8080"]
+    );
 }
 
 #[test]
@@ -226,7 +229,10 @@ fn health_check_counts_the_ready_pods_of_this_machine() {
 fn prefer_close_prefers_endpoints_in_the_same_zone() {
     let prefer_close = service(json!({"trafficDistribution": "PreferClose"}));
     let endpoints = [(1, 2, "ready"), (2, 3, "ready")];
-    assert_eq!(route_lines(&prefer_close, &endpoints), ["10.43.0.20:80 10.42.1.2:8080"]);
+    assert_eq!(
+        route_lines(&prefer_close, &endpoints),
+        ["10.43.0.20:80 10.42.1.2:8080"]
+    );
     assert_eq!(
         route_lines(&prefer_close, &endpoints[1..]),
         ["10.43.0.20:80 10.42.2.3:8080"]
@@ -240,12 +246,16 @@ fn dns_externalname_and_the_names_of_other_services() {
         protocol: Protocol::Tcp,
         port,
     };
-    let routes_of = |service: Service, state| routes(&service, &[&slice(&[(1, 2, state)])], &location());
+    let routes_of =
+        |service: Service, state| routes(&service, &[&slice(&[(1, 2, state)])], &location());
     let cluster_ip = DnsService::ClusterIp {
         addresses: vec![[10, 43, 0, 20].into()],
         ports: vec![port(80)],
     };
-    assert_eq!(routes_of(service(json!({})), "starting").name, Some(cluster_ip));
+    assert_eq!(
+        routes_of(service(json!({})), "starting").name,
+        Some(cluster_ip)
+    );
     let headless = || service(json!({"clusterIP": "None", "clusterIPs": ["None"]}));
     let actual = routes_of(headless(), "ready");
     let endpoint = DnsEndpoint {
@@ -308,7 +318,11 @@ fn no_service_takes_the_address_of_another_or_of_the_cluster() {
     let mut table = ServiceTable::default();
     let mut changes = Changes::default();
     let mut set = |namespace: &str, spec: Value, node: u8| {
-        let routes = routes(&service(spec), &[&slice(&[(node, 2, "ready")])], &location());
+        let routes = routes(
+            &service(spec),
+            &[&slice(&[(node, 2, "ready")])],
+            &location(),
+        );
         table.set(&ObjectKey::new(namespace, "web"), routes, &mut changes);
     };
     let thief = json!({"clusterIP": "10.43.0.66", "clusterIPs": ["10.43.0.66"], "externalIPs": ["10.43.0.20"]});
@@ -360,7 +374,10 @@ fn each_family_of_a_service_leads_to_the_endpoints_of_that_family() {
     ];
     assert_eq!(lines(&routes(&both, &slices, &location())), expected);
     let health_address = "[::]:31000".parse().unwrap();
-    assert_eq!(health(&both, &slices, &location()), Some((health_address, 1)));
+    assert_eq!(
+        health(&both, &slices, &location()),
+        Some((health_address, 1))
+    );
     let ipv4_routes = routes(&service_with(json!(["10.43.0.20"])), &slices, &location());
     assert_eq!(lines(&ipv4_routes), ["*:30080 10.42.1.2:8080", expected[1]]);
 }

@@ -52,7 +52,11 @@ impl MemoryObjectStore {
         *content = damaged.into();
     }
 
-    async fn begin_operation(&self, operation: &'static str, name: &str) -> Result<(), ObjectsError> {
+    async fn begin_operation(
+        &self,
+        operation: &'static str,
+        name: &str,
+    ) -> Result<(), ObjectsError> {
         self.operation_count.set(self.operation_count.get() + 1);
         tokio::time::sleep(self.delay.get()).await;
         let broken = match operation {

@@ -14,7 +14,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::Duration;
 
-use crate::actors::testing::host::{Host, env, eventually, retry_until_ok, options, peer_address};
+use crate::actors::testing::host::{Host, env, eventually, options, peer_address, retry_until_ok};
 use crate::actors::testing::network::Wires;
 use crate::cli::client::{Client, ClientError};
 use crate::env::network::{BoxStream, Listener, Network};
@@ -302,12 +302,7 @@ async fn a_partitioned_leader_rejects_writes_beyond_its_uncommitted_limit() {
             async move { post(&wires, &api, &object).await },
         ));
     }
-    let refused_count = || {
-        writes
-            .iter()
-            .filter(|write| write.is_finished())
-            .count()
-    };
+    let refused_count = || writes.iter().filter(|write| write.is_finished()).count();
     eventually("some are refused", || refused_count() > 0).await;
     assert!(
         cluster.leader.leads(),

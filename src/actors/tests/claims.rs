@@ -5,10 +5,10 @@ use serde_json::{Value, json};
 use tokio::time::{Duration, sleep};
 
 use super::restore::{
-    RECOVERY, epoch, exists, start_seeds, snapshots, start, status, start_three, wait_for_voters, wait_for_snapshot,
-    write,
+    RECOVERY, epoch, exists, snapshots, start, start_seeds, start_three, status, wait_for_snapshot,
+    wait_for_voters, write,
 };
-use crate::actors::testing::host::{Host, env, eventually, retry_until_ok, options, peer_address};
+use crate::actors::testing::host::{Host, env, eventually, options, peer_address, retry_until_ok};
 use crate::actors::testing::network::Wires;
 use crate::actors::testing::objects::MemoryObjectStore;
 use crate::cli::client::Client;
@@ -121,7 +121,10 @@ async fn a_bootstrap_whose_claimant_dies_blocks_nothing() {
     let written = write(&others[0].client(&wires), "meanwhile").await;
     sleep(Duration::from_secs(60)).await;
     let (_, newest) = snapshots(&bucket).pop().unwrap();
-    assert!(newest.revision < written, "nothing is saved while the claim is open");
+    assert!(
+        newest.revision < written,
+        "nothing is saved while the claim is open"
+    );
     let leader = others.iter().find(|host| host.leads()).unwrap();
     let problem = status(&leader.client(&wires)).await["snapshots"]["problem"].clone();
     let problem = problem.as_str().unwrap().to_owned();
@@ -283,7 +286,15 @@ async fn a_survivor_that_registered_late_is_asked_too() {
     };
     let mut hosts = Vec::new();
     for number in 1..=3 {
-        hosts.push(start(&wires, &bucket, slow_snapshot_options(number), number.into()).await);
+        hosts.push(
+            start(
+                &wires,
+                &bucket,
+                slow_snapshot_options(number),
+                number.into(),
+            )
+            .await,
+        );
     }
     eventually("a snapshot", || !snapshots(&bucket).is_empty()).await;
     let before = snapshots(&bucket);
@@ -302,7 +313,11 @@ async fn a_survivor_that_registered_late_is_asked_too() {
     assert_eq!(node_lists.len(), 1, "only the newest list is kept");
     let operations = bucket.operation_count.get();
     sleep(Duration::from_secs(60)).await;
-    assert_eq!(bucket.operation_count.get(), operations, "an idle cluster does not use the store");
+    assert_eq!(
+        bucket.operation_count.get(),
+        operations,
+        "an idle cluster does not use the store"
+    );
     drop(hosts);
     let hosts = start_seeds(&wires, &bucket, 100).await;
     sleep(Duration::from_secs(60)).await;
@@ -330,7 +345,10 @@ async fn a_claim_names_its_claimant() {
     eventually("the node leads", || standalone.leads()).await;
     let claim_seeds = claim(&bucket, 0).unwrap()["seeds"].clone();
     let claim_seeds = claim_seeds.as_array().unwrap();
-    assert!(claim_seeds.contains(&json!(peer_address(9))), "{claim_seeds:?}");
+    assert!(
+        claim_seeds.contains(&json!(peer_address(9))),
+        "{claim_seeds:?}"
+    );
     let hosts = start_seeds(&wires, &bucket, 100).await;
     sleep(Duration::from_secs(60)).await;
     assert!(hosts.iter().all(|host| epoch(host).is_none()));

@@ -227,8 +227,9 @@ async fn a_voter_that_the_cloud_reports_gone_is_replaced_before_the_timeout() {
         let configuration = known
             .as_ref()
             .map(|known| known.soft_state.configuration.clone());
-        configuration
-            .is_some_and(|config| !config.is_voter(id) && config.voters.len() == 3 && !config.is_joint())
+        configuration.is_some_and(|config| {
+            !config.is_voter(id) && config.voters.len() == 3 && !config.is_joint()
+        })
     };
     eventually("a replacement voter", || is_replaced(&fourth)).await;
     let elapsed = start_time.elapsed();

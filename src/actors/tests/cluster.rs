@@ -7,7 +7,9 @@ use tokio::time::{Duration, Instant, sleep};
 use super::restore;
 use crate::actors::protocol::client::{RpcClient, RpcRequest};
 use crate::actors::protocol::wire::{Answer, Call};
-use crate::actors::testing::host::{Host, contact, env, eventually, retry_until_ok, options, peer_address};
+use crate::actors::testing::host::{
+    Host, contact, env, eventually, options, peer_address, retry_until_ok,
+};
 use crate::actors::testing::network::Wires;
 use crate::actors::testing::objects::MemoryObjectStore;
 use crate::cli::client::{Client, Patch};
@@ -109,7 +111,8 @@ async fn a_cluster_survives_its_leader_and_admits_its_next_incarnation() {
     })
     .await;
     for name in ["before", "after"] {
-        restarted.client(&wires)
+        restarted
+            .client(&wires)
             .get(&format!("{CONFIG_MAPS}/{name}"))
             .await
             .unwrap();
@@ -124,13 +127,20 @@ async fn a_leader_hands_over_before_its_process_ends() {
     let leader = hosts.iter().position(Host::leads).unwrap();
     let mut old_leader = hosts.remove(leader);
     let pre_vote_count = |hosts: &[Host]| -> u64 {
-        let events = hosts.iter().flat_map(|host| host.node.raft_metrics.events());
+        let events = hosts
+            .iter()
+            .flat_map(|host| host.node.raft_metrics.events());
         let pre_votes = events.filter(|(event, _)| *event == "pre_vote");
         pre_votes.map(|(_, times)| times).sum()
     };
     let before = pre_vote_count(&hosts);
     let began = Instant::now();
-    assert!(old_leader.node.transfer_leadership(Duration::from_secs(1)).await);
+    assert!(
+        old_leader
+            .node
+            .transfer_leadership(Duration::from_secs(1))
+            .await
+    );
     eventually("another leader", || hosts.iter().any(Host::leads)).await;
     assert!(began.elapsed() < Duration::from_millis(100));
     assert!(!old_leader.leads());
@@ -150,7 +160,10 @@ async fn a_node_without_a_replica_serves_the_api_too() {
     let fourth = Host::start(&wires, fourth, 4).await;
     let client = fourth.client(&wires);
     assert_eq!(wait_for_nodes(&client, 4).await, ["n1", "n2", "n3", "n4"]);
-    assert!(fourth.node.cluster_view.borrow().is_none(), "n4 has no replica");
+    assert!(
+        fourth.node.cluster_view.borrow().is_none(),
+        "n4 has no replica"
+    );
     write(&client, "through-the-gate").await;
 }
 
@@ -306,7 +319,10 @@ async fn a_superseded_process_ends_and_does_not_take_its_name_back() {
     wait_for_holder(&client, "n4", &expected).await;
     assert_eq!(*first.node.ended.borrow(), None, "it is still cut off");
     wires.cut_off.borrow_mut().remove(&address);
-    eventually("the first process ends", || first.node.ended.borrow().is_some()).await;
+    eventually("the first process ends", || {
+        first.node.ended.borrow().is_some()
+    })
+    .await;
     let reason = first.node.ended.borrow().clone().unwrap();
     for fragment in ["\"n4\"", &expected, &peer_address(5)] {
         assert!(reason.contains(fragment), "{reason}");
@@ -414,7 +430,10 @@ async fn a_node_wrongly_marked_silent_becomes_ready_again() {
     let condition = json!({ "type": "Ready", "status": "Unknown", "reason": "NodeStatusUnknown" });
     let unknown_status = json!({ "status": { "conditions": [condition] } });
     let path = "/api/v1/nodes/n3/status";
-    client.patch(path, Patch::Strategic, &unknown_status).await.unwrap();
+    client
+        .patch(path, Patch::Strategic, &unknown_status)
+        .await
+        .unwrap();
     ready("Unknown").await.unwrap();
     retry_until_ok("n3, ready again", || ready("True")).await;
 }

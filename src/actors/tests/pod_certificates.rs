@@ -3,7 +3,9 @@
 use kagero_trust::{PodKey, certificate_pem};
 use serde_json::{Value, json};
 
-use super::workers::{PODS, ask, member_and_worker, wait_for_worker_node, worker_process, secret, worker};
+use super::workers::{
+    PODS, ask, member_and_worker, secret, wait_for_worker_node, worker, worker_process,
+};
 use crate::actors::protocol::wire::Call;
 use crate::actors::protocol::workers::{PodCertificateWish, PodName};
 use crate::actors::testing::host::retry_until_ok;
@@ -70,7 +72,10 @@ async fn a_deployments_pod_waits_for_its_signer_on_a_member_and_on_a_worker() {
             "template": {"metadata": {"labels": labels}, "spec": spec(name)}}});
         let deployments = "/apis/apps/v1/namespaces/default/deployments";
         retry_until_ok("a Deployment", || client.post(deployments, &deployment)).await;
-        let pod = &wait_for_items(&client, PODS, 1, |pod| is_waiting_with(pod, "has not answered")).await[0];
+        let pod = &wait_for_items(&client, PODS, 1, |pod| {
+            is_waiting_with(pod, "has not answered")
+        })
+        .await[0];
         let request = &wait_for_items(&client, REQUESTS, 1, |_| true).await[0];
         assert_eq!(request["spec"]["nodeName"], name);
         assert_eq!(request["spec"]["serviceAccountName"], "default");

@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use serde_json::json;
 use tokio::time::{Duration, sleep};
 
-use crate::actors::testing::host::{Host, env, eventually, retry_until_ok, options};
+use crate::actors::testing::host::{Host, env, eventually, options, retry_until_ok};
 use crate::actors::testing::network::Wires;
 use crate::control::machines::{MachineOptions, PoolSize};
 use crate::env::clock::{Clock, SystemClock};
@@ -117,7 +117,11 @@ async fn a_waiting_pod_starts_a_machine_that_is_stopped_when_idle_and_paid_for_m
     let force_delete_path = format!("{PODS}/large?gracePeriodSeconds=0");
     client.delete(&force_delete_path).await.unwrap();
     sleep(IDLE_TIMEOUT).await;
-    assert_eq!(cloud.power.get(), Power::On, "the idle timeout has not passed");
+    assert_eq!(
+        cloud.power.get(),
+        Power::On,
+        "the idle timeout has not passed"
+    );
     sleep(Duration::from_secs(45)).await;
     eventually("a stop", || cloud.power.get() == Power::Off).await;
 

@@ -10,7 +10,7 @@ use crate::actors::protocol::client::{RpcClient, RpcRequest};
 use crate::actors::protocol::dial::{Connection, dial, greet};
 use crate::actors::protocol::recovery::{BeginEpoch, MakePromise, Promise};
 use crate::actors::protocol::wire::{Answer, Call, FromDialler, FromListener, ToNode};
-use crate::actors::testing::host::{Host, eventually, retry_until_ok, options, peer_address};
+use crate::actors::testing::host::{Host, eventually, options, peer_address, retry_until_ok};
 use crate::actors::testing::network::Wires;
 use crate::cli::client::{Client, ClientError};
 use crate::raft::{ClusterId, PeerId, RecoveryReport, Role};
@@ -41,7 +41,10 @@ async fn start_three(wires: &Wires) -> Vec<Host> {
         let view = known.as_ref().map(|known| known.view.clone());
         view.is_some_and(|view| view.get("configmaps/default/before").is_some())
     };
-    eventually("every node has the write", || hosts.iter().all(has_config_map)).await;
+    eventually("every node has the write", || {
+        hosts.iter().all(has_config_map)
+    })
+    .await;
     hosts
 }
 
@@ -158,7 +161,11 @@ async fn the_last_survivor_recovers_and_grows_again() {
     let record = client.get(record).await.unwrap();
     assert_eq!(revision(&record), EPOCH_1_REVISION);
 
-    assert_eq!(*survivor.node.ended.borrow(), None, "the winner keeps running");
+    assert_eq!(
+        *survivor.node.ended.borrow(),
+        None,
+        "the winner keeps running"
+    );
 
     // Two new nodes find the new epoch through the seeds, and complete it.
     let number = |at: usize| u16::try_from(dead[at]).unwrap();
@@ -240,7 +247,14 @@ async fn ask(wires: &Wires, number: u16, call: Call) -> Option<Answer> {
 
 /// Opens a session with n1, pretending to be a leader of its cluster.
 async fn open_session(wires: &Wires, n1: &Host) -> (Connection, ClusterId) {
-    let cluster = n1.node.cluster_view.borrow().as_ref().unwrap().soft_state.cluster;
+    let cluster = n1
+        .node
+        .cluster_view
+        .borrow()
+        .as_ref()
+        .unwrap()
+        .soft_state
+        .cluster;
     let open = ToNode::Open {
         cluster,
         term: 99,
@@ -364,7 +378,11 @@ async fn a_node_without_a_vote_reports_the_leader_of_its_session() {
 }
 
 /// A fake survivor that takes the given numbers of seconds to promise and to begin.
-async fn start_slow_winner(wires: &Wires, report: RecoveryReport, (promise_seconds, begin_seconds): (u64, u64)) {
+async fn start_slow_winner(
+    wires: &Wires,
+    report: RecoveryReport,
+    (promise_seconds, begin_seconds): (u64, u64),
+) {
     let network = wires.network();
     let mut listener = network.listen(&report.process.address).await.unwrap();
     tokio::task::spawn_local(async move {
@@ -377,7 +395,9 @@ async fn start_slow_winner(wires: &Wires, report: RecoveryReport, (promise_secon
                     let (answer, delay) = match call {
                         Call::GetRecoveryReport => (Answer::Testified(report.clone()), 0),
                         Call::Promise(_) => (Answer::Promised(position), promise_seconds),
-                        Call::Begin(begin) => (Answer::Begun(begin.cluster.epoch << 40), begin_seconds),
+                        Call::Begin(begin) => {
+                            (Answer::Begun(begin.cluster.epoch << 40), begin_seconds)
+                        }
                         _ => continue,
                     };
                     sleep(Duration::from_secs(delay)).await;
@@ -421,7 +441,11 @@ async fn a_winner_is_given_time_and_one_that_does_not_answer_may_have_begun() {
         let confirmed = json!({ "dead": dead, "confirm": plan["confirm"] });
         let recovered = recover(&client, confirmed).await;
         match refused {
-            None => assert_eq!(recovered.unwrap()["revision"], 2 * EPOCH_1_REVISION, "{delay:?}"),
+            None => assert_eq!(
+                recovered.unwrap()["revision"],
+                2 * EPOCH_1_REVISION,
+                "{delay:?}"
+            ),
             Some(expected) => {
                 let refused = recovered.unwrap_err().to_string();
                 assert!(refused.contains(expected), "{refused}");
@@ -461,7 +485,10 @@ async fn survivors_follow_the_winner_even_if_another_node_coordinates() {
             .as_ref()
             .map_or(0, |known| known.soft_state.configuration.contacts.len())
     };
-    eventually("five members", || hosts.iter().all(|host| member_count(host) == 5)).await;
+    eventually("five members", || {
+        hosts.iter().all(|host| member_count(host) == 5)
+    })
+    .await;
     write(&hosts[0].client(&wires), "later").await;
     sleep(Duration::from_secs(2)).await;
     // The voters were n1 to n3. Of them n1 survives, and so do the standbys n4 and n5.
@@ -528,7 +555,14 @@ async fn an_epoch_whose_winner_dies_at_once_is_skipped() {
         retry_until_ok("the ConfigMap", || client.get(&path)).await;
     }
     assert_eq!(
-        three.node.cluster_view.borrow().as_ref().unwrap().soft_state.role,
+        three
+            .node
+            .cluster_view
+            .borrow()
+            .as_ref()
+            .unwrap()
+            .soft_state
+            .role,
         Role::Leader
     );
 }

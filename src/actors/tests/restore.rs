@@ -5,7 +5,7 @@ use tokio::time::{Duration, sleep};
 
 use crate::actors::archive::{Header, decode};
 use crate::actors::leader::manifests::Manifest;
-use crate::actors::testing::host::{Host, env, eventually, retry_until_ok, options};
+use crate::actors::testing::host::{Host, env, eventually, options, retry_until_ok};
 use crate::actors::testing::network::Wires;
 use crate::actors::testing::objects::MemoryObjectStore;
 use crate::cli::client::{Client, Patch};
@@ -221,7 +221,11 @@ async fn only_changed_states_are_saved_and_old_snapshots_are_pruned() {
     let operations = bucket.operation_count.get();
     sleep(Duration::from_secs(60)).await;
     assert_eq!(bucket.names("snapshots/"), names);
-    assert_eq!(bucket.operation_count.get(), operations, "an idle cluster does not use the store");
+    assert_eq!(
+        bucket.operation_count.get(),
+        operations,
+        "an idle cluster does not use the store"
+    );
     assert_eq!(epoch(&hosts[0]), Some(0));
 }
 
@@ -241,7 +245,11 @@ async fn a_failed_deletion_does_not_cause_another_snapshot() {
     sleep(Duration::from_secs(30)).await;
     let operations = bucket.operation_count.get();
     sleep(Duration::from_secs(60)).await;
-    assert_eq!(bucket.operation_count.get(), operations, "nothing has changed");
+    assert_eq!(
+        bucket.operation_count.get(),
+        operations,
+        "nothing has changed"
+    );
 }
 
 #[actix::test]
@@ -271,7 +279,10 @@ async fn a_failing_archive_is_reported_and_retried() {
     let operations = bucket.operation_count.get();
     sleep(Duration::from_secs(60)).await;
     let attempts = bucket.operation_count.get() - operations;
-    assert!((4..=12).contains(&attempts), "{attempts} attempts in a minute");
+    assert!(
+        (4..=12).contains(&attempts),
+        "{attempts} attempts in a minute"
+    );
     let leader = hosts.iter().find(|host| host.leads()).unwrap();
     let metrics = leader.client(&wires).text("/metrics").await.unwrap();
     let failures = metrics
@@ -474,7 +485,8 @@ fn manifests() -> Vec<Manifest> {
     let bad = json!({
         "apiVersion": "apps/v1", "kind": "Deployment", "metadata": { "name": "bad" }, "spec": {},
     });
-    let namespace = json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": { "name": "mine" } });
+    let namespace =
+        json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": { "name": "mine" } });
     vec![
         manifest(1, config_map("one", "mine", json!({ "a": "manifest" }))),
         manifest(2, bad),

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::{Duration, SystemTime};
 
 use actix::Actor;
-use kagero_trust::{Allowed, ClusterSecret, JoinTokens, WorkerKey, WorkerCertificate, JoinRequest};
+use kagero_trust::{Allowed, ClusterSecret, JoinRequest, JoinTokens, WorkerCertificate, WorkerKey};
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 
@@ -19,7 +19,9 @@ use crate::actors::protocol::recovery::{BeginEpoch, MakePromise, Promise};
 use crate::actors::protocol::streams::ToPod;
 use crate::actors::protocol::wire::{Answer, Call, FromDialler, FromListener, Identity, ToNode};
 use crate::actors::protocol::workers::{CertificateRequest, PodCertificateWish, PodName};
-use crate::actors::testing::host::{Host, contact, env, eventually, retry_until_ok, options, peer_address};
+use crate::actors::testing::host::{
+    Host, contact, env, eventually, options, peer_address, retry_until_ok,
+};
 use crate::actors::testing::network::Wires;
 use crate::cli::client::Client;
 use crate::env::clock::{Clock, SystemClock};
@@ -55,8 +57,12 @@ pub(super) fn worker_process(number: u8) -> Speaker {
     };
     let now = SystemTime::from(SystemClock::new().wall());
     let key = WorkerKey::new([number; 32]);
-    let chain =
-        JoinTokens::new(&secret()).certify((&token_scope(), &wish), (&key.public, None), now, [2; 32]);
+    let chain = JoinTokens::new(&secret()).certify(
+        (&token_scope(), &wish),
+        (&key.public, None),
+        now,
+        [2; 32],
+    );
     Speaker::Worker(Rc::new(
         WorkerCertificate::read(&chain.unwrap()[0]).unwrap(),
     ))

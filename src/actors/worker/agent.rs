@@ -237,7 +237,9 @@ impl Actor for NodeAgent {
             }
         };
         ctx.spawn(watch.into_actor(self));
-        every(ctx, TICK_INTERVAL, |agent, ctx| agent.step(Input::Tick, ctx));
+        every(ctx, TICK_INTERVAL, |agent, ctx| {
+            agent.step(Input::Tick, ctx)
+        });
         every(ctx, tokens::CHECK_INTERVAL, Self::renew_tokens);
         ctx.run_later(MEASURE_INTERVAL, Self::measure);
         every(ctx, LEASE_CHECK_INTERVAL, Self::check_leases);
@@ -458,8 +460,11 @@ impl NodeAgent {
             let name = operation.name();
             let mut lane = lane;
             let outcome = if may_begin {
-                let mut running_operation = std::pin::pin!(perform_with_timeout(runtime, prober, cloud, operation));
-                if let Ok(outcome) = tokio::time::timeout(OVERDUE_TIMEOUT, &mut running_operation).await {
+                let mut running_operation =
+                    std::pin::pin!(perform_with_timeout(runtime, prober, cloud, operation));
+                if let Ok(outcome) =
+                    tokio::time::timeout(OVERDUE_TIMEOUT, &mut running_operation).await
+                {
                     outcome
                 } else {
                     if lane == OperationLane::Ordinary {

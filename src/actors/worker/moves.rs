@@ -19,14 +19,15 @@ use tokio::time::{Instant, sleep};
 use super::volume_support::{Dependencies, folder_of};
 use crate::control::Level;
 use crate::control::volumes::local_path::{
-    self, pending_move_mark, should_provision, saved_object, saved_volumes,
+    self, pending_move_mark, saved_object, saved_volumes, should_provision,
 };
 use crate::env::objects::Objects;
 use crate::env::volumes::VolumeStore;
 use crate::resource::ObjectKey;
 use crate::resource::cache::pods::{is_terminated, node_name};
 use crate::resource::cache::storage::{
-    FORMER_NODE, RESTORE, SAVED, annotation, claims_of, class_name, folder_node, follows_pods, parse_move_id,
+    FORMER_NODE, RESTORE, SAVED, annotation, claims_of, class_name, folder_node, follows_pods,
+    parse_move_id,
 };
 use crate::store::View;
 
@@ -68,7 +69,9 @@ pub fn has_unsaved(view: &View, node: &str) -> bool {
             return false;
         };
         let is_unsaved = annotation(&volume.metadata, SAVED).is_none();
-        is_unsaved && folder_node(&volume) == Some(node) && follows_pods(view, &volume) == Some(true)
+        is_unsaved
+            && folder_node(&volume) == Some(node)
+            && follows_pods(view, &volume) == Some(true)
     })
 }
 
@@ -113,7 +116,9 @@ impl Moves {
         } else if annotation(&volume.metadata, FORMER_NODE) == Some(self.deps.node.as_str()) {
             let (moves, volume) = (self.clone(), volume.clone());
             let job = format!("clean {name}");
-            self.spawn_once(job, async move { moves.remove_stale_copies(&name, &volume).await });
+            self.spawn_once(job, async move {
+                moves.remove_stale_copies(&name, &volume).await
+            });
         }
     }
 
@@ -253,7 +258,11 @@ impl Moves {
     /// Records in the store that the volume is saved. Returns false if the move was cancelled meanwhile.
     async fn record_saved(&self, name: &str, mark: u64) -> bool {
         while let Some((_, volume)) = self.volume_to_save(name, mark).await {
-            match self.deps.submit(local_path::saved_request(&volume, mark)).await {
+            match self
+                .deps
+                .submit(local_path::saved_request(&volume, mark))
+                .await
+            {
                 Ok(true) => return true,
                 Ok(false) => {}
                 Err(error) => {
@@ -323,7 +332,10 @@ impl Moves {
             if failures == FAILURES_MAX {
                 failures = 0;
                 // This node may lack disk space or an object store. Another node may have both.
-                let given_back = self.deps.submit(local_path::deselect_node_request(&claim)).await;
+                let given_back = self
+                    .deps
+                    .submit(local_path::deselect_node_request(&claim))
+                    .await;
                 if let Err(error) = given_back {
                     tracing::warn!(%key, error, "cannot ask for another node for a volume");
                 }
@@ -333,7 +345,11 @@ impl Moves {
     }
 
     /// Returns the claim, if this node must still create its volume from the data saved in this move.
-    async fn claim_to_restore(&self, key: &ObjectKey, expected_mark: u64) -> Option<(View, PersistentVolumeClaim)> {
+    async fn claim_to_restore(
+        &self,
+        key: &ObjectKey,
+        expected_mark: u64,
+    ) -> Option<(View, PersistentVolumeClaim)> {
         let view = self.deps.view().await?;
         let path = format!("persistentvolumeclaims/{}/{}", key.namespace, key.name);
         let mut claim: PersistentVolumeClaim = read(&view, &path)?;

@@ -79,8 +79,10 @@ impl Renewal {
             {
                 self.issued = Some((key_pem(&key.key), chain));
                 (self.pending_key, self.refusal, self.poll_delay_seconds) = (None, None, 0);
-                self.due =
-                    Some(now + RENEWAL_DELAY_SECONDS_MIN.max(refresh_at.saturating_sub(wall.as_second())));
+                self.due = Some(
+                    now + RENEWAL_DELAY_SECONDS_MIN
+                        .max(refresh_at.saturating_sub(wall.as_second())),
+                );
                 return true;
             }
             Some(Verdict::Issued { .. }) => {
@@ -142,7 +144,11 @@ mod tests {
     fn a_certificate_is_renewed_with_a_new_key_and_stays_until_then() {
         let (mut renewal, entropy) = renewal();
         let first = renewal.begin_request(0, &entropy).unwrap();
-        assert_eq!(renewal.begin_request(99, &entropy), None, "a request is in flight");
+        assert_eq!(
+            renewal.begin_request(99, &entropy),
+            None,
+            "a request is in flight"
+        );
         assert!(!answer(&mut renewal, Verdict::Pending, 0));
         assert_eq!(renewal.begin_request(1, &entropy).as_ref(), Some(&first));
         assert!(renewal.data().is_empty());
@@ -157,7 +163,10 @@ mod tests {
             1_000
         ));
         assert_eq!((renewal.refusal(), &renewal.data()), (Some("no"), &files));
-        assert_eq!(renewal.begin_request(1_010, &entropy).as_ref(), Some(&second));
+        assert_eq!(
+            renewal.begin_request(1_010, &entropy).as_ref(),
+            Some(&second)
+        );
         assert!(answer(&mut renewal, issued(&second, 0), 1_010));
         assert_ne!(renewal.data(), files);
         assert_eq!(renewal.refusal(), None);

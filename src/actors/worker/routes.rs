@@ -168,14 +168,20 @@ fn other_machines<'a>(
     });
     let (mut machines, mut owners) = (Machines::new(), BTreeMap::new());
     for routed in routed_nodes {
-        let Some((address, own_address)) = routed.address_for(this_node).zip(this_node.address_for(routed)) else {
+        let Some((address, own_address)) = routed
+            .address_for(this_node)
+            .zip(this_node.address_for(routed))
+        else {
             continue;
         };
         let info = &routed.metadata.annotations.info;
         let key = info
             .key()
             .filter(|key| *owners.entry(*key).or_insert(address) == address);
-        if this_node.addresses().any(|own_address| own_address == address) {
+        if this_node
+            .addresses()
+            .any(|own_address| own_address == address)
+        {
             continue;
         }
         let way = transport([(mode, own_address), (info.mode, address)], key);

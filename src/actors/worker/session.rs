@@ -549,7 +549,8 @@ impl Handler<GetCurrentLeader> for LeaderSession {
 
     fn handle(&mut self, _: GetCurrentLeader, _: &mut Self::Context) -> Self::Result {
         let current = self.current.as_ref();
-        let recent = current.filter(|current| current.last_received.elapsed() < LEADER_SILENCE_TIMEOUT);
+        let recent =
+            current.filter(|current| current.last_received.elapsed() < LEADER_SILENCE_TIMEOUT);
         MessageResult(recent.map(|current| CurrentLeader {
             cluster: current.cluster,
             address: current.leader.clone(),

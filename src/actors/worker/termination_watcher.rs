@@ -311,10 +311,16 @@ mod tests {
         assert_eq!(response.borrow().1, 1, "acknowledged once");
         response.borrow_mut().0 = Err(CloudError("busy".into()));
         sleep().await;
-        assert!(announcements.try_recv().is_err(), "the notice is sent only once");
+        assert!(
+            announcements.try_recv().is_err(),
+            "the notice is sent only once"
+        );
         response.borrow_mut().0 = Ok(None);
         assert_eq!(announcements.recv().await, Some(None));
         sleep().await;
-        assert!(announcements.try_recv().is_err(), "the withdrawal is sent only once");
+        assert!(
+            announcements.try_recv().is_err(),
+            "the withdrawal is sent only once"
+        );
     }
 }

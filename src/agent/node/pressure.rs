@@ -8,7 +8,9 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{Container, Pod, PodSpec};
 
 use super::super::pod::PodMachine;
-use super::super::supplies::{PodFiles, Resource, PRESSURE_TRANSITION_PERIOD, Supplies, Supply, quantity};
+use super::super::supplies::{
+    PRESSURE_TRANSITION_PERIOD, PodFiles, Resource, Supplies, Supply, quantity,
+};
 use super::super::types::{PodUsage, Uid};
 use super::Agent;
 use crate::resource::cache::pods::{Part, totals};
@@ -21,7 +23,10 @@ const EPHEMERAL_STORAGE: &str = "ephemeral-storage";
 impl Agent {
     /// The resources that the node is short of, or was short of recently.
     pub fn shortages(&self, now: Duration) -> BTreeSet<Resource> {
-        let current = self.pressure_until.iter().filter(|(_, until)| **until > now);
+        let current = self
+            .pressure_until
+            .iter()
+            .filter(|(_, until)| **until > now);
         current.map(|(resource, _)| *resource).collect()
     }
 
@@ -54,7 +59,8 @@ impl Agent {
         let mut shortage = None;
         for (resource, supply) in &supplies.left {
             if resource.is_short(*supply) {
-                self.pressure_until.insert(*resource, now + PRESSURE_TRANSITION_PERIOD);
+                self.pressure_until
+                    .insert(*resource, now + PRESSURE_TRANSITION_PERIOD);
                 shortage = shortage.or(Some((*resource, *supply)));
             }
         }
@@ -67,7 +73,8 @@ impl Agent {
         let is_evictable = |machine: &PodMachine| {
             let pod = machine.desired.as_ref().map(|assignment| &assignment.pod);
             let spec = pod.and_then(|pod| pod.spec.as_ref());
-            machine.is_active() && spec.is_some_and(|spec| spec.priority.unwrap_or(0) < CRITICAL_PRIORITY)
+            machine.is_active()
+                && spec.is_some_and(|spec| spec.priority.unwrap_or(0) < CRITICAL_PRIORITY)
         };
         // Order: pods that use more than they request, then by lowest priority, then by usage above the request.
         let rank = |uid: &Uid, machine: &PodMachine| {
@@ -78,7 +85,10 @@ impl Agent {
             let overuse = i128::from(used) - i128::from(request);
             Some((used > request, Reverse(priority), overuse))
         };
-        let pods = self.pods.iter().filter(|(_, machine)| is_evictable(machine));
+        let pods = self
+            .pods
+            .iter()
+            .filter(|(_, machine)| is_evictable(machine));
         let victim = pods.max_by_key(|(uid, machine)| rank(uid, machine));
         let victim = victim.map(|(uid, machine)| {
             let reason = eviction_message(resource, supply, machine, uid, supplies);
@@ -106,7 +116,9 @@ fn has_storage_limit(spec: &PodSpec) -> bool {
 /// A container's storage limit, in bytes.
 fn storage_limit(container: &Container) -> Option<u64> {
     let limits = container.resources.as_ref()?.limits.as_ref()?;
-    let bytes = Quantity::parse(&limits.get(EPHEMERAL_STORAGE)?.0).ok()?.value();
+    let bytes = Quantity::parse(&limits.get(EPHEMERAL_STORAGE)?.0)
+        .ok()?
+        .value();
     (bytes > 0).then_some(bytes)
 }
 

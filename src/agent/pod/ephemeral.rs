@@ -16,7 +16,11 @@ impl PodMachine {
 
     /// The id of the target container, whose processes this ephemeral container sees. Fails if the target is not
     /// running.
-    pub(super) fn target_container_id(&self, assignment: &Assignment, name: &str) -> Result<Option<String>, ()> {
+    pub(super) fn target_container_id(
+        &self,
+        assignment: &Assignment,
+        name: &str,
+    ) -> Result<Option<String>, ()> {
         let spec = assignment.pod.spec.as_ref();
         let mut containers = spec
             .into_iter()

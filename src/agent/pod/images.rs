@@ -30,7 +30,9 @@ impl PodMachine {
             return true;
         };
         if !slot.pull_backoff.is_over(step.now) {
-            let was_shown_long_enough = slot.pull_backoff.remaining(step.now) + PULL_ERROR_DISPLAY_TIME <= slot.pull_backoff.delay();
+            let was_shown_long_enough = slot.pull_backoff.remaining(step.now)
+                + PULL_ERROR_DISPLAY_TIME
+                <= slot.pull_backoff.delay();
             if let Some(waiting) = &mut slot.waiting
                 && waiting.reason == "ErrImagePull"
                 && was_shown_long_enough
@@ -55,7 +57,8 @@ impl PodMachine {
 
     /// Whether an image for this container is being pulled.
     pub(super) fn is_pulling(&self, container: &str) -> bool {
-        let is_pull = |flight: &InFlight| matches!(flight, InFlight::Image(name, _) if name == container);
+        let is_pull =
+            |flight: &InFlight| matches!(flight, InFlight::Image(name, _) if name == container);
         self.in_flight.values().any(is_pull)
     }
 }

@@ -33,7 +33,7 @@ use super::maps::Maps;
 use super::operation::{Action, Operation, Outcome, Report};
 use super::render::{self, Context, NodeInfo};
 use super::types::{
-    Assignment, ContainerRecord, ContainerState, Limits, PodRef, SandboxRecord, DesiredPod,
+    Assignment, ContainerRecord, ContainerState, DesiredPod, Limits, PodRef, SandboxRecord,
 };
 use crate::resource::cache::pods::{Requests, ephemeral_containers};
 use crate::resource::cache::reads::Read;
@@ -222,7 +222,8 @@ impl PodMachine {
         }
         // Most updates only repeat the status that this node reported.
         let before = self.desired.as_ref();
-        let has_changed = before.is_none_or(|before| !render::renders_the_same(before, &assignment));
+        let has_changed =
+            before.is_none_or(|before| !render::renders_the_same(before, &assignment));
         if has_changed {
             self.update_requests(&assignment);
         }
@@ -368,7 +369,8 @@ impl PodMachine {
         let present: BTreeSet<String> = containers.iter().map(|c| c.id.clone()).collect();
         self.stale_containers.retain(|id| present.contains(id));
         containers.sort_by_key(|container| container.attempt);
-        let starting: BTreeSet<String> = self.starting_containers().map(ToOwned::to_owned).collect();
+        let starting: BTreeSet<String> =
+            self.starting_containers().map(ToOwned::to_owned).collect();
         for container in containers {
             if starting.contains(&container.name) || self.stale_containers.contains(&container.id) {
                 continue;
@@ -417,7 +419,9 @@ impl PodMachine {
         let containers = containers.chain(render::main_containers(assignment));
         for container in containers.chain(&assignment.ephemeral) {
             let slot = self.slots.entry(container.name.clone()).or_default();
-            let status = stored_statuses.iter().find(|status| status.name == container.name);
+            let status = stored_statuses
+                .iter()
+                .find(|status| status.name == container.name);
             if let (None, Some(status)) = (&slot.current, status) {
                 let hash = self.hashes.get(&container.name).cloned();
                 slot.restore_from_status(status, hash.unwrap_or_default(), now, wall);
@@ -546,7 +550,8 @@ impl PodMachine {
     fn perform(&mut self, flight: InFlight, operation: Operation, step: &mut StepContext<'_>) {
         *step.tickets += 1;
         let ticket = *step.tickets;
-        step.rendered.track(ticket, &self.pod.uid, operation.bytes());
+        step.rendered
+            .track(ticket, &self.pod.uid, operation.bytes());
         self.in_flight.insert(ticket, flight);
         step.actions.push(Action::Perform {
             ticket,

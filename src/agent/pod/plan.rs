@@ -109,7 +109,10 @@ impl PodMachine {
             return None;
         }
         let failed = |init: &Container| {
-            let code = self.slots.get(&init.name).and_then(Slot::effective_exit_code);
+            let code = self
+                .slots
+                .get(&init.name)
+                .and_then(Slot::effective_exit_code);
             code.is_some_and(|code| code != 0 && !restarts(assignment, code, init, true))
         };
         let has_failed = render::init_containers(assignment).any(failed);
@@ -177,7 +180,11 @@ impl PodMachine {
         };
         let (sidecars, regular): (Vec<_>, Vec<_>) =
             running.into_iter().partition(|(name, _)| is_sidecar(name));
-        let to_stop = if regular.is_empty() { sidecars } else { regular };
+        let to_stop = if regular.is_empty() {
+            sidecars
+        } else {
+            regular
+        };
         for (_, id) in &to_stop {
             self.stop(id, grace, assignment, step);
         }
@@ -193,8 +200,9 @@ impl PodMachine {
         }
         // An unwanted pod is only removed from this node. A deleted pod is reported to the leader as running nowhere,
         // so this node must be sure of that.
-        let deleted = assignment
-            .is_none_or(|a| a.pod.metadata.deletion_timestamp.is_some() && self.has_exclusive_lease(step));
+        let deleted = assignment.is_none_or(|a| {
+            a.pod.metadata.deletion_timestamp.is_some() && self.has_exclusive_lease(step)
+        });
         if deleted || self.files == FilesState::ToRemove {
             self.remove_from_runtime(step);
         }
@@ -223,7 +231,8 @@ impl PodMachine {
         }
         let Some(assignment) = assignment else {
             let sandbox = self.sandbox.as_ref();
-            let sandbox_grace = sandbox.map_or(GRACE_DEFAULT, |s| Duration::from_secs(s.grace_seconds));
+            let sandbox_grace =
+                sandbox.map_or(GRACE_DEFAULT, |s| Duration::from_secs(s.grace_seconds));
             // The pod was deleted by force, or its object is lost. Its own period may be hours long.
             return sandbox_grace.min(GRACE_DEFAULT);
         };
@@ -250,7 +259,8 @@ impl PodMachine {
         step: &mut StepContext<'_>,
     ) {
         let kill_at = step.now + grace;
-        let is_stop = |flight: &&InFlight| matches!(flight, InFlight::Stop(other, _) if other == id);
+        let is_stop =
+            |flight: &&InFlight| matches!(flight, InFlight::Stop(other, _) if other == id);
         let soon_enough =
             |flight: &InFlight| matches!(flight, InFlight::Stop(_, at) if *at <= kill_at);
         let mut stops = self.in_flight.values().filter(is_stop);
@@ -365,7 +375,12 @@ impl PodMachine {
         });
         let stranded: Vec<String> = stranded.collect();
         for id in &stranded {
-            self.stop(id, self.grace_period(Some(assignment)), Some(assignment), step);
+            self.stop(
+                id,
+                self.grace_period(Some(assignment)),
+                Some(assignment),
+                step,
+            );
         }
         if !stranded.is_empty() {
             return false;
@@ -400,7 +415,10 @@ impl PodMachine {
         init: bool,
         step: &mut StepContext<'_>,
     ) -> bool {
-        if self.starting_containers().any(|name| name == container.name) {
+        if self
+            .starting_containers()
+            .any(|name| name == container.name)
+        {
             return !has_post_start(container);
         }
         let slot = self.slots.entry(container.name.clone()).or_default();
@@ -411,7 +429,12 @@ impl PodMachine {
             match &current.state {
                 ContainerState::Running { .. } if changed => {
                     let id = current.id.clone();
-                    self.stop(&id, self.grace_period(Some(assignment)), Some(assignment), step);
+                    self.stop(
+                        &id,
+                        self.grace_period(Some(assignment)),
+                        Some(assignment),
+                        step,
+                    );
                     return true;
                 }
                 ContainerState::Running { .. } => {
@@ -452,7 +475,8 @@ impl PodMachine {
             self.start(assignment, container, step);
         }
         let name = &container.name;
-        let is_starting = self.is_pulling(name) || self.starting_containers().any(|other| other == name);
+        let is_starting =
+            self.is_pulling(name) || self.starting_containers().any(|other| other == name);
         !(is_starting && has_post_start(container))
     }
 

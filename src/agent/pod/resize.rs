@@ -23,7 +23,8 @@ impl PodMachine {
     pub(crate) fn pending_increase(&self) -> Option<Requests> {
         let allocated = self.allocated?;
         let wanted = self.requested?;
-        let is_increase = wanted.cpu_millis > allocated.cpu_millis || wanted.memory_bytes > allocated.memory_bytes;
+        let is_increase = wanted.cpu_millis > allocated.cpu_millis
+            || wanted.memory_bytes > allocated.memory_bytes;
         is_increase.then_some(wanted)
     }
 
@@ -91,7 +92,11 @@ impl PodMachine {
 
     /// The new limits for a running container; `None` if its limits are up to date, or if the resize does not fit on
     /// the node.
-    pub(crate) fn pending_limits(&self, current: &Instance, container: &Container) -> Option<Limits> {
+    pub(crate) fn pending_limits(
+        &self,
+        current: &Instance,
+        container: &Container,
+    ) -> Option<Limits> {
         if self.postponed.is_some() || !current.is_running() {
             return None;
         }
@@ -136,7 +141,9 @@ fn check_fit(wanted: Requests, used: Requests, node: &NodeInfo) -> Option<Postpo
             node.memory_bytes,
         ),
     ];
-    let infeasible = amounts.iter().find(|(_, wanted, _, capacity)| wanted > capacity);
+    let infeasible = amounts
+        .iter()
+        .find(|(_, wanted, _, capacity)| wanted > capacity);
     if let Some((name, wanted, _, capacity)) = infeasible {
         return Some(PostponedResize {
             reason: "Infeasible",

@@ -63,7 +63,8 @@ impl PodMachine {
         let Some(assignment) = self.desired.as_ref().filter(|_| self.resolved) else {
             return;
         };
-        let is_terminating = assignment.pod.metadata.deletion_timestamp.is_some() || self.ending.is_some();
+        let is_terminating =
+            assignment.pod.metadata.deletion_timestamp.is_some() || self.ending.is_some();
         let context = Context {
             assignment,
             node: step.node,
@@ -92,7 +93,14 @@ impl PodMachine {
                 let stored_status = statuses
                     .clone()
                     .find(|status| status.name == container.name);
-                let tracker = ProbeTracker::new(id, container, stored_status, *started_at, step.now, step.wall);
+                let tracker = ProbeTracker::new(
+                    id,
+                    container,
+                    stored_status,
+                    *started_at,
+                    step.now,
+                    step.wall,
+                );
                 slot.tracker = Some(tracker);
             }
             let Some(tracker) = slot
@@ -139,7 +147,8 @@ impl PodMachine {
         let Some(assignment) = &self.desired else {
             return false;
         };
-        let container = probed_containers(assignment).find(|container| container.name == probing.container);
+        let container =
+            probed_containers(assignment).find(|container| container.name == probing.container);
         let slot = self.slots.get_mut(&probing.container);
         let tracker = slot.and_then(|slot| slot.tracker.as_mut());
         let tracker = tracker.filter(|tracker| tracker.id == probing.id);
@@ -193,7 +202,8 @@ impl PodMachine {
             };
             let probe_grace = probe.and_then(|probe| probe.termination_grace_period_seconds);
             let probe_grace = probe_grace.and_then(|seconds| u64::try_from(seconds).ok());
-            let grace = probe_grace.map_or_else(|| self.grace_period(Some(assignment)), Duration::from_secs);
+            let grace = probe_grace
+                .map_or_else(|| self.grace_period(Some(assignment)), Duration::from_secs);
             self.stop(&id, grace, Some(assignment), step);
             return true;
         }

@@ -322,7 +322,9 @@ pub fn limits(
     of_pod: Option<&ResourceRequirements>,
 ) -> Result<Limits, ConfigError> {
     let own = convert_resources(own)?;
-    let shared = of_pod.map(|of_pod| convert_resources(Some(of_pod))).transpose()?;
+    let shared = of_pod
+        .map(|of_pod| convert_resources(Some(of_pod)))
+        .transpose()?;
     let of_pod = shared.unwrap_or_default();
     Ok(Limits {
         cpu_shares: own.cpu_shares,
@@ -334,7 +336,9 @@ pub fn limits(
 
 /// Converts resources as the kubelet does: CPU shares from the request (from the limit if there is none), CPU quota and
 /// memory from the limit.
-fn convert_resources(resources: Option<&ResourceRequirements>) -> Result<SharedLimits, ConfigError> {
+fn convert_resources(
+    resources: Option<&ResourceRequirements>,
+) -> Result<SharedLimits, ConfigError> {
     let limit = |name: &str| resources.and_then(|r| r.limits.as_ref()?.get(name));
     let request = |name: &str| resources.and_then(|r| r.requests.as_ref()?.get(name));
     let parse = |text: &Text| Quantity::parse(&text.0);
@@ -404,7 +408,9 @@ mod tests {
         });
         let pod: Pod = serde_json::from_value(pod).unwrap();
         let containers = pod.spec.iter().flat_map(|spec| &spec.containers);
-        let found: Vec<_> = containers.map(|item| is_app_armor_unconfined(&pod, item)).collect();
+        let found: Vec<_> = containers
+            .map(|item| is_app_armor_unconfined(&pod, item))
+            .collect();
         assert_eq!(found, [true, false, false]);
     }
 }

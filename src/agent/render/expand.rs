@@ -7,7 +7,11 @@
 use std::collections::BTreeMap;
 
 /// Expands the variables of `variables` in `input`; `None` if the result is longer than `bytes_max`.
-pub fn expand(input: &str, variables: &BTreeMap<String, String>, bytes_max: usize) -> Option<String> {
+pub fn expand(
+    input: &str,
+    variables: &BTreeMap<String, String>,
+    bytes_max: usize,
+) -> Option<String> {
     let mut output = String::with_capacity(input.len().min(bytes_max));
     let mut add = |piece: &str| {
         let fits = output.len() + piece.len() <= bytes_max;

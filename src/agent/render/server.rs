@@ -36,7 +36,9 @@ pub(super) fn csi(
         .map(|(name, value)| (name.to_lowercase(), value))
         .collect();
     let attribute = |name: &str| {
-        let value = attributes.get(&name.to_lowercase()).map(|value| value.as_str());
+        let value = attributes
+            .get(&name.to_lowercase())
+            .map(|value| value.as_str());
         let value = value.filter(|value| !value.is_empty());
         value.ok_or_else(|| ConfigError::Attribute(name.to_owned()))
     };
@@ -76,7 +78,11 @@ fn with_group(mut options: Vec<String>, group: Option<u32>) -> Vec<String> {
         ("dir_mode", "0775".to_owned()),
     ] {
         let has_name = |option: &str| option.split_once('=').is_some_and(|(key, _)| key == name);
-        if !options.iter().flat_map(|list| list.split(',')).any(has_name) {
+        if !options
+            .iter()
+            .flat_map(|list| list.split(','))
+            .any(has_name)
+        {
             options.push(format!("{name}={value}"));
         }
     }

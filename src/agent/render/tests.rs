@@ -539,7 +539,10 @@ fn a_class_whose_handler_the_node_lacks_starts_no_pod() {
         check_handler(&context).map_err(|error| error.to_string())
     };
     assert_eq!(check_with(Some("runc")), Ok(()));
-    assert_eq!(check_with(None).unwrap_err(), r#"RuntimeClass "strong" not found"#);
+    assert_eq!(
+        check_with(None).unwrap_err(),
+        r#"RuntimeClass "strong" not found"#
+    );
     let refused =
         r#"RuntimeClass "strong" has handler "kata", which this node does not have; it has "runc""#;
     assert_eq!(check_with(Some("kata")).unwrap_err(), refused);

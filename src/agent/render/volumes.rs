@@ -134,7 +134,11 @@ fn memory_bytes(context: &Context<'_>, limit: Option<&Text>) -> Result<u64, Conf
         Some(Quantity::parse(&limits.get("memory")?.0).ok()?.value())
     };
     let containers = context.spec().containers.iter();
-    let containers_total = || containers.map(|container| memory_limit(container.resources.as_ref())).sum();
+    let containers_total = || {
+        containers
+            .map(|container| memory_limit(container.resources.as_ref()))
+            .sum()
+    };
     let pod_limit = memory_limit(shared(context.spec())).or_else(containers_total);
     let pod_limit = pod_limit.filter(|bytes| *bytes > 0);
     let limits = [limit, pod_limit].into_iter().flatten();

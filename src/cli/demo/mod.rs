@@ -209,7 +209,9 @@ impl Pod {
         Self {
             uid: text(&pod["metadata"]["uid"]),
             node: text(&pod["spec"]["nodeName"]),
-            running: is_not_deleted && pod["status"]["phase"] == "Running" && condition(pod, "Ready"),
+            running: is_not_deleted
+                && pod["status"]["phase"] == "Running"
+                && condition(pod, "Ready"),
         }
     }
 }
@@ -248,7 +250,11 @@ impl WarningPoller {
 }
 
 impl Demo {
-    async fn run_steps(&mut self, container: Value, runtime: RuntimeChoice) -> anyhow::Result<Report> {
+    async fn run_steps(
+        &mut self,
+        container: Value,
+        runtime: RuntimeChoice,
+    ) -> anyhow::Result<Report> {
         let mut report = Report {
             runtime,
             pods: self.pods,
@@ -279,7 +285,8 @@ impl Demo {
             Some(why) => Err(why),
         };
         let killed_at = self.lose_machine(lost, term, &mut report).await?;
-        self.wait_for_replacements(lost, &before, killed_at, &mut report).await?;
+        self.wait_for_replacements(lost, &before, killed_at, &mut report)
+            .await?;
         self.restart_machine(lost, &mut report).await?;
         report.visits = visitors.map(Visitors::finish);
         report.machines = self.node_lines(lost).await?;
@@ -322,8 +329,10 @@ impl Demo {
         self.progress
             .done(&format!("killed {} and its pods: it led", report.lost_node));
         self.progress.step("electing a leader");
-        let (wiped, elected) =
-            tokio::join!(self.cluster.remove_pods(lost), self.wait_for_leader(lost, term, killed_at));
+        let (wiped, elected) = tokio::join!(
+            self.cluster.remove_pods(lost),
+            self.wait_for_leader(lost, term, killed_at)
+        );
         wiped?;
         let (leader, took) = elected?;
         self.report_step(&format!("{leader} leads"), took);
@@ -350,7 +359,8 @@ impl Demo {
                     return Ok((status.leader, since.elapsed()));
                 }
             }
-            self.sleep_or_time_out(POLL_INTERVAL, "no new leader").await?;
+            self.sleep_or_time_out(POLL_INTERVAL, "no new leader")
+                .await?;
         }
     }
 
@@ -459,7 +469,8 @@ impl Demo {
                 Some(error) => format!("{error} (before: {last_problem})"),
                 None => last_problem.clone(),
             };
-            self.sleep_or_time_out(LIST_INTERVAL, &format!("{what}: {problem}")).await?;
+            self.sleep_or_time_out(LIST_INTERVAL, &format!("{what}: {problem}"))
+                .await?;
         }
     }
 
@@ -566,7 +577,9 @@ mod tests {
         ];
         assert_eq!(count_replaced(&before, &healed, "n1").unwrap(), 1);
         let disturbed = [pod("c", "n2", true), pod("d", "n2", true)];
-        let error = count_replaced(&before, &disturbed, "n1").unwrap_err().to_string();
+        let error = count_replaced(&before, &disturbed, "n1")
+            .unwrap_err()
+            .to_string();
         assert!(error.contains("a pod of n2 was disturbed"), "{error}");
     }
 

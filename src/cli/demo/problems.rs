@@ -137,7 +137,10 @@ mod tests {
         let now = Instant::now();
         let mut problems = Problems::default();
         let creating = waiting("a", "ContainerCreating");
-        assert_eq!(problems.observe_pods(std::slice::from_ref(&creating), now), None);
+        assert_eq!(
+            problems.observe_pods(std::slice::from_ref(&creating), now),
+            None
+        );
         let pods = [
             creating,
             waiting("b", "ErrImagePull"),
@@ -153,7 +156,10 @@ mod tests {
         let started_at = Instant::now();
         let mut problems = Problems::default();
         let one = waiting("a", "ErrImagePull");
-        let _ = problems.observe_pods(&[one.clone(), waiting("b", "ContainerCreating")], started_at);
+        let _ = problems.observe_pods(
+            &[one.clone(), waiting("b", "ContainerCreating")],
+            started_at,
+        );
         assert!(
             !problems.should_give_up(started_at + NO_IMAGE_TIMEOUT),
             "pod b may still get its image"

@@ -118,10 +118,7 @@ impl Report {
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(
-            f,
-            "The cluster lost its leader's machine and carried on.\n"
-        )?;
+        writeln!(f, "The cluster lost its leader's machine and carried on.\n")?;
         for (name, value) in self.rows() {
             writeln!(f, "  {name:<9} {value}")?;
         }

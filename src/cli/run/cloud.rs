@@ -98,7 +98,10 @@ impl CloudArgs {
         if let Some(provider) = provider {
             match detect::connect(provider, env.clock.clone()).await {
                 Ok((cloud, cloud_id)) => {
-                    info!(machine = cloud_id, "connected to the cloud's metadata service");
+                    info!(
+                        machine = cloud_id,
+                        "connected to the cloud's metadata service"
+                    );
                     env.cloud = cloud;
                     id = Some(cloud_id);
                 }

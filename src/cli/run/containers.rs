@@ -66,7 +66,10 @@ impl ContainersArgs {
 pub(in crate::cli) fn by_registry(mirrors: &[(String, String)]) -> BTreeMap<String, Vec<String>> {
     let mut grouped = BTreeMap::<String, Vec<String>>::new();
     for (registry, url) in mirrors {
-        grouped.entry(registry.clone()).or_default().push(url.clone());
+        grouped
+            .entry(registry.clone())
+            .or_default()
+            .push(url.clone());
     }
     grouped
 }

@@ -51,7 +51,10 @@ fn listen_addresses(text: &str) -> Result<ListenAddresses, String> {
     let invalid = || format!("`{text}` is neither `off` nor two ports or addresses, e.g. 80,443");
     let (http, https) = text.split_once(',').ok_or_else(invalid)?;
     let socket_addresses = |text: &str| socket_addresses(text.trim()).ok_or_else(invalid);
-    Ok(ListenAddresses(Some([socket_addresses(http)?, socket_addresses(https)?])))
+    Ok(ListenAddresses(Some([
+        socket_addresses(http)?,
+        socket_addresses(https)?,
+    ])))
 }
 
 /// A port alone means all addresses of the machine. The second address is for machines without IPv6.

@@ -117,7 +117,11 @@ impl NetworkArgs {
         };
         for pods in self.pods().into_iter().flat_map(Ranges::all) {
             let family = pods.family();
-            if others.iter().chain([&advertised]).any(|own| family.has(*own)) {
+            if others
+                .iter()
+                .chain([&advertised])
+                .any(|own| family.has(*own))
+            {
                 continue;
             }
             match default_address(family) {

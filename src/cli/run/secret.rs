@@ -176,7 +176,12 @@ impl RunArgs {
         env.objects = env.objects.take().map(|objects| {
             let (network, entropy) = (env.network.clone(), env.entropy.clone());
             let accepts_unencrypted = self.secret.open_snapshots;
-            Rc::new(SealedObjects::new(objects, network, entropy, accepts_unencrypted)) as Rc<dyn Objects>
+            Rc::new(SealedObjects::new(
+                objects,
+                network,
+                entropy,
+                accepts_unencrypted,
+            )) as Rc<dyn Objects>
         });
         Ok(())
     }

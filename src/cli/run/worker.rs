@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use kagero_trust::{JoinToken, JoinRequest};
+use kagero_trust::{JoinRequest, JoinToken};
 
 use super::RunArgs;
 use crate::actors::membership::certificate::Worker;

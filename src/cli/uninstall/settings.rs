@@ -10,7 +10,7 @@ use std::path::Path;
 
 use anyhow::{Context, bail};
 
-use crate::cli::{Command, machine, settings, print_stderr};
+use crate::cli::{Command, machine, print_stderr, settings};
 use crate::env::runtime::RuntimeOptions;
 
 const CONFIG: &str = "/etc/kagero/config.yaml";
@@ -199,7 +199,11 @@ mod tests {
         make();
         assert_eq!(remove_if_node_owned(&at("")).unwrap(), None);
         assert!(!at("").exists());
-        assert_eq!(remove_if_node_owned(&at("")).unwrap(), None, "a missing folder is fine");
+        assert_eq!(
+            remove_if_node_owned(&at("")).unwrap(),
+            None,
+            "a missing folder is fine"
+        );
     }
 
     #[test]

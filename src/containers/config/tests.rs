@@ -66,14 +66,20 @@ fn sysctl_that_would_change_the_host_is_refused() {
     let refused = |name: &str| Err(ConfigError::Sysctl(name.to_owned()));
     let name = "net.core.somaxconn";
     assert!(config_with_sysctl(name, NamespaceChoice::New).is_ok());
-    assert_eq!(config_with_sysctl(name, NamespaceChoice::Host), refused(name));
+    assert_eq!(
+        config_with_sysctl(name, NamespaceChoice::Host),
+        refused(name)
+    );
     for name in [
         "kernel.panic",
         "vm.swappiness",
         "net./../kernel.panic",
         "net.x/y",
     ] {
-        assert_eq!(config_with_sysctl(name, NamespaceChoice::New), refused(name));
+        assert_eq!(
+            config_with_sysctl(name, NamespaceChoice::New),
+            refused(name)
+        );
     }
     let mut description = container_running("true");
     description.mounts.push(crate::description::Mount {

@@ -201,7 +201,8 @@ pub(crate) fn start(
         wire: None,
     };
     wire.send(&(), &files).context(context)?;
-    let set_timeout = |timeout| set_socket_timeout(&wire, Timeout::Recv, timeout).map_err(io::Error::from);
+    let set_timeout =
+        |timeout| set_socket_timeout(&wire, Timeout::Recv, timeout).map_err(io::Error::from);
     set_timeout(Some(START_TIMEOUT)).context(context)?;
     let entered = wire.receive().context(context)?;
     set_timeout(None).context(context)?;
@@ -240,7 +241,9 @@ fn start_by_runtime(
     let directory = containers.directory(id)?;
     let config: Option<Config> = bundle::read(&directory, bundle::CONFIG).context(context)?;
     let mut command = Command::new(runtime);
-    command.args(containers.runtime_options(&directory)).arg("exec");
+    command
+        .args(containers.runtime_options(&directory))
+        .arg("exec");
     if let Some(config) = config {
         command.args(["--cwd", &config.process.cwd]);
     }

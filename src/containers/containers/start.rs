@@ -226,7 +226,10 @@ fn lower_limits(config: &mut Config) {
 }
 
 /// Refuses what works only with Kagero's own runtime so far.
-fn check_runtime_support(runtime: &Path, description: &ContainerDescription) -> Result<(), StartError> {
+fn check_runtime_support(
+    runtime: &Path,
+    description: &ContainerDescription,
+) -> Result<(), StartError> {
     let feature = if description.terminal {
         "a terminal"
     } else if description.stdin {

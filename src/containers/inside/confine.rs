@@ -155,7 +155,13 @@ fn drop_capabilities(kept: &[String]) -> Result<CapabilitySet, Failure> {
         // Inheritable capabilities would come back with programs that have file capabilities (CVE-2022-24769).
         let current = rustix::thread::capabilities(None)?;
         let inheritable = CapabilitySet::empty();
-        rustix::thread::set_capabilities(None, CapabilitySets { inheritable, ..current })?;
+        rustix::thread::set_capabilities(
+            None,
+            CapabilitySets {
+                inheritable,
+                ..current
+            },
+        )?;
         rustix::thread::clear_ambient_capability_set()
     };
     drop_others().context(|| "cannot drop capabilities".to_owned())?;

@@ -86,12 +86,18 @@ fn start(
                 .try_clone()
                 .context(|| "cannot copy the terminal".to_owned())
         };
-        command.stdin(clone_slave()?).stdout(clone_slave()?).stderr(clone_slave()?);
+        command
+            .stdin(clone_slave()?)
+            .stdout(clone_slave()?)
+            .stderr(clone_slave()?);
         kagero_system_calls::give_terminal(&mut command);
         terminal_master = Some(master);
     } else {
         let mut next_file = || files.next().context_none("no standard files");
-        command.stdin(next_file()?).stdout(next_file()?).stderr(next_file()?);
+        command
+            .stdin(next_file()?)
+            .stdout(next_file()?)
+            .stderr(next_file()?);
     }
     kagero_system_calls::kill_on_parent_exit(&mut command);
     confine::confine(&config)?;

@@ -16,7 +16,7 @@ use rustix::mount::{
     fsconfig_set_string, fsmount, fsopen, unmount,
 };
 
-use super::root::{attach, clone_tree, open_path, is_directory};
+use super::root::{attach, clone_tree, is_directory, open_path};
 use super::{Context, Failure};
 use crate::bundle::Plan;
 use crate::config::VOLUMES;
@@ -47,7 +47,12 @@ enum Create {
 
 /// Opens a path in the container, resolving links within the container's root. Creates missing files and directories,
 /// including the targets of dangling links.
-fn open_or_create(root: &OwnedFd, path: &str, create: Create, resolve: ResolveFlags) -> Result<OwnedFd, Errno> {
+fn open_or_create(
+    root: &OwnedFd,
+    path: &str,
+    create: Create,
+    resolve: ResolveFlags,
+) -> Result<OwnedFd, Errno> {
     let mut path = path.trim_matches('/').to_owned();
     for _ in 0..LINKS_MAX {
         let relative_path = if path.is_empty() { "." } else { &path };
@@ -82,7 +87,12 @@ fn open_or_create(root: &OwnedFd, path: &str, create: Create, resolve: ResolveFl
 
 /// Opens a mount point. Refuses those in `/proc`, also behind links of the image: a mount there could replace files
 /// that confine the container (CVE-2019-16884).
-fn open_mount_point(root: &OwnedFd, path: &str, create: Create, resolve: ResolveFlags) -> io::Result<OwnedFd> {
+fn open_mount_point(
+    root: &OwnedFd,
+    path: &str,
+    create: Create,
+    resolve: ResolveFlags,
+) -> io::Result<OwnedFd> {
     let mount_point = open_or_create(root, path, create, resolve)?;
     if is_proc(rustix::fs::fstatfs(&mount_point)?) {
         return Err(io::Error::other("it is inside /proc"));
@@ -110,11 +120,14 @@ pub(super) fn mount_all(
         let error_context = || format!("cannot mount {} ({})", mount.destination, mount.kind);
         match mount.kind.as_str() {
             // The owners of an image's files were shifted with its layers.
-            "bind" if is_image_volume(config, plan, mount) => bind_mount(root, mount, None).context(error_context)?,
+            "bind" if is_image_volume(config, plan, mount) => {
+                bind_mount(root, mount, None).context(error_context)?
+            }
             "bind" => bind_mount(root, mount, user_namespace).context(error_context)?,
             "cgroup" => mount_cgroups(root, mount).context(error_context)?,
             kind => {
-                let detached_mount = new_file_system(kind, mount, plan.root_user).context(error_context)?;
+                let detached_mount =
+                    new_file_system(kind, mount, plan.root_user).context(error_context)?;
                 // An image must not have links where kernel file systems are mounted.
                 let allows_links = !["/proc", "/sys", "/dev"]
                     .iter()
@@ -124,7 +137,12 @@ pub(super) fn mount_all(
                 } else {
                     ResolveFlags::NO_SYMLINKS
                 };
-                let target = open_mount_point(root, &mount.destination, Create::Directory, in_root() | link_flags);
+                let target = open_mount_point(
+                    root,
+                    &mount.destination,
+                    Create::Directory,
+                    in_root() | link_flags,
+                );
                 attach(detached_mount, target.context(error_context)?).context(error_context)?;
                 // Do this before a volume can be mounted over `/dev`, or the devices would be created in the volume.
                 if kind == "tmpfs" && mount.destination == "/dev" {
@@ -184,7 +202,11 @@ fn new_file_system(kind: &str, mount: &Mount, root_user: u32) -> io::Result<Owne
         }
     }
     fsconfig_create(&fs_context)?;
-    Ok(fsmount(&fs_context, FsMountFlags::FSMOUNT_CLOEXEC, attributes)?)
+    Ok(fsmount(
+        &fs_context,
+        FsMountFlags::FSMOUNT_CLOEXEC,
+        attributes,
+    )?)
 }
 
 /// Mounts a file or directory of the host.

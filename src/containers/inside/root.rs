@@ -56,8 +56,12 @@ pub(super) fn mount(
         .context(|| format!("cannot enter {}", directory.display()))?;
     if user_namespace.is_some() {
         for (number, layer) in plan.layers.iter().enumerate() {
-            mount_layer(layer, &Path::new(LAYERS).join(number.to_string()), user_namespace)
-                .context(|| format!("cannot shift the owners of layer {}", layer.display()))?;
+            mount_layer(
+                layer,
+                &Path::new(LAYERS).join(number.to_string()),
+                user_namespace,
+            )
+            .context(|| format!("cannot shift the owners of layer {}", layer.display()))?;
         }
     }
     let lower: Vec<String> = (0..plan.layers.len())
@@ -115,7 +119,11 @@ fn mount_overlay(
 }
 
 /// Mounts a layer on a directory. With a user namespace, the file owners are mapped to the container's users.
-fn mount_layer(layer: &Path, mount_point: &Path, user_namespace: Option<&OwnedFd>) -> std::io::Result<()> {
+fn mount_layer(
+    layer: &Path,
+    mount_point: &Path,
+    user_namespace: Option<&OwnedFd>,
+) -> std::io::Result<()> {
     let tree = clone_tree(layer, false)?;
     if let Some(user_namespace) = user_namespace {
         let change = MountChange {

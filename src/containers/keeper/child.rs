@@ -115,24 +115,25 @@ impl Child {
         let open_null = || open(Path::new("/dev/null"), OFlags::RDWR);
         let (mut outputs, mut log) = (Vec::new(), None);
         let mut client_files = files.into_iter();
-        let (stdout, stderr) = if let (Some(stdout), Some(stderr)) = (client_files.next(), client_files.next()) {
-            (stdout, stderr)
-        } else {
-            log = Some(Log::open(start.directory.join(bundle::LOG))?);
-            if start.terminal {
-                (open_null()?, open_null()?)
+        let (stdout, stderr) =
+            if let (Some(stdout), Some(stderr)) = (client_files.next(), client_files.next()) {
+                (stdout, stderr)
             } else {
-                let mut write_ends = Vec::new();
-                for stream in [Stream::Stdout, Stream::Stderr] {
-                    let path = start.directory.join(stream.pipe_name());
-                    outputs.push(Output::new(stream, create_pipe(&path)?));
-                    // Opened for reading too, so that the container gets no SIGPIPE while no keeper runs.
-                    write_ends.push(open(&path, OFlags::RDWR)?);
+                log = Some(Log::open(start.directory.join(bundle::LOG))?);
+                if start.terminal {
+                    (open_null()?, open_null()?)
+                } else {
+                    let mut write_ends = Vec::new();
+                    for stream in [Stream::Stdout, Stream::Stderr] {
+                        let path = start.directory.join(stream.pipe_name());
+                        outputs.push(Output::new(stream, create_pipe(&path)?));
+                        // Opened for reading too, so that the container gets no SIGPIPE while no keeper runs.
+                        write_ends.push(open(&path, OFlags::RDWR)?);
+                    }
+                    let stderr = write_ends.pop().ok_or(io::ErrorKind::NotFound)?;
+                    (write_ends.pop().ok_or(io::ErrorKind::NotFound)?, stderr)
                 }
-                let stderr = write_ends.pop().ok_or(io::ErrorKind::NotFound)?;
-                (write_ends.pop().ok_or(io::ErrorKind::NotFound)?, stderr)
-            }
-        };
+            };
         let input = if start.stdin && !start.terminal {
             let path = start.directory.join(STDIN);
             drop(create_pipe(&path)?);
@@ -197,7 +198,8 @@ impl Child {
 
     pub(super) fn output(&self, wanted: Stream) -> Option<&OwnedFd> {
         let mut outputs = self.outputs();
-        outputs.find(|(stream, _)| *stream == wanted)
+        outputs
+            .find(|(stream, _)| *stream == wanted)
             .map(|(_, file)| file)
     }
 
@@ -338,7 +340,11 @@ fn spawn(
     match &start.processes {
         Processes::Own => kagero_system_calls::enter_new_namespaces(UnshareFlags::NEWPID)?,
         Processes::Of(path) => {
-            return spawn_in_shared_namespace(&mut command, &fs::File::open(path)?, own_pid_namespace);
+            return spawn_in_shared_namespace(
+                &mut command,
+                &fs::File::open(path)?,
+                own_pid_namespace,
+            );
         }
         Processes::Host => return command.spawn(),
     }

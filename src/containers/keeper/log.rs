@@ -195,7 +195,10 @@ mod tests {
             assert!(entries.ends_with(b" stdout F \n"));
         });
         let format_time = fastest(&|| lines.iter().for_each(|_| drop(format!("{now:.9}"))));
-        assert!(push_time < format_time, "{push_time:?}, the times alone {format_time:?}");
+        assert!(
+            push_time < format_time,
+            "{push_time:?}, the times alone {format_time:?}"
+        );
     }
 
     #[test]

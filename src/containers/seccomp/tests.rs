@@ -44,7 +44,10 @@ fn run(program: &[Instruction], audit: u32, number: u32, arguments: [u64; 2]) ->
 }
 
 fn number(name: &str) -> u32 {
-    parse_table(X86_64).find(|(_, known)| *known == name).unwrap().0
+    parse_table(X86_64)
+        .find(|(_, known)| *known == name)
+        .unwrap()
+        .0
 }
 
 #[test]
@@ -98,7 +101,8 @@ fn the_default_profile_refuses_dangerous_calls() {
 
 #[test]
 fn capabilities_allow_their_system_calls() {
-    let compile_with = |capability: &str| compile(&default_profile(&[capability.to_owned()])).unwrap();
+    let compile_with =
+        |capability: &str| compile(&default_profile(&[capability.to_owned()])).unwrap();
     let admin = compile_with("CAP_SYS_ADMIN");
     let call = |name| run(&admin, X86_64_AUDIT, number(name), [0x1000_0000, 0]);
     for name in ["mount", "clone", "clone3", "bpf"] {

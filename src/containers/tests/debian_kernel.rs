@@ -9,7 +9,7 @@ mod debian_kernel {
 
     use kagero_containers::{ContainerDescription, Group, Resources, load_app_armor};
 
-    use crate::common::{TIMEOUT, Node, shell};
+    use crate::common::{Node, TIMEOUT, shell};
 
     fn admin(script: &str) -> ContainerDescription {
         ContainerDescription {

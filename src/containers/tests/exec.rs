@@ -12,7 +12,7 @@ use std::fs::File;
 use std::io::{Read, Write};
 use std::os::fd::OwnedFd;
 
-use common::{TIMEOUT, Node, shell};
+use common::{Node, TIMEOUT, shell};
 use kagero_containers::{ContainerDescription, ExecDescription, StartError, resize};
 
 /// Reads a file to its end. A terminal signals its end with an error.
@@ -47,7 +47,10 @@ fn commands_run_in_a_container() {
             &command("id -u; id -G; pwd; echo $COLOUR; pidof sleep; echo oh >&2; exit 9"),
         )
         .unwrap();
-    assert_eq!(read_all(exec.stdout.take()), "1000\n1000 10\n/srv\nred\n1\n");
+    assert_eq!(
+        read_all(exec.stdout.take()),
+        "1000\n1000 10\n/srv\nred\n1\n"
+    );
     assert_eq!(read_all(exec.stderr.take()), "oh\n");
     assert_eq!(exec.wait().unwrap(), 9);
 
@@ -85,7 +88,10 @@ fn a_command_ends_when_its_handle_is_dropped() {
         .unwrap();
     drop(exec);
     let wait_script = "while pidof sleep | grep -q ' '; do sleep 0.02; done; echo gone";
-    let mut exec = node.containers().exec("web", &command(wait_script)).unwrap();
+    let mut exec = node
+        .containers()
+        .exec("web", &command(wait_script))
+        .unwrap();
     assert_eq!(read_all(exec.stdout.take()), "gone\n");
 }
 

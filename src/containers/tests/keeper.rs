@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use common::{TIMEOUT, Node, shell};
+use common::{Node, TIMEOUT, shell};
 use kagero_containers::{
     ContainerDescription, Containers, ImageConfig, Mount, MountSource, Output, SandboxDescription,
     Settings, State,
@@ -125,7 +125,12 @@ fn start_pod(containers: &Containers, layers: &[PathBuf]) {
         let description = SandboxDescription::default();
         containers.create_sandbox("pod", &description).unwrap()
     });
-    match containers.list().unwrap().first().map(|container| &container.state) {
+    match containers
+        .list()
+        .unwrap()
+        .first()
+        .map(|container| &container.state)
+    {
         Some(State::Created) => {
             let log = containers.log("job").unwrap();
             assert!(!log.exists(), "the keeper must not have started the job");
@@ -210,7 +215,11 @@ fn an_agent_may_be_killed_at_any_step() {
         start_pod(&containers, &node.layers);
         let exit = containers.wait("job", TIMEOUT).unwrap().unwrap();
         assert_eq!((exit.code, &*node.log_text("job")), (Some(7), "done\n"));
-        assert_eq!(fs::read_to_string(&runs).unwrap(), "ran\n", "the job ran once");
+        assert_eq!(
+            fs::read_to_string(&runs).unwrap(),
+            "ran\n",
+            "the job ran once"
+        );
 
         remove_pod(&kill_and_reopen("removing_agent", &mut times[1]));
         for folder in ["containers", "sandboxes"] {
@@ -353,7 +362,10 @@ fn exits_are_recorded_on_a_full_disk() {
     let exit = node.containers().wait("usual", TIMEOUT).unwrap();
     assert_eq!(exit.expect("the exit is recorded").code, Some(7));
     let_exit("without-room");
-    let exit = node.containers().wait("without-room", NO_EVENT_TIMEOUT).unwrap();
+    let exit = node
+        .containers()
+        .wait("without-room", NO_EVENT_TIMEOUT)
+        .unwrap();
     assert_eq!(exit, None, "the exit file cannot be written yet");
     fs::remove_file(filler).unwrap();
     let exit = node.containers().wait("without-room", TIMEOUT).unwrap();

@@ -6,7 +6,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use common::{TIMEOUT, Node, shell};
+use common::{Node, TIMEOUT, shell};
 use kagero_containers::{
     ContainerDescription, Group, ImageConfig, Output, Resources, SandboxDescription, StartError,
     State,
@@ -48,7 +48,10 @@ fn a_running_containers_limits_can_change() {
     };
     node.containers().limit("one", &higher_limits).unwrap();
     let listed = node.containers().list().unwrap();
-    assert_eq!(listed[0].resources, higher_limits, "the list shows the new limits");
+    assert_eq!(
+        listed[0].resources, higher_limits,
+        "the list shows the new limits"
+    );
     node.wait_for_output("one", "more\n");
     node.containers().limit("two", &higher_limits).unwrap();
 }
@@ -212,7 +215,9 @@ fn a_group_shares_its_limits() {
         memory_bytes: Some(64 << 20),
         ..resources
     };
-    node.containers().limit_group("modest", &higher_limits).unwrap();
+    node.containers()
+        .limit_group("modest", &higher_limits)
+        .unwrap();
     let listed = node.containers().list().unwrap();
     let groups: Vec<_> = listed.iter().map(|container| container.group).collect();
     assert_eq!(groups, [Some(resources), Some(higher_limits)]);

@@ -6,7 +6,7 @@ use std::fs::{self, Permissions};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 
-use common::{TIMEOUT, Node, shell};
+use common::{Node, TIMEOUT, shell};
 use kagero_containers::{
     ContainerDescription, ExecDescription, ImageConfig, Mount, MountSource, SandboxDescription,
 };
@@ -83,7 +83,9 @@ fn a_command_has_the_containers_rights_and_no_more() {
     let mut exec = node.containers().exec("web", &exec).unwrap();
     let output = std::io::read_to_string(fs::File::from(exec.stdout.take().unwrap())).unwrap();
     let no_capabilities = "0000000000000000";
-    let expected = format!("CapPrm:\t{no_capabilities}\nCapBnd:\t{no_capabilities}\nSeccomp:\t2\n4\nrefused\n");
+    let expected = format!(
+        "CapPrm:\t{no_capabilities}\nCapBnd:\t{no_capabilities}\nSeccomp:\t2\n4\nrefused\n"
+    );
     assert_eq!(output, expected);
 }
 
@@ -297,7 +299,10 @@ fn the_files_of_another_image_can_only_be_read() {
         users: 65_536,
         ..SandboxDescription::default()
     };
-    let sandbox = node.containers().create_sandbox("own", &description).unwrap();
+    let sandbox = node
+        .containers()
+        .create_sandbox("own", &description)
+        .unwrap();
     let with_image = |layers: &[std::path::PathBuf], path: &str, script: &str| {
         let source = MountSource::Image {
             layers: layers.to_vec(),
@@ -326,8 +331,14 @@ fn the_files_of_another_image_can_only_be_read() {
     let sub_path = with_image(&layers[..1], "data/deep", "cat /v/file; echo");
     assert_eq!(node.run("part", &sub_path).1, "text\n");
     for path in ["data/out", "none", "../old"] {
-        let failed = node.try_start("bad", &ImageConfig::default(), &with_image(&layers, path, "true"));
-        let text = failed.expect_err("the path is not in the image").to_string();
+        let failed = node.try_start(
+            "bad",
+            &ImageConfig::default(),
+            &with_image(&layers, path, "true"),
+        );
+        let text = failed
+            .expect_err("the path is not in the image")
+            .to_string();
         assert!(text.contains("of an image"), "{text}");
     }
 }
@@ -365,7 +376,11 @@ fn creating_a_terminal_follows_no_links() {
     fs::create_dir(&volume).unwrap();
     let with_volume = |destination: &str, script: &str| ContainerDescription {
         namespaces: sandbox.namespaces(),
-        mounts: vec![mount_at(destination, MountSource::Host(volume.clone()), false)],
+        mounts: vec![mount_at(
+            destination,
+            MountSource::Host(volume.clone()),
+            false,
+        )],
         ..shell(script)
     };
     let script = "ln -s /proc/$$/root/dev/pts /data/pts && echo ready; exec sleep 100";
@@ -388,7 +403,10 @@ fn what_needs_the_hosts_users_is_refused_in_a_user_namespace() {
         users: 65_536,
         ..SandboxDescription::default()
     };
-    let sandbox = node.containers().create_sandbox("own", &description).unwrap();
+    let sandbox = node
+        .containers()
+        .create_sandbox("own", &description)
+        .unwrap();
     let as_user = |user: &str, privileged| ContainerDescription {
         namespaces: sandbox.namespaces(),
         user: Some(user.to_owned()),
@@ -455,5 +473,10 @@ fn root_in_a_user_namespace_is_unprivileged_on_the_host() {
         .stop("rootless", std::time::Duration::ZERO)
         .unwrap();
     assert_eq!(exit.unwrap().code, Some(137));
-    assert!(node.containers().wait("rootless", TIMEOUT).unwrap().is_some());
+    assert!(
+        node.containers()
+            .wait("rootless", TIMEOUT)
+            .unwrap()
+            .is_some()
+    );
 }

@@ -10,7 +10,7 @@ use k8s_openapi::api::autoscaling::v2::{
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::json;
 
-use super::replicas::{Goal, Proposal, Sample, replicas_for_average, propose, replicas_for_value};
+use super::replicas::{Goal, Proposal, Sample, propose, replicas_for_average, replicas_for_value};
 use super::{Measured, Target, find_target};
 use crate::resource::cache::pods::{condition, is_terminating, phase};
 use crate::resource::outside_metrics::{MetricQuery, Reading, Subject};
@@ -32,9 +32,19 @@ fn source(spec: &MetricSpec) -> Option<Source<'_>> {
         (Some(source), ..) => (&source.metric, &source.target, None, "FailedGetPodsMetric"),
         (_, Some(source), _) => {
             let object = Some(&source.described_object);
-            (&source.metric, &source.target, object, "FailedGetObjectMetric")
+            (
+                &source.metric,
+                &source.target,
+                object,
+                "FailedGetObjectMetric",
+            )
         }
-        (.., Some(source)) => (&source.metric, &source.target, None, "FailedGetExternalMetric"),
+        (.., Some(source)) => (
+            &source.metric,
+            &source.target,
+            None,
+            "FailedGetExternalMetric",
+        ),
         _ => return None,
     };
     Some(Source {
@@ -66,7 +76,9 @@ fn query(spec: &MetricSpec, namespace: &str, target: &Target) -> Option<MetricQu
     Some(MetricQuery {
         namespace: namespace.to_owned(),
         metric: source.metric.name.clone(),
-        selector: selector.map(|selector| text(&json!(selector))).unwrap_or_default(),
+        selector: selector
+            .map(|selector| text(&json!(selector)))
+            .unwrap_or_default(),
         subject,
     })
 }
@@ -81,7 +93,11 @@ pub fn metric_queries(cache: &Cache) -> BTreeSet<MetricQuery> {
             continue;
         }
         let target_ref = &spec.scale_target_ref;
-        if let Ok(target) = find_target(cache, &ObjectKey::new(&key.namespace, &target_ref.name), &target_ref.kind) {
+        if let Ok(target) = find_target(
+            cache,
+            &ObjectKey::new(&key.namespace, &target_ref.name),
+            &target_ref.kind,
+        ) {
             let needed = metrics
                 .iter()
                 .filter_map(|metric| query(metric, &key.namespace, &target));
@@ -117,7 +133,9 @@ pub(super) fn measure(
     let measured = match cache.outside_metrics().get(&query) {
         None => Err("it was not read yet".to_owned()),
         Some(Err(why)) => Err(why.clone()),
-        Some(Ok(readings)) if spec.pods.is_some() => measure_pods_metric(spec, &source, target, pods, readings),
+        Some(Ok(readings)) if spec.pods.is_some() => {
+            measure_pods_metric(spec, &source, target, pods, readings)
+        }
         Some(Ok(readings)) => measure_value_metric(spec, &source, target, pods, readings),
     };
     let name = &source.metric.name;
@@ -151,7 +169,10 @@ fn measure_pods_metric(
 ) -> Result<Measured, String> {
     let target_value = parse_millis(source.goal.average_value.as_ref());
     let target_value = target_value.ok_or("the target has no averageValue")?;
-    let by_pod: BTreeMap<&str, u64> = readings.iter().map(|reading| (&*reading.object_name, reading.millis)).collect();
+    let by_pod: BTreeMap<&str, u64> = readings
+        .iter()
+        .map(|reading| (&*reading.object_name, reading.millis))
+        .collect();
     let is_counted = |pod: &&&Pod| !is_terminating(pod) && phase(pod) != "Failed";
     let sample = |pod: &&Pod| Sample {
         used: by_pod
@@ -184,23 +205,26 @@ fn measure_value_metric(
     let value = readings
         .iter()
         .fold(0_u64, |sum, reading| sum.saturating_add(reading.millis));
-    let (replicas, current) = if let Some(target_value) = parse_millis(source.goal.average_value.as_ref()) {
-        let pods = target.current_replicas;
-        let average = value.div_ceil(u64::try_from(pods).unwrap_or(1).max(1));
-        (
-            replicas_for_average(value, target_value, pods),
-            json!({"averageValue": format_millis(average)}),
-        )
-    } else {
-        let target_value = parse_millis(source.goal.value.as_ref());
-        let target_value = target_value.ok_or("the target has neither a value nor an averageValue")?;
-        let is_ready = |pod: &&&Pod| {
-            phase(pod) == "Running" && condition(pod, "Ready").is_some_and(|ready| ready.status == "True")
+    let (replicas, current) =
+        if let Some(target_value) = parse_millis(source.goal.average_value.as_ref()) {
+            let pods = target.current_replicas;
+            let average = value.div_ceil(u64::try_from(pods).unwrap_or(1).max(1));
+            (
+                replicas_for_average(value, target_value, pods),
+                json!({"averageValue": format_millis(average)}),
+            )
+        } else {
+            let target_value = parse_millis(source.goal.value.as_ref());
+            let target_value =
+                target_value.ok_or("the target has neither a value nor an averageValue")?;
+            let is_ready = |pod: &&&Pod| {
+                phase(pod) == "Running"
+                    && condition(pod, "Ready").is_some_and(|ready| ready.status == "True")
+            };
+            let ready = pods.iter().filter(is_ready).count();
+            let replicas = replicas_for_value(value, target_value, target.replicas, ready);
+            (replicas, json!({"value": format_millis(value)}))
         };
-        let ready = pods.iter().filter(is_ready).count();
-        let replicas = replicas_for_value(value, target_value, target.replicas, ready);
-        (replicas, json!({"value": format_millis(value)}))
-    };
     let mut status = json!({"metric": source.metric, "current": current});
     let (field, kind) = match source.object {
         Some(object) => {

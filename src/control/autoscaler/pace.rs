@@ -74,7 +74,11 @@ fn rules(configured: Option<&HPAScalingRules>, is_scale_up: bool) -> Rules {
     let policies = configured.and_then(|configured| configured.policies.clone());
     let seconds = configured.and_then(|configured| configured.stabilization_window_seconds);
     let seconds = seconds.map(|seconds| Duration::from_secs(u64::try_from(seconds).unwrap_or(0)));
-    let default = if is_scale_up { Duration::ZERO } else { SCALE_DOWN_WINDOW };
+    let default = if is_scale_up {
+        Duration::ZERO
+    } else {
+        SCALE_DOWN_WINDOW
+    };
     Rules {
         stabilization_window: seconds.unwrap_or(default),
         select_policy: configured
@@ -139,13 +143,23 @@ impl History {
         let (replicas, limit) = self.apply_limits(bounds, current, stabilized, now);
         Step {
             replicas,
-            able_to_scale: if stabilized == wanted { READY } else { explanation },
+            able_to_scale: if stabilized == wanted {
+                READY
+            } else {
+                explanation
+            },
             scaling_limited: (replicas != stabilized, limit),
         }
     }
 
     /// Records a recommendation, and drops entries that are too old to matter.
-    fn record_recommendation(&mut self, bounds: Bounds<'_>, current: i32, wanted: i32, now: Timestamp) {
+    fn record_recommendation(
+        &mut self,
+        bounds: Bounds<'_>,
+        current: i32,
+        wanted: i32,
+        now: Timestamp,
+    ) {
         if self.wanted.is_empty() {
             // The workload's current size counts as the first recommendation.
             self.wanted.push((now.as_second(), current));
@@ -153,7 +167,10 @@ impl History {
         if self.wanted.last().is_some_and(|(_, last)| *last != wanted) {
             self.wanted.push((now.as_second(), wanted));
         }
-        let longest_window = bounds.rules(true).stabilization_window.max(bounds.rules(false).stabilization_window);
+        let longest_window = bounds
+            .rules(true)
+            .stabilization_window
+            .max(bounds.rules(false).stabilization_window);
         let window_start = now.as_second() - longest_window.as_secs() as i64;
         // The first entry holds until the second one.
         while self
@@ -181,7 +198,8 @@ impl History {
             .map(|(at, _)| *at)
             .chain([i64::MAX]);
         let intervals = self.wanted.iter().zip(until.collect::<Vec<_>>());
-        intervals.filter(move |(_, until)| *until > window_start)
+        intervals
+            .filter(move |(_, until)| *until > window_start)
             .map(|((_, wanted), _)| *wanted)
     }
 
@@ -260,8 +278,8 @@ impl History {
             if policy.type_ == "Pods" {
                 return period_start_replicas.saturating_add(policy.value.saturating_mul(sign));
             }
-            let scaled =
-                f64::from(period_start_replicas) * (1.0 + f64::from(policy.value.saturating_mul(sign)) / 100.0);
+            let scaled = f64::from(period_start_replicas)
+                * (1.0 + f64::from(policy.value.saturating_mul(sign)) / 100.0);
             if is_scale_up {
                 scaled.ceil() as i32
             } else {
@@ -347,13 +365,23 @@ mod tests {
         let now = Timestamp::from_second(1_000_000).unwrap();
         let step = history.step(bounds, 4, 9, now);
         assert_eq!(
-            (step.replicas, step.scaling_limited.0, step.scaling_limited.1.0),
+            (
+                step.replicas,
+                step.scaling_limited.0,
+                step.scaling_limited.1.0
+            ),
             (6, true, "TooManyReplicas")
         );
         let step = history.step(bounds, 6, 1, now);
-        assert_eq!((step.replicas, step.able_to_scale.0), (6, "ScaleDownStabilized"));
+        assert_eq!(
+            (step.replicas, step.able_to_scale.0),
+            (6, "ScaleDownStabilized")
+        );
         let later = now + Duration::from_secs(600);
         let step = history.step(bounds, 6, 1, later);
-        assert_eq!((step.replicas, step.scaling_limited.1.0), (2, "TooFewReplicas"));
+        assert_eq!(
+            (step.replicas, step.scaling_limited.1.0),
+            (2, "TooFewReplicas")
+        );
     }
 }

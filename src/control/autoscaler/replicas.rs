@@ -72,7 +72,8 @@ fn average(pods: &[(u64, u64)]) -> u64 {
 /// # Errors
 /// If no serving pod has a measurement.
 pub(super) fn propose(pods: &[Sample], current: i32, goal: Goal) -> Result<Proposal, &'static str> {
-    let (starting, started): (Vec<&Sample>, Vec<&Sample>) = pods.iter().partition(|pod| pod.is_starting);
+    let (starting, started): (Vec<&Sample>, Vec<&Sample>) =
+        pods.iter().partition(|pod| pod.is_starting);
     let measured = started
         .iter()
         .filter_map(|pod| Some((pod.used?, pod.requested)));
@@ -98,7 +99,11 @@ pub(super) fn propose(pods: &[Sample], current: i32, goal: Goal) -> Result<Propo
         });
     }
     let assume = |pod: &&Sample| {
-        let used = if ratio < 1.0 { goal.assumed_usage(pod) } else { 0 };
+        let used = if ratio < 1.0 {
+            goal.assumed_usage(pod)
+        } else {
+            0
+        };
         (used, pod.requested)
     };
     let mut all_pods = measured.clone();
@@ -112,7 +117,11 @@ pub(super) fn propose(pods: &[Sample], current: i32, goal: Goal) -> Result<Propo
     let contradicts_ratio =
         (new_ratio < 1.0 && replicas > current) || (new_ratio > 1.0 && replicas < current);
     let should_stay = is_within_tolerance(new_ratio) || changes_direction || contradicts_ratio;
-    Ok(if should_stay { unchanged } else { proposal(replicas) })
+    Ok(if should_stay {
+        unchanged
+    } else {
+        proposal(replicas)
+    })
 }
 
 fn is_within_tolerance(ratio: f64) -> bool {
@@ -196,7 +205,11 @@ mod tests {
             (150, 2, 3),
             (0, 4, 0),
         ] {
-            assert_eq!(replicas_for_value(value, 100, 4, ready), expected, "{value}");
+            assert_eq!(
+                replicas_for_value(value, 100, 4, ready),
+                expected,
+                "{value}"
+            );
         }
         assert_eq!(replicas_for_value(250, 100, 0, 0), 3);
         for (value, existing, expected) in [
@@ -207,7 +220,11 @@ mod tests {
             (250, 0, 3),
             (0, 0, 0),
         ] {
-            assert_eq!(replicas_for_average(value, 100, existing), expected, "{value}");
+            assert_eq!(
+                replicas_for_average(value, 100, existing),
+                expected,
+                "{value}"
+            );
         }
         let result = propose(&[pod(60), pod(100)], 2, Utilization(80)).unwrap();
         assert_eq!((result.utilization, result.average), (80, 80));

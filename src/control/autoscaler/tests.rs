@@ -77,7 +77,12 @@ fn status(world: &World) -> Value {
 fn conditions(world: &World) -> String {
     let status = status(world);
     let all = status["conditions"].as_array().unwrap().iter();
-    let all = all.map(|condition| format!("{}={} {}", condition["type"], condition["status"], condition["reason"]));
+    let all = all.map(|condition| {
+        format!(
+            "{}={} {}",
+            condition["type"], condition["status"], condition["reason"]
+        )
+    });
     all.collect::<Vec<_>>().join(", ").replace('"', "")
 }
 
@@ -101,7 +106,11 @@ fn a_busy_workload_grows_and_an_idle_one_shrinks_later() {
     set_cpu_usage(&mut world, 1);
     world.pass(Duration::from_secs(60));
     world.settle(&[&Autoscalers]);
-    assert_eq!(replicas(&world), 4, "the stabilization window has not passed");
+    assert_eq!(
+        replicas(&world),
+        4,
+        "the stabilization window has not passed"
+    );
     assert!(
         conditions(&world).contains("AbleToScale=True ScaleDownStabilized"),
         "{}",
@@ -210,6 +219,9 @@ fn metrics_of_other_servers_scale_a_workload() {
     );
     assert_eq!(replicas(&world), 4);
     let current = &status(&world)["currentMetrics"];
-    assert_eq!(current[0]["pods"]["current"], json!({"averageValue": "200m"}));
+    assert_eq!(
+        current[0]["pods"]["current"],
+        json!({"averageValue": "200m"})
+    );
     assert_eq!(current[1]["external"]["current"], json!({"value": "10"}));
 }

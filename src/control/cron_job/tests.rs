@@ -76,7 +76,11 @@ fn after_a_long_absence_only_the_last_missed_job_starts() {
     let mut late = world(json!({"schedule": "0 * * * *", "startingDeadlineSeconds": 60}));
     late.pass(Duration::from_secs(3_600 + 90));
     late.settle(&[&CronJobs]);
-    assert_eq!(late.names::<Job>(), [""; 0], "the starting deadline has passed");
+    assert_eq!(
+        late.names::<Job>(),
+        [""; 0],
+        "the starting deadline has passed"
+    );
     let mut huge_deadline = world(json!({"startingDeadlineSeconds": i64::MAX}));
     pass_minutes(&mut huge_deadline, 1);
     assert_eq!(huge_deadline.names::<Job>().len(), 1);

@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 
 use super::claim::{ControllerRefManager, adopters, is_orphan, managers};
 use super::history::{self, History, REVISION_LABEL};
-use super::pod_control::{Workload, PodControl, is_namespace_terminating};
+use super::pod_control::{PodControl, Workload, is_namespace_terminating};
 use super::replicas::available_in;
 use super::{Adopters, Controller, Outcome, ReconcileError};
 use crate::resource::cache::nodes::eviction;
@@ -35,7 +35,7 @@ const COMPONENT: &str = "daemonset-controller";
 const WRITER: Writer = Writer {
     user: "system:kagero:daemonset-controller",
 };
-const MAKER: Workload = Workload {
+const WORKLOAD: Workload = Workload {
     writer: WRITER,
     component: COMPONENT,
     api_version: "apps/v1",
@@ -109,12 +109,12 @@ impl Controller for DaemonSets {
         let collisions = set.status.as_ref().and_then(|s| s.collision_count);
         let template = &spec.template;
         let history =
-            history::sync::<DaemonSet>(MAKER, &owner, cache, template, collisions, &mut outcome);
+            history::sync::<DaemonSet>(WORKLOAD, &owner, cache, template, collisions, &mut outcome);
         let Some(history) = history else {
             return Ok(outcome);
         };
         let daemon_pods = DaemonPods::new(cache, key, set, spec, &history, pods, now);
-        let mut control = PodControl::new(MAKER, key, &set.metadata, now, entropy);
+        let mut control = PodControl::new(WORKLOAD, key, &set.metadata, now, entropy);
         if !is_namespace_terminating(cache, &key.namespace) {
             daemon_pods.sync_pods(&mut control, &mut outcome);
             if outcome.writes.is_empty() {
@@ -122,9 +122,12 @@ impl Controller for DaemonSets {
             }
         }
         daemon_pods.update_status(&mut outcome);
-        let pods = daemon_pods.nodes.values().flat_map(|node_pods| &node_pods.pods);
+        let pods = daemon_pods
+            .nodes
+            .values()
+            .flat_map(|node_pods| &node_pods.pods);
         let in_use: BTreeSet<&str> = pods.map(|(_, pod)| history::label(&pod.metadata)).collect();
-        history.clean_up(MAKER, spec.revision_history_limit, &in_use, &mut outcome);
+        history.clean_up(WORKLOAD, spec.revision_history_limit, &in_use, &mut outcome);
         Ok(outcome)
     }
 }
@@ -202,10 +205,13 @@ impl<'a> DaemonPods<'a> {
         let node_entry = |(key, node): (&'a ObjectKey, &'a Arc<Node>)| {
             (key.name.as_str(), should_run(&template_pod, node))
         };
-        let mut nodes: BTreeMap<&str, NodePods<'a>> = cache.list::<Node>().map(node_entry).collect();
+        let mut nodes: BTreeMap<&str, NodePods<'a>> =
+            cache.list::<Node>().map(node_entry).collect();
         for (key, pod) in pods {
             // A pod whose node is gone is deleted by `pod_cleanup.rs`, or is never scheduled.
-            let node_pods = nodes.entry(target_node(pod).unwrap_or_default()).or_default();
+            let node_pods = nodes
+                .entry(target_node(pod).unwrap_or_default())
+                .or_default();
             if is_terminating(pod) {
                 node_pods.has_terminating_pod = true;
             } else {
@@ -322,7 +328,9 @@ impl<'a> DaemonPods<'a> {
 fn with_tolerations(mut spec: PodSpec) -> PodSpec {
     let network = ("node.kubernetes.io/network-unavailable", "NoSchedule");
     let uses_host_network = spec.host_network == Some(true);
-    let tolerated = TOLERATED_TAINTS.into_iter().chain(uses_host_network.then_some(network));
+    let tolerated = TOLERATED_TAINTS
+        .into_iter()
+        .chain(uses_host_network.then_some(network));
     let tolerations = spec.tolerations.get_or_insert_default();
     for (key, effect) in tolerated {
         let toleration = Toleration {
@@ -362,7 +370,9 @@ fn should_run<'a>(template_pod: &Pod, node: &Node) -> NodePods<'a> {
     let fits = matches_name && spec.is_none_or(|spec| selects_node(spec, node));
     let has_untolerated = |effects: &[&str]| {
         let mut taints = taints(node).iter();
-        taints.any(|taint| effects.contains(&taint.effect.as_str()) && !tolerates(template_pod, taint))
+        taints.any(|taint| {
+            effects.contains(&taint.effect.as_str()) && !tolerates(template_pod, taint)
+        })
     };
     NodePods {
         should_run: fits && !has_untolerated(&["NoSchedule", "NoExecute"]),

@@ -38,7 +38,10 @@ fn pods(world: &World) -> BTreeMap<String, (String, String)> {
     let pods = world.pods().into_iter().filter(|(_, pod)| is_active(pod));
     pods.map(|(key, pod)| {
         let image = pod.spec.as_ref().unwrap().containers[0].image.clone();
-        (target_node(&pod).unwrap().to_owned(), (image.unwrap(), key.name))
+        (
+            target_node(&pod).unwrap().to_owned(),
+            (image.unwrap(), key.name),
+        )
     })
     .collect()
 }

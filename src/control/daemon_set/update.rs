@@ -11,11 +11,17 @@ impl DaemonPods<'_> {
     pub(super) fn bounds(&self) -> (usize, usize) {
         let strategy = self.spec.update_strategy.as_ref();
         let rolling = strategy.and_then(|strategy| strategy.rolling_update.as_ref());
-        let nodes = self.nodes.values().filter(|node_pods| node_pods.should_run).count() as i32;
+        let nodes = self
+            .nodes
+            .values()
+            .filter(|node_pods| node_pods.should_run)
+            .count() as i32;
         let surge = rolling.and_then(|r| r.max_surge.as_ref());
         let unavailable = rolling.and_then(|r| r.max_unavailable.as_ref());
         let surge = surge.map_or(0, |surge| resolve_int_or_percent(surge, nodes, true));
-        let unavailable = unavailable.map_or(1, |unavailable| resolve_int_or_percent(unavailable, nodes, true));
+        let unavailable = unavailable.map_or(1, |unavailable| {
+            resolve_int_or_percent(unavailable, nodes, true)
+        });
         let min_unavailable = i32::from(surge == 0);
         (surge as usize, unavailable.max(min_unavailable) as usize)
     }
@@ -34,7 +40,10 @@ impl DaemonPods<'_> {
         }
     }
 
-    fn new_and_old_pod<'p>(&self, node_pods: &NodePods<'p>) -> (Option<OwnedPod<'p>>, Option<OwnedPod<'p>>) {
+    fn new_and_old_pod<'p>(
+        &self,
+        node_pods: &NodePods<'p>,
+    ) -> (Option<OwnedPod<'p>>, Option<OwnedPod<'p>>) {
         let find = |is_updated: bool| {
             let mut pods = node_pods.pods.iter().copied();
             pods.find(|(_, pod)| self.is_updated(pod) == is_updated)
@@ -43,7 +52,12 @@ impl DaemonPods<'_> {
     }
 
     /// Deletes old pods; `sync_pods` creates the new ones. Old pods that do not serve anyway go first.
-    fn roll_in_place(&self, max_unavailable: usize, control: &mut PodControl<'_>, outcome: &mut Outcome) {
+    fn roll_in_place(
+        &self,
+        max_unavailable: usize,
+        control: &mut PodControl<'_>,
+        outcome: &mut Outcome,
+    ) {
         let (mut unavailable, mut unavailable_old, mut available_old) = (0, Vec::new(), Vec::new());
         for node_pods in self.nodes.values().filter(|node_pods| node_pods.should_run) {
             match self.new_and_old_pod(node_pods) {
@@ -56,16 +70,27 @@ impl DaemonPods<'_> {
                 (None, None) => unavailable += 1,
             }
         }
-        let within_budget = available_old.into_iter().take(max_unavailable.saturating_sub(unavailable));
+        let within_budget = available_old
+            .into_iter()
+            .take(max_unavailable.saturating_sub(unavailable));
         for (key, pod) in unavailable_old.into_iter().chain(within_budget) {
             control.delete(key, pod, Deletion::default(), outcome);
         }
     }
 
     /// Creates new pods beside the old ones, and deletes an old one when the new one is available.
-    fn roll_with_surge(&self, max_surge: usize, control: &mut PodControl<'_>, outcome: &mut Outcome) {
+    fn roll_with_surge(
+        &self,
+        max_surge: usize,
+        control: &mut PodControl<'_>,
+        outcome: &mut Outcome,
+    ) {
         let (mut surging, mut waiting) = (0, Vec::new());
-        for (node, node_pods) in self.nodes.iter().filter(|(_, node_pods)| node_pods.should_run) {
+        for (node, node_pods) in self
+            .nodes
+            .iter()
+            .filter(|(_, node_pods)| node_pods.should_run)
+        {
             match self.new_and_old_pod(node_pods) {
                 (Some((_, new)), Some((key, old))) => {
                     if self.is_available(new, outcome) {

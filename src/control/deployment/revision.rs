@@ -160,7 +160,10 @@ impl Rollout<'_> {
         } else {
             self.replicas + self.max_surge
         };
-        [(DESIRED_REPLICAS, self.replicas.to_string()), (MAX_REPLICAS, max.to_string())]
+        [
+            (DESIRED_REPLICAS, self.replicas.to_string()),
+            (MAX_REPLICAS, max.to_string()),
+        ]
     }
 
     /// Creates the ReplicaSet of the present template with this many replicas. If another template has its name, counts
@@ -223,7 +226,10 @@ impl Rollout<'_> {
     /// Deletes the oldest empty ReplicaSets beyond the history limit. Kubernetes keeps all of them until a roll-out is
     /// complete; then a Deployment that changes again and again, and never completes, would collect them without limit.
     pub(super) fn clean_up(&self, is_rolling_out: bool, step: &mut Step<'_>) {
-        let limit = self.spec.revision_history_limit.unwrap_or(DEFAULT_HISTORY_LIMIT);
+        let limit = self
+            .spec
+            .revision_history_limit
+            .unwrap_or(DEFAULT_HISTORY_LIMIT);
         let limit = if is_rolling_out {
             limit.max(DEFAULT_HISTORY_LIMIT)
         } else {
@@ -247,7 +253,9 @@ impl Rollout<'_> {
 /// Whether it has no pods, and its controller has seen that it should have none.
 fn is_empty(set: &ReplicaSet) -> bool {
     let observed = set.status.as_ref().and_then(|s| s.observed_generation);
-    spec_replicas(set) == 0 && super::status_replicas(set) == 0 && observed >= set.metadata.generation
+    spec_replicas(set) == 0
+        && super::status_replicas(set) == 0
+        && observed >= set.metadata.generation
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::Pod;
 
-use super::{Rollout, Step, available_replicas, status_replicas, total, spec_replicas};
+use super::{Rollout, Step, available_replicas, spec_replicas, status_replicas, total};
 use crate::resource::Cache;
 use crate::resource::cache::pods::is_terminated;
 
@@ -35,7 +35,10 @@ impl Rollout<'_> {
         if current <= self.replicas && self.all().any(|(_, set)| has_stale_status(set)) {
             return current;
         }
-        let total = total(self.all().map(|(_, set)| spec_replicas(set).max(status_replicas(set))));
+        let total = total(
+            self.all()
+                .map(|(_, set)| spec_replicas(set).max(status_replicas(set))),
+        );
         if current > self.replicas {
             return self.replicas;
         }

@@ -9,7 +9,7 @@ use k8s_openapi::api::apps::v1::ReplicaSet;
 use serde_json::{Map, json};
 
 use super::revision::{DESIRED_REPLICAS, MAX_REPLICAS};
-use super::{Rollout, Step, WRITER, available_replicas, total, spec_replicas};
+use super::{Rollout, Step, WRITER, available_replicas, spec_replicas, total};
 use crate::control::patches::at_this_version;
 use crate::resource::ObjectKey;
 
@@ -54,14 +54,18 @@ impl Rollout<'_> {
     pub(super) fn is_scaling(&self) -> bool {
         let mut active = self.all().filter(|(_, set)| spec_replicas(set) > 0);
         active.any(|(_, set)| {
-            let annotated = annotation(set, DESIRED_REPLICAS).and_then(|size| size.parse::<i32>().ok());
+            let annotated =
+                annotation(set, DESIRED_REPLICAS).and_then(|size| size.parse::<i32>().ok());
             annotated.is_some_and(|size| size != self.replicas)
         })
     }
 
     /// Scales the ReplicaSets to the size of the Deployment without moving pods from old to new.
     pub(super) fn scale_proportionally(&self, step: &mut Step<'_>) {
-        let active: Vec<_> = self.all().filter(|(_, set)| spec_replicas(set) > 0).collect();
+        let active: Vec<_> = self
+            .all()
+            .filter(|(_, set)| spec_replicas(set) > 0)
+            .collect();
         let only = match active.as_slice() {
             [] => self.new.or(self.old.last().copied()),
             [only] => Some(*only),

@@ -8,7 +8,7 @@ use k8s_openapi::api::apps::v1::{Deployment, DeploymentCondition, DeploymentStat
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::{Value, json};
 
-use super::{Rollout, Step, WRITER, status_replicas, total, spec_replicas};
+use super::{Rollout, Step, WRITER, spec_replicas, status_replicas, total};
 use crate::control::patches::omit_zero;
 use crate::resource::request::time::whole_second;
 
@@ -28,7 +28,9 @@ impl<'a> Rollout<'a> {
 
     fn is_complete_with(&self, counts: &DeploymentStatus) -> bool {
         let is_desired = |count: Option<i32>| count.unwrap_or_default() == self.replicas;
-        is_desired(counts.updated_replicas) && is_desired(counts.replicas) && is_desired(counts.available_replicas)
+        is_desired(counts.updated_replicas)
+            && is_desired(counts.replicas)
+            && is_desired(counts.available_replicas)
     }
 
     fn counts(&self) -> DeploymentStatus {
@@ -231,7 +233,10 @@ fn has_progressed(before: &DeploymentStatus, after: &DeploymentStatus) -> bool {
         || count(after.available_replicas) > count(before.available_replicas)
 }
 
-fn find_condition<'a>(conditions: &'a [DeploymentCondition], kind: &str) -> Option<&'a DeploymentCondition> {
+fn find_condition<'a>(
+    conditions: &'a [DeploymentCondition],
+    kind: &str,
+) -> Option<&'a DeploymentCondition> {
     conditions.iter().find(|c| c.type_ == kind)
 }
 

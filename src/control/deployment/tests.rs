@@ -76,7 +76,8 @@ fn condition(world: &World, kind: &str) -> (String, String) {
 }
 
 fn revision(world: &World) -> Value {
-    world.get(DEPLOYMENT).unwrap()["metadata"]["annotations"]["deployment.kubernetes.io/revision"].clone()
+    world.get(DEPLOYMENT).unwrap()["metadata"]["annotations"]["deployment.kubernetes.io/revision"]
+        .clone()
 }
 
 #[test]

@@ -176,8 +176,12 @@ fn an_eviction_that_deletes_nothing_is_forgotten() {
     use_up_budget(&mut world, &pods[0]);
     settle(&mut world);
     assert_eq!(disruptions_allowed(&world), 0);
-    let outcome = DisruptionBudgets.reconcile(&world.cache, &key("b"), world.now, &mut world.entropy);
-    assert_eq!(outcome.unwrap().requeue_after, Some(Duration::from_secs(120)));
+    let outcome =
+        DisruptionBudgets.reconcile(&world.cache, &key("b"), world.now, &mut world.entropy);
+    assert_eq!(
+        outcome.unwrap().requeue_after,
+        Some(Duration::from_secs(120))
+    );
     world.pass(Duration::from_secs(120));
     settle(&mut world);
     assert_eq!(disruptions_allowed(&world), 1);

@@ -96,7 +96,8 @@ fn resolve_target_port(port: &ServicePort, pod: &Pod) -> Option<i32> {
     let mut ports = containers.flat_map(|container| container.ports.iter().flatten());
     let protocol = |protocol: &Option<String>| protocol.clone().unwrap_or_else(|| "TCP".into());
     let matching = ports.find(|declared| {
-        declared.name.as_ref() == Some(port_name) && protocol(&declared.protocol) == protocol(&port.protocol)
+        declared.name.as_ref() == Some(port_name)
+            && protocol(&declared.protocol) == protocol(&port.protocol)
     });
     matching.map(|declared| declared.container_port)
 }

@@ -82,9 +82,13 @@ impl Controller for Mirror {
 
 fn should_mirror(endpoints: &Endpoints, service: &Service) -> bool {
     let meta = &endpoints.metadata;
-    let skip = meta.labels.as_ref().and_then(|labels| labels.get(SKIP_MIRROR_LABEL));
+    let skip = meta
+        .labels
+        .as_ref()
+        .and_then(|labels| labels.get(SKIP_MIRROR_LABEL));
     let annotations = meta.annotations.as_ref();
-    let is_leader_lock = annotations.is_some_and(|annotations| annotations.contains_key(LEADER_ANNOTATION));
+    let is_leader_lock =
+        annotations.is_some_and(|annotations| annotations.contains_key(LEADER_ANNOTATION));
     let spec = service.spec.as_ref();
     let selector = spec.and_then(|spec| spec.selector.as_ref());
     let has_selector = selector.is_some_and(|selector| !selector.is_empty());

@@ -164,17 +164,25 @@ impl SliceOwner {
                 endpoints,
             });
         }
-        let mut unplaced: Vec<Endpoint> = std::mem::take(&mut group.endpoints).into_values().collect();
-        let free_space = |slice: &Packed<'_>| SLICE_ENDPOINTS_MAX.saturating_sub(slice.endpoints.len());
+        let mut unplaced: Vec<Endpoint> =
+            std::mem::take(&mut group.endpoints).into_values().collect();
+        let free_space =
+            |slice: &Packed<'_>| SLICE_ENDPOINTS_MAX.saturating_sub(slice.endpoints.len());
         for slice in slices.iter_mut().filter(|slice| slice.changed) {
             let taken = unplaced.len().min(free_space(slice));
             slice.endpoints.extend(unplaced.drain(..taken));
         }
         while unplaced.len() >= SLICE_ENDPOINTS_MAX {
-            self.create(&group, unplaced.drain(..SLICE_ENDPOINTS_MAX).collect(), outcome);
+            self.create(
+                &group,
+                unplaced.drain(..SLICE_ENDPOINTS_MAX).collect(),
+                outcome,
+            );
         }
         if !unplaced.is_empty() {
-            let with_room = slices.iter_mut().filter(|slice| free_space(slice) >= unplaced.len());
+            let with_room = slices
+                .iter_mut()
+                .filter(|slice| free_space(slice) >= unplaced.len());
             match with_room.min_by_key(|slice| free_space(slice)) {
                 Some(slice) => {
                     slice.changed = true;

@@ -83,7 +83,8 @@ fn is_external_name(service: &Service) -> bool {
 fn families_of(service: &Service) -> Vec<&'static str> {
     let spec = service.spec.as_ref();
     let configured = spec.and_then(|spec| spec.ip_families.as_deref());
-    let has = |family: &str| configured.is_some_and(|list| list.iter().any(|listed| listed == family));
+    let has =
+        |family: &str| configured.is_some_and(|list| list.iter().any(|listed| listed == family));
     let mut families = vec!["IPv4", "IPv6"];
     families.retain(|family| has(family) || configured.is_none() && *family == "IPv4");
     families

@@ -208,7 +208,11 @@ fn remaining_delay(current: &Endpoints, now: Timestamp) -> Option<Duration> {
     if size <= UNTHROTTLED_ADDRESSES_MAX {
         return None;
     }
-    let written = current.metadata.annotations.as_ref()?.get(LAST_CHANGE_TIME)?;
+    let written = current
+        .metadata
+        .annotations
+        .as_ref()?
+        .get(LAST_CHANGE_TIME)?;
     let written: Timestamp = written.parse().ok()?;
     let delay = DELAY_PER_ADDRESS * i32::try_from(size).unwrap_or(i32::MAX);
     // A time in the future is a client's mistake, and must not stop all writes.

@@ -353,7 +353,10 @@ fn dependents_are_found_in_batches() {
     }
     let collector = super::GarbageCollector::<Partial<ConfigMap>>::default();
     let (mut found, mut batch_sizes) = (Vec::new(), Vec::new());
-    while batch_sizes.last().is_none_or(|part| *part == DEPENDENTS_MAX) {
+    while batch_sizes
+        .last()
+        .is_none_or(|part| *part == DEPENDENTS_MAX)
+    {
         let batch = collector.dependents(&owner, &world.cache, found.last());
         batch_sizes.push(batch.len());
         found.extend(batch);

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::policy::{ended_at, was_disrupted};
 use super::tally::{INDEX, INDEX_FAILURES, Tally, index_of};
-use super::{OwnedPod, JobSync, TRACKING};
+use super::{JobSync, OwnedPod, TRACKING};
 use crate::control::Outcome;
 use crate::control::pod_control::{BURST_PODS_MAX, PodControl};
 use crate::control::replicas::deletion_order;
@@ -53,7 +53,11 @@ impl JobSync<'_> {
             return;
         }
         let waits_for_terminating = self.spec.pod_replacement_policy.as_deref() == Some("Failed");
-        let terminating = if waits_for_terminating { self.terminating().count() } else { 0 };
+        let terminating = if waits_for_terminating {
+            self.terminating().count()
+        } else {
+            0
+        };
         let missing = desired.saturating_sub(active.len() + terminating);
         if missing == 0 {
             return;
@@ -118,7 +122,9 @@ impl JobSync<'_> {
         if !backoff.is_zero() {
             return outcome.requeue_within(backoff);
         }
-        let busy = self.active().chain(self.terminating().filter(|_| waits_for_terminating));
+        let busy = self
+            .active()
+            .chain(self.terminating().filter(|_| waits_for_terminating));
         let busy: BTreeSet<i32> = busy.filter_map(|(_, pod)| index_of(pod)).collect();
         let end = self.spec.completions.unwrap_or_default();
         let pending = tally.completed.missing(end);
@@ -192,7 +198,8 @@ impl JobSync<'_> {
         let since_success = ended
             .iter()
             .take_while(|(_, pod)| phase(pod) != "Succeeded");
-        let mut failed = since_success.filter(|(_, pod)| !was_disrupted(pod) || has_left_nothing(pod));
+        let mut failed =
+            since_success.filter(|(_, pod)| !was_disrupted(pod) || has_left_nothing(pod));
         let Some((_, last)) = failed.next() else {
             return Duration::ZERO;
         };

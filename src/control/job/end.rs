@@ -63,7 +63,9 @@ impl JobResult {
 impl JobSync<'_> {
     /// The Job's result, if there is one. It never changes again.
     pub(super) fn result(&self, tally: &Tally<'_>, outcome: &mut Outcome) -> Option<JobResult> {
-        let recorded = self.condition("FailureTarget").map(|c| JobResult::of(c, true));
+        let recorded = self
+            .condition("FailureTarget")
+            .map(|c| JobResult::of(c, true));
         let recorded = recorded.or_else(|| {
             let condition = self.condition("SuccessCriteriaMet")?;
             Some(JobResult::of(condition, false))
@@ -175,12 +177,19 @@ impl JobSync<'_> {
     ) -> Option<Request> {
         let conditions = status.conditions.get_or_insert_default();
         let mut add = |kind: &str| {
-            conditions.push(condition(kind, "True", &result.reason, &result.message, self.now));
+            conditions.push(condition(
+                kind,
+                "True",
+                &result.reason,
+                &result.message,
+                self.now,
+            ));
         };
         if self.condition(result.interim_condition()).is_none() {
             add(result.interim_condition());
         }
-        let has_running_pods = self.active().next().is_some() || self.terminating().next().is_some();
+        let has_running_pods =
+            self.active().next().is_some() || self.terminating().next().is_some();
         if has_running_pods || !tally.is_settled() {
             return None;
         }

@@ -24,7 +24,7 @@ use serde_json::{Value, json};
 use super::claim::{Claimed, ControllerRefManager, adopters, is_orphan, managers};
 use super::kinds::has_finalizer;
 use super::patches::omit_zero;
-use super::pod_control::{BURST_PODS_MAX, Workload, PodControl, is_namespace_terminating};
+use super::pod_control::{BURST_PODS_MAX, PodControl, Workload, is_namespace_terminating};
 use super::{Adopters, Controller, Level, Outcome, ReconcileError};
 use crate::resource::cache::pods::{is_active, is_ready, is_terminated, is_terminating};
 use crate::resource::cache::{Cached, Change};
@@ -33,7 +33,7 @@ use crate::resource::{Cache, Deletion, ObjectKey, PatchType, Request, ResourceNa
 use tally::Tally;
 
 const COMPONENT: &str = "job-controller";
-const MAKER: Workload = Workload {
+const WORKLOAD: Workload = Workload {
     writer: WRITER,
     component: COMPONENT,
     api_version: "batch/v1",
@@ -89,7 +89,11 @@ impl Controller for Jobs {
         };
         let spec = job.spec.as_ref();
         let spec = spec.ok_or_else(|| ReconcileError::no_spec::<Job>(key))?;
-        if spec.managed_by.as_deref().is_some_and(|by| by != CONTROLLER_NAME) {
+        if spec
+            .managed_by
+            .as_deref()
+            .is_some_and(|by| by != CONTROLLER_NAME)
+        {
             return Ok(outcome);
         }
         let owner = ControllerRefManager::of(WRITER, key, &**job)?;
@@ -106,10 +110,15 @@ impl Controller for Jobs {
             pods,
             now,
         };
-        let mut control = PodControl::new(MAKER, key, &job.metadata, now, entropy);
-        if job.metadata.deletion_timestamp.is_some() || is_namespace_terminating(cache, &key.namespace) {
+        let mut control = PodControl::new(WORKLOAD, key, &job.metadata, now, entropy);
+        if job.metadata.deletion_timestamp.is_some()
+            || is_namespace_terminating(cache, &key.namespace)
+        {
             job_sync.release_all(&mut outcome);
-        } else if let Some(finished) = job_sync.condition("Complete").or(job_sync.condition("Failed")) {
+        } else if let Some(finished) = job_sync
+            .condition("Complete")
+            .or(job_sync.condition("Failed"))
+        {
             job_sync.clean_up(finished, &mut control, &mut outcome);
         } else {
             job_sync.advance(&mut control, &mut outcome);
@@ -240,7 +249,13 @@ impl<'a> JobSync<'a> {
         let conditions = status.conditions.get_or_insert_default();
         conditions.retain(|condition| condition.type_ != "Suspended");
         let (condition_reason, now) = (format!("Job{reason}"), self.now);
-        conditions.push(condition("Suspended", value, &condition_reason, message, now));
+        conditions.push(condition(
+            "Suspended",
+            value,
+            &condition_reason,
+            message,
+            now,
+        ));
         Some(control.event(Level::Normal, reason, message))
     }
 
@@ -288,7 +303,12 @@ impl<'a> JobSync<'a> {
     }
 
     /// Cleans up a finished Job: stops pods that still run, and deletes the Job when its TTL has expired.
-    fn clean_up(&self, finished: &JobCondition, control: &mut PodControl<'_>, outcome: &mut Outcome) {
+    fn clean_up(
+        &self,
+        finished: &JobCondition,
+        control: &mut PodControl<'_>,
+        outcome: &mut Outcome,
+    ) {
         self.release_all(outcome);
         self.delete_active_pods(control, outcome);
         let Some(ttl) = self.spec.ttl_seconds_after_finished else {

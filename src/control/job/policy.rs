@@ -101,7 +101,8 @@ fn describe_match(rule: &PodFailurePolicyRule, pod: &Pod) -> Option<String> {
     if let Some(codes) = &rule.on_exit_codes {
         let (status, state) = terminated(pod).find(|(status, state)| {
             let container_name = codes.container_name.as_ref();
-            container_name.is_none_or(|name| *name == status.name) && has_code(codes, state.exit_code)
+            container_name.is_none_or(|name| *name == status.name)
+                && has_code(codes, state.exit_code)
         })?;
         let (name, code) = (&status.name, state.exit_code);
         return Some(format!(

@@ -10,7 +10,7 @@ use k8s_openapi::api::batch::v1::UncountedTerminatedPods;
 use k8s_openapi::api::core::v1::Pod;
 
 use super::policy::{Verdict, verdict};
-use super::{OwnedPod, JobSync, has_ended, is_tracked};
+use super::{JobSync, OwnedPod, has_ended, is_tracked};
 use crate::resource::indexes::Indexes;
 
 /// The maximum number of pods counted in one reconciliation, as in Kubernetes, because the status lists them.
@@ -193,7 +193,9 @@ impl<'a> Tally<'a> {
 
     /// Whether the status counts every pod that has ended.
     pub(super) fn is_settled(&self) -> bool {
-        !self.is_partial && self.to_release.is_empty() && self.uncounted_uids.iter().all(BTreeSet::is_empty)
+        !self.is_partial
+            && self.to_release.is_empty()
+            && self.uncounted_uids.iter().all(BTreeSet::is_empty)
     }
 }
 
@@ -203,7 +205,8 @@ fn ended_pods<'a>(job_sync: &JobSync<'a>) -> Vec<EndedPod<'a>> {
     let ended = pods.filter(|(_, pod)| is_tracked(pod) && has_ended(pod));
     ended
         .map(|(key, pod)| {
-            let index = index_of(pod).filter(|index| job_sync.is_indexed() && job_sync.has_index(*index));
+            let index =
+                index_of(pod).filter(|index| job_sync.is_indexed() && job_sync.has_index(*index));
             let verdict = if job_sync.is_indexed() && index.is_none() {
                 Verdict::Ignored
             } else {

@@ -280,7 +280,11 @@ fn job_adopt_release() {
         (&meta["ownerReferences"], &meta["finalizers"]),
         (&Value::Null, &Value::Null)
     );
-    assert_eq!(active_names(&world).len(), 2, "a new pod replaces the released one");
+    assert_eq!(
+        active_names(&world).len(),
+        2,
+        "a new pod replaces the released one"
+    );
 }
 
 #[test]
@@ -406,7 +410,10 @@ fn the_failures_of_an_index_survive_the_loss_of_its_machine() {
     world.pass(Duration::from_secs(1));
     lose_pod(&mut world, &name);
     settle(&mut world);
-    assert!(!active_by_index(&world).contains_key(&1), "the Job backs off");
+    assert!(
+        !active_by_index(&world).contains_key(&1),
+        "the Job backs off"
+    );
     world.pass(Duration::from_secs(10));
     settle(&mut world);
     let next = active_by_index(&world)[&1].clone();

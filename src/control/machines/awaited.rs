@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use jiff::Timestamp;
 
-use super::{Attempts, Fleet, Member, Order, Orders, BACKOFF_MIN, Power, is_cordoned_by_hand};
+use super::{Attempts, BACKOFF_MIN, Fleet, Member, Order, Orders, Power, is_cordoned_by_hand};
 
 impl Fleet {
     /// Repeats the order for each scale set's next overdue machine, with the same back-off as for other machines.
@@ -28,7 +28,10 @@ impl Fleet {
                 may_succeed: true,
                 no_capacity: false,
             };
-            let attempts = self.attempts.entry(machine.id.clone()).or_insert(first_attempt);
+            let attempts = self
+                .attempts
+                .entry(machine.id.clone())
+                .or_insert(first_attempt);
             if attempts.next <= now {
                 attempts.next = now + BACKOFF_MIN;
                 orders.machines.push(Order::Start(machine.clone()));

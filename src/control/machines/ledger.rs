@@ -145,7 +145,9 @@ impl Ledger {
             ids.insert(machine.id.clone());
         }
         let no_longer_running = self.on.difference(&ids);
-        self.evictions += no_longer_running.filter(|id| !stopped.contains(*id)).count() as u64;
+        self.evictions += no_longer_running
+            .filter(|id| !stopped.contains(*id))
+            .count() as u64;
         self.interrupted_pod_minutes += interrupted as f64 * seconds / 60.0;
         self.on = ids;
     }

@@ -59,9 +59,14 @@ impl PendingRequests {
         let fits = |request: &Requests| request.cpu_millis <= cpu && request.memory_bytes <= memory;
         let (fitting, too_large): (Vec<_>, _) = self.0.drain(..).partition(fits);
         self.0 = too_large;
-        let sum =
-            |amount_of: fn(&Requests) -> u64| fitting.iter().map(|request| u128::from(amount_of(request))).sum::<u128>();
-        let machines_for = |used: u128, per_machine: u64| used.div_ceil(u128::from(per_machine.max(1)));
+        let sum = |amount_of: fn(&Requests) -> u64| {
+            fitting
+                .iter()
+                .map(|request| u128::from(amount_of(request)))
+                .sum::<u128>()
+        };
+        let machines_for =
+            |used: u128, per_machine: u64| used.div_ceil(u128::from(per_machine.max(1)));
         let machines = machines_for(sum(|request| request.cpu_millis), cpu)
             .max(machines_for(sum(|request| request.memory_bytes), memory))
             .max(machines_for(fitting.len() as u128, pods));

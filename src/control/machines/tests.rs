@@ -111,7 +111,9 @@ impl Fixture {
             now: self.world.now,
         };
         let entropy = &mut self.world.entropy;
-        let orders = self.fleet.reconcile(&self.options, snapshot, self.spent, entropy);
+        let orders = self
+            .fleet
+            .reconcile(&self.options, snapshot, self.spent, entropy);
         let mut writes = orders.writes;
         let mut actions = Vec::new();
         for order in orders.machines {
@@ -189,7 +191,11 @@ fn a_machine_that_was_cordoned_by_hand_stays_off() {
         .patch("nodes//main1", json!({"spec": {"unschedulable": true}}));
     fixture.set_power("main1", Power::Off);
     assert_eq!(fixture.reconcile(true), ["PoolWaits"]);
-    assert_eq!(fixture.reconcile(true), [""; 0], "the Event is not repeated");
+    assert_eq!(
+        fixture.reconcile(true),
+        [""; 0],
+        "the Event is not repeated"
+    );
     let own_cordon = json!({"metadata": {"annotations": {CORDONED: "true"}}});
     fixture.world.patch("nodes//main1", own_cordon);
     assert_eq!(fixture.reconcile(true), ["+main1", "MachineStarting"]);
@@ -212,13 +218,21 @@ fn pending_pods_start_machines_and_idle_machines_are_stopped() {
     let why = "0/3 nodes are available: 3 Insufficient cpu.";
     let other = "0/3 nodes are available: 3 node(s) didn't match Pod's node affinity/selector.";
     fixture.add_pending_pod("lost", "1", other);
-    assert_eq!(fixture.reconcile(true), [""; 0], "a machine would not help this pod");
+    assert_eq!(
+        fixture.reconcile(true),
+        [""; 0],
+        "a machine would not help this pod"
+    );
     for pod in ["a", "b", "c", "d", "e"] {
         fixture.add_pending_pod(pod, "1", why);
     }
     // No machine of this size has been seen yet, so only one is tried.
     assert_eq!(fixture.reconcile(true), ["+batch1", "MachineStarting"]);
-    assert_eq!(fixture.reconcile(true), [""; 0], "batch1 has not joined yet");
+    assert_eq!(
+        fixture.reconcile(true),
+        [""; 0],
+        "batch1 has not joined yet"
+    );
     fixture.join("batch1");
     let started = fixture.reconcile(true);
     assert_eq!(started.len(), 6, "three more for five pods: {started:?}");
@@ -232,7 +246,11 @@ fn pending_pods_start_machines_and_idle_machines_are_stopped() {
     fixture.pass(599);
     assert_eq!(fixture.reconcile(true), [""; 0]);
     fixture.pass(1);
-    assert_eq!(fixture.reconcile(true), [""; 0], "batch4 gets a notice first");
+    assert_eq!(
+        fixture.reconcile(true),
+        [""; 0],
+        "batch4 gets a notice first"
+    );
     let has_notice = |fixture: &Fixture, name: &str| {
         let node = fixture.world.get(&format!("nodes//{name}")).unwrap();
         node["metadata"]["annotations"][EVICTION] != Value::Null
@@ -259,7 +277,11 @@ fn a_start_counts_before_the_cloud_shows_it() {
     assert_eq!(fixture.reconcile(true), ["+batch1", "MachineStarting"]);
     fixture.set_power("batch1", Power::Off);
     fixture.pass(30);
-    assert_eq!(fixture.reconcile(true), [""; 0], "a second one would be too many");
+    assert_eq!(
+        fixture.reconcile(true),
+        [""; 0],
+        "a second one would be too many"
+    );
     fixture.pass(120);
     assert_eq!(fixture.reconcile(true).len(), 2, "the start is retried");
 }
@@ -270,7 +292,10 @@ fn scale_set() -> Fixture {
     for name in ["batch1", "batch2", "batch3", "batch4"] {
         fixture.set_power(name, Power::Placeholder);
     }
-    let batch = fixture.machines.iter_mut().filter(|one| one.pool == "batch");
+    let batch = fixture
+        .machines
+        .iter_mut()
+        .filter(|one| one.pool == "batch");
     batch.for_each(|machine| machine.set = Some("batch".to_owned()));
     assert_eq!(fixture.reconcile(true), [""; 0]);
     fixture.add_pending_pod("a", "1", "0/3 nodes are available: 3 Insufficient cpu.");
@@ -283,26 +308,34 @@ fn a_scale_set_gets_as_many_machines_as_pods_need_also_while_it_waits_for_room()
     assert_eq!(fixture.reconcile(true), ["+batch1", "MachineStarting"]);
     // The set has accepted it, and there is no machine for an hour.
     fixture.set_power("batch1", Power::Awaited);
-    assert_eq!(fixture.reconcile(true), [""; 0], "the set is creating the machine");
+    assert_eq!(
+        fixture.reconcile(true),
+        [""; 0],
+        "the set is creating the machine"
+    );
     let mut actions = Vec::new();
     for _ in 0..120 {
         fixture.pass(30);
         let new_actions = fixture.reconcile(false);
-        assert!(!new_actions.contains(&"+batch2".to_owned()), "too many: {new_actions:?}");
+        assert!(
+            !new_actions.contains(&"+batch2".to_owned()),
+            "too many: {new_actions:?}"
+        );
         actions.extend(new_actions);
     }
     let count = actions.iter().filter(|one| *one == "NoCapacity").count();
-    assert!(
-        (7..=11).contains(&count),
-        "the back-off grows: {actions:?}"
-    );
+    assert!((7..=11).contains(&count), "the back-off grows: {actions:?}");
     // The cloud has capacity again, but no Event is written before the machine exists.
     fixture.pass(4_500);
     assert_eq!(fixture.reconcile(true), ["+batch1"]);
     // The machine is finally created, with a new id.
     fixture.machines.retain(|machine| machine.name != "batch1");
     fixture.set_power("batch2", Power::On);
-    assert_eq!(fixture.reconcile(true), [""; 0], "batch2 has not joined yet");
+    assert_eq!(
+        fixture.reconcile(true),
+        [""; 0],
+        "batch2 has not joined yet"
+    );
     fixture.pass(310);
     assert_eq!(fixture.reconcile(true).len(), 2, "batch2 never joined");
 }
@@ -376,7 +409,13 @@ fn the_ledger_counts_hours_evictions_and_months_over_a_change_of_leaders() {
     let add = |fixture: &mut Fixture, interrupted, stopped: &BTreeSet<String>| {
         let mut ledger = Ledger::read(&fixture.world.cache);
         let now = fixture.world.now;
-        ledger.add(&fixture.options, &fixture.machines, interrupted, stopped, now);
+        ledger.add(
+            &fixture.options,
+            &fixture.machines,
+            interrupted,
+            stopped,
+            now,
+        );
         let write = ledger.write(&fixture.world.cache);
         fixture.world.submit(&write);
         ledger
@@ -402,7 +441,10 @@ fn the_ledger_counts_hours_evictions_and_months_over_a_change_of_leaders() {
     let spent = |now| Ledger::spent(&member.view(), now);
     assert!((spent(fixture.world.now) - 4.0).abs() < 1e-9);
     fixture.pass(3_600);
-    assert!(spent(fixture.world.now) < 1e-9, "the next month starts at zero");
+    assert!(
+        spent(fixture.world.now) < 1e-9,
+        "the next month starts at zero"
+    );
     let ledger = add(&mut fixture, 0, &stopped);
     assert_eq!((&*ledger.month, ledger.evictions), ("2027-01", 0));
     assert_eq!(ledger.last_month, Some(4.0));

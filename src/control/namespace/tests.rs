@@ -41,7 +41,11 @@ fn object_held_by_a_finalizer_is_reported_and_the_others_are_deleted() {
     let mut world = world();
     world.settle(&[&NamespaceDeletion]);
     assert!(world.get("deployments.apps/shop/d").is_none());
-    assert_eq!(conditions(&world), [], "nothing is reported before the delay");
+    assert_eq!(
+        conditions(&world),
+        [],
+        "nothing is reported before the delay"
+    );
     let outcome = NamespaceDeletion.reconcile(
         &world.cache,
         &ObjectKey::new("", "shop"),

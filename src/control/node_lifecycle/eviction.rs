@@ -44,7 +44,10 @@ pub(super) fn evict(
     // taint that cannot be written must not prevent their replacement.
     let current_health_taint = health.taint.map(|key| health_taint(node, key));
     let other_taints = taints(node).iter().filter(|taint| !is_health_taint(taint));
-    for taint in other_taints.chain(&current_health_taint).filter(|t| t.effect == NO_EXECUTE) {
+    for taint in other_taints
+        .chain(&current_health_taint)
+        .filter(|t| t.effect == NO_EXECUTE)
+    {
         let is_for_health = is_health_taint(taint);
         if is_for_health && is_full_outage {
             outcome.requeue_within(OUTAGE_RETRY_DELAY);
@@ -82,7 +85,11 @@ fn health_taint(node: &Node, key: &str) -> Taint {
         effect: NO_EXECUTE.to_owned(),
         ..Taint::default()
     };
-    taints(node).iter().find(is_match).cloned().unwrap_or_else(new_taint)
+    taints(node)
+        .iter()
+        .find(is_match)
+        .cloned()
+        .unwrap_or_else(new_taint)
 }
 
 /// Whether the pod stays until its node reports that it is completely removed. This applies to a unique pod that is
@@ -96,7 +103,11 @@ fn tolerated_for(pod: &Pod, taint: &Taint, is_for_health: bool) -> Option<Durati
     let seconds = |s: i64| Duration::from_secs(u64::try_from(s).unwrap_or_default());
     let mut matching = tolerations(pod, taint).peekable();
     if matching.peek().is_none() {
-        return Some(if is_for_health { EVICTION_DELAY } else { Duration::ZERO });
+        return Some(if is_for_health {
+            EVICTION_DELAY
+        } else {
+            Duration::ZERO
+        });
     }
     // The shortest limit counts; a toleration without a limit does not change it (core/v1 `Toleration`).
     matching

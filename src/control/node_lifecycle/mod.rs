@@ -20,7 +20,9 @@ pub(super) use notice::CORDONED;
 use super::patches::at_this_version;
 use super::{Controller, EventSource, Level, Outcome, ReconcileError, event};
 use crate::resource::cache::nodes;
-use crate::resource::cache::pods::{condition, are_readiness_gates_met, is_ready, is_terminated, node_name};
+use crate::resource::cache::pods::{
+    are_readiness_gates_met, condition, is_ready, is_terminated, node_name,
+};
 use crate::resource::cache::taints::{
     EVICTING, MANAGED, NOT_READY, PRESSURES, UNREACHABLE, UNSCHEDULABLE, taints,
 };
@@ -65,9 +67,13 @@ impl Controller for NodeLifecycle {
                 || nodes::eviction(node).is_some()
                 || taints(node).iter().any(|t| t.effect == NO_EXECUTE)
         };
-        key.filter(|key| cache.get::<Node>(key).is_some_and(|node| needs_reconcile(node)))
-            .into_iter()
-            .collect()
+        key.filter(|key| {
+            cache
+                .get::<Node>(key)
+                .is_some_and(|node| needs_reconcile(node))
+        })
+        .into_iter()
+        .collect()
     }
 
     fn prefix(&self) -> &'static str {
@@ -142,12 +148,17 @@ fn sync_taints(
 ) {
     let wanted = wanted_taints(node, health);
     let is_managed = |taint: &Taint| MANAGED.contains(&taint.key.as_str());
-    let has_key_and_effect = |taint: &Taint, (key, effect)| taint.key == key && taint.effect == effect;
+    let has_key_and_effect =
+        |taint: &Taint, (key, effect)| taint.key == key && taint.effect == effect;
     let before = taints(node);
     let mut after = before.to_vec();
-    after.retain(|taint| !is_managed(taint) || wanted.iter().any(|&w| has_key_and_effect(taint, w)));
+    after
+        .retain(|taint| !is_managed(taint) || wanted.iter().any(|&w| has_key_and_effect(taint, w)));
     for &(key, effect) in &wanted {
-        if !after.iter().any(|taint| has_key_and_effect(taint, (key, effect))) {
+        if !after
+            .iter()
+            .any(|taint| has_key_and_effect(taint, (key, effect)))
+        {
             after.push(Taint {
                 key: key.into(),
                 effect: effect.into(),

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::{Level, Outcome, WRITER, event, pod_source};
 use crate::control::EventSource;
-use crate::control::notice::{brings_volume, grace_seconds, deletion_deadline};
+use crate::control::notice::{brings_volume, deletion_deadline, grace_seconds};
 use crate::control::patches::at_this_version;
 use crate::resource::cache::nodes::{EVICTION, eviction};
 use crate::resource::cache::pods::is_active;

@@ -292,7 +292,8 @@ fn a_terminated_unique_pod_does_not_wait_for_a_lost_node() {
     let owner = json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "db", "uid": "s", "controller": true});
     for name in ["asked", "left"] {
         add_pod(&mut world, name, json!([]));
-        let failed = json!({"metadata": {"ownerReferences": [owner]}, "status": {"phase": "Failed"}});
+        let failed =
+            json!({"metadata": {"ownerReferences": [owner]}, "status": {"phase": "Failed"}});
         world.merge(&format!("pods/default/{name}"), failed);
     }
     world.delete("pods/default/asked", "Background");

@@ -170,7 +170,11 @@ fn pods_that_fail_again_and_again_are_replaced_slowly_and_cleaned_up() {
     );
     world.pass(Duration::from_secs(10));
     world.reconcile(&ReplicaSets, &key("web"));
-    assert_eq!(world.names::<Pod>().len(), 30, "only ten new pods are created");
+    assert_eq!(
+        world.names::<Pod>().len(),
+        30,
+        "only ten new pods are created"
+    );
     fail_all(&mut world);
     world.settle(&[&ReplicaSets]);
     assert_eq!(world.names::<Pod>().len(), 20);
@@ -196,14 +200,19 @@ fn replicaset_adopt_release() {
     world.settle(&[&ReplicaSets]);
     assert_eq!(world.names::<Pod>(), ["other", "stray"]);
     let store_key = "pods/default/stray";
-    let owners = |world: &World| world.get(store_key).unwrap()["metadata"]["ownerReferences"].clone();
+    let owners =
+        |world: &World| world.get(store_key).unwrap()["metadata"]["ownerReferences"].clone();
     assert_eq!(owners(&world)[0]["uid"], uid);
     assert_eq!(status(&world)["replicas"], 1);
 
     world.merge(store_key, json!({"metadata": {"labels": {"app": "debug"}}}));
     world.settle(&[&ReplicaSets]);
     assert_eq!(owners(&world), Value::Null);
-    assert_eq!(world.names::<Pod>().len(), 3, "the released pod is replaced");
+    assert_eq!(
+        world.names::<Pod>().len(),
+        3,
+        "the released pod is replaced"
+    );
 }
 
 #[test]
@@ -251,7 +260,10 @@ fn deletes_the_least_useful_pods_first() {
         world.settle(&[&ReplicaSets]);
         let pod = world.get(&format!("pods/default/{}", names[gone]));
         let is_deleted = pod.is_none_or(|p| !p["metadata"]["deletionTimestamp"].is_null());
-        assert!(is_deleted, "at {replicas} replicas pod {gone} should be gone");
+        assert!(
+            is_deleted,
+            "at {replicas} replicas pod {gone} should be gone"
+        );
         world.end_pods();
         assert_eq!(world.names::<Pod>().len(), replicas);
     }

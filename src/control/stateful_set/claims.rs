@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use serde_json::{Value, json};
 
-use super::{WORKLOAD, StatefulPods, WRITER, claim_name, other_volumes};
+use super::{StatefulPods, WORKLOAD, WRITER, claim_name, other_volumes};
 use crate::control::Outcome;
 use crate::control::patches::{controller_reference, set_owners};
 use crate::resource::{ObjectKey, ResourceName};

@@ -21,7 +21,7 @@ use serde_json::{Value, json};
 
 use super::claim::{ControllerRefManager, adopters, is_orphan, managers};
 use super::history::{self, History, REVISION_LABEL};
-use super::pod_control::{Workload, PodControl, is_namespace_terminating};
+use super::pod_control::{PodControl, Workload, is_namespace_terminating};
 use super::replicas::available_in;
 use super::{Adopters, Controller, Outcome, ReconcileError};
 use crate::resource::cache::pods::{is_terminated, is_terminating};
@@ -104,8 +104,14 @@ impl Controller for StatefulSets {
         }
         let collisions = set.status.as_ref().and_then(|s| s.collision_count);
         let template = &spec.template;
-        let history =
-            history::sync::<StatefulSet>(WORKLOAD, &owner, cache, template, collisions, &mut outcome);
+        let history = history::sync::<StatefulSet>(
+            WORKLOAD,
+            &owner,
+            cache,
+            template,
+            collisions,
+            &mut outcome,
+        );
         let Some(history) = history else {
             return Ok(outcome);
         };
@@ -263,7 +269,12 @@ impl<'a> StatefulPods<'a> {
     }
 
     /// Deletes pods that are too many, the highest first. Returns whether there are none.
-    fn scale_down(&self, is_ordered: bool, control: &mut PodControl<'_>, outcome: &mut Outcome) -> bool {
+    fn scale_down(
+        &self,
+        is_ordered: bool,
+        control: &mut PodControl<'_>,
+        outcome: &mut Outcome,
+    ) -> bool {
         let desired_ordinals = self.ordinals();
         let extra = || {
             self.pods
@@ -275,7 +286,8 @@ impl<'a> StatefulPods<'a> {
         let first_unready = unready.next().map(|(ordinal, _)| *ordinal);
         for (ordinal, (key, pod)) in extra().rev() {
             // If two pods are not ready, deleting one more could break the application, so an operator must intervene.
-            let is_second_unready = !self.is_available(pod, outcome) && first_unready != Some(*ordinal);
+            let is_second_unready =
+                !self.is_available(pod, outcome) && first_unready != Some(*ordinal);
             if is_ordered && (is_terminating(pod) || is_second_unready) {
                 return false;
             }

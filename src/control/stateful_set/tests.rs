@@ -158,7 +158,11 @@ fn statefulset_rolling() {
         vec!["db-1", "db-2"],
     ] {
         world.settle(&[&StatefulSets]);
-        assert_eq!(live_pods(&world), expected, "the highest first, one at a time");
+        assert_eq!(
+            live_pods(&world),
+            expected,
+            "the highest first, one at a time"
+        );
         world.end_pods();
         world.settle(&[&StatefulSets]);
         world.run_pods();

@@ -13,9 +13,10 @@ use super::super::{Controller, Level, Outcome, ReconcileError};
 use super::{EventMaker, WRITER, local_path, lost};
 use crate::resource::cache::nodes::{eviction, is_ready};
 use crate::resource::cache::storage::{
-    RECREATED_AT, CLAIM_PROTECTION, FORMER_NODE, LEAVING, LOCAL_PATH, RESTORE, SAVED, SELECTED_NODE,
-    STORAGE_PROVISIONER, annotation, bytes, class_name, class_of, default_class, folder_node,
-    best_available_volume, refers_to_claim, mismatch, phase, users, volume_name, waits_for_pod, requested_bytes,
+    CLAIM_PROTECTION, FORMER_NODE, LEAVING, LOCAL_PATH, RECREATED_AT, RESTORE, SAVED,
+    SELECTED_NODE, STORAGE_PROVISIONER, annotation, best_available_volume, bytes, class_name,
+    class_of, default_class, folder_node, mismatch, phase, refers_to_claim, requested_bytes, users,
+    volume_name, waits_for_pod,
 };
 use crate::resource::cache::{Cached, Change};
 use crate::resource::request::time;
@@ -50,9 +51,9 @@ impl Controller for VolumeClaims {
                 let owner = volume.and_then(|volume| volume.spec.as_ref()?.claim_ref.as_ref());
                 match owner.map(|owner| (owner.namespace.clone(), owner.name.clone())) {
                     Some((Some(namespace), Some(name))) => vec![ObjectKey::new(namespace, name)],
-                    _ => {
-                        keys_where(&|claim| phase(claim) != "Bound" || volume_name(claim) == Some(name))
-                    }
+                    _ => keys_where(&|claim| {
+                        phase(claim) != "Bound" || volume_name(claim) == Some(name)
+                    }),
                 }
             }
             StorageClass::PREFIX => keys_where(&|claim| phase(claim) != "Bound"),
@@ -239,7 +240,9 @@ impl ClaimSync<'_> {
                 }
             }
             lost::Verdict::RecheckAfter(after) => self.outcome.requeue_within(after),
-            lost::Verdict::WaitForNode(message) => self.report_waiting(Level::Warning, "NodeLost", &message),
+            lost::Verdict::WaitForNode(message) => {
+                self.report_waiting(Level::Warning, "NodeLost", &message)
+            }
             lost::Verdict::Recreate(message) => self.recreate(volume, &volume_key, &message),
         }
     }
@@ -264,7 +267,11 @@ impl ClaimSync<'_> {
     }
 
     /// Removes a volume at once. Its folder stays on its node's disk.
-    pub(super) fn force_delete_volume(&mut self, volume: &PersistentVolume, volume_key: &ObjectKey) {
+    pub(super) fn force_delete_volume(
+        &mut self,
+        volume: &PersistentVolume,
+        volume_key: &ObjectKey,
+    ) {
         let mut patch = without_finalizers(&volume.metadata, &[]);
         patch["metadata"]["finalizers"] = Value::Null;
         self.outcome
@@ -323,7 +330,8 @@ impl ClaimSync<'_> {
         let node = selected.and_then(|name| self.cache.get::<Node>(&ObjectKey::new("", name)));
         // A claim that names a volume cannot get another one any more.
         if volume_name(self.claim).is_none()
-            && let Some(volume) = best_available_volume(self.cache, self.claim, node.map(|node| &**node))
+            && let Some(volume) =
+                best_available_volume(self.cache, self.claim, node.map(|node| &**node))
         {
             return self.reserve(volume);
         }
@@ -432,9 +440,11 @@ impl ClaimSync<'_> {
             .status
             .as_ref()
             .and_then(|status| status.conditions.as_ref());
-        if conditions
-            .is_some_and(|conditions| conditions.iter().any(|condition| condition.type_ == BOUND_CONDITION))
-        {
+        if conditions.is_some_and(|conditions| {
+            conditions
+                .iter()
+                .any(|condition| condition.type_ == BOUND_CONDITION)
+        }) {
             status["conditions"] = json!([{"type": BOUND_CONDITION, "$patch": "delete"}]);
         }
     }

@@ -38,7 +38,11 @@ const IN_USE_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 impl ClaimSync<'_> {
     /// Advances the move if the claim's volume was saved or has just arrived. Returns whether it did.
-    pub(super) fn advance_move(&mut self, volume: &PersistentVolume, volume_key: &ObjectKey) -> bool {
+    pub(super) fn advance_move(
+        &mut self,
+        volume: &PersistentVolume,
+        volume_key: &ObjectKey,
+    ) -> bool {
         let (claim_meta, volume_meta) = (&self.claim.metadata, &volume.metadata);
         if volume_key.name != local_path::volume_name(claim_meta) {
             return false;
@@ -70,7 +74,9 @@ impl ClaimSync<'_> {
         let node = folder_node(volume).map(|name| ObjectKey::new("", name));
         let node = node.and_then(|key| self.cache.get::<Node>(&key));
         let node_stays = node.is_some_and(|node| eviction(node).is_none());
-        if restored.is_none() || !is_bound && node_stays && parse_move_id(volume_meta, RESTORE) == restored {
+        if restored.is_none()
+            || !is_bound && node_stays && parse_move_id(volume_meta, RESTORE) == restored
+        {
             return false;
         }
         if is_bound {
@@ -93,7 +99,11 @@ impl ClaimSync<'_> {
 
     /// Begins the volume's move once its machine has a termination notice and no pod uses it, and ends the move if the
     /// notice is withdrawn. Returns whether the volume is on the move.
-    pub(super) fn sync_departure(&mut self, volume: &PersistentVolume, volume_key: &ObjectKey) -> bool {
+    pub(super) fn sync_departure(
+        &mut self,
+        volume: &PersistentVolume,
+        volume_key: &ObjectKey,
+    ) -> bool {
         let cache = self.cache;
         let name = folder_node(volume).unwrap_or_default();
         let Some(node) = cache.get::<Node>(&ObjectKey::new("", name)) else {
@@ -119,7 +129,8 @@ impl ClaimSync<'_> {
         }
         let now = u64::try_from(self.events.now.as_second()).unwrap_or_default();
         // A clock may go back, but each move has a greater mark than the one before.
-        let next = parse_move_id(&volume.metadata, RESTORE).map_or(0, |last| last.saturating_add(1));
+        let next =
+            parse_move_id(&volume.metadata, RESTORE).map_or(0, |last| last.saturating_add(1));
         let mark = (!is_leaving).then(|| now.max(next).to_string());
         let mut metadata = at_this_version(&volume.metadata);
         metadata.insert("annotations".into(), json!({ LEAVING: mark }));

@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use serde_json::{Value, json};
 
 use super::local_path::{self, pending_move_mark, saved_request};
-use super::tests::{CLAIM, world_with_bound_claim, phase, select_node, settle, run_pod_with_claim};
+use super::tests::{CLAIM, phase, run_pod_with_claim, select_node, settle, world_with_bound_claim};
 use crate::control::world::{World, key};
 use crate::resource::cache::nodes::{EVICTION, INCARNATION, TerminationNotice};
 use crate::resource::cache::split_key;
@@ -174,7 +174,9 @@ fn a_volume_without_the_saved_data_is_not_taken() {
     world.submit(&saved_request(&read_volume(&world, &volume), mark));
     settle(&mut world);
     // A node acts on an order that it received before.
-    world.submit(&local_path::create_volume_request(&old, &class, "n1", "/old"));
+    world.submit(&local_path::create_volume_request(
+        &old, &class, "n1", "/old",
+    ));
     settle(&mut world);
     assert!(world.get(&volume).is_none());
     assert_eq!(restore_mark(&world), mark.to_string());
@@ -193,7 +195,11 @@ fn a_volume_that_arrives_on_a_terminating_machine_is_restored_again_from_the_obj
     world.patch("nodes//n2", json!({"metadata": {"annotations": notice}}));
     settle(&mut world);
     assert!(world.get(&volume).is_none());
-    assert_eq!(restore_mark(&world), mark.to_string(), "the saved data is kept");
+    assert_eq!(
+        restore_mark(&world),
+        mark.to_string(),
+        "the saved data is kept"
+    );
     assert_eq!(
         world.get(CLAIM).unwrap()["metadata"]["annotations"][SELECTED_NODE],
         Value::Null,

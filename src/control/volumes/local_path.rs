@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 use crate::control::patches::{at_this_version, without_finalizers};
 use crate::resource::cache::nodes::{eviction, is_ready};
 use crate::resource::cache::storage::{
-    RECREATED_AT, ENFORCED, FOLDER, FORMER_NODE, IS_DEFAULT_CLASS, LEAVING, LOCAL_PATH, NODE_LOST,
-    PROVISIONED_BY, RECLAIM, RECREATE_EMPTY, RESTORE, SAVED, SELECTED_NODE, SIZE,
+    ENFORCED, FOLDER, FORMER_NODE, IS_DEFAULT_CLASS, LEAVING, LOCAL_PATH, NODE_LOST,
+    PROVISIONED_BY, RECLAIM, RECREATE_EMPTY, RECREATED_AT, RESTORE, SAVED, SELECTED_NODE, SIZE,
     STORAGE_PROVISIONER, VOLUME_PROTECTION, annotation, bytes, folder_node, parse_move_id, phase,
     requested_bytes,
 };
@@ -147,7 +147,8 @@ pub fn create_volume_request(
         }
     }
     let policy = annotation(&claim.metadata, RECLAIM).or(class.reclaim_policy.as_deref());
-    let hostname_term = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": [node]});
+    let hostname_term =
+        json!({"key": "kubernetes.io/hostname", "operator": "In", "values": [node]});
     let object = json!({
         "apiVersion": "v1",
         "kind": "PersistentVolume",
@@ -196,7 +197,9 @@ pub fn folder_action(volume: &PersistentVolume, node: &str) -> Option<FolderActi
             .flatten()
             .any(|finalizer| finalizer == name)
     };
-    let is_due = meta.deletion_timestamp.is_some() && has_finalizer(FOLDER) && !has_finalizer(VOLUME_PROTECTION);
+    let is_due = meta.deletion_timestamp.is_some()
+        && has_finalizer(FOLDER)
+        && !has_finalizer(VOLUME_PROTECTION);
     let policy = volume
         .spec
         .as_ref()?

@@ -256,7 +256,11 @@ fn a_claim_gets_an_empty_volume_if_its_class_asks_for_that() {
     let silent = json!({"type": "Ready", "status": "Unknown", "lastTransitionTime": world.now});
     world.merge("nodes//n1", json!({"status": {"conditions": [silent]}}));
     settle(&mut world);
-    assert_eq!(phase(&world, CLAIM), "Bound", "the node may only be rebooting");
+    assert_eq!(
+        phase(&world, CLAIM),
+        "Bound",
+        "the node may only be rebooting"
+    );
     world.pass(Duration::from_secs(301));
     settle(&mut world);
     assert_eq!(phase(&world, CLAIM), "Pending");

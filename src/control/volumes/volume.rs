@@ -10,8 +10,8 @@ use super::super::patches::without_finalizers;
 use super::super::{Controller, Level, Outcome, ReconcileError};
 use super::{EventMaker, WRITER, local_path};
 use crate::resource::cache::storage::{
-    FOLDER, PROVISIONED_BY, VOLUME_PROTECTION, annotation, folder_node, refers_to_claim, volume_name,
-    volume_phase,
+    FOLDER, PROVISIONED_BY, VOLUME_PROTECTION, annotation, folder_node, refers_to_claim,
+    volume_name, volume_phase,
 };
 use crate::resource::cache::{Cached, Change};
 use crate::resource::{Cache, ObjectKey};
@@ -52,7 +52,9 @@ impl Controller for Volumes {
             Node::PREFIX if cache.get::<Node>(&change.key).is_none() => {
                 let is_terminating =
                     |volume: &PersistentVolume| volume.metadata.deletion_timestamp.is_some();
-                keys_where(&|volume| is_terminating(volume) && folder_node(volume) == Some(&change.key.name))
+                keys_where(&|volume| {
+                    is_terminating(volume) && folder_node(volume) == Some(&change.key.name)
+                })
             }
             _ => Vec::new(),
         }

@@ -72,7 +72,11 @@ impl Drop for Server {
     }
 }
 
-async fn handle_request(request: HttpRequest, body: Bytes, state: web::Data<State>) -> HttpResponse {
+async fn handle_request(
+    request: HttpRequest,
+    body: Bytes,
+    state: web::Data<State>,
+) -> HttpResponse {
     let header = |name| request.headers().get(name).and_then(|h| h.to_str().ok());
     let credential = format!("Credential={}/", state.owner);
     if !header(header::AUTHORIZATION).is_some_and(|value| value.contains(&credential)) {

@@ -235,7 +235,9 @@ impl Aws {
 
     /// Reads this machine's identity.
     async fn read_identity(&mut self) -> Result<(), CloudError> {
-        let document = self.read_metadata("dynamic/instance-identity/document").await?;
+        let document = self
+            .read_metadata("dynamic/instance-identity/document")
+            .await?;
         let document = document.ok_or_else(|| CloudError("no identity document".to_owned()))?;
         self.identity = document.json()?;
         Ok(())
@@ -311,7 +313,8 @@ impl Aws {
             .finish();
         let form = "application/x-www-form-urlencoded; charset=utf-8";
         let headers = [("content-type", form)];
-        self.post(service, &self.identity.region, &headers, body).await
+        self.post(service, &self.identity.region, &headers, body)
+            .await
     }
 
     /// Sends a request to a service, signed with the role's credentials. `service` is the first part of its host name.

@@ -203,7 +203,11 @@ impl Azure {
         clock: Rc<dyn Clock>,
     ) -> Result<Self, CloudError> {
         let request = metadata(web.get(&format!("{}{IDENTITY_PATH}", urls.metadata)));
-        let identity: Compute = web.send(request, METADATA_TIMEOUT).await?.accepted()?.json()?;
+        let identity: Compute = web
+            .send(request, METADATA_TIMEOUT)
+            .await?
+            .accepted()?
+            .json()?;
         if urls.api.is_empty() {
             let api = match identity.az_environment.as_str() {
                 "AzureChinaCloud" => "https://management.chinacloudapi.cn",
@@ -324,7 +328,11 @@ impl Azure {
     async fn resize(&self, set: &str, increase: u64) -> Result<web::Answer, CloudError> {
         let _guard = self.resize_lock.lock().await;
         let url = format!("{}{set}?{API_VERSION}", self.urls.api);
-        let current: Resource = self.call_api(self.web.get(&url)).await?.accepted()?.json()?;
+        let current: Resource = self
+            .call_api(self.web.get(&url))
+            .await?
+            .accepted()?
+            .json()?;
         let mut sku = current.sku;
         sku["capacity"] = json!(sku["capacity"].as_u64().unwrap_or_default() + increase);
         let change = self
@@ -529,7 +537,8 @@ impl Cloud for Azure {
         for machine in machines.await?.ok_or_else(forbidden)? {
             // A machine does not inherit its scale set's tag, so the set's tag is used as a fallback.
             let set = set_of(&machine).map(str::to_owned);
-            let is_its_set = |other: &&Resource| set.as_ref().is_some_and(|set| id(set) == id(&other.id));
+            let is_its_set =
+                |other: &&Resource| set.as_ref().is_some_and(|set| id(set) == id(&other.id));
             let set = sets.iter().find(is_its_set);
             let pool = machine.pool().or_else(|| set?.pool()).map(str::to_owned);
             members.extend(pool.map(|pool| (pool, set.map(|set| set.id.clone()), machine)));

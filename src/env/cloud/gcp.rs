@@ -200,7 +200,10 @@ impl Gcp {
     }
 
     /// Sends a request to the API, with the machine's identity.
-    pub(super) async fn call_api(&self, request: RequestBuilder) -> Result<web::Answer, CloudError> {
+    pub(super) async fn call_api(
+        &self,
+        request: RequestBuilder,
+    ) -> Result<web::Answer, CloudError> {
         let answer = self
             .web
             .send(request.bearer_auth(self.token().await?), API_TIMEOUT)
@@ -254,7 +257,11 @@ impl Gcp {
             .flat_map(|zone| zone.instance_group_managers);
         let sets = groups.filter(|group| !group.zone.is_empty());
         let sets = sets.filter_map(|group| {
-            let id = format!("{}/instanceGroupManagers/{}", last_segment(&group.zone), group.name);
+            let id = format!(
+                "{}/instanceGroupManagers/{}",
+                last_segment(&group.zone),
+                group.name
+            );
             let members = machines
                 .iter()
                 .filter(|machine| machine.set.as_ref() == Some(&id));
@@ -285,10 +292,17 @@ impl Gcp {
     async fn grow(&self, set: &str) -> Result<Started, CloudError> {
         let _guard = self.resize_lock.lock().await;
         let url = self.group_url(set);
-        let group: Group = self.call_api(self.web.get(&url)).await?.accepted()?.json()?;
+        let group: Group = self
+            .call_api(self.web.get(&url))
+            .await?
+            .accepted()?
+            .json()?;
         let size = group.target_size + 1;
         let resize = self.web.post(&format!("{url}/resize?size={size}")).body("");
-        self.call_api(resize).await?.accepted().map(|_| Started::Yes)
+        self.call_api(resize)
+            .await?
+            .accepted()
+            .map(|_| Started::Yes)
     }
 
     /// Why a scale set has not created its next machine, if there was an error. The set retries automatically.
@@ -307,7 +321,11 @@ impl Gcp {
     }
 
     /// Starts or stops a machine; returns the operation.
-    async fn instance_action(&self, machine: &Machine, verb: &str) -> Result<web::Answer, CloudError> {
+    async fn instance_action(
+        &self,
+        machine: &Machine,
+        verb: &str,
+    ) -> Result<web::Answer, CloudError> {
         let resource = self.resource_url(&machine.id);
         let resource = resource.ok_or_else(|| CloudError("a machine of another cloud".into()))?;
         let request = self.web.post(&format!("{resource}/{verb}")).body("");
@@ -439,7 +457,11 @@ impl Cloud for Gcp {
             let path = link.split_once("/compute/v1/").map(|(_, path)| path);
             let Some(path) = path else { break };
             let url = format!("{}/compute/v1/{path}", self.urls.api);
-            operation = self.call_api(self.web.get(&url)).await?.accepted()?.json()?;
+            operation = self
+                .call_api(self.web.get(&url))
+                .await?
+                .accepted()?
+                .json()?;
         }
         match operation.get("error") {
             Some(error) => start_error(error),
@@ -459,6 +481,9 @@ impl Cloud for Gcp {
                 .header("Content-Type", "application/json");
             return self.call_api(delete.body(body)).await?.accepted().map(drop);
         }
-        self.instance_action(machine, "stop").await?.accepted().map(drop)
+        self.instance_action(machine, "stop")
+            .await?
+            .accepted()
+            .map(drop)
     }
 }

@@ -18,7 +18,11 @@ pub async fn pull_secret(
     secrets: &[Vec<u8>],
 ) -> Result<Option<Vec<u8>>, CloudError> {
     let has_own_password = credentials_of(secrets).is_ok_and(|own| own.password(image).is_some());
-    let Some(image) = image.parse::<Reference>().ok().filter(|_| !has_own_password) else {
+    let Some(image) = image
+        .parse::<Reference>()
+        .ok()
+        .filter(|_| !has_own_password)
+    else {
         return Ok(None);
     };
     let login = cloud.registry_login(&image.registry).await?;

@@ -67,15 +67,33 @@ async fn azure_reports_only_this_machines_events_and_acknowledges_them() {
     let cloud = azure(&fake).await;
     assert_eq!(cloud.notice().await, Ok(None));
     cloud.acknowledge().await.unwrap();
-    fake.state().events = vec![event("a", "Preempt", "n2", "Scheduled", Some(in_seconds(30)))];
-    assert_eq!(cloud.notice().await, Ok(None), "the event is for another machine");
-    fake.state()
-        .events
-        .push(event("b", "Freeze", "n1", "Scheduled", Some(in_seconds(900))));
+    fake.state().events = vec![event(
+        "a",
+        "Preempt",
+        "n2",
+        "Scheduled",
+        Some(in_seconds(30)),
+    )];
+    assert_eq!(
+        cloud.notice().await,
+        Ok(None),
+        "the event is for another machine"
+    );
+    fake.state().events.push(event(
+        "b",
+        "Freeze",
+        "n1",
+        "Scheduled",
+        Some(in_seconds(900)),
+    ));
     assert_eq!(cloud.notice().await, Ok(Some(Notice::AtRisk)));
-    fake.state()
-        .events
-        .push(event("c", "Preempt", "N1", "Scheduled", Some(in_seconds(30))));
+    fake.state().events.push(event(
+        "c",
+        "Preempt",
+        "N1",
+        "Scheduled",
+        Some(in_seconds(30)),
+    ));
     let left = seconds_left(cloud.notice().await.unwrap());
     assert!((27..=30).contains(&left), "{left}");
     assert!(fake.state().acknowledged.is_empty());
@@ -284,7 +302,11 @@ async fn a_scale_set_that_cannot_grow_says_why() {
         assert!(matches!(result, Ok(Started::NoCapacity(_))), "{result:?}");
         fake.state().is_full = false;
         assert_eq!(cloud.start(&awaited).await, Ok(Started::Yes));
-        assert_eq!(fake.state().scale_set_size, Some(1), "a retry does not grow the set");
+        assert_eq!(
+            fake.state().scale_set_size,
+            Some(1),
+            "a retry does not grow the set"
+        );
     }
 }
 
@@ -298,7 +320,11 @@ async fn a_machine_that_azure_could_not_make_is_started_like_one_that_is_off() {
     let machine = cloud.machines().await.unwrap().unwrap().remove(0);
     assert_eq!((&*machine.name, machine.power), ("batch-0", Power::Off));
     let status = cloud.instance_status(&machine.id, "boot").await;
-    assert_eq!(status, Ok(InstanceStatus::Exists), "a failed provisioning does not prove that it is dead");
+    assert_eq!(
+        status,
+        Ok(InstanceStatus::Exists),
+        "a failed provisioning does not prove that it is dead"
+    );
     let result = cloud.start(&machine).await;
     assert!(matches!(result, Ok(Started::NoCapacity(_))), "{result:?}");
     fake.state().is_full = false;

@@ -119,7 +119,11 @@ impl Vault {
             Provider::Aws => ("the right secretsmanager:GetSecretValue", "/SecretString"),
             Provider::Gcp => ("roles/secretmanager.secretAccessor", "/payload/data"),
         };
-        let answer: Value = self.send_request(None, permission).await?.json().unwrap_or_default();
+        let answer: Value = self
+            .send_request(None, permission)
+            .await?
+            .json()
+            .unwrap_or_default();
         let text = answer.pointer(field).and_then(Value::as_str);
         let text = text.ok_or(VaultError::NoText)?;
         if self.address.provider != Provider::Gcp {
@@ -141,7 +145,11 @@ impl Vault {
     }
 
     /// Writes `new_text`, or reads the secret if `new_text` is `None`.
-    async fn send_request(&self, new_text: Option<&str>, permission: &'static str) -> Result<Answer, VaultError> {
+    async fn send_request(
+        &self,
+        new_text: Option<&str>,
+        permission: &'static str,
+    ) -> Result<Answer, VaultError> {
         let answer = match self.address.provider {
             Provider::Azure => self.send_azure(new_text).await,
             Provider::Aws => self.send_aws(new_text).await,

@@ -116,7 +116,11 @@ impl Web {
         time_limit: Duration,
     ) -> Result<Answer, CloudError> {
         let mut response = match &self.answerer {
-            None => request.timeout(time_limit).send().await.map_err(to_cloud_error)?,
+            None => request
+                .timeout(time_limit)
+                .send()
+                .await
+                .map_err(to_cloud_error)?,
             Some(answerer) => {
                 let request = request.build().and_then(Request::try_from);
                 let request = request.map_err(to_cloud_error)?.map(|body| {

@@ -353,7 +353,9 @@ impl Writer {
                 let updated = loaded.map(|(services, taken)| {
                     let mut changes = changes.clone();
                     taken.withhold(&mut changes, all);
-                    services.iter_mut().try_for_each(|family| family.update(&changes))
+                    services
+                        .iter_mut()
+                        .try_for_each(|family| family.update(&changes))
                 });
                 for (binding, backends) in changes {
                     if backends.endpoints.is_empty() {
@@ -372,7 +374,8 @@ impl Writer {
                 if let Some(routes) = rules.and_then(|rules| rules.routes.as_mut()) {
                     let result = routes.set_peers(&machines);
                     self.machines = Some(machines);
-                    return self.record_result("machines", result.map_err(|error| error.to_string()));
+                    return self
+                        .record_result("machines", result.map_err(|error| error.to_string()));
                 }
                 self.machines = Some(machines);
             }
@@ -383,7 +386,8 @@ impl Writer {
                         .iter_mut()
                         .try_for_each(|family| write_policies(family, pods.clone()));
                     self.policies = Some(pods);
-                    return self.record_result("policies", result.map_err(|error| error.to_string()));
+                    return self
+                        .record_result("policies", result.map_err(|error| error.to_string()));
                 }
                 self.policies = Some(pods);
             }
@@ -528,7 +532,8 @@ impl Writer {
         }
         let gateways: Vec<_> = gateway.addresses().collect();
         let opened = NodeRoutes::open(&gateways, gateway.mtu, self.options.routes.clone());
-        let routes_with_peers = opened.and_then(|mut routes| routes.set_peers(wanted).map(|()| routes));
+        let routes_with_peers =
+            opened.and_then(|mut routes| routes.set_peers(wanted).map(|()| routes));
         rules.routes = Some(routes_with_peers.map_err(|error| error.to_string())?);
         Ok(())
     }

@@ -9,7 +9,9 @@ use std::os::unix::net::{SocketAddr, UnixListener};
 /// The lock is a socket with an abstract name. Such a name is unique in a network namespace, which is also the scope of
 /// the rules. It leaves no file that would need to be removed.
 #[derive(Debug)]
-pub(super) struct WriterLock(#[expect(dead_code, reason = "it only has to stay open")] UnixListener);
+pub(super) struct WriterLock(
+    #[expect(dead_code, reason = "it only has to stay open")] UnixListener,
+);
 
 impl WriterLock {
     /// Takes the lock. `None` if another process has it.

@@ -63,7 +63,10 @@ mod tests {
         let creations = Creations::default();
         let first = creations.begin().unwrap();
         let mut closing = Box::pin(creations.close());
-        assert!((&mut closing).now_or_never().is_none(), "a creation is in progress");
+        assert!(
+            (&mut closing).now_or_never().is_none(),
+            "a creation is in progress"
+        );
         assert!(creations.begin().is_none());
         drop(first);
         closing.await;

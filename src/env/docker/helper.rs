@@ -12,7 +12,9 @@ impl DockerRuntime {
     /// when it has ended; the engine then removes the container. The container keeps running if this call is cancelled.
     pub async fn run_helper(&self, arguments: Vec<String>) -> Result<(), SandboxError> {
         let host = || Some("host".to_owned());
-        let capabilities = NETWORK_CAPABILITIES.iter_names().map(|(name, _)| name.to_owned());
+        let capabilities = NETWORK_CAPABILITIES
+            .iter_names()
+            .map(|(name, _)| name.to_owned());
         let unconfined = ["apparmor=unconfined", "label=disable"];
         let body = ContainerCreateBody {
             image: Some(self.pause_image().await?),

@@ -178,7 +178,11 @@ fn interpreter(elf: &[u8]) -> Option<PathBuf> {
     if elf.get(..5)? != b"\x7fELF\x02" {
         return None;
     }
-    let (table, size, count) = (read_number(32, 8)?, read_number(54, 2)?, read_number(56, 2)?);
+    let (table, size, count) = (
+        read_number(32, 8)?,
+        read_number(54, 2)?,
+        read_number(56, 2)?,
+    );
     for header in (0..count).map(|index| table + index * size) {
         if read_number(header, 4)? as u64 == PT_INTERP {
             let (offset, length) = (read_number(header + 8, 8)?, read_number(header + 32, 8)?);

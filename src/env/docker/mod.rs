@@ -283,7 +283,10 @@ impl DockerRuntime {
         }
         let message = || self.volumes.message(uid, &name, identity.attempt);
         let inspection = self.inspect(&id, message, message_from_log);
-        let state = self.states.get_or_inspect(&id, summary, deadline, inspection).await?;
+        let state = self
+            .states
+            .get_or_inspect(&id, summary, deadline, inspection)
+            .await?;
         Some(Record::Container(Box::new(ContainerRecord {
             id,
             pod: identity.pod,

@@ -81,7 +81,10 @@ impl DockerRuntime {
             return Ok(summary.map(addresses).unwrap_or_default());
         };
         let inspected = self.docker.inspect_container(id, None).await;
-        let state = inspected.map_err(to_sandbox_error)?.state.unwrap_or_default();
+        let state = inspected
+            .map_err(to_sandbox_error)?
+            .state
+            .unwrap_or_default();
         let pid = state.pid.filter(|pid| *pid > 0);
         let pid =
             pid.ok_or_else(|| SandboxError::Engine("the pause container has ended".into()))?;
@@ -126,9 +129,14 @@ impl DockerRuntime {
 
     /// Frees the addresses of pause containers that another program removed. `attached` must be read before
     /// `containers`.
-    pub(super) async fn free_leaked_addresses(&self, attached: &PodAddresses, containers: &BTreeSet<&String>) {
+    pub(super) async fn free_leaked_addresses(
+        &self,
+        attached: &PodAddresses,
+        containers: &BTreeSet<&String>,
+    ) {
         // Other ids are left from an earlier run of the node with another runtime.
-        let is_docker_id = |id: &&String| id.len() == 64 && id.bytes().all(|b| b.is_ascii_hexdigit());
+        let is_docker_id =
+            |id: &&String| id.len() == 64 && id.bytes().all(|b| b.is_ascii_hexdigit());
         let lost = attached.keys().filter(is_docker_id);
         for id in lost.filter(|id| !containers.contains(id)) {
             if let Err(error) = self.disconnect(id).await {

@@ -103,7 +103,10 @@ impl DockerRuntime {
         let config_error = |error: io::Error| StartError::Config(error.to_string());
         let start_error = |error: Error| errors::of_start(&error, &spec.sandbox_id);
         self.check_image_mounts_supported(spec)?;
-        let pod_permit = self.starts.acquire(&spec.pod.uid, has_sub_path_mount(spec)).await;
+        let pod_permit = self
+            .starts
+            .acquire(&spec.pod.uid, has_sub_path_mount(spec))
+            .await;
         let mut permits = vec![pod_permit];
         if host_paths(spec).next().is_some() {
             let is_exclusive = host_paths(spec).any(|(_, has_sub_path)| has_sub_path);
@@ -112,7 +115,8 @@ impl DockerRuntime {
         let sources = resolve(&self.volumes, spec).await.map_err(config_error)?;
         let message = spec.message_path.as_ref().map(|_| {
             let uid = &spec.pod.uid;
-            self.volumes.create_message_file(uid, &spec.name, spec.attempt)
+            self.volumes
+                .create_message_file(uid, &spec.name, spec.attempt)
         });
         let message = message.transpose().map_err(config_error)?;
         let scope = &self.options.scope;

@@ -48,7 +48,9 @@ struct Backoff {
 
 impl Backoff {
     fn after(previous: Option<Self>) -> Self {
-        let delay = previous.map_or(RETRY_DELAY_MIN, |previous| (2 * previous.delay).min(RETRY_DELAY_MAX));
+        let delay = previous.map_or(RETRY_DELAY_MIN, |previous| {
+            (2 * previous.delay).min(RETRY_DELAY_MAX)
+        });
         let end = Instant::now() + delay;
         Self { delay, end }
     }
@@ -74,7 +76,8 @@ impl States {
         let mut backoff = None;
         if let Some(cached) = self.0.borrow().get(id) {
             backoff = cached.backoff;
-            if cached.listed == listed && backoff.is_none_or(|backoff| Instant::now() < backoff.end) {
+            if cached.listed == listed && backoff.is_none_or(|backoff| Instant::now() < backoff.end)
+            {
                 return Some(cached.state.clone());
             }
         }
@@ -167,17 +170,35 @@ mod tests {
         let running = Some(ContainerState::Running { started_at });
         let began = Instant::now();
         let hanging = std::future::pending();
-        assert_eq!(states.get_or_inspect("a", &listed, listing_deadline(), hanging).await, running);
+        assert_eq!(
+            states
+                .get_or_inspect("a", &listed, listing_deadline(), hanging)
+                .await,
+            running
+        );
         assert_eq!(began.elapsed(), INSPECT_TIMEOUT);
         let unexpected_inspection = async { panic!("inspected again during the backoff") };
-        assert_eq!(states.get_or_inspect("a", &listed, listing_deadline(), unexpected_inspection).await, running);
+        assert_eq!(
+            states
+                .get_or_inspect("a", &listed, listing_deadline(), unexpected_inspection)
+                .await,
+            running
+        );
         tokio::time::sleep(RETRY_DELAY_MIN).await;
         let answer = async { Ok(Some(ContainerState::Created)) };
-        let result = states.get_or_inspect("a", &listed, listing_deadline(), answer).await;
+        let result = states
+            .get_or_inspect("a", &listed, listing_deadline(), answer)
+            .await;
         assert_eq!(result, Some(ContainerState::Created));
         tokio::time::sleep(2 * RETRY_DELAY_MIN).await;
-        let unexpected_inspection = async { panic!("inspected again although the state is cached") };
-        assert_eq!(states.get_or_inspect("a", &listed, listing_deadline(), unexpected_inspection).await, result);
+        let unexpected_inspection =
+            async { panic!("inspected again although the state is cached") };
+        assert_eq!(
+            states
+                .get_or_inspect("a", &listed, listing_deadline(), unexpected_inspection)
+                .await,
+            result
+        );
     }
 
     #[tokio::test(start_paused = true)]
@@ -185,12 +206,20 @@ mod tests {
         let states = States::default();
         let refused = || async { Err("layer does not exist".to_owned()) };
         let listed = summary(Listed::EXITED, "Exited (3) 2 minutes ago");
-        match states.get_or_inspect("a", &listed, listing_deadline(), refused()).await {
+        match states
+            .get_or_inspect("a", &listed, listing_deadline(), refused())
+            .await
+        {
             Some(ContainerState::Exited(exit)) => assert_eq!(exit.code, 3),
             other => panic!("{other:?}"),
         }
         let gone = async { Ok(None) };
-        assert_eq!(states.get_or_inspect("b", &listed, listing_deadline(), gone).await, None);
+        assert_eq!(
+            states
+                .get_or_inspect("b", &listed, listing_deadline(), gone)
+                .await,
+            None
+        );
     }
 
     #[tokio::test(start_paused = true)]
@@ -204,7 +233,9 @@ mod tests {
                 inspected_at.push(began.elapsed().as_secs() / 60);
                 std::future::pending().await
             };
-            states.get_or_inspect("a", &listed, listing_deadline(), inspection).await;
+            states
+                .get_or_inspect("a", &listed, listing_deadline(), inspection)
+                .await;
             tokio::time::sleep(Duration::from_secs(10)).await;
         }
         assert_eq!(inspected_at, [0, 1, 3, 7, 15, 31, 63, 123, 183, 243, 303]);
@@ -221,12 +252,19 @@ mod tests {
         for n in 0..1_000 {
             let hanging = std::future::pending();
             let id = n.to_string();
-            assert!(states.get_or_inspect(&id, &listed, deadline, hanging).await.is_some());
+            assert!(
+                states
+                    .get_or_inspect(&id, &listed, deadline, hanging)
+                    .await
+                    .is_some()
+            );
         }
         assert_eq!(began.elapsed(), INSPECT_ALL_TIMEOUT);
         // The next listing begins with the containers that were not inspected.
         let answer = async { Ok(Some(ContainerState::Created)) };
-        let result = states.get_or_inspect("999", &listed, listing_deadline(), answer).await;
+        let result = states
+            .get_or_inspect("999", &listed, listing_deadline(), answer)
+            .await;
         assert_eq!(result, Some(ContainerState::Created));
     }
 }

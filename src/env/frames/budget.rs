@@ -42,14 +42,17 @@ impl Share {
         let total = self.totals.bytes.get() - self.bytes + bytes;
         self.totals.bytes.set(total);
         self.bytes = bytes;
-        total <= UNFINISHED_BYTES_MAX || bytes <= UNFINISHED_BYTES_MAX / self.totals.connections.get()
+        total <= UNFINISHED_BYTES_MAX
+            || bytes <= UNFINISHED_BYTES_MAX / self.totals.connections.get()
     }
 }
 
 impl Drop for Share {
     fn drop(&mut self) {
         self.hold(0);
-        self.totals.connections.set(self.totals.connections.get() - 1);
+        self.totals
+            .connections
+            .set(self.totals.connections.get() - 1);
     }
 }
 
@@ -65,7 +68,10 @@ mod tests {
         assert!(modest.hold(1_000), "it holds less than its share");
         assert!(!greedy.hold(UNFINISHED_BYTES_MAX));
         drop(greedy);
-        assert!(modest.hold(UNFINISHED_BYTES_MAX), "no other connection is left");
+        assert!(
+            modest.hold(UNFINISHED_BYTES_MAX),
+            "no other connection is left"
+        );
         drop(modest);
         assert_eq!(budget.0.bytes.get(), 0);
     }

@@ -22,7 +22,8 @@ use super::budget::Share;
 use super::outbox::{Phase, Shared};
 use super::shape::count_values;
 use super::{
-    BoxStream, ConnectionError, FAREWELL, FRAME_BYTES_MAX, HEADER_BYTES, HEARTBEAT, Timeouts, decode,
+    BoxStream, ConnectionError, FAREWELL, FRAME_BYTES_MAX, HEADER_BYTES, HEARTBEAT, Timeouts,
+    decode,
 };
 
 /// Bytes read at once.
@@ -144,7 +145,10 @@ impl<R: DeserializeOwned> Inbox<R> {
         }
         let mut chunk = [const { MaybeUninit::uninit() }; READ_BYTES];
         let mut chunk = ReadBuf::uninit(&mut chunk);
-        let read = self.read.as_mut().expect("polled only while the stream is open");
+        let read = self
+            .read
+            .as_mut()
+            .expect("polled only while the stream is open");
         if Pin::new(read).poll_read(cx, &mut chunk)?.is_ready() {
             if chunk.filled().is_empty() {
                 return Poll::Ready(Err(ConnectionError::Gone(io::ErrorKind::UnexpectedEof)));

@@ -18,7 +18,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::Notify;
 use tokio::time::{timeout, timeout_at};
 
-use super::{BoxStream, ConnectionError, FAREWELL, FRAME_BYTES_MAX, HEADER_BYTES, HEARTBEAT, Timeouts};
+use super::{
+    BoxStream, ConnectionError, FAREWELL, FRAME_BYTES_MAX, HEADER_BYTES, HEARTBEAT, Timeouts,
+};
 use crate::env::timers;
 
 /// The most messages in the queue: a burst from one turn of the event loop. If there are more, the peer cannot keep up.
@@ -271,7 +273,11 @@ impl Queue {
 }
 
 /// The writing task. It runs until the connection ends.
-pub(super) async fn write(mut stream: WriteHalf<BoxStream>, shared: Rc<Shared>, timeouts: Timeouts) {
+pub(super) async fn write(
+    mut stream: WriteHalf<BoxStream>,
+    shared: Rc<Shared>,
+    timeouts: Timeouts,
+) {
     match write_frames(&mut stream, &shared, timeouts).await {
         Ok(()) => linger(&shared).await,
         Err(error) => {

@@ -116,7 +116,9 @@ fn read_length(rest: &mut &[u8], bytes: usize) -> Result<usize, InvalidFrame> {
 }
 
 fn take<'a>(rest: &mut &'a [u8], bytes: usize) -> Result<&'a [u8], InvalidFrame> {
-    let (taken, left) = rest.split_at_checked(bytes).ok_or(InvalidFrame::Truncated)?;
+    let (taken, left) = rest
+        .split_at_checked(bytes)
+        .ok_or(InvalidFrame::Truncated)?;
     *rest = left;
     Ok(taken)
 }
@@ -176,7 +178,11 @@ mod tests {
     fn cut_off_or_too_long_message_is_refused() {
         let message = rmp_serde::to_vec(&json!({"a": [1.5, "text", {"b": null}]})).unwrap();
         for end in 0..message.len() {
-            assert_eq!(check(&message[..end]), Err(InvalidFrame::Truncated), "{end}");
+            assert_eq!(
+                check(&message[..end]),
+                Err(InvalidFrame::Truncated),
+                "{end}"
+            );
         }
         let longer = [&message[..], &[0]].concat();
         assert_eq!(check(&longer), Err(InvalidFrame::Trailing));
@@ -207,6 +213,9 @@ mod tests {
             message
         };
         assert_eq!(check(&nils(MESSAGE_VALUES_MAX - 1)), Ok(()));
-        assert_eq!(check(&nils(MESSAGE_VALUES_MAX)), Err(InvalidFrame::TooManyValues));
+        assert_eq!(
+            check(&nils(MESSAGE_VALUES_MAX)),
+            Err(InvalidFrame::TooManyValues)
+        );
     }
 }

@@ -57,7 +57,12 @@ impl NativeRuntime {
             stdin: spec.stdin,
             terminal: spec.terminal,
         };
-        let permit = self.starts.for_container(id).acquire_owned().await.map_err(engine_error)?;
+        let permit = self
+            .starts
+            .for_container(id)
+            .acquire_owned()
+            .await
+            .map_err(engine_error)?;
         let (parts, id) = (Arc::clone(&self.parts), id.to_owned());
         let started = run_blocking(move || {
             let state = parts.containers.state(&id).map_err(engine_error)?;
@@ -77,7 +82,11 @@ impl NativeRuntime {
 }
 
 impl NativeRuntime {
-    pub(super) async fn attach_container(&self, id: &str, spec: &AttachSpec) -> Result<Exec, ExecError> {
+    pub(super) async fn attach_container(
+        &self,
+        id: &str,
+        spec: &AttachSpec,
+    ) -> Result<Exec, ExecError> {
         let (parts, id, spec) = (Arc::clone(&self.parts), id.to_owned(), *spec);
         let attached = run_blocking(move || {
             let state = parts.containers.state(&id).map_err(engine_error)?;
@@ -85,7 +94,10 @@ impl NativeRuntime {
                 return Err(ExecError::NotRunning(id));
             }
             let closes_stdin = spec.stdin && spec.stdin_once;
-            parts.containers.attach(&id, closes_stdin).map_err(engine_error)
+            parts
+                .containers
+                .attach(&id, closes_stdin)
+                .map_err(engine_error)
         });
         let attached = attached.await?;
         let stdin = attached.stdin.filter(|_| spec.stdin);
@@ -96,8 +108,16 @@ impl NativeRuntime {
             .map_err(engine_error)?;
         let command_io = CommandIo {
             stdin: stdin.map(writer).transpose().map_err(engine_error)?,
-            stdout: attached.stdout.map(reader).transpose().map_err(engine_error)?,
-            stderr: attached.stderr.map(reader).transpose().map_err(engine_error)?,
+            stdout: attached
+                .stdout
+                .map(reader)
+                .transpose()
+                .map_err(engine_error)?,
+            stderr: attached
+                .stderr
+                .map(reader)
+                .transpose()
+                .map_err(engine_error)?,
             resize: terminal.map(resizer),
         };
         Ok(command_io.connect_until_eof())
@@ -164,7 +184,8 @@ fn connect(mut command: kagero_containers::Exec, spec: &ExecSpec) -> io::Result<
         resize: terminal.map(resizer),
     };
     // A pipe receiver can wait for the readiness of any file. This file is never read.
-    let end = pipe::Receiver::from_owned_fd_unchecked(command.exit_fd().map_err(io::Error::other)?)?;
+    let end =
+        pipe::Receiver::from_owned_fd_unchecked(command.exit_fd().map_err(io::Error::other)?)?;
     let mut command = KillOnDrop(Some(command));
     Ok(command_io.connect(async move {
         end.readable().await.map_err(engine_error)?;

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use kagero_containers::{Containers, ContainerInfo, Settings, State};
+use kagero_containers::{ContainerInfo, Containers, Settings, State};
 use kagero_images::{Credentials, ImageError, ImageStore, Progress};
 use tokio::sync::{mpsc, watch};
 use tracing::warn;
@@ -46,7 +46,7 @@ use crate::agent::{
     PodFiles, PodRef, PodUsage, SandboxRecord, SandboxSpec, SharedLimits, Supply, Volume,
 };
 
-pub(super) use exec::{dial, non_blocking, exec_of_socket, resizer};
+pub(super) use exec::{dial, exec_of_socket, non_blocking, resizer};
 pub use own_image::import_program;
 pub use probe::probe;
 

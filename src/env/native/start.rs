@@ -36,7 +36,10 @@ impl Parts {
         // This may fail, so it is done before a range of user ids is allocated.
         let hostname = spec.kernel_hostname().map_err(SandboxError::Engine)?;
         let description = SandboxDescription {
-            first_user: self.users.allocate(spec.users).map_err(SandboxError::Engine)?,
+            first_user: self
+                .users
+                .allocate(spec.users)
+                .map_err(SandboxError::Engine)?,
             users: POD_USERS,
             hostname,
             host_network: spec.host_network,
@@ -175,7 +178,9 @@ impl Parts {
         }
         // The image's own variables override this one.
         let variables = &image.config.env;
-        let sets_hostname = variables.iter().any(|variable| variable.starts_with("HOSTNAME="));
+        let sets_hostname = variables
+            .iter()
+            .any(|variable| variable.starts_with("HOSTNAME="));
         let hostname = sandbox.description.hostname.clone();
         let hostname = (!sets_hostname).then(|| ("HOSTNAME".to_owned(), hostname));
         let groups = spec.groups.iter().map(|group| u32::try_from(*group));
@@ -224,7 +229,9 @@ impl Parts {
             });
         }
         if let Some(path) = &spec.message_path {
-            let file = self.volumes.create_message_file(uid, &spec.name, spec.attempt)?;
+            let file = self
+                .volumes
+                .create_message_file(uid, &spec.name, spec.attempt)?;
             mounts.push(Mount {
                 destination: path.clone(),
                 source: MountSource::Host(file),
@@ -309,6 +316,8 @@ fn start_error(error: ContainerStartError) -> StartError {
     match error {
         ContainerStartError::Config(_) | ContainerStartError::User(_) => StartError::Config(text),
         ContainerStartError::Command(_) => StartError::Command(text),
-        ContainerStartError::Exists(_) | ContainerStartError::Setup(_) | ContainerStartError::Other(_) => StartError::Engine(text),
+        ContainerStartError::Exists(_)
+        | ContainerStartError::Setup(_)
+        | ContainerStartError::Other(_) => StartError::Engine(text),
     }
 }

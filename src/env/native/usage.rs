@@ -20,7 +20,10 @@ impl Parts {
                 continue;
             };
             let name = identity.container.map(|container| container.name);
-            let paths = self.containers.written_paths(&listed.id).unwrap_or_default();
+            let paths = self
+                .containers
+                .written_paths(&listed.id)
+                .unwrap_or_default();
             if let Some(name) = name.filter(|_| uids.contains(&identity.pod.uid)) {
                 let bytes: u64 = paths.iter().map(|path| trees::size(path)).sum();
                 *pods
@@ -38,11 +41,15 @@ impl Parts {
         for listed in self.containers.list().map_err(io::Error::other)? {
             let identity = Identity::parse(&listed.labels);
             let used = self.containers.usage(&listed.id);
-            let (Some(identity), Some(used), State::Running { .. }) = (identity, used, listed.state)
+            let (Some(identity), Some(used), State::Running { .. }) =
+                (identity, used, listed.state)
             else {
                 continue;
             };
-            let name = identity.container.map(|container| container.name).unwrap_or_default();
+            let name = identity
+                .container
+                .map(|container| container.name)
+                .unwrap_or_default();
             let usage = Usage {
                 cpu_nanos: used.cpu_nanos,
                 memory_bytes: used.memory_bytes,

@@ -28,7 +28,8 @@ pub(super) struct UserRanges {
 impl UserRanges {
     /// Creates the ranges of a node. `used` holds the ranges that are already allocated.
     pub(super) fn new(options: &RuntimeOptions, used: BTreeSet<u32>) -> Self {
-        let unsupported_reason = unsupported_reason(Path::new("/proc"), options.oci_runtime.is_some());
+        let unsupported_reason =
+            unsupported_reason(Path::new("/proc"), options.oci_runtime.is_some());
         if let Some(reason) = unsupported_reason {
             tracing::warn!(
                 "root in a pod is the host's root with fewer rights, as with Docker: {reason}"

@@ -105,8 +105,13 @@ async fn a_server_that_does_not_answer_in_time_has_failed() {
         }
     });
     let short_timeout = Duration::from_millis(100);
-    assert_eq!(prober().tcp(&address, short_timeout).await, Verdict::Succeeded);
-    let http = prober().http(&get(format!("http://{address}")), short_timeout).await;
+    assert_eq!(
+        prober().tcp(&address, short_timeout).await,
+        Verdict::Succeeded
+    );
+    let http = prober()
+        .http(&get(format!("http://{address}")), short_timeout)
+        .await;
     assert!(matches!(http, Verdict::Failed(text) if text.contains("deadline exceeded")));
     let grpc = prober().grpc(&address, "", short_timeout).await;
     assert!(matches!(grpc, Verdict::Failed(text) if text.starts_with("timeout")));

@@ -39,7 +39,11 @@ pub(super) fn detect() -> Cgroups {
         let _ = fs::write(root.join("cgroup.subtree_control"), "+cpu +memory");
         let is_enabled = fs::create_dir_all(&parent).is_ok()
             && fs::write(parent.join("cgroup.subtree_control"), "+cpu +memory").is_ok();
-        return if is_enabled { Cgroups::V2 } else { Cgroups::None };
+        return if is_enabled {
+            Cgroups::V2
+        } else {
+            Cgroups::None
+        };
     }
     let is_writable = |controller: &str| {
         let dir = root.join(controller);

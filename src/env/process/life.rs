@@ -131,7 +131,10 @@ impl ProcessRuntime {
             cgroups.kill(&directory.id);
             log::trim_after_exit(&directory).await;
             // If this fails, the next listing tries again.
-            let saved = save(&directory.exit(), &read_exit(&directory, cgroups, clock.wall()));
+            let saved = save(
+                &directory.exit(),
+                &read_exit(&directory, cgroups, clock.wall()),
+            );
             if saved.is_err() {
                 tokio::time::sleep(ORPHAN_POLL_INTERVAL).await;
             }

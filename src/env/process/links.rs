@@ -7,7 +7,7 @@ use std::path::{Component, Path, PathBuf};
 use super::ProcessRuntime;
 use super::state::ContainerDirectory;
 use crate::agent::ContainerSpec;
-use crate::env::volumes::{run_blocking, make_dirs};
+use crate::env::volumes::{make_dirs, run_blocking};
 
 impl ProcessRuntime {
     /// Links volumes into a container's directory. Runs on another thread, because there may be hundreds of volumes

@@ -51,7 +51,10 @@ pub(super) async fn trim_until<T>(
             let Ok(current_length) = fs::metadata(&log).map(|meta| meta.len()) else {
                 continue;
             };
-            if current_length > 2 * LOG_BYTES_KEPT && (current_length > trimmed_length + LOG_BYTES_KEPT || current_length < trimmed_length) {
+            if current_length > 2 * LOG_BYTES_KEPT
+                && (current_length > trimmed_length + LOG_BYTES_KEPT
+                    || current_length < trimmed_length)
+            {
                 trimmed_length = current_length;
                 trim_in_background(log.clone()).await;
             }
@@ -347,7 +350,10 @@ mod tests {
         fs::write(&path, &text).unwrap();
         trim_if_long(&path).unwrap();
         let allocated_bytes = fs::metadata(&path).unwrap().blocks() * 512;
-        assert!(allocated_bytes <= LOG_BYTES_KEPT + 2 * PAGE_BYTES, "{allocated_bytes} bytes");
+        assert!(
+            allocated_bytes <= LOG_BYTES_KEPT + 2 * PAGE_BYTES,
+            "{allocated_bytes} bytes"
+        );
         assert_eq!(read_log(&path, Some(2)), "line 1999998\nline 1999999\n");
         let remaining_text = read_log(&path, None);
         assert!(remaining_text.len() as u64 > LOG_BYTES_KEPT - PAGE_BYTES);

@@ -10,7 +10,7 @@ use super::links::path_inside;
 use super::state::{ContainerDirectory, Location, SavedContainer};
 use crate::agent::{ContainerSpec, Mount, MountSource};
 use crate::env::volumes::beneath::{make_file, open_file};
-use crate::env::volumes::message::{read_tail, read_file_tail};
+use crate::env::volumes::message::{read_file_tail, read_tail};
 use crate::env::volumes::{VolumeStore, make_dirs};
 
 /// The process may run as another user.

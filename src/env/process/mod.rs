@@ -47,7 +47,7 @@ use super::runtime::{
     ResizeError, RuntimeVersion, SandboxError, StartError, StartedContainer, StartedSandbox,
     StopError, VersionError, VolumeError,
 };
-use super::volumes::{CLOSED_MODE, PASSABLE_MODE, VolumeStore, run_blocking, make_dirs};
+use super::volumes::{CLOSED_MODE, PASSABLE_MODE, VolumeStore, make_dirs, run_blocking};
 use crate::agent::{
     ContainerRecord, ContainerSpec, ContainerState, Exit, Inventory, Limits, PodRef, PodUsage,
     SandboxRecord, SandboxSpec, Usage, Volume,
@@ -303,12 +303,16 @@ impl ContainerRuntime for ProcessRuntime {
         refuse_unsupported(spec)?;
         let config_error = |error: io::Error| StartError::Config(error.to_string());
         directory.remove().await.map_err(config_error)?;
-        self.link_volumes(&directory, spec).await.map_err(config_error)?;
+        self.link_volumes(&directory, spec)
+            .await
+            .map_err(config_error)?;
         // Hundreds of containers may start at the same moment, and each start takes a millisecond of the node's only
         // thread.
         let start_guard = self.start_lock.lock().await;
         tokio::task::yield_now().await;
-        let log = self.prepare(&directory, spec, &command).map_err(config_error)?;
+        let log = self
+            .prepare(&directory, spec, &command)
+            .map_err(config_error)?;
         drop(start_guard);
         let program = command.line[0].clone();
         let started = self.start(&directory, command, log).await;
@@ -318,7 +322,9 @@ impl ContainerRuntime for ProcessRuntime {
                 started_at,
             }),
             Err(error) => {
-                self.kill_and_remove_cgroup(&directory.id).await.map_err(config_error)?;
+                self.kill_and_remove_cgroup(&directory.id)
+                    .await
+                    .map_err(config_error)?;
                 // If this fails, the next attempt or the pod's removal removes the rest.
                 let _ = directory.remove().await;
                 Err(StartError::Command(format!("exec {program:?}: {error}")))
@@ -353,7 +359,9 @@ impl ContainerRuntime for ProcessRuntime {
             killed.map_err(|_| remove_error(&"the process survived SIGKILL"))?;
             self.await_exit(&directory, process).await;
         }
-        self.kill_and_remove_cgroup(id).await.map_err(|error| remove_error(&error))?;
+        self.kill_and_remove_cgroup(id)
+            .await
+            .map_err(|error| remove_error(&error))?;
         let removed = directory.remove().await;
         removed.map_err(|error| remove_error(&error))
     }
@@ -403,7 +411,8 @@ impl ContainerRuntime for ProcessRuntime {
                 let Some(saved) = load::<SavedContainer>(&directory.state()) else {
                     continue;
                 };
-                let Some(process_usage) = unexited_process(&directory).and_then(Process::usage) else {
+                let Some(process_usage) = unexited_process(&directory).and_then(Process::usage)
+                else {
                     continue;
                 };
                 // Memory that a process used before it entered its cgroup is not counted there, so the process's own

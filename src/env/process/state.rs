@@ -115,7 +115,9 @@ impl ContainerDirectory {
 
     /// Its process, once the command was executed.
     pub(super) fn started(&self) -> Option<Started> {
-        let Some((pid, start_ticks, started_at)) = PlainProcesses::start_record(&self.keeper_file()) else {
+        let Some((pid, start_ticks, started_at)) =
+            PlainProcesses::start_record(&self.keeper_file())
+        else {
             // Older versions, which had no keeper, saved it in the state file.
             return load(&self.state());
         };

@@ -13,7 +13,7 @@ use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use rustls::{ClientConfig, RootCertStore, ServerConfig, version};
 
 use super::crypto::provider;
-use super::verifiers::{AnyClientVerifier, NodeVerifier, FixedTime};
+use super::verifiers::{AnyClientVerifier, FixedTime, NodeVerifier};
 use super::{NODE_SERVER_NAME, ServerNames, days};
 use crate::env::entropy::Entropy;
 
@@ -68,7 +68,14 @@ impl Keys {
             ),
         )?;
         let secret_and_fingerprint = (Some(secret.clone()), secret.fingerprint());
-        Self::build(secret_and_fingerprint, nodes, (&own, Some(&own)), names, now, entropy)
+        Self::build(
+            secret_and_fingerprint,
+            nodes,
+            (&own, Some(&own)),
+            names,
+            now,
+            entropy,
+        )
     }
 
     /// The keys of a worker.
@@ -87,8 +94,18 @@ impl Keys {
             &Authorities::new(&throwaway_secret(entropy)?, Realm::Members),
             entropy,
         )?;
-        let own = (pass.own.as_ref().unwrap_or(&throwaway_pair), pass.own.as_ref());
-        Self::build(secret_and_fingerprint, nodes, own, &ServerNames::default(), now, entropy)
+        let own = (
+            pass.own.as_ref().unwrap_or(&throwaway_pair),
+            pass.own.as_ref(),
+        );
+        Self::build(
+            secret_and_fingerprint,
+            nodes,
+            own,
+            &ServerNames::default(),
+            now,
+            entropy,
+        )
     }
 
     fn build(

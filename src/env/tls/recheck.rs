@@ -65,7 +65,9 @@ impl Recheck {
         if let Some((end_entity, intermediates)) = chain.and_then(<[_]>::split_first) {
             match self.peer_kind {
                 PeerKind::User => {
-                    let judged = keys.authorities.verify_client(end_entity, self.clock.wall().into());
+                    let judged = keys
+                        .authorities
+                        .verify_client(end_entity, self.clock.wall().into());
                     if let Some(problem) = judged.problem {
                         return Err(io::Error::new(io::ErrorKind::ConnectionAborted, problem));
                     }

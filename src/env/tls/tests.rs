@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use kagero_trust::{
-    Allowed, Authorities, JoinToken, JoinTokens, Leaf, WorkerKey, Pair, Realm, SERVER_NAME, Uses,
-    JoinRequest, certificate_pem, key_pem,
+    Allowed, Authorities, JoinRequest, JoinToken, JoinTokens, Leaf, Pair, Realm, SERVER_NAME, Uses,
+    WorkerKey, certificate_pem, key_pem,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::LocalSet;
@@ -121,13 +121,19 @@ async fn api(of: &str) -> Box<dyn Listener> {
 
 #[tokio::test]
 async fn the_api_learns_a_certificates_user_and_validity() {
-    let remote = exchange_bytes(&user("one", true), api("one").await).await.unwrap();
+    let remote = exchange_bytes(&user("one", true), api("one").await)
+        .await
+        .unwrap();
     let certificate = remote.certificate.unwrap();
     assert_eq!((&*certificate.user, &certificate.problem), ("alice", &None));
     assert_eq!(certificate.groups, ["dev"]);
-    let remote = exchange_bytes(&user("one", false), api("one").await).await.unwrap();
+    let remote = exchange_bytes(&user("one", false), api("one").await)
+        .await
+        .unwrap();
     assert_eq!(remote.certificate, None);
-    let remote = exchange_bytes(&user("two", true), api("two").await).await.unwrap();
+    let remote = exchange_bytes(&user("two", true), api("two").await)
+        .await
+        .unwrap();
     let problem = remote.certificate.unwrap().problem.clone().unwrap();
     assert!(problem.contains("another cluster"), "{problem}");
 }
@@ -136,7 +142,10 @@ async fn the_api_learns_a_certificates_user_and_validity() {
 async fn no_users_certificate_opens_a_connection_for_members() {
     let listener = member(&["one"]).listen("127.0.0.1:0").await.unwrap();
     let user = user_of("one", true, (Realm::Members, NODE_SERVER_NAME));
-    let refused = exchange_bytes(&user, listener).await.unwrap_err().to_string();
+    let refused = exchange_bytes(&user, listener)
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(refused.contains("fatal alert"), "{refused}");
 }
 
@@ -156,7 +165,12 @@ fn worker(seconds_ago: u64) -> Secured {
     };
     let allowed = tokens.read(&text).unwrap();
     let issued_at = now() - Duration::from_secs(seconds_ago);
-    let chain = tokens.certify((&allowed, &request), (&key.public, None), issued_at, [5; 32]);
+    let chain = tokens.certify(
+        (&allowed, &request),
+        (&key.public, None),
+        issued_at,
+        [5; 32],
+    );
     let own = Pair {
         chain: chain.unwrap(),
         key: key.key,
@@ -182,7 +196,10 @@ async fn members_learn_the_peers_role_and_workers_accept_only_members() {
         let listener = member(&["one"]).listen("127.0.0.1:0").await.unwrap();
         exchange_bytes(from, listener).await.unwrap().speaker
     };
-    assert_eq!(role_seen_by_member(&member(&["one"])).await, Speaker::Member);
+    assert_eq!(
+        role_seen_by_member(&member(&["one"])).await,
+        Speaker::Member
+    );
     let Speaker::Worker(own) = role_seen_by_member(&worker(0)).await else {
         panic!("a worker with a valid certificate was not recognised");
     };
@@ -193,7 +210,10 @@ async fn members_learn_the_peers_role_and_workers_accept_only_members() {
         "the certificate has expired"
     );
     let token = JoinTokens::new(&secret(&["one"])).sign(&Allowed::from(&*own));
-    assert_eq!(role_seen_by_member(&worker_with_token(&token, None)).await, Speaker::Stranger);
+    assert_eq!(
+        role_seen_by_member(&worker_with_token(&token, None)).await,
+        Speaker::Stranger
+    );
 
     let listener = worker(0).listen("127.0.0.1:0").await.unwrap();
     exchange_bytes(&member(&["one"]), listener)
@@ -208,7 +228,10 @@ async fn members_learn_the_peers_role_and_workers_accept_only_members() {
     assert_eq!(accepted.unwrap().1.speaker, Speaker::Member);
     for other in [worker(0), worker_with_token(&token, None), member(&["two"])] {
         let listener = worker(0).listen("127.0.0.1:0").await.unwrap();
-        exchange_bytes(&other, listener).await.map(drop).unwrap_err();
+        exchange_bytes(&other, listener)
+            .await
+            .map(drop)
+            .unwrap_err();
     }
     let other = JoinTokens::new(&secret(&["two"])).sign(&Allowed {
         token: "spot".to_owned(),

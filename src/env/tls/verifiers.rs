@@ -24,7 +24,10 @@ const INTERMEDIATES_MAX: usize = 2;
 /// peer is authenticated, and stay in memory while the connection is open.
 const CHAIN_BYTES_MAX: usize = 16 << 10;
 
-fn check_size(end_entity: &CertificateDer<'_>, intermediates: &[CertificateDer<'_>]) -> Result<(), Error> {
+fn check_size(
+    end_entity: &CertificateDer<'_>,
+    intermediates: &[CertificateDer<'_>],
+) -> Result<(), Error> {
     let bytes = end_entity.len() + intermediates.iter().map(|other| other.len()).sum::<usize>();
     if bytes > CHAIN_BYTES_MAX {
         let reason = format!("its certificates have more than {CHAIN_BYTES_MAX} bytes");
@@ -89,8 +92,12 @@ impl NodeVerifier {
             let reason = "it shows more certificates than any node has";
             return Err(Error::General(reason.to_owned()));
         }
-        let moment = FixedTime.current_time().expect("the fixed time is always known");
-        let member = self.members.verify_client_cert(end_entity, intermediates, moment);
+        let moment = FixedTime
+            .current_time()
+            .expect("the fixed time is always known");
+        let member = self
+            .members
+            .verify_client_cert(end_entity, intermediates, moment);
         let Err(error) = member else { return Ok(()) };
         if let Some(workers) = &self.workers
             && let Some(worker) = WorkerCertificate::read(end_entity)
@@ -102,10 +109,12 @@ impl NodeVerifier {
             return Ok(());
         }
         Err(match issuers_fingerprint(end_entity) {
-            Some(peer_fingerprint) if peer_fingerprint != self.fingerprint => Error::General(format!(
-                "it has another cluster secret ({peer_fingerprint}, ours is {}): {}",
-                self.fingerprint, self.remedy
-            )),
+            Some(peer_fingerprint) if peer_fingerprint != self.fingerprint => {
+                Error::General(format!(
+                    "it has another cluster secret ({peer_fingerprint}, ours is {}): {}",
+                    self.fingerprint, self.remedy
+                ))
+            }
             _ => error,
         })
     }
@@ -281,7 +290,8 @@ mod tests {
             uses: Uses::Both,
             valid: None,
         };
-        let end_entity = CertificateDer::from(members.issue(&leaf, [1; 32]).unwrap().chain.remove(0));
+        let end_entity =
+            CertificateDer::from(members.issue(&leaf, [1; 32]).unwrap().chain.remove(0));
         let root = CertificateDer::from(members.roots().next().unwrap().to_vec());
         let mut roots = RootCertStore::empty();
         roots.add(root.clone()).unwrap();
@@ -292,8 +302,14 @@ mod tests {
 
         let large = [CertificateDer::from(vec![0; CHAIN_BYTES_MAX])];
         assert!(nodes.verify_chain(&end_entity, &large).is_err());
-        let (api, now) = (AnyClientVerifier(provider()), FixedTime.current_time().unwrap());
-        assert!(api.verify_client_cert(&end_entity, &intermediates, now).is_ok());
+        let (api, now) = (
+            AnyClientVerifier(provider()),
+            FixedTime.current_time().unwrap(),
+        );
+        assert!(
+            api.verify_client_cert(&end_entity, &intermediates, now)
+                .is_ok()
+        );
         assert!(api.verify_client_cert(&end_entity, &large, now).is_err());
     }
 }

@@ -31,7 +31,13 @@ pub(in crate::env) fn open_file(root: &Path, relative_path: &Path) -> io::Result
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let root = rustix::fs::open(root, flags, Mode::empty())?;
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
-    let file = rustix::fs::openat2(&root, relative_path, flags, Mode::empty(), ResolveFlags::BENEATH)?;
+    let file = rustix::fs::openat2(
+        &root,
+        relative_path,
+        flags,
+        Mode::empty(),
+        ResolveFlags::BENEATH,
+    )?;
     Ok(file.into())
 }
 

@@ -157,11 +157,16 @@ mod tests {
         assert_eq!(mode(), EMPTY_MODE);
         fs::set_permissions(&path, fs::Permissions::from_mode(0o700)).unwrap();
         fs::write(Path::new(&path).join("table"), "rows").unwrap();
-        assert_eq!(make(&storage_dir, "pvc-1_default_data", 0o700, None).unwrap(), path);
+        assert_eq!(
+            make(&storage_dir, "pvc-1_default_data", 0o700, None).unwrap(),
+            path
+        );
         assert_eq!(mode(), 0o700, "the stricter mode is kept");
         prepare(Path::new(&path), None, true).unwrap();
         remove(&storage_dir, "pvc-1_default_data").unwrap();
-        let missing = prepare(Path::new(&path), None, true).unwrap_err().to_string();
+        let missing = prepare(Path::new(&path), None, true)
+            .unwrap_err()
+            .to_string();
         assert!(missing.contains(&path), "{missing}");
         remove(&storage_dir, "pvc-1_default_data").unwrap();
     }

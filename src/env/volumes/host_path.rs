@@ -36,7 +36,9 @@ pub(super) fn ensure(path: &Path, expected: HostPathType, sees_host: bool) -> io
         Type::CharDevice => found.is_char_device(),
         Type::BlockDevice => found.is_block_device(),
     };
-    has_expected_type.then_some(()).ok_or_else(|| type_error(path, expected))
+    has_expected_type
+        .then_some(())
+        .ok_or_else(|| type_error(path, expected))
 }
 
 fn make_file(path: &Path) -> io::Result<()> {

@@ -25,7 +25,12 @@ impl VolumeStore {
     }
 
     /// Creates the empty file for one attempt of a container, and removes the file of an old attempt.
-    pub fn create_message_file(&self, uid: &str, container: &str, attempt: u32) -> io::Result<PathBuf> {
+    pub fn create_message_file(
+        &self,
+        uid: &str,
+        container: &str,
+        attempt: u32,
+    ) -> io::Result<PathBuf> {
         if let Some(old) = attempt.checked_sub(ATTEMPTS_KEPT) {
             // If this fails, the file is removed with the pod.
             let _ = fs::remove_file(self.message_path(uid, container, old));

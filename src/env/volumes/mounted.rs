@@ -74,7 +74,8 @@ pub(super) fn smb(
 /// Whether the options name a user or a way to log in. Otherwise mount.cifs(8) prompts for a password.
 fn has_login_option(options: &[String]) -> bool {
     let mut options = options.iter().flat_map(|list| list.split(','));
-    options.any(|option| option == "guest" || option.starts_with("sec=") || option.starts_with("user"))
+    options
+        .any(|option| option == "guest" || option.starts_with("sec=") || option.starts_with("user"))
 }
 
 /// Writes a credentials file for mount.cifs(8).

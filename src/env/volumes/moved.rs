@@ -10,7 +10,7 @@ use futures::stream::{self, StreamExt};
 use kagero_images::{pack_folder, unpack_folder};
 use tokio::sync::mpsc;
 
-use super::{VolumeError, VolumeStore, run_blocking, folder, sized};
+use super::{VolumeError, VolumeStore, folder, run_blocking, sized};
 use crate::env::objects::Pieces;
 
 /// Size of the pieces between the disk and the network.
@@ -99,7 +99,10 @@ impl VolumeStore {
 
     /// The names of the folders on this node that belong to a PersistentVolume, finished or not.
     pub async fn folders_of(&self, volume: &str) -> Vec<String> {
-        let (dir, prefix) = (self.data_dir.join(folder::STORAGE_DIR), format!("{volume}_"));
+        let (dir, prefix) = (
+            self.data_dir.join(folder::STORAGE_DIR),
+            format!("{volume}_"),
+        );
         run_blocking(move || {
             let entries = fs::read_dir(dir).into_iter().flatten().flatten();
             // A volume with a size also has an image file, which is not listed separately.

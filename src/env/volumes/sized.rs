@@ -40,7 +40,10 @@ pub(super) fn make(folder: &Path, bytes: u64) -> io::Result<()> {
     let format_and_mount = || -> io::Result<()> {
         let mut make = Command::new("mkfs.ext4");
         // No blocks are reserved for root, so a pod can fill its whole volume.
-        run(make.args(["-q", "-F", "-m", "0"]).arg(&new_image), "e2fsprogs")?;
+        run(
+            make.args(["-q", "-F", "-m", "0"]).arg(&new_image),
+            "e2fsprogs",
+        )?;
         mount_file(&new_image, folder)?;
         fs::set_permissions(folder, Permissions::from_mode(EMPTY_MODE))?;
         // Databases refuse to start in a folder that is not empty.

@@ -13,7 +13,9 @@ use tokio::io::{ReadHalf, WriteHalf};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use super::{Client, CLOSE_TIMEOUT, PINGS_MAX, open_stream, drain_input, has_piped_stdin, exit_status};
+use super::{
+    CLOSE_TIMEOUT, Client, PINGS_MAX, drain_input, exit_status, has_piped_stdin, open_stream,
+};
 use crate::actors::protocol::streams::OpenStream;
 use crate::env::exec::{Exec, ExecError, ExecOutput};
 use crate::env::network::BoxStream;

@@ -71,7 +71,9 @@ pub(in crate::http) async fn aggregated(
     // Servers that have not responded by then count as failed.
     let _ = timeout(FETCH_TIMEOUT, collect_results).await;
     for server in due {
-        let (resources, elapsed) = results.remove(&server.name).unwrap_or((None, FETCH_TIMEOUT));
+        let (resources, elapsed) = results
+            .remove(&server.name)
+            .unwrap_or((None, FETCH_TIMEOUT));
         let is_current = resources.is_some();
         let previous = lists.remove(&server.name).map(|cached| cached.resources);
         let ttl = if is_current {

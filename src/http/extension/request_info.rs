@@ -210,7 +210,11 @@ mod tests {
             "/frogs/b%2fstatus",
             "/frogs//b",
         ] {
-            assert_eq!(summarize(&Method::GET, path).unwrap_err().code, 400, "{path}");
+            assert_eq!(
+                summarize(&Method::GET, path).unwrap_err().code,
+                400,
+                "{path}"
+            );
         }
         let options = summarize(&Method::OPTIONS, "/frogs").unwrap_err();
         assert_eq!(options.code, 405);

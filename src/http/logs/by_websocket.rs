@@ -9,7 +9,7 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::LogPiece;
 use crate::env::network::BoxStream;
-use crate::http::upgrade::{HEARTBEAT_INTERVAL, CLOSE_TIMEOUT};
+use crate::http::upgrade::{CLOSE_TIMEOUT, HEARTBEAT_INTERVAL};
 use crate::http::websocket::{Incoming, Reader, Writer};
 
 const BASE64: &str = "base64.binary.k8s.io";

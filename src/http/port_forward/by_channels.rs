@@ -11,7 +11,7 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::{PIECES_MAX, Pod, PortEvent};
 use crate::env::network::BoxStream;
-use crate::http::upgrade::{HEARTBEAT_INTERVAL, CLOSE_TIMEOUT};
+use crate::http::upgrade::{CLOSE_TIMEOUT, HEARTBEAT_INTERVAL};
 use crate::http::websocket::{Incoming, Reader, Writer};
 
 /// Carries the data of each port on two channels. The first message of a channel is the port's number.
@@ -44,7 +44,9 @@ pub(super) async fn serve(stream: BoxStream, pod: &Pod, ports: Vec<u16>) -> io::
         result = send_output(write, &ports, messages, pending_pings) => result?,
     }
     // If the client does not close the connection in time, the server closes it.
-    timeout(CLOSE_TIMEOUT, forward_input).await.unwrap_or(Ok(()))
+    timeout(CLOSE_TIMEOUT, forward_input)
+        .await
+        .unwrap_or(Ok(()))
 }
 
 async fn forward_input(

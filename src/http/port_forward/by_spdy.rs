@@ -23,7 +23,10 @@ enum OutgoingFrame {
     Data(u32, Bytes, bool),
 }
 
-async fn write_spdy(stream: WriteHalf<BoxStream>, mut out: mpsc::Receiver<OutgoingFrame>) -> io::Result<()> {
+async fn write_spdy(
+    stream: WriteHalf<BoxStream>,
+    mut out: mpsc::Receiver<OutgoingFrame>,
+) -> io::Result<()> {
     let mut writer = spdy::Writer::new(stream);
     while let Some(out) = out.recv().await {
         match out {
@@ -152,7 +155,8 @@ impl Forwarder<'_> {
                 PortEvent::Ended(why) => {
                     let why = Bytes::from(why.unwrap_or_default());
                     let _ = out.send(OutgoingFrame::Data(error, why, true)).await;
-                    out.send(OutgoingFrame::Data(data, Bytes::new(), true)).await
+                    out.send(OutgoingFrame::Data(data, Bytes::new(), true))
+                        .await
                 }
             };
         };

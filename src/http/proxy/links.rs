@@ -38,9 +38,13 @@ pub(super) fn rewrite_page(page: &[u8], prefix: &str) -> Bytes {
     let mut rewritten = Vec::with_capacity(page.len() + 1_024);
     let mut copied_until = 0;
     for index in 2..page.len() {
-        let is_link =
-            page[index] == b'/' && matches!(page[index - 1], b'"' | b'\'') && page[index - 2] == b'=';
-        if !is_link || page.get(index + 1) == Some(&b'/') || !ends_with_link_attribute(&page[..index - 2]) {
+        let is_link = page[index] == b'/'
+            && matches!(page[index - 1], b'"' | b'\'')
+            && page[index - 2] == b'=';
+        if !is_link
+            || page.get(index + 1) == Some(&b'/')
+            || !ends_with_link_attribute(&page[..index - 2])
+        {
             continue;
         }
         if !page[index..].starts_with(prefix.as_bytes()) {

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::actors::api::ports::{Backend, service_endpoint, find, items, number, open};
+use crate::actors::api::ports::{Backend, find, items, number, open, service_endpoint};
 use crate::actors::protocol::streams::{OpenStream, StreamTarget};
 use crate::http::route::ResourcePath;
 use crate::resource::Status;

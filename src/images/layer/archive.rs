@@ -260,7 +260,8 @@ impl Header<'_> {
     }
 
     fn number_32(&self, range: std::ops::Range<usize>) -> io::Result<u32> {
-        u32::try_from(self.number(range)?).map_err(|_| invalid_data("a mode or device beyond 32 bits"))
+        u32::try_from(self.number(range)?)
+            .map_err(|_| invalid_data("a mode or device beyond 32 bits"))
     }
 
     /// Whether the header's checksum is right: the sum of all bytes, those of the checksum counted as spaces. Old programs
@@ -274,6 +275,7 @@ impl Header<'_> {
                 .map(|byte| i64::from(byte.cast_signed()))
                 .sum::<i64>()
         };
-        number(checksum_field).is_ok_and(|stored| stored == sum || i64::try_from(stored) == Ok(signed()))
+        number(checksum_field)
+            .is_ok_and(|stored| stored == sum || i64::try_from(stored) == Ok(signed()))
     }
 }

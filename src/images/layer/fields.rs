@@ -22,7 +22,10 @@ pub(super) fn number(field: &[u8]) -> io::Result<u64> {
             let fits = value < 1 << 56;
             fits.then_some(value << 8 | u64::from(*byte))
         };
-        return field[1..].iter().try_fold(first, append_byte).ok_or_else(not_a_number);
+        return field[1..]
+            .iter()
+            .try_fold(first, append_byte)
+            .ok_or_else(not_a_number);
     }
     let text = std::str::from_utf8(until_nul(field))
         .map_err(|_| not_a_number())?

@@ -87,6 +87,8 @@ impl FreeSpace {
 
 /// The free bytes, less the part that must stay free.
 fn free(disk: &StatVfs) -> u64 {
-    let blocks = disk.f_bavail.saturating_sub(disk.f_blocks / RESERVE_DIVISOR);
+    let blocks = disk
+        .f_bavail
+        .saturating_sub(disk.f_blocks / RESERVE_DIVISOR);
     blocks * disk.f_frsize
 }

@@ -87,7 +87,8 @@ pub(crate) fn unpack(mut from: impl BufRead, to: &Path) -> Result<(Digest, Unpac
         };
         let unpacked = unpack::unpack(&mut decompressed, to, space, true)?;
         // The archive may be followed by padding, which is part of the hash.
-        io::copy(&mut decompressed, &mut io::sink()).map_err(|error| LayerError::from_read_error(&error))?;
+        io::copy(&mut decompressed, &mut io::sink())
+            .map_err(|error| LayerError::from_read_error(&error))?;
         (decompressed.hasher.finish(), unpacked)
     };
     io::copy(&mut from, &mut io::sink()).map_err(|error| LayerError::from_read_error(&error))?;
@@ -111,16 +112,21 @@ impl<R: Read> Read for HashingReader<'_, R> {
         let read = self.from.read(into)?;
         self.hasher.update(&into[..read]);
         self.bytes += read as u64;
-        if self.bytes > self.ratio_exempt_bytes && self.bytes / RATIO_MAX > self.compressed_bytes.get() {
+        if self.bytes > self.ratio_exempt_bytes
+            && self.bytes / RATIO_MAX > self.compressed_bytes.get()
+        {
             let reason = format!(
                 "it is larger than {RATIO_EXEMPT_BYTES} bytes, and more than {RATIO_MAX} times as large as its download"
             );
             return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
         }
-        self.free_bytes_left = self.free_bytes_left.checked_sub(read as u64).ok_or_else(|| {
-            let reason = "the layer unpacks to more than is free on the disk";
-            io::Error::new(io::ErrorKind::StorageFull, reason)
-        })?;
+        self.free_bytes_left = self
+            .free_bytes_left
+            .checked_sub(read as u64)
+            .ok_or_else(|| {
+                let reason = "the layer unpacks to more than is free on the disk";
+                io::Error::new(io::ErrorKind::StorageFull, reason)
+            })?;
         Ok(read)
     }
 }

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::io;
 use std::os::unix::ffi::OsStringExt;
 
-use super::fields::{invalid_data, decimal};
+use super::fields::{decimal, invalid_data};
 use super::sparse::{self, Segment};
 
 /// The values of an extended header, which override those in the next entry's own header.
@@ -34,7 +34,8 @@ pub(super) enum Sparse {
 
 pub(super) fn parse(mut records: &[u8]) -> io::Result<Extended> {
     let mut extended = Extended::default();
-    let (mut name, mut size, mut header_segments, mut is_map_in_content) = (None, None, None, false);
+    let (mut name, mut size, mut header_segments, mut is_map_in_content) =
+        (None, None, None, false);
     while !records.is_empty() {
         let (key, value, rest) =
             record(records).ok_or_else(|| invalid_data("an extended header is malformed"))?;
@@ -95,8 +96,8 @@ fn time(text: &[u8]) -> io::Result<(i64, u32)> {
         .iter()
         .position(|byte| *byte == b'.')
         .unwrap_or(text.len());
-    let seconds =
-        i64::try_from(decimal(&text[..point])?).map_err(|_| invalid_data("a time beyond 63 bits"))?;
+    let seconds = i64::try_from(decimal(&text[..point])?)
+        .map_err(|_| invalid_data("a time beyond 63 bits"))?;
     let mut digits: Vec<u8> = text.iter().skip(point + 1).copied().take(9).collect();
     digits.resize(9, b'0');
     Ok((seconds, decimal(&digits)? as u32))

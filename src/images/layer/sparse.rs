@@ -3,7 +3,7 @@
 
 use std::io::{self, Read};
 
-use super::fields::{BLOCK_BYTES, invalid_data, decimal, number};
+use super::fields::{BLOCK_BYTES, decimal, invalid_data, number};
 
 /// The maximum number of segments in one file. A file with more is better packed without holes.
 const SEGMENTS_MAX: usize = 1 << 16;
@@ -24,7 +24,8 @@ pub(super) fn check(size: u64, segments: &[Segment], content: u64) -> io::Result
         let next = offset
             .checked_add(*length)
             .filter(|next| *offset >= end && *next <= size);
-        end = next.ok_or_else(|| invalid_data("a sparse file's pieces overlap or lie behind its end"))?;
+        end = next
+            .ok_or_else(|| invalid_data("a sparse file's pieces overlap or lie behind its end"))?;
         total_length += length; // at most `size` in sum, since they do not overlap
     }
     if total_length != content {
@@ -36,7 +37,10 @@ pub(super) fn check(size: u64, segments: &[Segment], content: u64) -> io::Result
 }
 
 /// Reads GNU's own format: four segments in the header, and 21 in each block that follows.
-pub(super) fn read_gnu(header: &[u8; BLOCK_BYTES], mut from: impl Read) -> io::Result<Vec<Segment>> {
+pub(super) fn read_gnu(
+    header: &[u8; BLOCK_BYTES],
+    mut from: impl Read,
+) -> io::Result<Vec<Segment>> {
     let mut segments = Vec::new();
     let mut add_segments = |fields: &[u8]| {
         for field in fields.chunks_exact(24).filter(|field| field[0] != 0) {

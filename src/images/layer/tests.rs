@@ -231,7 +231,11 @@ fn random_archives_write_nothing_outside_the_layer() {
             1,
             "archive {index}"
         );
-        assert_eq!(fs::read_dir(&outside).unwrap().count(), 1, "archive {index}");
+        assert_eq!(
+            fs::read_dir(&outside).unwrap().count(),
+            1,
+            "archive {index}"
+        );
     }
     assert_eq!(describe_tree(&outside), before);
     assert!(
@@ -428,7 +432,10 @@ fn damaged_archive_is_refused() {
         );
     }
     let (_, unpacked) = super::unpack(&b""[..], to.path()).unwrap();
-    assert_eq!(unpacked.bytes, 0, "an empty stream must unpack as an empty layer");
+    assert_eq!(
+        unpacked.bytes, 0,
+        "an empty stream must unpack as an empty layer"
+    );
     assert!(
         fs::symlink_metadata(to.path())
             .unwrap()

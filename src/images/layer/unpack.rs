@@ -22,7 +22,7 @@ use rustix::io::Errno;
 use super::LayerError;
 use super::archive::{Archive, Entry, Kind};
 use super::free_space::FreeSpace;
-use super::metadata::{set_metadata, owner, set_time, times};
+use super::metadata::{owner, set_metadata, set_time, times};
 use super::sparse::Segment;
 
 /// Overlayfs shows nothing of the layers below in a directory that has this attribute with the value `y`.
@@ -116,7 +116,11 @@ pub(crate) fn unpack(
 }
 
 impl Layer {
-    fn write_entry(&mut self, entry: &Entry, archive: &mut Archive<impl Read>) -> Result<(), LayerError> {
+    fn write_entry(
+        &mut self,
+        entry: &Entry,
+        archive: &mut Archive<impl Read>,
+    ) -> Result<(), LayerError> {
         let path = normalize_or_reject(&entry.path)?;
         let Some(name) = path.file_name() else {
             return self.set_root_metadata(entry);
@@ -176,7 +180,8 @@ impl Layer {
         }
         let directory = match self.open(path) {
             Err(Errno::NOENT | Errno::NOTDIR) => {
-                let (parent_directory, name) = path.parent().zip(path.file_name()).ok_or(Errno::NOENT)?;
+                let (parent_directory, name) =
+                    path.parent().zip(path.file_name()).ok_or(Errno::NOENT)?;
                 let parent_directory = self.ensure_directory(parent_directory, links)?;
                 if let Some(target) = link_target(&parent_directory.fd, name)? {
                     if links == LINKS_MAX {
@@ -196,7 +201,11 @@ impl Layer {
         Ok(directory)
     }
 
-    fn make_implicit_directory(&mut self, parent_directory: &Directory, name: &OsStr) -> rustix::io::Result<()> {
+    fn make_implicit_directory(
+        &mut self,
+        parent_directory: &Directory,
+        name: &OsStr,
+    ) -> rustix::io::Result<()> {
         let make = || mkdirat(&parent_directory.fd, name, Mode::from(0o755));
         match make() {
             Err(Errno::EXIST) if is_whiteout(&parent_directory.fd, name)? => {
@@ -206,7 +215,12 @@ impl Layer {
             }
             other => other?,
         }
-        chmodat(&parent_directory.fd, name, Mode::from(0o755), AtFlags::empty())?; // whatever the umask is
+        chmodat(
+            &parent_directory.fd,
+            name,
+            Mode::from(0o755),
+            AtFlags::empty(),
+        )?; // whatever the umask is
         let path = parent_directory.path.join(name);
         self.undescribed_bytes += path.as_os_str().len();
         if self.undescribed_bytes > PATH_LIST_BYTES_MAX {

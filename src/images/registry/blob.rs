@@ -143,7 +143,8 @@ impl Registry {
         on_received: &impl Fn(u64),
     ) -> Result<(), Interruption> {
         let stall_timeout = self.timeouts.stall;
-        let stalled = || Interruption::Connection(self.timeout_error("go on with a layer", stall_timeout));
+        let stalled =
+            || Interruption::Connection(self.timeout_error("go on with a layer", stall_timeout));
         let path = format!("blobs/{}", blob.digest);
         let mut deadline = Instant::now() + stall_timeout.max(self.timeouts.response);
         let response = timeout_at(deadline, self.send(Method::GET, &path, None, blob.received))
@@ -160,7 +161,8 @@ impl Registry {
             let piece = timeout_at(deadline, response.chunk())
                 .await
                 .map_err(|_| stalled())?;
-            let Some(mut piece) = piece.map_err(|error| Interruption::Connection(transport_error(error)))?
+            let Some(mut piece) =
+                piece.map_err(|error| Interruption::Connection(transport_error(error)))?
             else {
                 let reason = format!(
                     "{} ended a layer after {} of {} bytes",
@@ -174,11 +176,16 @@ impl Registry {
             piece.advance(skipped as usize);
             let length = piece.len() as u64;
             if blob.received + length > blob.size {
-                return Err(Interruption::Permanent(blob.size_mismatch(blob.received + length)));
+                return Err(Interruption::Permanent(
+                    blob.size_mismatch(blob.received + length),
+                ));
             }
             let wait_started_at = Instant::now();
             if length > 0 {
-                blob.to.send(piece).await.map_err(|_| Interruption::ReaderStopped)?;
+                blob.to
+                    .send(piece)
+                    .await
+                    .map_err(|_| Interruption::ReaderStopped)?;
             }
             deadline += wait_started_at.elapsed(); // time spent waiting for the disk does not count as a stall
             blob.received += length;
@@ -196,7 +203,9 @@ impl Download {
     fn bytes_to_skip(&self, response: &Response) -> Result<u64, Interruption> {
         if response.status() != StatusCode::PARTIAL_CONTENT {
             return match response.content_length() {
-                Some(length) if length != self.size => Err(Interruption::Permanent(self.size_mismatch(length))),
+                Some(length) if length != self.size => {
+                    Err(Interruption::Permanent(self.size_mismatch(length)))
+                }
                 _ => Ok(self.received),
             };
         }

@@ -107,7 +107,9 @@ impl Registry {
             let result = tokio::time::timeout(timeout, result).await;
             let result = result.unwrap_or_else(|_| Err(self.timeout_error("answer", timeout)));
             match result {
-                Err(ImageError::Unavailable(_)) if attempts < DOCUMENT_ATTEMPTS_MAX => attempts += 1,
+                Err(ImageError::Unavailable(_)) if attempts < DOCUMENT_ATTEMPTS_MAX => {
+                    attempts += 1
+                }
                 result => return result,
             }
             tokio::time::sleep(RETRY_DELAY).await;

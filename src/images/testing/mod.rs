@@ -114,7 +114,11 @@ pub(crate) fn describe_tree(root: &Path) -> BTreeMap<PathBuf, String> {
             .args(["-h", "-d", "-m", "-", "--absolute-names", "-e", "hex"])
             .arg(&path));
         let attributes: Vec<_> = attributes.lines().skip(1).collect(); // the first one is the path
-        let links = if metadata.is_dir() { 0 } else { metadata.nlink() };
+        let links = if metadata.is_dir() {
+            0
+        } else {
+            metadata.nlink()
+        };
         let description = format!(
             "{:o} {}:{} {:x} {} {}.{} {links} {content} {attributes:?}",
             metadata.mode(),

@@ -158,7 +158,9 @@ impl Answer {
         }
         writer.write_all(head.as_bytes())?;
         writer.write_all(b"\r\n")?;
-        let (bytes, stall_duration) = self.interruption.unwrap_or((self.body.len(), Duration::ZERO));
+        let (bytes, stall_duration) = self
+            .interruption
+            .unwrap_or((self.body.len(), Duration::ZERO));
         writer.write_all(&self.body[..bytes.min(self.body.len())])?;
         writer.flush()?;
         #[expect(

@@ -10,11 +10,13 @@ use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Method, Request, Response, StatusCode};
 
-use super::{Client, Forwarder, rewrite_headers_for_backend, normalize_host, remove_header_spellings, reply};
+use super::{
+    Client, Forwarder, normalize_host, remove_header_spellings, reply, rewrite_headers_for_backend,
+};
 use crate::State;
 use crate::bodies::{ResponseBody, Source};
 use crate::path::normalize;
-use crate::table::{ExternalAuth, RouteMatch, Route};
+use crate::table::{ExternalAuth, Route, RouteMatch};
 
 /// Headers that describe the client's request to that server, named as in ingress-nginx.
 const ORIGINAL_URL: HeaderName = HeaderName::from_static("x-original-url");
@@ -82,7 +84,8 @@ impl ExternalAuth {
             text.match_indices('$')
                 .all(|(position, _)| leading_variable(&text[position..]).is_some())
         };
-        let is_valid = !host.is_empty() && has_known_variables(url) && sign_in.is_none_or(has_known_variables);
+        let is_valid =
+            !host.is_empty() && has_known_variables(url) && sign_in.is_none_or(has_known_variables);
         if !is_valid || !["http", "https"].contains(&scheme) {
             return None;
         }
@@ -162,7 +165,8 @@ impl OriginalRequest<'_> {
         let mut rest = template;
         while let Some(position) = rest.find('$') {
             text.push_str(&rest[..position]);
-            let name = leading_variable(&rest[position..]).expect("new() has checked the variables");
+            let name =
+                leading_variable(&rest[position..]).expect("new() has checked the variables");
             match name {
                 "host" => text.push_str(&normalize_host(self.host)),
                 "http_host" | "best_http_host" => text.push_str(self.host),
@@ -202,7 +206,9 @@ impl Forwarder {
         if let Some(rewritten_path) = ingress_match.as_ref().and_then(|found| found.path.as_ref()) {
             path.clone_from(rewritten_path);
         }
-        let route = ingress_match.map(|found| found.route).or(auth.server.as_ref());
+        let route = ingress_match
+            .map(|found| found.route)
+            .or(auth.server.as_ref());
         let route =
             route.ok_or_else(|| unavailable(format!("no Ingress leads to {auth_host}{path}")))?;
         // A server that itself needs authentication could cause an endless loop of requests.
@@ -237,7 +243,12 @@ impl Forwarder {
 impl State {
     /// The route to the authentication server, if an Ingress has one. Rules without a host match only if the host comes
     /// from the client's request (`is_client_chosen`).
-    fn find_auth_server(&self, host: &str, path: &str, is_client_chosen: bool) -> Option<RouteMatch<'_>> {
+    fn find_auth_server(
+        &self,
+        host: &str,
+        path: &str,
+        is_client_chosen: bool,
+    ) -> Option<RouteMatch<'_>> {
         let path = normalize(path.split('?').next()?)?;
         let host = normalize_host(host);
         if is_client_chosen {
@@ -249,7 +260,12 @@ impl State {
 }
 
 /// Builds the head of the request to the authentication server.
-fn auth_request<B>(request: &Request<B>, original: &OriginalRequest, auth_host: &str, client: Client) -> Parts {
+fn auth_request<B>(
+    request: &Request<B>,
+    original: &OriginalRequest,
+    auth_host: &str,
+    client: Client,
+) -> Parts {
     let (mut parts, ()) = Request::new(()).into_parts();
     parts.method = Method::GET;
     parts.headers = request.headers().clone();

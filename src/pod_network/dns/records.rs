@@ -270,7 +270,9 @@ impl DnsRecords {
             ["svc" | "pod"] => Some(Vec::new()),
             [address, _, "pod"] => {
                 let parse_with = |separator| address.replace('-', separator).parse().ok();
-                Some(vec![address_record(parse_with(".").or_else(|| parse_with(":"))?)])
+                Some(vec![address_record(
+                    parse_with(".").or_else(|| parse_with(":"))?,
+                )])
             }
             [namespace, "svc"] => {
                 let first = ServiceName::new(namespace, "");
@@ -330,7 +332,9 @@ impl DnsRecords {
         const WEIGHT: u16 = 100;
         let service_host = host_of(name);
         let number = |ports: &[DnsPort]| {
-            let is_requested = |candidate: &&DnsPort| candidate.name == port && label_of(candidate.protocol) == protocol;
+            let is_requested = |candidate: &&DnsPort| {
+                candidate.name == port && label_of(candidate.protocol) == protocol
+            };
             ports.iter().find(is_requested).map(|port| port.port)
         };
         let hosts: Vec<_> = match service {
@@ -425,8 +429,12 @@ fn addresses(name: &ServiceName, service: &DnsService) -> Vec<(IpAddr, String)> 
             .collect(),
         DnsService::ExternalName(_) => Vec::new(),
         DnsService::Headless(endpoints) => {
-            let host =
-                |endpoint: &DnsEndpoint| (endpoint.address, format!("{}.{service_host}", endpoint.host()));
+            let host = |endpoint: &DnsEndpoint| {
+                (
+                    endpoint.address,
+                    format!("{}.{service_host}", endpoint.host()),
+                )
+            };
             endpoints.iter().map(host).collect()
         }
     }

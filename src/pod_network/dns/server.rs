@@ -143,7 +143,9 @@ impl Resolver {
                 let busy_reply = server_failure(&pending_query.query, Transport::Udp);
                 let (resolver, bytes) = (self.clone(), bytes.to_vec());
                 let forward = async move {
-                    let answer = resolver.forward_upstream(pending_query, &bytes, Transport::Udp).await;
+                    let answer = resolver
+                        .forward_upstream(pending_query, &bytes, Transport::Udp)
+                        .await;
                     resolver.send(&answer, client).await;
                 };
                 if tasks.start(client.ip(), forward) {
@@ -166,7 +168,10 @@ impl Resolver {
             let answer = match self.answer(&query, Transport::Tcp) {
                 None => return,
                 Some(Ok(answer)) => answer,
-                Some(Err(pending_query)) => self.forward_upstream(pending_query, &query, Transport::Tcp).await,
+                Some(Err(pending_query)) => {
+                    self.forward_upstream(pending_query, &query, Transport::Tcp)
+                        .await
+                }
             };
             let written = timeout(TCP_IDLE_TIMEOUT, write_message(&mut stream, &answer)).await;
             if !matches!(written, Ok(Ok(()))) {
@@ -202,7 +207,12 @@ impl Resolver {
     }
 
     /// Asks the host's name servers. `bytes` is the client's query.
-    async fn forward_upstream(&self, pending_query: UpstreamQuery, bytes: &[u8], transport: Transport) -> Vec<u8> {
+    async fn forward_upstream(
+        &self,
+        pending_query: UpstreamQuery,
+        bytes: &[u8],
+        transport: Transport,
+    ) -> Vec<u8> {
         let UpstreamQuery {
             query,
             aliases,
@@ -221,7 +231,10 @@ impl Resolver {
                 .iter()
                 .map(|asked| Query::query(name.clone(), asked.query_type())),
         );
-        let answer = self.upstream.ask(own_address, &encode(&upstream_query), transport).await;
+        let answer = self
+            .upstream
+            .ask(own_address, &encode(&upstream_query), transport)
+            .await;
         let Some(answer) = answer.and_then(|answer| Message::from_vec(&answer).ok()) else {
             return server_failure(&query, transport);
         };
@@ -244,7 +257,8 @@ fn server_failure(query: &Message, transport: Transport) -> Vec<u8> {
 /// Encodes a message, or SERVFAIL if that fails. It can fail because its parts come from pods and outside servers.
 fn encode(message: &Message) -> Vec<u8> {
     message.to_vec().unwrap_or_else(|_| {
-        let error_reply = Message::error_msg(message.metadata.id, OpCode::Query, ResponseCode::ServFail);
+        let error_reply =
+            Message::error_msg(message.metadata.id, OpCode::Query, ResponseCode::ServFail);
         error_reply.to_vec().expect("a header alone always fits")
     })
 }
@@ -260,7 +274,9 @@ fn encode_reply(mut reply: Message, query: &Message, transport: Transport) -> Ve
     while bytes.len() > limit && !reply.answers.is_empty() {
         reply.metadata.truncation = true;
         let fitting_count = reply.answers.len() * limit / bytes.len();
-        reply.answers.truncate(fitting_count.min(reply.answers.len() - 1));
+        reply
+            .answers
+            .truncate(fitting_count.min(reply.answers.len() - 1));
         bytes = encode(&reply);
     }
     bytes

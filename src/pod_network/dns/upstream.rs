@@ -62,7 +62,12 @@ impl Upstream {
     }
 
     /// Tries the servers in order. If none succeeds, returns a server's error response, or `None` if none responded.
-    pub async fn ask(&self, own_address: IpAddr, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
+    pub async fn ask(
+        &self,
+        own_address: IpAddr,
+        query: &[u8],
+        transport: Transport,
+    ) -> Option<Vec<u8>> {
         let mut failure = None;
         for server in self.servers(own_address) {
             let exchange = async {

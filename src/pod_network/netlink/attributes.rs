@@ -18,8 +18,8 @@ impl Attributes {
 
     /// Adds a value as it is. Invariant: it is shorter than 64 KiB, netlink's own bound.
     pub fn bytes(mut self, kind: u16, value: &[u8]) -> Self {
-        let length =
-            u16::try_from(HEADER_BYTES + value.len()).expect("values are split before they reach 64 KiB");
+        let length = u16::try_from(HEADER_BYTES + value.len())
+            .expect("values are split before they reach 64 KiB");
         self.0.extend(length.to_ne_bytes());
         self.0.extend(kind.to_ne_bytes());
         self.0.extend(value);

@@ -7,7 +7,10 @@
 use rustix::io::Errno;
 
 use super::expression::{Expression, Verdict, verdict_data};
-use super::{Attributes, Family, ReceivedAttributes, Message, NetlinkError, Socket, body_and_attributes, flags};
+use super::{
+    Attributes, Family, Message, NetlinkError, ReceivedAttributes, Socket, body_and_attributes,
+    flags,
+};
 use crate::address::IpFamily;
 
 const NFTABLES: u16 = 10;
@@ -208,8 +211,12 @@ impl Transaction {
             flags::CREATE,
             &self.table_attribute(),
         ));
-        self.messages
-            .push(message(self.family, kind::DELETE_TABLE, 0, &self.table_attribute()));
+        self.messages.push(message(
+            self.family,
+            kind::DELETE_TABLE,
+            0,
+            &self.table_attribute(),
+        ));
         self
     }
 
@@ -253,9 +260,11 @@ impl Transaction {
         position_flag: u16,
         comment: Option<&str>,
     ) -> Self {
-        let list = expressions.iter().fold(Attributes::new(), |list, expression| {
-            list.nested(LIST_ITEM, expression.attributes())
-        });
+        let list = expressions
+            .iter()
+            .fold(Attributes::new(), |list, expression| {
+                list.nested(LIST_ITEM, expression.attributes())
+            });
         let mut attributes = self
             .table_attribute()
             .text(NAME, chain)
@@ -289,7 +298,10 @@ impl Transaction {
     pub fn add_set(mut self, name: &str, key: &[Field], values: Values) -> Self {
         let id = self.messages.len() as u32 + 1; // any number that is new in this transaction
         let set_flags = if values == Values::None { 0 } else { set::MAP };
-        let mut attributes = self.table_attribute().text(NAME, name).big_endian(set::FLAGS, set_flags);
+        let mut attributes = self
+            .table_attribute()
+            .text(NAME, name)
+            .big_endian(set::FLAGS, set_flags);
         let (kind, length) = type_of(self.family, key);
         attributes = attributes
             .big_endian(set::KEY_TYPE, kind)
@@ -458,7 +470,8 @@ impl Nftables {
         let responses = self.rules(family, table, chain)?;
         let handle = |response: &Vec<u8>| {
             let (_, attributes) = body_and_attributes(response, 4);
-            let has_comment = attributes.get(rule::USERDATA) == Some(&comment_userdata(comment)[..]);
+            let has_comment =
+                attributes.get(rule::USERDATA) == Some(&comment_userdata(comment)[..]);
             let handle = attributes.get(rule::HANDLE)?.try_into().ok()?;
             has_comment.then_some(u64::from_be_bytes(handle))
         };
@@ -485,7 +498,10 @@ impl Nftables {
             let packets = expression.inner(DATA).get(PACKETS)?;
             packets.try_into().ok().map(u64::from_be_bytes)
         };
-        Ok(lists.flat_map(ReceivedAttributes::iter).filter_map(packets).collect())
+        Ok(lists
+            .flat_map(ReceivedAttributes::iter)
+            .filter_map(packets)
+            .collect())
     }
 
     fn rules(&mut self, family: IpFamily, table: &str, chain: &str) -> Result<Vec<Vec<u8>>, Errno> {
@@ -502,14 +518,15 @@ impl Nftables {
         set: &str,
     ) -> Result<Vec<Element>, Errno> {
         let selector = Attributes::new().text(TABLE, table).text(NAME, set);
-        let responses = match self
-            .0
-            .query(&message(family, kind::GET_ELEMENT, flags::DUMP, &selector))
-        {
-            Ok(responses) => responses,
-            Err(Errno::NOENT) => return Ok(Vec::new()),
-            Err(other) => return Err(other),
-        };
+        let responses =
+            match self
+                .0
+                .query(&message(family, kind::GET_ELEMENT, flags::DUMP, &selector))
+            {
+                Ok(responses) => responses,
+                Err(Errno::NOENT) => return Ok(Vec::new()),
+                Err(other) => return Err(other),
+            };
         let lists = responses
             .iter()
             .map(|response| body_and_attributes(response, 4).1.inner(element::ELEMENTS));

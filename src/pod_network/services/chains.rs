@@ -125,9 +125,14 @@ fn add_hooks(table: Transaction, range: Range) -> Transaction {
             priority,
         })
     };
-    let lookup_service = |set, address| [port_key(address, R0).0, vec![verdict_map(set, R0)]].concat();
+    let lookup_service =
+        |set, address| [port_key(address, R0).0, vec![verdict_map(set, R0)]].concat();
     let service = lookup_service(SERVICES, Some(family));
-    let node_port = [destination_is_local(family, R0), lookup_service(NODE_PORTS, None)].concat();
+    let node_port = [
+        destination_is_local(family, R0),
+        lookup_service(NODE_PORTS, None),
+    ]
+    .concat();
     let leaves_machine = [
         meta(Meta::OutputDevice, R0),
         differs(R0, POD_DEVICE_PREFIX.as_bytes()),

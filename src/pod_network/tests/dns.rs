@@ -188,7 +188,10 @@ fn a_pod_finds_services_and_the_world_by_the_c_library() {
 
     assert_eq!(node.resolve("web"), "10.43.0.20");
     assert_eq!(node.resolve("web.default"), "10.43.0.20");
-    assert_eq!(node.resolve("db-0.db.default.svc.cluster.local"), "10.42.1.9");
+    assert_eq!(
+        node.resolve("db-0.db.default.svc.cluster.local"),
+        "10.42.1.9"
+    );
     assert_eq!(node.resolve("example.org"), "192.0.2.80");
     assert_eq!(
         node.resolve("world"),
@@ -262,8 +265,14 @@ fn the_service_kube_dns_leads_to_the_nodes_own_server() {
     services.replace(&bindings.into()).unwrap();
     let query = new_query("web.default.svc.cluster.local.", RecordType::A);
     for client in [&node.pod, &node.machine] {
-        assert_eq!(query_by_udp(client, "10.43.0.10:53", &query).answers.len(), 1);
-        assert_eq!(query_by_tcp(client, "10.43.0.10:53", &query).answers.len(), 1);
+        assert_eq!(
+            query_by_udp(client, "10.43.0.10:53", &query).answers.len(),
+            1
+        );
+        assert_eq!(
+            query_by_tcp(client, "10.43.0.10:53", &query).answers.len(),
+            1
+        );
     }
 }
 
@@ -312,5 +321,10 @@ fn malformed_messages_do_not_stop_the_server() {
         corrupted[position] ^= 0xff;
         socket.send(&corrupted).unwrap();
     }
-    assert_eq!(query_by_udp(&node.pod, "10.42.1.1:53", &query).answers.len(), 1);
+    assert_eq!(
+        query_by_udp(&node.pod, "10.42.1.1:53", &query)
+            .answers
+            .len(),
+        1
+    );
 }

@@ -40,7 +40,12 @@ fn median_latency(client: &Machine, server: &str) -> Duration {
 }
 
 /// Gigabytes a second from a server to a client.
-fn throughput(client: &Machine, server: &Machine, listen_address: &str, server_address: &str) -> f64 {
+fn throughput(
+    client: &Machine,
+    server: &Machine,
+    listen_address: &str,
+    server_address: &str,
+) -> f64 {
     const BYTES: usize = 2_000_000_000;
     let listener = server.run(|| TcpListener::bind(listen_address)).unwrap();
     let sender = std::thread::spawn(move || {
@@ -80,8 +85,9 @@ fn figures_of_throughput() {
         },
     )]);
     services.unwrap().replace(&service).unwrap();
-    let between =
-        |client, server, listen_address, server_address| best_of_five(|| throughput(client, server, listen_address, server_address));
+    let between = |client, server, listen_address, server_address| {
+        best_of_five(|| throughput(client, server, listen_address, server_address))
+    };
     println!(
         "pod to pod on a node: {:.1} GB/s",
         between(&near, &two.pod, "0.0.0.0:80", "10.42.2.2:80")

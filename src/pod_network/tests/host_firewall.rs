@@ -61,7 +61,11 @@ fn a_blocked_tunnel_port_is_reported_only_if_a_node_sends_to_it() {
     node.sh(FIREWALLS[0][0]);
     let nodes = BTreeSet::from([IpAddr::from(OUTSIDE)]);
     send_twice(&outside, "198.51.100.1:7444");
-    assert_eq!(firewall.problem(&nodes).unwrap(), None, "the sender is no node yet");
+    assert_eq!(
+        firewall.problem(&nodes).unwrap(),
+        None,
+        "the sender is no node yet"
+    );
     send_twice(&outside, "198.51.100.1:7444");
     let message = firewall.problem(&nodes).unwrap().unwrap();
     assert!(message.contains("`ufw allow 7444/udp`"), "{message}");
@@ -84,7 +88,9 @@ fn dropped_connections_to_plain_routes_are_reported_with_a_fix() {
         endpoints: [([10, 42, 2, 2].into(), 80)].into(),
         sticky: false,
     };
-    services.replace(&BTreeMap::from([(port, remote_backends)])).unwrap();
+    services
+        .replace(&BTreeMap::from([(port, remote_backends)]))
+        .unwrap();
     let mut firewall = open(&node);
     let mut problem = || {
         send_twice(&outside, "198.51.100.1:30000");

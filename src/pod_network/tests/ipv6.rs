@@ -82,7 +82,10 @@ fn a_pod_reaches_host_pods_and_the_outside_and_is_found_again() {
             .unwrap();
         network.remove().unwrap();
         let leftovers = node.sh("ip -o link; ip -o addr; ip -6 route; nft list ruleset");
-        assert!(!leftovers.contains("kg") && !leftovers.contains("fd4"), "{leftovers}");
+        assert!(
+            !leftovers.contains("kg") && !leftovers.contains("fd4"),
+            "{leftovers}"
+        );
     }
 }
 
@@ -188,7 +191,11 @@ fn ipv6_is_refused_if_the_machine_cannot_carry_it() {
         open_error()
     );
     node.sh("echo 1 >/proc/sys/net/ipv6/conf/all/disable_ipv6");
-    assert!(open_error().contains("IPv6 is switched off"), "{}", open_error());
+    assert!(
+        open_error().contains("IPv6 is switched off"),
+        "{}",
+        open_error()
+    );
 }
 
 #[test]
@@ -322,7 +329,11 @@ fn a_policy_holds_in_both_families() {
 }
 
 /// One of two machines, by its number, with a pod of both families.
-fn join_overlay(machine: &Machine, node_number: u8, underlay: IpFamily) -> (PodNetwork, Overlay, Machine) {
+fn join_overlay(
+    machine: &Machine,
+    node_number: u8,
+    underlay: IpFamily,
+) -> (PodNetwork, Overlay, Machine) {
     let ranges = |number| {
         format!("10.42.{number}.0/24,fd42:0:0:{number}::/64")
             .parse()
@@ -333,12 +344,21 @@ fn join_overlay(machine: &Machine, node_number: u8, underlay: IpFamily) -> (PodN
         IpFamily::V6 => format!("2001:db8::{number}"),
     };
     // The kernel would choose this one as the source, and the other machine does not know it.
-    machine.sh(&format!("ip addr add 2001:db8::{node_number}0/64 dev eth0 nodad"));
+    machine.sh(&format!(
+        "ip addr add 2001:db8::{node_number}0/64 dev eth0 nodad"
+    ));
     let network = machine
         .run(|| PodNetwork::open(ranges(node_number), "a", underlay))
         .unwrap();
     let gateways = network.addresses(network.gateway());
-    let open = || Overlay::open(&gateways, network.mtu(), 7443, address(node_number).parse().ok());
+    let open = || {
+        Overlay::open(
+            &gateways,
+            network.mtu(),
+            7443,
+            address(node_number).parse().ok(),
+        )
+    };
     let mut overlay = machine.run(open).unwrap();
     let peers = ranges(3 - node_number)
         .all()

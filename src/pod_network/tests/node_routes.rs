@@ -258,7 +258,10 @@ mod debian_kernel {
 
         one.network.remove().unwrap();
         let leftovers = one.machine.sh("ip -o link; nft list tables");
-        assert!(!leftovers.contains(" kg") && !leftovers.contains("kagero"), "{leftovers}");
+        assert!(
+            !leftovers.contains(" kg") && !leftovers.contains("kagero"),
+            "{leftovers}"
+        );
         one.machine.run(WireGuardKey::of_machine).unwrap();
         one.machine.run(WireGuardKey::remove_unused).unwrap();
         assert_eq!(one.machine.sh("wg show interfaces"), "");

@@ -125,7 +125,11 @@ fn a_pod_cannot_use_the_overlay_itself() {
         .send(&forged_packet())
         .unwrap();
     let (_, from) = socket.recv_from(&mut buffer).unwrap();
-    assert_eq!(from.ip().to_string(), "10.42.1.9", "a node may send to the overlay's port");
+    assert_eq!(
+        from.ip().to_string(),
+        "10.42.1.9",
+        "a node may send to the overlay's port"
+    );
     two.machine.sh("ip addr add 198.51.100.22/24 dev eth0");
     for node in ["198.51.100.2:7443", "198.51.100.22:7443"] {
         one.pod.udp(node).send(&forged_packet()).unwrap();

@@ -46,7 +46,11 @@ fn a_pod_reaches_host_pods_and_the_outside() {
     assert_eq!(node.ask("10.42.1.3:80").unwrap(), "two saw 10.42.1.1");
     for client in [&one, &node] {
         let error = client.ask("10.42.1.99:80").unwrap_err();
-        assert_eq!(error.kind(), std::io::ErrorKind::HostUnreachable, "an unused address fails at once");
+        assert_eq!(
+            error.kind(),
+            std::io::ErrorKind::HostUnreachable,
+            "an unused address fails at once"
+        );
     }
 }
 
@@ -311,10 +315,12 @@ fn a_pod_cannot_forge_its_source_address() {
     network.attach(&other.path(), "other", None).unwrap();
     spoofer.sh("ip addr add 10.42.1.77/32 dev eth0");
     let listener = other.listen_udp("0.0.0.0:53");
-    spoofer.udp_from("10.42.1.77:0", "10.42.1.3:53")
+    spoofer
+        .udp_from("10.42.1.77:0", "10.42.1.3:53")
         .send(b"lie")
         .unwrap();
-    spoofer.udp_from("10.42.1.2:0", "10.42.1.3:53")
+    spoofer
+        .udp_from("10.42.1.2:0", "10.42.1.3:53")
         .send(b"truth")
         .unwrap();
     let mut buffer = [0; 9];

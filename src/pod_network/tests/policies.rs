@@ -101,7 +101,11 @@ fn ingress_is_limited_to_the_allowed_peers_and_ports() {
     let mut node = Node::new();
     assert_eq!(node.clients_reaching(80), ["3", "4", "outside", "node"]);
     node.limit_ingress(None);
-    assert_eq!(node.clients_reaching(80), ["node"], "the node always reaches its pods");
+    assert_eq!(
+        node.clients_reaching(80),
+        ["node"],
+        "the node always reaches its pods"
+    );
     let peers = Peers::Pods(Arc::new([pod(3)].into()));
     let ports = BTreeSet::new();
     node.limit_ingress(Some(Allowed {
@@ -177,7 +181,11 @@ fn a_pod_without_rules_has_no_connections_and_without_policies_there_is_no_table
     assert!(node.pods[0].times_out("10.42.1.3:80"));
 
     node.policies.replace(BTreeMap::new()).unwrap();
-    assert_eq!(node.clients_reaching(80), ["node"], "an empty list still blocks unlisted pods");
+    assert_eq!(
+        node.clients_reaching(80),
+        ["node"],
+        "an empty list still blocks unlisted pods"
+    );
 
     node.policies.clear().unwrap();
     let rules = node.machine.sh("nft list tables");

@@ -171,8 +171,14 @@ fn service_affinity_clusterip_and_service_affinity_nodeport() {
         port: 30080,
     };
     node.set(node_port, &[2, 3, 4], true);
-    assert_eq!(answering_servers(&node.pods[0], "198.51.100.1:30080").len(), 1);
-    assert_eq!(answering_servers(&node.outside, "198.51.100.1:30080").len(), 1);
+    assert_eq!(
+        answering_servers(&node.pods[0], "198.51.100.1:30080").len(),
+        1
+    );
+    assert_eq!(
+        answering_servers(&node.outside, "198.51.100.1:30080").len(),
+        1
+    );
     node.set(binding_at(WEB, Protocol::Tcp), &[2, 3, 4], true);
     let before = answering_servers(&node.pods[0], WEB);
     assert_eq!(before.len(), 1);
@@ -180,7 +186,10 @@ fn service_affinity_clusterip_and_service_affinity_nodeport() {
         .into_iter()
         .find(|last| !before.contains(&last.to_string()))
         .unwrap();
-    let remaining: Vec<_> = [2, 3, 4].into_iter().filter(|last| *last != removed).collect();
+    let remaining: Vec<_> = [2, 3, 4]
+        .into_iter()
+        .filter(|last| *last != removed)
+        .collect();
     node.set(binding_at(WEB, Protocol::Tcp), &remaining, true);
     assert_eq!(
         answering_servers(&node.pods[0], WEB),
@@ -221,19 +230,28 @@ fn services_survive_a_restart_and_a_flush() {
         names(["2"]),
         "the old rules stay until the first replace"
     );
-    let wanted = BTreeMap::from([(binding_at("10.43.0.21:80", Protocol::Tcp), backends(&[3], false))]);
+    let wanted = BTreeMap::from([(
+        binding_at("10.43.0.21:80", Protocol::Tcp),
+        backends(&[3], false),
+    )]);
     node.services.replace(&wanted).unwrap();
     assert_eq!(
         node.pods[1].ask(WEB).unwrap_err().kind(),
         ErrorKind::ConnectionRefused
     );
-    assert_eq!(answering_servers(&node.pods[1], "10.43.0.21:80"), names(["3"]));
+    assert_eq!(
+        answering_servers(&node.pods[1], "10.43.0.21:80"),
+        names(["3"])
+    );
 
     node.machine.sh("nft flush ruleset");
     assert!(node.services.repair().unwrap());
     assert!(!node.services.repair().unwrap());
     node.network.repair().unwrap();
-    assert_eq!(answering_servers(&node.pods[1], "10.43.0.21:80"), names(["3"]));
+    assert_eq!(
+        answering_servers(&node.pods[1], "10.43.0.21:80"),
+        names(["3"])
+    );
     node.machine.sh("nft delete table ip kagero_services");
     node.set(binding_at(WEB, Protocol::Tcp), &[2], false);
     assert_eq!(

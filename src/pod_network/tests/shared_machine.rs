@@ -88,8 +88,9 @@ fn pods_pass_where_iptables_drops_what_is_forwarded() {
     );
     assert_eq!(one.ask("10.42.1.3:80").unwrap(), "two saw 10.42.1.2");
     let rules = node.sh("iptables -S FORWARD");
-    let our_rule =
-        |direction| format!("-A FORWARD {direction} kg+ -m comment --comment \"kagero pods\" -j ACCEPT\n");
+    let our_rule = |direction| {
+        format!("-A FORWARD {direction} kg+ -m comment --comment \"kagero pods\" -j ACCEPT\n")
+    };
     let expected = format!(
         "-P FORWARD DROP\n{}{}-A FORWARD -i docker0 -j ACCEPT\n",
         our_rule("-o"),
@@ -99,7 +100,11 @@ fn pods_pass_where_iptables_drops_what_is_forwarded() {
 
     drop(network);
     let network = node.open("10.42.1.0/24", "a");
-    assert_eq!(node.sh("iptables -S FORWARD"), rules, "reopening adds no duplicate rules");
+    assert_eq!(
+        node.sh("iptables -S FORWARD"),
+        rules,
+        "reopening adds no duplicate rules"
+    );
     network.remove().unwrap();
     assert_eq!(
         node.sh("iptables -S FORWARD"),
@@ -175,7 +180,10 @@ fn nodes_share_a_machine() {
     );
     b.remove().unwrap();
     let leftovers = machine.sh("ip -o link; ip -o addr; ip route; nft list tables");
-    assert!(!leftovers.contains("kg") && !leftovers.contains("10.42"), "{leftovers}");
+    assert!(
+        !leftovers.contains("kg") && !leftovers.contains("10.42"),
+        "{leftovers}"
+    );
 }
 
 #[test]

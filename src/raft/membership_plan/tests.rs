@@ -137,7 +137,10 @@ fn two_dead_of_five_are_swapped_in_one_change() {
 
 #[test]
 fn three_voters_with_one_dead_do_not_shrink() {
-    assert_eq!(Scenario::new(3, &[1, 2, 3], &[]).with_dead(&[3]).plan(), None);
+    assert_eq!(
+        Scenario::new(3, &[1, 2, 3], &[]).with_dead(&[3]).plan(),
+        None
+    );
 }
 
 #[test]
@@ -154,7 +157,12 @@ fn an_even_number_of_living_voters_does_not_shrink() {
 fn five_with_two_dead_shrink_to_three_and_with_one_dead_do_not() {
     let scenario = Scenario::new(5, &[1, 2, 3, 4, 5], &[]);
     assert_eq!(scenario.with_dead(&[4, 5]).plan(), Some(voters(&[1, 2, 3])));
-    assert_eq!(Scenario::new(5, &[1, 2, 3, 4, 5], &[]).with_dead(&[5]).plan(), None);
+    assert_eq!(
+        Scenario::new(5, &[1, 2, 3, 4, 5], &[])
+            .with_dead(&[5])
+            .plan(),
+        None
+    );
 }
 
 #[test]
@@ -221,7 +229,11 @@ fn remaining_voters_are_a_quorum() {
     for peer in [4, 5] {
         five.candidate(peer).evicting = true;
     }
-    assert_eq!(five.plan(), Some(voters(&[1, 2, 3, 6, 7])), "two of five go at once");
+    assert_eq!(
+        five.plan(),
+        Some(voters(&[1, 2, 3, 6, 7])),
+        "two of five go at once"
+    );
 }
 
 /// Regression test. Two machines died. The standby on one of them had replaced a living voter, so no quorum was left.
@@ -246,7 +258,11 @@ fn a_notice_does_not_wait_for_a_silent_voter_to_count_as_dead() {
     scenario.progress(3).silent = Duration::from_millis(999);
     assert_eq!(scenario.plan(), None, "peer 3 may come back");
     scenario.progress(3).silent = Duration::from_secs(1);
-    assert_eq!(scenario.plan(), Some(voters(&[1, 2, 4])), "the silent voter goes first");
+    assert_eq!(
+        scenario.plan(),
+        Some(voters(&[1, 2, 4])),
+        "the silent voter goes first"
+    );
     let mut then = Scenario::new(3, &[1, 2, 4], &[5]);
     then.candidate(2).evicting = true;
     assert_eq!(then.plan(), Some(voters(&[1, 4, 5])));
@@ -404,7 +420,11 @@ fn a_surplus_standby_is_removed() {
     let mut scenario = Scenario::new(3, &[1, 2, 3], &[4, 5, 6]);
     scenario.candidate(5).zone = "z1".into();
     let removal = Change::RemoveLearners(set(&[5]));
-    assert_eq!(scenario.plan(), Some(removal.clone()), "zone z1 has two members");
+    assert_eq!(
+        scenario.plan(),
+        Some(removal.clone()),
+        "zone z1 has two members"
+    );
     scenario.progress(3).silent = Duration::from_millis(76);
     assert_eq!(scenario.plan(), None, "somebody may have died");
     scenario.progress(3).silent = Duration::from_millis(75);
@@ -418,7 +438,11 @@ fn a_surplus_standby_is_removed() {
     assert_eq!(scenario.plan(), None, "a non-voting learner is no standby");
     scenario.candidate(7);
     scenario.candidate(4).may_vote = false;
-    assert_eq!(scenario.plan(), Some(learner(7)), "two learners may not vote");
+    assert_eq!(
+        scenario.plan(),
+        Some(learner(7)),
+        "two learners may not vote"
+    );
 }
 
 /// A voter, and the standby that would replace a voter with a notice, ended together a moment ago. Their connections
@@ -435,7 +459,11 @@ fn no_living_voter_is_replaced_while_a_process_was_seen_gone() {
     assert_eq!(scenario.plan(), None, "the successor is gone");
     scenario.add_member(5);
     scenario.status.configuration.learners.insert(PeerId(5));
-    assert_eq!(scenario.plan(), Some(voters(&[1, 3, 5])), "another standby takes over");
+    assert_eq!(
+        scenario.plan(),
+        Some(voters(&[1, 3, 5])),
+        "another standby takes over"
+    );
 }
 
 #[test]

@@ -95,7 +95,10 @@ impl Case {
     }
 
     fn summary(&mut self, number: u64) -> &mut RaftSummary {
-        self.report(number).summary.as_mut().expect("the peer has Raft state")
+        self.report(number)
+            .summary
+            .as_mut()
+            .expect("the peer has Raft state")
     }
 
     fn plan(&self) -> Result<RecoveryPlan, RecoveryRefused> {
@@ -137,7 +140,10 @@ fn a_newer_process_with_the_same_name_machine_and_address_proves_the_older_dead(
     let plan = case.plan().unwrap();
     let superseded = Evidence::Superseded { by: id(22) };
     assert_eq!(evidence(&plan, 2), Some(superseded));
-    assert!(!plan.members.contains_key(&id(22)), "the new process is no member");
+    assert!(
+        !plan.members.contains_key(&id(22)),
+        "the new process is no member"
+    );
 }
 
 #[test]

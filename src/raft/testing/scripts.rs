@@ -50,7 +50,10 @@ impl Runner for Script {
                 let lost = self.take_selected(&mut args)?;
                 writeln!(out, "lost {}", lost.len())?;
             }
-            "double" => self.cluster.in_flight.extend(self.cluster.in_flight.clone()),
+            "double" => self
+                .cluster
+                .in_flight
+                .extend(self.cluster.in_flight.clone()),
             "reverse" => self.cluster.in_flight.make_contiguous().reverse(),
             "cut" => {
                 let (a, b) = (peer(&mut args)?, peer(&mut args)?);
@@ -205,7 +208,9 @@ impl Script {
 
     fn take(&mut self, filter: &MessageFilter) -> VecDeque<Envelope> {
         let in_flight = std::mem::take(&mut self.cluster.in_flight);
-        let (taken, left) = in_flight.into_iter().partition(|envelope| filter.matches(envelope));
+        let (taken, left) = in_flight
+            .into_iter()
+            .partition(|envelope| filter.matches(envelope));
         self.cluster.in_flight = left;
         taken
     }

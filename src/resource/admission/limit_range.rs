@@ -50,7 +50,10 @@ pub(crate) fn set_defaults(range: &LimitRange, pod: &mut Value) {
                     }
                 }
                 if !defaulted.is_empty() {
-                    applied.push(format!("{} {word} for {container_kind} {name}", defaulted.join(", ")));
+                    applied.push(format!(
+                        "{} {word} for {container_kind} {name}",
+                        defaulted.join(", ")
+                    ));
                 }
             }
         }
@@ -159,7 +162,9 @@ fn check(item: &LimitRangeItem, requests: &Amounts, limits: &Amounts) -> Vec<Str
             (None, _) => violations.push(format!(
                 "{rule}, but no request is specified or request is 0"
             )),
-            (_, None) => violations.push(format!("{rule}, but no limit is specified or limit is 0")),
+            (_, None) => {
+                violations.push(format!("{rule}, but no limit is specified or limit is 0"))
+            }
             (Some(request), Some(limit)) => {
                 let ratio = limit.ratio(request);
                 if ratio > max.ratio(Quantity::whole(1)) {

@@ -131,7 +131,13 @@ impl Policy {
 }
 
 /// Reads one of the three labels and its version.
-fn read_rule(labels: &Value, label: &str, default: Rule, invalid: Level, causes: &mut Causes) -> Rule {
+fn read_rule(
+    labels: &Value,
+    label: &str,
+    default: Rule,
+    invalid: Level,
+    causes: &mut Causes,
+) -> Rule {
     let mut rule = default;
     let mut report_invalid = |label: &str, detail: &str| {
         causes.invalid(format!("metadata.labels[{label}]"), &labels[label], detail);
@@ -215,7 +221,10 @@ pub(crate) fn existing_pod_warnings<'a>(
         let violations = Violations::of(enforce, &pod["spec"], &pod["metadata"]["annotations"]);
         if !violations.is_empty() {
             let name = pod["metadata"]["name"].as_str().unwrap_or_default();
-            pods_by_reasons.entry(violations.reasons()).or_default().push(name);
+            pods_by_reasons
+                .entry(violations.reasons())
+                .or_default()
+                .push(name);
         }
     }
     if pods_by_reasons.is_empty() {
@@ -224,11 +233,15 @@ pub(crate) fn existing_pod_warnings<'a>(
     let mut warnings = vec![format!(
         "existing pods in namespace {namespace:?} violate the new PodSecurity enforce level \"{enforce}\""
     )];
-    warnings.extend(pods_by_reasons.iter().map(|(reasons, pods)| match pods.len() - 1 {
-        0 => format!("{}: {reasons}", pods[0]),
-        1 => format!("{} (and 1 other pod): {reasons}", pods[0]),
-        more => format!("{} (and {more} other pods): {reasons}", pods[0]),
-    }));
+    warnings.extend(
+        pods_by_reasons
+            .iter()
+            .map(|(reasons, pods)| match pods.len() - 1 {
+                0 => format!("{}: {reasons}", pods[0]),
+                1 => format!("{} (and 1 other pod): {reasons}", pods[0]),
+                more => format!("{} (and {more} other pods): {reasons}", pods[0]),
+            }),
+    );
     warnings
 }
 

@@ -202,7 +202,10 @@ pub(crate) fn counts_for(prefix: &str, name: &str) -> bool {
 static COUNTABLE_PREFIXES: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
     let is_cached =
         |kind: &&Kind| kind.kind != "Event" && cache::untyped_kinds(kind.kind).next().is_none();
-    let counted = kinds().iter().filter(|kind| kind.namespaced).filter(is_cached);
+    let counted = kinds()
+        .iter()
+        .filter(|kind| kind.namespaced)
+        .filter(is_cached);
     counted.map(Kind::prefix).collect()
 });
 
@@ -211,7 +214,9 @@ static COUNTABLE_PREFIXES: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
 pub(crate) fn is_counted(name: &str) -> bool {
     match name.strip_prefix("count/") {
         Some(prefix) => COUNTABLE_PREFIXES.contains(prefix),
-        None => COUNTABLE_PREFIXES.iter().any(|prefix| counts_for(prefix, name)),
+        None => COUNTABLE_PREFIXES
+            .iter()
+            .any(|prefix| counts_for(prefix, name)),
     }
 }
 
@@ -285,7 +290,8 @@ fn has_cross_namespace_affinity(pod: &Pod) -> bool {
     let mut terms: Vec<&PodAffinityTerm> = Vec::new();
     if let Some(pod_affinity) = pod_affinity {
         terms.extend(
-            pod_affinity.required_during_scheduling_ignored_during_execution
+            pod_affinity
+                .required_during_scheduling_ignored_during_execution
                 .iter()
                 .flatten(),
         );
@@ -296,7 +302,8 @@ fn has_cross_namespace_affinity(pod: &Pod) -> bool {
     }
     if let Some(anti_affinity) = anti_affinity {
         terms.extend(
-            anti_affinity.required_during_scheduling_ignored_during_execution
+            anti_affinity
+                .required_during_scheduling_ignored_during_execution
                 .iter()
                 .flatten(),
         );

@@ -20,7 +20,10 @@ pub(super) struct Comparison {
 /// Compares an object before and after a write.
 pub(super) fn compare(before: &Value, after: &Value, form: Form<'_>) -> Comparison {
     let mut comparison = compare_values(Some(before), Some(after), form);
-    (comparison.removed.includes_self, comparison.written.includes_self) = (false, false);
+    (
+        comparison.removed.includes_self,
+        comparison.written.includes_self,
+    ) = (false, false);
     comparison
 }
 

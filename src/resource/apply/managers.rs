@@ -101,7 +101,8 @@ impl Managers {
             time: time.unwrap_or_default().to_owned(),
             fields: fields.without(except),
         };
-        let mut fields = without_server_fields(compare_completed(&Value::Null, object, form).written);
+        let mut fields =
+            without_server_fields(compare_completed(&Value::Null, object, form).written);
         let mut entries = Vec::new();
         if let Some(created) = created {
             fields.children.remove("f:status");
@@ -165,7 +166,11 @@ impl Managers {
         }
         let after = complete(&merged, form);
         let changes = compare(&before, &after, form);
-        let others = || self.0.iter().filter(|entry| !entry.belongs_to(writer, true));
+        let others = || {
+            self.0
+                .iter()
+                .filter(|entry| !entry.belongs_to(writer, true))
+        };
         let conflicts = others().flat_map(|other| {
             let overwritten = other.fields.intersection(&changes.written).paths();
             overwritten.into_iter().map(|field| Conflict {
@@ -183,7 +188,12 @@ impl Managers {
                 other.fields = other.fields.without(&changes.removed);
             }
         }
-        self.set_owned_fields(writer, true, without_server_fields(config_fields), after != before);
+        self.set_owned_fields(
+            writer,
+            true,
+            without_server_fields(config_fields),
+            after != before,
+        );
         Ok(merged)
     }
 
@@ -218,8 +228,17 @@ impl Managers {
     }
 
     /// Sets the fields that a writer owns. The entry's time is updated only if the write changed the object.
-    fn set_owned_fields(&mut self, writer: Writer<'_>, applied: bool, fields: Set, has_changed: bool) {
-        let existing = self.0.iter().position(|entry| entry.belongs_to(writer, applied));
+    fn set_owned_fields(
+        &mut self,
+        writer: Writer<'_>,
+        applied: bool,
+        fields: Set,
+        has_changed: bool,
+    ) {
+        let existing = self
+            .0
+            .iter()
+            .position(|entry| entry.belongs_to(writer, applied));
         let existing = existing.map(|at| self.0.remove(at));
         let time = match existing {
             Some(existing) if !has_changed => existing.time,

@@ -154,7 +154,10 @@ pub fn find_duplicate_key(config: &Value, form: Form<'_>) -> Option<(String, Str
 /// Removes the fields that a manager listed in `last_applied`, unless they are still `owned`. Everything below such a
 /// field is removed with it.
 pub(super) fn prune(merged: &Value, last_applied: &Set, owned: &Set, form: Form<'_>) -> Value {
-    let (last_applied, owned) = (last_applied.with_declared_parents(form), owned.with_declared_parents(form));
+    let (last_applied, owned) = (
+        last_applied.with_declared_parents(form),
+        owned.with_declared_parents(form),
+    );
     let fields = |value: &Value| fields_of(value, form).with_declared_parents(form);
     let all = fields(merged);
     let mut kept = fields(&without(merged, &last_applied, form));
@@ -186,7 +189,8 @@ fn without(value: &Value, set: &Set, form: Form<'_>) -> Value {
             }
         }
         Value::Array(items) if !matches!(form.list(), List::Atomic) => {
-            let prune_child = |item| prune_child(item, &form.step(item).unwrap_or_default(), form.item());
+            let prune_child =
+                |item| prune_child(item, &form.step(item).unwrap_or_default(), form.item());
             let rest: Vec<Value> = items.iter().filter_map(prune_child).collect();
             if rest.is_empty() {
                 Value::Null

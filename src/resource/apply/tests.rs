@@ -198,7 +198,8 @@ fn a_status_written_before_the_first_apply_has_an_owner() {
     let config = json!({"apiVersion": "apps/v1", "kind": "Deployment", "status": {"replicas": 2}});
     let apply = |created: &Value| {
         let none = Set::default();
-        let mut managers = Managers::before_first_apply(&object, Some(created), &none, form(), "apps/v1");
+        let mut managers =
+            Managers::before_first_apply(&object, Some(created), &none, form(), "apps/v1");
         let writer = Writer {
             subresource: "status",
             ..writer("m")
@@ -273,7 +274,8 @@ fn without_empty(value: &Value) -> Value {
             let members = members
                 .iter()
                 .map(|(name, value)| (name.clone(), without_empty(value)));
-            let is_non_empty = |(_, value): &(String, Value)| !value.is_null() && *value != json!({});
+            let is_non_empty =
+                |(_, value): &(String, Value)| !value.is_null() && *value != json!({});
             Value::Object(members.filter(is_non_empty).collect())
         }
         Value::Array(items) => items.iter().map(without_empty).collect(),

@@ -45,7 +45,8 @@ impl PodSummary {
             same.cloned().unwrap_or_else(|| Arc::new(labels.clone()))
         });
         let node = node_name(pod).map(Box::from);
-        let is_refused = condition(pod, "PodScheduled").is_some_and(|scheduled| scheduled.status == "False");
+        let is_refused =
+            condition(pod, "PodScheduled").is_some_and(|scheduled| scheduled.status == "False");
         Self {
             labels,
             is_unschedulable: node.is_none() && is_refused,
@@ -141,7 +142,8 @@ impl<T: Cached> Entry<T> {
             Self::Decoded(object) => object,
             Self::Lazy(lazy) => {
                 lazy.is_read.store(true, Ordering::Relaxed);
-                let decode_record = || decode(&lazy.record).expect("this record was decoded before");
+                let decode_record =
+                    || decode(&lazy.record).expect("this record was decoded before");
                 lazy.object.get_or_init(|| Arc::new(decode_record()))
             }
         }
@@ -176,7 +178,8 @@ impl<T: Cached> Entry<T> {
     /// them.
     pub(super) fn released(&self, unchanged_since: Revision) -> Option<Self> {
         let lazy = self.as_lazy().filter(|_| self.is_decoded())?;
-        let should_keep = lazy.summary.is_unschedulable || lazy.record.mod_revision > unchanged_since;
+        let should_keep =
+            lazy.summary.is_unschedulable || lazy.record.mod_revision > unchanged_since;
         (!should_keep).then(|| {
             Self::Lazy(Arc::new(Lazy {
                 record: lazy.record.clone(),

@@ -92,7 +92,9 @@ pub fn are_readiness_gates_met(pod: &Pod) -> bool {
     let conditions = status(pod).and_then(|status| status.conditions.as_ref());
     let conditions = conditions.into_iter().flatten();
     let true_conditions = conditions.filter(|condition| condition.status == "True");
-    let true_conditions: BTreeSet<&str> = true_conditions.map(|condition| condition.type_.as_str()).collect();
+    let true_conditions: BTreeSet<&str> = true_conditions
+        .map(|condition| condition.type_.as_str())
+        .collect();
     let mut gates = gates.iter();
     gates.all(|gate| true_conditions.contains(gate.condition_type.as_str()))
 }
@@ -206,7 +208,8 @@ pub fn totals(spec: &PodSpec, part: Part) -> Result<BTreeMap<&str, u64>, Quantit
 
 /// Whether it is a huge page resource, or a name with a domain that is not Kubernetes' own.
 pub fn is_extended(name: &str) -> bool {
-    let is_third_party = |domain: &str| domain != "kubernetes.io" && !domain.ends_with(".kubernetes.io");
+    let is_third_party =
+        |domain: &str| domain != "kubernetes.io" && !domain.ends_with(".kubernetes.io");
     name.starts_with("hugepages-")
         || name
             .split_once('/')
@@ -230,7 +233,8 @@ fn sums<'a>(
     part: Part,
     is_wanted: impl Fn(&str) -> bool,
 ) -> Result<BTreeMap<&'a str, u64>, QuantityError> {
-    let container_amounts = |container: &'a Container| amounts_of(container.resources.as_ref(), part);
+    let container_amounts =
+        |container: &'a Container| amounts_of(container.resources.as_ref(), part);
     let mut sums = BTreeMap::<&str, Sum>::new();
     for container in spec.init_containers.iter().flatten() {
         let is_sidecar = container.restart_policy.as_deref() == Some("Always");
@@ -398,7 +402,10 @@ mod tests {
             condition("a/b", "False")
         ]));
         assert!(!holds(vec![condition("c", "True")]));
-        assert!(are_readiness_gates_met(&pod(json!({"containers": []}), json!({}))));
+        assert!(are_readiness_gates_met(&pod(
+            json!({"containers": []}),
+            json!({})
+        )));
     }
 
     #[test]
@@ -439,7 +446,12 @@ mod tests {
         );
         assert!(is_active(&ready) && is_ready(&ready) && is_bound(&ready));
         let failed = pod(json!({"containers": []}), json!({"phase": "Failed"}));
-        assert!(!is_active(&failed) && is_terminated(&failed) && !is_ready(&failed) && !is_bound(&failed));
+        assert!(
+            !is_active(&failed)
+                && is_terminated(&failed)
+                && !is_ready(&failed)
+                && !is_bound(&failed)
+        );
         let mut terminating = ready;
         terminating.metadata.deletion_timestamp =
             Some(serde_json::from_value(json!("2026-01-01T00:00:00Z")).unwrap());

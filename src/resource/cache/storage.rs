@@ -237,7 +237,9 @@ pub fn matches_term(term: &NodeSelectorTerm, node: &Node) -> bool {
         name.filter(|_| key == "metadata.name")
     };
     !(expressions.is_empty() && fields.is_empty())
-        && expressions.iter().all(|r| matches_requirement(r, label(&r.key)))
+        && expressions
+            .iter()
+            .all(|r| matches_requirement(r, label(&r.key)))
         && fields.iter().all(|r| matches_requirement(r, field(&r.key)))
 }
 

@@ -92,7 +92,11 @@ mod tests {
             (json!({"labels": {"app": "web", "b": ""}}), "web:1", false),
         ] {
             let other = template(&metadata, image);
-            assert_eq!(are_equivalent(&one, &other), is_equivalent, "{metadata} {image}");
+            assert_eq!(
+                are_equivalent(&one, &other),
+                is_equivalent,
+                "{metadata} {image}"
+            );
             assert_eq!(
                 fingerprint(&one) == fingerprint(&other),
                 is_equivalent,

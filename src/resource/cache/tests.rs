@@ -153,9 +153,13 @@ fn a_change_reports_whether_the_object_is_being_deleted() {
         let (changes, _) = cache.apply(&write(&mut store, "configmaps/default/a", object));
         changes[0].is_deleted_or_deleting
     };
-    assert!(!is_deleted_or_deleting(Some(json!({ "metadata": { "name": "a" } }))));
+    assert!(!is_deleted_or_deleting(Some(
+        json!({ "metadata": { "name": "a" } })
+    )));
     let deletion = json!({ "name": "a", "deletionTimestamp": "2026-01-01T00:00:00Z" });
-    assert!(is_deleted_or_deleting(Some(json!({ "metadata": deletion }))));
+    assert!(is_deleted_or_deleting(Some(
+        json!({ "metadata": deletion })
+    )));
     assert!(is_deleted_or_deleting(None));
 }
 
@@ -199,10 +203,7 @@ fn a_cache_filled_in_pieces_of_a_changing_state_equals_a_fresh_fill() {
         }
     };
     assert!(pieces > 5, "{pieces} pieces");
-    assert_eq!(
-        query_all(&cache),
-        query_all(&Cache::fill(&store.view()).0)
-    );
+    assert_eq!(query_all(&cache), query_all(&Cache::fill(&store.view()).0));
 }
 
 #[test]
@@ -248,9 +249,17 @@ fn only_pods_in_use_stay_decoded_and_no_answer_changes() {
     let (mut store, mut cache, mut release) =
         (Store::new(), Cache::default(), PodRelease::default());
     create_pods(2_000, &mut store, &mut cache, &mut release);
-    assert_eq!(cache.decoded_pods(), 501, "the last changed pods stay decoded");
+    assert_eq!(
+        cache.decoded_pods(),
+        501,
+        "the last changed pods stay decoded"
+    );
     sweep_all(&mut cache, &mut release);
-    assert_eq!(cache.decoded_pods(), 501, "recently used pods survive one sweep");
+    assert_eq!(
+        cache.decoded_pods(),
+        501,
+        "recently used pods survive one sweep"
+    );
     sweep_all(&mut cache, &mut release);
     assert_eq!(cache.decoded_pods(), 0);
 
@@ -267,7 +276,11 @@ fn only_pods_in_use_stay_decoded_and_no_answer_changes() {
     for _ in 0..3 {
         assert_eq!(cache.pods_matching("ns0", is_even).count(), 1_000);
         sweep_all(&mut cache, &mut release);
-        assert_eq!(cache.decoded_pods(), 1_000, "pods that are read stay decoded");
+        assert_eq!(
+            cache.decoded_pods(),
+            1_000,
+            "pods that are read stay decoded"
+        );
     }
 
     let fresh = Cache::fill(&store.view()).0;
@@ -281,10 +294,7 @@ fn a_released_pod_leaves_the_indexes_when_it_is_deleted() {
     create_pods(600, &mut store, &mut cache, &mut release);
     let (changes, _) = cache.apply(&write(&mut store, "pods/ns0/p0000", None));
     assert_eq!(changes[0].labels_before.as_ref().unwrap()["even"], "true");
-    assert_eq!(
-        query_all(&cache),
-        query_all(&Cache::fill(&store.view()).0)
-    );
+    assert_eq!(query_all(&cache), query_all(&Cache::fill(&store.view()).0));
 }
 
 #[test]

@@ -118,7 +118,8 @@ impl<'a, 's> Scope<'a, 's> {
         for (key, value) in entries {
             let (key, value) = (self.eval(key)?, self.eval(value)?);
             let weight = self.steps.weight(&key);
-            self.steps.spend(evaluated.len().saturating_mul(weight) / 8)?;
+            self.steps
+                .spend(evaluated.len().saturating_mul(weight) / 8)?;
             if evaluated.iter().any(|(known, _)| known.equals(&key)) {
                 return Err("duplicate key in a map".to_owned());
             }
@@ -175,7 +176,12 @@ impl<'a, 's> Scope<'a, 's> {
     }
 
     /// Evaluates `&&` and `||`. If one side has the value `short_circuit`, an error on the other side is ignored.
-    fn eval_logical(&mut self, a: &'a Expression, b: &'a Expression, short_circuit: bool) -> Computed<'a> {
+    fn eval_logical(
+        &mut self,
+        a: &'a Expression,
+        b: &'a Expression,
+        short_circuit: bool,
+    ) -> Computed<'a> {
         let first = self.eval_bool(a);
         if first == Ok(short_circuit) {
             return Ok(Val::Bool(short_circuit));

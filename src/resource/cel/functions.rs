@@ -18,7 +18,7 @@ use super::value::{Val, no_overload};
 use crate::resource::custom::pattern::Patterns;
 use crate::resource::limits::truncated;
 use crate::resource::schema::quantity::Quantity;
-use net::{cidr_contains, masked, call_on_url, parse_cidr};
+use net::{call_on_url, cidr_contains, masked, parse_cidr};
 
 /// Longest text that may be searched with a pattern that an expression has computed, in bytes.
 const SEARCHED_BYTES_MAX: usize = 16 * 1024;
@@ -139,7 +139,11 @@ fn call_on_time_string<'a>(name: &str, text: &str, rest: &[Val<'a>]) -> Option<C
 
 /// Charges in advance for results that are larger than the arguments, and for work that grows faster than the
 /// arguments.
-fn charge_in_advance(name: &str, arguments: &[Val<'_>], steps: &mut Steps<'_>) -> Result<(), String> {
+fn charge_in_advance(
+    name: &str,
+    arguments: &[Val<'_>],
+    steps: &mut Steps<'_>,
+) -> Result<(), String> {
     match (name, arguments) {
         ("split", [Val::Text(text), Val::Text(separator), ..]) => {
             steps.spend_on_items(text.matches(&**separator).count())
@@ -408,7 +412,8 @@ fn call_on_list<'a>(name: &str, of: &Val<'a>, rest: &[Val<'a>]) -> Option<Comput
     let items = of.items()?;
     let other = || rest.first()?.items();
     let in_items = |value: &Val<'a>, items: &[Val<'a>]| items.iter().any(|item| item.equals(value));
-    let is_subset = |some: &[Val<'a>], all: &[Val<'a>]| some.iter().all(|value| in_items(value, all));
+    let is_subset =
+        |some: &[Val<'a>], all: &[Val<'a>]| some.iter().all(|value| in_items(value, all));
     Some(Ok(match name {
         "sets.contains" => Val::Bool(is_subset(&other()?, &items)),
         "sets.intersects" => Val::Bool(other()?.iter().any(|value| in_items(value, &items))),

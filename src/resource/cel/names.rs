@@ -6,7 +6,11 @@ use super::parse::Expression;
 
 impl Expression {
     /// Adds the variables that this expression reads to `found`. `bound` has the variables of the enclosing macros.
-    pub(super) fn collect_variables<'a>(&'a self, bound: &mut Vec<&'a str>, found: &mut BTreeSet<&'a str>) {
+    pub(super) fn collect_variables<'a>(
+        &'a self,
+        bound: &mut Vec<&'a str>,
+        found: &mut BTreeSet<&'a str>,
+    ) {
         match self {
             Self::Variable(name) => {
                 if !bound.contains(&name.as_str()) {
@@ -40,7 +44,9 @@ impl Expression {
                 a.collect_variables(bound, found);
                 b.collect_variables(bound, found);
             }
-            Self::Conditional(all) => all.iter().for_each(|inner| inner.collect_variables(bound, found)),
+            Self::Conditional(all) => all
+                .iter()
+                .for_each(|inner| inner.collect_variables(bound, found)),
             Self::Loop(inner) => {
                 inner.over.collect_variables(bound, found);
                 let outer_len = bound.len();

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use super::{Resource, coerce};
 use crate::resource::outside::{Answer, Question, Server};
-use crate::resource::schema::json::{copy_field, non_empty_str, hash, remove};
+use crate::resource::schema::json::{copy_field, hash, non_empty_str, remove};
 
 /// How long a conversion may take, as in Kubernetes.
 const TIMEOUT_SECONDS: u32 = 30;
@@ -73,7 +73,9 @@ impl Resource {
     pub fn needs_conversion(&self, object: &Value) -> bool {
         self.has_converter()
             && object["apiVersion"] != self.api_version(self.version_index)
-            && !self.converted.with(|conversions| conversions.contains_key(&id(object)))
+            && !self
+                .converted
+                .with(|conversions| conversions.contains_key(&id(object)))
     }
 
     /// The same resource in the version of this object, or in the storage version if the definition lacks that
@@ -121,7 +123,12 @@ impl Resource {
     ///
     /// # Errors
     /// The answer is a failure, or does not match the request.
-    pub fn cache_conversions(&self, objects: &[Value], uid: &str, answer: &Answer) -> Result<(), String> {
+    pub fn cache_conversions(
+        &self,
+        objects: &[Value],
+        uid: &str,
+        answer: &Answer,
+    ) -> Result<(), String> {
         let own_version = self.api_version(self.version_index);
         let converted = self.read_answer(objects, &own_version, uid, answer)?;
         self.converted.with(|conversions| {
@@ -190,7 +197,9 @@ impl Resource {
     /// Replaces an object by its stored conversion to this version, if it needs one, and normalises it.
     pub(super) fn apply_cached_conversion(&self, object: &mut Value) {
         if object["apiVersion"] != self.api_version(self.version_index) {
-            let cached = self.converted.with(|conversions| conversions.get(&id(object)).cloned());
+            let cached = self
+                .converted
+                .with(|conversions| conversions.get(&id(object)).cloned());
             let converted = cached.and_then(|text| serde_json::from_slice::<Value>(&text).ok());
             // If there is no conversion, the object stays unchanged and keeps its old apiVersion.
             let Some(mut converted) = converted else {

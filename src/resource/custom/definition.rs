@@ -238,7 +238,8 @@ impl Definition {
 
     /// Whether it was parsed from exactly this JSON.
     pub(super) fn is_from(&self, source: &Bytes) -> bool {
-        let is_same_buffer = self.source.as_ptr() == source.as_ptr() && self.source.len() == source.len();
+        let is_same_buffer =
+            self.source.as_ptr() == source.as_ptr() && self.source.len() == source.len();
         is_same_buffer || self.source == *source
     }
 

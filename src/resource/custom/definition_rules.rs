@@ -8,7 +8,7 @@ use super::json_path::JsonPath;
 use super::structure::SchemaParser;
 use crate::resource::kinds::registry::kinds;
 use crate::resource::request::names;
-use crate::resource::schema::json::{non_empty_str, items, set_default};
+use crate::resource::schema::json::{items, non_empty_str, set_default};
 use crate::resource::validate::webhook::client_config;
 use crate::resource::validate::{Causes, check_name};
 
@@ -113,7 +113,10 @@ fn validate_group(group: &str, annotations: &Value, causes: &mut Causes) {
     if protected && non_empty_str(&annotations[APPROVAL_ANNOTATION]).is_none() {
         let detail = "protected groups must have approval annotation \"api-approved.kubernetes.io\", see \
                       https://github.com/kubernetes/enhancements/pull/1111";
-        causes.required(format!("metadata.annotations[{APPROVAL_ANNOTATION}]"), detail);
+        causes.required(
+            format!("metadata.annotations[{APPROVAL_ANNOTATION}]"),
+            detail,
+        );
     }
 }
 
@@ -222,7 +225,8 @@ fn validate_json_paths(version: &Value, path: &str, causes: &mut Causes) {
             None => {}
             Some(text) if is_simple_path(text) && text.starts_with(prefix) => {}
             Some(text) => {
-                let detail = format!("should be a json path under {prefix}, without array notation");
+                let detail =
+                    format!("should be a json path under {prefix}, without array notation");
                 causes.invalid(path, &json!(text), &detail);
             }
         }

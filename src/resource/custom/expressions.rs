@@ -78,7 +78,8 @@ impl Checker<'_> {
                 let Some(item_schema) = &schema.items else {
                     return;
                 };
-                for (index, (item, before)) in schema.ownership.zip_with_old(items, before).enumerate()
+                for (index, (item, before)) in
+                    schema.ownership.zip_with_old(items, before).enumerate()
                 {
                     self.check_child(format_args!("[{index}]"), item, before, item_schema);
                 }
@@ -93,7 +94,9 @@ impl Checker<'_> {
         match rule.reason.as_str() {
             "FieldValueRequired" => self.causes.required(field, message),
             "FieldValueForbidden" => self.causes.forbidden(field, message),
-            _ => self.causes.invalid(field, &type_name(value).into(), message),
+            _ => self
+                .causes
+                .invalid(field, &type_name(value).into(), message),
         }
     }
 }

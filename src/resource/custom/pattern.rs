@@ -167,7 +167,8 @@ mod tests {
         let mut patterns = Patterns::default();
         assert!(patterns.compile("(.{1000}){1000}").is_err());
         assert!(patterns.compile("(").is_err());
-        let first_error = (0..10_000).find_map(|n| patterns.compile(&format!("a{n}.{{900}}")).err());
+        let first_error =
+            (0..10_000).find_map(|n| patterns.compile(&format!("a{n}.{{900}}")).err());
         assert!(first_error.is_some_and(|why| why.contains("too much memory")));
         assert!(patterns.bytes <= TOTAL_BYTES_MAX);
     }

@@ -16,7 +16,9 @@ impl<'a> Names<'a> {
             ("KindConflict", kind),
             ("ListKindConflict", list_kind),
         ];
-        let short_names = short_names.into_iter().map(|name| ("ShortNamesConflict", name));
+        let short_names = short_names
+            .into_iter()
+            .map(|name| ("ShortNamesConflict", name));
         names.extend(short_names);
         Self(names)
     }
@@ -27,7 +29,9 @@ impl<'a> Names<'a> {
         let is_kind = |reason: &str| reason.ends_with("KindConflict");
         let is_taken = |(reason, name): &&(&'static str, &'a str)| {
             let mut others = other.0.iter();
-            others.any(|(other_reason, other_name)| other_name == name && is_kind(other_reason) == is_kind(reason))
+            others.any(|(other_reason, other_name)| {
+                other_name == name && is_kind(other_reason) == is_kind(reason)
+            })
         };
         self.0.iter().find(is_taken).copied()
     }
@@ -39,7 +43,8 @@ mod tests {
 
     #[test]
     fn a_name_conflicts_however_the_other_definition_uses_it() {
-        let names = |names, short_names: &'static [&str]| Names::new(names, short_names.iter().copied());
+        let names =
+            |names, short_names: &'static [&str]| Names::new(names, short_names.iter().copied());
         let frogs = names(["frogs", "frog", "Frog", "FrogList"], &["fr"]);
         let conflict_reason = |other: [&'static str; 4], short_names| {
             let found = names(other, short_names).find_conflict(&frogs);

@@ -317,7 +317,8 @@ impl SchemaParser {
         let is_type_optional = schema.int_or_string || schema.preserves_unknown;
         match (schema.ty, pos) {
             (None, SchemaPosition::Root) => {
-                self.causes.required(type_path, "must not be empty at the root");
+                self.causes
+                    .required(type_path, "must not be empty at the root");
             }
             (None, SchemaPosition::Items) if !is_type_optional => {
                 self.causes
@@ -327,8 +328,11 @@ impl SchemaParser {
                 .causes
                 .required(type_path, "must not be empty for specified object fields"),
             (Some(other), SchemaPosition::Root) if other != Type::Object => {
-                self.causes
-                    .invalid(type_path, &other.name().into(), "must be object at the root");
+                self.causes.invalid(
+                    type_path,
+                    &other.name().into(),
+                    "must be object at the root",
+                );
             }
             (Some(Type::Array), _) if schema.items.is_none() => {
                 self.causes
@@ -486,14 +490,10 @@ impl SchemaParser {
                 }
             },
             "minimum" => {
-                rules.minimum = value
-                    .as_f64()
-                    .map(|min| (min, is_set("exclusiveMinimum")));
+                rules.minimum = value.as_f64().map(|min| (min, is_set("exclusiveMinimum")));
             }
             "maximum" => {
-                rules.maximum = value
-                    .as_f64()
-                    .map(|max| (max, is_set("exclusiveMaximum")));
+                rules.maximum = value.as_f64().map(|max| (max, is_set("exclusiveMaximum")));
             }
             "exclusiveMinimum" | "exclusiveMaximum" => return false,
             "multipleOf" => rules.multiple_of = value.as_f64().filter(|factor| *factor > 0.0),
@@ -519,8 +519,9 @@ impl SchemaParser {
 
     fn parse_subschemas(&mut self, value: &Value, path: &str) -> Vec<Schema> {
         let items = value.as_array().into_iter().flatten().enumerate();
-        let schemas =
-            items.map(|(index, item)| self.read(item, &format!("{path}[{index}]"), SchemaPosition::Rule));
+        let schemas = items.map(|(index, item)| {
+            self.read(item, &format!("{path}[{index}]"), SchemaPosition::Rule)
+        });
         schemas.collect()
     }
 }

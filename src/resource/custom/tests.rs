@@ -40,11 +40,18 @@ fn an_unchanged_item_of_a_list_with_keys_need_not_fit_a_stricter_schema() {
         let leg = |name, length| json!({"name": name, "length": length});
         let before = json!([leg("left", 9), leg("right", 1)]);
         let errors_after = |list_type, after| {
-            invalid_fields(&legs_schema(list_type, length.clone()), before.clone(), after)
+            invalid_fields(
+                &legs_schema(list_type, length.clone()),
+                before.clone(),
+                after,
+            )
         };
         let moved = json!([leg("right", 2), leg("left", 9)]);
         assert_eq!(errors_after("map", moved.clone()), [""; 0]);
-        assert_eq!(errors_after("map", json!([leg("left", 8)])), ["spec[0].length"]);
+        assert_eq!(
+            errors_after("map", json!([leg("left", 8)])),
+            ["spec[0].length"]
+        );
         assert_eq!(
             errors_after("atomic", moved),
             ["spec[1].length"],

@@ -91,7 +91,8 @@ impl Checker<'_> {
                 let Some(item_schema) = schema.items.as_deref() else {
                     return;
                 };
-                for (index, (item, before)) in schema.ownership.zip_with_old(items, before).enumerate()
+                for (index, (item, before)) in
+                    schema.ownership.zip_with_old(items, before).enumerate()
                 {
                     self.with_path(format_args!("[{index}]"), |check| {
                         check.check_value(item, before, item_schema);
@@ -125,7 +126,9 @@ impl Checker<'_> {
         }
         match value {
             Value::String(text) => self.check_string(text, value, rules),
-            Value::Number(number) => self.check_number(number.as_f64().unwrap_or_default(), value, rules),
+            Value::Number(number) => {
+                self.check_number(number.as_f64().unwrap_or_default(), value, rules)
+            }
             Value::Array(items) => {
                 let (min, max) = rules.items;
                 if min.is_some_and(|min| (items.len() as u64) < min) {
@@ -221,7 +224,11 @@ impl Checker<'_> {
             self.check_value(value, None, schema);
         }
         let path = self.path.clone();
-        if !rules.any_of.is_empty() && !rules.any_of.iter().any(|schema| self.is_valid(value, schema))
+        if !rules.any_of.is_empty()
+            && !rules
+                .any_of
+                .iter()
+                .any(|schema| self.is_valid(value, schema))
         {
             let detail = format!("{path:?} must validate at least one schema (anyOf)");
             self.causes.invalid(&path, value, &detail);

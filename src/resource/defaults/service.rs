@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
-use crate::resource::schema::json::{non_empty_str, is_non_empty_list, items, member, remove, set_default};
+use crate::resource::schema::json::{
+    is_non_empty_list, items, member, non_empty_str, remove, set_default,
+};
 
 /// The default timeout of session affinity, in seconds.
 const AFFINITY_TIMEOUT_SECONDS: i64 = 10_800;

@@ -67,7 +67,8 @@ mod tests {
             ),
         ];
         for (pod_resources, container_resources, expected) in cases {
-            let container = |name: &str| json!({"name": name, "image": "i", "resources": container_resources});
+            let container =
+                |name: &str| json!({"name": name, "image": "i", "resources": container_resources});
             let mut spec = json!({
                 "containers": [container("a"), container("b")], "resources": pod_resources,
             });

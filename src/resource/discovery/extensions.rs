@@ -102,15 +102,19 @@ fn by_group(extensions: &[Extension]) -> Vec<(&str, Vec<&Extension>)> {
         versions.sort_by_key(|extension| (Reverse(extension.priority), rank(&extension.version)));
     }
     let mut groups: Vec<_> = groups.into_iter().collect();
-    let highest = |versions: &[&Extension]| versions.iter().map(|extension| extension.group_priority).max();
+    let highest = |versions: &[&Extension]| {
+        versions
+            .iter()
+            .map(|extension| extension.group_priority)
+            .max()
+    };
     groups.sort_by_key(|(_, versions)| Reverse(highest(versions)));
     groups
 }
 
 /// The groups of other servers, as `/apis` lists them.
 pub fn groups(extensions: &[Extension]) -> Vec<Value> {
-    let version =
-        |extension: &&Extension| json!({"groupVersion": extension.group_version(), "version": extension.version});
+    let version = |extension: &&Extension| json!({"groupVersion": extension.group_version(), "version": extension.version});
     let group = |(name, versions): (&str, Vec<&Extension>)| {
         let versions: Vec<Value> = versions.iter().map(version).collect();
         json!({"name": name, "versions": versions, "preferredVersion": versions[0]})
@@ -227,7 +231,10 @@ mod tests {
         let seen: Vec<_> = by_group(&all)
             .into_iter()
             .map(|(group, versions)| {
-                let versions: Vec<_> = versions.iter().map(|extension| extension.version.as_str()).collect();
+                let versions: Vec<_> = versions
+                    .iter()
+                    .map(|extension| extension.version.as_str())
+                    .collect();
                 format!("{group} {}", versions.join(" "))
             })
             .collect();

@@ -140,7 +140,10 @@ pub fn document(served: &[Served<'_>], group: &str, version: &str) -> Option<Val
 }
 
 fn document_of(kinds: &[&Served<'_>]) -> Value {
-    let paths: Map<String, Value> = kinds.iter().flat_map(|kind| paths::paths_of(kind)).collect();
+    let paths: Map<String, Value> = kinds
+        .iter()
+        .flat_map(|kind| paths::paths_of(kind))
+        .collect();
     json!({
         "openapi": "3.0.0",
         "info": info(),
@@ -188,7 +191,10 @@ fn schemas(kinds: &[&Served<'_>]) -> Map<String, Value> {
             }
         }
     }
-    for (ty, reason) in kinds.iter().filter_map(|kind| kind.ty().zip(kind.no_effect_reason)) {
+    for (ty, reason) in kinds
+        .iter()
+        .filter_map(|kind| kind.ty().zip(kind.no_effect_reason))
+    {
         schemas[&component_name(ty.name)]["description"] = reason.into();
     }
     schemas

@@ -195,7 +195,11 @@ impl<W> Level<W> {
 
     /// Gives a seat to the oldest request of the next queue.
     fn dispatch_next(&mut self) -> Option<W> {
-        let (&queue, waiting) = self.queues.range(self.next_queue..).chain(&self.queues).next()?;
+        let (&queue, waiting) = self
+            .queues
+            .range(self.next_queue..)
+            .chain(&self.queues)
+            .next()?;
         let number = *waiting.keys().next()?;
         self.next_queue = queue + 1;
         self.in_use += 1;

@@ -55,7 +55,8 @@ fn a_schema_matches_only_with_its_subject_its_rule_and_an_existing_level() {
     };
     let schemas = [("a", "none"), ("b", "exempt"), ("c", "exempt")].map(schema);
     let schemas = Schemas::new(&schemas.into(), &standard_objects()[1]);
-    let [shop_account, other] = ["shop", "other"].map(|namespace| User::service_account(namespace, "a"));
+    let [shop_account, other] =
+        ["shop", "other"].map(|namespace| User::service_account(namespace, "a"));
     let pod = |namespace| Access::to("get", "", "pods", namespace);
     let path = |path| Access {
         verb: "get",
@@ -63,8 +64,14 @@ fn a_schema_matches_only_with_its_subject_its_rule_and_an_existing_level() {
     };
     let found = schemas.find(&shop_account, &pod("a")).unwrap();
     assert_eq!(found.name, "b");
-    assert_eq!(found.flow(&shop_account, &pod("a")), found.flow(&other, &pod("a")));
-    assert_ne!(found.flow(&shop_account, &pod("a")), found.flow(&shop_account, &pod("b")));
+    assert_eq!(
+        found.flow(&shop_account, &pod("a")),
+        found.flow(&other, &pod("a"))
+    );
+    assert_ne!(
+        found.flow(&shop_account, &pod("a")),
+        found.flow(&shop_account, &pod("b"))
+    );
     assert!(schemas.find(&shop_account, &path("/openapi/v3")).is_some());
     assert!(schemas.find(&other, &pod("a")).is_none());
     let log = Access::to("get", "", "pods/log", "a");

@@ -29,7 +29,12 @@ pub(super) const VALIDATING: Kind = Kind {
     ],
     cells: |object, now| {
         let rules = object["spec"]["validations"].as_array().map_or(0, Vec::len);
-        vec![name(object), json!(rules), param_kind(object), age(object, now)]
+        vec![
+            name(object),
+            json!(rules),
+            param_kind(object),
+            age(object, now),
+        ]
     },
     fields: &[],
     rules: Rules {

@@ -175,7 +175,8 @@ fn targets(object: &Value) -> String {
         let spec = &metric[source];
         let mut reported = current.into_iter().flatten();
         let reported = reported.find(|reported| {
-            reported[source]["name"] == spec["name"] && reported[source]["container"] == spec["container"]
+            reported[source]["name"] == spec["name"]
+                && reported[source]["container"] == spec["container"]
         });
         let actual = reported.map_or(&Value::Null, |reported| &reported[source]["current"]);
         let name = spec["name"].as_str().unwrap_or("<unknown>");
@@ -189,7 +190,10 @@ fn targets(object: &Value) -> String {
             ),
         };
         let unknown = || "<unknown>".to_owned();
-        let (actual, target) = (actual.unwrap_or_else(unknown), target.unwrap_or_else(unknown));
+        let (actual, target) = (
+            actual.unwrap_or_else(unknown),
+            target.unwrap_or_else(unknown),
+        );
         format!("{name}: {actual}/{target}")
     });
     let summary = summary.collect::<Vec<_>>().join(", ");
@@ -224,7 +228,10 @@ mod tests {
             json!({"desiredReplicas": 2, "currentReplicas": 0, "currentCPUUtilizationPercentage": 7})
         );
         from_v1(&mut object);
-        assert_eq!(object["spec"]["metrics"], json!([cpu_metric(&json!(60)), memory]));
+        assert_eq!(
+            object["spec"]["metrics"],
+            json!([cpu_metric(&json!(60)), memory])
+        );
         assert_eq!(object["spec"]["behavior"], stored["spec"]["behavior"]);
         assert_eq!(object["metadata"]["annotations"], json!({}));
     }

@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 
-use super::{AGE, NAME, BASE_ROW, field, status, text};
+use super::{AGE, BASE_ROW, NAME, field, status, text};
 use crate::resource::kinds::row::{Kind, Rules, Subresource};
 use crate::resource::kinds::table::{age, duration, name, text_or};
 use crate::resource::request::names;
@@ -137,7 +137,9 @@ pub(super) const POD_REQUEST: Kind = Kind {
 /// The conditions, and whether there is a certificate: `Approved,Issued`.
 fn state(status: &Value) -> String {
     let conditions = status["conditions"].as_array().into_iter().flatten();
-    let types: Vec<&str> = conditions.filter_map(|condition| condition["type"].as_str()).collect();
+    let types: Vec<&str> = conditions
+        .filter_map(|condition| condition["type"].as_str())
+        .collect();
     let mut words: Vec<&str> = ["Approved", "Denied", "Failed"].into();
     words.retain(|word| types.contains(word));
     if words.is_empty() {

@@ -7,7 +7,7 @@ use super::workload::{containers, selector};
 use super::{AGE, NAME, VERBS, count, status, text, wide};
 use crate::resource::defaults::batch as defaults;
 use crate::resource::kinds::row::{Kind, Rules};
-use crate::resource::kinds::table::{NONE, age, name, text_or, since};
+use crate::resource::kinds::table::{NONE, age, name, since, text_or};
 use crate::resource::validate::batch as validate;
 
 pub(super) const KIND: Kind = Kind {

@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 
-use super::{AGE, NAME, BASE_ROW, status, text};
+use super::{AGE, BASE_ROW, NAME, status, text};
 use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{age, name, text_or};
 use crate::resource::schema::json::{items, set_default};

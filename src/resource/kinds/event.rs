@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::{NAME, VERBS, field, text, wide};
 use crate::resource::kinds::row::{Column, Kind, Rules};
-use crate::resource::kinds::table::{name, text_or, since};
+use crate::resource::kinds::table::{name, since, text_or};
 use crate::resource::request::names;
 use crate::resource::validate::event;
 

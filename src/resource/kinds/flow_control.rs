@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 
-use super::{AGE, NAME, BASE_ROW, count, status, text};
+use super::{AGE, BASE_ROW, NAME, count, status, text};
 use crate::resource::flow::{EXEMPT, GROUP};
 use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{age, name, text_or};
@@ -44,7 +44,10 @@ pub(super) const FLOW_SCHEMA: Kind = Kind {
             json!(spec["matchingPrecedence"].as_i64().unwrap_or(0)),
             text_or(&spec["distinguisherMethod"]["type"], "<none>"),
             age(object, now),
-            dangling.map_or_else(|| "?".into(), |condition| text_or(&condition["status"], "?")),
+            dangling.map_or_else(
+                || "?".into(),
+                |condition| text_or(&condition["status"], "?"),
+            ),
         ]
     },
     rules: Rules {

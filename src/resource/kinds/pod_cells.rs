@@ -5,7 +5,7 @@
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use crate::resource::kinds::table::{NONE, age, name, text_or, since};
+use crate::resource::kinds::table::{NONE, age, name, since, text_or};
 
 pub(super) fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
     let summary = summarize(object);
@@ -97,7 +97,11 @@ fn summarize(object: &Value) -> Summary {
 }
 
 /// Summarises the init containers up to the first that has not finished its work; true if there is one.
-fn summarize_init(summary: &mut Summary, object: &Value, is_sidecar: &dyn Fn(&Value) -> bool) -> bool {
+fn summarize_init(
+    summary: &mut Summary,
+    object: &Value,
+    is_sidecar: &dyn Fn(&Value) -> bool,
+) -> bool {
     let total = array(&object["spec"]["initContainers"]).len();
     let statuses = array(&object["status"]["initContainerStatuses"]);
     for (index, container) in statuses.iter().enumerate() {
@@ -232,7 +236,11 @@ mod tests {
             ),
         ];
         for (state, expected) in cases {
-            assert_eq!(status_of(&pod_with_state(state.clone())), expected, "{state}");
+            assert_eq!(
+                status_of(&pod_with_state(state.clone())),
+                expected,
+                "{state}"
+            );
         }
     }
 

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::workload::template_containers;
-use super::{NAME, BASE_ROW, text};
+use super::{BASE_ROW, NAME, text};
 use crate::resource::defaults;
 use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{NONE, name};

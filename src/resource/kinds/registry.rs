@@ -70,7 +70,8 @@ pub fn find(group: &str, version: &str, plural: &str) -> Option<&'static Kind> {
 
 /// Like [`find`], also among those that are never stored.
 pub fn find_served(group: &str, version: &str, plural: &str) -> Option<&'static Kind> {
-    let is_match = |kind: &&Kind| kind.plural == plural && kind.group == group && kind.version == version;
+    let is_match =
+        |kind: &&Kind| kind.plural == plural && kind.group == group && kind.version == version;
     served().find(is_match)
 }
 
@@ -107,7 +108,10 @@ mod tests {
     #[test]
     fn no_two_rows_share_a_name_a_user_may_type() {
         let mut names = std::collections::BTreeSet::new();
-        for kind in kinds().iter().filter(|kind| kind.rules.translate_stored.is_none()) {
+        for kind in kinds()
+            .iter()
+            .filter(|kind| kind.rules.translate_stored.is_none())
+        {
             let mut row_names = std::collections::BTreeSet::from([kind.plural, kind.singular]);
             row_names.extend(kind.short_names);
             for name in row_names {

@@ -1,6 +1,6 @@
 //! The registry row of RuntimeClasses. `plan/runtime_class.rs` applies a class to its pods.
 
-use super::{AGE, NAME, BASE_ROW, text};
+use super::{AGE, BASE_ROW, NAME, text};
 use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{age, name, text_or};
 use crate::resource::request::names;
@@ -16,7 +16,13 @@ pub(super) const KIND: Kind = Kind {
         text("Handler", "What a node must have to run its pods"),
         AGE,
     ],
-    cells: |object, now| vec![name(object), text_or(&object["handler"], ""), age(object, now)],
+    cells: |object, now| {
+        vec![
+            name(object),
+            text_or(&object["handler"], ""),
+            age(object, now),
+        ]
+    },
     rules: Rules {
         validate: |object, causes| {
             kept::required(object, causes);

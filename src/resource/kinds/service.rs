@@ -71,9 +71,12 @@ fn external_ips(object: &Value) -> String {
     let ingress = object["status"]["loadBalancer"]["ingress"].as_array();
     let is_load_balancer = spec["type"] == "LoadBalancer";
     let ingress_ips = ingress.into_iter().flatten().filter(|_| is_load_balancer);
-    let ingress_ips = ingress_ips.filter_map(|entry| non_empty_str(&entry["ip"]).or(non_empty_str(&entry["hostname"])));
+    let ingress_ips = ingress_ips
+        .filter_map(|entry| non_empty_str(&entry["ip"]).or(non_empty_str(&entry["hostname"])));
     let user_ips = spec["externalIPs"].as_array().into_iter().flatten();
-    let all: Vec<&str> = ingress_ips.chain(user_ips.filter_map(Value::as_str)).collect();
+    let all: Vec<&str> = ingress_ips
+        .chain(user_ips.filter_map(Value::as_str))
+        .collect();
     match (all.is_empty(), is_load_balancer) {
         (true, true) => "<pending>".to_owned(),
         (true, false) => NONE.to_owned(),

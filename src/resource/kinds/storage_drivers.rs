@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 
-use super::{AGE, Column, NAME, BASE_ROW, status, text};
+use super::{AGE, BASE_ROW, Column, NAME, status, text};
 use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{age, name, text_or};
 use crate::resource::request::names;
@@ -19,7 +19,9 @@ const STORAGE_ROW: Kind = Kind {
     group: GROUP,
     rules: Rules {
         returns_deleted: true,
-        no_effect_reason: Some("Kagero only keeps it: nothing acts on it unless a storage driver does"),
+        no_effect_reason: Some(
+            "Kagero only keeps it: nothing acts on it unless a storage driver does",
+        ),
         ..Rules::NONE
     },
     ..BASE_ROW

@@ -301,7 +301,10 @@ mod tests {
             )
         };
         assert_eq!(row_with("")["object"]["kind"], "PartialObjectMetadata");
-        assert_eq!(row_with("Metadata")["object"]["metadata"]["resourceVersion"], "4");
+        assert_eq!(
+            row_with("Metadata")["object"]["metadata"]["resourceVersion"],
+            "4"
+        );
         assert!(row_with("Metadata")["object"].get("data").is_none());
         assert_eq!(row_with("Object")["object"], object);
         assert_eq!(IncludeObject::parse("All"), None);

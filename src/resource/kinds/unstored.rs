@@ -69,7 +69,11 @@ pub(super) static UNSTORED: &[Kind] = &[
             } else {
                 "Unhealthy"
             };
-            vec![name(object), status.into(), text_or(&condition["message"], "")]
+            vec![
+                name(object),
+                status.into(),
+                text_or(&condition["message"], ""),
+            ]
         },
         ..REVIEW
     },

@@ -41,7 +41,9 @@ fn with_positive_indexes(document: &Value, path: &Pointer, is_insert: bool) -> P
     for (position, token) in path.tokens().enumerate() {
         let mut step = token.decoded().into_owned();
         if let Some(list) = value.and_then(Value::as_array) {
-            let from_end = step.strip_prefix('-').and_then(|from_end| from_end.parse().ok());
+            let from_end = step
+                .strip_prefix('-')
+                .and_then(|from_end| from_end.parse().ok());
             let length = list.len() + usize::from(is_insert && position == last);
             let index = from_end
                 .filter(|from_end| *from_end > 0)

@@ -102,7 +102,9 @@ fn merge_field(
         (Some(Value::Object(old)), Value::Object(new)) => {
             Value::Object(merge_object(old, new, inner_type(shape), path)?)
         }
-        (None, Value::Object(new)) if matches!(directive_of(new, path)?, Directive::Delete) => return Ok(()),
+        (None, Value::Object(new)) if matches!(directive_of(new, path)?, Directive::Delete) => {
+            return Ok(());
+        }
         (Some(Value::Array(old)), Value::Array(new))
             if field.is_some_and(|field| field.merge != Merge::Replace) =>
         {
@@ -153,7 +155,9 @@ fn merge_list(
         }
     }
     if should_replace {
-        let items = kept.iter().map(|(_, object)| object_without_directives(object).into());
+        let items = kept
+            .iter()
+            .map(|(_, object)| object_without_directives(object).into());
         return Ok(replacement_list(items.collect(), key));
     }
     let mut merged = current;
@@ -332,11 +336,15 @@ fn element_orders<'a>(
 
 impl ElementOrder<'_> {
     fn rank(&self, item: &Value) -> Option<usize> {
-        self.client_order.get(&element_id(item, self.merge_key)).copied()
+        self.client_order
+            .get(&element_id(item, self.merge_key))
+            .copied()
     }
 
     fn position(&self, item: &Value) -> Option<usize> {
-        self.server_order.get(&element_id(item, self.merge_key)).copied()
+        self.server_order
+            .get(&element_id(item, self.merge_key))
+            .copied()
     }
 
     fn enforce(&self, current: &mut Object, patch: &Object, path: &Path) -> Result<(), PatchError> {

@@ -7,7 +7,7 @@ use super::Context;
 use crate::resource::account_token::MOUNTED_SECONDS;
 use crate::resource::kinds::registry;
 use crate::resource::request::{Stamp, names};
-use crate::resource::schema::json::{non_empty_str, is_non_empty_list, items};
+use crate::resource::schema::json::{is_non_empty_list, items, non_empty_str};
 
 /// The ConfigMap in each namespace that holds the CA certificate of the API server.
 pub const ROOT_CA: &str = "kube-root-ca.crt";
@@ -24,8 +24,11 @@ pub(super) fn apply_service_account(ctx: &Context<'_>, pod: &mut Value, stamp: &
         return;
     }
     let name = non_empty_str(&pod["spec"]["serviceAccountName"]).unwrap_or("default");
-    let account = read_object(ctx, "", "serviceaccounts", ctx.namespace(), name).unwrap_or_default();
-    if !is_non_empty_list(&pod["spec"]["imagePullSecrets"]) && is_non_empty_list(&account["imagePullSecrets"]) {
+    let account =
+        read_object(ctx, "", "serviceaccounts", ctx.namespace(), name).unwrap_or_default();
+    if !is_non_empty_list(&pod["spec"]["imagePullSecrets"])
+        && is_non_empty_list(&account["imagePullSecrets"])
+    {
         pod["spec"]["imagePullSecrets"] = account["imagePullSecrets"].clone();
     }
     let field = "automountServiceAccountToken";

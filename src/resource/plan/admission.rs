@@ -111,7 +111,9 @@ fn check_security(
         return Ok(None);
     };
     let spec = object.pointer(path).unwrap_or(&Value::Null);
-    if current.is_some_and(|old| old.pointer(path) == Some(spec) && !gains_metadata_access(object, old)) {
+    if current
+        .is_some_and(|old| old.pointer(path) == Some(spec) && !gains_metadata_access(object, old))
+    {
         return Ok(None);
     }
     let namespace = ctx.namespace_object()?.unwrap_or(&Value::Null);
@@ -120,7 +122,8 @@ fn check_security(
     let annotations = object.pointer(&format!("{metadata}/metadata/annotations"));
     let annotations = annotations.unwrap_or(&Value::Null);
     let is_pod = ctx.kind.kind == "Pod";
-    let violations_of = |rule| Some(Violations::of(rule, spec, annotations)).filter(|v| !v.is_empty());
+    let violations_of =
+        |rule| Some(Violations::of(rule, spec, annotations)).filter(|v| !v.is_empty());
     if is_pod && let Some(violations) = violations_of(policy.enforce) {
         let sufficient_level = required_level(spec, annotations);
         let why = format!(
@@ -186,7 +189,8 @@ pub(super) fn admit(
         });
     }
     let is_new = current.is_none();
-    let is_changed = |old: &Value| old["spec"] != object["spec"] || gains_metadata_access(object, old);
+    let is_changed =
+        |old: &Value| old["spec"] != object["spec"] || gains_metadata_access(object, old);
     let has_changes = current.is_none_or(is_changed);
     // A controller's change of an existing object must not fail because of what a client stored earlier.
     if !has_changes || !is_new && ctx.request.is_internal() {

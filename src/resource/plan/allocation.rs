@@ -223,7 +223,11 @@ fn allocate_addresses(
 }
 
 /// Allocates a node port for each port. Both protocols of one port, as for a DNS server, get the same node port.
-fn allocate_node_ports(spec: &mut Value, pool: &mut Pool<'_>, causes: &mut Causes) -> Result<(), Status> {
+fn allocate_node_ports(
+    spec: &mut Value,
+    pool: &mut Pool<'_>,
+    causes: &mut Causes,
+) -> Result<(), Status> {
     let mut by_port: BTreeMap<i64, i64> = BTreeMap::new();
     let mut used: BTreeSet<(String, i64)> = BTreeSet::new();
     let protocol = |port: &Value| port["protocol"].as_str().unwrap_or_default().to_owned();
@@ -256,7 +260,11 @@ fn allocate_node_ports(spec: &mut Value, pool: &mut Pool<'_>, causes: &mut Cause
 }
 
 /// Allocates the port at which load balancers check whether a node has endpoints.
-fn allocate_health_check_port(spec: &mut Value, pool: &mut Pool<'_>, causes: &mut Causes) -> Result<(), Status> {
+fn allocate_health_check_port(
+    spec: &mut Value,
+    pool: &mut Pool<'_>,
+    causes: &mut Causes,
+) -> Result<(), Status> {
     let requested = spec["healthCheckNodePort"].as_i64();
     match requested.filter(|port| *port != 0) {
         Some(requested) => {
@@ -264,7 +272,9 @@ fn allocate_health_check_port(spec: &mut Value, pool: &mut Pool<'_>, causes: &mu
                 causes.invalid("spec.healthCheckNodePort", &json!(requested), &why);
             }
         }
-        None => spec["healthCheckNodePort"] = pool.allocate_port().ok_or_else(ports_exhausted)?.into(),
+        None => {
+            spec["healthCheckNodePort"] = pool.allocate_port().ok_or_else(ports_exhausted)?.into()
+        }
     }
     Ok(())
 }

@@ -85,7 +85,13 @@ pub(super) fn merge_config(
             Set::default()
         };
         let created = as_created(ctx, current);
-        managers = Managers::before_first_apply(current, created.as_ref(), &last_applied, form, &api_version);
+        managers = Managers::before_first_apply(
+            current,
+            created.as_ref(),
+            &last_applied,
+            form,
+            &api_version,
+        );
     }
     let force = ctx.request.options.force;
     let object = managers.apply(current, &config, form, writer, force);

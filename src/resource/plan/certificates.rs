@@ -47,7 +47,11 @@ pub(super) fn check_attest_permission(ctx: &Context<'_>, bundle: &Value) -> Resu
 }
 
 /// Checks a status that a signer writes. It must leave the approvers' decisions as they are.
-pub(super) fn check_signer_status(ctx: &Context<'_>, stored: &Value, object: &mut Value) -> Result<(), Status> {
+pub(super) fn check_signer_status(
+    ctx: &Context<'_>,
+    stored: &Value,
+    object: &mut Value,
+) -> Result<(), Status> {
     let certificate_field = match ctx.kind.kind {
         "CertificateSigningRequest" => "certificate",
         "PodCertificateRequest" => "certificateChain",
@@ -61,7 +65,12 @@ pub(super) fn check_signer_status(ctx: &Context<'_>, stored: &Value, object: &mu
     let (before, after) = (&stored["status"], &mut object["status"]);
     if certificate_field == "certificate" {
         keep_decisions(before, after);
-        check_conditions_kept(ctx, &before["conditions"], &after["conditions"], &["Failed"])?;
+        check_conditions_kept(
+            ctx,
+            &before["conditions"],
+            &after["conditions"],
+            &["Failed"],
+        )?;
     }
     // An issued certificate never changes.
     if !before[certificate_field].is_null() {
@@ -73,7 +82,8 @@ pub(super) fn check_signer_status(ctx: &Context<'_>, stored: &Value, object: &mu
 /// Keeps the stored `Approved` and `Denied` conditions, and takes all other conditions from the signer's status.
 fn keep_decisions(before: &Value, after: &mut Value) {
     let is_decision = |condition: &&Value| DECISIONS.iter().any(|kind| condition["type"] == *kind);
-    let conditions_of = |status: &Value| status["conditions"].as_array().cloned().unwrap_or_default();
+    let conditions_of =
+        |status: &Value| status["conditions"].as_array().cloned().unwrap_or_default();
     let (old, new) = (conditions_of(before), conditions_of(after));
     let decisions = old.iter().filter(is_decision);
     let others = new.iter().filter(|condition| !is_decision(condition));
@@ -105,7 +115,12 @@ pub(super) fn check_conditions_kept(
 }
 
 /// Checks that the user may use `verb` on this signer, or on all signers of its domain.
-pub(super) fn check_signer_permission(ctx: &Context<'_>, name: &str, verb: &str, signer: &str) -> Result<(), Status> {
+pub(super) fn check_signer_permission(
+    ctx: &Context<'_>,
+    name: &str,
+    verb: &str,
+    signer: &str,
+) -> Result<(), Status> {
     let Some(user) = ctx.limited_user() else {
         return Ok(());
     };

@@ -25,7 +25,12 @@ pub(super) fn choose_class(ctx: &Context<'_>, object: &mut Value) {
 }
 
 /// Rejects a larger size for a claim if its class does not allow expansion.
-pub(super) fn check_expansion(ctx: &Context<'_>, new: &Value, current: &Value, causes: &mut Causes) {
+pub(super) fn check_expansion(
+    ctx: &Context<'_>,
+    new: &Value,
+    current: &Value,
+    causes: &mut Causes,
+) {
     let requested_size = |claim: &Value| claim["spec"]["resources"]["requests"]["storage"].clone();
     if ctx.kind.kind != "PersistentVolumeClaim" || requested_size(new) == requested_size(current) {
         return;

@@ -42,7 +42,11 @@ pub(super) fn to_request_version(
 }
 
 /// The value to store for an object that a client sees as `value`.
-pub(super) fn encode_for_store(ctx: &Context<'_>, object: &Value, value: &Bytes) -> Result<Bytes, Status> {
+pub(super) fn encode_for_store(
+    ctx: &Context<'_>,
+    object: &Value,
+    value: &Bytes,
+) -> Result<Bytes, Status> {
     let Some(resource) = ctx.kind.rules.custom else {
         return Ok(value.clone());
     };

@@ -9,7 +9,7 @@ use super::super::request::names;
 use super::super::request::time;
 use super::super::request::{MANIFESTS, Plan, Splice, Stamp, Status};
 use super::super::schema;
-use super::super::schema::json::{copy_field, non_empty_str, is_non_empty_list, remove};
+use super::super::schema::json::{copy_field, is_non_empty_list, non_empty_str, remove};
 use super::super::validate::ingress::CLASS_ANNOTATION;
 use super::super::validate::{self, Causes};
 use super::codec;
@@ -17,8 +17,8 @@ use super::decode::{Decoded, Managed};
 use super::escalation;
 use super::unsupported_fields;
 use super::{
-    Context, account, admission, allocation, certificates, claims, conversion, definitions, pod_range,
-    priority, registration, runtime_class, webhooks,
+    Context, account, admission, allocation, certificates, claims, conversion, definitions,
+    pod_range, priority, registration, runtime_class, webhooks,
 };
 use crate::store::{Compare, Operation, Transaction};
 
@@ -91,7 +91,9 @@ pub(super) fn create(
     reply.warnings = decoded.warnings;
     reply.warnings.extend(field_warnings);
     reply.warnings.extend(unsupported_warnings);
-    reply.warnings.extend(admitted.add_to(ctx, &mut transactions));
+    reply
+        .warnings
+        .extend(admitted.add_to(ctx, &mut transactions));
     reply.warnings.extend(missing_account_warning(ctx, &object));
     // If the request is planned again, it may find that the name is taken or the namespace is gone, and returns that
     // error.
@@ -144,7 +146,11 @@ pub(super) fn complete_status(ctx: &Context<'_>, object: &mut Value) {
 }
 
 /// Adds the fields that depend on other objects or on the request's sender.
-fn run_admission_plugins(ctx: &Context<'_>, object: &mut Value, stamp: &mut Stamp<'_>) -> Result<(), Status> {
+fn run_admission_plugins(
+    ctx: &Context<'_>,
+    object: &mut Value,
+    stamp: &mut Stamp<'_>,
+) -> Result<(), Status> {
     default_ingress_class(ctx, object);
     account::apply_service_account(ctx, object, stamp);
     claims::choose_class(ctx, object);
@@ -154,7 +160,11 @@ fn run_admission_plugins(ctx: &Context<'_>, object: &mut Value, stamp: &mut Stam
 }
 
 /// Lets webhooks change the object, and applies defaults to the fields that they add.
-fn run_mutating_webhooks(ctx: &Context<'_>, object: Value, stamp: &mut Stamp<'_>) -> Result<Value, Status> {
+fn run_mutating_webhooks(
+    ctx: &Context<'_>,
+    object: Value,
+    stamp: &mut Stamp<'_>,
+) -> Result<Value, Status> {
     const SERVER_FIELDS: [&str; 5] = [
         "name",
         "namespace",
@@ -237,7 +247,8 @@ fn missing_account<'a>(ctx: &Context<'_>, object: &'a Value) -> Option<&'a str> 
     let spec = object.pointer(ctx.kind.rules.pod_spec?)?;
     let account = non_empty_str(&spec["serviceAccountName"])?;
     let kind = registry::find("", "v1", "serviceaccounts")?;
-    let exists = account == "default" || ctx.view.get(&kind.key(ctx.namespace(), account)).is_some();
+    let exists =
+        account == "default" || ctx.view.get(&kind.key(ctx.namespace(), account)).is_some();
     (!exists).then_some(account)
 }
 

@@ -159,7 +159,12 @@ fn copy_with_type(body: &Value, expected_type: &ExpectedType<'_>) -> Result<Valu
         let message = "the object provided is unrecognized: the body must be a JSON object";
         return Err(Status::bad_request(message));
     };
-    set_or_check(members, "apiVersion", expected_type.api_version, expected_type)?;
+    set_or_check(
+        members,
+        "apiVersion",
+        expected_type.api_version,
+        expected_type,
+    )?;
     set_or_check(members, "kind", expected_type.kind, expected_type)?;
     Ok(object)
 }
@@ -275,7 +280,11 @@ fn apply_field_validation(
     }
     let (kind, version) = (
         expected_type.kind,
-        expected_type.api_version.rsplit('/').next().unwrap_or_default(),
+        expected_type
+            .api_version
+            .rsplit('/')
+            .next()
+            .unwrap_or_default(),
     );
     let refuse = |why: &str| {
         let message = format!("{kind} in version {version:?} cannot be handled as a {kind}: {why}");

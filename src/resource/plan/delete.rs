@@ -9,7 +9,7 @@ use super::super::kinds::registry::Row;
 use super::super::request::status::success;
 use super::super::request::time;
 use super::super::request::{Deletion, Plan, PlannedReply, Precondition, Splice, Status, Verb};
-use super::super::schema::json::{non_empty_str, is_non_empty_list, remove};
+use super::super::schema::json::{is_non_empty_list, non_empty_str, remove};
 use super::super::selector::Selector;
 use super::super::validate::Causes;
 use super::Context;
@@ -224,7 +224,12 @@ fn check_preconditions(
     Ok(())
 }
 
-fn choose_removal(ctx: &Context<'_>, object: &Value, deletion: &Deletion, now: Timestamp) -> Removal {
+fn choose_removal(
+    ctx: &Context<'_>,
+    object: &Value,
+    deletion: &Deletion,
+    now: Timestamp,
+) -> Removal {
     let mut marked = object.clone();
     // No objects depend on these kinds, and no controller would remove the finalizer.
     if !matches!(ctx.kind.kind, "Event" | "IPAddress") {
@@ -262,9 +267,14 @@ fn choose_removal(ctx: &Context<'_>, object: &Value, deletion: &Deletion, now: T
 }
 
 /// The propagation policy of a deletion, or the kind's own if it names none.
-fn effective_policy<'a>(ctx: &Context<'_>, object: &Value, deletion: &'a Deletion) -> Option<&'a str> {
+fn effective_policy<'a>(
+    ctx: &Context<'_>,
+    object: &Value,
+    deletion: &'a Deletion,
+) -> Option<&'a str> {
     let metadata = &object["metadata"];
-    let is_decided = is_non_empty_list(&metadata["finalizers"]) || !metadata["deletionTimestamp"].is_null();
+    let is_decided =
+        is_non_empty_list(&metadata["finalizers"]) || !metadata["deletionTimestamp"].is_null();
     let default = (ctx.kind.rules.orphans_by_default && !is_decided).then_some("Orphan");
     let requested = deletion.propagation_policy.as_deref();
     requested.filter(|policy| !policy.is_empty()).or(default)
@@ -307,7 +317,13 @@ fn pod_grace_seconds(object: &Value, deletion: &Deletion) -> i64 {
     }
     let from_spec = object["spec"]["terminationGracePeriodSeconds"].as_i64();
     // A unique pod always waits for its node, even if its own grace period is zero.
-    let from_spec = from_spec.map(|from_spec| if is_unique(object) { from_spec.max(1) } else { from_spec });
+    let from_spec = from_spec.map(|from_spec| {
+        if is_unique(object) {
+            from_spec.max(1)
+        } else {
+            from_spec
+        }
+    });
     let seconds = deletion.grace_period_seconds.or(from_spec);
     match seconds.unwrap_or(GRACE_SECONDS_DEFAULT) {
         // As in Kubernetes, a negative period means 1 s.

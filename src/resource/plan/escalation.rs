@@ -13,7 +13,11 @@ use crate::resource::schema::json::remove;
 use crate::store::View;
 
 /// Checks a role or a binding before it is written; `stored` is the one that it replaces.
-pub(super) fn check(ctx: &Context<'_>, object: &Value, stored: Option<&Value>) -> Result<(), Status> {
+pub(super) fn check(
+    ctx: &Context<'_>,
+    object: &Value,
+    stored: Option<&Value>,
+) -> Result<(), Status> {
     let Some(user) = ctx.limited_user() else {
         return Ok(());
     };
@@ -53,7 +57,9 @@ pub(super) fn check(ctx: &Context<'_>, object: &Value, stored: Option<&Value>) -
     if is_role {
         let rules: Option<Vec<Rule>> = deserialize_field(&object["rules"])?;
         let rules = rules.unwrap_or_default();
-        policy.check_holds_all(&user, namespace, &rules).map_err(forbidden)?;
+        policy
+            .check_holds_all(&user, namespace, &rules)
+            .map_err(forbidden)?;
         if object["aggregationRule"].is_object() {
             // An aggregated role may gather any rule of any role, also of future ones.
             policy
@@ -71,7 +77,9 @@ pub(super) fn check(ctx: &Context<'_>, object: &Value, stored: Option<&Value>) -
         let kind = registry::find(GROUP, "v1", plural).expect("roles are in the registry");
         return Err(Status::not_found(kind, &role.name));
     };
-    policy.check_holds_all(&user, namespace, rules).map_err(forbidden)
+    policy
+        .check_holds_all(&user, namespace, rules)
+        .map_err(forbidden)
 }
 
 /// All nodes send traffic for a Service's `externalIPs` to its pods, even if the address belongs to another server
@@ -135,12 +143,18 @@ fn check_load_balancer_ports(
 }
 
 /// One of these ports that a Service of another namespace has at the nodes' addresses.
-fn port_used_elsewhere(view: &View, namespace: &str, wanted_ports: &BTreeSet<Port>) -> Option<Port> {
+fn port_used_elsewhere(
+    view: &View,
+    namespace: &str,
+    wanted_ports: &BTreeSet<Port>,
+) -> Option<Port> {
     let own_prefix = format!("services/{namespace}/");
     for (key, record) in view.range("services/") {
         // Most Services have no such port, and are not decoded.
         let text = std::str::from_utf8(&record.value).unwrap_or_default();
-        if key.starts_with(&own_prefix) || !(text.contains("LoadBalancer") || text.contains("nodePort")) {
+        if key.starts_with(&own_prefix)
+            || !(text.contains("LoadBalancer") || text.contains("nodePort"))
+        {
             continue;
         }
         let other: Value = serde_json::from_str(text).unwrap_or_default();

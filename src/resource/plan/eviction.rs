@@ -6,8 +6,8 @@ use super::super::kinds::registry;
 use super::super::request::time;
 use super::super::request::{Deletion, Plan, Stamp, Status};
 use super::super::selector::Labels;
-use super::subresource_steps::{set_created_reply, admit_posted, decode_as};
-use super::{Context, Stored, codec, delete, add_changes};
+use super::subresource_steps::{admit_posted, decode_as, set_created_reply};
+use super::{Context, Stored, add_changes, codec, delete};
 use crate::store::{Compare, Operation};
 
 /// The seconds after which kubectl tries again.
@@ -66,8 +66,9 @@ fn take_from_budget(
     }
     let budget_name = object["metadata"]["name"].as_str().unwrap_or_default();
     if number(&status["observedGeneration"]) < number(&object["metadata"]["generation"]) {
-        let why =
-            format!("{REFUSAL_MESSAGE} The disruption budget {budget_name} is still being processed by the server.");
+        let why = format!(
+            "{REFUSAL_MESSAGE} The disruption budget {budget_name} is still being processed by the server."
+        );
         return Err(Status::too_many_requests(why, RETRY_AFTER_SECONDS));
     }
     let allowed_disruptions = number(&status["disruptionsAllowed"]);

@@ -24,7 +24,13 @@ pub(super) fn plan(
     let mut decoded = apply_and_decode(ctx, &stored, patch_type, body)?;
     ctx.match_path(&mut decoded.object)?;
     expect_current(ctx, &stored, &decoded.object)?;
-    replace(ctx, stored, decoded, is_conditional(patch_type, body), stamp)
+    replace(
+        ctx,
+        stored,
+        decoded,
+        is_conditional(patch_type, body),
+        stamp,
+    )
 }
 
 /// Applies the patch and decodes the result. If decoding fails, the error is an invalid patch, not a bad request.
@@ -53,7 +59,12 @@ pub(super) fn apply_and_decode(
 }
 
 /// Applies the patch to the stored object, as the client sees it.
-fn apply_to_stored(ctx: &Context<'_>, stored: &Stored, patch_type: PatchType, body: &Value) -> Result<Value, Status> {
+fn apply_to_stored(
+    ctx: &Context<'_>,
+    stored: &Stored,
+    patch_type: PatchType,
+    body: &Value,
+) -> Result<Value, Status> {
     let mut current = stored.object.clone();
     current["metadata"]["resourceVersion"] = stored.revision.to_string().into();
     if let Some(translate) = ctx.kind.rules.translate_stored {
@@ -63,7 +74,13 @@ fn apply_to_stored(ctx: &Context<'_>, stored: &Stored, patch_type: PatchType, bo
         let ty = schema::root(&ctx.kind.api_version(), ctx.kind.kind);
         return Ok(patch::apply_unlimited(ty, &current, patch_type, body)?);
     }
-    apply(&ctx.kind.api_version(), ctx.kind.kind, &current, patch_type, body)
+    apply(
+        &ctx.kind.api_version(),
+        ctx.kind.kind,
+        &current,
+        patch_type,
+        body,
+    )
 }
 
 /// Applies a patch to an object of the given type.

@@ -61,7 +61,11 @@ pub(super) fn allocate(ctx: &Context<'_>, object: &mut Value) -> Option<(Compare
     let mut owners: BTreeMap<IpAddr, String> = owners.unwrap_or_default();
     let is_deleted = |node: &String| ctx.view.get(&ctx.kind.key(None, node)).is_none();
     // A node has the range with the same number in each family.
-    let ranges = |index| cluster_ranges.iter().map(move |range| node_range(range, index));
+    let ranges = |index| {
+        cluster_ranges
+            .iter()
+            .map(move |range| node_range(range, index))
+    };
     let owners_of = |index| ranges(index).filter_map(|range| owners.get(&range.first));
     let is_available =
         |index: &u128| owners_of(*index).all(|owner| *owner == name || is_deleted(owner));
@@ -70,7 +74,12 @@ pub(super) fn allocate(ctx: &Context<'_>, object: &mut Value) -> Option<(Compare
         cluster_ranges.iter().find_map(index_of)
     });
     let is_worker = contact.token.is_some();
-    let usable_count = count - if is_worker { count / MEMBER_RESERVE_DIVISOR } else { 0 };
+    let usable_count = count
+        - if is_worker {
+            count / MEMBER_RESERVE_DIVISOR
+        } else {
+            0
+        };
     let index = (0..count)
         .find(|index| owners_of(*index).any(|owner| *owner == name) && is_available(index))
         .or_else(|| index_in_use.filter(|index| *index < usable_count && is_available(index)))
@@ -100,7 +109,9 @@ fn node_host_bits(cluster_range: &Range) -> u32 {
 
 /// The number of node ranges that fit in a range.
 fn node_capacity(cluster_range: &Range) -> u128 {
-    let bits = cluster_range.host_bits.checked_sub(node_host_bits(cluster_range));
+    let bits = cluster_range
+        .host_bits
+        .checked_sub(node_host_bits(cluster_range));
     bits.map_or(0, |bits| 1 << bits.min(NODE_BITS_MAX))
 }
 

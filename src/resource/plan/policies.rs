@@ -175,7 +175,8 @@ pub(super) fn mutate(
     Ok(current)
 }
 
-type MatchCallback<'a> = dyn FnMut(&Policy, &Binding, Result<&Value, Violation>) -> Result<(), Status> + 'a;
+type MatchCallback<'a> =
+    dyn FnMut(&Policy, &Binding, Result<&Value, Violation>) -> Result<(), Status> + 'a;
 
 /// Calls a function for each policy, binding and parameter that match a change.
 fn for_each_match(
@@ -197,8 +198,12 @@ fn for_each_match(
         if !applies(&policy.matching) {
             continue;
         }
-        let policy_bindings = bindings.iter().filter(|binding| binding.policy == policy.name);
-        for binding in policy_bindings.filter(|binding| binding.matching.as_ref().is_none_or(applies)) {
+        let policy_bindings = bindings
+            .iter()
+            .filter(|binding| binding.policy == policy.name);
+        for binding in
+            policy_bindings.filter(|binding| binding.matching.as_ref().is_none_or(applies))
+        {
             match params(ctx, &policy, binding) {
                 Ok(all_params) => {
                     for params in &all_params {

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::Context;
 use crate::resource::validate::Causes;
-use crate::resource::webhook::{GROUP, CACHED_OBJECTS_MAX};
+use crate::resource::webhook::{CACHED_OBJECTS_MAX, GROUP};
 
 /// The maximum number of CustomResourceDefinitions. The providers of all large clouds together have two thousand.
 const DEFINITIONS_MAX: usize = 5_000;
@@ -41,7 +41,12 @@ fn limits(ctx: &Context<'_>) -> Option<(usize, usize)> {
 }
 
 /// Adds an error if storing the object would exceed the limit on the number or total size of its kind.
-pub(super) fn check(ctx: &Context<'_>, object: &Value, before: Option<&Value>, causes: &mut Causes) {
+pub(super) fn check(
+    ctx: &Context<'_>,
+    object: &Value,
+    before: Option<&Value>,
+    causes: &mut Causes,
+) {
     let Some((count_max, bytes_max)) = limits(ctx).filter(|_| !ctx.request.is_internal()) else {
         return;
     };

@@ -13,7 +13,11 @@ const CONTROLLER_USER_PREFIX: &str = "system:kagero:";
 
 /// Restores such annotations and the range of the stored object, if any, whatever the client sent. Returns a warning for each
 /// one that the client tried to change.
-pub(super) fn restore(ctx: &Context<'_>, object: &mut Value, stored: Option<&Value>) -> Vec<String> {
+pub(super) fn restore(
+    ctx: &Context<'_>,
+    object: &mut Value,
+    stored: Option<&Value>,
+) -> Vec<String> {
     let user = ctx.request.user.as_str();
     let is_node = ctx.kind.kind == "Node";
     let protected: &[&str] = match ctx.kind.kind {

@@ -42,7 +42,10 @@ fn copy_resources(object: &mut Value, requested: &Value, causes: &mut Causes) {
     for list in ["initContainers", "containers"] {
         copy_container_resources(object, requested, list, causes);
     }
-    let (old, new) = (&object["spec"]["resources"], &requested["spec"]["resources"]);
+    let (old, new) = (
+        &object["spec"]["resources"],
+        &requested["spec"]["resources"],
+    );
     if old == new {
         return;
     }
@@ -59,7 +62,12 @@ fn copy_resources(object: &mut Value, requested: &Value, causes: &mut Causes) {
 
 /// Copies the resources of the requested containers to the stored containers of the same name. All other changes are
 /// ignored, as in Kubernetes.
-fn copy_container_resources(object: &mut Value, requested: &Value, list: &str, causes: &mut Causes) {
+fn copy_container_resources(
+    object: &mut Value,
+    requested: &Value,
+    list: &str,
+    causes: &mut Causes,
+) {
     let requested_containers = requested["spec"][list].as_array();
     let requested_containers = requested_containers.map_or(&[][..], Vec::as_slice);
     let count = object["spec"][list].as_array().map_or(0, Vec::len);

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::super::kinds::registry;
 use super::super::request::Status;
-use super::super::schema::json::{non_empty_str, is_non_empty_list, member};
+use super::super::schema::json::{is_non_empty_list, member, non_empty_str};
 use super::Context;
 
 /// Adds the overhead and the scheduling constraints of its class to a new pod.
@@ -20,9 +20,8 @@ pub(super) fn admit(ctx: &Context<'_>, pod: &mut Value) -> Result<(), Status> {
     let refusal = |why: &str| Status::forbidden(ctx.kind, &name, &format!("pod rejected: {why}"));
     let class = match non_empty_str(&pod["spec"]["runtimeClassName"]) {
         None => Value::Null,
-        Some(class) => {
-            find_class(ctx, class).ok_or_else(|| refusal(&format!("RuntimeClass {class:?} not found")))?
-        }
+        Some(class) => find_class(ctx, class)
+            .ok_or_else(|| refusal(&format!("RuntimeClass {class:?} not found")))?,
     };
     let (class_overhead, pod_overhead) = (&class["overhead"]["podFixed"], &pod["spec"]["overhead"]);
     if !pod_overhead.is_null() && pod_overhead != class_overhead {

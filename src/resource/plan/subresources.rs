@@ -8,13 +8,15 @@ use serde_json::{Value, json};
 use super::super::kinds::registry::Row;
 use super::super::request::time;
 use super::super::request::{Plan, Stamp, Status, Verb};
-use super::super::schema::json::{copy_field, non_empty_str, is_non_empty_list, remove};
+use super::super::schema::json::{copy_field, is_non_empty_list, non_empty_str, remove};
 use super::super::selector;
 use super::super::validate::{Causes, non_negative, pod_update};
 use super::codec;
 use super::conditions::set_condition;
 use super::decode::{self, ExpectedType};
-use super::subresource_steps::{decode_body, set_created_reply, admit_posted, put_spec, refuse_new_errors, decode_as};
+use super::subresource_steps::{
+    admit_posted, decode_as, decode_body, put_spec, refuse_new_errors, set_created_reply,
+};
 use super::update::{bump_generation, expect_current, put_or_remove};
 use super::{Context, certificates, create, eviction, managed_fields, patch, resize, webhooks};
 
@@ -67,7 +69,13 @@ fn status(ctx: &Context<'_>, now: Timestamp) -> Result<Plan, Status> {
     }
     // The control plane's own status writes do not update field owners: they are frequent, and have one writer.
     if !ctx.request.is_internal() {
-        managed_fields::update(ctx, &mut object, current, decoded.managed.for_subresource(), now);
+        managed_fields::update(
+            ctx,
+            &mut object,
+            current,
+            decoded.managed.for_subresource(),
+            now,
+        );
     }
     refuse_new_errors(ctx, &stored.object, &object)?;
     let mut plan = ctx.put(stored, &object, is_conditional)?;
@@ -93,7 +101,12 @@ fn approval(ctx: &Context<'_>, now: Timestamp) -> Result<Plan, Status> {
             }
         }
     }
-    certificates::check_conditions_kept(ctx, &before, &conditions, &["Approved", "Denied", "Failed"])?;
+    certificates::check_conditions_kept(
+        ctx,
+        &before,
+        &conditions,
+        &["Approved", "Denied", "Failed"],
+    )?;
     if conditions.is_null() {
         remove(&mut object["status"], "conditions");
     } else {
@@ -174,7 +187,8 @@ pub fn scale_of(kind: &Row<'_>, object: &Value) -> Value {
     ] {
         copy_field(&mut metadata, &object["metadata"], field);
     }
-    if let Some((desired, observed, selector)) = kind.rules.custom.map(|custom| custom.replicas(object))
+    if let Some((desired, observed, selector)) =
+        kind.rules.custom.map(|custom| custom.replicas(object))
     {
         return json!({
             "kind": SCALE.kind,

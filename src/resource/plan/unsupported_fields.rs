@@ -50,8 +50,8 @@ type Row = (&'static str, Handling);
 /// A type by its short name in the schema, its supported fields, and the rows for the others.
 type Fields = (&'static str, &'static str, &'static [Row]);
 
-use Handling::{Info, Refused, BlocksPod, Warned};
-use When::{NonEmpty, Is, IsNot};
+use Handling::{BlocksPod, Info, Refused, Warned};
+use When::{Is, IsNot, NonEmpty};
 
 /// The whole table.
 static TYPES: [&[Fields]; 7] = [
@@ -218,7 +218,11 @@ static OTHER_TYPES: &[Fields] = &[
     ("IPBlock", "cidr except", &[]),
     ("ImageVolumeSource", "pullPolicy reference", &[]),
     ("Ingress", "apiVersion kind metadata spec", &[STATUS]),
-    ("IngressBackend", "service", &[("resource", Warned(NonEmpty))]),
+    (
+        "IngressBackend",
+        "service",
+        &[("resource", Warned(NonEmpty))],
+    ),
     ("IngressClass", "apiVersion kind metadata spec", &[]),
     (
         "IngressClassSpec",
@@ -310,9 +314,7 @@ static OTHER_TYPES: &[Fields] = &[
         "kind name",
         &[(
             "apiVersion fieldPath namespace resourceVersion uid",
-            Info(
-                "a Binding needs only the node's name; a volume only records its claim",
-            ),
+            Info("a Binding needs only the node's name; a volume only records its claim"),
         )],
     ),
     (
@@ -427,9 +429,7 @@ static OTHER_TYPES: &[Fields] = &[
             ("claims", Warned(NonEmpty)),
             (
                 "requests.ephemeral-storage",
-                Info(
-                    "pods below it are evicted last from a full disk; not used in scheduling",
-                ),
+                Info("pods below it are evicted last from a full disk; not used in scheduling"),
             ),
         ],
     ),

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::{Map, Value, json};
 
 use super::super::request::{Plan, Splice, Stamp, Status};
-use super::super::schema::json::{copy_field, non_empty_str, is_non_empty_list, remove};
+use super::super::schema::json::{copy_field, is_non_empty_list, non_empty_str, remove};
 use super::super::validate::Causes;
 use super::codec;
 use super::decode::{Decoded, claimed_revision};
@@ -39,7 +39,10 @@ pub(super) fn plan(ctx: &Context<'_>, body: &Value, stamp: &mut Stamp<'_>) -> Re
 
 /// Requires a resourceVersion in an update of a custom resource, as proof that the client has read the object.
 /// Kubernetes also requires it for a few built-in kinds; Kagero does not.
-pub(super) fn require_resource_version(ctx: &Context<'_>, is_conditional: bool) -> Result<(), Status> {
+pub(super) fn require_resource_version(
+    ctx: &Context<'_>,
+    is_conditional: bool,
+) -> Result<(), Status> {
     if is_conditional || ctx.kind.rules.custom.is_none() || ctx.request.is_internal() {
         return Ok(());
     }
@@ -94,7 +97,8 @@ pub(super) fn replace(
     forbid_new_finalizers(&object, current, &mut causes);
     (rules.validate_update)(&object, current, &mut causes);
     claims::check_expansion(ctx, &object, current, &mut causes);
-    let unsupported_warnings = unsupported_fields::check(ctx.kind, &object, Some(current), &mut causes);
+    let unsupported_warnings =
+        unsupported_fields::check(ctx.kind, &object, Some(current), &mut causes);
     // For internal writes, ignore errors in fields that a client has stored. They must not keep a node from
     // registering, or a pod from being cleaned up.
     if !causes.is_empty() && !ctx.request.is_internal() {
@@ -161,7 +165,8 @@ fn is_removable(object: &Value) -> bool {
 
 /// Whether a finalizer keeps the object.
 pub(super) fn has_finalizers(object: &Value) -> bool {
-    is_non_empty_list(&object["metadata"]["finalizers"]) || is_non_empty_list(&object["spec"]["finalizers"])
+    is_non_empty_list(&object["metadata"]["finalizers"])
+        || is_non_empty_list(&object["spec"]["finalizers"])
 }
 
 /// Increases the generation if the spec has changed, or the equivalent part of a kind without a spec.
@@ -172,7 +177,9 @@ pub(super) fn bump_generation(ctx: &Context<'_>, object: &mut Value, current: &V
         // Only PodTemplates have a top-level `template`.
         let has_changed = |part| object.get(part) != current.get(part);
         ctx.kind.rules.generation
-            && (has_changed("spec") || has_changed("template") || has_changed_annotations(ctx, object, current))
+            && (has_changed("spec")
+                || has_changed("template")
+                || has_changed_annotations(ctx, object, current))
     };
     if has_changed {
         let generation = current["metadata"]["generation"].as_i64().unwrap_or(0);

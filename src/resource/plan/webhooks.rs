@@ -71,7 +71,8 @@ pub fn may_need_webhooks(view: &View, request: &Request) -> bool {
     };
     // Policies are applied while a write is planned. Only controllers need to know about them in advance, because not
     // all of their writes go through admission.
-    operations(request).iter().any(has_webhook) || request.is_internal() && needs_cel_evaluation(view, request, &row)
+    operations(request).iter().any(has_webhook)
+        || request.is_internal() && needs_cel_evaluation(view, request, &row)
 }
 
 /// Whether admission policies or webhook match conditions apply to a request. Evaluating them may take longer than the
@@ -92,7 +93,8 @@ pub(super) fn needs_cel_evaluation(view: &View, request: &Request, kind: &Row<'_
             && operations.any(|operation| hook.matching.version(&target(operation)).is_some())
     };
     let hooks = [HookKind::Mutating, HookKind::Validating].into_iter();
-    combinations.any(|(mutating, operation)| policy::any_policy_matches(view, mutating, &target(operation)))
+    combinations
+        .any(|(mutating, operation)| policy::any_policy_matches(view, mutating, &target(operation)))
         || hooks
             .flat_map(|task| all(view, task))
             .any(|hook| has_conditions(&hook))
@@ -242,7 +244,8 @@ impl Context<'_> {
     /// The subresource that rules are matched against. Internal writes to a CustomResourceDefinition count as writes to
     /// `status`, as in Kubernetes. So rules for definitions cannot block the removal of the finalizer.
     fn subresource(&self) -> &str {
-        let is_internal = self.request.is_internal() && self.kind.kind == "CustomResourceDefinition";
+        let is_internal =
+            self.request.is_internal() && self.kind.kind == "CustomResourceDefinition";
         let requested = self.request.subresource.as_deref();
         requested.unwrap_or(if is_internal { "status" } else { "" })
     }
@@ -285,7 +288,8 @@ impl Context<'_> {
         let mut admission_request = self.attributes(change, version);
         let object = self.convert_to(change.object, version)?;
         let before = self.convert_to(change.before, version)?;
-        let variables = conditions::variables(&object, &before, &admission_request, self.authorizer());
+        let variables =
+            conditions::variables(&object, &before, &admission_request, self.authorizer());
         match conditions::all_hold(&hook.conditions, &variables, &self.steps) {
             Ok(true) => {}
             Ok(false) => return Ok(CallState::NotMatched),
@@ -306,7 +310,12 @@ impl Context<'_> {
     }
 
     /// The webhook's response, if there is one already. Otherwise the call is recorded as an open question.
-    fn lookup_response(&self, hook: &Hook, mut admission_request: Value, version: &str) -> CallState {
+    fn lookup_response(
+        &self,
+        hook: &Hook,
+        mut admission_request: Value,
+        version: &str,
+    ) -> CallState {
         let Some(answers) = &self.request.options.heard else {
             self.needs_webhook_call.set(true);
             return CallState::Pending;

@@ -25,7 +25,12 @@ impl Policy {
     ///
     /// # Errors
     /// The permissions that the user lacks.
-    pub fn check_holds_all(&self, user: &User, namespace: &str, wanted: &[Rule]) -> Result<(), MissingPermissions> {
+    pub fn check_holds_all(
+        &self,
+        user: &User,
+        namespace: &str,
+        wanted: &[Rule],
+    ) -> Result<(), MissingPermissions> {
         if user.is_master() {
             return Ok(());
         }
@@ -109,7 +114,8 @@ fn covers(held: &Rule, wanted: &Rule) -> bool {
     };
     let covers_resource = |wanted: &String| {
         let wildcard = wanted.split_once('/').map(|(_, part)| format!("*/{part}"));
-        held.resources.contains(wanted) || wildcard.is_some_and(|wildcard| held.resources.contains(&wildcard))
+        held.resources.contains(wanted)
+            || wildcard.is_some_and(|wildcard| held.resources.contains(&wildcard))
     };
     let resources =
         held.resources.iter().any(|one| one == "*") || wanted.resources.iter().all(covers_resource);

@@ -284,11 +284,20 @@ fn users_cannot_grant_permissions_that_they_lack() {
     let wanted = |rule: Value| -> Vec<Rule> { serde_json::from_value(json!([rule])).unwrap() };
     let pods =
         json!({"verbs": ["get", "delete"], "apiGroups": [""], "resources": ["pods", "x/scale"]});
-    assert_eq!(policy.check_holds_all(&ann, "shop", &wanted(pods.clone())), Ok(()));
-    assert!(policy.check_holds_all(&ann, "bank", &wanted(pods.clone())).is_err());
+    assert_eq!(
+        policy.check_holds_all(&ann, "shop", &wanted(pods.clone())),
+        Ok(())
+    );
+    assert!(
+        policy
+            .check_holds_all(&ann, "bank", &wanted(pods.clone()))
+            .is_err()
+    );
     assert!(policy.check_holds_all(&ann, "", &wanted(pods)).is_err());
     let more = json!({"verbs": ["get"], "apiGroups": [""], "resources": ["pods", "secrets"]});
-    let Err(MissingPermissions::Rules(missing)) = policy.check_holds_all(&ann, "shop", &wanted(more)) else {
+    let Err(MissingPermissions::Rules(missing)) =
+        policy.check_holds_all(&ann, "shop", &wanted(more))
+    else {
         panic!("ann may not read secrets");
     };
     assert_eq!(missing.len(), 1);

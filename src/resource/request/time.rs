@@ -28,10 +28,11 @@ pub fn duration(seconds: i64) -> String {
     const HOUR: i64 = 60 * MINUTE;
     const DAY: i64 = 24 * HOUR;
     const YEAR: i64 = 365 * DAY;
-    let two_units = |unit: i64, name: &str, small: i64, small_name: &str| match seconds % unit / small {
-        0 => format!("{}{name}", seconds / unit),
-        rest => format!("{}{name}{rest}{small_name}", seconds / unit),
-    };
+    let two_units =
+        |unit: i64, name: &str, small: i64, small_name: &str| match seconds % unit / small {
+            0 => format!("{}{name}", seconds / unit),
+            rest => format!("{}{name}{rest}{small_name}", seconds / unit),
+        };
     match seconds {
         ..-1 => "<invalid>".to_owned(),
         -1..0 => "0s".to_owned(),

@@ -57,7 +57,8 @@ pub fn from_yaml(bytes: &[u8]) -> Result<Document, DocumentError> {
     // If one of our limits is exceeded, the error names the field. So the parser's own limits are a little higher,
     // except those for things that only the parser sees.
     // Aliases are meant for a few repeated parts, not for expanding a small text into a large object.
-    let replayed_events_max = (YAML_REPLAYED_PER_BYTE * bytes.len()).clamp(YAML_REPLAYED_MIN, 6 * VALUES_MAX);
+    let replayed_events_max =
+        (YAML_REPLAYED_PER_BYTE * bytes.len()).clamp(YAML_REPLAYED_MIN, 6 * VALUES_MAX);
     let options = serde_saphyr::options! {
         budget: serde_saphyr::budget! {
             max_depth: DEPTH_MAX + 2,
@@ -103,7 +104,9 @@ fn check_at(value: &Value, depth: usize, path: &Path<'_>, meter: &Meter) -> Resu
         }
         Value::Object(members) => members.iter().try_for_each(|(key, member)| {
             let path = Path::Field(path, key);
-            meter.count_key(key).map_err(|bound| path.exceeded_error(bound))?;
+            meter
+                .count_key(key)
+                .map_err(|bound| path.exceeded_error(bound))?;
             check_at(member, depth + 1, &path, meter)
         }),
         _ => Ok(()),
@@ -140,8 +143,8 @@ impl<'a> ReadState<'a> {
         if let Some(exceeded) = self.exceeded.into_inner() {
             return Err(exceeded.into());
         }
-        let value =
-            value.map_err(|error| DocumentError::Malformed(limits::truncated(&error.to_string())))?;
+        let value = value
+            .map_err(|error| DocumentError::Malformed(limits::truncated(&error.to_string())))?;
         Ok(Document {
             value,
             duplicates: self.duplicates.into_inner(),

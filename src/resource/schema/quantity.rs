@@ -58,7 +58,8 @@ impl Quantity {
         // The fraction is below 1, so the result is below `numerator`, and cannot overflow when computed in two steps.
         let unit = 10_i128.pow(kept.len() as u32);
         let fraction = parse_digits(kept)?;
-        let fraction_nanos = mul_div_ceil(fraction, NANOS * numerator, unit).ok_or(QuantityError::Range)?;
+        let fraction_nanos =
+            mul_div_ceil(fraction, NANOS * numerator, unit).ok_or(QuantityError::Range)?;
         let nanos = div_ceil(whole + fraction_nanos, denominator) + i128::from(has_lost_digits);
         if nanos > WHOLE_MAX * NANOS {
             return Err(QuantityError::Range);

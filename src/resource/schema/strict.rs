@@ -85,7 +85,8 @@ fn is_go_time(text: &str) -> bool {
     let fits = |(byte, largest): (u8, u8)| {
         byte == largest || (largest.is_ascii_digit() && (b'0'..largest).contains(&byte))
     };
-    let has_format = text.len() > TIME_FORMAT.len() && text.bytes().zip(TIME_FORMAT.bytes()).all(fits);
+    let has_format =
+        text.len() > TIME_FORMAT.len() && text.bytes().zip(TIME_FORMAT.bytes()).all(fits);
     let time = text.parse::<jiff::Timestamp>();
     has_format && time.is_ok_and(|time| time.as_second() >= FIRST_SECOND)
 }

@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use serde_json::{Map, Value};
 
 use super::{Causes, at_most, check_name};
-use crate::resource::admission::quota::{COUNTED_BY_PLURAL, CLAIM_RESOURCES, POD_RESOURCES, SERVICE_RESOURCES, is_counted};
+use crate::resource::admission::quota::{
+    CLAIM_RESOURCES, COUNTED_BY_PLURAL, POD_RESOURCES, SERVICE_RESOURCES, is_counted,
+};
 use crate::resource::request::names;
 use crate::resource::schema::quantity::Quantity;
 
@@ -77,7 +79,8 @@ fn check_limit_order(item: &Value, path: &str, causes: &mut Causes) {
                 if amount(high, name).is_some_and(|higher| lower > higher) {
                     let (text, higher) = (text.as_str().unwrap_or_default(), &item[*high][name]);
                     let higher = higher.as_str().unwrap_or_default();
-                    let detail = format!("{low_label} {text} is greater than {high_label} {higher}");
+                    let detail =
+                        format!("{low_label} {text} is greater than {high_label} {higher}");
                     causes.invalid(format!("{path}.{low}[{name}]"), &item[*low][name], &detail);
                 }
             }
@@ -100,7 +103,12 @@ fn check_limit_order(item: &Value, path: &str, causes: &mut Causes) {
 pub(crate) fn quota(object: &Value, causes: &mut Causes) {
     let spec = &object["spec"];
     let hard = spec["hard"].as_object();
-    at_most(HARD_LIMITS_MAX, hard.map_or(0, Map::len), "spec.hard", causes);
+    at_most(
+        HARD_LIMITS_MAX,
+        hard.map_or(0, Map::len),
+        "spec.hard",
+        causes,
+    );
     for (name, text) in hard.into_iter().flatten() {
         let path = format!("spec.hard[{name}]");
         check_name(causes, &path, name, names::qualified);

@@ -6,7 +6,7 @@ use super::Causes;
 use super::fields::{each, one_of};
 use super::webhook::matching;
 use crate::resource::request::names;
-use crate::resource::schema::json::{non_empty_str, is_non_empty_list};
+use crate::resource::schema::json::{is_non_empty_list, non_empty_str};
 use crate::resource::selector::Labels;
 use crate::resource::webhook::conditions::{self, AUTHORIZER, expression};
 
@@ -184,7 +184,10 @@ pub(crate) fn mutating_binding(object: &Value, causes: &mut Causes) {
     if params.is_null() {
         return;
     }
-    let (has_name, selector) = (non_empty_str(&params["name"]).is_some(), &params["selector"]);
+    let (has_name, selector) = (
+        non_empty_str(&params["name"]).is_some(),
+        &params["selector"],
+    );
     if has_name == selector.is_object() {
         causes.required(path, "one of name or selector must be specified");
     }
@@ -233,7 +236,8 @@ mod tests {
         let rule = json!({"validations": [{"expression": authorizer_call, "messageExpression": authorizer_call}]});
         assert_eq!(policy(rule), "validations[0].messageExpression");
         let annotation = |key: &str| json!({"key": key, "valueExpression": "object.metadata.name"});
-        let notes = json!({"auditAnnotations": [annotation("a"), annotation("a b"), annotation("a")]});
+        let notes =
+            json!({"auditAnnotations": [annotation("a"), annotation("a b"), annotation("a")]});
         assert_eq!(
             policy(notes),
             "auditAnnotations[1].key auditAnnotations[2].key"

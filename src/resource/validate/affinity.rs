@@ -8,7 +8,7 @@ use super::fields::{each, one_of};
 use super::{Causes, check_name};
 use crate::resource::limits::NEIGHBOUR_REQUIREMENTS_MAX;
 use crate::resource::request::names;
-use crate::resource::schema::json::{non_empty_str, is_non_empty_list};
+use crate::resource::schema::json::{is_non_empty_list, non_empty_str};
 use crate::resource::selector::Labels;
 
 const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
@@ -58,7 +58,9 @@ fn pod_rule_size(spec: &Value) -> usize {
         let lists = ["matchLabelKeys", "mismatchLabelKeys", "namespaces"];
         let lists = lists.map(|name| list_len(&term[name]));
         let lists: usize = lists.into_iter().sum();
-        1 + lists + selector_size(&term["labelSelector"]) + selector_size(&term["namespaceSelector"])
+        1 + lists
+            + selector_size(&term["labelSelector"])
+            + selector_size(&term["namespaceSelector"])
     };
     let total_size = |value: &Value, term_of: fn(&Value) -> &Value| -> usize {
         let items = value.as_array().into_iter().flatten();
@@ -258,9 +260,13 @@ mod tests {
         assert_eq!(causes(&with_affinity(&term)), "");
         let mut invalid_term = term.clone();
         invalid_term["topologyKey"] = json!("");
-        assert!(causes(&with_affinity(&invalid_term)).ends_with("topologyKey: Required value: can not be empty"));
+        assert!(
+            causes(&with_affinity(&invalid_term))
+                .ends_with("topologyKey: Required value: can not be empty")
+        );
         invalid_term["topologyKey"] = json!("zone");
-        invalid_term["labelSelector"] = json!({"matchExpressions": [{"key": "a", "operator": "Near"}]});
+        invalid_term["labelSelector"] =
+            json!({"matchExpressions": [{"key": "a", "operator": "Near"}]});
         assert!(causes(&with_affinity(&invalid_term)).contains("[0].labelSelector: Invalid value"));
         let weighted = json!({"affinity": {"podAntiAffinity": {PREFERRED: [{"weight": 101, "podAffinityTerm": term}]}}});
         assert!(

@@ -63,7 +63,8 @@ fn check_metric(metric: &Value, path: &str, causes: &mut Causes) {
         return check_custom_metric(source, field, &path, causes);
     }
     for name in ["name", "container"] {
-        if (name == "name" || *field == "containerResource") && non_empty_str(&source[name]).is_none()
+        if (name == "name" || *field == "containerResource")
+            && non_empty_str(&source[name]).is_none()
         {
             causes.required(format!("{path}.{name}"), "must specify a resource name");
         }

@@ -353,7 +353,12 @@ fn check_exit_codes(codes: &Value, path: &str, containers: &BTreeSet<&str>, caus
             "at least one value is required",
         );
     }
-    at_most(EXIT_CODES_MAX, values.len(), &format!("{path}.values"), causes);
+    at_most(
+        EXIT_CODES_MAX,
+        values.len(),
+        &format!("{path}.values"),
+        causes,
+    );
     let mut seen = BTreeSet::new();
     for (path, value) in values.into_iter().take(EXIT_CODES_MAX) {
         if codes["operator"] == "In" && *value == 0 {
@@ -442,7 +447,8 @@ mod tests {
 
     #[test]
     fn each_rule_of_a_job_names_its_field_and_reason() {
-        let exit_code_rule = json!({"onExitCodes": {"operator": "In", "values": [1]}, "action": "FailJob"});
+        let exit_code_rule =
+            json!({"onExitCodes": {"operator": "In", "values": [1]}, "action": "FailJob"});
         let indexed = |patch: Value| {
             let mut spec = json!({"completionMode": "Indexed", "completions": 4, "parallelism": 2});
             json_patch::merge(&mut spec, &patch);

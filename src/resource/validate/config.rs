@@ -71,7 +71,12 @@ fn decoded_bytes(base64: &str) -> usize {
 }
 
 /// Checks the keys, and returns the total size of the values.
-fn check_entries(object: &Value, field: &str, size: fn(&str) -> usize, causes: &mut Causes) -> usize {
+fn check_entries(
+    object: &Value,
+    field: &str,
+    size: fn(&str) -> usize,
+    causes: &mut Causes,
+) -> usize {
     let entries = object[field].as_object().into_iter().flatten();
     let mut bytes = 0;
     for (key, value) in entries {

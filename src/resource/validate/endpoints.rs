@@ -8,7 +8,7 @@ use super::container::port_number;
 use super::fields::{each, one_of};
 use super::{Causes, address, at_most, check_name};
 use crate::resource::request::names;
-use crate::resource::schema::json::{non_empty_str, is_non_empty_list};
+use crate::resource::schema::json::{is_non_empty_list, non_empty_str};
 
 const PROTOCOLS: [&str; 3] = ["SCTP", "TCP", "UDP"];
 /// The maximum number of endpoints in a slice, as in Kubernetes.

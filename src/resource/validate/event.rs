@@ -120,7 +120,10 @@ mod tests {
     fn the_core_group_lets_nearly_everything_pass() {
         let other_namespace =
             json!({"metadata": {"namespace": "a"}, "involvedObject": {"namespace": "b"}});
-        assert_eq!(invalid_fields(check, &other_namespace), ["involvedObject.namespace"]);
+        assert_eq!(
+            invalid_fields(check, &other_namespace),
+            ["involvedObject.namespace"]
+        );
         let odd = json!({"metadata": {"namespace": "a"}, "involvedObject": {}, "type": "Odd"});
         assert_eq!(invalid_fields(check, &odd), [""; 0]);
     }

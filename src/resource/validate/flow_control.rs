@@ -55,7 +55,9 @@ pub(crate) fn schema(object: &Value, causes: &mut Causes) {
                 );
             }
         }
-        if !is_non_empty_list(&rule["resourceRules"]) && !is_non_empty_list(&rule["nonResourceRules"]) {
+        if !is_non_empty_list(&rule["resourceRules"])
+            && !is_non_empty_list(&rule["nonResourceRules"])
+        {
             causes.required(path, "add resourceRules or nonResourceRules");
         }
     }
@@ -73,13 +75,7 @@ pub(crate) fn level(object: &Value, causes: &mut Causes) {
             ("lendablePercent", 100),
             ("borrowingLimitPercent", NUMBER_MAX),
         ] {
-            check_range(
-                &spec[part],
-                &format!("spec.{part}"),
-                field,
-                0..=max,
-                causes,
-            );
+            check_range(&spec[part], &format!("spec.{part}"), field, 0..=max, causes);
         }
     }
     let (response, path) = (
@@ -107,7 +103,13 @@ pub(crate) fn level(object: &Value, causes: &mut Causes) {
 
 /// Validates a union. `field` must have one of the values in `members`, and the object must have only the member that
 /// belongs to that value ("" for none).
-fn check_union(object: &Value, path: &str, field: &str, members: &[(&str, &str)], causes: &mut Causes) {
+fn check_union(
+    object: &Value,
+    path: &str,
+    field: &str,
+    members: &[(&str, &str)],
+    causes: &mut Causes,
+) {
     let values: Vec<_> = members.iter().map(|(value, _)| *value).collect();
     one_of(object, path, field, &values, causes);
     for (value, member) in members.iter().filter(|(_, member)| !member.is_empty()) {

@@ -125,7 +125,11 @@ pub(crate) fn check_create(object: &Value, causes: &mut Causes) {
     let annotation = &object["metadata"]["annotations"][CLASS_ANNOTATION];
     if !annotation.is_null() && !object["spec"]["ingressClassName"].is_null() {
         let detail = "can not be set when the class field is also set";
-        causes.invalid(format!("annotations.{CLASS_ANNOTATION}"), annotation, detail);
+        causes.invalid(
+            format!("annotations.{CLASS_ANNOTATION}"),
+            annotation,
+            detail,
+        );
     }
 }
 
@@ -153,7 +157,10 @@ fn check_http_path(item: &Value, item_path: &str, causes: &mut Causes) {
     let path = item["path"].as_str().unwrap_or_default();
     match item["pathType"].as_str().unwrap_or_default() {
         "" => {
-            causes.required(format!("{item_path}.pathType"), "pathType must be specified");
+            causes.required(
+                format!("{item_path}.pathType"),
+                "pathType must be specified",
+            );
             return;
         }
         "Exact" | "Prefix" => {
@@ -163,7 +170,10 @@ fn check_http_path(item: &Value, item_path: &str, causes: &mut Causes) {
             for bad in INVALID_PATH_PARTS.iter().filter(|bad| path.contains(**bad)) {
                 causes.invalid(&field, &json!(path), &format!("must not contain '{bad}'"));
             }
-            for bad in INVALID_PATH_SUFFIXES.iter().filter(|bad| path.ends_with(**bad)) {
+            for bad in INVALID_PATH_SUFFIXES
+                .iter()
+                .filter(|bad| path.ends_with(**bad))
+            {
                 causes.invalid(&field, &json!(path), &format!("cannot end with '{bad}'"));
             }
         }
@@ -353,7 +363,9 @@ mod tests {
                 only("spec.defaultBackend"),
             ),
             (
-                with_backend(json!({"service": {"name": "web", "port": {"name": "a", "number": 1}}})),
+                with_backend(
+                    json!({"service": {"name": "web", "port": {"name": "a", "number": 1}}}),
+                ),
                 only("spec.defaultBackend"),
             ),
             (

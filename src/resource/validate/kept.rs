@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use super::Causes;
 use super::fields::each;
-use crate::resource::schema::json::{non_empty_str, is_non_empty_list};
+use crate::resource::schema::json::{is_non_empty_list, non_empty_str};
 use crate::resource::schema::{self, Leaf, Presence, Shape, Type};
 
 /// Adds an error for each required field that is absent or empty. The status is not checked.
@@ -158,7 +158,10 @@ mod tests {
             )
         };
         assert_eq!(errors_of(json!({"name": "r", "exactly": class})), [""; 0]);
-        assert_eq!(errors_of(json!({"name": "r", "firstAvailable": [class]})), [""; 0]);
+        assert_eq!(
+            errors_of(json!({"name": "r", "firstAvailable": [class]})),
+            [""; 0]
+        );
         let path = ["spec.devices.requests[0]"];
         assert_eq!(errors_of(json!({"name": "r"})), path);
         assert_eq!(

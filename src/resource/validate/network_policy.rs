@@ -111,7 +111,10 @@ fn parse_cidr(text: &str) -> Option<(IpAddr, u32)> {
     Some((address.parse().ok()?, bits.parse().ok()?))
 }
 
-fn is_strict_subset((inner, inner_bits): (IpAddr, u32), (outer, outer_bits): (IpAddr, u32)) -> bool {
+fn is_strict_subset(
+    (inner, inner_bits): (IpAddr, u32),
+    (outer, outer_bits): (IpAddr, u32),
+) -> bool {
     let prefix = |address: IpAddr| {
         let (number, length) = match address {
             IpAddr::V4(v4) => (u128::from(v4.to_bits()), 32),
@@ -140,8 +143,9 @@ mod tests {
     fn each_rule_names_its_field() {
         let ports = |port: Value| json!({"podSelector": {}, "ingress": [{"ports": [port]}]});
         let peers = |peer: Value| json!({"podSelector": {}, "egress": [{"to": [peer]}]});
-        let block =
-            |cidr: &str, except: &str| peers(json!({"ipBlock": {"cidr": cidr, "except": [except]}}));
+        let block = |cidr: &str, except: &str| {
+            peers(json!({"ipBlock": {"cidr": cidr, "except": [except]}}))
+        };
         let table: [(Value, &[&str]); 14] = [
             (
                 json!({"podSelector": {}, "policyTypes": ["Ingress", "Egress"]}),

@@ -95,7 +95,8 @@ fn check_sysctls(security: &Value, path: &str, causes: &mut Causes) {
         if name.is_empty() {
             causes.required(path, "");
         } else if name.len() > SYSCTL_BYTES_MAX
-            || parts.any(|part| part.is_empty() || has_bad_edge(part) || !part.chars().all(is_allowed))
+            || parts
+                .any(|part| part.is_empty() || has_bad_edge(part) || !part.chars().all(is_allowed))
         {
             let detail = format!(
                 "must have at most {SYSCTL_BYTES_MAX} characters: lower-case words with '.' or '/' between them"
@@ -214,7 +215,9 @@ fn check_volumes(spec: &Value, path: &str, causes: &mut Causes) -> Volumes {
         let sources: Vec<_> = sources.filter(|(key, _)| *key != "name").collect();
         match sources.as_slice() {
             [] => causes.required(path, "must specify a volume type"),
-            [(kind, source)] => check_volume_source(kind, source, &format!("{path}.{kind}"), causes),
+            [(kind, source)] => {
+                check_volume_source(kind, source, &format!("{path}.{kind}"), causes)
+            }
             [_, rest @ ..] => {
                 for (kind, _) in rest {
                     let detail = "may not specify more than 1 volume type";
@@ -469,7 +472,8 @@ mod tests {
             "spec.securityContext.shareProcessNamespace: Invalid value: true: ShareProcessNamespace and HostPID cannot both be enabled"
         );
         assert!(
-            errors_with("nodeName", json!("N 1")).starts_with("spec.nodeName: Invalid value: \"N 1\"")
+            errors_with("nodeName", json!("N 1"))
+                .starts_with("spec.nodeName: Invalid value: \"N 1\"")
         );
         assert!(
             errors_with("nodeSelector", json!({"a b": ""}))

@@ -34,12 +34,18 @@ pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
             "sources",
         );
         let mut path_counts = BTreeMap::new();
-        for file in projections.iter().flat_map(|(_, projection)| file_paths(projection)) {
+        for file in projections
+            .iter()
+            .flat_map(|(_, projection)| file_paths(projection))
+        {
             *path_counts.entry(file).or_insert(0_usize) += 1;
         }
         for (path, projection) in &projections {
             let bundle = &projection["clusterTrustBundle"]["name"];
-            if bundle.as_str().is_some_and(|name| name.starts_with(PLACEHOLDER_PREFIX)) {
+            if bundle
+                .as_str()
+                .is_some_and(|name| name.starts_with(PLACEHOLDER_PREFIX))
+            {
                 let path = format!("{path}.clusterTrustBundle.name");
                 causes.invalid(path, bundle, "may not contain '/'");
             }
@@ -101,7 +107,9 @@ fn check_source(source: &Value, path: &str, causes: &mut Causes) {
     };
     let expiration = &source["maxExpirationSeconds"];
     let bound = match expiration.as_i64() {
-        Some(seconds) if seconds < EXPIRATION_SECONDS_MIN => Some(format!(">= {EXPIRATION_SECONDS_MIN}")),
+        Some(seconds) if seconds < EXPIRATION_SECONDS_MIN => {
+            Some(format!(">= {EXPIRATION_SECONDS_MIN}"))
+        }
         Some(seconds) if seconds > seconds_max => Some(format!("<= {seconds_max}")),
         _ => None,
     };
@@ -123,7 +131,12 @@ fn check_source(source: &Value, path: &str, causes: &mut Causes) {
 }
 
 /// `path_counts` says how many files of the volume have each path.
-fn check_paths(source: &Value, path: &str, path_counts: &BTreeMap<&str, usize>, causes: &mut Causes) {
+fn check_paths(
+    source: &Value,
+    path: &str,
+    path_counts: &BTreeMap<&str, usize>,
+    causes: &mut Causes,
+) {
     let files = PATH_FIELDS.map(|field| non_empty_str(&source[field]).map(|file| (field, file)));
     if files.iter().all(Option::is_none) {
         let detail =
@@ -163,9 +176,14 @@ mod tests {
             let mut source = json!({"signerName": "example.com/s", "keyType": "ED25519", "keyPath": "k",
                 "maxExpirationSeconds": 90_000});
             source[field] = value;
-            errors_of(&json!([{"podCertificate": source}, {"serviceAccountToken": {"path": "token"}}]))
+            errors_of(
+                &json!([{"podCertificate": source}, {"serviceAccountToken": {"path": "token"}}]),
+            )
         };
-        assert_eq!(errors_with("userAnnotations", json!({"Example.com/a": "b"})), "");
+        assert_eq!(
+            errors_with("userAnnotations", json!({"Example.com/a": "b"})),
+            ""
+        );
         for (field, value, expected) in [
             ("signerName", json!(""), ".signerName: Required value"),
             ("signerName", json!("s"), ".signerName: Invalid value"),
@@ -194,7 +212,9 @@ mod tests {
 
     #[test]
     fn a_trust_bundle_name_with_the_internal_mark_is_rejected() {
-        let errors = errors_of(&json!([{"clusterTrustBundle": {"name": format!("{PLACEHOLDER_PREFIX}{{}}")}}]));
+        let errors = errors_of(
+            &json!([{"clusterTrustBundle": {"name": format!("{PLACEHOLDER_PREFIX}{{}}")}}]),
+        );
         assert!(errors.contains("clusterTrustBundle.name: Invalid value"));
     }
 }

@@ -154,7 +154,10 @@ mod tests {
             errors_of(&json!({"containers": [{"resources": {"requests": names}}]}))
         };
         assert_eq!(errors_for_resources(RESOURCES_MAX), "");
-        assert!(errors_for_resources(RESOURCES_MAX + 1).starts_with("spec.containers[0].resources.requests: "));
+        assert!(
+            errors_for_resources(RESOURCES_MAX + 1)
+                .starts_with("spec.containers[0].resources.requests: ")
+        );
         assert_eq!(errors_of(&with_container("ports", HOST_PORTS_MAX)), "");
         let errors = errors_of(&with_container("ports", 2 * HOST_PORTS_MAX));
         assert!(

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use super::{Causes, address};
-use crate::resource::schema::json::{non_empty_str, is_non_empty_list, items};
+use crate::resource::schema::json::{is_non_empty_list, items, non_empty_str};
 
 const IMMUTABLE_SPEC_ERROR: &str = "pod updates may not change fields other than `spec.containers[*].image`,\
     `spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,`spec.tolerations` (only additions to existing \
@@ -74,11 +74,12 @@ fn with_mutable_fields(spec: &Value, old: &Value) -> Value {
 
 /// While a pod has scheduling gates, a client may remove gates, and may narrow down where the pod runs.
 fn allow_scheduling_changes(allowed: &mut Value, spec: &Value, old: &Value) {
-    let copy_field = |allowed: &mut Value, field: &str| match (spec.get(field), allowed.as_object_mut()) {
-        (Some(value), Some(members)) => drop(members.insert(field.to_owned(), value.clone())),
-        (None, Some(members)) => drop(members.remove(field)),
-        _ => {}
-    };
+    let copy_field =
+        |allowed: &mut Value, field: &str| match (spec.get(field), allowed.as_object_mut()) {
+            (Some(value), Some(members)) => drop(members.insert(field.to_owned(), value.clone())),
+            (None, Some(members)) => drop(members.remove(field)),
+            _ => {}
+        };
     copy_field(allowed, "schedulingGates");
     let mut old_selector = old["nodeSelector"].as_object().into_iter().flatten();
     if old_selector.all(|(key, value)| spec["nodeSelector"][key] == *value) {

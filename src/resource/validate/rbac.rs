@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::Causes;
 use crate::resource::request::names;
-use crate::resource::schema::json::{non_empty_str, items};
+use crate::resource::schema::json::{items, non_empty_str};
 
 const GROUP: &str = "rbac.authorization.k8s.io";
 
@@ -201,7 +201,10 @@ mod tests {
             let role = json!({"kind": "ClusterRole", "name": "reader"});
             json!({"kind": kind, "roleRef": role, "subjects": [account]})
         };
-        assert_eq!(invalid_fields(binding, binding_of("RoleBinding", None)), [""; 0]);
+        assert_eq!(
+            invalid_fields(binding, binding_of("RoleBinding", None)),
+            [""; 0]
+        );
         assert_eq!(
             invalid_fields(binding, binding_of("ClusterRoleBinding", Some("b"))),
             [""; 0]

@@ -13,7 +13,7 @@ use super::{Causes, address, at_most, check_name, labels};
 use crate::resource::defaults::service::{has_health_check, is_externally_accessible};
 use crate::resource::limits::SELECTOR_REQUIREMENTS_MAX;
 use crate::resource::request::names;
-use crate::resource::schema::json::{non_empty_str, is_non_empty_list};
+use crate::resource::schema::json::{is_non_empty_list, non_empty_str};
 
 const PROTOCOLS: [&str; 3] = ["SCTP", "TCP", "UDP"];
 /// The maximum timeout of session affinity, in seconds.
@@ -39,7 +39,12 @@ pub(crate) fn service(object: &Value, causes: &mut Causes) {
     check_ports(spec, causes);
     labels(&spec["selector"], "spec.selector", causes);
     let label_count = spec["selector"].as_object().map_or(0, Map::len);
-    at_most(SELECTOR_REQUIREMENTS_MAX, label_count, "spec.selector", causes);
+    at_most(
+        SELECTOR_REQUIREMENTS_MAX,
+        label_count,
+        "spec.selector",
+        causes,
+    );
     check_session_affinity(spec, causes);
     for (path, address) in each(spec, "spec", "externalIPs") {
         address::destination(address, &path, causes);
@@ -157,7 +162,10 @@ fn check_cluster_ips(spec: &Value, causes: &mut Causes) {
         }
         let declared = &spec["ipFamilies"][index];
         if !declared.is_null() && declared != family {
-            let detail = format!("expected an {} value", declared.as_str().unwrap_or_default());
+            let detail = format!(
+                "expected an {} value",
+                declared.as_str().unwrap_or_default()
+            );
             causes.invalid(path, value, &detail);
         }
     }

@@ -34,7 +34,9 @@ pub(crate) fn service_cidr(object: &Value, causes: &mut Causes) {
 pub(crate) fn service_cidr_update(new: &Value, current: &Value, causes: &mut Causes) {
     let (new_cidrs, old_cidrs) = (&new["spec"]["cidrs"], &current["spec"]["cidrs"]);
     let old_cidrs = old_cidrs.as_array().map_or(&[][..], Vec::as_slice);
-    let keeps_old_cidrs = new_cidrs.as_array().is_some_and(|new_cidrs| new_cidrs.starts_with(old_cidrs));
+    let keeps_old_cidrs = new_cidrs
+        .as_array()
+        .is_some_and(|new_cidrs| new_cidrs.starts_with(old_cidrs));
     if !keeps_old_cidrs {
         causes.invalid("spec.cidrs", new_cidrs, "field is immutable");
     }

@@ -145,9 +145,11 @@ mod tests {
             ),
             "spec.securityContext.fsGroup: Invalid value: -1: must be between 0 and 2147483647, inclusive"
         );
-        let huge_id = json!({"containers": [{"securityContext": {"runAsUser": 4_294_967_295_u32}}]});
+        let huge_id =
+            json!({"containers": [{"securityContext": {"runAsUser": 4_294_967_295_u32}}]});
         assert!(
-            errors_of(&huge_id).starts_with("spec.containers[0].securityContext.runAsUser: Invalid value")
+            errors_of(&huge_id)
+                .starts_with("spec.containers[0].securityContext.runAsUser: Invalid value")
         );
     }
 }

@@ -10,7 +10,7 @@ use super::container::port_number;
 use super::fields::{each, one_of};
 use crate::resource::outside::decode_base64;
 use crate::resource::request::names;
-use crate::resource::schema::json::{non_empty_str, is_non_empty_list};
+use crate::resource::schema::json::{is_non_empty_list, non_empty_str};
 use crate::resource::selector::Labels;
 use crate::resource::webhook::conditions::{self, AUTHORIZER};
 
@@ -151,7 +151,9 @@ pub(in crate::resource) fn client_config(config: &Value, path: &str, causes: &mu
             }
         }
         if let Some(url_path) = non_empty_str(&service["path"])
-            && (!url_path.starts_with('/') || url_path.contains("//") || url_path.contains(['?', '#', ' ']))
+            && (!url_path.starts_with('/')
+                || url_path.contains("//")
+                || url_path.contains(['?', '#', ' ']))
         {
             let detail = "must be a path that begins with a '/'";
             causes.invalid(format!("{path}.service.path"), &service["path"], detail);

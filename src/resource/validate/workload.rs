@@ -282,7 +282,13 @@ fn check_template(template: &Value, matcher: Option<&Labels>, causes: &mut Cause
 /// `v1 PodTemplate`.
 pub(crate) fn pod_template_object(object: &Value, causes: &mut Causes) {
     let restart_policies = ["Always", "Never", "OnFailure"];
-    pod_template(&object["template"], "template", None, &restart_policies, causes);
+    pod_template(
+        &object["template"],
+        "template",
+        None,
+        &restart_policies,
+        causes,
+    );
 }
 
 /// The `PodTemplateSpec` at `path`, whose pods may have one of these restart policies.
@@ -305,7 +311,11 @@ pub(super) fn pod_template(
     }
     labels(pod_labels, &format!("{path}.metadata.labels"), causes);
     let pod_annotations = &template["metadata"]["annotations"];
-    annotations(pod_annotations, &format!("{path}.metadata.annotations"), causes);
+    annotations(
+        pod_annotations,
+        &format!("{path}.metadata.annotations"),
+        causes,
+    );
     let spec = &template["spec"];
     pod::spec(spec, &format!("{path}.spec"), causes);
     if !restart_policies
@@ -478,7 +488,10 @@ mod tests {
             assert_eq!(fields, ["spec.selector"], "{causes}");
             let mut causes = Causes::default();
             replica_set(&object, &mut causes);
-            assert!(causes.is_empty(), "a ReplicaSet may select by the hash label: {causes}");
+            assert!(
+                causes.is_empty(),
+                "a ReplicaSet may select by the hash label: {causes}"
+            );
         }
     }
 

@@ -122,7 +122,13 @@ pub(crate) fn check(conditions: &Value, path: &str, extra_variables: &[&str], ca
 }
 
 /// Validates the expression in a field. It may read the variables of conditions, and those in `extra_variables`.
-pub(crate) fn expression(parent: &Value, path: &str, field: &str, extra_variables: &[&str], causes: &mut Causes) {
+pub(crate) fn expression(
+    parent: &Value,
+    path: &str,
+    field: &str,
+    extra_variables: &[&str],
+    causes: &mut Causes,
+) {
     let path = format!("{path}.{field}");
     let Some(text) = non_empty_str(&parent[field]) else {
         return causes.required(path, "");

@@ -158,8 +158,13 @@ fn other_versions<'a>(kind: &'a Row<'a>) -> Vec<&'a str> {
         let served = versions.filter(|version| version.served);
         return served.map(|version| version.name.as_str()).collect();
     }
-    let is_same_resource = |other: &&Row<'_>| (other.group, other.plural) == (kind.group, kind.plural);
-    kinds().iter().filter(is_same_resource).map(|row| row.version).collect()
+    let is_same_resource =
+        |other: &&Row<'_>| (other.group, other.plural) == (kind.group, kind.plural);
+    kinds()
+        .iter()
+        .filter(is_same_resource)
+        .map(|row| row.version)
+        .collect()
 }
 
 #[cfg(test)]

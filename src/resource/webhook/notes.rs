@@ -63,9 +63,13 @@ impl Notes {
     /// The annotations of the request.
     pub(crate) fn finish(self) -> BTreeMap<String, String> {
         let texts = self.texts.into_iter();
-        let mut annotations: BTreeMap<_, _> = texts.map(|(key, texts)| (key, texts.join(", "))).collect();
+        let mut annotations: BTreeMap<_, _> =
+            texts.map(|(key, texts)| (key, texts.join(", "))).collect();
         if !self.failures.is_empty() {
-            annotations.insert(FAILURES_KEY.to_owned(), Value::Array(self.failures).to_string());
+            annotations.insert(
+                FAILURES_KEY.to_owned(),
+                Value::Array(self.failures).to_string(),
+            );
         }
         if self.dropped > 0 {
             annotations.insert(DROPPED_KEY.to_owned(), self.dropped.to_string());

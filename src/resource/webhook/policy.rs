@@ -118,7 +118,11 @@ pub(crate) struct Write<'a> {
 
 /// All mutating policies, or all validating policies.
 pub(crate) fn policies(view: &View, mutating: bool) -> Vec<Arc<Policy>> {
-    let prefix = if mutating { MUTATING_PREFIX } else { VALIDATING_PREFIX };
+    let prefix = if mutating {
+        MUTATING_PREFIX
+    } else {
+        VALIDATING_PREFIX
+    };
     POLICIES.all(view, prefix, Policy::read)
 }
 
@@ -151,8 +155,10 @@ impl Policy {
     fn read(object: &Value) -> Self {
         let spec = &object["spec"];
         let list = |field: &str| spec[field].as_array().into_iter().flatten();
-        let variable = |item: &Value| Some((text(&item["name"]), parse_program(item, "expression")?));
-        let note = |item: &Value| Some((text(&item["key"]), parse_program(item, "valueExpression")?));
+        let variable =
+            |item: &Value| Some((text(&item["name"]), parse_program(item, "expression")?));
+        let note =
+            |item: &Value| Some((text(&item["key"]), parse_program(item, "valueExpression")?));
         let params = &spec["paramKind"];
         Self {
             name: text(&object["metadata"]["name"]),
@@ -203,7 +209,11 @@ impl Policy {
         };
         let result = write.steps.spend(STEPS_MAX, evaluate);
         result.unwrap_or_else(|why: String| Evaluation {
-            violations: self.failure_violation(why).map(|violation| (0, violation)).into_iter().collect(),
+            violations: self
+                .failure_violation(why)
+                .map(|violation| (0, violation))
+                .into_iter()
+                .collect(),
             ..Evaluation::default()
         })
     }
@@ -344,7 +354,8 @@ impl Binding {
     fn read(object: &Value) -> Self {
         let spec = &object["spec"];
         let actions = spec["validationActions"].as_array();
-        let has_action = |action: &str| actions.is_some_and(|all| all.iter().any(|one| one == action));
+        let has_action =
+            |action: &str| actions.is_some_and(|all| all.iter().any(|one| one == action));
         let matching = &spec["matchResources"];
         Self {
             name: text(&object["metadata"]["name"]),
@@ -397,11 +408,7 @@ mod tests {
         let left = || steps.spend(usize::MAX, |left| *left);
         assert!(left() > 1_000_000);
         (0..1_000).for_each(|_| assert_eq!(evaluate().len(), 1, "the write is refused"));
-        assert_eq!(
-            left(),
-            0,
-            "the first evaluations used up the shared budget"
-        );
+        assert_eq!(left(), 0, "the first evaluations used up the shared budget");
     }
 
     #[test]

@@ -260,7 +260,10 @@ fn the_skew_holds_after_each_placement() {
             *zone += 1;
             let count = *zone;
             let min_count = counts.values().min().unwrap();
-            assert!(count - min_count <= skew, "round {round}: {binding:?} {counts:?}");
+            assert!(
+                count - min_count <= skew,
+                "round {round}: {binding:?} {counts:?}"
+            );
             placed += 1;
         }
     }

@@ -169,7 +169,10 @@ fn while_victims_stop_no_other_pod_is_evicted_or_takes_the_capacity() {
     assert_eq!(preemptions_of(&plan), ["high<n1:"]);
     objects.remove(2);
     let plan = run(&cache(&objects), &[object("young", 1, 2)]);
-    assert!(plan.bindings.is_empty(), "the node is reserved for the nominated pod");
+    assert!(
+        plan.bindings.is_empty(),
+        "the node is reserved for the nominated pod"
+    );
     let plan = run(&cache(&objects), &[high]);
     assert_eq!(plan.bindings[0].node, "n1");
 }

@@ -158,7 +158,10 @@ impl World {
 
     fn is_feasible(&self, pod: &Group, node: usize) -> bool {
         let machine = &self.machines[node];
-        let used: i64 = self.pods_on(node).map(|pod| self.groups[pod.group].cpu).sum();
+        let used: i64 = self
+            .pods_on(node)
+            .map(|pod| self.groups[pod.group].cpu)
+            .sum();
         let is_violated = |rule: &PodRule| {
             let domain = machine.domains[rule.topology];
             match rule.term_kind {
@@ -177,9 +180,12 @@ impl World {
             }
         };
         let is_repelled = KEYS.iter().enumerate().any(|(topology, _)| {
-            let mut others = self.pods_in_domain(node, topology).flat_map(|other| &other.rules);
+            let mut others = self
+                .pods_in_domain(node, topology)
+                .flat_map(|other| &other.rules);
             others.any(|rule| {
-                (rule.term_kind, rule.app, rule.topology) == (TermKind::AntiAffinity, pod.app, topology)
+                (rule.term_kind, rule.app, rule.topology)
+                    == (TermKind::AntiAffinity, pod.app, topology)
             })
         });
         (pod.cpu == 0 || used + pod.cpu <= machine.cpu)
@@ -204,10 +210,12 @@ impl World {
         let mut placed = self.placed.iter();
         let is_first = is_selected(pod)
             && !placed.any(|other| {
-                is_selected(&self.groups[other.group]) && near.iter().any(|rule| has_domain(rule, other.node))
+                is_selected(&self.groups[other.group])
+                    && near.iter().any(|rule| has_domain(rule, other.node))
             });
         near.iter().all(|rule| {
-            has_domain(rule, node) && (is_first || self.pods_in_domain(node, rule.topology).any(is_selected))
+            has_domain(rule, node)
+                && (is_first || self.pods_in_domain(node, rule.topology).any(is_selected))
         })
     }
 
@@ -241,10 +249,14 @@ impl World {
             .filter(|rule| rule.term_kind == TermKind::SpreadIfPossible);
         let spread = soft.map(|rule| {
             let domain = self.machines[node].domains[rule.topology];
-            let count = domain.and_then(|domain| self.spread_counts(pod, *rule).get(&domain).copied());
+            let count =
+                domain.and_then(|domain| self.spread_counts(pod, *rule).get(&domain).copied());
             count.unwrap_or(MISSING_LABEL_COST)
         });
-        let replicas = self.pods_on(node).filter(|other| other.group == group).count();
+        let replicas = self
+            .pods_on(node)
+            .filter(|other| other.group == group)
+            .count();
         let scored_millis = |cpu: i64| if cpu == 0 { 100 } else { cpu * 1_000 };
         let used: i64 = self
             .pods_on(node)
@@ -370,13 +382,12 @@ fn check_plan(
                 best
             );
             let key = binding.pod.clone();
-            world.placed.push(Placed {
-                key,
-                group,
-                node,
-            });
+            world.placed.push(Placed { key, group, node });
         }
-        let is_unschedulable = plan.unschedulable.iter().any(|(key, _)| group_of(key) == group);
+        let is_unschedulable = plan
+            .unschedulable
+            .iter()
+            .any(|(key, _)| group_of(key) == group);
         prop_assert!(
             !is_unschedulable || world.best_cost(group).is_none(),
             "group {} could be placed",
@@ -462,7 +473,10 @@ fn a_zone_is_searched_although_one_of_its_nodes_is_known() {
         app,
         topology,
     };
-    let second = vec![rule(TermKind::AntiAffinity, 1, 1), rule(TermKind::Spread(1), 0, 2)];
+    let second = vec![
+        rule(TermKind::AntiAffinity, 1, 1),
+        rule(TermKind::Spread(1), 0, 2),
+    ];
     let groups = vec![group(3, Vec::new()), group(4, second)];
     for seed in 0..20 {
         run_scenario(

@@ -50,7 +50,11 @@ fn mod_revision_of(model: &Model, key: &str) -> Revision {
 }
 
 /// Applies a transaction to the model and returns the expected outcome.
-fn apply_to_model(model: &mut Model, revision: &mut Revision, transaction: &Transaction) -> Outcome {
+fn apply_to_model(
+    model: &mut Model,
+    revision: &mut Revision,
+    transaction: &Transaction,
+) -> Outcome {
     for Compare { key, mod_revision } in &transaction.compare {
         let actual = mod_revision_of(model, key);
         if actual != *mod_revision {

@@ -162,6 +162,9 @@ fn format_record(record: Option<&Record>) -> impl Display {
 }
 
 fn format_event(event: &Event) -> impl Display {
-    let (previous, current) = (format_record(event.previous.as_ref()), format_record(event.current.as_ref()));
+    let (previous, current) = (
+        format_record(event.previous.as_ref()),
+        format_record(event.current.as_ref()),
+    );
     format!("@{} {}: {previous} → {current}", event.revision, event.key)
 }

@@ -140,7 +140,13 @@ fn describe_instances(state: &State, id: &str) -> String {
         };
         let tags = pool.map(|pool| format!("<item><key>kagero-pool</key><value>{pool}</value></item><item><key>Name</key><value>{name}</value></item>"));
         let group_tag = "<item><key>aws:autoscaling:groupName</key><value>batch</value></item>";
-        let tags = tags.map(|tags| tags + if name.starts_with("batch") { group_tag } else { "" });
+        let tags = tags.map(|tags| {
+            tags + if name.starts_with("batch") {
+                group_tag
+            } else {
+                ""
+            }
+        });
         write!(text, "<item><reservationId>r-1</reservationId><groupSet/><instancesSet><item><instanceId>i-{name}</instanceId>\
             <instanceState>{power}</instanceState><instanceType>t4g.small</instanceType><placement><availabilityZone>eu-west-1a</availabilityZone>\
             <tenancy>default</tenancy></placement><tagSet>{}</tagSet><hibernationOptions><configured>false</configured></hibernationOptions>\

@@ -6,7 +6,8 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use crate::{
-    Answer, Power, State, has_query_pair, header, json_response, origin, refuse, json_body, text_response, with_header,
+    Answer, Power, State, has_query_pair, header, json_body, json_response, origin, refuse,
+    text_response, with_header,
 };
 
 /// The subscription and resource group.
@@ -103,7 +104,12 @@ pub(crate) fn api(state: &mut State, request: &Request<Bytes>) -> Answer {
     machine_api(state, request, name, verb)
 }
 
-fn machine_api(state: &mut State, request: &Request<Bytes>, name: &str, verb: Option<&str>) -> Answer {
+fn machine_api(
+    state: &mut State,
+    request: &Request<Bytes>,
+    name: &str,
+    verb: Option<&str>,
+) -> Answer {
     // A scale set keeps a machine that it could not create. Such a machine has no power state.
     let is_missing = name.starts_with("batch") && state.failed_starts.contains(name);
     let Some((_, power)) = state.machines.get_mut(name) else {
@@ -144,7 +150,12 @@ fn machine_api(state: &mut State, request: &Request<Bytes>, name: &str, verb: Op
 }
 
 /// The API of scale sets, including the machines that are listed only there.
-fn scale_sets_api(state: &mut State, request: &Request<Bytes>, rest: &str, sets_path: &str) -> Answer {
+fn scale_sets_api(
+    state: &mut State,
+    request: &Request<Bytes>,
+    rest: &str,
+    sets_path: &str,
+) -> Answer {
     let Some(size) = state.scale_set_size else {
         return json_response(json!({ "value": [] }));
     };
@@ -180,7 +191,9 @@ fn scale_sets_api(state: &mut State, request: &Request<Bytes>, rest: &str, sets_
             });
             json_response(json!({ "value": machines.collect::<Vec<_>>() }))
         }
-        (_, ["batch", "virtualMachines", name, verb]) => machine_api(state, request, name, Some(verb)),
+        (_, ["batch", "virtualMachines", name, verb]) => {
+            machine_api(state, request, name, Some(verb))
+        }
         _ => refuse(404, "ResourceNotFound"),
     }
 }

@@ -4,7 +4,10 @@ use bytes::Bytes;
 use hyper::Request;
 use serde_json::{Value, json};
 
-use crate::{Answer, Power, State, has_query_pair, header, json_response, refuse, json_body, text_response, with_header};
+use crate::{
+    Answer, Power, State, has_query_pair, header, json_body, json_response, refuse, text_response,
+    with_header,
+};
 
 /// The project's URL, as it appears in links.
 const PROJECT: &str = "https://www.googleapis.com/compute/v1/projects/p";
@@ -71,8 +74,10 @@ pub(crate) fn api(state: &mut State, request: &Request<Bytes>) -> Answer {
     let Some(path) = path.strip_prefix("zones/europe-west1-b/") else {
         return refuse(404, "notFound");
     };
-    if let (Some(verb), Some(size)) = (path.strip_prefix("instanceGroupManagers/batch"), state.scale_set_size)
-    {
+    if let (Some(verb), Some(size)) = (
+        path.strip_prefix("instanceGroupManagers/batch"),
+        state.scale_set_size,
+    ) {
         return instance_group_api(state, request, verb, size);
     }
     if let Some(name) = path.strip_prefix("operations/") {
@@ -111,7 +116,12 @@ fn group(size: usize) -> Value {
 }
 
 /// The managed instance group.
-fn instance_group_api(state: &mut State, request: &Request<Bytes>, verb: &str, size: usize) -> Answer {
+fn instance_group_api(
+    state: &mut State,
+    request: &Request<Bytes>,
+    verb: &str,
+    size: usize,
+) -> Answer {
     let operation = json!({"status": "RUNNING", "selfLink": ""});
     match (request.method().as_str(), verb) {
         ("GET", "") => json_response(group(size)),
@@ -132,7 +142,13 @@ fn instance_group_api(state: &mut State, request: &Request<Bytes>, verb: &str, s
             let errors = if state.is_full { vec![error] } else { vec![] };
             let attempt = json!({"errors": {"errors": errors}});
             let creating = json!({"currentAction": "CREATING", "lastAttempt": attempt});
-            let machines = (0..size).map(|number| if number < existing { &running } else { &creating });
+            let machines = (0..size).map(|number| {
+                if number < existing {
+                    &running
+                } else {
+                    &creating
+                }
+            });
             json_response(json!({ "managedInstances": machines.collect::<Vec<_>>() }))
         }
         ("POST", "/deleteInstances") => {

@@ -100,14 +100,18 @@ impl State {
         let path = request.uri().path();
         let link_local = "169.254.169.254";
         match path.split('/').nth(1) {
-            Some("metadata") if is_for_host(request, &[link_local]) => azure::metadata(self, caller, request),
+            Some("metadata") if is_for_host(request, &[link_local]) => {
+                azure::metadata(self, caller, request)
+            }
             Some("latest") if is_for_host(request, &[link_local, "[fd00:ec2::254]"]) => {
                 aws::metadata(self, caller, request)
             }
             Some("computeMetadata") if is_for_host(request, &["metadata.google.internal"]) => {
                 gcp::metadata(self, caller, request)
             }
-            Some("subscriptions" | "operations") if is_for_host(request, &["management.azure.com"]) => {
+            Some("subscriptions" | "operations")
+                if is_for_host(request, &["management.azure.com"]) =>
+            {
                 azure::api(self, request)
             }
             Some("compute") if is_for_host(request, &["compute.googleapis.com"]) => {
@@ -144,7 +148,8 @@ impl State {
 
     /// Whether the API's token is the newest one.
     fn is_allowed(&self, request: &Request<Bytes>) -> bool {
-        !self.has_no_identity && header(request, "authorization") == format!("Bearer t{}", self.token)
+        !self.has_no_identity
+            && header(request, "authorization") == format!("Bearer t{}", self.token)
     }
 }
 
@@ -220,9 +225,15 @@ mod tests {
             let request = get(&format!("{host}{EVENTS}"), header);
             state.answer("n1", &request).status().as_u16()
         };
-        assert_eq!(status_code("http://169.254.169.254", ("metadata", "true")), 200);
+        assert_eq!(
+            status_code("http://169.254.169.254", ("metadata", "true")),
+            200
+        );
         assert_eq!(status_code("", ("metadata", "true")), 200, "over loopback");
         assert_eq!(status_code("http://example.com", ("metadata", "true")), 404);
-        assert_eq!(status_code("http://169.254.169.254", ("accept", "*/*")), 400);
+        assert_eq!(
+            status_code("http://169.254.169.254", ("accept", "*/*")),
+            400
+        );
     }
 }

@@ -74,7 +74,9 @@ where
     A: Fn(Request<Bytes>) -> F + Clone + Send + 'static,
     F: Future<Output = Answer> + Send,
 {
-    listener.set_nonblocking(true).expect("a listener can be non-blocking");
+    listener
+        .set_nonblocking(true)
+        .expect("a listener can be non-blocking");
     let listener = TcpListener::from_std(listener).expect("inside a runtime");
     loop {
         let (stream, _) = listener.accept().await.expect("a connection");

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use hyper::Request;
 use serde_json::json;
 
-use crate::{Answer, State, has_query_pair, header, json_response, refuse, json_body};
+use crate::{Answer, State, has_query_pair, header, json_body, json_response, refuse};
 
 /// The secret's address in each cloud. Their region and project differ from the machine's own.
 pub const ADDRESSES: [&str; 3] = [

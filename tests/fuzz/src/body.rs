@@ -20,7 +20,9 @@ pub fn run(data: &[u8]) {
         let created = api.request("POST", &collection, content_type, data);
         if created.code == 201 {
             let created = created.json();
-            let name = created["metadata"]["name"].as_str().expect("a created object has a name");
+            let name = created["metadata"]["name"]
+                .as_str()
+                .expect("a created object has a name");
             api.assert_round_trip(&format!("{collection}/{name}"));
         }
     });

@@ -96,7 +96,8 @@ where
     while let Some(Ok(message)) = inbox.next().await {
         let encoded = rmp_serde::to_vec_named(&message).expect("what was read can be written");
         let decoded: M = rmp_serde::from_slice(&encoded).expect("what was written can be read");
-        let encoded_again = rmp_serde::to_vec_named(&decoded).expect("the message was encoded before");
+        let encoded_again =
+            rmp_serde::to_vec_named(&decoded).expect("the message was encoded before");
         assert_eq!(encoded_again, encoded, "{message:?}");
     }
 }

@@ -32,5 +32,8 @@ pub fn run(data: &[u8]) {
     }
     let now = SystemTime::UNIX_EPOCH + Duration::from_secs(1_800_000_000);
     let verified = Authorities::new(&secret, Realm::Api).verify_client(data, now);
-    assert!(verified.problem.is_some(), "an unsigned certificate was accepted: {verified:?}");
+    assert!(
+        verified.problem.is_some(),
+        "an unsigned certificate was accepted: {verified:?}"
+    );
 }

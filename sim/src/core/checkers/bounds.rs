@@ -4,7 +4,7 @@
 
 use kagero::raft::Role;
 
-use super::{Step, Verdict, CauseKind, ensure};
+use super::{CauseKind, Step, Verdict, ensure};
 
 /// For lagging members a leader keeps up to this many times as much log as usual, beside the size of the snapshot in
 /// transfer.
@@ -81,7 +81,11 @@ mod tests {
         let mut test_step = follower_step();
         assert_eq!(check(&test_step.step()), Ok(()));
         test_step.config.log_entries_kept = 2;
-        assert_eq!(check(&test_step.step()), Ok(()), "two are committed and kept");
+        assert_eq!(
+            check(&test_step.step()),
+            Ok(()),
+            "two are committed and kept"
+        );
     }
 
     #[test]
@@ -102,7 +106,11 @@ mod tests {
         let mut test_step = TestStep::of(follower(1, &entries, 1));
         test_step.cause.why = CauseKind::Propose(1);
         test_step.config.uncommitted_bytes_max = 100;
-        assert_eq!(check(&test_step.step()), Ok(()), "the proposal was not accepted");
+        assert_eq!(
+            check(&test_step.step()),
+            Ok(()),
+            "the proposal was not accepted"
+        );
         test_step.ready.proposed.push((1, Ok((99, 2))));
         assert!(violation_text(check(&test_step.step())).contains("uncommitted bytes"));
     }
@@ -115,7 +123,10 @@ mod tests {
         // The limit is five windows of five messages: for four members and, counted once more, the peer itself.
         test_step.ready.messages = vec![single_message.ready.messages[0].clone(); 25];
         assert_eq!(check(&test_step.step()), Ok(()));
-        test_step.ready.messages.push(single_message.ready.messages[0].clone());
+        test_step
+            .ready
+            .messages
+            .push(single_message.ready.messages[0].clone());
         assert!(violation_text(check(&test_step.step())).contains("sent 26 messages"));
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use kagero::raft::{Index, PeerId, Role, Term};
 
-use super::{Step, Verdict, CauseKind, ensure, is_quorum};
+use super::{CauseKind, Step, Verdict, ensure, is_quorum};
 
 #[derive(Debug)]
 struct LeaderState {
@@ -31,12 +31,15 @@ impl CheckQuorum {
             return Ok(());
         }
         let index = log.configuration_index();
-        let leading = self.leading.entry(step.peer).or_insert_with(|| LeaderState {
-            term: raft.term(),
-            since: step.local,
-            configuration: (index, step.local),
-            last_contact: BTreeMap::new(),
-        });
+        let leading = self
+            .leading
+            .entry(step.peer)
+            .or_insert_with(|| LeaderState {
+                term: raft.term(),
+                since: step.local,
+                configuration: (index, step.local),
+                last_contact: BTreeMap::new(),
+            });
         if leading.term != raft.term() {
             (leading.term, leading.since) = (raft.term(), step.local);
         }

@@ -33,7 +33,12 @@ pub fn check(step: &Step<'_>, history: &History) -> Verdict {
     let (configuration_index, _) = before.configuration;
     let committed_by_old = commit.min(configuration_index);
     if committed_by_old > before.commit {
-        check_quorum_has_entry(step, history, (committed_by_old, term(committed_by_old)), &[old])?;
+        check_quorum_has_entry(
+            step,
+            history,
+            (committed_by_old, term(committed_by_old)),
+            &[old],
+        )?;
     }
     if commit > configuration_index {
         check_quorum_has_entry(
@@ -117,7 +122,10 @@ mod tests {
     fn an_earlier_terms_entry_is_not_counted() {
         let test_step = committed();
         // The leader's entry at this index is of an earlier term.
-        let history = history_with(&[1, 2, 3], &[&follower_with_term(1, 1), &follower_with_term(2, 1)]);
+        let history = history_with(
+            &[1, 2, 3],
+            &[&follower_with_term(1, 1), &follower_with_term(2, 1)],
+        );
         let verdict = check(&test_step.step(), &history);
         assert!(violation_text(verdict).contains("leads term 2 and committed 2 of term Some(1)"));
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use kagero::raft::{Configuration, Index, PeerId, Role};
 
-use super::{Step, Verdict, CauseKind, ensure, is_quorum};
+use super::{CauseKind, Step, Verdict, ensure, is_quorum};
 use crate::core::history::History;
 
 /// How long a peer must have been a member before its promotion; the same as `CAUGHT_UP_FOR` in `src/raft/progress.rs`.
@@ -71,8 +71,9 @@ impl Configurations {
             format!("n{peer}: two changes in flight, {before} and {at}")
         })?;
         let peer_log = history.peer_log(step.peer);
-        let has_committed_in_term =
-            peer_log.and_then(|peer_log| peer_log.term(commit)) == Some(step.before.term) || step.was_elected();
+        let has_committed_in_term = peer_log.and_then(|peer_log| peer_log.term(commit))
+            == Some(step.before.term)
+            || step.was_elected();
         ensure(has_committed_in_term, || {
             format!("n{peer}: change {at} before an entry of its own term was committed")
         })?;
@@ -94,9 +95,15 @@ impl Configurations {
             ensure(member_for >= PROMOTION_DELAY, || {
                 format!("n{} was promoted after {member_for:?}", peer.0)
             })?;
-            ensure(missing_entries <= step.config.log_entries_kept as u64 + 64, || {
-                format!("n{} was promoted and lacks {missing_entries} entries", peer.0)
-            })?;
+            ensure(
+                missing_entries <= step.config.log_entries_kept as u64 + 64,
+                || {
+                    format!(
+                        "n{} was promoted and lacks {missing_entries} entries",
+                        peer.0
+                    )
+                },
+            )?;
         }
         Ok(())
     }

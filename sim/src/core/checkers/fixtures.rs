@@ -11,7 +11,7 @@ use kagero::raft::{
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
-use super::{Before, Cause, Step, CauseKind};
+use super::{Before, Cause, CauseKind, Step};
 use crate::core::history::{History, Written};
 
 const CLUSTER: ClusterId = ClusterId { id: 7, epoch: 3 };
@@ -56,7 +56,10 @@ pub(super) fn envelope(from: u64, to: u64, term: Term, message: Message) -> Enve
 /// Delivers a message to a core and ignores the answer.
 pub(super) fn deliver(raft: &mut Raft, from: u64, term: Term, message: Message) {
     let to = raft.id().0;
-    raft.step(Input::Message(envelope(from, to, term, message)), AFTER_ALL_TIMEOUTS);
+    raft.step(
+        Input::Message(envelope(from, to, term, message)),
+        AFTER_ALL_TIMEOUTS,
+    );
 }
 
 /// A voter that all others have elected: it leads term 2, whose first entry has index 2.
@@ -153,7 +156,10 @@ impl TestStep {
     pub(super) fn sent(raft: Raft, to: u64, message: Message) -> Self {
         let mut test_step = Self::of(raft);
         let (from, term) = (test_step.raft.id().0, test_step.raft.term());
-        test_step.ready.messages.push(envelope(from, to, term, message));
+        test_step
+            .ready
+            .messages
+            .push(envelope(from, to, term, message));
         test_step
     }
 

@@ -15,7 +15,8 @@ pub fn check(step: &Step<'_>, history: &History) -> Verdict {
         if envelope.message == Message::TimeoutNow {
             let log = step.raft.log();
             let target = history.peer_log(envelope.to);
-            let has_whole_log = target.is_some_and(|peer_log| peer_log.has(log.last(), log.last_term()));
+            let has_whole_log =
+                target.is_some_and(|peer_log| peer_log.has(log.last(), log.last_term()));
             ensure(has_whole_log, || {
                 format!("n{} was sent TimeoutNow but lacks entries", envelope.to.0)
             })?;
@@ -42,6 +43,9 @@ mod tests {
 
     #[test]
     fn a_peer_that_lacks_entries_may_not_get_a_timeout_now() {
-        assert!(violation_text(check_timeout_now(1)).contains("n2 was sent TimeoutNow but lacks entries"));
+        assert!(
+            violation_text(check_timeout_now(1))
+                .contains("n2 was sent TimeoutNow but lacks entries")
+        );
     }
 }

@@ -32,7 +32,9 @@ impl LogMatching {
             ensure(known == entry && entry.index == index, || {
                 format!("n{}: two entries {index}@{}", step.peer.0, entry.term)
             })?;
-            let is_same = previous_term.is_none() || known_previous_term.is_none() || previous_term == *known_previous_term;
+            let is_same = previous_term.is_none()
+                || known_previous_term.is_none()
+                || previous_term == *known_previous_term;
             ensure(is_same, || {
                 format!(
                     "n{}: {index}@{} follows term {previous_term:?}, elsewhere {known_previous_term:?}",

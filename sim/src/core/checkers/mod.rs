@@ -211,12 +211,19 @@ impl Step<'_> {
 /// Whether the peers for which `has_agreed` is true are a quorum. This does not use the core's own function, which is
 /// under test.
 pub fn is_quorum(configuration: &Configuration, has_agreed: impl Fn(PeerId) -> bool) -> bool {
-    let has_majority = |half: &BTreeSet<PeerId>| 2 * half.iter().filter(|id| has_agreed(**id)).count() > half.len();
-    has_majority(&configuration.voters) && (configuration.outgoing.is_empty() || has_majority(&configuration.outgoing))
+    let has_majority = |half: &BTreeSet<PeerId>| {
+        2 * half.iter().filter(|id| has_agreed(**id)).count() > half.len()
+    };
+    has_majority(&configuration.voters)
+        && (configuration.outgoing.is_empty() || has_majority(&configuration.outgoing))
 }
 
 fn ensure(holds: bool, describe_violation: impl FnOnce() -> String) -> Verdict {
-    if holds { Ok(()) } else { Err(describe_violation()) }
+    if holds {
+        Ok(())
+    } else {
+        Err(describe_violation())
+    }
 }
 
 /// All checkers that judge single steps.

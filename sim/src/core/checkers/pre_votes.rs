@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kagero::raft::{Message, PeerId, Role, Term};
 
-use super::{Step, Verdict, CauseKind, ensure, is_quorum};
+use super::{CauseKind, Step, Verdict, ensure, is_quorum};
 use crate::core::history::History;
 
 /// The peers that granted a pre-vote, by candidate and its term.
@@ -65,10 +65,15 @@ mod tests {
     fn pre_votes_or_a_timeout_now_allow_a_candidacy() {
         let history = history_with(&[1, 2, 3], &[]);
         let mut checker = PreVotes::default();
-        let on_timeout_now = checker.on_step(&becomes_candidate(CauseKind::TimeoutNow).step(), &history);
+        let on_timeout_now =
+            checker.on_step(&becomes_candidate(CauseKind::TimeoutNow).step(), &history);
         assert_eq!(on_timeout_now, Ok(()));
-        assert_eq!(checker.on_step(&pre_vote_from(2, 1).step(), &history), Ok(()));
-        let with_pre_votes = checker.on_step(&becomes_candidate(CauseKind::Message).step(), &history);
+        assert_eq!(
+            checker.on_step(&pre_vote_from(2, 1).step(), &history),
+            Ok(())
+        );
+        let with_pre_votes =
+            checker.on_step(&becomes_candidate(CauseKind::Message).step(), &history);
         assert_eq!(with_pre_votes, Ok(()));
     }
 
@@ -76,10 +81,14 @@ mod tests {
     fn a_candidate_without_pre_votes_or_timeout_now_is_refused() {
         let history = history_with(&[1, 2, 3], &[]);
         let mut checker = PreVotes::default();
-        let without_pre_votes = checker.on_step(&becomes_candidate(CauseKind::Tick).step(), &history);
+        let without_pre_votes =
+            checker.on_step(&becomes_candidate(CauseKind::Tick).step(), &history);
         assert!(violation_text(without_pre_votes).contains("n1 stands in term 2 unasked"));
         // An answer for another term does not count.
-        assert_eq!(checker.on_step(&pre_vote_from(2, 0).step(), &history), Ok(()));
+        assert_eq!(
+            checker.on_step(&pre_vote_from(2, 0).step(), &history),
+            Ok(())
+        );
         let old = checker.on_step(&becomes_candidate(CauseKind::Tick).step(), &history);
         assert!(violation_text(old).contains("unasked"));
     }

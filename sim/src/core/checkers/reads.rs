@@ -33,8 +33,20 @@ pub struct Reads {
 impl Reads {
     /// Records a read request. `min_index` is the last committed index, and `min_revision` the newest revision of any
     /// store.
-    pub fn on_request(&mut self, tag: Tag, peer: PeerId, (min_index, min_revision): (Index, Revision)) {
-        self.asked.insert(tag, PendingRead { peer, min_index, min_revision });
+    pub fn on_request(
+        &mut self,
+        tag: Tag,
+        peer: PeerId,
+        (min_index, min_revision): (Index, Revision),
+    ) {
+        self.asked.insert(
+            tag,
+            PendingRead {
+                peer,
+                min_index,
+                min_revision,
+            },
+        );
     }
 
     /// Checks the core's answer to a read.
@@ -50,7 +62,11 @@ impl Reads {
             format!("n{peer} read at {index}, and {min_index} was committed before it was asked")
         })?;
         let min_revision = asked.min_revision;
-        let read = Waiting { tag, index, min_revision };
+        let read = Waiting {
+            tag,
+            index,
+            min_revision,
+        };
         self.waiting.entry(peer).or_default().push(read);
         Ok(())
     }
@@ -67,7 +83,10 @@ impl Reads {
         };
         let served = waiting.extract_if(.., |read| read.index <= applied);
         let served: Vec<Waiting> = served.collect();
-        for Waiting { tag, min_revision, .. } in &served {
+        for Waiting {
+            tag, min_revision, ..
+        } in &served
+        {
             ensure(revision >= *min_revision, || {
                 let peer = peer.0;
                 format!(
@@ -109,11 +128,19 @@ mod tests {
     fn a_read_that_sees_all_earlier_commits_is_accepted() {
         let mut reads = asked();
         assert_eq!(reads.on_answer(9, PEER, Some(6)), Ok(()));
-        assert_eq!(reads.serve(PEER, (5, 2)), Ok(0), "index 6 is not applied yet");
+        assert_eq!(
+            reads.serve(PEER, (5, 2)),
+            Ok(0),
+            "index 6 is not applied yet"
+        );
         assert_eq!(reads.pending_count(|_| true), 1);
         assert_eq!(reads.serve(PEER, (6, 3)), Ok(1));
         assert_eq!(reads.pending_count(|_| true), 0);
-        assert_eq!(asked().on_answer(9, PEER, None), Ok(()), "a refusal counts as an answer");
+        assert_eq!(
+            asked().on_answer(9, PEER, None),
+            Ok(()),
+            "a refusal counts as an answer"
+        );
     }
 
     #[test]

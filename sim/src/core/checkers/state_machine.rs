@@ -108,7 +108,10 @@ impl StateMachine {
             return Ok(());
         };
         let is_same = events.len() == expected.changes.len()
-            && events.iter().zip(&expected.changes).all(event_equals_change);
+            && events
+                .iter()
+                .zip(&expected.changes)
+                .all(event_equals_change);
         ensure(is_same, || {
             let compared = (events, &expected.changes);
             format!("n{}: entry {at} changed {compared:?}", peer.0)
@@ -170,10 +173,11 @@ impl StateMachine {
         let view = store.view();
         let is_same = view.revision() == self.model.revision
             && view.len() == self.model.rows.len()
-            && view
-                .range("")
-                .zip(&self.model.rows)
-                .all(|((key, record), (expected, model_row))| key == expected && row(record) == *model_row);
+            && view.range("").zip(&self.model.rows).all(
+                |((key, record), (expected, model_row))| {
+                    key == expected && row(record) == *model_row
+                },
+            );
         ensure(is_same, || format!("n{}'s store is not the model", peer.0))
     }
 
@@ -299,7 +303,10 @@ mod tests {
         let (mut state, first, history) = applied(&entries);
         let mut other = empty_machine();
         for entry in &entries {
-            assert_eq!(apply_on_second_peer(&mut state, &mut other, entry, &history), Ok(()));
+            assert_eq!(
+                apply_on_second_peer(&mut state, &mut other, entry, &history),
+                Ok(())
+            );
         }
         assert_eq!(state.compare(PEER, &first.store), Ok(()));
         assert_eq!(state.compare(PeerId(2), &other.store), Ok(()));
@@ -316,7 +323,8 @@ mod tests {
     #[test]
     fn another_entry_at_an_index_is_refused() {
         let (mut state, _, history) = applied(&[put(2, "x")]);
-        let verdict = apply_on_second_peer(&mut state, &mut empty_machine(), &put(2, "y"), &history);
+        let verdict =
+            apply_on_second_peer(&mut state, &mut empty_machine(), &put(2, "y"), &history);
         assert!(violation_text(verdict).contains("applies another entry 2"));
     }
 

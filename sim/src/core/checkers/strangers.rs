@@ -2,7 +2,7 @@
 
 use kagero::raft::Role;
 
-use super::{Step, Verdict, CauseKind, ensure};
+use super::{CauseKind, Step, Verdict, ensure};
 
 /// Checks the effect of such a message.
 pub fn check(step: &Step<'_>) -> Verdict {
@@ -48,7 +48,11 @@ mod tests {
         changed.before.term = 0;
         assert!(violation_text(check(&changed.step())).contains("n1 heeded"));
         let mut answered = TestStep::sent(new_voter(1, &[1, 2, 3]), 2, Message::TimeoutNow);
-        assert_eq!(check(&answered.step()), Ok(()), "a message of its own cluster may be answered");
+        assert_eq!(
+            check(&answered.step()),
+            Ok(()),
+            "a message of its own cluster may be answered"
+        );
         answered.cause.why = CauseKind::Foreign;
         assert!(violation_text(check(&answered.step())).contains("n1 heeded"));
     }

@@ -28,7 +28,9 @@ impl UpToDate {
                     let asked = self.asked.get(&(envelope.to, envelope.term));
                     ensure(asked.is_some_and(|asked| *asked >= own_log_end), || {
                         let (voter, to) = (step.peer.0, envelope.to.0);
-                        format!("n{voter} has {own_log_end:?} and votes for n{to}, which has {asked:?}")
+                        format!(
+                            "n{voter} has {own_log_end:?} and votes for n{to}, which has {asked:?}"
+                        )
                     })?;
                 }
                 _ => {}

@@ -66,9 +66,11 @@ mod tests {
     #[test]
     fn two_votes_in_a_term_are_refused() {
         let mut checker = Votes::default();
-        let once = checker.on_step(&TestStep::sent(new_voter(1, &[1, 2, 3]), 2, VOTE_GRANTED).step());
+        let once =
+            checker.on_step(&TestStep::sent(new_voter(1, &[1, 2, 3]), 2, VOTE_GRANTED).step());
         assert_eq!(once, Ok(()));
-        let twice = checker.on_step(&TestStep::sent(new_voter(1, &[1, 2, 3]), 3, VOTE_GRANTED).step());
+        let twice =
+            checker.on_step(&TestStep::sent(new_voter(1, &[1, 2, 3]), 3, VOTE_GRANTED).step());
         assert!(violation_text(twice).contains("voted for n2 and n3 in term 1"));
         // A leader has voted for itself.
         let mut checker = Votes::default();

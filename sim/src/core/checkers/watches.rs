@@ -148,7 +148,8 @@ mod tests {
             ..HISTORY_BOUNDS
         };
         let (machine, changes) = machine_with_writes(10, bounds);
-        let error = check(PEER, &machine, &changes, (1, "")).expect_err("no event had to be dropped");
+        let error =
+            check(PEER, &machine, &changes, (1, "")).expect_err("no event had to be dropped");
         assert!(
             error.contains("begins at 2, asked 1; within its bounds it is 0"),
             "{error}"

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use super::steps::{all_running, deploy, wait_for_cluster, leader, lose, nodes_in_role};
+use super::steps::{all_running, deploy, leader, lose, nodes_in_role, wait_for_cluster};
 use super::until;
 use crate::world::{DriverAction, Plan, World};
 
@@ -56,7 +56,10 @@ async fn check_voter_replacement(world: &World) -> turmoil::Result {
         (standbys.len() == 2).then_some((leader, voters))
     })
     .await;
-    let others: Vec<_> = before.iter().filter(|name| **name != first_leader).collect();
+    let others: Vec<_> = before
+        .iter()
+        .filter(|name| **name != first_leader)
+        .collect();
     let lost = others[usize::from(world.random_range(0..=1) == 1)].clone();
     let since = world.elapsed();
     world.inflict(DriverAction::LoseMachine(lost.clone()));
@@ -94,10 +97,7 @@ async fn check_majority_recovery(world: &World) -> turmoil::Result {
     if is_one_only_cut_off {
         world.sleep_random(CUT_OFF_MS.0..=CUT_OFF_MS.1).await;
         let views = world.cluster_views();
-        if views
-            .values()
-            .any(|view| view.soft_state.cluster.epoch > 0)
-        {
+        if views.values().any(|view| view.soft_state.cluster.epoch > 0) {
             return Err("recovered while a member was not proven dead".into());
         }
         world.inflict(DriverAction::LoseMachine(others[0].clone()));

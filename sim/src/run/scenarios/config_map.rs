@@ -5,7 +5,7 @@ use kagero::agent::{File, VolumeContent};
 use kagero::cli::client::{Client, Patch};
 use serde_json::{Value, json};
 
-use super::steps::{PODS, wait_for_cluster, is_running, leader};
+use super::steps::{PODS, is_running, leader, wait_for_cluster};
 use super::until;
 use crate::clients::CONFIG_MAPS;
 use crate::world::{DriverAction, World};
@@ -26,8 +26,8 @@ pub(super) async fn play(world: World) -> turmoil::Result {
         "the pod running with what it refers to",
         async || {
             let pod = api.get(&format!("{PODS}/reader")).await.ok()?;
-            let has_files =
-                file(&world, pod_node, "colour")? == "red" && file(&world, pod_node, "key")? == "hidden";
+            let has_files = file(&world, pod_node, "colour")? == "red"
+                && file(&world, pod_node, "key")? == "hidden";
             let environment = world
                 .machine(pod_node)
                 .with(|contents| contents.environments.clone());
@@ -117,6 +117,8 @@ fn file(world: &World, machine: &str, path: &str) -> Option<String> {
     };
     let all = volumes.into_values().flatten();
     let has_path = |file: &File| file.path == path;
-    let file = all.flat_map(|volume| files(volume.content)).find(has_path)?;
+    let file = all
+        .flat_map(|volume| files(volume.content))
+        .find(has_path)?;
     String::from_utf8(file.content.to_vec()).ok()
 }

@@ -13,7 +13,7 @@ use kagero::actors::leader::manifests::Manifest;
 use kagero::store::Revision;
 use serde_json::{Value, json};
 
-use super::steps::{all_running, deploy, wait_for_cluster, items, leader};
+use super::steps::{all_running, deploy, items, leader, wait_for_cluster};
 use super::until;
 use crate::clients::CONFIG_MAPS;
 use crate::world::edges::START_SECONDS;
@@ -240,7 +240,11 @@ fn check_restore_record(
 }
 
 /// Checks that every object that did not change since the restore is as it was at the snapshot's revision.
-fn check_unchanged_objects(world: &World, found: &[Value], revision: Revision) -> Result<(), String> {
+fn check_unchanged_objects(
+    world: &World,
+    found: &[Value],
+    revision: Revision,
+) -> Result<(), String> {
     let applied_history = world.applied_history();
     if applied_history
         .gaps()

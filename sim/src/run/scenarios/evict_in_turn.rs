@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use super::steps::{deploy, wait_for_cluster, leader, living_voters};
+use super::steps::{deploy, leader, living_voters, wait_for_cluster};
 use super::until;
 use crate::world::faults::quorum::keeps_majority_without;
 use crate::world::{DriverAction, Plan, World};
@@ -47,7 +47,8 @@ async fn evict(world: World, is_announced: bool) -> turmoil::Result {
         let next_eviction_at = tokio::time::Instant::now() + EVICTION_INTERVAL;
         let current_leader = until(&world, "a leader", async || leader(&world)).await;
         let voters = voters(&world, &current_leader)?;
-        let chosen = usize::try_from(world.random_range(0..=VOTERS as u64 - 1)).expect("one of three");
+        let chosen =
+            usize::try_from(world.random_range(0..=VOTERS as u64 - 1)).expect("one of three");
         let lost = voters[chosen].clone();
         if !keeps_majority_without(&world, &lost) {
             return Err(format!("eviction {turn}, of {lost}, would take the quorum").into());
@@ -70,8 +71,8 @@ async fn evict(world: World, is_announced: bool) -> turmoil::Result {
             );
         }
         let new_leader = leader(&world).filter(|new_leader| *new_leader != lost);
-        let new_leader =
-            new_leader.ok_or_else(|| format!("no leader {FAILOVER_TIMEOUT:?} after eviction {turn}"))?;
+        let new_leader = new_leader
+            .ok_or_else(|| format!("no leader {FAILOVER_TIMEOUT:?} after eviction {turn}"))?;
         world
             .client(&new_leader)
             .get("/api/v1/namespaces/default")

@@ -1,7 +1,7 @@
 //! A follower's machine vanishes without closing its connections. The leader keeps leading, the pods run on other
 //! machines, and the machine returns.
 
-use super::steps::{all_running, deploy, wait_for_cluster, is_running, leader, pods};
+use super::steps::{all_running, deploy, is_running, leader, pods, wait_for_cluster};
 use super::until;
 use crate::world::{DriverAction, World};
 

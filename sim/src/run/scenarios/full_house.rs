@@ -10,7 +10,7 @@ use kagero::cli::client::Client;
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
-use super::steps::{DEPLOYMENTS, PODS, wait_for_cluster, is_ready, is_running, leader, pods};
+use super::steps::{DEPLOYMENTS, PODS, is_ready, is_running, leader, pods, wait_for_cluster};
 use super::until;
 use crate::clients::random_machine;
 use crate::world::faults::draw::{Shape, draw};
@@ -71,13 +71,17 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     for (path, object) in policy_objects(low_count, low_count + high_count + SPARE_PODS) {
         api.post(path, &object).await?;
     }
-    api.post(DEPLOYMENTS, &deployment("many", low_count, "")).await?;
+    api.post(DEPLOYMENTS, &deployment("many", low_count, ""))
+        .await?;
     until(&world, "full machines", async || {
         let ready = count(&api, "many", is_ready).await?;
         (ready == low_count).then_some(())
     })
     .await;
-    let watcher = tokio::task::spawn_local(watch_quota(world.clone(), low_count + high_count + SPARE_PODS));
+    let watcher = tokio::task::spawn_local(watch_quota(
+        world.clone(),
+        low_count + high_count + SPARE_PODS,
+    ));
     evict(&world, low_count - 1).await;
 
     world.start_faults();
@@ -132,14 +136,19 @@ async fn evict(world: &World, min_available: usize) {
 /// Evicts random ready pods through random nodes. At least `min_available` pods must always stay ready.
 async fn keep_evicting(world: World, min_available: usize) {
     loop {
-        world.sleep_random(EVICTION_INTERVAL_MS.0..=EVICTION_INTERVAL_MS.1).await;
+        world
+            .sleep_random(EVICTION_INTERVAL_MS.0..=EVICTION_INTERVAL_MS.1)
+            .await;
         let (api, _) = random_machine(&world);
         let Ok(pods) = pods(&api).await else {
             continue;
         };
         let ready: Vec<&Value> = pods.iter().filter(|pod| is_ready(pod)).collect();
         if ready.len() < min_available {
-            world.report_broken(format!("evictions left {} pods of {min_available}", ready.len()));
+            world.report_broken(format!(
+                "evictions left {} pods of {min_available}",
+                ready.len()
+            ));
         }
         let Some(last_index) = ready.len().checked_sub(1) else {
             continue;
@@ -187,7 +196,9 @@ async fn watch_quota(world: World, quota: usize) {
             }
             preempted = leaving;
         }
-        world.sleep_random(POLL_INTERVAL_MS..=POLL_INTERVAL_MS).await;
+        world
+            .sleep_random(POLL_INTERVAL_MS..=POLL_INTERVAL_MS)
+            .await;
     }
 }
 

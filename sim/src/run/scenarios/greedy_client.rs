@@ -10,7 +10,7 @@ use kagero::cli::client::{Client, ClientError, Lines, Patch};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::steps::{DEPLOYMENTS, all_running, deploy, wait_for_cluster, leader};
+use super::steps::{DEPLOYMENTS, all_running, deploy, leader, wait_for_cluster};
 use super::until;
 use crate::clients::CONFIG_MAPS;
 use crate::world::World;
@@ -71,7 +71,9 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     if served * 1_000 < sent * SERVED_PER_MILLE {
         return Err(format!("of {sent} ordinary requests only {served} succeeded").into());
     }
-    if leader(&world).as_ref() != Some(&first_leader) || world.cluster_views()[&first_leader].soft_state.term != term {
+    if leader(&world).as_ref() != Some(&first_leader)
+        || world.cluster_views()[&first_leader].soft_state.term != term
+    {
         return Err("a client's requests changed the leader".into());
     }
     let api = world.client(&first_leader);
@@ -115,7 +117,8 @@ async fn send_greedy_requests(world: World, number: usize, ends_at: Instant) {
                 )
             }
             1 => {
-                let change = nesting_patch(NESTING_LEVELS[usize::from(world.random_range(0..=1) == 1)]);
+                let change =
+                    nesting_patch(NESTING_LEVELS[usize::from(world.random_range(0..=1) == 1)]);
                 let answer = client.patch(&path, Patch::Json, &change).await;
                 ("greedy: deep patch", answer)
             }

@@ -6,7 +6,7 @@ use kagero::env::clock::Clock;
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
-use super::steps::{wait_for_cluster, leader, pods};
+use super::steps::{leader, pods, wait_for_cluster};
 use super::until;
 use crate::world::{DriverAction, World};
 
@@ -75,7 +75,9 @@ pub(super) async fn play(world: World) -> turmoil::Result {
 /// Simulates the programs in the containers: from time to time one exits, with the exit code for its index.
 async fn run_programs(world: World) {
     loop {
-        world.sleep_random(EXIT_INTERVAL_MS.0..=EXIT_INTERVAL_MS.1).await;
+        world
+            .sleep_random(EXIT_INTERVAL_MS.0..=EXIT_INTERVAL_MS.1)
+            .await;
         let machines: Vec<String> = world.machines().map(str::to_owned).collect();
         for name in machines {
             let machine = world.machine(&name);

@@ -10,7 +10,7 @@ use std::time::Duration;
 use kagero::store::Revision;
 
 use super::everything_lost::{newest_snapshot, wait_for_restore};
-use super::steps::{wait_for_cluster, recover};
+use super::steps::{recover, wait_for_cluster};
 use super::until;
 use crate::checkers::initial_states;
 use crate::world::{DriverAction, Plan, World};
@@ -93,6 +93,8 @@ async fn recover_from_standby(world: &World) -> turmoil::Result {
         initial_states::kept_up_to(&world.applied_history())
     })
     .await?;
-    world.acknowledged().excuse(last_kept_revision, EPOCH_1_START);
+    world
+        .acknowledged()
+        .excuse(last_kept_revision, EPOCH_1_START);
     Ok(())
 }

@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use super::steps::{all_running, request_recovery, bring_back, deploy, wait_for_cluster, lose, recover};
+use super::steps::{
+    all_running, bring_back, deploy, lose, recover, request_recovery, wait_for_cluster,
+};
 use super::until;
 use crate::world::World;
 
@@ -57,7 +59,10 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     })
     .await;
     let containers_after = world.machine(&survivor).running_containers();
-    if !containers_before.iter().all(|container| containers_after.contains(container)) {
+    if !containers_before
+        .iter()
+        .all(|container| containers_after.contains(container))
+    {
         return Err("the recovery ended containers of the survivor".into());
     }
     Ok(())

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use super::steps::{all_running, deploy, wait_for_cluster, leader, living_voters};
+use super::steps::{all_running, deploy, leader, living_voters, wait_for_cluster};
 use super::until;
 use crate::world::{DriverAction, Plan, World};
 
@@ -98,7 +98,10 @@ async fn lose_and_wait_for_leader(world: &World, lost: &[String]) {
             .filter(|name| world.is_running(name))
             .count();
         wait_for_voter_count(world, remaining.min(VOTERS)).await;
-        world.count(COVERS[2], u64::from(joint_changes(world) == changes_before + 1));
+        world.count(
+            COVERS[2],
+            u64::from(joint_changes(world) == changes_before + 1),
+        );
     }
 }
 

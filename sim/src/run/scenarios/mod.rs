@@ -173,7 +173,12 @@ pub const ALL: &[Scenario] = &[
         name: "majority_lost",
         about: "both followers are lost, or one is only cut off; an operator recovers the cluster; they join it",
         plan: |seed| Plan::of(seed, 3),
-        covers: &["fault: lose", "fault: cut-off", EPOCH_BEGUN, CHECKED_ACROSS_EPOCHS],
+        covers: &[
+            "fault: lose",
+            "fault: cut-off",
+            EPOCH_BEGUN,
+            CHECKED_ACROSS_EPOCHS,
+        ],
         play: |world| Box::pin(majority_lost::play(world)),
     },
     Scenario {

@@ -7,7 +7,9 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use super::services::create_service;
-use super::steps::{all_running, deploy, wait_for_cluster, is_ready, items, leader, nodes_in_role, pods};
+use super::steps::{
+    all_running, deploy, is_ready, items, leader, nodes_in_role, pods, wait_for_cluster,
+};
 use super::until;
 use crate::measure::figures::Figure;
 use crate::world::{DriverAction, World};
@@ -47,7 +49,9 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     let deadline = announced_at + NOTICE_PERIOD;
     world.inflict(DriverAction::Announce(evicted.clone(), NOTICE_PERIOD));
     let (new_leader, took) = wait_for_leader_transfer(&world, &evicted).await?;
-    world.note(&format!("leadership transferred to {new_leader} in {took:?}"));
+    world.note(&format!(
+        "leadership transferred to {new_leader} in {took:?}"
+    ));
     world.measure_time(Figure::HandOver, took);
     if took >= HAND_OVER_MAX {
         return Err(format!("the leadership transfer took {took:?}").into());
@@ -76,7 +80,10 @@ pub(super) async fn play(world: World) -> turmoil::Result {
 }
 
 /// Waits until another node leads. Returns its name, and the time since the old leader learned of the notice.
-async fn wait_for_leader_transfer(world: &World, evicted: &str) -> Result<(String, Duration), String> {
+async fn wait_for_leader_transfer(
+    world: &World,
+    evicted: &str,
+) -> Result<(String, Duration), String> {
     world.wait_for("another leader after the notice");
     loop {
         tokio::time::sleep(STEP).await;

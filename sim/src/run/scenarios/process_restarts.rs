@@ -1,7 +1,7 @@
 //! The nodes' processes die and start again, one after the other. The new process adopts the running containers, whose
 //! ids stay the same, and votes under a new Raft identity.
 
-use super::steps::{all_running, deploy, wait_for_cluster, leader, member_roles};
+use super::steps::{all_running, deploy, leader, member_roles, wait_for_cluster};
 use super::until;
 use crate::world::{DriverAction, World};
 
@@ -29,7 +29,9 @@ pub(super) async fn play(world: World) -> turmoil::Result {
             (is_voter && !roles.contains_key(&old_id)).then_some(())
         })
         .await;
-        world.sleep_random(RESTART_DELAY_MS.0..=RESTART_DELAY_MS.1).await;
+        world
+            .sleep_random(RESTART_DELAY_MS.0..=RESTART_DELAY_MS.1)
+            .await;
     }
     let leader = until(&world, "a leader", async || leader(&world)).await;
     let api = world.client(&leader);
@@ -39,7 +41,9 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     .await;
     let containers_after = world.running_containers();
     if containers_after != containers {
-        return Err(format!("containers changed from {containers:?} to {containers_after:?}").into());
+        return Err(
+            format!("containers changed from {containers:?} to {containers_after:?}").into(),
+        );
     }
     Ok(())
 }

@@ -6,7 +6,8 @@ use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
 use super::steps::{
-    DEPLOYMENTS, MAX_SURGE, MAX_UNAVAILABLE, all_running, deploy, wait_for_cluster, is_ready, items, pods,
+    DEPLOYMENTS, MAX_SURGE, MAX_UNAVAILABLE, all_running, deploy, is_ready, items, pods,
+    wait_for_cluster,
 };
 use super::until;
 use crate::world::{DriverAction, World};
@@ -35,8 +36,12 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     let image_patch = json!({ "spec": { "template": { "spec": {
         "containers": [{ "name": "web", "image": NEW_IMAGE }],
     } } } });
-    api.patch(&format!("{DEPLOYMENTS}/web"), Patch::Strategic, &image_patch)
-        .await?;
+    api.patch(
+        &format!("{DEPLOYMENTS}/web"),
+        Patch::Strategic,
+        &image_patch,
+    )
+    .await?;
     let checker: JoinHandle<()> =
         tokio::task::spawn_local(check_pod_counts(world.clone(), api.clone(), lost_pods_max));
     world.sleep_random(LOSS_DELAY_MS.0..=LOSS_DELAY_MS.1).await;
@@ -67,7 +72,8 @@ async fn check_pod_counts(world: World, api: Client, lost_pods_max: usize) {
             }
         }
         if let Ok(sets) = items(&api, REPLICA_SETS).await {
-            let desired_replicas = |set: &Value| set["spec"]["replicas"].as_u64().unwrap_or_default();
+            let desired_replicas =
+                |set: &Value| set["spec"]["replicas"].as_u64().unwrap_or_default();
             let sum: u64 = sets.iter().map(desired_replicas).sum();
             if sum > (PODS + MAX_SURGE) as u64 {
                 world.report_broken(format!(
@@ -75,6 +81,8 @@ async fn check_pod_counts(world: World, api: Client, lost_pods_max: usize) {
                 ));
             }
         }
-        world.sleep_random(POLL_INTERVAL_MS..=POLL_INTERVAL_MS).await;
+        world
+            .sleep_random(POLL_INTERVAL_MS..=POLL_INTERVAL_MS)
+            .await;
     }
 }

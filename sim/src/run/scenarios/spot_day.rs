@@ -10,7 +10,7 @@ use std::time::Duration;
 use kagero::control::machines::{MachineOptions, PoolSize};
 use tokio::time::{Instant, sleep};
 
-use super::steps::{deploy, wait_for_cluster, leader, living_voters};
+use super::steps::{deploy, leader, living_voters, wait_for_cluster};
 use super::until;
 use crate::world::edges::POOL;
 use crate::world::{DriverAction, Plan, World};

@@ -11,8 +11,8 @@ use kagero::store::HistoryBounds;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-use super::services::{isolate_pods, create_service};
-use super::steps::{all_running, deploy, wait_for_cluster, leader};
+use super::services::{create_service, isolate_pods};
+use super::steps::{all_running, deploy, leader, wait_for_cluster};
 use super::until;
 use crate::world::faults::draw::{Shape, draw};
 use crate::world::{Plan, Storm, World};

@@ -205,8 +205,9 @@ async fn members(api: &Client) -> Option<Vec<Value>> {
 pub fn has_condition(object: &Value, condition_type: &str) -> bool {
     let conditions = object["status"]["conditions"].as_array();
     conditions.is_some_and(|conditions| {
-        let is_true =
-            |condition: &Value| condition["type"] == condition_type && condition["status"] == "True";
+        let is_true = |condition: &Value| {
+            condition["type"] == condition_type && condition["status"] == "True"
+        };
         conditions.iter().any(is_true)
     })
 }

@@ -1,7 +1,7 @@
 //! Ten machines: three voters, two standbys, and five workers, which have no replica but still answer API requests. A
 //! voter's machine vanishes, and a standby replaces it.
 
-use super::steps::{deploy, wait_for_cluster, items, leader, nodes_in_role, pods};
+use super::steps::{deploy, items, leader, nodes_in_role, pods, wait_for_cluster};
 use super::until;
 use crate::world::{DriverAction, World};
 

@@ -12,7 +12,7 @@ use kagero::cli::client::{Client, ClientError, Lines, Patch};
 use serde_json::json;
 use tokio::time::sleep;
 
-use super::steps::{PODS, all_running, deploy, wait_for_cluster, leader};
+use super::steps::{PODS, all_running, deploy, leader, wait_for_cluster};
 use super::until;
 use crate::checkers::forged;
 use crate::world::edges::credentials;
@@ -87,9 +87,15 @@ async fn revoke_user(world: &World, api: &Client) -> turmoil::Result<Vec<Client>
     let clients: Vec<_> = world.machines().map(client).collect();
     let (path, mut watches) = (format!("{PODS}?watch=true"), Vec::new());
     for client in &clients {
-        watches.push(until(world, "the user's watch", async || client.watch(&path).await.ok()).await);
+        watches.push(
+            until(world, "the user's watch", async || {
+                client.watch(&path).await.ok()
+            })
+            .await,
+        );
     }
-    let revocations = json!({ "metadata": { "name": "kagero-revoked" }, "data": { "users": "alice" } });
+    let revocations =
+        json!({ "metadata": { "name": "kagero-revoked" }, "data": { "users": "alice" } });
     api.post(CONFIG_MAPS, &revocations).await?;
     sleep(REVOCATION_TIMEOUT).await;
     for (client, watch) in clients.iter().zip(watches) {

@@ -12,7 +12,7 @@ use kagero::store::Revision;
 
 use super::everything_lost::{newest_snapshot, wait_for_restore};
 use super::stateful::{create_stateful_set, delete_random_pod, wait_for_all_pods};
-use super::steps::{bring_back, deploy, wait_for_cluster, leader, lose, nodes_in_role, recover};
+use super::steps::{bring_back, deploy, leader, lose, nodes_in_role, recover, wait_for_cluster};
 use super::until;
 use crate::world::{DriverAction, Plan, World};
 
@@ -58,7 +58,14 @@ pub(super) fn plan(seed: u64) -> Plan {
     Plan {
         limit: TIME_LIMIT,
         snapshot_interval: should_restore.then_some(SNAPSHOT_INTERVAL),
-        ..Plan::of(seed, if should_restore { MACHINES.1 } else { MACHINES.0 })
+        ..Plan::of(
+            seed,
+            if should_restore {
+                MACHINES.1
+            } else {
+                MACHINES.0
+            },
+        )
     }
 }
 
@@ -154,7 +161,9 @@ fn current_placements(world: &World) -> Vec<Vec<(String, String)>> {
 /// Deletes a few random pods.
 async fn delete_random_pods(world: &World) {
     for _ in 0..world.random_range(DELETIONS.0..=DELETIONS.1) {
-        world.sleep_random(DELETE_DELAY_MS.0..=DELETE_DELAY_MS.1).await;
+        world
+            .sleep_random(DELETE_DELAY_MS.0..=DELETE_DELAY_MS.1)
+            .await;
         delete_random_pod(world).await;
     }
 }

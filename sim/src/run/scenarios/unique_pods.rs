@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use super::stateful::{create_stateful_set, delete_random_pod, wait_for_all_pods, random_pod_name};
+use super::stateful::{create_stateful_set, delete_random_pod, random_pod_name, wait_for_all_pods};
 use super::steps::{deploy, wait_for_cluster};
 use super::until;
 use crate::world::faults::draw::{Shape, draw};
@@ -68,7 +68,9 @@ pub(super) async fn play(world: World) -> turmoil::Result {
 
     world.start_faults();
     until(&world, "the storm's end", async || {
-        world.sleep_random(DELETE_DELAY_MS.0..=DELETE_DELAY_MS.1).await;
+        world
+            .sleep_random(DELETE_DELAY_MS.0..=DELETE_DELAY_MS.1)
+            .await;
         delete_random_pod(&world).await;
         (world.storm() == Storm::Over).then_some(())
     })

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::steps::{all_running, deploy, wait_for_cluster, leader, nodes_in_role, ready_nodes};
+use super::steps::{all_running, deploy, leader, nodes_in_role, ready_nodes, wait_for_cluster};
 use super::until;
 use crate::world::{DriverAction, World};
 

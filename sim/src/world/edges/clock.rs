@@ -49,7 +49,8 @@ impl Default for ClockState {
 
 impl ClockState {
     fn reading_at(&self, sim_time: Duration) -> Duration {
-        self.reading_at_change + sim_time.saturating_sub(self.changed_at) * self.percent / TRUE_PERCENT
+        self.reading_at_change
+            + sim_time.saturating_sub(self.changed_at) * self.percent / TRUE_PERCENT
     }
 }
 
@@ -76,7 +77,9 @@ impl SimClock {
 
     fn read(&self, sim_time: Duration) -> Duration {
         let mut state = self.0.borrow_mut();
-        let now = state.frozen_at.unwrap_or_else(|| state.reading_at(sim_time));
+        let now = state
+            .frozen_at
+            .unwrap_or_else(|| state.reading_at(sim_time));
         state.last_reading = state.last_reading.max(now);
         state.last_reading
     }

@@ -70,7 +70,9 @@ impl SimCloud {
         self.clear_notice(machine);
         let start = Timestamp::from_second(START_SECONDS).expect("a constant within jiff's range");
         let mut state = self.0.state.borrow_mut();
-        state.terminations.insert(machine.to_owned(), start + deadline);
+        state
+            .terminations
+            .insert(machine.to_owned(), start + deadline);
     }
 
     /// Marks a machine as stopped, and removes its termination notice.

@@ -11,8 +11,8 @@ use kagero::env::Env;
 use kagero::env::network::{Certificate, Network};
 use kagero::env::tls::{Secured, ServerNames, User};
 use kagero_trust::{
-    ADMINS, Allowed, Authorities, ClusterSecret, JoinToken, JoinTokens, Leaf, Realm, SERVER_NAME,
-    Uses, JoinRequest, certificate_pem, key_pem,
+    ADMINS, Allowed, Authorities, ClusterSecret, JoinRequest, JoinToken, JoinTokens, Leaf, Realm,
+    SERVER_NAME, Uses, certificate_pem, key_pem,
 };
 
 /// The cluster's secret.

@@ -37,7 +37,8 @@ impl Cuts {
 
     fn is_cut_between(&self, one: &str, other: &str) -> bool {
         let pairs = self.0.borrow();
-        let is_cut_one_way = |from: &str, to: &str| pairs.contains(&(from.to_owned(), to.to_owned()));
+        let is_cut_one_way =
+            |from: &str, to: &str| pairs.contains(&(from.to_owned(), to.to_owned()));
         is_cut_one_way(one, other) || is_cut_one_way(other, one)
     }
 }

@@ -46,11 +46,7 @@ impl PauseSwitch {
         if !inner.is_paused {
             return Poll::Ready(());
         }
-        if !inner
-            .wakers
-            .iter()
-            .any(|waker| waker.will_wake(cx.waker()))
-        {
+        if !inner.wakers.iter().any(|waker| waker.will_wake(cx.waker())) {
             inner.wakers.push(cx.waker().clone());
         }
         Poll::Pending

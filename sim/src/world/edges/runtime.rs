@@ -106,7 +106,8 @@ impl ContainerRuntime for FakeRuntime {
 
     async fn use_pod_range(&self, range: Option<&str>) -> Result<(), NetworkError> {
         self.wait_while_paused().await;
-        let network_address = range.and_then(|range| range.split_once('/')?.0.parse::<Ipv4Addr>().ok());
+        let network_address =
+            range.and_then(|range| range.split_once('/')?.0.parse::<Ipv4Addr>().ok());
         let Some(network_address) = network_address else {
             return Err(NetworkError("the leader has given no range".to_owned()));
         };
@@ -177,7 +178,8 @@ impl ContainerRuntime for FakeRuntime {
         self.machine.with(|contents| {
             let container_ids = contents.containers.values();
             let container_ids = container_ids.filter(|record| record.sandbox_id == id);
-            let container_ids: Vec<String> = container_ids.map(|record| record.id.clone()).collect();
+            let container_ids: Vec<String> =
+                container_ids.map(|record| record.id.clone()).collect();
             for container_id in container_ids {
                 contents.note_stop(&container_id);
                 contents.exit_container(&container_id, KILLED, self.clock.wall());

@@ -82,7 +82,10 @@ mod tests {
     #[test]
     fn the_end_of_a_fault_is_not_counted() {
         let name = || "n1".to_owned();
-        assert_eq!(DriverAction::Slow(name(), 20).counter_name(), Some("fault: slow"));
+        assert_eq!(
+            DriverAction::Slow(name(), 20).counter_name(),
+            Some("fault: slow")
+        );
         assert_eq!(DriverAction::Slow(name(), 0).counter_name(), None);
         assert_eq!(
             DriverAction::Skew(name(), 100, 5).counter_name(),

@@ -120,7 +120,14 @@ impl Generator {
         }
     }
 
-    fn add(&mut self, at_ms: u64, fault: Fault, target: Target, duration_ms: u64, pattern: Pattern) {
+    fn add(
+        &mut self,
+        at_ms: u64,
+        fault: Fault,
+        target: Target,
+        duration_ms: u64,
+        pattern: Pattern,
+    ) {
         self.faults.push(Planned {
             at_ms,
             fault,
@@ -142,7 +149,10 @@ impl Generator {
                 let millis = self.rng.random_range(SLOW_MS.0..=SLOW_MS.1);
                 (Fault::Slow(millis), duration_ms)
             }
-            78..90 => (Fault::Pause, self.random_between(PAUSE_DURATION_MS.0, PAUSE_DURATION_MS.1)),
+            78..90 => (
+                Fault::Pause,
+                self.random_between(PAUSE_DURATION_MS.0, PAUSE_DURATION_MS.1),
+            ),
             _ => {
                 let skew = Fault::Skew {
                     percent: self.rng.random_range(SKEW_PERCENT.0..=SKEW_PERCENT.1),
@@ -166,7 +176,13 @@ impl Generator {
             });
             let (seconds, _) = drawn.expect("the shares add up to 100");
             let (target, duration_ms) = (self.draw_target(), self.draw_duration());
-            self.add(at, Fault::Notice(*seconds), target, duration_ms, Pattern::Single);
+            self.add(
+                at,
+                Fault::Notice(*seconds),
+                target,
+                duration_ms,
+                Pattern::Single,
+            );
             at += self.random_between(NOTICE_INTERVAL_MS.0, NOTICE_INTERVAL_MS.1);
         }
     }
@@ -187,7 +203,13 @@ impl Generator {
                 .iter()
                 .fold(Group::default(), |group, number| group.with(*number));
             let duration_ms = self.draw_duration();
-            self.add(at, fault, Target::Machines(group), duration_ms, Pattern::Single);
+            self.add(
+                at,
+                fault,
+                Target::Machines(group),
+                duration_ms,
+                Pattern::Single,
+            );
             at += self.random_between(PARTITION_INTERVAL_MS.0, PARTITION_INTERVAL_MS.1);
         }
     }

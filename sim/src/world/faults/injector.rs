@@ -84,7 +84,8 @@ impl Injector {
 
     /// Whether all faults have ended.
     pub fn is_over(&self) -> bool {
-        let have_all_begun = self.upcoming.is_empty() && self.waiting.is_empty() && self.rolling.is_over();
+        let have_all_begun =
+            self.upcoming.is_empty() && self.waiting.is_empty() && self.rolling.is_over();
         have_all_begun && self.active.is_empty()
     }
 
@@ -211,7 +212,10 @@ impl Injector {
         let is_busy = if fault.can_disable_voter() {
             self.is_impaired(machine)
         } else {
-            let mut active = self.active.iter().filter(|active| !active.fault.can_disable_voter());
+            let mut active = self
+                .active
+                .iter()
+                .filter(|active| !active.fault.can_disable_voter());
             active.any(|active| active.victims.machines.contains(&name))
         };
         let is_allowed = !is_busy && world.is_running(machine);
@@ -220,7 +224,10 @@ impl Injector {
 
     /// Whether an active fault keeps this machine from working as a voter.
     fn is_impaired(&self, machine: &str) -> bool {
-        let mut impaired = self.active.iter().flat_map(|active| &active.victims.impaired);
+        let mut impaired = self
+            .active
+            .iter()
+            .flat_map(|active| &active.victims.impaired);
         impaired.any(|name| name == machine)
     }
 
@@ -230,7 +237,12 @@ impl Injector {
     }
 
     /// Takes away a machine whose notice has run out; if that is not safe, tries again later.
-    fn evict(&mut self, noticed: ActiveFault, now: Duration, world: &World) -> Option<DriverAction> {
+    fn evict(
+        &mut self,
+        noticed: ActiveFault,
+        now: Duration,
+        world: &World,
+    ) -> Option<DriverAction> {
         let (machine, downtime) = (noticed.victims.first().to_owned(), noticed.downtime);
         if !self.can_inject(Fault::Lose, &machine, world) {
             let ends_at = now + EVICT_RETRY_DELAY;
@@ -254,8 +266,16 @@ impl Injector {
         Some(start_action(Fault::Lose, &victims()))
     }
 
-    fn begin(&mut self, planned: &Planned, victims: Victims, now: Duration, world: &World) -> DriverAction {
-        let Planned { fault, duration_ms, .. } = *planned;
+    fn begin(
+        &mut self,
+        planned: &Planned,
+        victims: Victims,
+        now: Duration,
+        world: &World,
+    ) -> DriverAction {
+        let Planned {
+            fault, duration_ms, ..
+        } = *planned;
         world.count(&format!("pattern: {}", planned.pattern.name()), 1);
         let machine_names = victims.machines.join("+");
         world.note_at(now, &format!("planned {planned} hits {machine_names}"));
@@ -263,7 +283,10 @@ impl Injector {
         for machine in &victims.machines {
             let fault_end = self.fault_ended_at.get(machine);
             let is_repeated = fault_end.is_some_and(|fault_end| now < *fault_end + FAULT_GAP_MIN);
-            if notice.is_some() || fault.can_disable_voter() && (millis(duration_ms) > UNREACHABLE_MAX || is_repeated) {
+            if notice.is_some()
+                || fault.can_disable_voter()
+                    && (millis(duration_ms) > UNREACHABLE_MAX || is_repeated)
+            {
                 world.allow_container_ends(machine);
             }
         }
@@ -292,11 +315,15 @@ impl Victims {
     }
 
     fn first(&self) -> &str {
-        self.machines.first().expect("a fault hits at least one machine")
+        self.machines
+            .first()
+            .expect("a fault hits at least one machine")
     }
 
     fn last(&self) -> &str {
-        self.machines.last().expect("a fault hits at least one machine")
+        self.machines
+            .last()
+            .expect("a fault hits at least one machine")
     }
 }
 
@@ -314,7 +341,9 @@ fn count_coverage(fault: Fault, victims: &Victims, world: &World) {
             world.count("split: with the leader in the minority", 1);
         }
         Fault::Split => world.count("split: with the leader in the majority", 1),
-        Fault::Link if victims.machines.iter().any(is_leader) => world.count("link: of the leader", 1),
+        Fault::Link if victims.machines.iter().any(is_leader) => {
+            world.count("link: of the leader", 1)
+        }
         Fault::Link => world.count("link: of others", 1),
         _ => {}
     }

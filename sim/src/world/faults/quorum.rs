@@ -121,6 +121,9 @@ mod tests {
         let joint = configuration(&[1, 2, 4], &[1, 2, 3]);
         let new = configuration(&[1, 2, 4], &[]);
         assert!(!keeps(&[(5, &new), (5, &joint)], &[2, 4]));
-        assert!(keeps(&[(5, &new), (4, &joint)], &[2, 4]), "older terms are ignored");
+        assert!(
+            keeps(&[(5, &new), (4, &joint)], &[2, 4]),
+            "older terms are ignored"
+        );
     }
 }

@@ -97,7 +97,9 @@ fn machine_in_role(target: Target, world: &World) -> Option<String> {
             machines_where(&|id| !is_voter(id) && !is_learner(id)),
             number,
         ),
-        Target::Machine(_) | Target::Machines(_) => unreachable!("the caller resolves machines by name"),
+        Target::Machine(_) | Target::Machines(_) => {
+            unreachable!("the caller resolves machines by name")
+        }
     };
     let at = usize::from(number).checked_rem(candidates.len())?;
     Some(candidates[at].clone())

@@ -157,7 +157,10 @@ impl Rolling {
 /// Whether the machine's new process is registered and its node is Ready, according to the leader.
 fn is_ready_again(previous: &Restarted, world: &World) -> bool {
     let id = world.incarnations().get(&previous.machine).copied();
-    let Some((id, leader)) = id.filter(|id| previous.old_id != Some(*id)).zip(leader(world)) else {
+    let Some((id, leader)) = id
+        .filter(|id| previous.old_id != Some(*id))
+        .zip(leader(world))
+    else {
         return false;
     };
     let mut ready = false;
@@ -174,7 +177,10 @@ fn is_ready_again(previous: &Restarted, world: &World) -> bool {
 }
 
 /// Position and role of the machine that restarts next; `None` if none is left, or if there is no leader.
-fn next_to_restart(remaining: &[String], role: impl Fn(&str) -> Option<Role>) -> Option<(usize, Role)> {
+fn next_to_restart(
+    remaining: &[String],
+    role: impl Fn(&str) -> Option<Role>,
+) -> Option<(usize, Role)> {
     let roles = remaining.iter().enumerate();
     let roles = roles.filter_map(|(at, machine)| Some((at, role(machine)?)));
     roles.min_by_key(|(at, role)| (*role, *at))
@@ -230,7 +236,11 @@ mod tests {
             order.push(rest.remove(at));
         }
         assert_eq!(order, ["n4", "n5", "n3", "n2", "n1"]);
-        assert_eq!(next_to_restart(&remaining, |_| None), None, "roles are unknown without a leader");
+        assert_eq!(
+            next_to_restart(&remaining, |_| None),
+            None,
+            "roles are unknown without a leader"
+        );
     }
 
     #[test]
@@ -238,7 +248,10 @@ mod tests {
         let world = World::new(&Plan::of(1, 3), &Trace::none());
         let mut rolling = rolling_with("0 restart machine:3 0 rolling", 1);
         let can_restart = |_: &str| true;
-        assert_eq!(rolling.next(Duration::ZERO, &world, [].iter(), can_restart), None);
+        assert_eq!(
+            rolling.next(Duration::ZERO, &world, [].iter(), can_restart),
+            None
+        );
         assert!(!rolling.is_over());
         let turn = rolling.next(SKIP_TIMEOUT, &world, [].iter(), can_restart);
         assert!(matches!(turn, Some(Turn::LeftOut(_))), "{turn:?}");

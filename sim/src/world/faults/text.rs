@@ -51,7 +51,11 @@ impl fmt::Display for Planned {
             duration_ms,
             pattern,
         } = self;
-        write!(f, "{at_ms} {fault} {target} {duration_ms} {}", pattern.name())
+        write!(
+            f,
+            "{at_ms} {fault} {target} {duration_ms} {}",
+            pattern.name()
+        )
     }
 }
 

@@ -100,7 +100,10 @@ impl LeaderClient {
                 transactions,
                 ..commit.clone()
             };
-            outcomes.extend(self.commit_with_retries(commit, planned_at, deadline).await?);
+            outcomes.extend(
+                self.commit_with_retries(commit, planned_at, deadline)
+                    .await?,
+            );
         }
         Ok(outcomes)
     }
@@ -116,8 +119,9 @@ impl LeaderClient {
         let mut unanswered_term = None;
         loop {
             let give_up_error = || unanswered_term.map_or_else(no_leader, |_| outcome_unknown());
-            let wait_until =
-                unanswered_term.map_or(deadline, |_| deadline.min(deadline_in(NEXT_LEADER_TIMEOUT_MS)));
+            let wait_until = unanswered_term.map_or(deadline, |_| {
+                deadline.min(deadline_in(NEXT_LEADER_TIMEOUT_MS))
+            });
             let Ok((term, leader)) = self.wait_for_leader(unanswered_term, wait_until).await else {
                 return Err(give_up_error());
             };
@@ -140,7 +144,9 @@ impl LeaderClient {
             match attempt {
                 Attempt::Done(Ok(outcomes)) => match verdict(&outcomes) {
                     Verdict::Decided => return Ok(outcomes),
-                    Verdict::NoneExecuted if Instant::now() >= deadline => return Err(give_up_error()),
+                    Verdict::NoneExecuted if Instant::now() >= deadline => {
+                        return Err(give_up_error());
+                    }
                     Verdict::NoneExecuted => self.wait_before_retry(deadline).await,
                     Verdict::Unknown => unanswered_term = Some(term),
                 },
@@ -214,7 +220,8 @@ fn verdict(outcomes: &Outcomes) -> Verdict {
                 | ProposeError::Rejected(Rejected::NotLeader { .. } | Rejected::Transferring))
         )
     };
-    let is_unknown = |outcome: &Result<Outcome, ProposeError>| *outcome == Err(ProposeError::Unknown);
+    let is_unknown =
+        |outcome: &Result<Outcome, ProposeError>| *outcome == Err(ProposeError::Unknown);
     if outcomes.iter().all(is_not_leader) {
         Verdict::NoneExecuted
     } else if outcomes.iter().any(|o| is_not_leader(o) || is_unknown(o)) {
@@ -225,7 +232,9 @@ fn verdict(outcomes: &Outcomes) -> Verdict {
 }
 
 /// Splits transactions into calls of about [`CALL_BYTES_MAX`], in order.
-fn split_into_calls(transactions: Vec<(ProposalId, Transaction)>) -> Vec<Vec<(ProposalId, Transaction)>> {
+fn split_into_calls(
+    transactions: Vec<(ProposalId, Transaction)>,
+) -> Vec<Vec<(ProposalId, Transaction)>> {
     let (mut calls, mut bytes) = (vec![Vec::new()], 0);
     for (id, transaction) in transactions {
         let size = size(&transaction);

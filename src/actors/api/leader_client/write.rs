@@ -91,7 +91,11 @@ impl LeaderClient {
         }
     }
 
-    async fn write(&mut self, requests: Arc<[Request]>, by: Committer) -> Vec<Result<Reply, Status>> {
+    async fn write(
+        &mut self,
+        requests: Arc<[Request]>,
+        by: Committer,
+    ) -> Vec<Result<Reply, Status>> {
         let deadline = deadline_in(SUBMIT_TIMEOUT_MS);
         let mut replies = vec![None; requests.len()];
         let written = self.write_until(&requests, by, deadline, &mut replies);
@@ -214,7 +218,9 @@ impl LeaderClient {
         let unanswered = (0..requests.len()).filter(|index| replies[*index].is_none());
         let mut planned = Planned::default();
         let mut charged = BTreeSet::new();
-        for (group, bytes) in split_into_groups(unanswered.map(|index| (index, work_bytes(view, &requests[index])))) {
+        for (group, bytes) in
+            split_into_groups(unanswered.map(|index| (index, work_bytes(view, &requests[index]))))
+        {
             let (view, requests) = (view.clone(), requests.clone());
             let (now, mut entropy) = (self.clock.wall(), self.entropy.fork());
             let pod_security = self.pod_security;
@@ -284,7 +290,9 @@ impl LeaderClient {
         if transactions.is_empty() {
             return Ok(Conflicts::default());
         }
-        let outcomes = self.commit(transactions, (by, planned_at), deadline).await?;
+        let outcomes = self
+            .commit(transactions, (by, planned_at), deadline)
+            .await?;
         let (mut conflicts, mut is_leader) = (Conflicts::default(), true);
         let mut outcomes = outcomes.into_iter();
         for (index, reply, count) in waiting {
@@ -406,10 +414,19 @@ mod tests {
         let combine = |outcomes: Vec<_>| combined_outcome(outcomes.into_iter());
         assert_eq!(combine(vec![committed(1), committed(2)]), committed(2));
         assert_eq!(combine(vec![conflict(), committed(2)]), conflict());
-        assert_eq!(combine(vec![committed(1), conflict(), committed(2)]), conflict());
+        assert_eq!(
+            combine(vec![committed(1), conflict(), committed(2)]),
+            conflict()
+        );
         let replaced = || Err(ProposeError::Replaced);
-        assert_eq!(combine(vec![conflict(), replaced(), committed(1)]), replaced());
-        assert_eq!(combine(vec![unknown(), replaced(), committed(1)]), unknown());
+        assert_eq!(
+            combine(vec![conflict(), replaced(), committed(1)]),
+            replaced()
+        );
+        assert_eq!(
+            combine(vec![unknown(), replaced(), committed(1)]),
+            unknown()
+        );
         assert_eq!(combine(vec![committed(1), unknown()]), unknown());
     }
 }

@@ -31,7 +31,9 @@ async fn a_reader_may_pause_for_long() {
     });
     let sending = tokio::task::spawn_local(async move {
         let ended = send_chunks(stream, &writer_outbox, &mut writer_inbox).await;
-        writer_outbox.send(&FromListener::LogEnded(ended.expect("the reader is still connected")))
+        writer_outbox.send(&FromListener::LogEnded(
+            ended.expect("the reader is still connected"),
+        ))
     });
     let opening = inbox.next().await;
     assert!(matches!(opening, Some(Ok(FromListener::Log(chunk))) if chunk.is_empty()));

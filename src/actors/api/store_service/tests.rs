@@ -321,10 +321,7 @@ async fn other_actors_run_between_the_requests_of_many_clients() {
         }
     };
     let turns = turns_during(watches).await;
-    assert!(
-        turns >= CLIENTS,
-        "{turns} turns between history reads"
-    );
+    assert!(turns >= CLIENTS, "{turns} turns between history reads");
 }
 
 /// No precondition covers an object that the selector did not find. So a stale copy of the state would fail to delete

@@ -120,13 +120,20 @@ async fn solve_challenges(
             .iter()
             .filter_map(|challenge| challenge.error.as_ref());
         let reason = problems.next().map(|problem| format!(" ({problem})"));
-        refused.push(format!("{}{}", state.identifier(), reason.unwrap_or_default()));
+        refused.push(format!(
+            "{}{}",
+            state.identifier(),
+            reason.unwrap_or_default()
+        ));
     }
     Err(OrderError::Unverified(refused.join(", ")))
 }
 
 /// Writes tokens and their answers to the ConfigMap that all nodes read.
-async fn publish_tokens(tokens: Map<String, Value>, submit: &Recipient<Submit>) -> Result<(), Status> {
+async fn publish_tokens(
+    tokens: Map<String, Value>,
+    submit: &Recipient<Submit>,
+) -> Result<(), Status> {
     let key = ObjectKey::new(NAMESPACE, CHALLENGES_CONFIG_MAP);
     let written = write(submit, patch("configmaps", &key, json!({ "data": tokens }))).await;
     match written {
@@ -175,7 +182,11 @@ async fn account(
         "apiVersion": "v1", "kind": "Secret", "metadata": {"name": ACCOUNT_SECRET}, "stringData": string_data,
     });
     let request = if record.is_some() {
-        patch("secrets", &ObjectKey::new(NAMESPACE, ACCOUNT_SECRET), secret)
+        patch(
+            "secrets",
+            &ObjectKey::new(NAMESPACE, ACCOUNT_SECRET),
+            secret,
+        )
     } else {
         WRITER.create(ResourceName::new("", "v1", "secrets"), NAMESPACE, secret)
     };

@@ -119,7 +119,10 @@ fn backend_without_service_or_port_says_why() {
     let services = web(&[]);
     for (backend, reason) in [
         (backend_to("web", json!({"number": 80})), None),
-        (backend_to("web", json!({"number": 81})), Some("no such port")),
+        (
+            backend_to("web", json!({"number": 81})),
+            Some("no such port"),
+        ),
         (
             backend_to("absent", json!({"number": 80})),
             Some("there is no Service default/absent"),
@@ -133,7 +136,9 @@ fn backend_without_service_or_port_says_why() {
         let closed = rules[0].route.closed.as_deref();
         assert_eq!(closed.is_some(), reason.is_some());
         assert!(
-            closed.unwrap_or_default().contains(reason.unwrap_or_default()),
+            closed
+                .unwrap_or_default()
+                .contains(reason.unwrap_or_default()),
             "{closed:?}"
         );
     }
@@ -281,7 +286,10 @@ fn protection_holds_for_every_path_of_an_ingress() {
         protection_with(&[("auth-url", "http://auth.example.com/")]),
         (false, true, String::new())
     );
-    assert_eq!(protection_with(&[("auth-secret", "gone")]).2, "closed: no such Secret");
+    assert_eq!(
+        protection_with(&[("auth-secret", "gone")]).2,
+        "closed: no such Secret"
+    );
     assert!(
         protection_with(&[("auth-url", "http://127.0.0.1/")])
             .2

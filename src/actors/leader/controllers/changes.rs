@@ -78,7 +78,11 @@ pub(super) struct ChangesMapped {
 }
 
 /// Asks all controllers which keys a change affects.
-fn map_change(controllers: &[Box<dyn Controller>], cache: &Cache, change: &Change) -> Vec<ControllerKeys> {
+fn map_change(
+    controllers: &[Box<dyn Controller>],
+    cache: &Cache,
+    change: &Change,
+) -> Vec<ControllerKeys> {
     let keys_of = |index: usize| {
         let controller = &controllers[index];
         // An object that makes a controller panic must not crash one leader after another. The panic is logged.

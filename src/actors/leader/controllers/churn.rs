@@ -61,7 +61,13 @@ impl OwnerBackoff {
 
 impl PodChurn {
     /// Counts young pods that were deleted between the old cache and the new one.
-    pub(super) fn count_lost_pods(&mut self, changes: &[Change], old: &Cache, new: &Cache, now: Timestamp) {
+    pub(super) fn count_lost_pods(
+        &mut self,
+        changes: &[Change],
+        old: &Cache,
+        new: &Cache,
+        now: Timestamp,
+    ) {
         let pods = changes.iter().filter(|change| change.prefix == Pod::PREFIX);
         for change in pods {
             if self.scaled_down_pods.remove(&change.key) {
@@ -108,8 +114,9 @@ impl PodChurn {
     fn prune(&mut self, now: Duration) {
         if now >= self.next_prune {
             self.next_prune = now + FORGET_AFTER;
-            let is_recent =
-                |backoff: &OwnerBackoff| backoff.created_at.max(backoff.blocked_until) + FORGET_AFTER > now;
+            let is_recent = |backoff: &OwnerBackoff| {
+                backoff.created_at.max(backoff.blocked_until) + FORGET_AFTER > now
+            };
             self.owners.retain(|_, backoff| is_recent(backoff));
             // The deletion of these pods did not happen.
             self.scaled_down_pods.clear();
@@ -122,7 +129,8 @@ impl OwnerBackoff {
     fn wait(&mut self, count: usize, now: Duration) -> Option<Duration> {
         let mostly_lost = self.lost > 0 && 2 * self.lost >= self.created;
         if mostly_lost && !self.has_waited() {
-            self.blocked_until = now + (BACKOFF_INITIAL * 2_u32.pow(self.failures)).min(BACKOFF_MAX);
+            self.blocked_until =
+                now + (BACKOFF_INITIAL * 2_u32.pow(self.failures)).min(BACKOFF_MAX);
             self.failures = (self.failures + 1).min(FAILURES_COUNTED_MAX);
         }
         let wait = self.blocked_until.saturating_sub(now);

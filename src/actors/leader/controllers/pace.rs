@@ -127,14 +127,20 @@ mod tests {
     fn cheap_work_needs_no_pause() {
         let mut pace = Pace::default();
         let (short, few) = (Duration::from_micros(100), 3);
-        assert!(pace.pause_if_expensive(work("a", ms(0), short, few), ms(500)).is_some());
+        assert!(
+            pace.pause_if_expensive(work("a", ms(0), short, few), ms(500))
+                .is_some()
+        );
         assert_eq!(pace.next_due(), None);
     }
 
     #[test]
     fn a_slow_key_is_paused_for_ten_times_its_reconcile_time() {
         let mut pace = Pace::default();
-        assert!(pace.pause_if_expensive(work("a", ms(0), ms(8), 0), ms(8)).is_none());
+        assert!(
+            pace.pause_if_expensive(work("a", ms(0), ms(8), 0), ms(8))
+                .is_none()
+        );
         assert_eq!(pace.next_due(), Some(ms(88)));
         assert!(pace.pop_due(ms(87)).is_none());
         assert_eq!(pace.pop_due(ms(88)).unwrap().1.name, "a");
@@ -147,15 +153,24 @@ mod tests {
         while now < ms(61_000) {
             rounds += 1;
             now += ms(1);
-            if pace.pause_if_expensive(work("a", now, ms(0), 2), now).is_none() {
+            if pace
+                .pause_if_expensive(work("a", now, ms(0), 2), now)
+                .is_none()
+            {
                 now = pace.next_due().unwrap();
                 assert_eq!(pace.pop_due(now).unwrap().1.name, "a");
             }
         }
         assert!((790..=810).contains(&rounds), "{rounds} rounds in a minute");
-        assert!(pace.pause_if_expensive(work("b", now, ms(0), 2), now).is_some());
+        assert!(
+            pace.pause_if_expensive(work("b", now, ms(0), 2), now)
+                .is_some()
+        );
         let later = now + ROUND_INTERVAL * ROUNDS_MAX;
-        assert!(pace.pause_if_expensive(work("a", later, ms(0), 2), later).is_some());
+        assert!(
+            pace.pause_if_expensive(work("a", later, ms(0), 2), later)
+                .is_some()
+        );
     }
 
     #[test]
@@ -171,7 +186,10 @@ mod tests {
     fn bursts_of_many_keys_come_one_after_the_other() {
         let mut pace = Pace::default();
         for name in ["a", "b", "c"] {
-            assert!(pace.pause_if_expensive(work(name, ms(0), ms(0), 500), ms(20)).is_none());
+            assert!(
+                pace.pause_if_expensive(work(name, ms(0), ms(0), 500), ms(20))
+                    .is_none()
+            );
         }
         let due: Vec<_> = pace.paused.iter().map(|(until, ..)| *until).collect();
         assert_eq!(due, [ms(260), ms(500), ms(740)]);

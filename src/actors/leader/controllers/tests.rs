@@ -397,9 +397,15 @@ async fn in_a_large_cluster_changes_are_mapped_on_another_thread() {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     };
-    assert_eq!(mapping_thread("first".to_owned()).await, thread::current().id());
+    assert_eq!(
+        mapping_thread("first".to_owned()).await,
+        thread::current().id()
+    );
     for at in 0..LONG_BYTES_MIN / BYTES_PER_OBJECT {
         leader.create("configmaps", map(format!("m{at}"))).await;
     }
-    assert_ne!(mapping_thread("last".to_owned()).await, thread::current().id());
+    assert_ne!(
+        mapping_thread("last".to_owned()).await,
+        thread::current().id()
+    );
 }

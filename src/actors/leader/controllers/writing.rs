@@ -55,7 +55,9 @@ impl AdmissionClient {
     fn view_if_needed(&self, requests: &[Request]) -> Option<View> {
         let known = self.known.borrow();
         let view = &known.as_ref()?.view;
-        let is_needed = requests.iter().any(|request| needs_admission(view, request));
+        let is_needed = requests
+            .iter()
+            .any(|request| needs_admission(view, request));
         is_needed.then(|| view.clone())
     }
 
@@ -81,7 +83,8 @@ impl AdmissionClient {
             let reply = self.admission.write(request, async || Ok(())).await;
             (index, reply)
         });
-        let mut with_webhooks = std::pin::pin!(with_webhooks.buffer_unordered(CONCURRENT_WRITES_MAX));
+        let mut with_webhooks =
+            std::pin::pin!(with_webhooks.buffer_unordered(CONCURRENT_WRITES_MAX));
         while let Some(reply) = with_webhooks.next().await {
             replies.push(reply);
         }

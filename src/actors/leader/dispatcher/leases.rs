@@ -40,7 +40,10 @@ impl Leases {
     /// An empty table for a node that leads from now on.
     pub(super) fn new(now: Duration) -> Self {
         let nodes = BTreeMap::new();
-        Self { leader_since: now, nodes }
+        Self {
+            leader_since: now,
+            nodes,
+        }
     }
 
     /// Grants a node a lease, if that is safe. It is not safe while an earlier process with the same name but another
@@ -54,8 +57,12 @@ impl Leases {
         now: Duration,
     ) -> Option<Grant> {
         let lease = self.nodes.entry(node.to_owned()).or_default();
-        let other_holder = lease.last_grant.as_ref().filter(|(_, before)| before != home);
-        let must_wait = other_holder.is_some_and(|(at, _)| now.saturating_sub(*at) <= DELETION_DELAY);
+        let other_holder = lease
+            .last_grant
+            .as_ref()
+            .filter(|(_, before)| before != home);
+        let must_wait =
+            other_holder.is_some_and(|(at, _)| now.saturating_sub(*at) <= DELETION_DELAY);
         if must_wait || lease.releasing > 0 || lease.released_at > sent {
             return None;
         }
@@ -66,7 +73,10 @@ impl Leases {
 
     /// Begins to release a pod of a node. If it is too early, returns the time that is left.
     pub(super) fn begin_release(&mut self, node: &str, now: Duration) -> Result<(), Duration> {
-        let lease = self.nodes.get(node).and_then(|lease| lease.last_grant.as_ref());
+        let lease = self
+            .nodes
+            .get(node)
+            .and_then(|lease| lease.last_grant.as_ref());
         let since = lease.map_or(self.leader_since, |(at, _)| *at);
         let waited = now.saturating_sub(since);
         if waited <= DELETION_DELAY {
@@ -101,10 +111,19 @@ mod tests {
     fn a_new_leader_waits_before_it_allows_starts_or_releases() {
         let mut leases = Leases::new(LONG);
         assert_eq!(leases.grant("n1", "b", 0, LONG), KEEP_ONLY);
-        assert_eq!(leases.begin_release("n2", LONG + DELETION_DELAY), Err(ms(0)));
-        assert_eq!(leases.begin_release("n2", LONG + DELETION_DELAY + ms(1)), Ok(()));
+        assert_eq!(
+            leases.begin_release("n2", LONG + DELETION_DELAY),
+            Err(ms(0))
+        );
+        assert_eq!(
+            leases.begin_release("n2", LONG + DELETION_DELAY + ms(1)),
+            Ok(())
+        );
         assert_eq!(leases.grant("n1", "b", 0, LONG + DELETION_DELAY), KEEP_ONLY);
-        assert_eq!(leases.grant("n1", "b", 0, LONG + DELETION_DELAY + ms(1)), START);
+        assert_eq!(
+            leases.grant("n1", "b", 0, LONG + DELETION_DELAY + ms(1)),
+            START
+        );
     }
 
     #[test]
@@ -116,7 +135,10 @@ mod tests {
             leases.begin_release("n1", then),
             Err(DELETION_DELAY.saturating_sub(ms(4_000)))
         );
-        assert_eq!(leases.begin_release("n1", LONG + DELETION_DELAY + ms(1)), Ok(()));
+        assert_eq!(
+            leases.begin_release("n1", LONG + DELETION_DELAY + ms(1)),
+            Ok(())
+        );
     }
 
     #[test]
@@ -136,6 +158,9 @@ mod tests {
         let mut leases = Leases::new(ms(0));
         leases.grant("n1", "old", 0, LONG).unwrap();
         assert_eq!(leases.grant("n1", "new", 0, LONG + DELETION_DELAY), None);
-        assert_eq!(leases.grant("n1", "new", 0, LONG + DELETION_DELAY + ms(1)), START);
+        assert_eq!(
+            leases.grant("n1", "new", 0, LONG + DELETION_DELAY + ms(1)),
+            START
+        );
     }
 }

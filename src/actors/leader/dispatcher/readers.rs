@@ -186,7 +186,10 @@ mod tests {
         readers.add_pod("n1", &reads);
         readers.add_pod("n1", &reads);
         assert_eq!(updates(&readers, &world), [true]);
-        assert!(updates(&readers, &world).is_empty(), "the node has it already");
+        assert!(
+            updates(&readers, &world).is_empty(),
+            "the node has it already"
+        );
         world.patch("configmaps/default/m", json!({"data": {"k": "2"}}));
         assert_eq!(updates(&readers, &world), [true]);
         readers.remove_pod("n1", &reads);

@@ -87,7 +87,9 @@ impl Dispatcher {
             handle.session.do_send(CloseSession);
             leading.sessions.remove(&name);
         }
-        let Some((id, contact)) = registration else { return };
+        let Some((id, contact)) = registration else {
+            return;
+        };
         let address = contact.address;
         let target = Target {
             name: name.clone(),

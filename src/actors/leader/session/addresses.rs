@@ -64,7 +64,9 @@ impl Addresses {
     /// nothing, because a NodePort forwards from loopback to other machines.
     pub(super) fn with_leader(mut self, leader: &str) -> Self {
         let is_leader_local = host(leader).is_some_and(|leader| !is_remote_address(leader));
-        self.dialled_ip = self.dialled_ip.filter(|ip| is_leader_local || is_remote_address(*ip));
+        self.dialled_ip = self
+            .dialled_ip
+            .filter(|ip| is_leader_local || is_remote_address(*ip));
         self
     }
 
@@ -82,7 +84,9 @@ impl Addresses {
     /// honest node does: nodes with the same first address count as one machine, and share local connections.
     pub(super) fn sanitize_node(&self, addresses: &mut Vec<IpAddr>) {
         addresses.retain(|address| self.is_allowed(*address));
-        if let Some(dialled_ip) = self.dialled_ip.filter(|dialled_ip| is_remote_address(*dialled_ip))
+        if let Some(dialled_ip) = self
+            .dialled_ip
+            .filter(|dialled_ip| is_remote_address(*dialled_ip))
             && addresses.first() != Some(&dialled_ip)
         {
             addresses.retain(|address| *address != dialled_ip);
@@ -98,7 +102,11 @@ impl Addresses {
         let is_valid = serde_json::from_slice::<PodStatus>(&status[..]).is_ok_and(|reported| {
             reported.first.iter().all(is_allowed)
                 && reported.all.iter().flatten().count() <= POD_ADDRESSES_MAX
-                && reported.all.iter().flatten().all(|entry| is_allowed(&entry.ip))
+                && reported
+                    .all
+                    .iter()
+                    .flatten()
+                    .all(|entry| is_allowed(&entry.ip))
         });
         if is_valid {
             return;

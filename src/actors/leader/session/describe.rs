@@ -4,12 +4,16 @@ use actix::prelude::*;
 use serde_json::json;
 
 use super::NodeSession;
-use crate::actors::leader::node_status::{set_condition_times, node_status};
+use crate::actors::leader::node_status::{node_status, set_condition_times};
 use crate::actors::protocol::node_messages::NodeDescription;
 
 impl NodeSession {
     /// Writes the node's description to the store, if it has changed.
-    pub(super) fn store_description(&mut self, description: &NodeDescription, ctx: &mut Context<Self>) {
+    pub(super) fn store_description(
+        &mut self,
+        description: &NodeDescription,
+        ctx: &mut Context<Self>,
+    ) {
         let name = &self.target.name;
         if let Some(reported_ms) = description.wall_ms {
             let now = self.actors.clock.wall();

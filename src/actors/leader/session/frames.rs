@@ -42,7 +42,9 @@ pub(super) fn split_into_frames(
     upsert: Vec<WireAssignment>,
     remove: Vec<String>,
 ) -> Vec<ToNode> {
-    let maps = split_by_size(maps, WireMap::bytes).into_iter().map(ToNode::Maps);
+    let maps = split_by_size(maps, WireMap::bytes)
+        .into_iter()
+        .map(ToNode::Maps);
     let mut pods = split_by_size(upsert, |assignment| assignment.pod.len());
     let last = pods.pop().unwrap_or_default();
     let parts = maps.chain(pods.into_iter().map(ToNode::Part));

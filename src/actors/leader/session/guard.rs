@@ -136,7 +136,12 @@ impl Guard {
     }
 
     /// Seals and remembers the pods that are sent to the worker.
-    pub(super) fn record_sent(&mut self, full: bool, upsert: &mut [WireAssignment], remove: &[String]) {
+    pub(super) fn record_sent(
+        &mut self,
+        full: bool,
+        upsert: &mut [WireAssignment],
+        remove: &[String],
+    ) {
         if full {
             self.pods.clear();
         }
@@ -347,7 +352,11 @@ mod tests {
             |node: &str, pod: &HeldPod| guard(node).filter(ToLeader::Holds(vec![pod.clone()]));
         assert_eq!(entry_count(&filter("spot-1", &held)), 1);
         assert_eq!(entry_count(&filter("spot-1", &invented)), 0);
-        assert_eq!(entry_count(&filter("spot-2", &held)), 0, "the seal is for another node");
+        assert_eq!(
+            entry_count(&filter("spot-2", &held)),
+            0,
+            "the seal is for another node"
+        );
     }
 
     #[test]
@@ -395,7 +404,10 @@ mod tests {
             ..assignment("1", "web")
         }];
         let mut guard = guard("spot-1");
-        assert!((0..100).all(|_| !guard.is_behind(1, &large)), "a worker with a short queue is not behind");
+        assert!(
+            (0..100).all(|_| !guard.is_behind(1, &large)),
+            "a worker with a short queue is not behind"
+        );
         assert!((1..100).any(|queued| guard.is_behind(queued, &large)));
     }
 

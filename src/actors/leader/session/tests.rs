@@ -216,7 +216,9 @@ async fn a_node_that_was_not_ready_for_a_moment_has_its_pods_ready_again() {
         }
     };
     send(&node, ToLeader::Opened(description(None))).await;
-    leader.wait_for("nodes/", 1, has_condition("Ready", "True")).await;
+    leader
+        .wait_for("nodes/", 1, has_condition("Ready", "True"))
+        .await;
     let conditions = [("ContainersReady", "True"), ("Ready", "True")];
     let conditions = conditions.map(|(kind, status)| json!({"type": kind, "status": status}));
     let status = json!({"phase": "Running", "conditions": conditions});
@@ -228,12 +230,18 @@ async fn a_node_that_was_not_ready_for_a_moment_has_its_pods_ready_again() {
         gone: false,
     };
     send(&node, ToLeader::Reports(vec![report])).await;
-    leader.wait_for("pods/", 1, has_condition("Ready", "True")).await;
+    leader
+        .wait_for("pods/", 1, has_condition("Ready", "True"))
+        .await;
     // The engine hangs for a moment. The session goes on, and the pod's agent sees nothing to report.
     send(&node, ToLeader::Alive(description(Some("no answer")))).await;
-    leader.wait_for("pods/", 1, has_condition("Ready", "False")).await;
+    leader
+        .wait_for("pods/", 1, has_condition("Ready", "False"))
+        .await;
     send(&node, ToLeader::Alive(description(None))).await;
-    leader.wait_for("pods/", 1, has_condition("Ready", "True")).await;
+    leader
+        .wait_for("pods/", 1, has_condition("Ready", "True"))
+        .await;
 }
 
 #[actix::test]
@@ -284,7 +292,8 @@ async fn a_termination_notice_is_written_once_and_can_be_withdrawn() {
     // The same deadline announced a moment later changes nothing. A deadline in two minutes is written.
     send(&node, ToLeader::Evicting(Some(29_000))).await;
     send(&node, ToLeader::Evicting(Some(120_000))).await;
-    let has_moved = |node: &Value| notice_of(node).is_some_and(|now| now.deadline != first.deadline);
+    let has_moved =
+        |node: &Value| notice_of(node).is_some_and(|now| now.deadline != first.deadline);
     let stored_nodes = leader.wait_for("nodes/", 1, has_moved).await;
     let later = notice_of(&stored_nodes[0]).unwrap().deadline;
     assert!(later.duration_since(first.deadline).as_secs() > 80);

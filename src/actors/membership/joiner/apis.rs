@@ -55,7 +55,10 @@ impl Joiner {
         );
         let own = self.introduction.id;
         let last_leader = self.last_leader.iter().filter(|leader| !leader.is_empty());
-        let known: BTreeSet<String> = last_leader.chain(&self.introduction.seeds).cloned().collect();
+        let known: BTreeSet<String> = last_leader
+            .chain(&self.introduction.seeds)
+            .cloned()
+            .collect();
         async move {
             let query = |address: String| {
                 let rpc_client = rpc_client.clone();

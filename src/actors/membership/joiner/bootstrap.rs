@@ -8,7 +8,9 @@ use actix::prelude::*;
 use rand::RngCore;
 use tokio::time::Instant;
 
-use super::super::formation::{FormReplies, ask_to_form, first_configuration, all_have_answered, majority};
+use super::super::formation::{
+    FormReplies, all_have_answered, ask_to_form, first_configuration, majority,
+};
 use super::{Joiner, request_exit};
 use crate::actors::protocol::wire::Identity;
 use crate::raft::{ClusterId, Configuration, PeerId};
@@ -152,9 +154,16 @@ impl Joiner {
     ) {
         let all_answered = all_have_answered(&self.introduction.seeds, identities);
         let own = self.cluster();
-        let is_available = |identity: &&Identity| identity.cluster.is_none() || identity.cluster == own;
-        let available = identities.values().filter(is_available).map(|identity| identity.id);
-        let voters = configuration.voters.intersection(&available.collect()).count();
+        let is_available =
+            |identity: &&Identity| identity.cluster.is_none() || identity.cluster == own;
+        let available = identities
+            .values()
+            .filter(is_available)
+            .map(|identity| identity.id);
+        let voters = configuration
+            .voters
+            .intersection(&available.collect())
+            .count();
         if all_answered && voters < majority(configuration) {
             request_exit(
                 &self.exit_reason,

@@ -35,7 +35,12 @@ pub(super) enum NotAdmitted {
 
 impl Joiner {
     /// Asks for admission. The asked node forwards the request to the leader.
-    pub(super) fn join(&mut self, address: String, target: Option<ClusterId>, ctx: &mut Context<Self>) {
+    pub(super) fn join(
+        &mut self,
+        address: String,
+        target: Option<ClusterId>,
+        ctx: &mut Context<Self>,
+    ) {
         let id = self.introduction.id;
         let contact = Contact {
             pod_gateway: self.gateway.borrow().map(|gateway| gateway.address),
@@ -62,7 +67,9 @@ impl Joiner {
                 .await
             {
                 Ok(Ok(Answer::Joined(cluster))) => Ok(cluster),
-                Ok(Ok(other)) => Err(NotAdmitted::Temporary(format!("unexpected answer {other:?}"))),
+                Ok(Ok(other)) => Err(NotAdmitted::Temporary(format!(
+                    "unexpected answer {other:?}"
+                ))),
                 Ok(Err(RpcError::Refused(status))) if is_superseded(&status) => {
                     Err(NotAdmitted::Superseded(status.message))
                 }

@@ -18,8 +18,8 @@ use std::time::Duration;
 use actix::prelude::*;
 use tokio::time::Instant;
 
-use super::restore_plan::{NewEpoch, LoadedArchive, RestorePlanError, RestorePlanner};
-use super::{Joiner, Action};
+use super::restore_plan::{LoadedArchive, NewEpoch, RestorePlanError, RestorePlanner};
+use super::{Action, Joiner};
 use crate::actors::archive::Archive;
 use crate::actors::protocol::wire::Identity;
 use crate::actors::raft::start_epoch::StartEpoch;
@@ -264,7 +264,10 @@ impl Handler<Surveyed> for Joiner {
         }
         match seeds {
             Ok(seeds) => {
-                if matches!(self.next_action(&seeds), Action::Bootstrap | Action::BootstrapAlone) {
+                if matches!(
+                    self.next_action(&seeds),
+                    Action::Bootstrap | Action::BootstrapAlone
+                ) {
                     self.busy = true;
                     return self.claim(loaded, seeds, ctx);
                 }

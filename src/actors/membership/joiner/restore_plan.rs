@@ -177,7 +177,11 @@ impl RestorePlanner {
     }
 
     /// A claim of the next epoch of the same cluster.
-    fn next_claim(&mut self, loaded: &LoadedArchive, identities: &BTreeMap<String, Identity>) -> Claim {
+    fn next_claim(
+        &mut self,
+        loaded: &LoadedArchive,
+        identities: &BTreeMap<String, Identity>,
+    ) -> Claim {
         let (cluster, epoch) = match loaded.cluster() {
             Some(latest) => (latest.id, latest.epoch.saturating_add(1)),
             None => (self.entropy.next_u64(), 0),

@@ -96,7 +96,13 @@ async fn decisions_of_a_seed_without_a_cluster() {
         (3, 33, None, false),
     ]);
     let cases = [
-        ("the first seed bootstraps", 1, false, &all_empty, Action::Bootstrap),
+        (
+            "the first seed bootstraps",
+            1,
+            false,
+            &all_empty,
+            Action::Bootstrap,
+        ),
         ("other seeds wait", 2, false, &all_empty, Action::Wait),
         (
             "a silent seed may know a cluster",
@@ -112,7 +118,13 @@ async fn decisions_of_a_seed_without_a_cluster() {
             &other_cluster,
             join_at(3),
         ),
-        ("a cluster ends an attempt", 1, true, &other_cluster, join_at(3)),
+        (
+            "a cluster ends an attempt",
+            1,
+            true,
+            &other_cluster,
+            join_at(3),
+        ),
         ("an attempt goes on", 1, true, &all_empty, Action::Bootstrap),
         (
             "an attempt goes on while a seed is silent",
@@ -128,7 +140,13 @@ async fn decisions_of_a_seed_without_a_cluster() {
             &replaced,
             Action::RestartBootstrap,
         ),
-        ("another seed had accepted", 1, true, &accepted, Action::Bootstrap),
+        (
+            "another seed had accepted",
+            1,
+            true,
+            &accepted,
+            Action::Bootstrap,
+        ),
     ];
     for (name, me, bootstrap, identities, expected) in cases {
         let mut joiner = joiner(me);
@@ -176,7 +194,11 @@ async fn a_member_asks_only_its_own_cluster_for_admission() {
     let joiner = joiner(1);
     joiner.cluster.send_replace(Some(cluster(OURS)));
     let foreign = answers(&[(2, 2, Some(OTHERS), true), (3, 3, None, false)]);
-    assert_eq!(joiner.next_action(&foreign), join_at(1), "the node asks itself");
+    assert_eq!(
+        joiner.next_action(&foreign),
+        join_at(1),
+        "the node asks itself"
+    );
     let both = answers(&[(2, 2, Some(OTHERS), true), (3, 3, Some(OURS), false)]);
     assert_eq!(joiner.next_action(&both), join_at(3));
 }
@@ -187,9 +209,17 @@ async fn the_latest_epoch_is_joined_even_if_an_earlier_one_has_a_leader() {
     let mut identities = answers(&[(2, 2, Some(OURS), true), (3, 3, Some(OURS), false)]);
     let recovered = ClusterId { id: OURS, epoch: 1 };
     identities.get_mut(&contact(3).address).unwrap().cluster = Some(recovered);
-    assert_eq!(joiner.next_action(&identities), join_at(3), "without a cluster");
+    assert_eq!(
+        joiner.next_action(&identities),
+        join_at(3),
+        "without a cluster"
+    );
     joiner.cluster.send_replace(Some(cluster(OURS)));
-    assert_eq!(joiner.next_action(&identities), join_at(3), "in the epoch before");
+    assert_eq!(
+        joiner.next_action(&identities),
+        join_at(3),
+        "in the epoch before"
+    );
 }
 
 #[actix::test]
@@ -258,7 +288,11 @@ async fn the_leader_provides_the_api_addresses() {
     leader().for_each(|seed_identity| serve_identity(&wires, seed_identity));
     let linked = SessionChanged(Some(contact(5).address));
     joiner.send(linked).await.unwrap();
-    assert_eq!(joiner.send(FindApis).await.unwrap(), ["c"], "found through the last session");
+    assert_eq!(
+        joiner.send(FindApis).await.unwrap(),
+        ["c"],
+        "found through the last session"
+    );
     let wires = Wires::default();
     let joiner = joiner_on(&wires, 1).start();
     leader().for_each(|seed_identity| serve_identity(&wires, seed_identity));
@@ -272,7 +306,11 @@ async fn the_leader_provides_the_api_addresses() {
             },
         );
     }
-    assert_eq!(joiner.send(FindApis).await.unwrap(), ["c"], "found through a seed");
+    assert_eq!(
+        joiner.send(FindApis).await.unwrap(),
+        ["c"],
+        "found through a seed"
+    );
 }
 
 #[actix::test]
@@ -340,7 +378,11 @@ async fn no_node_bootstraps_after_a_leader_called() {
     joiner.leader_contact = Some((contact(4).address, Instant::now()));
     assert_eq!(joiner.next_action(&all_empty), Action::Wait);
     joiner.introduction.init = true;
-    assert_eq!(joiner.next_action(&all_empty), Action::Wait, "--init waits too");
+    assert_eq!(
+        joiner.next_action(&all_empty),
+        Action::Wait,
+        "--init waits too"
+    );
     joiner.introduction.init = false;
     let with_leader = answers(&[empty(1), empty(2), empty(3), (4, 4, Some(OTHERS), true)]);
     assert_eq!(joiner.next_action(&with_leader), join_at(4));
@@ -360,7 +402,11 @@ async fn no_node_bootstraps_while_another_is_about_to() {
     assert_eq!(joiner.next_action(&identities), Action::Wait);
     joiner.introduction.init = true;
     tokio::time::advance(Duration::from_millis(INIT_TIMEOUT_MS)).await;
-    assert_eq!(joiner.next_action(&identities), Action::Wait, "--init waits too");
+    assert_eq!(
+        joiner.next_action(&identities),
+        Action::Wait,
+        "--init waits too"
+    );
     tokio::time::advance(Duration::from_millis(INIT_YIELD_MS)).await;
     assert_eq!(
         joiner.next_action(&identities),
@@ -375,7 +421,11 @@ async fn no_node_bootstraps_while_another_is_about_to() {
         "a node continues its own attempt"
     );
     identities.get_mut(&contact(2).address).unwrap().id = PeerId(22);
-    assert_eq!(joiner.next_action(&identities), Action::Yield, "an outdated attempt is abandoned");
+    assert_eq!(
+        joiner.next_action(&identities),
+        Action::Yield,
+        "an outdated attempt is abandoned"
+    );
     identities.get_mut(&contact(3).address).unwrap().bootstraps = false;
     identities.get_mut(&contact(1).address).unwrap().bootstraps = true;
     assert_eq!(
@@ -416,7 +466,10 @@ async fn a_seed_that_a_leader_contacted_refuses_a_new_cluster() {
     assert!(called.send(GetJoinState).await.unwrap().called);
     assert!(called.send(form()).await.unwrap().is_err());
     tokio::time::sleep(Duration::from_millis(LEADER_CONTACT_TTL_MS)).await;
-    assert!(!called.send(GetJoinState).await.unwrap().called, "the leader's contact expires");
+    assert!(
+        !called.send(GetJoinState).await.unwrap().called,
+        "the leader's contact expires"
+    );
     assert!(called.send(form()).await.unwrap().is_ok());
 }
 
@@ -460,10 +513,7 @@ async fn a_member_exits_if_its_new_cluster_can_never_elect_a_leader() {
     let own = (1, 1, Some(OURS), false);
     let (alive, replaced) = ((2, 2, Some(OURS), false), (2, 22, None, false));
     let elsewhere = (3, 3, Some(OTHERS), true);
-    assert!(
-        !exits(&[own, alive, elsewhere]),
-        "two of three can elect"
-    );
+    assert!(!exits(&[own, alive, elsewhere]), "two of three can elect");
     assert!(!exits(&[own, replaced]), "the silent seed may still vote");
     assert!(exits(&[own, replaced, elsewhere]));
 }
@@ -494,7 +544,10 @@ async fn node_that_promised_a_later_epoch_exits() {
     let joiner = joiner.start();
     let epoch = |epoch| ClusterId { epoch, ..first };
     joiner.send(Adopt(epoch(2))).await.unwrap();
-    let end = tokio::time::timeout(Duration::from_secs(5), exit_reason.wait_for(Option::is_some));
+    let end = tokio::time::timeout(
+        Duration::from_secs(5),
+        exit_reason.wait_for(Option::is_some),
+    );
     assert!(end.await.is_ok());
 }
 

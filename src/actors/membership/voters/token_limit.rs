@@ -94,10 +94,16 @@ mod tests {
         let last = reserve(worker("last", "spot")).unwrap();
         let refused = reserve(worker("more", "spot")).unwrap_err();
         assert!(refused.message.contains("kubectl delete node"));
-        assert!(reserve(worker("w1", "spot")).is_ok(), "an existing worker may restart");
+        assert!(
+            reserve(worker("w1", "spot")).is_ok(),
+            "an existing worker may restart"
+        );
         assert!(reserve(worker("more", "other")).is_ok());
         assert!(reserve(contact(1)).is_ok(), "members have no limit");
         drop(last);
-        assert!(reserve(worker("more", "spot")).is_ok(), "a dropped reservation frees its place");
+        assert!(
+            reserve(worker("more", "spot")).is_ok(),
+            "a dropped reservation frees its place"
+        );
     }
 }

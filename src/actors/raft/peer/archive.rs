@@ -40,13 +40,17 @@ impl Handler<TakeSnapshot> for RaftPeer {
 
     fn handle(&mut self, _: TakeSnapshot, _: &mut Self::Context) -> Self::Result {
         let is_leader = |member: &&Member| member.leading_term.is_some();
-        let snapshot = self.member.as_ref().filter(is_leader).map(|member| LeaderSnapshot {
-            cluster: member.cluster,
-            index: member.applied,
-            term: member.applied_term,
-            snapshot: member.store.snapshot(),
-            contacts: member.contacts.clone(),
-        });
+        let snapshot = self
+            .member
+            .as_ref()
+            .filter(is_leader)
+            .map(|member| LeaderSnapshot {
+                cluster: member.cluster,
+                index: member.applied,
+                term: member.applied_term,
+                snapshot: member.store.snapshot(),
+                contacts: member.contacts.clone(),
+            });
         MessageResult(snapshot)
     }
 }

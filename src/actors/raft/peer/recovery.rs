@@ -43,7 +43,8 @@ impl RaftPeer {
         let promised = self.promise.map_or(0, |promise| promise.epoch);
         // For a peer that is already in a later epoch, this is only a late message.
         let is_not_later = |own: &Member| own.cluster.epoch <= cluster.epoch;
-        let has_promised = self.newest_member().is_some_and(is_not_later) && cluster.epoch < promised;
+        let has_promised =
+            self.newest_member().is_some_and(is_not_later) && cluster.epoch < promised;
         if has_promised {
             tracing::error!(
                 cluster.epoch,
@@ -190,7 +191,9 @@ impl Handler<MakePromise> for RaftPeer {
         self.freeze();
         self.promise = Some(request.promise);
         let summary = self.summary();
-        Ok(summary.expect("`reason_to_refuse` checked that this peer is a member").position)
+        Ok(summary
+            .expect("`reason_to_refuse` checked that this peer is a member")
+            .position)
     }
 }
 
@@ -208,7 +211,10 @@ impl Handler<BeginEpoch> for RaftPeer {
         let can_begin = |previous: &mut Member| {
             previous.cluster.precedes(begin.cluster) && previous.has_state()
         };
-        let previous = self.previous.take_if(can_begin).ok_or(BeginRefused::NoState)?;
+        let previous = self
+            .previous
+            .take_if(can_begin)
+            .ok_or(BeginRefused::NoState)?;
         let epoch_start = EpochStart {
             cluster: begin.cluster,
             term: begin.term,

@@ -61,13 +61,19 @@ mod tests {
             sleep(Duration::from_secs(2)).await;
             sent.envelopes.get() > before
         };
-        assert!(requests_votes().await, "a peer without a leader requests votes");
+        assert!(
+            requests_votes().await,
+            "a peer without a leader requests votes"
+        );
         let other = ClusterId {
             epoch: 1,
             ..CLUSTER
         };
         peer.send(StopElections(other)).await.unwrap();
-        assert!(requests_votes().await, "a message for another epoch is ignored");
+        assert!(
+            requests_votes().await,
+            "a message for another epoch is ignored"
+        );
         peer.send(StopElections(CLUSTER)).await.unwrap();
         assert!(!requests_votes().await);
         let heartbeat = Envelope {
@@ -84,6 +90,9 @@ mod tests {
             },
         };
         peer.send(EnvelopesReceived(vec![heartbeat])).await.unwrap();
-        assert!(requests_votes().await, "elections resume after a leader's contact");
+        assert!(
+            requests_votes().await,
+            "elections resume after a leader's contact"
+        );
     }
 }

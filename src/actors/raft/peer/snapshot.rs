@@ -169,7 +169,10 @@ mod tests {
         let peer = leader().await;
         add_empty_learner(&peer).await;
         let replies = count_replies_until_snapshot(&peer).await;
-        assert!(replies > 20, "the peer answered only {replies} times while encoding");
+        assert!(
+            replies > 20,
+            "the peer answered only {replies} times while encoding"
+        );
         let total = status(&peer).await.progress[&NEWCOMER].snapshot.unwrap().1;
         assert!(total > (VALUES * VALUE_BYTES) as u64, "{total} bytes");
     }

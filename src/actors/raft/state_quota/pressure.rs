@@ -95,14 +95,22 @@ mod tests {
         let mut monitor = MemoryMonitor::of(process.clone(), 1_000);
         assert_eq!(monitor.record_write(1), Ok(()));
         process.0.set(501);
-        assert_eq!(monitor.record_write(1), Ok(()), "memory is not read for every write");
+        assert_eq!(
+            monitor.record_write(1),
+            Ok(()),
+            "memory is not read for every write"
+        );
         let error = MemoryPressure {
             resident: 501,
             limit: 1_000,
         };
         assert_eq!(monitor.record_write(CHECK_INTERVAL_BYTES), Err(error));
         process.0.set(500);
-        assert_eq!(monitor.record_write(1), Ok(()), "high usage is read again at once");
+        assert_eq!(
+            monitor.record_write(1),
+            Ok(()),
+            "high usage is read again at once"
+        );
         assert_eq!(MemoryMonitor::default().record_write(u64::MAX), Ok(()));
     }
 }

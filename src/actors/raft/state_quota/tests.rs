@@ -113,7 +113,10 @@ fn the_state_stays_within_its_quota_and_a_deletion_frees_space() {
         let mut cluster = cluster();
         let accepted = cluster.fill("configmaps/a/", bytes);
         assert!(accepted > 1 && cluster.used() <= QUOTA, "{accepted}");
-        assert!(cluster.used() > QUOTA - (bytes as u64 + 1_000), "{accepted}");
+        assert!(
+            cluster.used() > QUOTA - (bytes as u64 + 1_000),
+            "{accepted}"
+        );
         let more = || put("configmaps/a/more", object(false, bytes));
         let refused = cluster.write(more()).unwrap_err();
         let status = refused.status();
@@ -168,7 +171,10 @@ fn the_reserve_is_limited_and_keeps_space_for_nodes_and_deletions() {
         let key = format!("configmaps/a/{index}");
         cluster.write(put(&key, object(true, 10_000))).unwrap();
         let again = put(&key, object(true, 10_100));
-        assert!(cluster.write(again).is_err(), "only the first deletion mark is exempt");
+        assert!(
+            cluster.write(again).is_err(),
+            "only the first deletion mark is exempt"
+        );
     }
     let key = "configmaps/a/0".to_owned();
     cluster.write(Operation::Delete { key }).unwrap();

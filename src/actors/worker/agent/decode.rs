@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 use tracing::error;
 
 use crate::actors::protocol::node_messages::{WireAssignment, WireMap};
-use crate::agent::{Data, Uid, DesiredPod};
+use crate::agent::{Data, DesiredPod, Uid};
 use crate::resource::cache::reads::Read;
 
 /// A decoded assignment.

@@ -51,7 +51,8 @@ impl Handler<DescribeNode> for NodeAgent {
                 description.problem = Some(error.to_string());
             }
             let version = tokio::time::timeout(VERSION_TIMEOUT, runtime.version());
-            let usage = should_measure.then(|| tokio::time::timeout(USAGE_TIMEOUT, runtime.usage()));
+            let usage =
+                should_measure.then(|| tokio::time::timeout(USAGE_TIMEOUT, runtime.usage()));
             let (version, usage) = futures::join!(version, OptionFuture::from(usage));
             description.wall_ms = Some(clock.wall().as_millisecond());
             // These are only metrics: an engine that does not report them still runs pods.

@@ -130,7 +130,11 @@ mod tests {
         let leases = Leases::from([("u".to_owned(), Duration::from_millis(12_345))]);
         lease_store("a").write(leases.clone());
         assert_eq!(lease_store("a").read(), leases);
-        assert_eq!(lease_store("b").read(), Leases::new(), "a reboot voids the leases");
+        assert_eq!(
+            lease_store("b").read(),
+            Leases::new(),
+            "a reboot voids the leases"
+        );
         checkpoint.put(b"nonsense").unwrap();
         assert_eq!(lease_store("a").read(), Leases::new());
     }

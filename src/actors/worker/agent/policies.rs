@@ -36,11 +36,16 @@ impl NodeAgent {
     pub fn with_policy_wait(self, data_plane: Rc<dyn DataPlane>) -> Self {
         let starts = Vec::new();
         let held_starts = Some(HeldStarts { data_plane, starts });
-        Self { held_starts, ..self }
+        Self {
+            held_starts,
+            ..self
+        }
     }
 
     pub(super) fn wait_for_policies(&self, ctx: &mut Context<Self>) {
-        let Some(held) = &self.held_starts else { return };
+        let Some(held) = &self.held_starts else {
+            return;
+        };
         let (data_plane, me) = (held.data_plane.clone(), ctx.address());
         let waiting = async move {
             while timeout(HOLD_TIMEOUT, data_plane.wait_for_policies())
@@ -68,7 +73,12 @@ impl Handler<PoliciesLoaded> for NodeAgent {
     type Result = ();
 
     fn handle(&mut self, _: PoliciesLoaded, ctx: &mut Self::Context) {
-        for queued in self.held_starts.take().into_iter().flat_map(|held| held.starts) {
+        for queued in self
+            .held_starts
+            .take()
+            .into_iter()
+            .flat_map(|held| held.starts)
+        {
             self.queue.push(queued);
         }
         self.start_queued(ctx);

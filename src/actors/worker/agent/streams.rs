@@ -52,7 +52,8 @@ impl Handler<ReadLog> for NodeAgent {
         Box::pin(async move {
             let opened = runtime.open_log(&id, &query);
             let opened = tokio::time::timeout(OPEN_LOG_TIMEOUT, opened).await;
-            let timeout_error = |_| Status::internal("the container engine does not answer: no log");
+            let timeout_error =
+                |_| Status::internal("the container engine does not answer: no log");
             let pieces = opened.map_err(timeout_error)?;
             let pieces = pieces.map_err(|error| bad_request(error.to_string()))?;
             Ok(forward_log(pieces, &options))

@@ -128,7 +128,8 @@ impl Tokens {
                 continue;
             };
             let existing = self.pods.remove(uid).or_else(|| before.remove(uid));
-            let existing = existing.filter(|existing| existing.tokens == tokens && existing.reads == reads);
+            let existing =
+                existing.filter(|existing| existing.tokens == tokens && existing.reads == reads);
             let name = |name: &Option<String>| name.clone().unwrap_or_default();
             let has_ended = is_terminated(pod);
             let mut pod = existing.unwrap_or_else(|| PodData {
@@ -160,7 +161,11 @@ impl Tokens {
         let Some(maker) = &self.maker else {
             return;
         };
-        let replica = maker.known.borrow().as_ref().map(|replica| replica.view.clone());
+        let replica = maker
+            .known
+            .borrow()
+            .as_ref()
+            .map(|replica| replica.view.clone());
         let view = replica.or_else(|| maker.followed.borrow().clone());
         if view.is_some_and(|view| self.objects.update(&view)) {
             for pod in self.pods.values_mut() {
@@ -197,7 +202,11 @@ impl PodData {
         now: Timestamp,
     ) -> bool {
         let mut has_changed = false;
-        if let Some(reads) = self.reads.as_ref().filter(|_| self.cluster_objects.is_none()) {
+        if let Some(reads) = self
+            .reads
+            .as_ref()
+            .filter(|_| self.cluster_objects.is_none())
+        {
             self.cluster_objects = Some(objects.find(reads));
             has_changed = true;
         }
@@ -221,9 +230,16 @@ impl PodData {
     pub(super) fn merge_data(&mut self) -> bool {
         let cluster_objects = self.cluster_objects.iter().flatten();
         let cluster_objects = cluster_objects.map(|(key, value)| (key.clone(), value.clone()));
-        let cluster_objects = cluster_objects.chain(self.certificates.values().flat_map(Renewal::data));
+        let cluster_objects =
+            cluster_objects.chain(self.certificates.values().flat_map(Renewal::data));
         let secret = Secret {
-            data: Some(self.signed.clone().into_iter().chain(cluster_objects).collect()),
+            data: Some(
+                self.signed
+                    .clone()
+                    .into_iter()
+                    .chain(cluster_objects)
+                    .collect(),
+            ),
             ..Secret::default()
         };
         let merged: Data = secret.into();

@@ -153,7 +153,10 @@ fn main() {
     );
     for _ in 0..ROUNDS {
         for (name, round) in [("kagero", kagero_round(&node)), ("docker", docker_round())] {
-            let (start_time, remove_time) = (round.start_time.as_secs_f64(), round.remove_time.as_secs_f64());
+            let (start_time, remove_time) = (
+                round.start_time.as_secs_f64(),
+                round.remove_time.as_secs_f64(),
+            );
             println!(
                 "{name}  {start_time:6.2}  {remove_time:6.2}  {:6.1}",
                 round.megabytes

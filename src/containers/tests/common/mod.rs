@@ -119,7 +119,11 @@ impl Node {
     pub fn wait_for_output(&self, id: &str, text: &str) {
         let start = Instant::now();
         while self.log_text(id) != text {
-            assert!(start.elapsed() < TIMEOUT, "{id} said {:?}", self.log_text(id));
+            assert!(
+                start.elapsed() < TIMEOUT,
+                "{id} said {:?}",
+                self.log_text(id)
+            );
             std::thread::sleep(Duration::from_millis(5));
         }
     }
@@ -127,7 +131,11 @@ impl Node {
     /// Runs a container to its end. Returns how it ended, and its output.
     pub fn run(&self, id: &str, container: &ContainerDescription) -> (Exit, String) {
         self.start(id, container);
-        let exit = self.containers().wait(id, TIMEOUT).unwrap().expect("the container exits in time");
+        let exit = self
+            .containers()
+            .wait(id, TIMEOUT)
+            .unwrap()
+            .expect("the container exits in time");
         (exit, self.log_text(id))
     }
 

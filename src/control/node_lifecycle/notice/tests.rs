@@ -79,7 +79,10 @@ fn a_node_is_cordoned_and_tainted_until_its_notice_is_withdrawn() {
     let mut world = world(0);
     add_notice(&mut world, 30);
     let taint_keys = ["kagero.dev/evicting", "node.kubernetes.io/unschedulable"];
-    assert_eq!(taints_and_cordon(&world), (taint_keys.map(str::to_owned).to_vec(), true));
+    assert_eq!(
+        taints_and_cordon(&world),
+        (taint_keys.map(str::to_owned).to_vec(), true)
+    );
     let expected = "NodeEvicting The machine of node n1 will be terminated by 2026-01-01T00:00:30Z";
     assert!(
         world.events.contains(&expected.to_owned()),
@@ -89,7 +92,10 @@ fn a_node_is_cordoned_and_tainted_until_its_notice_is_withdrawn() {
     // If an operator removes the cordon, it stays removed.
     world.patch("nodes//n1", json!({"spec": {"unschedulable": null}}));
     world.settle(&CONTROLLERS);
-    assert_eq!(taints_and_cordon(&world), (vec![taint_keys[0].to_owned()], false));
+    assert_eq!(
+        taints_and_cordon(&world),
+        (vec![taint_keys[0].to_owned()], false)
+    );
     withdraw_notice(&mut world);
     assert_eq!(taints_and_cordon(&world), (vec![], false));
     let annotations = &world.get("nodes//n1").unwrap()["metadata"]["annotations"];
@@ -131,11 +137,19 @@ fn pods_serve_until_their_replacements_are_ready_and_get_the_remaining_grace() {
         let graces = old.iter().filter_map(|pod| deletion_grace(world, pod));
         graces.collect::<Vec<_>>()
     };
-    assert_eq!(deletion_graces(&world), [0; 0], "no replacement is ready yet");
+    assert_eq!(
+        deletion_graces(&world),
+        [0; 0],
+        "no replacement is ready yet"
+    );
     world.pass(Duration::from_secs(3));
     world.run_pod(new[0], "n2");
     world.settle(&CONTROLLERS);
-    assert_eq!(deletion_graces(&world), [25], "one pod is deleted for each ready replacement");
+    assert_eq!(
+        deletion_graces(&world),
+        [25],
+        "one pod is deleted for each ready replacement"
+    );
     world.run_pod(new[1], "n2");
     world.settle(&CONTROLLERS);
     assert_eq!(deletion_graces(&world), [25, 25]);

@@ -156,7 +156,10 @@ impl Aws {
 
     /// The result of a scale set's last attempt to create a machine. The set retries automatically.
     pub(super) async fn last_launch_result(&self, set: &str) -> Result<Started, CloudError> {
-        let query = [("AutoScalingGroupName", set), ("MaxRecords", ACTIVITIES_MAX)];
+        let query = [
+            ("AutoScalingGroupName", set),
+            ("MaxRecords", ACTIVITIES_MAX),
+        ];
         let answer = self
             .call_api(SCALING, "DescribeScalingActivities", &query)
             .await?;
@@ -172,7 +175,8 @@ impl Aws {
         let attempts = activities.member.into_iter();
         let attempts = attempts.filter(|activity| activity.description.starts_with("Launching"));
         let last = attempts.max_by_key(|activity| activity.start_time);
-        let failed = last.filter(|activity| matches!(&*activity.status_code, "Failed" | "Cancelled"));
+        let failed =
+            last.filter(|activity| matches!(&*activity.status_code, "Failed" | "Cancelled"));
         let why = failed.map(|failed| failed.status_message);
         Ok(match why.filter(|why| !why.is_empty()) {
             None => Started::Yes,

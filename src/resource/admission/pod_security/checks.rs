@@ -204,7 +204,10 @@ fn added_capabilities(pod: &Pod<'_>) -> Violation {
         "SETUID",
         "SYS_CHROOT",
     ];
-    Some(violation("non-default capabilities", forbidden_capabilities(pod, &ALLOWED)?))
+    Some(violation(
+        "non-default capabilities",
+        forbidden_capabilities(pod, &ALLOWED)?,
+    ))
 }
 
 fn dropped_capabilities(pod: &Pod<'_>) -> Violation {
@@ -425,7 +428,8 @@ fn containers_without(pod: &Pod<'_>, field: &str) -> Option<String> {
     if !pod.spec["securityContext"][field].is_null() {
         return None;
     }
-    let containers_without = pod.containers_that(|container| container["securityContext"][field].is_null());
+    let containers_without =
+        pod.containers_that(|container| container["securityContext"][field].is_null());
     (!containers_without.is_empty()).then(|| list_containers(&containers_without))
 }
 
@@ -470,7 +474,8 @@ fn windows_host_process(pod: &Pod<'_>) -> Violation {
 }
 
 fn privilege_escalation(pod: &Pod<'_>) -> Violation {
-    let may_escalate = |container: &Value| container["securityContext"]["allowPrivilegeEscalation"] != false;
+    let may_escalate =
+        |container: &Value| container["securityContext"]["allowPrivilegeEscalation"] != false;
     let containers = pod.containers_that(may_escalate);
     if containers.is_empty() {
         return None;

@@ -24,7 +24,9 @@ fn baseline_forbids_access_to_the_node() {
     for (spec, expected) in [
         (pod_with_context(&json!({})), ""),
         (
-            pod_with_context(&json!({"capabilities": {"add": ["CHOWN"], "drop": ["ALL"]}, "runAsUser": 0})),
+            pod_with_context(
+                &json!({"capabilities": {"add": ["CHOWN"], "drop": ["ALL"]}, "runAsUser": 0}),
+            ),
             "",
         ),
         (
@@ -49,7 +51,9 @@ fn baseline_forbids_access_to_the_node() {
              securityContext.capabilities.add)",
         ),
         (
-            pod_with_context(&json!({"seccompProfile": {"type": "Unconfined"}, "procMount": "Unmasked"})),
+            pod_with_context(
+                &json!({"seccompProfile": {"type": "Unconfined"}, "procMount": "Unmasked"}),
+            ),
             "procMount (container \"c\" must not set securityContext.procMount to \"Unmasked\"), seccompProfile (container \
              \"c\" must not set securityContext.seccompProfile.type to \"Unconfined\")",
         ),
@@ -101,7 +105,10 @@ fn restricted_requires_a_hardened_pod() {
         "restricted volume types (volume \"v\" uses restricted volume type \"nfs\"), runAsUser=0 (pod must not set runAsUser=0)"
     );
     assert_eq!(
-        violations("restricted:v1.0", &pod_with_context(&json!({"runAsNonRoot": true}))),
+        violations(
+            "restricted:v1.0",
+            &pod_with_context(&json!({"runAsNonRoot": true}))
+        ),
         "",
         "older versions have fewer rules"
     );
@@ -146,8 +153,7 @@ fn namespace_labels_set_the_policy() {
 
 #[test]
 fn stricter_namespace_warns_of_its_existing_pods() {
-    let pod =
-        |name: &str, context: Value| json!({"metadata": {"name": name}, "spec": pod_with_context(&context)});
+    let pod = |name: &str, context: Value| json!({"metadata": {"name": name}, "spec": pod_with_context(&context)});
     let pods = [
         pod("a", json!({"privileged": true})),
         pod("b", json!({})),

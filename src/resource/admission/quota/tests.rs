@@ -129,6 +129,12 @@ fn pod_level_resources_make_container_resources_optional() {
     };
     let hard = Amounts::from([("limits.cpu".to_owned(), Quantity::whole(1))]);
     let missing = "must specify limits.cpu for: c".to_owned();
-    assert_eq!(missing_resources_error(&hard, &pod(json!({}))), Some(missing));
-    assert_eq!(missing_resources_error(&hard, &pod(json!({"limits": {"cpu": "1"}}))), None);
+    assert_eq!(
+        missing_resources_error(&hard, &pod(json!({}))),
+        Some(missing)
+    );
+    assert_eq!(
+        missing_resources_error(&hard, &pod(json!({"limits": {"cpu": "1"}}))),
+        None
+    );
 }

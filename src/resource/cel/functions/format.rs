@@ -64,7 +64,9 @@ fn format_clause(clause: char, precision: usize, value: &Val<'_>) -> Result<Stri
         }
         ('b' | 'o' | 'x' | 'X', Val::Uint(number)) => in_base(clause, *number),
         ('b' | 'o' | 'x' | 'X', _) => {
-            return Err(type_error(&format!("%{clause} can only be used on integers")));
+            return Err(type_error(&format!(
+                "%{clause} can only be used on integers"
+            )));
         }
         _ => return Err(format!("unrecognized formatting clause {clause:?}")),
     })

@@ -63,7 +63,10 @@ const fn verb(
 
 const CREATE: Verb = verb(["create", "post", "post", "create"], &[WRITE_PARAMS]);
 const COLLECTION_VERBS: [Verb; 3] = [
-    verb(["list", "get", "list", "list"], &[SELECTOR_PARAMS, LIST_PARAMS]),
+    verb(
+        ["list", "get", "list", "list"],
+        &[SELECTOR_PARAMS, LIST_PARAMS],
+    ),
     CREATE,
     verb(
         ["deletecollection", "delete", "deletecollection", "delete"],
@@ -73,7 +76,10 @@ const COLLECTION_VERBS: [Verb; 3] = [
 const OBJECT_VERBS: [Verb; 4] = [
     verb(["get", "get", "get", "read"], &[]),
     verb(["update", "put", "put", "replace"], &[WRITE_PARAMS]),
-    verb(["patch", "patch", "patch", "patch"], &[WRITE_PARAMS, &["force"]]),
+    verb(
+        ["patch", "patch", "patch", "patch"],
+        &[WRITE_PARAMS, &["force"]],
+    ),
     verb(["delete", "delete", "delete", "delete"], &[DELETE_PARAMS]),
 ];
 
@@ -112,7 +118,11 @@ pub(super) fn paths_of(kind: &Served<'_>) -> Vec<(String, Value)> {
     paths.into_iter().map(item).collect()
 }
 
-fn subresource_operations(kind: &Served<'_>, subresource: &Subresource, noun: &str) -> Map<String, Value> {
+fn subresource_operations(
+    kind: &Served<'_>,
+    subresource: &Subresource,
+    noun: &str,
+) -> Map<String, Value> {
     let body_kind = kind.kind_of(subresource);
     // These subresources return text or a stream, not an object.
     let stream_params: Option<&[&[&str]]> = match subresource.name {

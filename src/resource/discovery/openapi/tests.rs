@@ -201,7 +201,11 @@ fn operations_describe_their_requests_and_responses() {
             request.map_or(Value::Null, named),
             "{id}"
         );
-        assert_eq!(schema(&operation["responses"]["200"]), named(response), "{id}");
+        assert_eq!(
+            schema(&operation["responses"]["200"]),
+            named(response),
+            "{id}"
+        );
     }
 }
 

@@ -16,7 +16,11 @@ pub const HASH_BYTES: usize = 16;
 
 /// Returns a hash followed by the body of `GET /openapi/v2`. The hash lets clients cache the document until it
 /// changes.
-pub fn hashed_document(served: &[Served<'_>], resources: &[Resource], is_protobuf: bool) -> Vec<u8> {
+pub fn hashed_document(
+    served: &[Served<'_>],
+    resources: &[Resource],
+    is_protobuf: bool,
+) -> Vec<u8> {
     let document = document(served, resources);
     let body = if is_protobuf {
         protobuf::encode(&document)

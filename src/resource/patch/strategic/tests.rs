@@ -152,7 +152,8 @@ fn the_patch_directive_replaces_or_empties_an_object() {
 
 #[test]
 fn a_directive_without_meaning_is_refused() {
-    let error = patched_pod_spec(json!({}), json!({"securityContext": {"$patch": "frob"}})).unwrap_err();
+    let error =
+        patched_pod_spec(json!({}), json!({"securityContext": {"$patch": "frob"}})).unwrap_err();
     assert_eq!(error.code(), 400);
     assert!(
         error
@@ -224,10 +225,15 @@ fn element_order_keeps_what_only_the_server_has_in_its_place() {
 
 #[test]
 fn elements_with_the_same_key_become_adjacent() {
-    let constraint = |key: &str, action: &str| json!({"topologyKey": key, "whenUnsatisfiable": action});
+    let constraint =
+        |key: &str, action: &str| json!({"topologyKey": key, "whenUnsatisfiable": action});
     let (hard, soft) = ("DoNotSchedule", "ScheduleAnyway");
     let list = |items: &[Value]| json!({ "topologySpreadConstraints": items });
-    let current = list(&[constraint("b", hard), constraint("a", soft), constraint("b", soft)]);
+    let current = list(&[
+        constraint("b", hard),
+        constraint("a", soft),
+        constraint("b", soft),
+    ]);
     let expected = list(&[
         constraint("c", hard),
         constraint("b", hard),

@@ -61,7 +61,9 @@ pub fn first_service_address(range: Option<&str>) -> Option<IpAddr> {
 /// The ranges of all ServiceCIDRs; those of `kubernetes` come first.
 pub(super) fn ranges(view: &View) -> Vec<Range> {
     let main = view.get(DEFAULT_CIDR_KEY).into_iter();
-    let others = view.range(CIDR_PREFIX).filter(|(key, _)| *key != DEFAULT_CIDR_KEY);
+    let others = view
+        .range(CIDR_PREFIX)
+        .filter(|(key, _)| *key != DEFAULT_CIDR_KEY);
     let mut ranges = Vec::new();
     for record in main.chain(others.map(|(_, record)| record)) {
         let object: Value = serde_json::from_slice(&record.value).unwrap_or_default();
@@ -227,7 +229,9 @@ mod tests {
         let allocated: Vec<IpAddr> = std::iter::from_fn(|| pool.allocate_address(&range)).collect();
         assert_eq!(allocated.len(), 254);
         assert_eq!(allocated.iter().collect::<BTreeSet<_>>().len(), 254);
-        let first_low_index = allocated.iter().position(|address| range.at(16) >= *address);
+        let first_low_index = allocated
+            .iter()
+            .position(|address| range.at(16) >= *address);
         assert!(
             first_low_index.unwrap() >= 238,
             "the lowest addresses must be allocated last"

@@ -375,14 +375,26 @@ fn paths_and_verbs_that_are_not_served_are_refused() {
         404
     );
     let log = put("pods", "p/log", object.clone());
-    assert_eq!(cluster.send(&log).expect_err("the log is read-only").code, 405);
+    assert_eq!(
+        cluster.send(&log).expect_err("the log is read-only").code,
+        405
+    );
     let mut without_namespace = post("pods", object.clone());
     without_namespace.namespace = None;
-    assert_eq!(cluster.send(&without_namespace).expect_err("no namespace").code, 400);
+    assert_eq!(
+        cluster
+            .send(&without_namespace)
+            .expect_err("no namespace")
+            .code,
+        400
+    );
     let mut with_namespace = post("nodes", object);
     with_namespace.namespace = Some("default".to_owned());
     assert_eq!(
-        cluster.send(&with_namespace).expect_err("not namespaced").code,
+        cluster
+            .send(&with_namespace)
+            .expect_err("not namespaced")
+            .code,
         400
     );
 }

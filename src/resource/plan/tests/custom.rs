@@ -99,7 +99,12 @@ fn long_requests_are_never_planned_on_the_raft_thread() {
     client_patch.groups.clone_from(&client_create.groups);
     let namespace_patch = merge("namespaces", "default", json!({}));
     let view = cluster.store.view();
-    for request in [&thing(json!({})), &create_definition, &client_patch, &namespace_patch] {
+    for request in [
+        &thing(json!({})),
+        &create_definition,
+        &client_patch,
+        &namespace_patch,
+    ] {
         assert!(
             work_bytes(&view, request) >= COLLECTION_WORK_BYTES,
             "{request:?}"
@@ -158,7 +163,11 @@ fn a_policy_for_definitions_does_not_block_their_removal() {
     cluster.create("validatingadmissionpolicybindings", binding);
 
     let remove_finalizers = json!({"metadata": {"finalizers": null}});
-    let mut remove_finalizers = merge("customresourcedefinitions", "things.example.com", remove_finalizers);
+    let mut remove_finalizers = merge(
+        "customresourcedefinitions",
+        "things.example.com",
+        remove_finalizers,
+    );
     assert_eq!(cluster.send(&remove_finalizers).unwrap_err().code, 422);
     remove_finalizers.user = "system:kagero:controllers".to_owned();
     remove_finalizers.options.heard = Some(Arc::new(Answers::new(cluster.now, 1)));

@@ -60,7 +60,10 @@ fn a_bound_pod_gets_its_grace_period() {
     let longer = cluster
         .plan(&delete("pods", "p", json!({"gracePeriodSeconds": 60})))
         .unwrap();
-    assert!(longer.transactions.is_empty(), "a grace period cannot be extended");
+    assert!(
+        longer.transactions.is_empty(),
+        "a grace period cannot be extended"
+    );
     let sooner = body(
         &cluster
             .send(&delete("pods", "p", json!({"gracePeriodSeconds": 5})))
@@ -75,11 +78,7 @@ fn a_bound_pod_gets_its_grace_period() {
     let reply = cluster
         .send(&delete("pods", "p", json!({"gracePeriodSeconds": 0})))
         .unwrap();
-    assert_eq!(
-        body(&reply)["kind"],
-        "Pod",
-        "the reply is the deleted pod"
-    );
+    assert_eq!(body(&reply)["kind"], "Pod", "the reply is the deleted pod");
     assert_eq!(cluster.get("pods", "p"), None);
 }
 
@@ -242,7 +241,11 @@ fn preconditions_are_conflicts() {
     let mut cluster = Cluster::new();
     let created = cluster.create("configmaps", json!({"metadata": {"name": "c"}}));
     for preconditions in [json!({"uid": "another"}), json!({"resourceVersion": "1"})] {
-        let status = cluster.send(&delete("configmaps", "c", json!({"preconditions": preconditions})));
+        let status = cluster.send(&delete(
+            "configmaps",
+            "c",
+            json!({"preconditions": preconditions}),
+        ));
         let status = status.expect_err("the precondition does not match");
         assert!(
             status.code == 409 && status.message.contains("Precondition failed"),
@@ -321,7 +324,13 @@ fn a_collection_planned_again_keeps_newer_objects() {
         pod_security: cluster.pod_security,
     };
     let everything = delete_collection("configmaps", "", "");
-    let again = plan_again(&cluster.store.view(), &everything, &mut stamp, start_revision).unwrap();
+    let again = plan_again(
+        &cluster.store.view(),
+        &everything,
+        &mut stamp,
+        start_revision,
+    )
+    .unwrap();
     cluster.commit(&again);
     let exists = ["old", "anew"].map(|name| cluster.get("configmaps", name).is_some());
     assert_eq!(exists, [false, true]);
@@ -338,13 +347,19 @@ fn a_collection_is_deleted_by_selector_with_one_revision_per_object() {
     }
     let before = cluster.revision();
     let reply = cluster
-        .send(&delete_collection("configmaps", "app=x", "metadata.name!=b"))
+        .send(&delete_collection(
+            "configmaps",
+            "app=x",
+            "metadata.name!=b",
+        ))
         .unwrap();
     assert_eq!(body(&reply)["status"], "Success");
     assert_eq!(cluster.revision(), before + 1);
     let exists = ["a", "b", "c"].map(|name| cluster.get("configmaps", name).is_some());
     assert_eq!(exists, [false, true, true]);
-    cluster.send(&delete_collection("configmaps", "", "")).unwrap();
+    cluster
+        .send(&delete_collection("configmaps", "", ""))
+        .unwrap();
     assert!(cluster.get("configmaps", "b").is_none() && cluster.get("configmaps", "c").is_none());
     assert_eq!(cluster.revision(), before + 3);
     assert!(

@@ -9,7 +9,13 @@ fn containers_are_only_added_and_only_by_the_subresource() {
     let mut cluster = Cluster::new();
     let mut created_with_debugger = pod("early");
     created_with_debugger["spec"]["ephemeralContainers"] = json!([{"name": "d", "image": "i:1"}]);
-    assert_eq!(cluster.send(&post("pods", created_with_debugger)).unwrap_err().code, 422);
+    assert_eq!(
+        cluster
+            .send(&post("pods", created_with_debugger))
+            .unwrap_err()
+            .code,
+        422
+    );
     cluster.create("pods", pod("p"));
     let add = |container: serde_json::Value| {
         let patch = json!({"spec": {"ephemeralContainers": [container]}});

@@ -102,7 +102,8 @@ fn rich_object(plural: &str) -> Value {
         "leases" => {
             json!({"spec": {"leaseDurationSeconds": 1, "renewTime": "2026-01-01T00:00:00.000000Z"}})
         }
-        _ => passive_object(plural).unwrap_or_else(|| json!({"spec": {"finalizers": ["kubernetes"]}})),
+        _ => passive_object(plural)
+            .unwrap_or_else(|| json!({"spec": {"finalizers": ["kubernetes"]}})),
     };
     object["metadata"] = meta;
     object

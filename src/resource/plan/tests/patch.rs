@@ -87,7 +87,9 @@ fn a_patched_object_is_validated() {
     for (body, validation, code) in cases {
         let mut request = merge("deployments", "web", body.clone());
         request.options.field_validation = validation.to_owned();
-        let status = cluster.send(&request).expect_err("the patched object is invalid");
+        let status = cluster
+            .send(&request)
+            .expect_err("the patched object is invalid");
         assert_eq!(status.code, code, "{body}: {status}");
     }
     assert_eq!(

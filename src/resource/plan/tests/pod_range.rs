@@ -17,7 +17,9 @@ fn as_registrar(request: Request) -> Request {
 
 /// Registers a new node; returns its range.
 fn register(cluster: &mut Cluster, name: &str, cidr: &str) -> Value {
-    cluster.send(&as_registrar(post("nodes", node(name, cidr)))).unwrap();
+    cluster
+        .send(&as_registrar(post("nodes", node(name, cidr))))
+        .unwrap();
     range(cluster, name)
 }
 
@@ -124,7 +126,11 @@ fn a_node_keeps_the_range_that_its_pods_have() {
         range(&cluster, name)
     };
     assert_eq!(register("a", "10.42.7.1"), "10.42.7.0/24");
-    assert_eq!(register("b", "10.42.7.1"), "10.42.0.0/24", "a has that range");
+    assert_eq!(
+        register("b", "10.42.7.1"),
+        "10.42.0.0/24",
+        "a has that range"
+    );
     assert_eq!(
         register("c", "10.88.7.1"),
         "10.42.1.0/24",

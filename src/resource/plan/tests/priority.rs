@@ -42,7 +42,9 @@ fn a_pod_gets_its_priority_from_its_class() {
     assert_eq!(cluster.create("pods", pod("plain"))["spec"]["priority"], 0);
     let critical = cluster.create("pods", pod_of_class("a", "system-node-critical"));
     assert_eq!(critical["spec"]["priority"], 2_000_001_000);
-    let refused = cluster.send(&post("pods", pod_of_class("b", "missing"))).unwrap_err();
+    let refused = cluster
+        .send(&post("pods", pod_of_class("b", "missing")))
+        .unwrap_err();
     assert_eq!(refused.code, 403);
     let class = |name: &str| json!({"metadata": {"name": name}, "value": 7, "globalDefault": true, "preemptionPolicy": "Never"});
     cluster.create("priorityclasses", class("usual"));
@@ -66,7 +68,13 @@ fn a_pod_gets_its_priority_from_its_class() {
     );
     let mut with_own_priority = pod("d");
     with_own_priority["spec"]["priority"] = json!(8);
-    assert_eq!(cluster.send(&post("pods", with_own_priority)).unwrap_err().code, 403);
+    assert_eq!(
+        cluster
+            .send(&post("pods", with_own_priority))
+            .unwrap_err()
+            .code,
+        403
+    );
     // A client that sends its manifest again does not know what was filled in.
     let mut sent = usual.clone();
     for field in ["priority", "preemptionPolicy", "priorityClassName"] {
@@ -82,20 +90,29 @@ fn gates_hold_a_pod_back_until_they_are_removed() {
     let mut gated = pod("p");
     gated["spec"]["schedulingGates"] = json!([{"name": "example.com/a"}]);
     let created = cluster.create("pods", gated);
-    assert_eq!(created["status"]["conditions"][0]["reason"], "SchedulingGated");
+    assert_eq!(
+        created["status"]["conditions"][0]["reason"],
+        "SchedulingGated"
+    );
     let binding = json!({"metadata": {"name": "p"}, "target": {"name": "n1"}});
     let bind = super::request("pods", Some("p/binding"), super::Verb::Create(binding));
     assert_eq!(cluster.send(&bind).unwrap_err().code, 409);
     let add_gate = json!({"spec": {"schedulingGates": [{"name": "example.com/a"}, {"name": "example.com/b"}]}});
     assert_eq!(
-        cluster.send(&merge("pods", "p", add_gate)).unwrap_err().code,
+        cluster
+            .send(&merge("pods", "p", add_gate))
+            .unwrap_err()
+            .code,
         422
     );
     let ungate = json!({"spec": {"schedulingGates": null, "nodeSelector": {"disk": "ssd"}}});
     cluster.send(&merge("pods", "p", ungate)).unwrap();
     let late_change = json!({"spec": {"nodeSelector": {"disk": "ssd", "zone": "a"}}});
     assert_eq!(
-        cluster.send(&merge("pods", "p", late_change)).unwrap_err().code,
+        cluster
+            .send(&merge("pods", "p", late_change))
+            .unwrap_err()
+            .code,
         422
     );
     cluster.send(&bind).unwrap();

@@ -30,7 +30,10 @@ fn only_the_control_plane_sets_the_process_annotations_of_a_node() {
     );
     let removal = json!({"metadata": {"annotations": null}});
     cluster.send(&merge("nodes", "n1", removal)).unwrap();
-    assert_eq!(stored_annotations(&cluster), json!({INCARNATION: "02", CONTACT: "{}"}));
+    assert_eq!(
+        stored_annotations(&cluster),
+        json!({INCARNATION: "02", CONTACT: "{}"})
+    );
 }
 
 /// A client must not be able to keep a node out of the cluster by changing its Node object.

@@ -109,7 +109,11 @@ fn a_load_balancer_gets_a_health_check_port() {
     assert_eq!(created["spec"]["ports"][0].get("nodePort"), None);
     assert!(cluster.store.view().get(&port_key(check)).is_some());
     let to_cluster_policy = json!({"spec": {"externalTrafficPolicy": "Cluster"}});
-    let changed = body(&cluster.send(&merge("services", "a", to_cluster_policy)).unwrap());
+    let changed = body(
+        &cluster
+            .send(&merge("services", "a", to_cluster_policy))
+            .unwrap(),
+    );
     assert_eq!(changed["spec"].get("healthCheckNodePort"), None);
     assert!(cluster.store.view().get(&port_key(check)).is_none());
 }

@@ -17,7 +17,10 @@ fn a_spec_change_increases_the_generation_and_keeps_the_rest() {
     assert_eq!(reply.code, 200);
     assert_eq!(new["metadata"]["generation"], 2);
     for field in ["uid", "creationTimestamp"] {
-        assert_eq!(new["metadata"][field], created["metadata"][field], "{field}");
+        assert_eq!(
+            new["metadata"][field], created["metadata"][field],
+            "{field}"
+        );
     }
     assert_eq!(new["spec"]["replicas"], 3);
     assert_eq!(new["status"], json!({}));
@@ -178,7 +181,9 @@ fn removing_the_last_finalizer_removes_the_object() {
     );
     let mut without_finalizers = terminating;
     without_finalizers["metadata"]["finalizers"] = json!([]);
-    let reply = cluster.send(&put("configmaps", "c", without_finalizers)).unwrap();
+    let reply = cluster
+        .send(&put("configmaps", "c", without_finalizers))
+        .unwrap();
     assert_eq!(reply.code, 200);
     assert_eq!(cluster.get("configmaps", "c"), None);
 }

@@ -4,10 +4,7 @@ use super::Handling::Info;
 use super::{Fields, Row, STATUS};
 
 /// A client that creates such an object gets a warning that Kagero does not act on it (`Rules::no_effect_reason`).
-const SPEC: Row = (
-    "spec",
-    Info("its author is told that nothing acts on it"),
-);
+const SPEC: Row = ("spec", Info("its author is told that nothing acts on it"));
 
 /// Sorted by name, for binary search.
 pub(super) static TYPES: &[Fields] = &[
@@ -28,10 +25,7 @@ pub(super) static TYPES: &[Fields] = &[
     (
         "CertificateSigningRequestSpec",
         "expirationSeconds request signerName usages",
-        &[(
-            "extra groups uid username",
-            Info("set by the server"),
-        )],
+        &[("extra groups uid username", Info("set by the server"))],
     ),
     ("ClusterTrustBundle", "apiVersion kind metadata spec", &[]),
     (

@@ -57,7 +57,10 @@ fn an_unsupported_field_is_named_by_its_path() {
             {"name": "b", "iscsi": {"iqn": "s", "lun": 1, "targetPortal": "p"}},
                     ],
     }));
-    let paths: Vec<&str> = actual.iter().map(|t| t.split(": ").next().unwrap()).collect();
+    let paths: Vec<&str> = actual
+        .iter()
+        .map(|t| t.split(": ").next().unwrap())
+        .collect();
     assert_eq!(
         paths,
         ["spec.volumes[0].emptyDir.medium", "spec.volumes[1].iscsi",]
@@ -74,7 +77,11 @@ fn served_fields_and_defaults_cause_no_warning() {
         json!({"volumeMounts": [{"name": "v", "mountPath": "/v", "mountPropagation": "None"}]}),
     ];
     for container in supported {
-        assert_eq!(container_warnings(container.clone()), [""; 0], "{container}");
+        assert_eq!(
+            container_warnings(container.clone()),
+            [""; 0],
+            "{container}"
+        );
     }
     let spec = json!({
         "containers": [{"name": "c", "image": "i"}],
@@ -98,7 +105,10 @@ fn templates_are_checked_only_when_they_change() {
         let expected =
             "spec.template.spec.containers[0].volumeDevices: not served by Kagero yet; ignored";
         assert_eq!(actual, [expected]);
-        assert_eq!(warnings(kind, &with_device("b"), Some(&with_device("a"))), [expected]);
+        assert_eq!(
+            warnings(kind, &with_device("b"), Some(&with_device("a"))),
+            [expected]
+        );
         let mut scaled = with_device("a");
         scaled["spec"]["replicas"] = json!(2);
         assert_eq!(warnings(kind, &scaled, Some(&with_device("a"))), [""; 0]);
@@ -233,7 +243,10 @@ fn field_that_is_unsafe_to_ignore_is_refused_by_its_path() {
         );
         let mut causes = Causes::default();
         check(kind, &object, Some(&object), &mut causes);
-        assert!(causes.is_empty(), "an unchanged field is accepted: {causes}");
+        assert!(
+            causes.is_empty(),
+            "an unchanged field is accepted: {causes}"
+        );
     }
 }
 
@@ -245,7 +258,10 @@ fn other_kinds_are_checked_too() {
     };
     let account =
         json!({"imagePullSecrets": [{"name": "s"}], "automountServiceAccountToken": false});
-    assert_eq!(warnings_for("serviceaccounts", account), Vec::<String>::new());
+    assert_eq!(
+        warnings_for("serviceaccounts", account),
+        Vec::<String>::new()
+    );
     let profile =
         |kind: &str| json!({"spec": {"securityContext": {"appArmorProfile": {"type": kind}}}});
     assert_eq!(warnings_for("pods", profile("Unconfined")), [""; 0]);

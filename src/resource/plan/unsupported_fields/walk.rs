@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 use serde_json::Value;
 
-use super::{Fields, Row, TYPES, Handling, When};
+use super::{Fields, Handling, Row, TYPES, When};
 use crate::resource::kinds::registry;
 use crate::resource::schema::json::non_empty_str;
 use crate::resource::schema::{self, Shape, Type};
@@ -106,7 +106,13 @@ struct Walk<'a> {
 
 impl Walk<'_> {
     /// Checks the fields of an object for which `should_check` is true.
-    fn check_object(&mut self, object: &Value, ty: &Type, path: &str, should_check: &dyn Fn(&str) -> bool) {
+    fn check_object(
+        &mut self,
+        object: &Value,
+        ty: &Type,
+        path: &str,
+        should_check: &dyn Fn(&str) -> bool,
+    ) {
         let name = ty.short_name();
         if !CHECKED_TYPES.contains(name) || (name == POD_SPEC && self.should_skip_pod_spec) {
             return;
@@ -183,7 +189,9 @@ impl Handling {
     fn is_triggered_by(self, value: &Value) -> bool {
         match self {
             Self::Info(_) => false,
-            Self::Warned(when) | Self::BlocksPod(when) | Self::Refused(when, _) => when.holds(value),
+            Self::Warned(when) | Self::BlocksPod(when) | Self::Refused(when, _) => {
+                when.holds(value)
+            }
         }
     }
 }

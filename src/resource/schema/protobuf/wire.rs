@@ -184,7 +184,8 @@ impl<'a> Scalar<'a> {
         let Wire::Fixed64(bits) = self.wire else {
             return Err(self.wrong_type_error());
         };
-        let number = Number::from_f64(f64::from_bits(bits)).ok_or_else(|| self.wrong_type_error())?;
+        let number =
+            Number::from_f64(f64::from_bits(bits)).ok_or_else(|| self.wrong_type_error())?;
         Ok(Value::Number(number))
     }
 

@@ -70,12 +70,20 @@ async fn a_peer_promises_each_epoch_to_one_winner_and_never_goes_back() {
     };
     assert_eq!(promise(&peer, 0, OWN).await, Err(PromiseRefused::Begun(0)));
     let position = promise(&peer, 2, OTHER).await.unwrap();
-    assert_eq!(promise(&peer, 2, OTHER).await, Ok(position), "a promise may be repeated");
+    assert_eq!(
+        promise(&peer, 2, OTHER).await,
+        Ok(position),
+        "a promise may be repeated"
+    );
     for (epoch, winner) in [(2, OWN), (1, OWN), (1, OTHER)] {
         let refused = promise(&peer, epoch, winner).await;
         assert_eq!(refused, Err(PromiseRefused::Promised(first)));
     }
-    assert_eq!(promise(&peer, 3, OWN).await, Ok(position), "a later epoch may be promised");
+    assert_eq!(
+        promise(&peer, 3, OWN).await,
+        Ok(position),
+        "a later epoch may be promised"
+    );
     let promise = Promise {
         epoch: 9,
         winner: OWN,
@@ -124,11 +132,17 @@ async fn a_peer_that_promised_takes_no_further_part() {
         assert_eq!(is_accepted, expected);
         let now = self::summary(&peer).await;
         assert_eq!(now.cluster.epoch == epoch, expected);
-        assert_eq!(now.position.epoch, 0, "the peer has no log of the new epoch yet");
+        assert_eq!(
+            now.position.epoch, 0,
+            "the peer has no log of the new epoch yet"
+        );
     }
     let (cluster, bootstrap) = (CLUSTER, None);
     let is_accepted = peer.send(StartRaft { cluster, bootstrap }).await.unwrap();
-    assert!(is_accepted, "a late message about an earlier epoch is harmless");
+    assert!(
+        is_accepted,
+        "a late message about an earlier epoch is harmless"
+    );
     let epoch = self::summary(&peer).await.cluster.epoch;
     assert_eq!(epoch, 2);
 }
@@ -192,9 +206,17 @@ async fn a_peer_begins_only_the_epoch_promised_to_it_and_only_once() {
     promise(&peer, 2, OWN).await.unwrap();
     assert_eq!(begin(&peer, 1).await, refused, "a later epoch was promised");
     promise(&peer, 3, OWN).await.unwrap();
-    assert_eq!(begin(&peer, 2).await, refused, "a later promise replaced this one");
+    assert_eq!(
+        begin(&peer, 2).await,
+        refused,
+        "a later promise replaced this one"
+    );
     assert_eq!(begin(&peer, 3).await, Ok(3 << 40));
-    assert_eq!(begin(&peer, 3).await, refused, "the epoch has already begun");
+    assert_eq!(
+        begin(&peer, 3).await,
+        refused,
+        "the epoch has already begun"
+    );
     assert_eq!(promise(&peer, 3, OWN).await, Err(PromiseRefused::Begun(3)));
     let summary = summary(&peer).await;
     assert!(summary.hears_leader && !summary.frozen);
