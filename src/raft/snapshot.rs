@@ -259,7 +259,6 @@ mod tests {
         Change, ClusterId, Configuration, Envelope, Input, Ready, Role, Start,
     };
     use super::*;
-    use crate::raft::Configuration;
 
     const CLUSTER: ClusterId = ClusterId { id: 7, epoch: 0 };
     const LEADER: PeerId = PeerId(1);

@@ -22,11 +22,13 @@ use crate::env::entropy::Entropy;
 use crate::env::runtime::Gateway;
 use crate::env::timers;
 use crate::raft::{ClusterId, Configuration, PeerId};
+pub use leader_contact::{FoundByLeader, SessionChanged};
 use restore::Restoring;
 
 pub mod apis;
 mod bootstrap;
 mod join;
+mod leader_contact;
 pub mod restore;
 mod restore_plan;
 mod survivors;
@@ -47,23 +49,10 @@ const LEADER_CONTACT_TTL_MS: u64 = 30_000;
 /// A node that had no session with a leader for this long asks for admission again.
 const REJOIN_DELAY_MS: u64 = 5_000;
 
-/// A session with the leader at this peer address ("" if unknown) has opened. `None` means that the session closed.
-#[derive(Message, Clone)]
-#[rtype(result = "()")]
-pub struct SessionChanged(pub Option<String>);
-
 /// Join this epoch if it is later than this node's. Sent when the epoch's leader connects, or the epoch starts here.
 #[derive(Message, Clone, Copy)]
 #[rtype(result = "()")]
 pub struct Adopt(pub ClusterId);
-
-/// A leader tried to reach an earlier incarnation of this node, so its cluster is alive.
-#[derive(Message, Clone)]
-#[rtype(result = "()")]
-pub struct FoundByLeader {
-    /// The leader's peer address, "" if it did not send it.
-    pub leader: String,
-}
 
 /// Join this new cluster. Sent by the seed that bootstraps it.
 #[derive(Message)]
@@ -587,30 +576,6 @@ impl Handler<Adopt> for Joiner {
                 bootstrap: None,
             }),
             _ => {}
-        }
-    }
-}
-
-impl Handler<SessionChanged> for Joiner {
-    type Result = ();
-
-    fn handle(&mut self, SessionChanged(leader): SessionChanged, _: &mut Self::Context) {
-        self.bootstrap = self.bootstrap.take().filter(|_| leader.is_none());
-        self.disconnected_at = leader.is_none().then(Instant::now);
-        self.last_leader = leader.or(self.last_leader.take());
-    }
-}
-
-impl Handler<FoundByLeader> for Joiner {
-    type Result = ();
-
-    fn handle(&mut self, FoundByLeader { leader }: FoundByLeader, _: &mut Self::Context) {
-        if self.cluster().is_none() {
-            tracing::info!(
-                leader,
-                "a leader called for an earlier process of this node"
-            );
-            self.leader_contact = Some((leader, Instant::now()));
         }
     }
 }
