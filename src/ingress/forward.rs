@@ -225,7 +225,7 @@ impl Forwarder {
         let upgrade = upgrade.filter(|to| is_http1 && !is_grpc(route.protocol) && !is_http2_upgrade(to));
         let client_upgrade = upgrade.as_ref().map(|_| hyper::upgrade::on(&mut request));
         let (mut parts, body) = request.into_parts();
-        // The remaining extensions belong to the client's connection.
+        // The remaining extensions belong to the client's connection. One of them holds its `ReadGate`.
         parts.extensions.clear();
         rewrite_headers_for_backend(&mut parts.headers, host, upgrade, client);
         // Add these headers last, because a client could name them in `Connection` to have them removed.

@@ -5,7 +5,7 @@
 //! | `path`, `table` | finds the backend for a host and path; no I/O |
 //! | `certificates` | selects the TLS certificate for a client |
 //! | `passwords` | HTTP basic authentication |
-//! | `bodies`, `stalls` | limits for clients and backends that are slow or send too much |
+//! | `bodies`, `stalls`, `read_gate` | limits for clients and backends that are slow or send too much |
 //! | `spawner` | starts tasks and contains their panics |
 //! | `upstream`, `forward` | forwards one request, after external authentication if the route has it |
 //! | `server` | listeners and connections |
@@ -18,6 +18,7 @@ mod certificates;
 mod forward;
 mod passwords;
 mod path;
+mod read_gate;
 mod server;
 mod spawner;
 mod stalls;

@@ -9,6 +9,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::future::poll_fn;
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::pin::pin;
@@ -34,6 +35,7 @@ use crate::State;
 use crate::bodies::GuardedBody;
 use crate::certificates::CurrentCertificates;
 use crate::forward::{Client, Forwarder, reply};
+use crate::read_gate::ReadGate;
 use crate::spawner::{Guard, Spawner};
 use crate::stalls::WriteTimeoutStream;
 use crate::upstream::Upstream;
@@ -234,24 +236,12 @@ impl PortServer {
     where
         S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin + Send + 'static,
     {
-        let mut builder = auto::Builder::new(self.forwarder.spawner);
-        builder
-            .http1()
-            .timer(TokioTimer::new())
-            .header_read_timeout(HEAD_TIMEOUT)
-            .max_buf_size(HEAD_BYTES_MAX);
-        builder
-            .http2()
-            .timer(TokioTimer::new())
-            .max_concurrent_streams(STREAMS_MAX)
-            .max_header_list_size(HEAD_BYTES_MAX as u32)
-            .initial_stream_window_size(WINDOW_BYTES)
-            .initial_connection_window_size(WINDOW_BYTES)
-            .max_send_buf_size(SEND_BUFFER_BYTES)
-            .keep_alive_interval(PING_INTERVAL)
-            .keep_alive_timeout(PING_INTERVAL);
+        let builder = http_builder(self.forwarder.spawner);
+        let gate = ReadGate::default();
+        let stream = gate.wrap(stream);
         let was_used = Arc::new(AtomicBool::new(false));
-        let service = service_fn(|request: Request<Incoming>| {
+        let service = service_fn(|mut request: Request<Incoming>| {
+            gate.on_request(&mut request);
             was_used.store(true, Ordering::Relaxed);
             let in_flight = was_used.clone();
             let (forwarder, observer) = (self.forwarder.clone(), self.observer.clone());
@@ -279,20 +269,49 @@ impl PortServer {
         });
         let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
         let mut connection = pin!(connection);
+        let serving = poll_fn(|cx| {
+            gate.start_turn();
+            connection.as_mut().poll(cx)
+        });
         tokio::select! {
-            result = connection.as_mut() => if let Err(error) = result {
+            result = serving => if let Err(error) = result {
                 tracing::trace!(%error, "a connection ended early");
             },
             () = wait_until_idle(&was_used, HEAD_TIMEOUT) => {
                 // Notify the client first, and still answer a request that is already on its way.
                 connection.as_mut().graceful_shutdown();
+                let closing = poll_fn(|cx| {
+                    gate.start_turn();
+                    connection.as_mut().poll(cx)
+                });
                 tokio::select! {
-                    _ = connection => {}
+                    _ = closing => {}
                     () = wait_until_idle(&was_used, SHUTDOWN_GRACE) => {}
                 }
             }
         }
     }
+}
+
+/// The limits and timeouts of both protocols.
+fn http_builder(spawner: Spawner) -> auto::Builder<Spawner> {
+    let mut builder = auto::Builder::new(spawner);
+    builder
+        .http1()
+        .timer(TokioTimer::new())
+        .header_read_timeout(HEAD_TIMEOUT)
+        .max_buf_size(HEAD_BYTES_MAX);
+    builder
+        .http2()
+        .timer(TokioTimer::new())
+        .max_concurrent_streams(STREAMS_MAX)
+        .max_header_list_size(HEAD_BYTES_MAX as u32)
+        .initial_stream_window_size(WINDOW_BYTES)
+        .initial_connection_window_size(WINDOW_BYTES)
+        .max_send_buf_size(SEND_BUFFER_BYTES)
+        .keep_alive_interval(PING_INTERVAL)
+        .keep_alive_timeout(PING_INTERVAL);
+    builder
 }
 
 /// How long an idle connection stays open after the graceful shutdown has begun.

@@ -462,6 +462,33 @@ async fn an_authentication_server_decides_which_requests_pass() {
 }
 
 #[tokio::test]
+async fn a_connection_is_not_read_without_limit_while_a_request_waits_for_authentication() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut silent = route(&[listener.local_addr().unwrap()]);
+    silent.read_timeout = Duration::from_secs(60);
+    let url = "http://auth.example.com/";
+    let auth = ExternalAuth::new(url, None, "x-user", |_, _| Some(silent.clone()));
+    let guarded = Route {
+        external_auth: Some(Arc::new(auth.unwrap())),
+        ..silent.clone()
+    };
+    let server = start(vec![("/", guarded)]);
+    let frame = |kind: u8, flags: u8, stream: u8, payload: &[u8]| {
+        let [.., high, low] = payload.len().to_be_bytes();
+        [&[0, high, low, kind, flags, 0, 0, 0, stream][..], payload].concat()
+    };
+    // The preface, SETTINGS, the HEADERS of `POST http://a/`, one byte of DATA, and 64 MB in frames of an unknown type.
+    let mut bytes = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
+    bytes.extend(frame(4, 0, 0, b""));
+    bytes.extend(frame(1, 4, 1, b"\x83\x86\x84\x01\x01a"));
+    bytes.extend(frame(0, 0, 1, b"a"));
+    bytes.extend(frame(0x20, 0, 0, &[0; 16_000]).repeat(4_000));
+    let mut stream = TcpStream::connect(server.http).await.unwrap();
+    let sent = tokio::time::timeout(Duration::from_secs(2), stream.write_all(&bytes)).await;
+    assert!(sent.is_err(), "{sent:?}");
+}
+
+#[tokio::test]
 async fn streams_beyond_a_clients_share_are_reset() {
     let silent_backend = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let server = start(vec![("/", route(&[silent_backend.local_addr().unwrap()]))]);
