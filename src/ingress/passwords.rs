@@ -9,6 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use hyper::header::HeaderValue;
 use md5::{Digest, Md5};
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, SHA256, digest};
+use ring::hmac;
 use tokio::sync::Semaphore;
 
 /// Limits the number of concurrent password checks. By design, a bcrypt check may take 100 ms of processor time.
@@ -28,6 +29,8 @@ pub struct Users {
     realm: HeaderValue,
     /// Password hashes by user name.
     hashes: BTreeMap<String, Hash>,
+    /// Chooses the decoy for a name. It is made of the hashes, so it is secret, and the same on all nodes.
+    decoy_key: hmac::Key,
     /// A cache with the digests of correct name and password pairs.
     verified: Mutex<BTreeSet<[u8; 32]>>,
     /// Allows one check at a time, so that guessing the passwords of one Ingress delays only that Ingress' users.
@@ -68,6 +71,7 @@ impl Users {
 
     /// Users with their hashes, by name.
     pub fn new(realm: &str, users: BTreeMap<String, String>) -> Result<Self, String> {
+        let secret: String = users.values().map(String::as_str).collect();
         let hashes = users.into_iter().map(|(name, text)| {
             // nginx ignores what follows a second colon, too.
             let text = text.split(':').next().unwrap_or_default();
@@ -83,6 +87,7 @@ impl Users {
         Ok(Self {
             realm: realm.map_err(|_| "the realm has control characters")?,
             hashes: hashes.collect::<Result<_, String>>()?,
+            decoy_key: hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes()),
             verified: Mutex::default(),
             check_permit: Arc::new(Semaphore::new(1)),
         })
@@ -93,6 +98,15 @@ impl Users {
         self.realm.clone()
     }
 
+    /// The hash to check if `name` is unknown. Hashes differ in cost, so each name always gets the same one, and each
+    /// cost is as frequent among unknown names as among users.
+    fn decoy(&self, name: &str) -> Option<&Hash> {
+        let tag = hmac::sign(&self.decoy_key, name.as_bytes());
+        let number = u32::from_be_bytes(*tag.as_ref().first_chunk()?) as usize;
+        let index = number.checked_rem(self.hashes.len())?;
+        self.hashes.values().nth(index)
+    }
+
     /// Whether an `Authorization` header has the name and password of a user.
     pub(crate) async fn accepts(&self, authorization: Option<&HeaderValue>) -> bool {
         let Some((name, password)) = authorization.and_then(credentials) else {
@@ -101,7 +115,7 @@ impl Users {
         // An unknown name is checked against another user's hash, so that the time does not show which names exist.
         let user_hash = self.hashes.get(&name);
         let user_exists = user_hash.is_some();
-        let Some(hash) = user_hash.or_else(|| self.hashes.values().next()) else {
+        let Some(hash) = user_hash.or(self.decoy(&name)) else {
             return false;
         };
         let cache_key = digest(&SHA256, format!("{name}:{password}").as_bytes());
@@ -285,6 +299,20 @@ mod tests {
         let (header, short_timeout) = (basic("you:guess"), std::time::Duration::from_millis(10));
         let answer = tokio::time::timeout(short_timeout, users.accepts(Some(&header))).await;
         assert!(answer.is_err());
+    }
+
+    #[test]
+    fn unknown_names_get_all_kinds_of_hashes_and_the_same_on_each_node() {
+        let file = format!("a:{}\nb:{}", HASHES_OF_SECRET[2], HASHES_OF_SECRET[3]);
+        let slow_names = || -> Vec<u32> {
+            let users = Users::parse("r", &file).unwrap();
+            let is_slow = |n: &u32| matches!(users.decoy(&n.to_string()), Some(Hash::Bcrypt(_)));
+            (0..1_000).filter(is_slow).collect()
+        };
+        let first = slow_names();
+        assert!((400..600).contains(&first.len()), "{}", first.len());
+        assert_eq!(first, slow_names());
+        assert!(Users::parse("r", "").unwrap().decoy("a").is_none());
     }
 
     #[test]
