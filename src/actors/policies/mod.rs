@@ -5,6 +5,7 @@
 //! milliseconds.
 
 mod pod_policies;
+mod selector_budget;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;

@@ -9,6 +9,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use serde::Deserialize;
 
+use super::selector_budget::{SELECTORS_MAX, SelectorBudget};
 use crate::env::data_plane::{Allowed, Peers, PodPolicies, PodPolicy, Ports, Protocol};
 use crate::resource::ObjectKey;
 use crate::resource::selector::Labels;
@@ -172,6 +173,7 @@ pub(super) fn pod_policies(cluster: &Cluster) -> PodPolicies {
         .map(|(.., address)| (*address, PodPolicy::default()))
         .collect();
     let mut sets = Sets::default();
+    let (mut budget, mut over_budget) = (SelectorBudget::default(), BTreeSet::new());
     // The kernel's rules so far, by address and by whether they are for egress.
     let mut counts = BTreeMap::<(IpAddr, bool), usize>::new();
     for (key, policy) in &cluster.policies {
@@ -198,7 +200,12 @@ pub(super) fn pod_policies(cluster: &Cluster) -> PodPolicies {
             let ingress = ingress.map(|rule| (&rule.from, &rule.ports));
             let egress = spec.egress.iter().flatten().filter(|_| is_egress);
             for (peers, ports) in ingress.chain(egress.map(|rule| (&rule.to, &rule.ports))) {
-                let rule = cluster.rule(namespace, peers.as_deref(), ports.as_deref(), &mut sets);
+                let (peers, ports) = (peers.as_deref(), ports.as_deref());
+                if !budget.try_spend(namespace, peers, ports.filter(|_| is_egress)) {
+                    over_budget.extend(limited.iter().map(|pod| (namespace, pod.2, is_egress)));
+                    break;
+                }
+                let rule = cluster.rule(namespace, peers, ports, &mut sets);
                 let named = is_egress.then(|| rule.by_name(&mut sets));
                 for (_, pod, address) in &limited {
                     let target: Option<&Pod> = if is_egress { None } else { Some(pod) };
@@ -208,6 +215,10 @@ pub(super) fn pod_policies(cluster: &Cluster) -> PodPolicies {
                 }
             }
         }
+    }
+    for (namespace, address, is_egress) in over_budget {
+        tracing::error!(namespace, %address, "a pod is cut off: its namespace's NetworkPolicies have more than {SELECTORS_MAX} selectors");
+        side(&mut judged, address, is_egress).clear();
     }
     let pods = here
         .iter()
@@ -469,6 +480,18 @@ mod tests {
         };
         assert_eq!(allowed(70), [Some(70), Some(70), None]);
         assert_eq!(allowed(71), [Some(0), Some(0), None]);
+    }
+
+    #[test]
+    fn a_namespace_with_too_many_selectors_is_cut_off() {
+        let allowed = |count: usize| {
+            let from = vec![json!({"podSelector": {}}); count];
+            let spec = json!({"podSelector": {}, "policyTypes": ["Ingress"], "ingress": [{}, {"from": from}]});
+            let judged = policies_of(spec);
+            [2, 3, 4].map(|last| judged[&address(last)].ingress.as_ref().map(BTreeSet::len))
+        };
+        assert_eq!(allowed(SELECTORS_MAX), [Some(2), Some(2), None]);
+        assert_eq!(allowed(SELECTORS_MAX + 1), [Some(0), Some(0), None]);
     }
 
     #[test]

@@ -1,0 +1,37 @@
+//! [`SelectorBudget`] limits the work that one namespace's NetworkPolicies cause on a machine. Pure.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::networking::v1::{NetworkPolicyPeer, NetworkPolicyPort};
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+
+/// The maximum number of selectors that are evaluated for one namespace's pods on a machine. Each is compared with all
+/// pods of the cluster, and meanwhile the new pods of all namespaces wait for their rules.
+pub(super) const SELECTORS_MAX: usize = 1_000;
+
+/// The selectors that were evaluated so far, by namespace.
+#[derive(Default)]
+pub(super) struct SelectorBudget<'a>(BTreeMap<&'a str, usize>);
+
+impl<'a> SelectorBudget<'a> {
+    /// Counts a rule's selectors. Returns false, and counts nothing, if they exceed the namespace's limit. A named port
+    /// of an egress rule counts as a selector, because it is looked up in all peers.
+    pub(super) fn try_spend(
+        &mut self,
+        namespace: &'a str,
+        peers: Option<&[NetworkPolicyPeer]>,
+        egress_ports: Option<&[NetworkPolicyPort]>,
+    ) -> bool {
+        let peers = peers.unwrap_or_default().iter();
+        let selectors = peers.filter(|peer| peer.ip_block.is_none());
+        let ports = egress_ports.unwrap_or_default().iter();
+        let names = ports.filter(|port| matches!(port.port, Some(IntOrString::String(_))));
+        let needed = selectors.count() + names.count();
+        let spent = self.0.entry(namespace).or_default();
+        let fits = *spent + needed <= SELECTORS_MAX;
+        if fits {
+            *spent += needed;
+        }
+        fits
+    }
+}
