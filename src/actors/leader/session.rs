@@ -64,6 +64,9 @@ const LOOK_MS: u64 = 500;
 const RETRY_MS: u64 = 500;
 /// Longest pause between two attempts to dial, because a node that comes back must receive its pods soon.
 const REST_MS_MAX: u64 = 1_000;
+/// Longest pause if another node answers at a worker's address. Each attempt costs a TLS handshake, and a token can
+/// invent hundreds of such Nodes. A worker that gets its address back is a new process, and so has a new session.
+const OTHER_NODE_REST_MS_MAX: u64 = 60_000;
 
 /// The maximum number of pods that a node may report from an earlier epoch. Far more than any node runs.
 const HELD_MAX: usize = 10_000;
@@ -256,12 +259,16 @@ impl NodeSession {
             }
             Err(error) => {
                 tracing::debug!(node = self.target.name, %error, "cannot reach a node");
-                self.reconnect_later(ctx);
+                // Members are always called soon: that keeps restarted seeds from forming a second cluster.
+                let is_misplaced = error == DialError::OtherNode && self.target.token.is_some();
+                let rest_ms = u64::from(is_misplaced) * OTHER_NODE_REST_MS_MAX;
+                let silence = self.last_heard.elapsed();
+                self.reconnect_later(silence.min(Duration::from_millis(rest_ms)), ctx);
             }
         }
     }
 
-    fn reconnect_later(&mut self, ctx: &mut Context<Self>) {
+    fn reconnect_later(&mut self, delay_min: Duration, ctx: &mut Context<Self>) {
         self.outbox = None;
         self.complete = false;
         self.held.clear();
@@ -269,7 +276,7 @@ impl NodeSession {
             .backoff
             .wait(&mut self.actors.entropy)
             .min(Duration::from_millis(REST_MS_MAX));
-        ctx.run_later(delay, Self::dial);
+        ctx.run_later(delay.max(delay_min), Self::dial);
     }
 
     /// Sends a message to the node. A full buffer means that the node is not reading, so the session reconnects.
@@ -411,7 +418,7 @@ impl Handler<SessionClosed> for NodeSession {
 
     fn handle(&mut self, SessionClosed(reason): SessionClosed, ctx: &mut Self::Context) {
         tracing::debug!(node = self.target.name, reason, "the session ended");
-        self.reconnect_later(ctx);
+        self.reconnect_later(Duration::ZERO, ctx);
     }
 }
 

@@ -46,6 +46,9 @@ pub enum DialError {
     /// Connecting took too long.
     #[error("no connection within {DIAL_MS_MAX} ms")]
     Late,
+    /// The handshake succeeded, but with another node of the cluster.
+    #[error("another node answers there")]
+    OtherNode,
 }
 
 /// The two halves of a connection to another node.
@@ -78,7 +81,8 @@ pub(crate) async fn dial_node(
         Speaker::Worker(own) if own.node == node && token == Some(own.token.as_str()) => {
             Ok((connection, speaker))
         }
-        _ => Err(dial_error("another node answers there")),
+        Speaker::Stranger => Err(dial_error("no node of this cluster answers there")),
+        _ => Err(DialError::OtherNode),
     }
 }
 

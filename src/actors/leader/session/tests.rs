@@ -65,6 +65,10 @@ fn target() -> Target {
 
 /// A session with a node that does not exist yet, and the listener at that node's address.
 async fn session(leader: &Handle) -> (Addr<NodeSession>, Box<dyn Listener>) {
+    session_with(leader, target()).await
+}
+
+async fn session_with(leader: &Handle, target: Target) -> (Addr<NodeSession>, Box<dyn Listener>) {
     let wires = Wires::default();
     let listener = wires.network().listen(ADDRESS).await.unwrap();
     let ready = DispatcherStub.start();
@@ -78,7 +82,7 @@ async fn session(leader: &Handle) -> (Addr<NodeSession>, Box<dyn Listener>) {
         last_contact: ready.recipient(),
         metrics: ClusterMetrics::new(&Registry::new()).unwrap(),
     };
-    (NodeSession::new(target(), actors).start(), listener)
+    (NodeSession::new(target, actors).start(), listener)
 }
 
 async fn accept(listener: &mut Box<dyn Listener>) -> Greeted {
@@ -117,6 +121,22 @@ async fn a_connection_without_answers_is_given_up_before_the_node_counts_as_sile
     let mut second = accept(&mut listener).await;
     assert!(matches!(receive(&mut second).await, ToNode::Open { .. }));
     assert!(start.elapsed() < Duration::from_millis(SILENCE_NOT_READY_MS));
+}
+
+#[actix::test]
+async fn a_worker_at_a_members_address_is_dialled_less_and_less_often() {
+    tokio::time::pause();
+    let leader = Handle::start();
+    let worker = Target {
+        token: Some("spot".into()),
+        ..target()
+    };
+    let (_session, mut listener) = session_with(&leader, worker).await;
+    let (start, mut connections) = (Instant::now(), Vec::new());
+    while start.elapsed() < Duration::from_secs(100) {
+        connections.push(listener.accept().await.unwrap());
+    }
+    assert!(connections.len() < 20, "{}", connections.len());
 }
 
 #[actix::test]
