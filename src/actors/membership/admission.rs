@@ -60,6 +60,12 @@ impl Holder {
         self.is_on_machine_of(request) && (request.again || !self.is_at_address_of(request))
     }
 
+    /// The process at the holder's address, given who answered the probe. Members' certificates name no node, so a
+    /// relay can lead the probe to a process with another address. That answer does not show that the holder is gone.
+    pub(super) fn occupant(&self, id: PeerId, contact: &Contact) -> Option<PeerId> {
+        (id == self.id || contact.address == self.contact.address).then_some(id)
+    }
+
     /// Decides whether the requesting process gets the name. `occupant` is the process that responded at the holder's
     /// address, if the address was probed and any process responded.
     pub(super) fn check_takeover(
@@ -173,6 +179,19 @@ mod tests {
         let code = holder.check_takeover(&request, case.occupant).err();
         let code = code.map_or(0, |status| status.code);
         (code, holder.needs_probe(&request))
+    }
+
+    #[test]
+    fn an_answer_from_another_address_says_nothing_about_the_holder() {
+        let holder = Holder {
+            id: HOLDER,
+            contact: contact(1),
+            recent_contact: true,
+            leads: false,
+        };
+        assert_eq!(holder.occupant(NEWCOMER, &contact(2)), None);
+        assert_eq!(holder.occupant(NEWCOMER, &contact(1)), Some(NEWCOMER));
+        assert_eq!(holder.occupant(HOLDER, &contact(1)), Some(HOLDER));
     }
 
     const RESTART: Case = Case {

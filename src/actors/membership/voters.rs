@@ -448,8 +448,9 @@ impl Handler<Admit> for Membership {
                 };
                 let asked = holder.needs_probe(&request);
                 let asked = asked.then(|| ask_identity(&rpc_client, &holder.contact.address));
-                let occupant = OptionFuture::from(asked).await.flatten();
-                holder.check_takeover(&request, occupant.map(|identity| identity.id))?;
+                let answer = OptionFuture::from(asked).await.flatten();
+                let occupant = answer.and_then(|who| holder.occupant(who.id, &who.contact));
+                holder.check_takeover(&request, occupant)?;
             }
             let Admit { id, contact, .. } = request;
             let registration = register(existing.as_ref(), id, &contact);
