@@ -23,7 +23,7 @@ use super::{edges, print_stderr};
 use crate::actors::protocol::client::RENEWED_AFTER;
 use crate::actors::protocol::dial::dial_any;
 use crate::actors::protocol::registration::registered;
-use crate::actors::protocol::wire::{Call, Contact, FromDialler};
+use crate::actors::protocol::wire::{Answer, Call, Contact, FromDialler, FromListener};
 use crate::env::clock::SystemClock;
 use crate::env::entropy::Entropy;
 use crate::env::network::Network;
@@ -236,16 +236,15 @@ impl Secrets {
     /// The nodes that do not accept the wanted secrets.
     async fn lagging_nodes(&self, nodes: &BTreeMap<String, Contact>, expected_states: &[Accepts]) -> Vec<String> {
         let checks = stream::iter(nodes.values().cloned()).map(async |contact| {
-            let accepts = self.accepted_secrets(&contact.address).await;
+            let accepts = self.accepted_secrets(&contact).await;
             (!expected_states.contains(&accepts)).then_some(contact.name)
         });
         let missing = checks.buffered(CONCURRENT_CHECKS).collect::<Vec<_>>().await;
         missing.into_iter().flatten().collect()
     }
 
-    async fn accepted_secrets(&self, address: &str) -> Accepts {
-        let (old, new) =
-            futures::join!(self.old.is_accepted(address), self.new.is_accepted(address));
+    async fn accepted_secrets(&self, node: &Contact) -> Accepts {
+        let (old, new) = futures::join!(self.old.is_accepted(node), self.new.is_accepted(node));
         match (old, new) {
             (true, true) => Accepts::Both,
             (true, false) => Accepts::Old,
@@ -266,18 +265,21 @@ impl SecretCheck {
         })
     }
 
-    /// Whether the node at this address accepts this secret.
-    async fn is_accepted(&self, address: &str) -> bool {
+    /// Whether the node accepts this secret. It must say its name, because a relay could lead to another node.
+    async fn is_accepted(&self, node: &Contact) -> bool {
         // Use a new connection each time, because only a handshake shows what the node accepts now.
         let handshake = async {
-            let dialled = dial_any(&*self.network, address, None).await;
-            let ((outbox, mut inbox), _) = dialled.ok()?;
+            let dialled = dial_any(&*self.network, &node.address, None).await;
+            let ((outbox, mut inbox), speaker) = dialled.ok()?;
             let call = Call::Who;
             outbox.send(&FromDialler::Call { id: 1, call }).ok()?;
-            inbox.next().await?.ok()
+            match inbox.next().await?.ok()? {
+                FromListener::Answer { answer, .. } => answer.ok()?.believed(&speaker),
+                _ => None,
+            }
         };
         let answer = timeout(ANSWER_TIMEOUT, handshake).await;
-        answer.is_ok_and(|answer| answer.is_some())
+        matches!(answer, Ok(Some(Answer::Who(who))) if who.contact.name == node.name)
     }
 }
 
@@ -318,6 +320,23 @@ fn format_names(names: &[String]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::actors::protocol::wire::Identity;
+    use crate::actors::testing::host::contact;
+    use crate::raft::PeerId;
+
+    fn identity() -> Identity {
+        Identity {
+            id: PeerId(1),
+            contact: contact(1),
+            cluster: None,
+            called: false,
+            bootstraps: false,
+            leader: None,
+            members: Vec::new(),
+            apis: Vec::new(),
+            replicas: Vec::new(),
+        }
+    }
 
     /// A node with these secrets, on a port of this machine. It answers every request until it is dropped.
     async fn node(secret: &ClusterSecret) -> (String, tokio::task::JoinHandle<()>) {
@@ -326,7 +345,6 @@ mod tests {
         let address = listener.local_addr().unwrap().to_string();
         let server = tokio::task::spawn_local(async move {
             use crate::actors::protocol::dial::greet;
-            use crate::actors::protocol::wire::{Answer, FromListener};
             while let Ok((stream, _)) = listener.accept().await {
                 let Ok(mut greeted) = greet(stream).await else {
                     continue;
@@ -334,7 +352,7 @@ mod tests {
                 if let Some(Ok(FromDialler::Call { id, .. })) = greeted.inbox.next().await {
                     let answer = FromListener::Answer {
                         id,
-                        answer: Ok(Answer::Formed),
+                        answer: Ok(Answer::Who(identity())),
                     };
                     greeted.outbox.send(&answer).unwrap();
                     let _ = greeted.inbox.next().await;
@@ -360,7 +378,12 @@ mod tests {
             ),
         ] {
             let (address, server) = node(&parse(&file)).await;
-            assert_eq!(secrets.accepted_secrets(&address).await, accepted, "{file}");
+            // The call for the second node reaches the first, as through a relay.
+            for (number, expected) in [(1, accepted), (2, Accepts::Nothing)] {
+                let mut called = contact(number);
+                called.address.clone_from(&address);
+                assert_eq!(secrets.accepted_secrets(&called).await, expected, "{file}");
+            }
             server.abort();
         }
     }
