@@ -180,7 +180,7 @@ async fn a_download_resumes_after_a_broken_or_stalled_connection() {
         let from: Vec<usize> = requests
             .iter()
             .filter(|request| request.headers.contains_key("range"))
-            .map(Request::from)
+            .map(Request::range_start)
             .collect();
         assert!(
             from.len() >= 2 && from.iter().all(|from| *from > 0 && *from < layer_length),

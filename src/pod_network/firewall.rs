@@ -505,10 +505,11 @@ pub fn elements<'a>(
     addresses: impl IntoIterator<Item = &'a IpAddr>,
     element: fn(IpAddr) -> Element,
 ) -> Vec<Element> {
-    let of_family = addresses
-        .into_iter()
-        .filter(|address| family.has(**address));
-    of_family.copied().map(element).collect()
+    let addresses = addresses.into_iter().copied();
+    addresses
+        .filter(|ip| family.has(*ip))
+        .map(element)
+        .collect()
 }
 
 /// An address as an element of a set.
@@ -530,12 +531,8 @@ pub fn port_field(port: u16) -> [u8; 4] {
 /// The key that [`port_key`] reads from packets to this port.
 pub fn binding_key(binding: Binding) -> Vec<u8> {
     let address = binding.address.map(octets).unwrap_or_default();
-    [
-        &address[..],
-        &[binding.protocol.number(), 0, 0, 0],
-        &port_field(binding.port),
-    ]
-    .concat()
+    let protocol = [binding.protocol.number(), 0, 0, 0];
+    [&address[..], &protocol, &port_field(binding.port)].concat()
 }
 
 /// The address and port to which a map sends a connection.

@@ -354,7 +354,7 @@ impl Plan<'_> {
     fn counts_as_alive(&self, peer: PeerId, count_notices: bool) -> bool {
         let is_urgent = count_notices && self.is_voter_leaving();
         let has_timed_out = is_urgent && self.silent(peer) >= self.limits.notice_silent_max;
-        self.is_alive(peer) && !waited_out
+        self.is_alive(peer) && !has_timed_out
     }
 
     /// Whether one of the current living voters has a termination notice.

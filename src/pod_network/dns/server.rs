@@ -217,7 +217,7 @@ impl Resolver {
             query,
             aliases,
             name,
-        } = outside;
+        } = pending_query;
         let own_address = self.address.ip();
         if aliases.is_empty() {
             let answer = self.upstream.ask(own_address, bytes, transport).await;
