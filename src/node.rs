@@ -24,7 +24,7 @@ use crate::actors::membership::joiner::restore::Restoring;
 use crate::actors::membership::joiner::{Introduction, Joiner};
 use crate::actors::membership::leadership_transfer::{Leave, Leaving};
 use crate::actors::membership::voters::Membership;
-use crate::actors::membership::workers::{CallQueue, LastRevoked, WorkerDesk};
+use crate::actors::membership::workers::{CallQueue, RevocationCache, WorkerDesk};
 use crate::actors::metrics::{IngressMetrics, RaftMetrics};
 use crate::actors::protocol::client::RpcClient;
 use crate::actors::protocol::messages::Watch;
@@ -540,7 +540,7 @@ impl NodeActors {
                 clock: env.clock.clone(),
                 entropy: env.entropy.clone(),
                 known: self.cluster_view.clone(),
-                revoked: LastRevoked::default(),
+                revoked: RevocationCache::default(),
                 queue: CallQueue::default(),
             },
             id,

@@ -287,7 +287,7 @@ impl SecretCheck {
             let call = Call::Who;
             outbox.send(&FromDialler::Call { id: 1, call }).ok()?;
             match inbox.next().await?.ok()? {
-                FromListener::Answer { answer, .. } => answer.ok()?.believed(&speaker),
+                FromListener::Answer { answer, .. } => answer.ok()?.trusted_part(&speaker),
                 _ => None,
             }
         };

@@ -204,7 +204,7 @@ pub(super) fn pod_policies(cluster: &Cluster) -> PodPolicies {
             for (peers, ports) in ingress.chain(egress.map(|rule| (&rule.to, &rule.ports))) {
                 let (peers, ports) = (peers.as_deref(), ports.as_deref());
                 if !budget.try_spend(namespace, peers, ports.filter(|_| is_egress)) {
-                    over_budget.extend(limited.iter().map(|pod| (namespace, pod.2, is_egress)));
+                    over_budget.extend(selected.iter().map(|pod| (namespace, pod.2, is_egress)));
                     break;
                 }
                 let rule = cluster.rule(namespace, peers, ports, &mut sets);
@@ -220,7 +220,7 @@ pub(super) fn pod_policies(cluster: &Cluster) -> PodPolicies {
     }
     for (namespace, address, is_egress) in over_budget {
         tracing::error!(namespace, %address, "a pod is cut off: its namespace's NetworkPolicies have more than {SELECTORS_MAX} selectors");
-        side(&mut judged, address, is_egress).clear();
+        isolate(&mut result, address, is_egress).clear();
     }
     let pods = local_pods
         .iter()

@@ -28,7 +28,7 @@ use super::protocol::images::{ImageAnswer, ImageCall, PIECE_BYTES, PushedImage};
 use super::protocol::wire::{Answer, Call};
 use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
-use crate::env::volumes::aside;
+use crate::env::volumes::run_blocking;
 use crate::resource::Status;
 
 /// The largest manifest, in bytes, as in other registries.
@@ -283,7 +283,7 @@ async fn with_blobs<T: Send + 'static>(
     work: impl FnOnce(&Blobs) -> io::Result<T> + Send + 'static,
 ) -> Result<T, Status> {
     let blobs = blobs.clone();
-    aside(move || work(&blobs))
+    run_blocking(move || work(&blobs))
         .await
         .map_err(|error| match error.kind() {
             io::ErrorKind::NotFound => not_found("this node has no such blob or upload".to_owned()),

@@ -146,7 +146,7 @@ impl Host {
 
     /// Whether the node leads.
     pub(crate) fn leads(&self) -> bool {
-        let known = self.node.known.borrow();
+        let known = self.node.cluster_view.borrow();
         known.as_ref().is_some_and(|known| known.soft_state.leads)
     }
 }

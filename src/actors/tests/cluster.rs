@@ -53,7 +53,7 @@ async fn wait_for_nodes(client: &Client, count: usize) -> Vec<String> {
 }
 
 async fn write(client: &Client, name: &str) {
-    let object = &config_map(object);
+    let object = &config_map(name);
     retry_until_ok("a write", || client.post(CONFIG_MAPS, object)).await;
 }
 

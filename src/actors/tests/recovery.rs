@@ -231,7 +231,7 @@ async fn a_silent_member_blocks_recovery_and_a_restarted_one_does_not() {
     );
     recover_without(&client, &["n3"]).await;
     // Two voters survive no more losses than one, so the new node stays a learner until there is a third.
-    members(&client, &["n1 leader", "n2 learner"]).await;
+    wait_for_members(&client, &["n1 leader", "n2 learner"]).await;
 }
 
 /// Asks a node over the peer protocol.
@@ -509,7 +509,7 @@ async fn survivors_follow_the_winner_even_if_another_node_coordinates() {
     write(&client, "after").await;
     wait_for_voters(&client, 3).await;
     // The recovered store still shows dead nodes as ready, so they are added as members and then removed again.
-    members(&client, &["n1 leader", "n4 voter", "n5 voter"]).await;
+    wait_for_members(&client, &["n1 leader", "n4 voter", "n5 voter"]).await;
     for host in &hosts {
         eventually("everybody is in the new epoch", || {
             let known = host.node.cluster_view.borrow();

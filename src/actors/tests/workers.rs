@@ -415,9 +415,9 @@ async fn dialling_a_node_checks_its_registered_identity() {
 #[test]
 fn a_workers_contact_is_short() {
     let mut long = contact(4);
-    assert!(WorkerDesk::introduce(&worker(), long.clone(), &contact(1)).is_ok());
+    assert!(WorkerDesk::trusted_contact(&worker(), long.clone(), &contact(1)).is_ok());
     long.boot_id = "a".repeat(1 << 20);
-    assert!(WorkerDesk::introduce(&worker(), long, &contact(1)).is_err());
+    assert!(WorkerDesk::trusted_contact(&worker(), long, &contact(1)).is_err());
 }
 
 /// A worker may have the address of a seed, and the seeds' answers become a new cluster's first configuration.

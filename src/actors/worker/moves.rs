@@ -71,11 +71,11 @@ pub fn has_unsaved(view: &View, node: &str) -> bool {
         let is_unsaved = annotation(&volume.metadata, SAVED).is_none();
         is_unsaved
             && folder_node(&volume) == Some(node)
-            && follows_pods(view, &volume) == Some(true)
+            && is_following(view, &volume) == Some(true)
     })
 }
 
-fn follows_pods(view: &View, volume: &PersistentVolume) -> Option<bool> {
+fn is_following(view: &View, volume: &PersistentVolume) -> Option<bool> {
     let owner = volume.spec.as_ref()?.claim_ref.as_ref()?;
     let (namespace, name) = (owner.namespace.as_deref()?, owner.name.as_deref()?);
     let key = format!("persistentvolumeclaims/{namespace}/{name}");
