@@ -62,6 +62,8 @@ mod choice;
 mod exec;
 #[path = "runtimes/images.rs"]
 mod images;
+#[path = "runtimes/limits.rs"]
+mod limits;
 #[path = "runtimes/users.rs"]
 mod users;
 

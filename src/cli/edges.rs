@@ -90,6 +90,7 @@ impl RuntimeOptions {
             registry_mirrors: BTreeMap::new(),
             oci_runtime: None,
             over_ipv6: false,
+            reserved_memory_bytes: 0,
         }
     }
 
@@ -119,6 +120,7 @@ impl RuntimeOptions {
             registry_mirrors: BTreeMap::new(),
             oci_runtime: None,
             over_ipv6: false,
+            reserved_memory_bytes: 0,
         }
     }
 }

@@ -293,6 +293,7 @@ impl RunArgs {
             registry_mirrors: containers::by_registry(&self.containers.registry_mirrors),
             oci_runtime: self.containers.oci_runtime.clone(),
             over_ipv6: false,
+            reserved_memory_bytes: self.reserved_memory,
         })
     }
 

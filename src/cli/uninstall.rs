@@ -149,6 +149,7 @@ fn nodes(configured_node: Option<&RuntimeOptions>) -> Vec<RuntimeOptions> {
         registry_mirrors: BTreeMap::new(),
         oci_runtime: None,
         over_ipv6: false,
+        reserved_memory_bytes: 0,
     });
     let is_other = |node: &RuntimeOptions| {
         configured_node

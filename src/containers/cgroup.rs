@@ -13,8 +13,9 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::devices;
+use crate::error::{Context, Error};
 use crate::oci::Resources;
+use crate::{config, description, devices};
 
 /// The mount point of the cgroup file system.
 const HIERARCHY: &str = "/sys/fs/cgroup";
@@ -34,6 +35,50 @@ pub struct Usage {
     pub memory_bytes: u64,
     /// Processes and threads.
     pub pids: u64,
+}
+
+/// Limits all processes in and below a cgroup together, e.g. in [`Settings::cgroup`](crate::Settings::cgroup) or its
+/// parent. Creates the cgroup if it is missing. Limits that are `None` stay unchanged.
+///
+/// If a limit cannot be set, e.g. because the kernel lacks its controller, the others are still set, and the first error
+/// is returned.
+pub fn limit_cgroup(path: &str, limits: &description::Resources) -> Result<(), Error> {
+    let limits = config::resources(limits, true);
+    let cpu = limits.cpu.map(|cpu| Resources {
+        cpu: Some(cpu),
+        ..Resources::default()
+    });
+    let memory = limits.memory.map(|memory| Resources {
+        memory: Some(memory),
+        ..Resources::default()
+    });
+    let pids = limits.pids.map(|pids| Resources {
+        pids: Some(pids),
+        ..Resources::default()
+    });
+    let mut result = Ok(());
+    for (controller, limit) in [("cpu", cpu), ("memory", memory), ("pids", pids)] {
+        let Some(limit) = limit else { continue };
+        let limited = create_with_controller(path, controller)
+            .and_then(|()| Cgroup::at(path).set_limits(&limit))
+            .context(|| format!("cannot use the {controller} controller for the cgroup {path}"));
+        result = result.and(limited);
+    }
+    result
+}
+
+/// Creates a cgroup in which this controller works, whether or not the other controllers exist.
+fn create_with_controller(path: &str, controller: &str) -> io::Result<()> {
+    if let Cgroup::V2(group) = Cgroup::at(path) {
+        fs::create_dir_all(&group)?;
+        return enable_controllers(&group, &[controller]);
+    }
+    let tree = Path::new(HIERARCHY).join(controller);
+    // Without this check, a missing tree would be created as plain files, which limit nothing.
+    if !tree.join("cgroup.procs").exists() {
+        return Err(io::Error::other("it is not mounted"));
+    }
+    fs::create_dir_all(tree.join(path.trim_start_matches('/')))
 }
 
 /// One container's cgroup, which need not exist.
@@ -89,7 +134,7 @@ impl Cgroup {
             fs::create_dir_all(directory)?;
         }
         if let Self::V2(group) = self {
-            enable_controllers(group)?;
+            enable_controllers(group, &["cpu", "memory", "pids"])?;
         }
         self.set_limits(limits)
     }
@@ -283,7 +328,7 @@ fn remove(group: &Path) -> io::Result<()> {
 }
 
 /// Enables the controllers for children at each level above the group, as cgroup v2 requires.
-fn enable_controllers(group: &Path) -> io::Result<()> {
+fn enable_controllers(group: &Path, controllers: &[&str]) -> io::Result<()> {
     let root = Path::new(HIERARCHY);
     let mut ancestors: Vec<&Path> = group
         .ancestors()
@@ -294,9 +339,10 @@ fn enable_controllers(group: &Path) -> io::Result<()> {
     for directory in ancestors {
         let control = directory.join("cgroup.subtree_control");
         let enabled = fs::read_to_string(&control)?;
-        let is_enabled = |name| enabled.split_whitespace().any(|word| word == name);
-        if !["cpu", "memory", "pids"].into_iter().all(is_enabled) {
-            write(control, "+cpu +memory +pids")?;
+        for &name in controllers {
+            if !enabled.split_whitespace().any(|word| word == name) {
+                write(control.clone(), &format!("+{name}"))?;
+            }
         }
     }
     Ok(())

@@ -52,7 +52,7 @@ mod wire;
 
 pub use app_armor::load_app_armor;
 pub use capabilities::UnknownCapability;
-pub use cgroup::Usage;
+pub use cgroup::{Usage, limit_cgroup};
 pub use config::ConfigError;
 pub use containers::exec::{Exec, ExecDescription, give_terminal, resize};
 pub use containers::{Attached, Containers, Output, Settings};

@@ -168,6 +168,8 @@ pub struct RuntimeOptions {
     pub oci_runtime: Option<PathBuf>,
     /// Whether pods' packets to other machines may travel over IPv6, whose longer headers reduce the MTU.
     pub over_ipv6: bool,
+    /// Bytes of the machine's memory that the `kagero` runtime keeps this node's pods from using.
+    pub reserved_memory_bytes: u64,
 }
 
 /// A runtime's version, for the Node's `nodeInfo`.

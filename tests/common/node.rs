@@ -157,6 +157,7 @@ impl Node {
                     registry_mirrors: std::collections::BTreeMap::new(),
                     oci_runtime: (self.kind == Kind::Runc).then(|| "/usr/sbin/runc".into()),
                     over_ipv6: false,
+                    reserved_memory_bytes: 0,
                 };
                 let kagero = env!("CARGO_BIN_EXE_kagero").into();
                 let runtime = NativeRuntime::open_with(kagero, options, clock).await;

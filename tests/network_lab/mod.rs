@@ -495,6 +495,7 @@ impl Lab {
             registry_mirrors: std::collections::BTreeMap::new(),
             oci_runtime: None,
             over_ipv6: false,
+            reserved_memory_bytes: 0,
         }
     }
 

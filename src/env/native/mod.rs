@@ -5,6 +5,7 @@
 
 mod exec;
 mod labels;
+mod limits;
 mod own_image;
 pub(super) mod pod_files;
 mod probe;
@@ -56,8 +57,6 @@ pub const DOCKER_CONFIG: &str = "/root/.docker/config.json";
 pub const HELPER: &str = "container-helper";
 /// The most lines of a log that become a termination message (the kubelet's `MaxContainerTerminationMessageLogLines`).
 const MESSAGE_LINES_MAX: u64 = 80;
-/// The most processes and threads that any container may have.
-const PIDS_MAX: u64 = 32_768;
 /// How often unused images are removed if the disk is nearly full.
 const COLLECT_INTERVAL: Duration = Duration::from_secs(300);
 /// Delay before a keeper that has ended is started again.
@@ -110,7 +109,12 @@ impl NativeRuntime {
         options: RuntimeOptions,
         clock: Rc<dyn Clock>,
     ) -> io::Result<Self> {
-        let parts = Arc::new(run_blocking(move || Parts::open(kagero, &options)).await?);
+        let open = move || {
+            let parts = Parts::open(kagero, &options)?;
+            limits::apply(&parts.settings.cgroup, options.reserved_memory_bytes);
+            Ok::<_, io::Error>(parts)
+        };
+        let parts = Arc::new(run_blocking(open).await?);
         let credentials = Credentials::of_docker(Path::new(DOCKER_CONFIG));
         let changed = Rc::new(watch::Sender::new(0));
         let tasks = vec![
@@ -151,7 +155,7 @@ impl Parts {
         let settings = Settings {
             state: options.data_dir.join("c"),
             helper: vec![kagero.into(), HELPER.into()],
-            cgroup: format!("/kagero/{node}"),
+            cgroup: format!("{}/{node}", limits::ROOT_CGROUP),
             runtime: options.oci_runtime.clone(),
         };
         let containers = Containers::open(settings.clone()).map_err(io::Error::other)?;
@@ -174,7 +178,7 @@ impl Parts {
             settings,
             images: images.map_err(io::Error::other)?,
             volumes: VolumeStore::new(&options.run_dir, &options.data_dir).of_host(CLOSED_MODE),
-            pids_max: pids_max(),
+            pids_max: limits::container_pids_max(),
             app_armor: kagero_containers::load_app_armor().unwrap_or_else(|error| {
                 warn!(%error, "containers run without AppArmor");
                 None
@@ -322,13 +326,6 @@ impl Parts {
         let containers = self.containers.clone();
         containers.shut_down().map_err(io::Error::other)
     }
-}
-
-/// A quarter of the machine's process ids, at most [`PIDS_MAX`]: a fork bomb must leave some for the node itself.
-fn pids_max() -> u64 {
-    let pid_max = std::fs::read_to_string("/proc/sys/kernel/pid_max").ok();
-    let pid_max = pid_max.and_then(|text| text.trim().parse::<u64>().ok());
-    pid_max.map_or(PIDS_MAX, |pid_max| (pid_max / 4).min(PIDS_MAX))
 }
 
 /// Increments `changed` whenever a container ends. Restarts the keeper (the containers' parent process) if it ends.

@@ -1,0 +1,92 @@
+//! Limits on the parent cgroup of all containers, on the real kernel, with cgroup v1 or v2.
+
+mod common;
+
+use std::fs;
+use std::path::Path;
+
+use common::{Node, shell};
+use kagero_containers::{ContainerDescription, Resources, State, limit_cgroup};
+
+#[test]
+fn the_limits_are_written_to_the_parent_cgroup() {
+    let node = Node::new();
+    let parent = &node.settings.cgroup;
+    let limits = Resources {
+        cpu_shares: Some(512),
+        cpu_quota_us: None,
+        memory_bytes: Some(64 << 20),
+        pids: Some(100),
+    };
+    limit_cgroup(parent, &limits).unwrap();
+    // A start does not reset them.
+    assert_eq!(node.run("one", &shell("true")).0.code, Some(0));
+    let expected = if Path::new("/sys/fs/cgroup/cgroup.controllers").exists() {
+        [
+            ("", "cpu.weight", "20"),
+            ("", "memory.max", "67108864"),
+            ("", "pids.max", "100"),
+        ]
+    } else {
+        [
+            ("/cpu", "cpu.shares", "512"),
+            ("/memory", "memory.limit_in_bytes", "67108864"),
+            ("/pids", "pids.max", "100"),
+        ]
+    };
+    for (tree, file, value) in expected {
+        let text = fs::read_to_string(format!("/sys/fs/cgroup{tree}{parent}/{file}")).unwrap();
+        assert_eq!(text.trim(), value, "{file}");
+    }
+}
+
+#[test]
+fn a_container_without_limits_is_killed_at_the_parents_memory_limit() {
+    let node = Node::new();
+    let limits = Resources {
+        memory_bytes: Some(64 << 20),
+        ..Resources::default()
+    };
+    limit_cgroup(&node.settings.cgroup, &limits).unwrap();
+    node.start("modest", &shell("exec sleep 100"));
+    // `tail` keeps all of an endless line. If the limit does not work, `ulimit` stops it at 1 GiB.
+    let hog = ContainerDescription {
+        oom_score: 1_000,
+        ..shell("ulimit -v 1048576; exec tail -n 1 /dev/zero")
+    };
+    let (exit, _) = node.run("hog", &hog);
+    // The exit code is known, so the keeper, which is below the same parent, has survived.
+    assert_eq!((exit.code, exit.out_of_memory), (Some(137), true));
+    let state = node.containers().state("modest").unwrap();
+    assert!(matches!(state, Some(State::Running { .. })), "{state:?}");
+}
+
+#[test]
+fn a_container_without_limits_cannot_fork_beyond_the_parents_process_limit() {
+    let node = Node::new();
+    let limits = Resources {
+        pids: Some(20),
+        ..Resources::default()
+    };
+    limit_cgroup(&node.settings.cgroup, &limits).unwrap();
+    // The shell ends when a fork fails.
+    let script = "for i in $(seq 50); do sleep 100 & echo $i; done 2>/dev/null";
+    let (_, output) = node.run("forks", &shell(script));
+    assert!((1..20).contains(&output.lines().count()), "{output}");
+}
+
+#[test]
+fn a_refused_limit_does_not_prevent_the_others() {
+    let node = Node::new();
+    let parent = &node.settings.cgroup;
+    // The kernel refuses a quota below a millisecond.
+    let limits = Resources {
+        cpu_quota_us: Some(1),
+        pids: Some(100),
+        ..Resources::default()
+    };
+    let error = limit_cgroup(parent, &limits).unwrap_err().to_string();
+    assert!(error.contains("the cpu controller"), "{error}");
+    let read = |tree: &str| fs::read_to_string(format!("/sys/fs/cgroup{tree}{parent}/pids.max"));
+    assert_eq!(read("").or_else(|_| read("/pids")).unwrap(), "100\n");
+}

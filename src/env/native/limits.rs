@@ -1,0 +1,92 @@
+//! Limits for all pods together, so that they cannot starve the node's process or the rest of the system. The kubelet
+//! does the same with its cgroup `kubepods`.
+//!
+//! The limits of [`ROOT_CGROUP`] depend only on the machine, so all its nodes write the same values. They do not change
+//! a node's allocatable resources.
+
+use std::fs;
+
+use kagero_containers::{Resources, limit_cgroup};
+use tracing::warn;
+
+use crate::env::machine::memory_total_bytes;
+
+/// The parent of the cgroups of all nodes on this machine. It is a sibling of systemd's `system.slice`, and a CPU weight
+/// counts only among siblings.
+pub(super) const ROOT_CGROUP: &str = "/kagero";
+/// The CPU weight of all pods together: that of one requested CPU. With cgroup v2 it is 39, against 100 for
+/// `system.slice`; with v1 the two are equal. Pods still get all CPU time that nobody else wants.
+const CPU_SHARES: u64 = 1_024;
+/// The memory that pods leave to the system, in bytes. It is twice the eviction threshold (`agent/supplies.rs`). A much
+/// larger reserve would keep the machine above that threshold, and pods would always be killed instead of evicted.
+const MEMORY_RESERVE_BYTES: u64 = 200 << 20;
+/// On small machines the reserve is the memory divided by this number, if that is less.
+const MEMORY_RESERVE_DIVISOR: u64 = 5;
+/// Pods leave the machine's processes and threads divided by this number to the system. That is the threshold of PID
+/// pressure.
+const PIDS_RESERVE_DIVISOR: u64 = 10;
+/// The smallest such reserve. A machine with 512 MB allows only about 3,500 threads.
+const PIDS_RESERVE_MIN: u64 = 1_000;
+/// The most processes and threads that any container may have.
+const CONTAINER_PIDS_MAX: u64 = 32_768;
+
+/// Limits the pods of this machine, and those in one node's cgroup by its `--reserved-memory`. If the kernel refuses a
+/// limit, logs one warning; pods then run without that limit.
+pub(super) fn apply(node_cgroup: &str, reserved_memory_bytes: u64) {
+    let memory_bytes = memory_total_bytes().ok();
+    let pid_limits = ["pid_max", "threads-max"].map(kernel_setting);
+    let machine = machine_limits(memory_bytes, pid_limits.into_iter().flatten().min());
+    // Also written if nothing is reserved, to replace the limit of an earlier start. A node that reserves everything
+    // fails to start later; it must not kill its running pods before that.
+    let node = Resources {
+        memory_bytes: memory_bytes
+            .map(|total| total.saturating_sub(reserved_memory_bytes))
+            .filter(|bytes| *bytes > 0),
+        ..Resources::default()
+    };
+    let machine_result = limit_cgroup(ROOT_CGROUP, &machine);
+    let node_result = limit_cgroup(node_cgroup, &node);
+    if let Err(error) = machine_result.and(node_result) {
+        warn!(%error, "a limit for all pods together is missing, so they can starve this node");
+    }
+}
+
+/// A quarter of the machine's process ids, at most [`CONTAINER_PIDS_MAX`]: a fork bomb must leave some for other pods.
+pub(super) fn container_pids_max() -> u64 {
+    kernel_setting("pid_max").map_or(CONTAINER_PIDS_MAX, |pid_max| {
+        (pid_max / 4).min(CONTAINER_PIDS_MAX)
+    })
+}
+
+/// The limits for all pods of a machine with this much memory and this many processes and threads.
+fn machine_limits(memory_bytes: Option<u64>, pids: Option<u64>) -> Resources {
+    let memory_reserve = |total: u64| (total / MEMORY_RESERVE_DIVISOR).min(MEMORY_RESERVE_BYTES);
+    let pids_reserve = |total: u64| (total / PIDS_RESERVE_DIVISOR).max(PIDS_RESERVE_MIN);
+    Resources {
+        cpu_shares: Some(CPU_SHARES),
+        cpu_quota_us: None,
+        memory_bytes: memory_bytes.map(|total| total - memory_reserve(total)),
+        pids: pids.map(|total| total - pids_reserve(total).min(total / 2)),
+    }
+}
+
+fn kernel_setting(name: &str) -> Option<u64> {
+    let text = fs::read_to_string(format!("/proc/sys/kernel/{name}")).ok()?;
+    text.trim().parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pods_leave_a_reserve_on_small_and_large_machines() {
+        let limits = |mebibytes: u64, pids: u64| {
+            let limits = machine_limits(Some(mebibytes << 20), Some(pids));
+            (limits.memory_bytes.unwrap() >> 20, limits.pids.unwrap())
+        };
+        assert_eq!(limits(100, 800), (80, 400));
+        assert_eq!(limits(500, 3_500), (400, 2_500));
+        assert_eq!(limits(16_000, 120_000), (15_800, 108_000));
+    }
+}
