@@ -13,6 +13,7 @@ impl World {
         let resource = match words.word()? {
             "memory" => Resource::Memory,
             "disk" => Resource::Disk,
+            "pids" => Resource::Pids,
             other => return Err(format!("unknown resource {other}").into()),
         };
         let supply = Supply {
