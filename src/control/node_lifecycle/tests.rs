@@ -112,6 +112,30 @@ fn a_cordon_is_a_taint_too() {
 }
 
 #[test]
+fn a_pressure_condition_taints_the_node_while_it_is_true() {
+    let mut world = world(&["n1"]);
+    let ready = json!({"type": "Ready", "status": "True", "lastTransitionTime": world.now});
+    for (condition, taint) in [
+        (
+            "MemoryPressure",
+            "node.kubernetes.io/memory-pressure:NoSchedule",
+        ),
+        (
+            "DiskPressure",
+            "node.kubernetes.io/disk-pressure:NoSchedule",
+        ),
+        ("PIDPressure", "node.kubernetes.io/pid-pressure:NoSchedule"),
+    ] {
+        for (status, expected) in [("True", vec![taint]), ("False", Vec::new())] {
+            let conditions = json!([ready, {"type": condition, "status": status}]);
+            world.merge("nodes//n1", json!({"status": {"conditions": conditions}}));
+            world.settle(&[&NodeLifecycle]);
+            assert_eq!(taints(&world, "n1"), expected, "{condition} is {status}");
+        }
+    }
+}
+
+#[test]
 fn pods_of_a_silent_node_are_replaced_five_seconds_after_its_transition() {
     let mut world = world(&["n1", "n2"]);
     let spec = json!({
