@@ -147,3 +147,36 @@ fn large_files_leave_room_for_other_pods() {
     assert_eq!(written, [true, true, true, false, true]);
     small.unwrap();
 }
+
+#[tokio::test]
+async fn empty_dirs_on_disk_are_measured_without_following_links() {
+    const MEBIBYTE: u64 = 1 << 20;
+    let dir = tempfile::tempdir().unwrap();
+    let store = VolumeStore::new(dir.path().join("run"), dir.path().join("data"));
+    let volumes =
+        [("full", false), ("link", false), ("memory", true)].map(|(name, memory)| Volume {
+            name: name.to_owned(),
+            group: None,
+            content: VolumeContent::Empty { memory },
+        });
+    for uid in ["u", "other"] {
+        store.write_blocking(uid, &volumes).unwrap();
+    }
+    let root = store.disk_dir("u").join("volumes");
+    fs::create_dir(root.join("full/deep")).unwrap();
+    for path in ["full/a", "full/deep/b"] {
+        fs::write(root.join(path), vec![1_u8; 1 << 20]).unwrap();
+    }
+    std::os::unix::fs::symlink(root.join("full"), root.join("link/out")).unwrap();
+
+    let (disk, pods) = store.measure(&["u".to_owned(), "gone".to_owned()]).await;
+    let disk = disk.unwrap();
+    assert!(disk.available < disk.capacity, "{disk:?}");
+    assert_eq!(pods.keys().collect::<Vec<_>>(), ["gone", "u"]);
+    assert_eq!(pods["gone"], PodFiles::default());
+    let used = &pods["u"].volumes;
+    assert_eq!(used.keys().collect::<Vec<_>>(), ["full", "link"]);
+    // Directories take some blocks too.
+    assert_eq!(used["full"] / MEBIBYTE, 2, "{used:?}");
+    assert!(used["link"] < MEBIBYTE, "{used:?}");
+}
