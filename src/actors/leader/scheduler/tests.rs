@@ -99,6 +99,36 @@ async fn an_unschedulable_pod_is_reported_once_and_bound_when_it_fits() {
     assert_eq!(conditions[0]["status"], "True");
 }
 
+#[actix::test]
+async fn a_gated_pod_is_bound_only_after_its_gate_is_removed() {
+    let leader = leader(&["n1"]).await;
+    leader.lead(&scheduler(&leader)).await;
+    let gated = json!({
+        "metadata": {"name": "gated", "namespace": "default"},
+        "spec": {
+            "schedulingGates": [{"name": "example.com/hold"}],
+            "containers": [{"name": "c", "image": "i"}],
+        },
+    });
+    leader.create("pods", gated).await;
+    // When this later pod is bound, the scheduler has seen the gated one.
+    add_pod(&leader, "later", "1").await;
+    let pods = leader.wait_for("pods/", 1, is_bound).await;
+    assert!(!is_bound(&pods[0]));
+    assert_eq!(
+        pods[0]["status"]["conditions"][0]["reason"],
+        "SchedulingGated"
+    );
+    // The API would refuse to bind a gated pod, so count the attempts. A binding is a create request for a pod.
+    assert_eq!(leader.creates("pods").await, 1);
+
+    let remove_gate = json!({"spec": {"schedulingGates": null}});
+    leader.patch("pods/default/gated", remove_gate).await;
+    let pods = leader.wait_for("pods/", 2, is_bound).await;
+    assert_eq!(pods[0]["spec"]["nodeName"], "n1");
+    assert_eq!(pods[0]["status"]["conditions"][0]["status"], "True");
+}
+
 /// The pod's binding may have been lost with the majority, and the node that runs it may not have reported it yet.
 #[actix::test]
 async fn unbound_pods_of_a_recovered_epoch_wait_for_the_nodes_reports() {
