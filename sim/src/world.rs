@@ -462,6 +462,12 @@ impl World {
         self.inner.quiet_period.borrow_mut().on_fault(now, fault);
     }
 
+    /// Records that the cluster has all its members.
+    pub(crate) fn note_complete(&self) {
+        let now = self.elapsed();
+        self.inner.quiet_period.borrow_mut().on_complete(now);
+    }
+
     /// The active faults, and when the last one began or ended.
     pub(crate) fn quiet_period(&self) -> Ref<'_, QuietPeriod> {
         self.inner.quiet_period.borrow()

@@ -61,6 +61,11 @@ fn each_index_of_a_job_ends_as_its_policy_says() {
 }
 
 #[test]
+fn a_job_keeps_its_retries_in_a_storm_with_evictions() {
+    play_and_pass("job_storm", SEED);
+}
+
+#[test]
 fn a_changed_config_map_reaches_its_pod() {
     play_and_pass("config_map", SEED);
 }

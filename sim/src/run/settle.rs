@@ -12,7 +12,7 @@ use crate::checkers::{
 use crate::clients::CONFIG_MAPS;
 use crate::run::scenarios::steps::{member_roles, ready_nodes};
 use crate::run::scenarios::until;
-use crate::world::World;
+use crate::world::{Plan, World};
 
 /// An idle cluster must write nothing for this long; two controllers that keep reacting to each other would write.
 const QUIET_TIME: Duration = Duration::from_secs(3);
@@ -25,12 +25,8 @@ pub(crate) async fn settle(
     writers: Vec<JoinHandle<()>>,
     watchers: Vec<JoinHandle<()>>,
 ) -> turmoil::Result {
-    let plan = world.plan().clone();
-    let replicas_wanted = plan.nodes.min(plan.voters + STANDBYS);
-    until(world, "all nodes ready and all voters there", async || {
-        check_membership(world, replicas_wanted).await
-    })
-    .await;
+    let replicas_wanted = replica_count(world.plan());
+    wait_until_complete(world).await;
     check_recovery_times(world)?;
     world.stop_writing();
     for writer in writers {
@@ -75,6 +71,22 @@ pub(crate) async fn settle(
     Ok(())
 }
 
+/// Waits until the cluster has all its members. A scenario that goes on for long after its last fault must call this
+/// first, or its own time counts against the limit in `liveness`.
+pub(crate) async fn wait_until_complete(world: &World) {
+    let replicas_wanted = replica_count(world.plan());
+    until(world, "all nodes ready and all voters there", async || {
+        check_membership(world, replicas_wanted).await
+    })
+    .await;
+    world.note_complete();
+}
+
+/// The number of voters and standbys of a complete cluster.
+fn replica_count(plan: &Plan) -> usize {
+    plan.nodes.min(plan.voters + STANDBYS)
+}
+
 async fn check_membership(world: &World, replicas_wanted: usize) -> Option<()> {
     let plan = world.plan();
     for name in world.machines() {
@@ -114,7 +126,9 @@ fn have_caught_up(world: &World) -> bool {
 
 /// Checks how long it took until clients were served and until the cluster was complete.
 fn check_recovery_times(world: &World) -> turmoil::Result {
-    liveness::check(world.quiet_period().since(), world.elapsed())?;
+    let complete_at = world.quiet_period().first_complete_at();
+    let complete_at = complete_at.unwrap_or_else(|| world.elapsed());
+    liveness::check(world.quiet_period().since(), complete_at)?;
     let (able_at, served_at) = (
         world.quiet_period().able_since(),
         world.quiet_period().first_served_at(),

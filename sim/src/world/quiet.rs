@@ -21,6 +21,7 @@ pub(crate) struct QuietPeriod {
     /// Since when the cluster is able to serve: like `since`, but an operator's command also resets it.
     able_since: Option<Duration>,
     first_served_at: Option<Duration>,
+    first_complete_at: Option<Duration>,
     /// The kinds of faults that are active on each machine.
     active_faults: BTreeMap<String, BTreeSet<&'static str>>,
     /// Machines on which containers may end, with the time of their last fault.
@@ -66,6 +67,7 @@ impl QuietPeriod {
             return;
         }
         self.since = Some(now);
+        self.first_complete_at = None;
         self.mark_able_to_serve(now);
         match fault {
             DriverAction::Announce(name, _) => {
@@ -114,6 +116,16 @@ impl QuietPeriod {
     /// When the first write was acknowledged after the time that [`Self::able_since`] returns.
     pub(crate) fn first_served_at(&self) -> Option<Duration> {
         self.first_served_at
+    }
+
+    /// Records that the cluster has all its members.
+    pub(crate) fn on_complete(&mut self, now: Duration) {
+        self.first_complete_at.get_or_insert(now);
+    }
+
+    /// When the cluster was first seen with all its members after the last fault.
+    pub(crate) fn first_complete_at(&self) -> Option<Duration> {
+        self.first_complete_at
     }
 
     /// Allows containers on this machine to end, because of a fault that is about to begin.

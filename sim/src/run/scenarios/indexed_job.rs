@@ -1,67 +1,150 @@
-//! Runs an Indexed Job while one machine after the other vanishes. Each index must end exactly as the Job's policy
-//! requires: a lost machine does not use up a retry, and no result is lost or counted twice. When the Job is deleted,
+//! Runs an Indexed Job while one machine after the other vanishes ([`play`]), or during a minute of all kinds of faults
+//! in which a user also evicts its pods ([`play_storm`]). Each index must end exactly as the Job's policy requires: an
+//! eviction or a lost machine does not use up a retry, and no result is lost or counted twice. When the Job is deleted,
 //! none of its pods may remain.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
 
 use kagero::env::clock::Clock;
 use serde_json::{Value, json};
-use tokio::task::JoinHandle;
 
-use super::steps::{leader, pods, wait_for_cluster};
-use super::until;
-use crate::world::{DriverAction, World};
+use super::steps::{PODS, is_running, leader, pods, wait_for_cluster};
+use super::{POLL_INTERVAL_MS, until};
+use crate::clients::random_machine;
+use crate::run::settle::wait_until_complete;
+use crate::world::{DriverAction, Storm, World};
+
+const PODS_LOST: &str = "job: pods lost with their machine";
+const EVICTED: &str = "job: pod evicted";
+const RETRY_EVICTED: &str = "job: pod evicted in its last attempt";
 
 /// Coverage counters that must not be zero after a batch of runs.
-pub(super) const COVERS: &[&str] = &[
+pub(super) const COVERS: &[&str] = &["fault: lose", "raft: election_won", PODS_LOST];
+
+/// Like [`COVERS`], for a batch of storms.
+pub(super) const STORM_COVERS: &[&str] = &[
     "fault: lose",
+    "fault: restart",
+    "fault: cut-off",
+    "fault: pause",
+    "fault: skew",
     "raft: election_won",
-    "job: pods lost with their machine",
+    "cluster: node NotReady",
+    PODS_LOST,
+    EVICTED,
+    RETRY_EVICTED,
 ];
 
 const JOBS: &str = "/apis/batch/v1/namespaces/default/jobs";
+/// The annotation that says how often a pod's index had failed before the pod was created.
+const INDEX_FAILURES: &str = "batch.kubernetes.io/job-index-failure-count";
 const INDEXES: usize = 9;
-/// Every third index fails on every attempt. An index has two attempts.
+/// Every third index fails on every attempt.
 const FAILING_EVERY: usize = 3;
+/// The number of attempts of an index.
+const ATTEMPTS: usize = 2;
 const LOSSES: usize = 3;
 /// Time from the start of the Job, or of the machine's return, to the next loss.
 const LOSS_DELAY_MS: (u64, u64) = (500, 8_000);
 const DOWNTIME_MS: (u64, u64) = (2_000, 30_000);
 /// How often the simulated programs check whether they are done.
 const EXIT_INTERVAL_MS: (u64, u64) = (200, 1_500);
+/// The same during a storm. A program then runs for 24 s on average, so that the Job lasts as long as the faults.
+const STORM_EXIT_INTERVAL_MS: (u64, u64) = (2_000, 10_000);
+/// The pause between two evictions.
+const EVICTION_INTERVAL_MS: (u64, u64) = (1_000, 6_000);
+
+/// For each index, how often its program ran to its end.
+type Exits = Rc<[Cell<usize>; INDEXES]>;
 
 pub(super) async fn play(world: World) -> turmoil::Result {
     let first_leader = wait_for_cluster(&world).await;
     world.change_workload();
     world.client(&first_leader).post(JOBS, &job()).await?;
-    let programs: JoinHandle<()> = tokio::task::spawn_local(run_programs(world.clone()));
+    let exits = Exits::default();
+    let programs = tokio::task::spawn_local(run_programs(world.clone(), exits.clone()));
     for _ in 0..LOSSES {
         world.sleep_random(LOSS_DELAY_MS.0..=LOSS_DELAY_MS.1).await;
         let machines: Vec<String> = world.machines().map(str::to_owned).collect();
         let chosen = world.random_range(0..=machines.len() as u64 - 1);
         let lost = machines[usize::try_from(chosen).expect("a handful")].clone();
         let running = world.machine(&lost).running_pods().len() as u64;
-        world.count(COVERS[2], running);
+        world.count(PODS_LOST, running);
         world.inflict(DriverAction::LoseMachine(lost.clone()));
         world.sleep_random(DOWNTIME_MS.0..=DOWNTIME_MS.1).await;
         world.inflict(DriverAction::ReturnMachine(lost));
     }
-    let status = until(&world, "the end of the Job", async || {
-        let api = world.client(&leader(&world)?);
+    let status = wait_for_end(&world).await;
+    programs.abort();
+    check_results(&status, &exits)?;
+    delete_job(&world).await;
+    Ok(())
+}
+
+pub(super) async fn play_storm(world: World) -> turmoil::Result {
+    let first_leader = wait_for_cluster(&world).await;
+    world.change_workload();
+    let mut object = job();
+    // By default the controller replaces an evicted pod while it is still terminating, and the new pod does not inherit
+    // the failures of its index (`create_indexed`). That defect gives the index too many attempts.
+    object["spec"]["podReplacementPolicy"] = json!("Failed");
+    world.client(&first_leader).post(JOBS, &object).await?;
+    world.start_faults();
+    let exits = Exits::default();
+    let programs = tokio::task::spawn_local(run_programs(world.clone(), exits.clone()));
+    let user = tokio::task::spawn_local(keep_evicting(world.clone()));
+    count_lost_pods(&world).await;
+    user.abort();
+    wait_until_complete(&world).await;
+    let status = wait_for_end(&world).await;
+    programs.abort();
+    check_results(&status, &exits)?;
+    delete_job(&world).await;
+    Ok(())
+}
+
+/// Waits until the Job has ended; returns its status.
+async fn wait_for_end(world: &World) -> Value {
+    until(world, "the end of the Job", async || {
+        let api = world.client(&leader(world)?);
         let job = api.get(&format!("{JOBS}/work")).await.ok()?;
         let conditions = job["status"]["conditions"].as_array()?;
-        let mut failures = conditions.iter().filter(|one| one["type"] == "Failed");
-        failures.next().map(|_| job["status"].clone())
+        let is_final = |one: &Value| one["type"] == "Failed" || one["type"] == "Complete";
+        let has_ended = conditions.iter().any(is_final);
+        has_ended.then(|| job["status"].clone())
     })
-    .await;
-    programs.abort();
+    .await
+}
+
+/// Checks the final status. A disruption that used up a retry adds to `failed`, or, in a failing index, takes the place
+/// of a run of the program. A program may run more often than the Job counts, because a result can vanish with its
+/// machine, and the failure of an evicted pod is ignored.
+fn check_results(status: &Value, exits: &Exits) -> Result<(), String> {
     let failing = INDEXES / FAILING_EVERY;
     let results = ["completedIndexes", "failedIndexes", "succeeded", "failed"];
-    let results = results.map(|field| status[field].clone());
-    let expected = json!(["1-2,4-5,7-8", "0,3,6", INDEXES - failing, 2 * failing]);
-    if json!(results) != expected {
-        return Err(format!("the Job ended with {}, not {expected}", json!(results)).into());
+    let results = json!(results.map(|field| status[field].clone()));
+    let (succeeded, failed) = (INDEXES - failing, ATTEMPTS * failing);
+    let expected = json!(["1-2,4-5,7-8", "0,3,6", succeeded, failed]);
+    if results != expected {
+        return Err(format!("the Job ended with {results}, not {expected}"));
     }
-    until(&world, "nothing left of the Job", async || {
-        let api = world.client(&leader(&world)?);
+    for (index, runs) in exits.iter().map(Cell::get).enumerate() {
+        let needed = if should_fail(index) { ATTEMPTS } else { 1 };
+        if runs < needed {
+            return Err(format!(
+                "index {index} ended after {runs} runs of its program, not {needed}"
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Deletes the Job and waits until its pods are gone.
+async fn delete_job(world: &World) {
+    until(world, "nothing left of the Job", async || {
+        let api = world.client(&leader(world)?);
         // If an earlier response was lost, the Job is already deleted.
         let _ = api
             .delete(&format!("{JOBS}/work?propagationPolicy=Background"))
@@ -69,18 +152,68 @@ pub(super) async fn play(world: World) -> turmoil::Result {
         pods(&api).await.ok()?.is_empty().then_some(())
     })
     .await;
-    Ok(())
+}
+
+/// Counts the running pods that vanish with their machines, until the storm is over.
+async fn count_lost_pods(world: &World) {
+    let observe = |name: &str| {
+        let machine = world.machine(name);
+        (machine.boot_id(name), machine.running_pods().len() as u64)
+    };
+    world.wait_for("the storm's end");
+    while world.storm() != Storm::Over {
+        let before: Vec<(String, u64)> = world.machines().map(observe).collect();
+        tokio::time::sleep(Duration::from_millis(POLL_INTERVAL_MS)).await;
+        for (name, (boot_id, running)) in world.machines().zip(before) {
+            if world.machine(name).boot_id(name) != boot_id {
+                world.count(PODS_LOST, running);
+            }
+        }
+    }
+}
+
+/// Evicts random running pods through random nodes.
+async fn keep_evicting(world: World) {
+    loop {
+        world
+            .sleep_random(EVICTION_INTERVAL_MS.0..=EVICTION_INTERVAL_MS.1)
+            .await;
+        let (api, _) = random_machine(&world);
+        let mut running = pods(&api).await.unwrap_or_default();
+        running.retain(is_running);
+        let Some(last_index) = running.len().checked_sub(1) else {
+            continue;
+        };
+        let chosen = usize::try_from(world.random_range(0..=last_index as u64)).expect("a handful");
+        let metadata = &running[chosen]["metadata"];
+        let name = metadata["name"].as_str().expect("a name");
+        // Without the precondition a delayed request could evict a pod that has failed meanwhile. Whether that failure
+        // counts would depend on the timing.
+        let eviction = json!({
+            "apiVersion": "policy/v1",
+            "kind": "Eviction",
+            "metadata": { "name": name },
+            "deleteOptions": { "preconditions": { "resourceVersion": metadata["resourceVersion"] } },
+        });
+        let path = format!("{PODS}/{name}/eviction");
+        if api.post(&path, &eviction).await.is_ok() {
+            let is_retry = metadata["annotations"][INDEX_FAILURES] == "1";
+            world.count(EVICTED, 1);
+            world.count(RETRY_EVICTED, u64::from(is_retry));
+        }
+    }
 }
 
 /// Simulates the programs in the containers: from time to time one exits, with the exit code for its index.
-async fn run_programs(world: World) {
+async fn run_programs(world: World, exits: Exits) {
     loop {
-        world
-            .sleep_random(EXIT_INTERVAL_MS.0..=EXIT_INTERVAL_MS.1)
-            .await;
-        let machines: Vec<String> = world.machines().map(str::to_owned).collect();
-        for name in machines {
-            let machine = world.machine(&name);
+        let interval_ms = match world.storm() {
+            Storm::Asked | Storm::Active => STORM_EXIT_INTERVAL_MS,
+            Storm::Before | Storm::Over => EXIT_INTERVAL_MS,
+        };
+        world.sleep_random(interval_ms.0..=interval_ms.1).await;
+        for name in world.machines() {
+            let machine = world.machine(name);
             let now = machine.clock().wall();
             let running = machine.running_containers();
             let chosen = world.random_range(0..=3);
@@ -88,16 +221,22 @@ async fn run_programs(world: World) {
                 continue;
             };
             machine.with(|contents| {
-                let pod = contents.containers[id].pod.name.clone();
-                let index = pod
-                    .split('-')
-                    .nth(1)
-                    .and_then(|text| text.parse::<usize>().ok());
-                let should_fail = index.is_some_and(|index| index.is_multiple_of(FAILING_EVERY));
-                contents.exit_container(id, i32::from(should_fail), now);
+                let index = index_of(&contents.containers[id].pod.name);
+                exits[index].set(exits[index].get() + 1);
+                contents.exit_container(id, i32::from(should_fail(index)), now);
             });
         }
     }
+}
+
+/// The index in a pod's name, `work-INDEX-SUFFIX`.
+fn index_of(pod: &str) -> usize {
+    let index = pod.split('-').nth(1).and_then(|text| text.parse().ok());
+    index.expect("all pods belong to the Job")
+}
+
+fn should_fail(index: usize) -> bool {
+    index.is_multiple_of(FAILING_EVERY)
 }
 
 fn job() -> Value {
@@ -110,7 +249,7 @@ fn job() -> Value {
             "completionMode": "Indexed",
             "completions": INDEXES,
             "parallelism": INDEXES,
-            "backoffLimitPerIndex": 1,
+            "backoffLimitPerIndex": ATTEMPTS - 1,
             "template": { "spec": { "restartPolicy": "Never", "containers": [container] } },
         },
     })

@@ -150,6 +150,13 @@ pub const ALL: &[Scenario] = &[
         "an Indexed Job while machines vanish: each index ends as its policy says, and no pod is left",
         indexed_job::COVERS
     ),
+    Scenario {
+        name: "job_storm",
+        about: "such a Job in a storm, while a user evicts its pods: no eviction and no lost machine uses up a retry",
+        plan: full_house::plan,
+        covers: indexed_job::STORM_COVERS,
+        play: |world| Box::pin(indexed_job::play_storm(world)),
+    },
     scenario!(
         partition,
         3,
