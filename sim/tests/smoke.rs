@@ -66,6 +66,11 @@ fn a_job_keeps_its_retries_in_a_storm_with_evictions() {
 }
 
 #[test]
+fn budget_and_quota_hold_on_full_machines_in_a_storm() {
+    assert_traced(&play_and_pass("full_house", SEED), "seen: a relaxed budget");
+}
+
+#[test]
 fn a_changed_config_map_reaches_its_pod() {
     play_and_pass("config_map", SEED);
 }

@@ -7,6 +7,7 @@
 pub mod acknowledged;
 pub mod addresses;
 pub mod bounded;
+pub mod budgets;
 pub mod clusters;
 pub mod compacted;
 pub mod containers;

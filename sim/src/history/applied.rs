@@ -28,6 +28,10 @@ use crate::world::World;
 
 /// Key prefix of the objects that clients write and watch.
 pub const WATCHED_PREFIX: &str = "configmaps/default/";
+/// Key prefix of the scenarios' pods.
+pub const POD_PREFIX: &str = "pods/default/";
+/// Key prefix of the scenarios' PodDisruptionBudgets.
+pub const BUDGET_PREFIX: &str = "poddisruptionbudgets.policy/default/";
 /// Pause before another attempt to watch a replica that refused because it is being replaced.
 const WATCH_RETRY_DELAY_MS: u64 = 50;
 
@@ -119,6 +123,7 @@ struct Applied {
     changes: Vec<Change>,
     /// All keys that were changed, with their new records.
     key_changes: Vec<KeyChange>,
+    pod_and_budget_events: Vec<Event>,
     weight: Weight,
 }
 
@@ -164,12 +169,16 @@ impl AppliedHistory {
             )
         };
         let key_changes = events.iter().map(key_change).collect();
+        let is_kept = |event: &&Event| {
+            event.key.starts_with(POD_PREFIX) || event.key.starts_with(BUDGET_PREFIX)
+        };
         let weight = Weight::of(events);
         let applied = Applied {
             by: node.to_owned(),
             digest: digest(events),
             changes,
             key_changes,
+            pod_and_budget_events: events.iter().filter(is_kept).cloned().collect(),
             weight,
         };
         self.insert(node, first.revision, applied)
@@ -190,6 +199,7 @@ impl AppliedHistory {
             digest: digest.0,
             changes: vec![change],
             key_changes: Vec::new(),
+            pod_and_budget_events: Vec::new(),
             weight: Weight::default(),
         };
         self.insert(node, revision, applied)
@@ -371,6 +381,14 @@ impl AppliedHistory {
     /// All changes of watched objects, in order.
     pub fn all(&self) -> impl Iterator<Item = &Change> {
         self.revisions.values().flat_map(|applied| &applied.changes)
+    }
+
+    /// The changes of pods and PodDisruptionBudgets, by revision, in order.
+    pub fn pod_and_budget_events(&self) -> impl Iterator<Item = (Revision, &[Event])> {
+        self.revisions
+            .iter()
+            .map(|(revision, applied)| (*revision, applied.pod_and_budget_events.as_slice()))
+            .filter(|(_, events)| !events.is_empty())
     }
 
     /// Ranges of revisions that no replica was seen applying, as (last before, first after), from the first revision

@@ -7,7 +7,7 @@ use tokio::task::JoinHandle;
 
 use crate::checkers::initial_states::{self, Begun};
 use crate::checkers::{
-    acknowledged, compacted, judge_history, liveness, orphans, replicas, watches,
+    acknowledged, budgets, compacted, judge_history, liveness, orphans, replicas, watches,
 };
 use crate::clients::CONFIG_MAPS;
 use crate::run::scenarios::steps::{member_roles, ready_nodes};
@@ -54,6 +54,8 @@ pub(crate) async fn settle(
     }
     check_no_history_gap(world)?;
     check_initial_states(world)?;
+    let evictions = budgets::check(&world.applied_history())?;
+    world.count(budgets::JUDGED, evictions);
     for (at, name) in world.machines().enumerate() {
         let api = world.client(name);
         let list = api

@@ -3,16 +3,20 @@
 //! First, users evict many pods at once through all nodes, and a PodDisruptionBudget must hold. Then pods with a higher
 //! priority are created during a minute of all kinds of faults. The scheduler must preempt other pods for them, and
 //! must stop preempting once all of them run. There must never be more pods than a ResourceQuota allows.
+//!
+//! The users also evict pods during the faults. `checkers/budgets.rs` judges all evictions at the end.
 
 use std::time::Duration;
 
-use kagero::cli::client::Client;
+use kagero::cli::client::{Client, Patch};
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
 use super::steps::{DEPLOYMENTS, PODS, is_ready, is_running, leader, pods, wait_for_cluster};
 use super::until;
+use crate::checkers::budgets;
 use crate::clients::random_machine;
+use crate::run::settle::wait_until_complete;
 use crate::world::faults::draw::{Shape, draw};
 use crate::world::{Plan, Storm, World};
 
@@ -25,6 +29,14 @@ const SPARE_PODS: usize = 2;
 /// How long the users evict pods. `EVICTION_INTERVAL_MS` is the pause between two attempts.
 const EVICTION_PHASE: Duration = Duration::from_secs(20);
 const EVICTION_INTERVAL_MS: (u64, u64) = (0, 300);
+/// The pause between two attempts during the faults.
+const STORM_EVICTION_INTERVAL_MS: (u64, u64) = (0, 1_000);
+/// How long the budget stays strict after the important pods are created, so that the scheduler has to violate it.
+const STRICT_BUDGET_FOR: Duration = Duration::from_secs(5);
+/// How many evictions the relaxed budget allows while all machines work.
+const STORM_DISRUPTIONS: usize = 2;
+/// Longer than a node works on a write (10 s), even if its client has gone.
+const LATE_EVICTION_TIMEOUT: Duration = Duration::from_secs(15);
 /// Longer than any back-off of the scheduler.
 const STABLE_FOR: Duration = Duration::from_secs(30);
 /// How often the pods are counted.
@@ -33,7 +45,10 @@ const POLL_INTERVAL_MS: u64 = 200;
 /// cluster has a minute to regain all members, and the pods another minute to run.
 const RUN_TIMEOUT: Duration = Duration::from_secs(420);
 
+const BUDGETS: &str = "/apis/policy/v1/namespaces/default/poddisruptionbudgets";
+
 const EVICTED: &str = "client: pod evicted";
+const EVICTED_IN_STORM: &str = "client: pod evicted in the storm";
 const EVICTION_REFUSED: &str = "client: eviction refused";
 const PREEMPTED: &str = "pods: preempted";
 
@@ -45,7 +60,9 @@ pub(super) const COVERS: &[&str] = &[
     "fault: pause",
     "raft: election_won",
     EVICTED,
+    EVICTED_IN_STORM,
     EVICTION_REFUSED,
+    budgets::JUDGED,
     PREEMPTED,
 ];
 
@@ -82,11 +99,24 @@ pub(super) async fn play(world: World) -> turmoil::Result {
         world.clone(),
         low_count + high_count + SPARE_PODS,
     ));
-    evict(&world, low_count - 1).await;
+    let calm = tokio::time::sleep(EVICTION_PHASE);
+    evict_during(&world, EVICTION_INTERVAL_MS, Some(low_count - 1), calm).await;
 
     world.start_faults();
-    until(&world, "more important pods", async || {
-        let (api, _) = random_machine(&world);
+    let storm = preempt_in_storm(&world, low_count, high_count);
+    evict_during(&world, STORM_EVICTION_INTERVAL_MS, None, storm).await;
+    wait_until_complete(&world).await;
+    // An eviction that is still on its way would look like a preemption.
+    tokio::time::sleep(LATE_EVICTION_TIMEOUT).await;
+    check_preemption_ends(&world, low_count, high_count).await;
+    watcher.abort();
+    Ok(())
+}
+
+/// Creates the important pods, relaxes the budget, and waits for the end of the faults.
+async fn preempt_in_storm(world: &World, low_count: usize, high_count: usize) {
+    until(world, "more important pods", async || {
+        let (api, _) = random_machine(world);
         // If an earlier response was lost, the Deployment already exists.
         let _ = api
             .post(DEPLOYMENTS, &deployment("few", high_count, "important"))
@@ -94,15 +124,29 @@ pub(super) async fn play(world: World) -> turmoil::Result {
         api.get(&format!("{DEPLOYMENTS}/few")).await.ok()
     })
     .await;
-    until(&world, "the storm's end", async || {
+    tokio::time::sleep(STRICT_BUDGET_FOR).await;
+    // The important pods leave so little room that the strict budget would refuse every eviction.
+    let min_available = low_count - high_count - STORM_DISRUPTIONS;
+    let relaxed = json!({ "spec": { "minAvailable": min_available } });
+    let path = format!("{BUDGETS}/many");
+    until(world, "a relaxed budget", async || {
+        let (api, _) = random_machine(world);
+        api.patch(&path, Patch::Merge, &relaxed).await.ok()
+    })
+    .await;
+    until(world, "the storm's end", async || {
         (world.storm() == Storm::Over).then_some(())
     })
     .await;
+}
+
+/// Waits until the machines are full again, and reports a violation if the running pods change after that.
+async fn check_preemption_ends(world: &World, low_count: usize, high_count: usize) {
     let before = until(
-        &world,
+        world,
         "all important pods running, and others in all places left",
         async || {
-            let api = world.client(&leader(&world)?);
+            let api = world.client(&leader(world)?);
             let important = count(&api, "few", is_running).await? == high_count;
             let full = count(&api, "many", is_running).await? == low_count - high_count;
             (important && full).then_some(uids(&api).await?)
@@ -110,8 +154,8 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     )
     .await;
     tokio::time::sleep(STABLE_FOR).await;
-    until(&world, "the same pods later", async || {
-        let api = world.client(&leader(&world)?);
+    until(world, "the same pods later", async || {
+        let api = world.client(&leader(world)?);
         let after = uids(&api).await?;
         if after != before {
             world.report_broken(format!("preemption goes on: {before:?}, then {after:?}"));
@@ -119,34 +163,38 @@ pub(super) async fn play(world: World) -> turmoil::Result {
         Some(())
     })
     .await;
-    watcher.abort();
-    Ok(())
 }
 
-/// Three users evict pods at the same time for a while. Nothing else disturbs the pods.
-async fn evict(world: &World, min_available: usize) {
-    let evictions = || tokio::task::spawn_local(keep_evicting(world.clone(), min_available));
-    let users: Vec<JoinHandle<()>> = std::iter::repeat_with(evictions).take(3).collect();
-    tokio::time::sleep(EVICTION_PHASE).await;
-    for user in users {
-        user.abort();
+/// Three users evict pods at the same time, until `phase` is done.
+async fn evict_during(
+    world: &World,
+    interval_ms: (u64, u64),
+    ready_min: Option<usize>,
+    phase: impl Future<Output = ()>,
+) {
+    let user = || tokio::task::spawn_local(keep_evicting(world.clone(), interval_ms, ready_min));
+    let tasks: Vec<JoinHandle<()>> = std::iter::repeat_with(user).take(3).collect();
+    phase.await;
+    for task in tasks {
+        task.abort();
     }
 }
 
-/// Evicts random ready pods through random nodes. At least `min_available` pods must always stay ready.
-async fn keep_evicting(world: World, min_available: usize) {
+/// Evicts random ready pods of the budget through random nodes. If nothing else disturbs the pods, `ready_min` is the
+/// number that must always stay ready.
+async fn keep_evicting(world: World, interval_ms: (u64, u64), ready_min: Option<usize>) {
     loop {
-        world
-            .sleep_random(EVICTION_INTERVAL_MS.0..=EVICTION_INTERVAL_MS.1)
-            .await;
+        world.sleep_random(interval_ms.0..=interval_ms.1).await;
         let (api, _) = random_machine(&world);
-        let Ok(pods) = pods(&api).await else {
+        let Ok(mut ready) = pods(&api).await else {
             continue;
         };
-        let ready: Vec<&Value> = pods.iter().filter(|pod| is_ready(pod)).collect();
-        if ready.len() < min_available {
+        ready.retain(|pod| pod["metadata"]["labels"]["app"] == "many" && is_ready(pod));
+        if let Some(ready_min) = ready_min
+            && ready.len() < ready_min
+        {
             world.report_broken(format!(
-                "evictions left {} pods of {min_available}",
+                "evictions left {} pods of {ready_min}",
                 ready.len()
             ));
         }
@@ -162,6 +210,7 @@ async fn keep_evicting(world: World, min_available: usize) {
             json!({ "apiVersion": "policy/v1", "kind": "Eviction", "metadata": { "name": name } });
         let path = format!("{PODS}/{name}/eviction");
         let counter = match api.post(&path, &eviction).await {
+            Ok(_) if world.storm() == Storm::Active => EVICTED_IN_STORM,
             Ok(_) => EVICTED,
             Err(_) => EVICTION_REFUSED,
         };
@@ -242,10 +291,7 @@ fn policy_objects(low_count: usize, quota: usize) -> [(&'static str, Value); 3] 
         "value": 1000,
     });
     [
-        (
-            "/apis/policy/v1/namespaces/default/poddisruptionbudgets",
-            budget,
-        ),
+        (BUDGETS, budget),
         ("/api/v1/namespaces/default/resourcequotas", quota),
         ("/apis/scheduling.k8s.io/v1/priorityclasses", priority),
     ]

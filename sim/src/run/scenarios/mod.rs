@@ -270,7 +270,7 @@ pub const ALL: &[Scenario] = &[
     },
     Scenario {
         name: "full_house",
-        about: "full machines: evictions, then more important pods in a storm; budget and quota hold, and preemption ends",
+        about: "full machines: evictions before and in a storm, and more important pods; budget and quota hold, and preemption ends",
         plan: full_house::plan,
         covers: full_house::COVERS,
         play: |world| Box::pin(full_house::play(world)),
