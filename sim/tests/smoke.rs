@@ -71,6 +71,11 @@ fn budget_and_quota_hold_on_full_machines_in_a_storm() {
 }
 
 #[test]
+fn deployments_that_are_deleted_in_a_storm_leave_nothing() {
+    play_and_pass("deleted_owners", SEED);
+}
+
+#[test]
 fn a_changed_config_map_reaches_its_pod() {
     play_and_pass("config_map", SEED);
 }

@@ -6,6 +6,7 @@
 mod abandoned_claim;
 mod cloud_tells;
 mod config_map;
+mod deleted_owners;
 mod everything_lost;
 mod evict_in_turn;
 mod follower_lost;
@@ -274,6 +275,13 @@ pub const ALL: &[Scenario] = &[
         plan: full_house::plan,
         covers: full_house::COVERS,
         play: |world| Box::pin(full_house::play(world)),
+    },
+    Scenario {
+        name: "deleted_owners",
+        about: "Deployments are deleted in a storm: their ReplicaSets and pods go, and those of another one stay",
+        plan: full_house::plan,
+        covers: deleted_owners::COVERS,
+        play: |world| Box::pin(deleted_owners::play(world)),
     },
     Scenario {
         name: "noticed_eviction",

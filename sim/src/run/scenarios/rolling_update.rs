@@ -6,15 +6,14 @@ use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
 use super::steps::{
-    DEPLOYMENTS, MAX_SURGE, MAX_UNAVAILABLE, all_running, deploy, is_ready, items, pods,
-    wait_for_cluster,
+    DEPLOYMENTS, MAX_SURGE, MAX_UNAVAILABLE, REPLICA_SETS, all_running, deploy, is_ready, items,
+    pods, wait_for_cluster,
 };
 use super::until;
 use crate::world::{DriverAction, World};
 
 const PODS: usize = 8;
 const NEW_IMAGE: &str = "kagero.dev/web:2";
-const REPLICA_SETS: &str = "/apis/apps/v1/namespaces/default/replicasets";
 /// Time from the start of the rollout to the loss of the machine.
 const LOSS_DELAY_MS: (u64, u64) = (0, 4_000);
 const DOWNTIME_MS: (u64, u64) = (5_000, 40_000);

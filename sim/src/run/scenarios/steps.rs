@@ -11,6 +11,8 @@ use crate::world::{DriverAction, World};
 
 /// API path of the Deployments.
 pub const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
+/// API path of the ReplicaSets.
+pub const REPLICA_SETS: &str = "/apis/apps/v1/namespaces/default/replicasets";
 /// API path of the pods.
 pub const PODS: &str = "/api/v1/namespaces/default/pods";
 
