@@ -61,6 +61,21 @@ fn each_index_of_a_job_ends_as_its_policy_says() {
 }
 
 #[test]
+fn a_job_keeps_its_retries_in_a_storm_with_evictions() {
+    play_and_pass("job_storm", SEED);
+}
+
+#[test]
+fn budget_and_quota_hold_on_full_machines_in_a_storm() {
+    assert_traced(&play_and_pass("full_house", SEED), "seen: a relaxed budget");
+}
+
+#[test]
+fn deployments_that_are_deleted_in_a_storm_leave_nothing() {
+    play_and_pass("deleted_owners", SEED);
+}
+
+#[test]
 fn a_changed_config_map_reaches_its_pod() {
     play_and_pass("config_map", SEED);
 }

@@ -6,6 +6,7 @@
 mod abandoned_claim;
 mod cloud_tells;
 mod config_map;
+mod deleted_owners;
 mod everything_lost;
 mod evict_in_turn;
 mod follower_lost;
@@ -150,6 +151,13 @@ pub const ALL: &[Scenario] = &[
         "an Indexed Job while machines vanish: each index ends as its policy says, and no pod is left",
         indexed_job::COVERS
     ),
+    Scenario {
+        name: "job_storm",
+        about: "such a Job in a storm, while a user evicts its pods: no eviction and no lost machine uses up a retry",
+        plan: full_house::plan,
+        covers: indexed_job::STORM_COVERS,
+        play: |world| Box::pin(indexed_job::play_storm(world)),
+    },
     scenario!(
         partition,
         3,
@@ -263,10 +271,17 @@ pub const ALL: &[Scenario] = &[
     },
     Scenario {
         name: "full_house",
-        about: "full machines: evictions, then more important pods in a storm; budget and quota hold, and preemption ends",
+        about: "full machines: evictions before and in a storm, and more important pods; budget and quota hold, and preemption ends",
         plan: full_house::plan,
         covers: full_house::COVERS,
         play: |world| Box::pin(full_house::play(world)),
+    },
+    Scenario {
+        name: "deleted_owners",
+        about: "Deployments are deleted in a storm: their ReplicaSets and pods go, and those of another one stay",
+        plan: full_house::plan,
+        covers: deleted_owners::COVERS,
+        play: |world| Box::pin(deleted_owners::play(world)),
     },
     Scenario {
         name: "noticed_eviction",
