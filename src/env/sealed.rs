@@ -293,7 +293,11 @@ mod tests {
         }
         assert!(ours.download("volumes/none").await.unwrap().is_none());
         let forged = stream::iter([Ok(Bytes::from_static(b"forged"))]).boxed_local();
-        bucket.as_objects().upload("volumes/2", forged).await.unwrap();
+        bucket
+            .as_objects()
+            .upload("volumes/2", forged)
+            .await
+            .unwrap();
         assert!(ours.download("volumes/2").await.is_err());
     }
 
@@ -318,7 +322,11 @@ mod tests {
         let open_error = theirs.read("snapshots/1", u64::MAX).await.unwrap_err();
         assert_eq!(open_error.operation, OPEN);
         let forged = vec![Bytes::from_static(b"forged")];
-        bucket.as_objects().create("snapshots/9", forged).await.unwrap();
+        bucket
+            .as_objects()
+            .create("snapshots/9", forged)
+            .await
+            .unwrap();
         assert!(ours.read("snapshots/9", u64::MAX).await.is_err());
         let trusting = sealed(&bucket, "0123456789abcdef", true);
         assert!(

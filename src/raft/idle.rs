@@ -4,7 +4,8 @@
 //! answers. It then adds [`Message::Idle`] to each heartbeat, and sends the next one after `Config::idle_heartbeat`.
 //! Both sides extend their timeouts by the difference, `Config::idle_pause`. So an idle cluster tolerates the same
 //! delays as a busy one, and notices a silent failure up to one pause later (a leader: two pauses). A closed connection
-//! is noticed at once, as always. Only timers change, so safety is not affected.
+//! is noticed at once, as always. Only timers change, so safety is not affected. Idle peers also free their
+//! logs, because no member lags.
 //!
 //! CockroachDB ("quiescence") and TiKV ("hibernate regions") stop heartbeats completely in this case.
 
@@ -58,6 +59,14 @@ impl Raft {
         if self.leader == Some(from) {
             self.leader_pause = self.config.idle_pause();
             self.deadline += self.leader_pause;
+        }
+    }
+
+    /// True during a pause of this peer's leader, or of this peer if it leads.
+    pub(super) fn is_idle(&self) -> bool {
+        match &self.role {
+            RoleState::Leader(leader) => leader.heartbeat_at > self.now + self.config.heartbeat,
+            _ => self.leader.is_some() && !self.leader_pause.is_zero(),
         }
     }
 

@@ -442,6 +442,10 @@ impl Raft {
     fn compact_log(&mut self) {
         let (entries, bytes) = (self.config.log_entries_kept, self.config.log_bytes_kept);
         let applied = self.log.commit();
+        if self.is_idle() {
+            // Every member has all entries.
+            return self.log.compact(0, 0, applied);
+        }
         let RoleState::Leader(leadership) = &self.role else {
             return self.log.compact(entries, bytes, applied);
         };

@@ -109,7 +109,8 @@ pub(super) struct PodMachine {
     pub(super) last_error: Option<String>,
     /// Addresses of the newest sandbox.
     pub(super) ips: Vec<IpAddr>,
-    pub(super) slots: BTreeMap<String, Slot>,
+    /// The containers, by name. Boxed, because even a map with one entry allocates room for eleven.
+    pub(super) slots: BTreeMap<String, Box<Slot>>,
     pub(super) ending: Option<TerminalPhase>,
     pub(super) started_at: Timestamp,
     pub(super) gone: bool,
