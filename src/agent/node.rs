@@ -144,7 +144,7 @@ impl Agent {
 
     /// The runtime's id of a container: of its newest start, or of the one before (`previous`).
     pub fn container_id(&self, uid: &str, container: &str, previous: bool) -> Option<String> {
-        let slot = self.pods.get(uid)?.slots.get(container)?;
+        let slot = self.pods.get(uid)?.slot(container)?;
         let is_waiting = slot.current.as_ref().is_none_or(|c| c.id.is_empty());
         let instance = match previous {
             false if is_waiting => slot.last.as_ref(),
@@ -180,7 +180,7 @@ impl Agent {
                 Some(_) if machine.ending.is_some() => {}
                 Some(_) => {
                     counts.active += 1;
-                    counts.running += usize::from(machine.slots.values().any(Slot::is_running));
+                    counts.running += usize::from(machine.all_slots().any(Slot::is_running));
                 }
             }
         }

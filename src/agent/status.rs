@@ -28,7 +28,7 @@ pub(super) fn status(
     wall: Timestamp,
 ) -> PodStatus {
     let context = machine.context(assignment, node);
-    let has_any_instance = machine.slots.values().any(|slot| slot.current.is_some());
+    let has_any_instance = machine.all_slots().any(|slot| slot.current.is_some());
     let pod_ips = if has_any_instance || machine.sandbox.is_some() {
         context.pod_ips()
     } else {
@@ -119,7 +119,7 @@ impl<'a> View<'a> {
     }
 
     fn slot(&self, container: &Container) -> Option<&Slot> {
-        self.machine.slots.get(&container.name)
+        self.machine.slot(&container.name)
     }
 
     /// The phase by the rules of the kubelet's `getPhase`: Pending until all containers have started once, then

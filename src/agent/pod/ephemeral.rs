@@ -8,7 +8,7 @@ impl PodMachine {
     pub(super) fn run_ephemeral(&mut self, assignment: &Assignment, step: &mut StepContext<'_>) {
         for container in &assignment.ephemeral {
             let has_ended = |slot: &Slot| slot.exit().is_some();
-            if !self.slots.get(&container.name).is_some_and(has_ended) {
+            if !self.slot(&container.name).is_some_and(has_ended) {
                 self.ensure_container(assignment, container, false, step);
             }
         }
@@ -30,10 +30,7 @@ impl PodMachine {
         let Some(target) = target.filter(|target| !target.is_empty()) else {
             return Ok(None);
         };
-        let target = self
-            .slots
-            .get(target)
-            .and_then(|slot| slot.current.as_ref());
+        let target = self.slot(target).and_then(|slot| slot.current.as_ref());
         let target = target.filter(|target| target.is_running()).ok_or(())?;
         Ok(Some(target.id.clone()))
     }

@@ -41,7 +41,7 @@ impl PodMachine {
 
     /// Whether the pod was evicted but has not yet freed its resources.
     pub(crate) fn is_being_evicted(&self) -> bool {
-        let is_running = self.slots.values().any(Slot::is_running);
+        let is_running = self.all_slots().any(Slot::is_running);
         self.is_evicted() && (is_running || self.files == FilesState::ToRemove)
     }
 

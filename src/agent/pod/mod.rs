@@ -272,7 +272,7 @@ impl PodMachine {
         let is_empty = |slot: &Slot| slot.current.is_none() && slot.last.is_none();
         self.resolved
             && self.sandbox.is_none()
-            && self.slots.values().all(is_empty)
+            && self.all_slots().all(is_empty)
             && self.stale_sandboxes.is_empty()
             && self.stale_containers.is_empty()
             && self.in_flight.is_empty()
@@ -309,7 +309,7 @@ impl PodMachine {
     /// Whether an init container has finished (a sidecar: runs). `mains_started` is the result of [`Self::have_mains_started`],
     /// which looks at all main containers.
     pub(super) fn is_initialized(&self, mains_started: bool, init: &Container) -> bool {
-        let Some(slot) = self.slots.get(&init.name) else {
+        let Some(slot) = self.slot(&init.name) else {
             return false;
         };
         if mains_started {
@@ -428,6 +428,16 @@ impl PodMachine {
                 slot.restore_from_status(status, hash.unwrap_or_default(), now, wall);
             }
         }
+    }
+
+    /// The container with this name.
+    pub(super) fn slot(&self, name: &str) -> Option<&Slot> {
+        self.slots.get(name).map(Box::as_ref)
+    }
+
+    /// All containers of the pod.
+    pub(super) fn all_slots(&self) -> impl Iterator<Item = &Slot> {
+        self.slots.values().map(Box::as_ref)
     }
 
     fn starting_containers(&self) -> impl Iterator<Item = &str> {

@@ -109,10 +109,7 @@ impl PodMachine {
             return None;
         }
         let failed = |init: &Container| {
-            let code = self
-                .slots
-                .get(&init.name)
-                .and_then(Slot::effective_exit_code);
+            let code = self.slot(&init.name).and_then(Slot::effective_exit_code);
             code.is_some_and(|code| code != 0 && !restarts(assignment, code, init, true))
         };
         let has_failed = render::init_containers(assignment).any(failed);
@@ -126,7 +123,7 @@ impl PodMachine {
     fn all_ended(&self, assignment: &Assignment) -> Option<TerminalPhase> {
         let mut all_succeeded = true;
         for container in render::main_containers(assignment) {
-            let code = self.slots.get(&container.name)?.effective_exit_code()?;
+            let code = self.slot(&container.name)?.effective_exit_code()?;
             if restarts(assignment, code, container, false) {
                 return None;
             }
@@ -209,7 +206,7 @@ impl PodMachine {
     }
 
     fn remove_from_runtime(&mut self, step: &mut StepContext<'_>) {
-        let slots = self.slots.values();
+        let slots = self.all_slots();
         let instances = slots.flat_map(|slot| [slot.current.as_ref(), slot.last.as_ref()]);
         let ids: Vec<String> = instances
             .flatten()
@@ -296,7 +293,7 @@ impl PodMachine {
                 continue;
             }
             self.ensure_container(assignment, init, true, step);
-            let is_started = self.slots.get(&init.name).is_some_and(Slot::is_started);
+            let is_started = self.slot(&init.name).is_some_and(Slot::is_started);
             let may_continue = mains_started || (sidecar && is_started);
             if !may_continue {
                 return;
@@ -315,7 +312,7 @@ impl PodMachine {
             return false;
         };
         render::main_containers(assignment).any(|container| {
-            let slot = self.slots.get(&container.name);
+            let slot = self.slot(&container.name);
             let current = slot.and_then(|slot| slot.current.as_ref());
             current.is_some_and(|c| c.sandbox_id == sandbox.id)
         })
@@ -323,7 +320,7 @@ impl PodMachine {
 
     /// Whether a container ended with exit code 0 in the current sandbox.
     pub(super) fn has_succeeded(&self, name: &str) -> bool {
-        let slot = self.slots.get(name);
+        let slot = self.slot(name);
         let current = slot.and_then(|slot| slot.current.as_ref());
         let Some((current, sandbox)) = current.zip(self.sandbox.as_ref()) else {
             return false;
@@ -369,7 +366,7 @@ impl PodMachine {
         }
         let alive = self.sandbox.as_ref().filter(|sandbox| sandbox.running);
         let alive = alive.map(|sandbox| sandbox.id.clone());
-        let stranded = self.slots.values().filter_map(|slot| {
+        let stranded = self.all_slots().filter_map(|slot| {
             let current = slot.current.as_ref().filter(|c| c.is_running())?;
             (alive.as_ref() != Some(&current.sandbox_id)).then(|| current.id.clone())
         });

@@ -72,7 +72,7 @@ impl PodMachine {
 
     /// Changes a running container's limits if they differ from its definition.
     pub(super) fn resize(&mut self, container: &Container, step: &mut StepContext<'_>) {
-        let slot = self.slots.get(&container.name);
+        let slot = self.slot(&container.name);
         let current = slot.and_then(|slot| slot.current.as_ref());
         let (Some(slot), Some(current)) = (slot, current) else {
             return;

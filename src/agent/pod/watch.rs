@@ -190,7 +190,7 @@ impl PodMachine {
         step: &mut StepContext<'_>,
     ) -> bool {
         self.resize(container, step);
-        let slot = self.slots.get(&container.name);
+        let slot = self.slot(&container.name);
         let Some(tracker) = slot.and_then(|slot| slot.tracker.as_ref()) else {
             return true;
         };
@@ -249,7 +249,7 @@ impl PodMachine {
     ) -> Option<Box<Check>> {
         let assignment = assignment?;
         let has_id = |container: &&Container| {
-            let slot = self.slots.get(&container.name);
+            let slot = self.slot(&container.name);
             let current = slot.and_then(|slot| slot.current.as_ref());
             current.is_some_and(|current| current.id == id)
         };
