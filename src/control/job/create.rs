@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
 use super::policy::{ended_at, was_disrupted};
-use super::tally::{INDEX, INDEX_FAILURES, Tally, index_of};
+use super::tally::{INDEX, INDEX_FAILURES, Tally, failures_before, index_of};
 use super::{JobSync, OwnedPod, TRACKING};
 use crate::control::Outcome;
 use crate::control::pod_control::{BURST_PODS_MAX, PodControl};
@@ -141,7 +141,15 @@ impl JobSync<'_> {
                     continue;
                 }
             }
-            let failures = per_index.then(|| previous.map_or(0, |previous| previous.failures));
+            let failures = per_index.then(|| {
+                // A pod that is still terminating is replaced too, and hands on its index's failures.
+                let terminating = self
+                    .terminating()
+                    .filter(|(_, pod)| index_of(pod) == Some(index));
+                let inherited = terminating.map(|(_, pod)| failures_before(pod));
+                let counted = previous.map(|previous| previous.failures);
+                inherited.chain(counted).max().unwrap_or(0)
+            });
             let pod = self.indexed_pod(index, failures, control);
             control.create(pod, outcome);
         }

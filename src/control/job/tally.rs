@@ -63,7 +63,7 @@ fn number_annotation(pod: &Pod, name: &str) -> Option<i32> {
     pod.metadata.annotations.as_ref()?.get(name)?.parse().ok()
 }
 
-fn failures_before(pod: &Pod) -> i32 {
+pub(super) fn failures_before(pod: &Pod) -> i32 {
     number_annotation(pod, INDEX_FAILURES).unwrap_or_default()
 }
 

@@ -425,6 +425,27 @@ fn the_failures_of_an_index_survive_the_loss_of_its_machine() {
 }
 
 #[test]
+fn the_failures_of_an_index_survive_the_eviction_of_its_pod() {
+    let mut world = world(indexed(json!({"backoffLimitPerIndex": 1})));
+    let first = active_by_index(&world)[&1].clone();
+    end_pod(&mut world, &first, 1);
+    settle(&mut world);
+    world.pass(Duration::from_secs(11));
+    settle(&mut world);
+    let second = format!("pods/default/{}", active_by_index(&world)[&1]);
+    world.merge(&second, json!({"spec": {"nodeName": "n1"}}));
+    world.delete(&second, "Background");
+    settle(&mut world);
+    assert!(
+        world.get(&second).is_some(),
+        "the pod should still be terminating"
+    );
+    let third = format!("pods/default/{}", active_by_index(&world)[&1]);
+    let annotations = &world.get(&third).unwrap()["metadata"]["annotations"];
+    assert_eq!(annotations[INDEX_FAILURES], "1");
+}
+
+#[test]
 fn job_fail_index() {
     let codes = json!({"operator": "In", "values": [42]});
     let policy = json!({"rules": [{"action": "FailIndex", "onExitCodes": codes}]});

@@ -86,10 +86,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
 pub(super) async fn play_storm(world: World) -> turmoil::Result {
     let first_leader = wait_for_cluster(&world).await;
     world.change_workload();
-    let mut object = job();
-    // By default the controller replaces an evicted pod while it is still terminating, and the new pod does not inherit
-    // the failures of its index (`create_indexed`). That defect gives the index too many attempts.
-    object["spec"]["podReplacementPolicy"] = json!("Failed");
+    let object = job();
     world.client(&first_leader).post(JOBS, &object).await?;
     world.start_faults();
     let exits = Exits::default();
