@@ -273,7 +273,7 @@ impl Documents {
         for _ in 0..=INDEXES_MAX {
             match manifest::read(name, self.blob(name, &manifest)?)? {
                 Document::Index(index) => {
-                    manifest = platform.choose_from_index(name, &index)?.digest.clone()
+                    manifest = platform.choose_from_index(name, &index)?.digest.clone();
                 }
                 Document::Manifest(document) => {
                     let id = document.config.digest;

@@ -448,7 +448,7 @@ impl Evaluation<'_> {
                     members.insert(id, member);
                 }
                 None => {
-                    silent_members.push((self.name(id), if votes { "voter" } else { "standby" }))
+                    silent_members.push((self.name(id), if votes { "voter" } else { "standby" }));
                 }
             }
         }

@@ -388,11 +388,11 @@ impl<'a> Neighbours<'a> {
                 .unwrap_or(0);
             match &rule.kind {
                 RuleKind::Spread(spread) if !spread.required => {
-                    cost[1] += count.unwrap_or(MISSING_LABEL_COST)
+                    cost[1] += count.unwrap_or(MISSING_LABEL_COST);
                 }
                 kind => match kind.term_kind() {
                     Some(TermKind::Prefer(weight)) => {
-                        cost[0] -= weight * (count.unwrap_or(0) + placed)
+                        cost[0] -= weight * (count.unwrap_or(0) + placed);
                     }
                     Some(TermKind::Affinity) => cost[0] -= HARD_AFFINITY_WEIGHT * placed,
                     _ => {}

@@ -113,7 +113,7 @@ async fn liveness_grpc_ok() {
     let server = Server::grpc().await;
     let probe = json!({"grpc": {"port": server.port}});
     assert_not_restarted("grpc-ok", probe, async || {
-        server.await_requests(3, "Check").await
+        server.await_requests(3, "Check").await;
     })
     .await;
 }

@@ -111,7 +111,7 @@ pub(super) async fn settle(
     check_all_machines(testbed).await?;
     let (applied_history, history) = (testbed.applied_history(), testbed.history());
     judge_history(&history, &applied_history, |what, times| {
-        testbed.count(what, times)
+        testbed.count(what, times);
     })
     .map_err(|broken| anyhow!("{broken}"))?;
     testbed.count(

@@ -209,7 +209,7 @@ impl<'a> Storm<'a> {
                 Kind::Slow(_) | Kind::Lossy(_) | Kind::CutOff | Kind::Mute | Kind::Deaf => {
                     testbed
                         .set_link_faults(number, |link| {
-                            *link = super::network::LinkFaults::default()
+                            *link = super::network::LinkFaults::default();
                         })
                         .await?;
                 }

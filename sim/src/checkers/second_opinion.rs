@@ -178,7 +178,7 @@ fn to_search_operation(
         match &operation.request {
             Request::Delete | Request::DeleteAll { .. } => {}
             request => {
-                answer = find_write_answer(&operation.name, mark(request)?, applied_history)?
+                answer = find_write_answer(&operation.name, mark(request)?, applied_history)?;
             }
         }
     }

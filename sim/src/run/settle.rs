@@ -178,6 +178,6 @@ fn check_client_history(world: &World) -> turmoil::Result {
     world.count("watch: gone before a snapshot", excused.by_snapshot);
     world.count("watch: gone for want of room", excused.by_bounds);
     judge_history(&history, &applied_history, |counter, times| {
-        world.count(counter, times)
+        world.count(counter, times);
     })
 }

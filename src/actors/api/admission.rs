@@ -85,7 +85,7 @@ impl Admission {
             let reply = replies.map_err(|_| stopping())?.pop();
             match reply.unwrap_or_else(|| Err(stopping())) {
                 Err(status) if status.is_awaiting_webhook() => {
-                    consistency = Consistency::Linearizable
+                    consistency = Consistency::Linearizable;
                 }
                 reply => return reply,
             }

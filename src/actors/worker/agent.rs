@@ -238,7 +238,7 @@ impl Actor for NodeAgent {
         };
         ctx.spawn(watch.into_actor(self));
         every(ctx, TICK_INTERVAL, |agent, ctx| {
-            agent.step(Input::Tick, ctx)
+            agent.step(Input::Tick, ctx);
         });
         every(ctx, tokens::CHECK_INTERVAL, Self::renew_tokens);
         ctx.run_later(MEASURE_INTERVAL, Self::measure);

@@ -117,7 +117,7 @@ impl Moves {
             let (moves, volume) = (self.clone(), volume.clone());
             let job = format!("clean {name}");
             self.spawn_once(job, async move {
-                moves.remove_stale_copies(&name, &volume).await
+                moves.remove_stale_copies(&name, &volume).await;
             });
         }
     }

@@ -121,7 +121,7 @@ pub(super) fn mount_all(
         match mount.kind.as_str() {
             // The owners of an image's files were shifted with its layers.
             "bind" if is_image_volume(config, plan, mount) => {
-                bind_mount(root, mount, None).context(error_context)?
+                bind_mount(root, mount, None).context(error_context)?;
             }
             "bind" => bind_mount(root, mount, user_namespace).context(error_context)?,
             "cgroup" => mount_cgroups(root, mount).context(error_context)?,

@@ -241,7 +241,7 @@ impl ClaimSync<'_> {
             }
             lost::Verdict::RecheckAfter(after) => self.outcome.requeue_within(after),
             lost::Verdict::WaitForNode(message) => {
-                self.report_waiting(Level::Warning, "NodeLost", &message)
+                self.report_waiting(Level::Warning, "NodeLost", &message);
             }
             lost::Verdict::Recreate(message) => self.recreate(volume, &volume_key, &message),
         }

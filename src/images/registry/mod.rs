@@ -108,7 +108,7 @@ impl Registry {
             let result = result.unwrap_or_else(|_| Err(self.timeout_error("answer", timeout)));
             match result {
                 Err(ImageError::Unavailable(_)) if attempts < DOCUMENT_ATTEMPTS_MAX => {
-                    attempts += 1
+                    attempts += 1;
                 }
                 result => return result,
             }

@@ -163,7 +163,7 @@ fn check(item: &LimitRangeItem, requests: &Amounts, limits: &Amounts) -> Vec<Str
                 "{rule}, but no request is specified or request is 0"
             )),
             (_, None) => {
-                violations.push(format!("{rule}, but no limit is specified or limit is 0"))
+                violations.push(format!("{rule}, but no limit is specified or limit is 0"));
             }
             (Some(request), Some(limit)) => {
                 let ratio = limit.ratio(request);

@@ -127,7 +127,7 @@ impl Checker<'_> {
         match value {
             Value::String(text) => self.check_string(text, value, rules),
             Value::Number(number) => {
-                self.check_number(number.as_f64().unwrap_or_default(), value, rules)
+                self.check_number(number.as_f64().unwrap_or_default(), value, rules);
             }
             Value::Array(items) => {
                 let (min, max) = rules.items;

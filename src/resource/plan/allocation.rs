@@ -273,7 +273,7 @@ fn allocate_health_check_port(
             }
         }
         None => {
-            spec["healthCheckNodePort"] = pool.allocate_port().ok_or_else(ports_exhausted)?.into()
+            spec["healthCheckNodePort"] = pool.allocate_port().ok_or_else(ports_exhausted)?.into();
         }
     }
     Ok(())

@@ -216,7 +216,7 @@ fn check_volumes(spec: &Value, path: &str, causes: &mut Causes) -> Volumes {
         match sources.as_slice() {
             [] => causes.required(path, "must specify a volume type"),
             [(kind, source)] => {
-                check_volume_source(kind, source, &format!("{path}.{kind}"), causes)
+                check_volume_source(kind, source, &format!("{path}.{kind}"), causes);
             }
             [_, rest @ ..] => {
                 for (kind, _) in rest {

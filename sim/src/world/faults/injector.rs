@@ -342,7 +342,7 @@ fn count_coverage(fault: Fault, victims: &Victims, world: &World) {
         }
         Fault::Split => world.count("split: with the leader in the majority", 1),
         Fault::Link if victims.machines.iter().any(is_leader) => {
-            world.count("link: of the leader", 1)
+            world.count("link: of the leader", 1);
         }
         Fault::Link => world.count("link: of others", 1),
         _ => {}

@@ -208,7 +208,7 @@ fn put_field(out: &mut Vec<u8>, number: u32, encoding: Encoding, name: &str, val
             put_bytes(out, number, &inner);
         }
         Encoding::Parameters => {
-            items().for_each(|item| put_bytes(out, number, &encode_parameter(item)))
+            items().for_each(|item| put_bytes(out, number, &encode_parameter(item)));
         }
         Encoding::Responses => {
             let mut inner = Vec::new();
