@@ -1,9 +1,10 @@
 //! [`AccountSecrets`] writes a token into each Secret of type `kubernetes.io/service-account-token`. The token is for
 //! the ServiceAccount named in the annotation `kubernetes.io/service-account.name`. Programs outside of the cluster,
-//! such as a CI system, log in with it.
+//! such as a CI system, log in with the token.
 //!
-//! The token is valid as long as its Secret exists. Every member has the cluster's secret, but only the leader signs
-//! these tokens. When the cluster's secret is rotated, the leader signs new ones.
+//! The token is valid as long as its Secret exists. Tokens are signed with a key from the cluster's secret, which is
+//! not a Secret object but a value that all members share. Only the leader signs these tokens. When the cluster's
+//! secret is rotated, the leader signs new tokens.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -34,15 +35,16 @@ use crate::store::{Record, View};
 const WRITER: Writer = Writer {
     user: "system:kagero:token-controller",
 };
-const PREFIX: &str = "secrets/";
+const SECRETS_PREFIX: &str = "secrets/";
 /// How often all token Secrets are checked, because a ServiceAccount may be created after its Secret.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// The maximum number of Secrets filled in one batch. Each takes a millisecond on the thread that Raft uses.
+/// The maximum number of Secrets that get a token in one batch. Signing one token takes a millisecond on the thread
+/// that Raft uses.
 const BATCH_SIZE_MAX: usize = 16;
 
-/// The background task that fills the Secrets.
+/// The background task that writes the tokens into the Secrets.
 pub struct AccountSecrets {
-    /// The state, and whether this node leads.
+    /// This node's copy of the cluster's state, and whether this node is the leader.
     pub known: watch::Receiver<Option<ClusterView>>,
     /// Signs the tokens.
     pub signer: Signer,
@@ -88,7 +90,8 @@ impl AccountSecrets {
         }
     }
 
-    /// Returns the write that stores a token in a Secret, unless it has one signed with the newest cluster secret.
+    /// Returns the write that stores a token in a Secret. Returns `None` if the Secret already has a token that was
+    /// signed with the newest cluster secret.
     fn token_write(&self, view: &View, key: &str) -> Option<Request> {
         let secret: Secret = serde_json::from_slice(&view.get(key)?.value).ok()?;
         let token = secret.data.as_ref().and_then(|data| data.get("token"));
@@ -125,12 +128,12 @@ fn claims(
 ) -> Option<Claims> {
     let account = secret.metadata.annotations.as_ref()?.get(ACCOUNT_NAME)?;
     let uid = secret.metadata.uid.clone()?;
-    let wanted = TokenParams {
+    let params = TokenParams {
         audiences: Vec::new(),
         seconds: SECONDS_MAX,
         bound: Some(("Secret".to_owned(), secret_key.name.clone(), uid)),
     };
-    Claims::new(view, (&secret_key.namespace, account), wanted, now, entropy).ok()
+    Claims::new(view, (&secret_key.namespace, account), params, now, entropy).ok()
 }
 
 /// Updates `token_secrets`, the keys of the token Secrets. Returns whether any of them is new or has changed.
@@ -143,24 +146,24 @@ fn update_token_secrets(news: &News, token_secrets: &mut BTreeSet<String>) -> bo
         })
     };
     let Some(changes) = news.changes() else {
-        let secrets = news.view.range(PREFIX);
+        let secrets = news.view.range(SECRETS_PREFIX);
         let secrets = secrets.filter(|(_, record)| is_token_secret(record));
         *token_secrets = secrets.map(|(key, _)| key.to_owned()).collect();
         return !token_secrets.is_empty();
     };
-    let mut has_new = false;
-    for (key, record) in changes.range(PREFIX.to_owned()..) {
-        if !key.starts_with(PREFIX) {
+    let mut has_changed = false;
+    for (key, record) in changes.range(SECRETS_PREFIX.to_owned()..) {
+        if !key.starts_with(SECRETS_PREFIX) {
             break;
         }
         if record.as_ref().is_some_and(is_token_secret) {
             token_secrets.insert(key.clone());
-            has_new = true;
+            has_changed = true;
         } else {
             token_secrets.remove(key);
         }
     }
-    has_new
+    has_changed
 }
 
 #[cfg(test)]
@@ -200,7 +203,7 @@ mod tests {
         tokio::task::spawn_local(task.run());
         tokio::time::pause();
         tokio::time::sleep(3 * CHECK_INTERVAL).await;
-        assert!(writes.try_recv().is_err(), "there is no such account");
+        assert!(writes.try_recv().is_err(), "no token should be written before the account exists");
 
         let account = json!({"metadata": {"name": "ci", "uid": "u2"}});
         let account_key = "serviceaccounts/default/ci";
@@ -221,6 +224,6 @@ mod tests {
         publish.send_replace(published(&state));
         while writes.try_recv().is_ok() {}
         tokio::time::sleep(3 * CHECK_INTERVAL).await;
-        assert!(writes.try_recv().is_err(), "the Secret already has a token");
+        assert!(writes.try_recv().is_err(), "a Secret with a token should not be written again");
     }
 }

@@ -1,8 +1,11 @@
 //! The cluster's archive in an object store: snapshots of its state, node lists, and claims of its epochs.
 //!
-//! One URL holds one cluster through all its epochs. A node *claims* an epoch before it begins the epoch or saves any
-//! data for it. To claim, it creates an object named after the epoch; the object store lets only one node create it.
-//! Claims are never removed. If a claimed epoch never began, a second object marks the claim as void.
+//! An *epoch* is one life of a cluster: each bootstrap, restore or recovery begins a new epoch. The archive at one URL
+//! holds all epochs of one cluster.
+//!
+//! A node *claims* an epoch before it begins the epoch or saves any data for it. To do so, the node creates an object
+//! that is named after the epoch. The object store lets only one node create that object. Claims are never removed. If
+//! a claimed epoch never began, a second object marks the claim as void.
 //!
 //! Every operation has a timeout. `snapshots.rs`, the joiner and the recovery coordinator decide when to save,
 //! bootstrap and recover.
@@ -33,17 +36,17 @@ pub use claim::{Claim, ClaimRefused, EpochClaims, Purpose};
 pub use format::{Header, Name, Unreadable, decode, encode};
 pub use node_list::{Listed, NodeList, NodeListName, listed_nodes};
 
-/// Timeout of listing, claiming and deleting, which move a few KB.
+/// The timeout for listing, claiming and deleting. These operations transfer only a few KB.
 const SMALL_OBJECT_TIMEOUT_MS: u64 = 20_000;
 /// The timeout for transferring a snapshot. Enough for a few hundred MB at 10 Mbit/s.
 const SNAPSHOT_TIMEOUT_MS: u64 = 200_000;
-/// The size limit for node lists and claims. A list of 5,000 nodes needs a tenth of it; a claim has a few hundred
-/// bytes.
+/// The size limit for node lists and claims. A list of 5,000 nodes is about ten times smaller than this limit, and a
+/// claim has a few hundred bytes.
 const SMALL_OBJECT_BYTES_MAX: u64 = 16 << 20;
 /// The size limit for reading and writing a snapshot. The whole snapshot is held in memory, next to the decoded state.
 const SNAPSHOT_BYTES_MAX: u64 = 4 << 30;
-/// How many snapshots of the present epoch, and of the one before it, are kept: the newest, and two to fall back to
-/// if the newest is damaged.
+/// How many snapshots are kept of the current epoch, and how many of the previous epoch. The two older snapshots are
+/// fallbacks in case the newest snapshot is damaged.
 const SNAPSHOTS_KEPT: usize = 3;
 /// How many earlier epochs keep at least their newest snapshot, in case a restore was a mistake.
 const EPOCHS_KEPT: usize = 3;
@@ -56,7 +59,7 @@ pub enum ArchiveError {
     Objects(#[from] ObjectsError),
     /// The object store did not answer in time.
     #[error("{store} did not {operation} {name} within {} s", .within.as_secs())]
-    Late {
+    Timeout {
         /// The store's URL.
         store: String,
         /// The operation, as a verb.
@@ -71,7 +74,7 @@ pub enum ArchiveError {
         "{name} in {store} cannot be read: {reason}; remove it if you know that it is not needed"
     )]
     Damaged {
-        /// Its name.
+        /// The object's name.
         name: String,
         /// The store's URL.
         store: String,
@@ -84,7 +87,7 @@ pub enum ArchiveError {
          objects of the others away: their claims in generations/, their folders in snapshots/ and rosters/",
         .clusters.join(", ")
     )]
-    Several {
+    SeveralClusters {
         /// The store's URL.
         store: String,
         /// The clusters' ids.
@@ -106,9 +109,9 @@ pub enum ArchiveError {
 /// A snapshot that was read from the archive.
 #[derive(Debug)]
 pub struct FoundSnapshot {
-    /// Its object's name.
+    /// The name of the snapshot's object.
     pub name: String,
-    /// Its header.
+    /// The snapshot's header.
     pub header: Header,
     /// The state.
     pub store: Store,
@@ -143,15 +146,17 @@ impl Archive {
         Ok(EpochClaims::of(&self.list(claim::FOLDER).await?))
     }
 
-    /// The claim of an epoch that [`Archive::claims`] listed.
+    /// Reads the claim of an epoch. The epoch must be one that [`Archive::claims`] has returned.
     pub async fn claim_of(&self, epoch: u64) -> Result<Claim, ArchiveError> {
         let name = claim::name(epoch);
         let found = self.read_claim(&name).await?;
         found.ok_or_else(|| self.damaged(&name, "it was just listed, and is gone"))
     }
 
-    /// Claims an epoch, and returns the winning claim: `new_claim`, or an earlier one. In an empty archive it also
-    /// claims epoch 0, so that only one of several new clusters can use the archive.
+    /// Claims an epoch, and returns the winning claim, which is `new_claim` or an earlier claim.
+    ///
+    /// If the archive is empty, epoch 0 is claimed first. New clusters may begin with different epochs, but they all
+    /// compete for epoch 0, so only one of them can use the archive.
     pub async fn claim(&self, new_claim: &Claim) -> Result<Claim, ArchiveError> {
         if new_claim.epoch > 0 && self.claims().await?.latest.is_none() {
             let epoch = 0;
@@ -159,16 +164,16 @@ impl Archive {
                 epoch,
                 ..new_claim.clone()
             };
-            let holder = self.create_claim(&first).await?;
-            if holder.cluster != new_claim.cluster {
-                return Ok(holder);
+            let winner = self.create_claim(&first).await?;
+            if winner.cluster != new_claim.cluster {
+                return Ok(winner);
             }
         }
         self.create_claim(new_claim).await
     }
 
-    /// Creates a claim and reads it back. The read shows which node won if the response to the write was lost, and
-    /// usually also if the store ignores the condition "only if absent".
+    /// Creates a claim, and reads it back to find out which node won. The read is needed if the response to the write
+    /// was lost. It usually also finds the winner if the store ignores the condition "create only if absent".
     async fn create_claim(&self, new_claim: &Claim) -> Result<Claim, ArchiveError> {
         let name = claim::name(new_claim.epoch);
         let created = self.objects.create(&name, vec![new_claim.encode()]);
@@ -184,7 +189,7 @@ impl Archive {
         }
     }
 
-    /// Marks a claim as void, permanently. The caller must know that its epoch never began and never will.
+    /// Marks a claim as void, permanently. The caller must be sure that the claimed epoch never began and never will.
     pub async fn make_void(&self, claim: &Claim) -> Result<(), ArchiveError> {
         let name = claim::void_name(claim.epoch);
         let created = self.objects.create(&name, vec![claim.encode()]);
@@ -217,7 +222,7 @@ impl Archive {
         let bytes = self
             .with_timeout(SMALL_OBJECT_TIMEOUT_MS, "read", &path, read)
             .await?;
-        // The leader may have just replaced it with the next one. The caller tries again.
+        // The leader may have just replaced this list with a newer one. The caller tries again.
         let bytes = bytes.ok_or_else(|| self.damaged(&path, "it was just listed, and is gone"))?;
         let node_list = NodeList::decode(&bytes);
         node_list
@@ -241,15 +246,16 @@ impl Archive {
         Ok(())
     }
 
-    /// Returns the newest readable snapshot, or `None` if there are no snapshots. Fails if none is readable, or if the
-    /// archive holds several clusters. `claimed`, the cluster that claimed the epochs, counts as one of them.
+    /// Returns the newest readable snapshot, or `None` if there are no snapshots. Fails if no snapshot is readable, or
+    /// if the archive holds several clusters. `claimed_by` is the id of the cluster that claimed the epochs. Snapshots
+    /// with any other cluster id count as a second cluster.
     pub async fn newest_snapshot(
         &self,
-        claimed: Option<u64>,
+        claimed_by: Option<u64>,
     ) -> Result<Option<FoundSnapshot>, ArchiveError> {
         let mut skipped = Vec::new();
         let names = self.snapshots().await?;
-        self.ensure_one_cluster(claimed, &names)?;
+        self.ensure_one_cluster(claimed_by, &names)?;
         for name in names.into_iter().rev() {
             let path = name.path();
             let read = self.objects.read(&path, SNAPSHOT_BYTES_MAX);
@@ -266,7 +272,7 @@ impl Archive {
                 read => read?,
             };
             let problem = match read {
-                // The leader may have just removed it.
+                // The leader may have just removed this snapshot.
                 None => "it is gone".to_owned(),
                 Some(bytes) => match decode_snapshot(&name, &bytes) {
                     Ok((header, store)) => {
@@ -291,7 +297,8 @@ impl Archive {
         Err(ArchiveError::Unreadable { store, skipped })
     }
 
-    /// Saves a snapshot. An object of the same name has the same content: replicas agree on the state at an index.
+    /// Saves a snapshot. If an object of the same name exists, it has the same content, because all replicas have the
+    /// same state at the same log index.
     pub async fn save(&self, header: &Header, body: Bytes) -> Result<(), ArchiveError> {
         let path = header.name().path();
         let object = encode(header, body);
@@ -310,8 +317,8 @@ impl Archive {
         Ok(())
     }
 
-    /// Removes the snapshots that are no longer needed, from this cluster's epochs up to the current one. Returns their
-    /// number.
+    /// Removes this cluster's snapshots that are no longer needed. Snapshots of later epochs than `cluster.epoch` are
+    /// kept. Returns the number of removed snapshots.
     pub async fn prune(&self, cluster: ClusterId) -> Result<usize, ArchiveError> {
         let mut names = self.snapshots().await?;
         names.retain(|name| name.cluster == cluster.id && name.epoch <= cluster.epoch);
@@ -329,15 +336,15 @@ impl Archive {
     }
 
     /// Fails if the objects belong to more than one cluster.
-    fn ensure_one_cluster(&self, claimed: Option<u64>, names: &[Name]) -> Result<(), ArchiveError> {
+    fn ensure_one_cluster(&self, claimed_by: Option<u64>, names: &[Name]) -> Result<(), ArchiveError> {
         let saved = names.iter().map(|name| name.cluster);
-        let clusters: BTreeSet<u64> = saved.chain(claimed).collect();
+        let clusters: BTreeSet<u64> = saved.chain(claimed_by).collect();
         if clusters.len() <= 1 {
             return Ok(());
         }
         let store = self.url().to_owned();
         let clusters = clusters.iter().map(|id| format!("{id:016x}")).collect();
-        Err(ArchiveError::Several { store, clusters })
+        Err(ArchiveError::SeveralClusters { store, clusters })
     }
 
     /// Names of all snapshots, the newest last.
@@ -392,7 +399,7 @@ impl Archive {
         future: impl Future<Output = Result<T, ObjectsError>>,
     ) -> Result<T, ArchiveError> {
         let within = Duration::from_millis(millis);
-        let timeout_error = |_| ArchiveError::Late {
+        let timeout_error = |_| ArchiveError::Timeout {
             store: self.url().to_owned(),
             operation,
             name: name.to_owned(),

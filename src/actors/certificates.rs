@@ -2,7 +2,7 @@
 //! secret, but only the leader signs.
 //!
 //! As in Kubernetes, a user who may approve such requests can create users with any name. But no certificate is issued
-//! for the group `system:masters`: its rights do not come from a role, so they could not be revoked.
+//! for the group `system:masters`. That group's rights do not come from a role, so nobody could revoke them.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -31,7 +31,7 @@ const WRITER: Writer = Writer {
 const VALIDITY_SECONDS_MAX: u64 = 365 * 24 * 3_600;
 /// How far a certificate is backdated, because other machines' clocks may be slow.
 const BACKDATE: Duration = Duration::from_secs(300);
-/// How often the leader looks for open requests, even if nothing has changed.
+/// How often the leader looks for unsigned requests, even if nothing has changed.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The maximum number of requests signed in one batch. Each takes a millisecond on the thread that Raft uses.
 const BATCH_SIZE_MAX: usize = 16;
@@ -40,7 +40,7 @@ const ALLOWED_USAGES: [&str; 3] = ["client auth", "digital signature", "key enci
 
 /// The background task that signs the requests.
 pub struct CertificateSigner {
-    /// The state, and whether this node leads.
+    /// This node's copy of the cluster's state, and whether this node is the leader.
     pub known: watch::Receiver<Option<ClusterView>>,
     /// Provides the cluster's secret.
     pub network: Rc<dyn Network>,
@@ -156,13 +156,13 @@ fn issue_certificate(
     if request.user.is_empty() {
         return Err("the request names no user: its subject needs a common name".to_owned());
     }
-    // The list of revoked users has one name per line.
+    // The list of revoked users has one name per line, so a name must be usable as a line of that list.
     if request.user.trim() != request.user || request.user.contains(char::is_control) {
-        return Err("nobody could revoke a user with spaces around his name, or with control characters in it".to_owned());
+        return Err("a user name must not have surrounding spaces or control characters: it could not be revoked".to_owned());
     }
     if request.user.starts_with(OWN_USERS) {
         return Err(format!(
-            "no certificate is for {}: it is Kagero's own",
+            "no certificate is issued for {}: the name is reserved for Kagero",
             request.user
         ));
     }
@@ -179,7 +179,7 @@ fn issue_certificate(
             .all(|usage| ALLOWED_USAGES.contains(&usage.as_str()))
     {
         return Err(format!(
-            "usages must have {:?}, and else only {:?}",
+            "usages must have {:?}, and may otherwise have only {:?}",
             ALLOWED_USAGES[0],
             &ALLOWED_USAGES[1..]
         ));
@@ -244,7 +244,8 @@ mod tests {
         assert!(patch["status"]["certificate"].is_string(), "{patch}");
     }
 
-    /// `openssl req -new -newkey ed25519 -nodes -keyout /dev/null -subj SUBJECT | base64 -w0`
+    /// Builds a CertificateSigningRequest from a test file. The files were created with `openssl req -new -newkey
+    /// ed25519 -nodes -keyout /dev/null -subj SUBJECT | base64 -w0`.
     fn request(subject: &str, usages: &[&str]) -> CertificateSigningRequest {
         let pem = match subject {
             "/O=dev/O=ops/CN=alice" => include_str!("../trust/testdata/ed25519.csr"),

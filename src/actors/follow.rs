@@ -1,7 +1,9 @@
-//! Copies a small part of the state to nodes without a replica, so that their pods can use the network. That part is:
-//! Nodes, Services, their endpoints, the cluster-scoped objects that pods read, and, while NetworkPolicies exist, the
-//! pods and namespaces that they select. Any member can send it ([`serve_follower`]). The node keeps it in a local store
-//! ([`Follower`]), which its actors read like a replica.
+//! Copies a small part of the state to nodes without a replica (workers), so that their pods can use the network.
+//!
+//! The copied objects are Nodes, Services, EndpointSlices, and the cluster-scoped objects that pods read. While any
+//! NetworkPolicy exists, the policies, pods and namespaces are copied too. Any member of the Raft group can send these
+//! objects ([`serve_follower`]). The receiving node ([`Follower`], not to be confused with a Raft follower) keeps them
+//! in a local store, which its actors read like a replica.
 //!
 //! An attacker may control a worker, so these objects contain no Secret, no ConfigMap and no environment variable. The
 //! leader sends such data to a worker only for the worker's own pods.
@@ -31,7 +33,7 @@ use crate::raft::ClusterId;
 use crate::store::{Operation, Store, View};
 
 /// The key prefixes of the kinds that every node may read.
-const KINDS: [&str; 5] = [
+const PUBLIC_KINDS: [&str; 5] = [
     "clustertrustbundles.certificates.k8s.io/",
     "endpointslices.discovery.k8s.io/",
     "nodes/",
@@ -42,18 +44,20 @@ const KINDS: [&str; 5] = [
 const POLICIES: &str = "networkpolicies.networking.k8s.io/";
 const NAMESPACES: &str = "namespaces/";
 const PODS: &str = "pods/";
-/// Time between two messages to one follower. Thousands may follow.
+/// The time between two messages to one follower. Changes are batched, because a member may have thousands of
+/// followers.
 const SEND_INTERVAL: Duration = Duration::from_millis(50);
-/// The size in bytes at which a part is full. It is far below the size limit of a frame.
+/// A message is sent in parts. A part is full at this size, in bytes, which is far below the size limit of a frame.
 const PART_BYTES_MAX: usize = 1 << 20;
 /// The number of objects at which a part is full. Trimming this many pods takes a few milliseconds on the thread that
 /// Raft uses.
 const PART_OBJECTS_MAX: usize = 256;
-/// How often a member checks whether it still hears a leader, and so has the newest state.
+/// How often a member checks that it still has a leader. Without a leader, its state may be out of date.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(10);
-/// Pause before the next member is asked.
+/// The pause before a follower connects to another member.
 const RECONNECT_DELAY: Duration = Duration::from_millis(500);
-/// An epoch that no cluster reaches, so that a follower's revisions always differ from a replica's.
+/// The epoch number of a follower's local store. No cluster reaches this number, so a follower's revisions always
+/// differ from a replica's.
 const MIRROR_EPOCH: u64 = 1 << 23;
 
 /// Streams all changes to a node until it disconnects, or until this member loses contact with the leader.
@@ -76,7 +80,7 @@ pub(super) async fn serve_follower(
     tokio::select! {
         () = send_changes(Replica::new(known.clone()), outbox, &queue) => {}
         () = leader_lost => {}
-        // A follower sends nothing more, so the connection has ended.
+        // A follower sends nothing after its first frame, so any input means that the connection has ended.
         _ = inbox.next() => {}
     }
 }
@@ -90,14 +94,14 @@ async fn send_changes(mut replica: Replica, outbox: &Outbox<FromListener>, queue
         let is_sent = if let Some(changes) = changes {
             let changes = changes.iter().filter_map(|(key, record)| {
                 let value = record.as_ref().map(|record| &record.value);
-                for_follower(key, value, has_policies)
+                filter_for_follower(key, value, has_policies)
             });
             send(outbox, split_into_parts(false, changes), None).await
         } else {
-            let kinds = KINDS.into_iter().chain([POLICIES, NAMESPACES, PODS]);
+            let kinds = PUBLIC_KINDS.into_iter().chain([POLICIES, NAMESPACES, PODS]);
             let all = kinds.flat_map(|kind| news.view.range(kind));
             let all = all
-                .filter_map(|(key, record)| for_follower(key, Some(&record.value), has_policies));
+                .filter_map(|(key, record)| filter_for_follower(key, Some(&record.value), has_policies));
             // A worker may ask for the whole state on hundreds of connections at once.
             queue.wait().await;
             send(outbox, split_into_parts(true, all), Some(queue)).await
@@ -129,14 +133,14 @@ async fn send(
     true
 }
 
-/// The data that a follower receives for an object. `None` if it does not need the object.
-fn for_follower(
+/// Returns the key and the value that a follower receives for an object, or `None` if followers do not need the object.
+fn filter_for_follower(
     key: &str,
     value: Option<&Bytes>,
     has_policies: bool,
 ) -> Option<(String, Option<Bytes>)> {
     let has_prefix = |kinds: &[&str]| kinds.iter().any(|kind| key.starts_with(kind));
-    if has_prefix(&KINDS) || (has_policies && has_prefix(&[POLICIES, NAMESPACES])) {
+    if has_prefix(&PUBLIC_KINDS) || (has_policies && has_prefix(&[POLICIES, NAMESPACES])) {
         return Some((key.to_owned(), value.cloned()));
     }
     let is_pod = has_policies && key.starts_with(PODS);
@@ -194,7 +198,7 @@ fn split_into_parts(
     })
 }
 
-/// Follows a member as long as this node has no replica.
+/// Receives the copied objects from a member, for as long as this node has no replica.
 pub struct Follower {
     /// Connects to members.
     pub network: Rc<dyn Network>,
@@ -209,11 +213,11 @@ pub struct Follower {
 }
 
 impl Follower {
-    /// Starts following until the node stops. Returns a channel with the newest received state.
+    /// Starts the task, which runs until the node stops. Returns a channel with the newest received state.
     pub fn start(self) -> watch::Receiver<Option<View>> {
-        let (publisher, followed) = watch::channel(None);
+        let (publisher, receiver) = watch::channel(None);
         tokio::task::spawn_local(self.run(publisher));
-        followed
+        receiver
     }
 
     async fn run(mut self, publisher: watch::Sender<Option<View>>) {
@@ -320,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_members_state_replaces_the_mirror_and_unchanged_objects_stay() {
+    fn a_full_state_replaces_the_mirror_and_unchanged_objects_keep_their_revision() {
         let mut mirror = Mirror::default();
         let all = [update("nodes//a", Some("1")), update("nodes//b", Some("1"))];
         for part in split_into_parts(true, all.into_iter()) {
@@ -359,8 +363,8 @@ mod tests {
             "status": { "podIP": "10.42.0.7", "podIPs": [{ "ip": "10.42.0.7" }, { "ip": "fd42::7" }], "phase": "Running", "message": "private" },
         });
         let pod = Bytes::from(pod.to_string());
-        assert_eq!(for_follower("pods/a/db", Some(&pod), false), None);
-        let (_, trimmed) = for_follower("pods/a/db", Some(&pod), true).unwrap();
+        assert_eq!(filter_for_follower("pods/a/db", Some(&pod), false), None);
+        let (_, trimmed) = filter_for_follower("pods/a/db", Some(&pod), true).unwrap();
         let trimmed = String::from_utf8(trimmed.unwrap().to_vec()).unwrap();
         assert!(
             trimmed.contains("5432")
@@ -380,7 +384,7 @@ mod tests {
                 "runtimeclasses",
                 "services",
             ];
-            let is_visible = for_follower(&key, Some(&pod), true).is_some();
+            let is_visible = filter_for_follower(&key, Some(&pod), true).is_some();
             assert_eq!(is_visible, visible_kinds.contains(&kind.plural), "{key}");
         }
     }

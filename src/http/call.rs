@@ -81,7 +81,7 @@ impl Call {
         if !may_need_webhooks(&view, &request) {
             return Ok(());
         }
-        self.context.state.admission.permit(request).await
+        self.context.state.admission.check_connect(request).await
     }
 
     /// The `Accept` header.

@@ -214,7 +214,7 @@ fn start_informer(
     let metrics_reader = metrics_reader.start();
     // Controllers write through the dispatcher, which knows which node may still run a unique pod.
     let guarded_submit = dispatcher.clone().recipient();
-    let admission = outbound.admission.clone().through(guarded_submit.clone());
+    let admission = outbound.admission.clone().with_submit(guarded_submit.clone());
     let controllers = ControllerHost::new(
         controllers(bootstrap(env, options)),
         guarded_submit,

@@ -1,7 +1,8 @@
 //! [`Admission`] calls every admission webhook that is registered for a write, and then submits the write.
 //!
-//! The write is planned again after each response (`resource/outside.rs`), so a slow webhook holds no lock and blocks
-//! no queue. If the object changes in the meantime, the webhooks are called again with the new object.
+//! Planning a write means computing its changes to the store (`resource/outside.rs`). The write is planned again after
+//! each webhook response, so no lock is held and no queue is blocked while a webhook is slow. If the object changes in
+//! the meantime, the webhooks are called again with the new object.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -20,9 +21,9 @@ use crate::env::entropy::Entropy;
 use crate::resource::outside::Answers;
 use crate::resource::{Reply, Request, Status};
 
-/// The time limit for all webhooks of a write together, as for a request in Kubernetes.
+/// The time limit for all webhook calls of one write together. Kubernetes has the same limit for a request.
 const WEBHOOKS_TIMEOUT: Duration = Duration::from_secs(60);
-/// The maximum number of concurrent webhook calls for one write. Only deleting a collection can reach it.
+/// The maximum number of concurrent webhook calls for one write. Only deleting a collection needs so many calls.
 const CALLS_MAX: usize = 16;
 /// The maximum number of attempts to submit a write whose objects change while the webhooks are called.
 const SUBMITS_MAX: usize = 8;
@@ -38,7 +39,7 @@ pub struct Admission {
 }
 
 impl Admission {
-    /// Creates a service that sends writes to `consult` for planning, and then to `submit`.
+    /// Creates the service. It asks `consult` which webhooks a write needs, and sends the admitted write to `submit`.
     pub fn new(
         consult: Recipient<Consult>,
         submit: Recipient<Submit>,
@@ -60,14 +61,14 @@ impl Admission {
         &self.webhooks
     }
 
-    /// The same service, but it sends its writes to `submit`.
+    /// Returns this service with another recipient for its writes.
     #[must_use]
-    pub fn through(self, submit: Recipient<Submit>) -> Self {
+    pub fn with_submit(self, submit: Recipient<Submit>) -> Self {
         Self { submit, ..self }
     }
 
-    /// Calls the webhooks for a write, and submits it. `acquire_permit` returns a permit, which is held
-    /// during planning, but not during webhook calls.
+    /// Calls the webhooks for a write, and then submits the write. `acquire_permit` limits how many writes are
+    /// processed at once. The permit is held while the write is planned or submitted, but not during webhook calls.
     pub async fn write<T>(
         &self,
         request: Request,
@@ -95,7 +96,7 @@ impl Admission {
     }
 
     /// Asks the webhooks whether a client may connect to a pod, as `kubectl exec` does. Nothing is written.
-    pub async fn permit(&self, request: Request) -> Result<(), Status> {
+    pub async fn check_connect(&self, request: Request) -> Result<(), Status> {
         let deadline = Instant::now() + WEBHOOKS_TIMEOUT;
         let (mut request, consistency) = (Arc::new(request), Consistency::AtLeast(0));
         self.call_webhooks(&mut request, consistency, deadline, &async || Ok(()))

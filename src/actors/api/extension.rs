@@ -1,5 +1,5 @@
 //! Connections to extension API servers, which are registered with APIServices. Such a server reads the user's
-//! identity from request headers, and trusts the headers because of this node's client certificate.
+//! identity from request headers. It trusts these headers because this node authenticates with a client certificate.
 
 use std::io;
 
@@ -18,18 +18,19 @@ fn host(server: &Extension) -> String {
     format!("{name}.{namespace}.svc")
 }
 
-/// Connects to an extension API server. `client_certificate` allows this node to pass on user identities.
+/// Connects to an extension API server. If this node presents `client_certificate`, the server trusts the user
+/// identities in this node's requests.
 pub async fn connect(
-    servers: &Webhooks,
+    webhooks: &Webhooks,
     view: &View,
     server: &Extension,
     client_certificate: Option<&Pair>,
 ) -> io::Result<BoxStream> {
     let (namespace, name) = &server.service;
     let port = server.port.to_string();
-    let stream = servers.open(view, namespace, name, &port).await?;
+    let stream = webhooks.open(view, namespace, name, &port).await?;
     let authorities = server.authorities.as_deref();
-    servers
+    webhooks
         .secure(stream, authorities, client_certificate, &host(server))
         .await
 }
@@ -53,7 +54,7 @@ fn set_user_headers(headers: &mut HeaderMap, user: &User) -> io::Result<()> {
         headers.append("x-remote-group", header_value(group)?);
     }
     for (name, values) in &user.extra {
-        let name = format!("x-remote-extra-{}", escaped(name));
+        let name = format!("x-remote-extra-{}", escape_extra_key(name));
         let name = HeaderName::try_from(name).map_err(io::Error::other)?;
         for extra_value in values {
             headers.append(name.clone(), header_value(extra_value)?);
@@ -66,8 +67,8 @@ fn header_value(text: &str) -> io::Result<HeaderValue> {
     HeaderValue::from_str(text).map_err(io::Error::other)
 }
 
-/// Escapes a key of the user's extra data, because a header name allows fewer characters.
-fn escaped(name: &str) -> String {
+/// Percent-encodes a key of the user's extra data, because not all characters are allowed in a header name.
+fn escape_extra_key(name: &str) -> String {
     let escape = |byte: u8| match byte {
         b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.' => {
             char::from(byte).to_string()

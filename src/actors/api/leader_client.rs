@@ -36,9 +36,10 @@ mod write;
 const SUBMIT_TIMEOUT_MS: u64 = 10_000;
 /// A read succeeds or fails within this time. Kubernetes itself waits 3 s for a future resourceVersion.
 const READ_TIMEOUT_MS: u64 = 3_000;
-/// The timeout of one attempt at a ReadIndex or a forwarded call. After a timeout the leader is looked up again.
+/// The timeout of one attempt to reach the leader with a Raft `ReadIndex` request. After a timeout the request is sent
+/// again.
 const ATTEMPT_TIMEOUT_MS: u64 = 1_000;
-/// Pause before the next attempt, unless the Raft peer publishes something earlier.
+/// The pause before the next attempt. The pause ends early if this node's Raft peer publishes a new state.
 const RETRY_DELAY_MS: u64 = 50;
 
 /// What a task needs to reach the leader.
@@ -57,7 +58,7 @@ pub(super) struct LeaderClient {
     pub(super) usage: watch::Receiver<ClusterUsage>,
     /// Lets one task at a time read the history.
     pub(super) history: Rc<Semaphore>,
-    /// A permit for each watch that waits for earlier changes.
+    /// Limits how many watches may wait to read the history. Each waiting watch holds one permit.
     pub(super) history_queue: Rc<Semaphore>,
 }
 
@@ -73,7 +74,7 @@ fn deadline_in(millis: u64) -> Instant {
 }
 
 impl LeaderClient {
-    /// The newest state of this node, once it has reached `revision`.
+    /// Waits until this node's state has reached `revision`, and returns the newest state.
     pub(super) async fn read_at_least(mut self, revision: Revision) -> Result<View, Status> {
         let has_reached = |known: &Option<ClusterView>| {
             known
@@ -88,7 +89,7 @@ impl LeaderClient {
         {
             Ok(Ok(known)) => Ok(known
                 .as_ref()
-                .expect("the condition just held")
+                .expect("`wait_for` returned, so its condition is true")
                 .view
                 .clone()),
             Ok(Err(_)) => Err(stopping()),
@@ -123,8 +124,8 @@ impl LeaderClient {
         after: Revision,
         up_to: Revision,
     ) -> Result<Vec<Event>, Status> {
-        // The peer reads up to 16,384 changes for one call. It handles its other messages between two calls.
-        // A request stays in this queue even if its client has disconnected, so the queue is kept short.
+        // The Raft peer reads up to 16,384 changes for one request, and handles its other messages only between two
+        // requests. A request stays in the queue even if its client has disconnected, so the queue is kept short.
         let queue_slot = self.history_queue.try_acquire();
         let _queue_slot = queue_slot.map_err(|_| {
             Status::too_many_requests("too many watches are being opened on this node", 1)
@@ -140,8 +141,8 @@ impl LeaderClient {
     /// Describes the cluster. If another node is the leader, forwards the request to it.
     pub(super) async fn describe(self) -> Result<ClusterStatus, Status> {
         let client = self.clone();
-        let here = async || client.clone().describe_here().await;
-        self.ask_leader(Call::Describe, here, |answer| match answer {
+        let run_locally = async || client.clone().describe_here().await;
+        self.run_on_leader(Call::Describe, run_locally, |answer| match answer {
             Answer::Described(status) => Ok(status),
             other => Err(unexpected(&other)),
         })
@@ -149,16 +150,16 @@ impl LeaderClient {
     }
 
     /// Runs a request on the leader, which is this node or another one. Retries until a leader responds.
-    async fn ask_leader<T>(
+    async fn run_on_leader<T>(
         mut self,
         call: Call,
-        here: impl AsyncFn() -> Result<T, Status>,
+        run_locally: impl AsyncFn() -> Result<T, Status>,
         parse_answer: impl Fn(Answer) -> Result<T, Status>,
     ) -> Result<T, Status> {
         let deadline = deadline_in(READ_TIMEOUT_MS);
         loop {
             let attempt = match self.wait_for_leader(None, deadline).await?.1 {
-                Leader::Here => Attempt::Done(here().await),
+                Leader::Here => Attempt::Done(run_locally().await),
                 Leader::At(leader) => {
                     let answer = self.forward(leader.address, call.clone(), deadline);
                     answer.await.map(&parse_answer)
@@ -172,14 +173,14 @@ impl LeaderClient {
         }
     }
 
-    /// Describes the cluster from this node's own peer; `NotLeader` unless it leads.
+    /// Describes the cluster from this node's own Raft state. Fails with `NotLeader` if this node is not the leader.
     pub(super) async fn describe_here(self) -> Result<ClusterStatus, Status> {
         let status = self.peer.send(GetStatus).await.map_err(|_| stopping())?;
         let known = self.known.borrow().clone();
         match (status, known) {
             (Some((cluster, status)), Some(known)) if known.soft_state.leads => {
-                let wanted = self.voters_wanted;
-                let described = describe_members(cluster, &status, &known.view, wanted);
+                let voters_wanted = self.voters_wanted;
+                let described = describe_members(cluster, &status, &known.view, voters_wanted);
                 let snapshots = self.backup_status.borrow().clone().map(Box::new);
                 Ok(ClusterStatus {
                     snapshots,
@@ -193,8 +194,8 @@ impl LeaderClient {
     /// Returns the current resource usage of all nodes and pods. Forwards the request if another node is the leader.
     pub(super) async fn measure(self) -> Result<ClusterUsage, Status> {
         let client = self.clone();
-        let here = async || client.measure_here();
-        self.ask_leader(Call::Measure, here, |answer| match answer {
+        let run_locally = async || client.measure_here();
+        self.run_on_leader(Call::Measure, run_locally, |answer| match answer {
             Answer::Measured(nodes) => {
                 let nodes = nodes.into_iter();
                 Ok(nodes.map(|(name, usage)| (name, Arc::new(usage))).collect())
@@ -204,7 +205,8 @@ impl LeaderClient {
         .await
     }
 
-    /// Returns the resource usage that this node's sessions have measured, or `NotLeader` if it is not the leader.
+    /// Returns the resource usage that the nodes have reported to this node. Fails with `NotLeader` if this node is not
+    /// the leader.
     pub(super) fn measure_here(&self) -> Result<ClusterUsage, Status> {
         let known = self.known.borrow();
         let leads = known.as_ref().is_some_and(|known| known.soft_state.leads);
@@ -238,12 +240,12 @@ impl LeaderClient {
             Ok(Ok(known)) => Ok(known
                 .as_ref()
                 .and_then(leader_of)
-                .expect("the condition just held")),
+                .expect("`wait_for` returned, so its condition is true")),
             _ => Err(no_leader()),
         }
     }
 
-    /// Sends a call to the leader at an address; `NotLeader` if the leader certainly did nothing.
+    /// Sends a call to the leader at `address`. Returns `NotLeader` if the call was certainly not executed.
     async fn forward(&self, address: String, call: Call, deadline: Instant) -> Attempt<Answer> {
         match self
             .rpc_client
@@ -265,10 +267,10 @@ impl LeaderClient {
         }
     }
 
-    /// Waits until the Raft peer publishes something, at most [`RETRY_DELAY_MS`], before another attempt.
+    /// Waits until the Raft peer publishes a new state, but at most [`RETRY_DELAY_MS`].
     async fn wait_before_retry(&mut self, deadline: Instant) {
         let retry_at = deadline.min(deadline_in(RETRY_DELAY_MS));
-        // In both cases the caller tries again, until its own deadline.
+        // After a new state and after a timeout alike, the caller tries again until its own deadline.
         let _ = timeout_at(retry_at, self.known.changed()).await;
     }
 }
@@ -291,5 +293,5 @@ impl<T> Attempt<T> {
 }
 
 fn unexpected(answer: &Answer) -> Status {
-    Status::internal(format!("the leader answered another question: {answer:?}"))
+    Status::internal(format!("the leader sent an unexpected answer: {answer:?}"))
 }

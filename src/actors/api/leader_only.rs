@@ -1,11 +1,12 @@
-//! [`LeaderOnly`] takes the writes of the leader's own actors. It passes them to this node's [`StoreService`], and only
-//! while this node leads.
+//! [`LeaderOnly`] receives the writes of the actors that run on the leader, such as the controllers. It passes the
+//! writes to this node's [`StoreService`], but only while this node is the leader.
 //!
-//! A leader's decisions must never be forwarded: a late write of a former leader ("this node is silent") would
-//! overwrite the new leader's more recent data. Clients' writes go directly to [`StoreService`], which finds the leader.
+//! These writes must never be forwarded to another leader. For example, a former leader's late write that marks a node
+//! as unreachable would overwrite the new leader's more recent data. Clients' writes go directly to [`StoreService`],
+//! which finds the leader.
 //!
-//! A controller may send a thousand writes at once. They are planned in parts, so that a client's request waits for one
-//! part and not for all.
+//! A controller may send a thousand writes at once. The writes are planned in batches, so that a client's request waits
+//! only for one batch.
 
 use actix::prelude::*;
 

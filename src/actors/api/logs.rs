@@ -21,7 +21,7 @@ use crate::env::frames::{ConnectionError, Inbox, Outbox};
 use crate::env::network::Network;
 use crate::resource::Status;
 
-/// The timeout for the pod's node to open the log. It only expires if the container engine hangs.
+/// How long the pod's node may take to open the log. This time is exceeded only if the container engine hangs.
 const OPEN_TIMEOUT_MS: u64 = 10_000;
 /// The maximum number of chunks in flight to one client. At this limit, the sending node waits for the client.
 const CHUNKS_IN_FLIGHT_MAX: usize = 16;
@@ -33,7 +33,7 @@ pub struct Logs {
 }
 
 impl Logs {
-    /// Reads node addresses through `read`.
+    /// Creates the actor. It looks up the addresses of nodes through `read`.
     pub fn new(network: Rc<dyn Network>, read: Recipient<Read>) -> Self {
         Self { network, read }
     }
@@ -67,13 +67,13 @@ async fn open_log(
             .send(&FromDialler::ReadLog(open.clone()))
             .map_err(|error| unreachable(error.to_string()))?;
         // Wait for the first frame, so that a failure to open the log can still be returned as an HTTP status.
-        let first = inbox.next().await;
-        Ok::<_, Status>((outbox, inbox, first))
+        let first_frame = inbox.next().await;
+        Ok::<_, Status>((outbox, inbox, first_frame))
     };
     let opened = timeout(Duration::from_millis(OPEN_TIMEOUT_MS), opening).await;
-    let (outbox, inbox, first) = opened.map_err(|_| unreachable("no answer".to_owned()))??;
+    let (outbox, inbox, first_frame) = opened.map_err(|_| unreachable("no answer".to_owned()))??;
     let (chunks, stream) = mpsc::channel(CHUNKS_IN_FLIGHT_MAX);
-    match first {
+    match first_frame {
         Some(Ok(FromListener::LogEnded(Some(status)))) => return Err(status),
         Some(Ok(FromListener::LogEnded(None))) => return Ok(stream),
         Some(Ok(FromListener::Log(chunk))) if chunk.is_empty() => {}
@@ -85,16 +85,17 @@ async fn open_log(
     Ok(stream)
 }
 
-/// Forwards chunks until the log ends or the client disconnects. It keeps reading the connection even while the client
-/// reads nothing: a client may pause for hours, but a connection that is not read counts as dead.
+/// Forwards chunks until the log ends or the client disconnects. This function keeps reading from the pod's node even
+/// while the client reads nothing. A client may pause for hours, but a connection between nodes counts as dead if
+/// nobody reads from it.
 async fn forward_chunks(
     outbox: Outbox<FromDialler>,
     mut inbox: Inbox<FromListener>,
     chunks: mpsc::Sender<Result<Bytes, Status>>,
 ) {
     let mut queued = VecDeque::new();
-    let mut ended = None;
-    while ended.is_none() || !queued.is_empty() {
+    let mut final_status = None;
+    while final_status.is_none() || !queued.is_empty() {
         tokio::select! {
             biased;
             () = chunks.closed() => return,
@@ -103,21 +104,21 @@ async fn forward_chunks(
                 // If sending fails, the connection is broken, and the next read from the inbox reports that.
                 drop(outbox.send(&FromDialler::LogTaken(1)));
             }
-            frame = inbox.next(), if ended.is_none() => match frame {
+            frame = inbox.next(), if final_status.is_none() => match frame {
                 Some(Ok(FromListener::Log(chunk))) if queued.len() < CHUNKS_IN_FLIGHT_MAX => {
                     queued.push_back(chunk);
                 }
-                frame => ended = Some(end_status(frame)),
+                frame => final_status = Some(end_status(frame)),
             },
         }
     }
-    if let Some(Some(status)) = ended {
+    if let Some(Some(status)) = final_status {
         // The client may have disconnected.
         let _ = chunks.send(Err(status)).await;
     }
 }
 
-/// Why a log ended; `None` if it was complete.
+/// The error with which a log ended, or `None` if the log ended normally.
 fn end_status(frame: Option<Result<FromListener, ConnectionError>>) -> Option<Status> {
     match frame {
         Some(Ok(FromListener::LogEnded(status))) => status,
@@ -139,7 +140,8 @@ pub(super) async fn contact_of(read: &Recipient<Read>, node: &str) -> Result<Con
         .ok_or_else(unknown)
 }
 
-/// Runs on the pod's node: streams a log from the agent into a connection, until the log ends or the reader closes it.
+/// Runs on the pod's node. Streams a log from the agent into a connection, until the log ends or the reader closes the
+/// connection.
 pub(crate) async fn answer_log(
     agent: Recipient<ReadLog>,
     open: OpenLog,
@@ -179,7 +181,10 @@ pub(crate) async fn answer_log(
     }
 }
 
-/// Sends chunks, with at most [`CHUNKS_IN_FLIGHT_MAX`] unacknowledged. Returns `None` if the reader has disconnected.
+/// Sends chunks, of which at most [`CHUNKS_IN_FLIGHT_MAX`] are unacknowledged at any time.
+///
+/// Returns `None` if the reader has disconnected, `Some(None)` if the log ended normally, and `Some(Some(status))` if
+/// the log ended with an error.
 async fn send_chunks(
     mut stream: LogStream,
     outbox: &Outbox<FromListener>,
@@ -195,7 +200,7 @@ async fn send_chunks(
                 _ => return None,
             },
             chunk = stream.recv(), if credits > 0 => match chunk {
-                // An empty chunk signals that the log is open, so it must not be sent again.
+                // An empty chunk signals that the log is open. That signal was sent above, and must not be repeated.
                 Some(Ok(chunk)) if chunk.is_empty() => {}
                 Some(Ok(chunk)) => {
                     credits -= 1;

@@ -1,4 +1,5 @@
-//! Serves clients' requests on the node that received them: this node plans a request, and the leader commits it.
+//! Serves clients' requests on the node that received them. That node turns a write into transactions, and the leader
+//! commits the transactions.
 
 pub mod admission;
 pub mod extension;

@@ -16,7 +16,7 @@ use crate::store::View;
 const PIPE_BYTES: usize = 64 << 10;
 const CHUNK_BYTES_MAX: usize = 16 << 10;
 
-/// Where a program listens.
+/// Where the target program of a stream listens.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Backend {
     /// In a pod.
@@ -42,7 +42,7 @@ pub fn open(pod: &Value, target: StreamTarget) -> Result<OpenStream, Status> {
     })
 }
 
-/// A pod's port as a stream of bytes.
+/// Turns an open connection to a pod's port into an ordinary byte stream.
 pub fn into_stream(exec: Exec) -> DuplexStream {
     let (caller_end, pod_end) = duplex(PIPE_BYTES);
     let (mut from_caller, mut to_caller) = split(pod_end);
@@ -51,10 +51,10 @@ pub fn into_stream(exec: Exec) -> DuplexStream {
     } = exec;
     let copy_input = async move {
         let mut chunk = vec![0; CHUNK_BYTES_MAX];
-        while let Ok(read @ 1..) = from_caller.read(&mut chunk).await {
+        while let Ok(length @ 1..) = from_caller.read(&mut chunk).await {
             let Some(stdin) = &stdin else { return };
             if stdin
-                .send(Bytes::copy_from_slice(&chunk[..read]))
+                .send(Bytes::copy_from_slice(&chunk[..length]))
                 .await
                 .is_err()
             {
@@ -82,7 +82,7 @@ pub fn into_stream(exec: Exec) -> DuplexStream {
     caller_end
 }
 
-/// Reads an object.
+/// Reads an object from the store as JSON.
 pub fn find(view: &View, kind: &Row<'_>, namespace: &str, name: &str) -> Result<Value, Status> {
     let record = view.get(&kind.key(Some(namespace), name));
     let record = record.ok_or_else(|| Status::not_found(kind, name))?;
@@ -97,8 +97,8 @@ pub(crate) fn number(port: &Value) -> Option<u16> {
     u16::try_from(port.as_u64()?).ok()
 }
 
-/// Returns a ready endpoint of a Service port. The port is given by its name or number. `counter` is a number that
-/// selects one of several endpoints.
+/// Returns a ready endpoint of a Service port. `port` is the port's name or number. If several endpoints are ready,
+/// `counter` modulo their number selects one.
 pub fn service_endpoint(
     view: &View,
     namespace: &str,
@@ -109,7 +109,7 @@ pub fn service_endpoint(
     let kind = registry::find("", "v1", "services").expect("services are served");
     let service = find(view, kind, namespace, name)?;
     if let Some(host) = service["spec"]["externalName"].as_str() {
-        // Such a Service needs no list of ports.
+        // An ExternalName Service need not list any ports.
         return Ok(Backend::Address(format!("{host}:{port}")));
     }
     let ports = items(&service["spec"]["ports"]);

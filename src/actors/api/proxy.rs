@@ -1,8 +1,8 @@
-//! [`ApiProxy`] serves the API on a node that holds no replica: it forwards each client connection to a node that holds
-//! one.
+//! [`ApiProxy`] serves the API on a node that has no replica (no copy of the store), such as a worker. The proxy
+//! forwards each client connection to a node that has a replica.
 //!
-//! So every node's API answers, and a worker needs neither a copy of the store nor a second implementation of reads and
-//! watches. The proxy copies bytes, and does not read the HTTP in them.
+//! So clients can use the API on every node, and a worker needs no second implementation of reads and watches. The
+//! proxy only copies bytes; it does not parse HTTP.
 
 use std::io;
 use std::net::SocketAddr;
@@ -28,7 +28,8 @@ const CONNECT_TIMEOUT_MS: u64 = 1_000;
 /// How long a client may stay connected after the server has sent everything.
 const CLOSE_TIMEOUT_MS: u64 = 5_000;
 
-/// The maximum number of forwarded clients, equal to the API's own limit. A further client evicts one of them.
+/// The maximum number of forwarded connections, equal to the API server's own limit. At this limit, a new connection
+/// causes an existing connection to be closed.
 const CLIENTS_MAX: usize = 4_096;
 
 /// A listener that returns only the connections that this node can serve itself, and forwards the others.
@@ -43,8 +44,9 @@ pub struct ApiProxy {
 }
 
 impl ApiProxy {
-    /// Wraps a listener. This node serves connections itself before it has joined a cluster (`cluster` is `None`),
-    /// because health checks need responses then. After that, it serves them only while it has a replica (`known`).
+    /// Wraps a listener. A node that has not joined a cluster yet (`cluster` is `None`) serves connections itself,
+    /// because it must answer health checks. A node that has joined serves connections itself only while it has a
+    /// replica (`known` is `Some`).
     pub fn new(
         listener: Box<dyn Listener>,
         network: Rc<dyn Network>,

@@ -1,7 +1,7 @@
 //! [`StoreService`] handles every write, read and watch on this node, no matter which node is the leader.
 //!
-//! It keeps the newest published state and the watchers. Tasks that hold a [`LeaderClient`] do the work, and
-//! `crate::resource` plans the writes.
+//! The actor keeps the list of watchers, and the newest state that the Raft peer has published. The requests themselves
+//! run in async tasks that hold a [`LeaderClient`]. `crate::resource` turns writes into transactions.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -36,24 +36,26 @@ use crate::resource::outside::Question;
 use crate::resource::{PodSecurity, Reply, Request, Status};
 use crate::store::{Event, Revision, View};
 
-/// A replica that has known no leader for this long asks whether it is still a member. Longer than any election.
+/// If a replica has had no leader for this long, it asks other nodes whether it is still a member of the cluster. The
+/// time is longer than any election.
 const LEADERLESS_TIMEOUT_MS: u64 = 5_000;
-/// How often a replica checks that.
+/// How often a replica checks whether [`LEADERLESS_TIMEOUT_MS`] has passed.
 const MEMBERSHIP_CHECK_INTERVAL_MS: u64 = 1_000;
-/// The most watches that wait for earlier changes at once. Each is served in less than 1 ms.
+/// The maximum number of new watches that may wait to read past changes. Each such read takes less than 1 ms.
 const HISTORY_QUEUE_MAX: usize = 2_048;
 
-/// Writes of the leader's own actors. Each is refused with `NotLeader` unless this node leads; none is forwarded.
+/// Writes of the actors that run on the leader. If this node is not the leader, the writes are refused with
+/// `NotLeader`. They are never forwarded.
 #[derive(Message)]
 #[rtype(result = "Vec<Result<Reply, Status>>")]
 pub struct SubmitHere(pub Vec<Request>);
 
-/// A request to describe the cluster that another node forwarded. Refused with `NotLeader` unless this node leads.
+/// Another node has forwarded a request to describe the cluster. The reply is `NotLeader` unless this node leads.
 #[derive(Message)]
 #[rtype(result = "Result<ClusterStatus, Status>")]
 pub struct DescribeForwarded;
 
-/// A request for resource usage that another node forwarded. Refused with `NotLeader` unless this node leads.
+/// Another node has forwarded a request for resource usage. The reply is `NotLeader` unless this node leads.
 #[derive(Message)]
 #[rtype(result = "Result<ClusterUsage, Status>")]
 pub struct MeasureForwarded;
@@ -67,7 +69,7 @@ pub struct GetClusterView;
 #[derive(Message)]
 #[rtype(result = "()")]
 struct RemovalChecked {
-    /// The cluster that the question was about.
+    /// The cluster and epoch for which the membership was checked.
     cluster: ClusterId,
     id: PeerId,
     removed: bool,
@@ -77,13 +79,13 @@ struct RemovalChecked {
 struct Watcher {
     prefix: String,
     batches: mpsc::Sender<Arc<Vec<Event>>>,
-    /// The offset of each queued batch in the stream of all changes, in bytes since the node started, oldest first.
+    /// For each queued batch, oldest first: the value of `StoreService::changed_bytes` before the batch's changes.
     /// Offsets of batches that the watcher has received are removed when the next batch is queued.
     queued_offsets: VecDeque<u64>,
 }
 
 impl Watcher {
-    /// Whether the watcher has disconnected, or is too far behind the offset `end_offset`.
+    /// Whether the watcher has disconnected, or is more than [`WATCH_BACKLOG_BYTES_MAX`] behind `end_offset`.
     fn should_drop(&mut self, end_offset: u64) -> bool {
         let queued = self.batches.max_capacity() - self.batches.capacity();
         let received = self.queued_offsets.len().saturating_sub(queued);
@@ -95,7 +97,7 @@ impl Watcher {
 }
 
 /// The changes of keys that start with `prefix`.
-fn batch_of(events: &Arc<Vec<Event>>, prefix: &str) -> Arc<Vec<Event>> {
+fn events_with_prefix(events: &Arc<Vec<Event>>, prefix: &str) -> Arc<Vec<Event>> {
     let has_prefix = |event: &&Event| event.key.starts_with(prefix);
     if events.iter().all(|event| has_prefix(&event)) {
         return events.clone();
@@ -126,13 +128,14 @@ pub struct StoreService {
     peer: Addr<RaftPeer>,
     /// The time at which this node lost its leader, on the node's clock.
     leaderless_since: Option<Duration>,
-    /// The node was removed from the cluster. What its Raft peer publishes is outdated until it has a leader again.
+    /// Whether this node was removed from the cluster. If so, the states that its Raft peer publishes are ignored until
+    /// the peer has a leader again.
     removed: bool,
     /// The state of the backup, while this node leads and there is an archive.
     backup_status: watch::Receiver<Option<SnapshotStatus>>,
     /// The resource usage of all nodes and pods, while this node leads.
     usage: watch::Receiver<ClusterUsage>,
-    /// Lets other tasks run between writes, because short ones are planned on this thread.
+    /// Lets other tasks run between two writes. This is needed because small writes are planned on this thread.
     turns: Turns,
     history: Rc<Semaphore>,
     history_queue: Rc<Semaphore>,
@@ -171,7 +174,7 @@ impl StoreService {
         }
     }
 
-    /// Also reports the state of the backup, and the usage of all nodes and pods.
+    /// Sets where the service reads the status of the backup and the resource usage of all nodes and pods.
     #[must_use]
     pub fn with_status_sources(
         mut self,
@@ -182,7 +185,7 @@ impl StoreService {
         self
     }
 
-    /// Sets the PodSecurity level of namespaces that have no label for it.
+    /// Sets the default PodSecurity level, which applies to namespaces without a PodSecurity label.
     #[must_use]
     pub fn with_security(mut self, pod_security: PodSecurity) -> Self {
         self.pod_security = pod_security;
@@ -251,7 +254,7 @@ impl StoreService {
         (revision, events)
     }
 
-    /// Sends each watcher the changes that it asked for, and drops those that are too slow or gone.
+    /// Sends each watcher the changes under its prefix. Drops watchers that are too slow or have disconnected.
     fn notify(&mut self, events: &Arc<Vec<Event>>) {
         let start_offset = self.changed_bytes;
         self.changed_bytes += events.iter().map(event_bytes).sum::<u64>();
@@ -263,7 +266,7 @@ impl StoreService {
                 return false;
             }
             if !batches.contains_key(&watcher.prefix) {
-                let batch = batch_of(events, &watcher.prefix);
+                let batch = events_with_prefix(events, &watcher.prefix);
                 batches.insert(watcher.prefix.clone(), batch);
             }
             let batch = batches[&watcher.prefix].clone();
@@ -293,7 +296,8 @@ impl Handler<RemovalChecked> for StoreService {
     type Result = ();
 
     fn handle(&mut self, checked: RemovalChecked, _: &mut Self::Context) {
-        // A node that was removed from one epoch may be a member of the next, which may have begun meanwhile.
+        // A new epoch (the cluster's next life, after a recovery) may have begun during the check. A node that was
+        // removed from the old epoch may be a member of the new one.
         let is_same_membership = |known: &ClusterView| {
             let now = &known.soft_state;
             now.leader.is_none() && (now.cluster, now.id) == (checked.cluster, checked.id)
@@ -304,7 +308,7 @@ impl Handler<RemovalChecked> for StoreService {
         tracing::info!("this node was removed from the cluster; dropped its replica");
         self.removed = true;
         self.peer.do_send(StopElections(checked.cluster));
-        // Watching clients list again, and are then forwarded to a replica.
+        // Clients whose watch ends will list again. Their new requests are forwarded to a node with a replica.
         self.watchers.clear();
         self.known.send_replace(None);
     }
@@ -335,13 +339,14 @@ impl Handler<Published> for StoreService {
             return;
         }
         if restored {
-            // The history before the snapshot is not known here, so watchers must list again.
+            // The state was replaced by a snapshot. The changes that led to it are unknown, so watchers must list
+            // again.
             self.watchers.clear();
         } else if !events.is_empty() {
             self.notify(&events);
         }
         let before = self.known.borrow().as_ref().map(|k| k.soft_state.clone());
-        for line in leadership_events(before.as_ref(), &soft_state) {
+        for line in leadership_log_lines(before.as_ref(), &soft_state) {
             tracing::info!(term = soft_state.term, "{line}");
         }
         self.known
@@ -350,18 +355,18 @@ impl Handler<Published> for StoreService {
 }
 
 /// Log lines for an operator about a change of leadership.
-fn leadership_events(before: Option<&SoftState>, now: &SoftState) -> Vec<String> {
+fn leadership_log_lines(before: Option<&SoftState>, now: &SoftState) -> Vec<String> {
     let mut lines = Vec::new();
-    let was = |predicate: fn(&SoftState) -> bool| before.is_some_and(predicate);
-    if was(|soft_state| soft_state.leads) && !now.leads {
+    let was_previously = |predicate: fn(&SoftState) -> bool| before.is_some_and(predicate);
+    if was_previously(|soft_state| soft_state.leads) && !now.leads {
         lines.push("lost leadership".to_owned());
     }
     let is_candidate =
         |soft_state: &SoftState| matches!(soft_state.role, Role::PreCandidate | Role::Candidate);
-    if is_candidate(now) && !was(is_candidate) {
+    if is_candidate(now) && !was_previously(is_candidate) {
         lines.push("no leader heard; standing for election".to_owned());
     }
-    if now.leads && !was(|soft_state| soft_state.leads) {
+    if now.leads && !was_previously(|soft_state| soft_state.leads) {
         lines.push("became leader".to_owned());
     }
     let previous_leader = before.and_then(|soft_state| soft_state.leader);
@@ -436,7 +441,7 @@ impl Handler<Watch> for StoreService {
     fn handle(&mut self, Watch { prefix, after }: Watch, _: &mut Self::Context) -> Self::Result {
         let leader_client = self.leader_client();
         let reached = leader_client.clone().read_at_least(after);
-        // Subscribe first, then read the changes in between, so that none is missed.
+        // Subscribe first, and then read the changes between `after` and the subscription, so that no change is missed.
         Box::pin(reached.into_actor(self).then(move |reached, service, _| {
             let subscribed = reached.map(|_| service.subscribe(prefix.clone()));
             async move {

@@ -1,8 +1,8 @@
 //! Connects a client to a command, a container or a port in a pod: the node that received the API request relays
 //! between the client and the pod's node.
 //!
-//! Both nodes keep reading the connection while the client or the pod is slow, because a connection that is not read
-//! counts as dead. Their buffers are bounded, see `protocol/streams.rs`.
+//! Both nodes keep reading from their connection even while the client or the pod is slow, because a connection counts
+//! as dead if nobody reads from it. Flow control limits how much each node buffers (`protocol/streams.rs`).
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -25,7 +25,7 @@ use crate::env::exec::{Exec, ExecError, ExecOutput, TerminalSize};
 use crate::env::frames::{Inbox, Outbox};
 use crate::resource::Status;
 
-/// The timeout for the pod's node to connect. It only expires if the container engine hangs.
+/// How long the pod's node may take to connect to the pod. This time is exceeded only if the container engine hangs.
 const OPEN_TIMEOUT_MS: u64 = 20_000;
 
 impl Handler<OpenStream> for Logs {
@@ -45,13 +45,13 @@ impl Handler<OpenStream> for Logs {
                     dialled.map_err(|error| unreachable(error.to_string()))?;
                 let sent = outbox.send(&FromDialler::Stream(ToPod::Open(open.clone())));
                 sent.map_err(|error| unreachable(error.to_string()))?;
-                let first = inbox.next().await;
-                Ok::<_, Status>((outbox, inbox, first))
+                let first_frame = inbox.next().await;
+                Ok::<_, Status>((outbox, inbox, first_frame))
             };
             let opened = timeout(Duration::from_millis(OPEN_TIMEOUT_MS), opening).await;
-            let (outbox, inbox, first) =
+            let (outbox, inbox, first_frame) =
                 opened.map_err(|_| unreachable("no answer".to_owned()))??;
-            match first {
+            match first_frame {
                 Some(Ok(FromListener::Stream(FromPod::Opened { stdin, terminal }))) => {
                     Ok(relay(outbox, inbox, stdin, terminal))
                 }
@@ -87,7 +87,7 @@ fn relay(
     }
 }
 
-/// The other ends of the client's channels.
+/// The relay's ends of the channels to and from the client.
 struct ClientEnd {
     inputs: Option<mpsc::Receiver<Bytes>>,
     sizes: Option<watch::Receiver<TerminalSize>>,
@@ -177,14 +177,14 @@ pub(crate) async fn serve_stream(
         _ = inbox.next() => return tracing::debug!(pod, "a client disconnected before its stream was open"),
         opened = agent.send(ConnectStream(open)) => opened,
     };
-    let last = match opened.unwrap_or_else(|_| Err(stopping())) {
+    let last_frame = match opened.unwrap_or_else(|_| Err(stopping())) {
         Ok(exec) => match PodEnd::new(exec).pump(outbox, inbox).await {
             Some(ended) => FromPod::Output(ended),
             None => return tracing::debug!(pod, "a client disconnected"),
         },
         Err(status) => FromPod::Refused(status),
     };
-    if let Err(error) = outbox.send_when_ready(&FromListener::Stream(last)).await {
+    if let Err(error) = outbox.send_when_ready(&FromListener::Stream(last_frame)).await {
         tracing::debug!(pod, %error, "a client disconnected");
     }
 }
@@ -247,7 +247,7 @@ impl PodEnd {
                         send(FromPod::Output(output))?;
                     }
                     None => {
-                        let text = "the container runtime does not say how it ended".to_owned();
+                        let text = "the container runtime did not report an exit status".to_owned();
                         return Some(ExecOutput::Ended(Err(ExecError::Engine(text))));
                     }
                 },

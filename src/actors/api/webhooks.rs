@@ -30,11 +30,12 @@ use crate::env::workers::Workers;
 use crate::resource::outside::{Address, Answer, Question};
 use crate::store::View;
 
-/// The maximum size of a response, in bytes. Enough for a patch that replaces the largest object, as base64 in JSON.
-const ANSWER_BYTES_MAX: usize = 3 << 20;
+/// The maximum size of a response, in bytes. It is enough for a base64-encoded patch that replaces the largest possible
+/// object.
+const RESPONSE_BYTES_MAX: usize = 3 << 20;
 /// Responses up to this size, in bytes, do not count towards [`BUDGET_KIB`].
 const UNBUDGETED_BYTES_MAX: usize = 16 << 10;
-/// The memory that all larger responses may use together, in KiB.
+/// The memory limit for all responses above [`UNBUDGETED_BYTES_MAX`] together, in KiB.
 const BUDGET_KIB: usize = 32 << 10;
 
 /// The HTTP client for webhooks. Cheap to clone.
@@ -44,8 +45,8 @@ pub struct Webhooks {
     streams: Recipient<OpenStream>,
     workers: Workers,
     budget: Rc<Semaphore>,
-    /// Counts the calls, to choose among the pods of a Service.
-    calls: Rc<Cell<usize>>,
+    /// Counts the calls, so that the pods of a Service are called in turn.
+    call_count: Rc<Cell<usize>>,
 }
 
 impl Webhooks {
@@ -56,14 +57,14 @@ impl Webhooks {
             streams,
             workers,
             budget: Rc::new(Semaphore::new(BUDGET_KIB)),
-            calls: Rc::default(),
+            call_count: Rc::default(),
         }
     }
 
-    /// Calls a webhook, and returns within its timeout. `view` is used to find the endpoints of a Service.
+    /// Calls a webhook. The call fails after the webhook's timeout. `view` is used to find the endpoints of a Service.
     pub async fn ask(&self, view: &View, question: &Question) -> Answer {
         let limit = Duration::from_secs(question.timeout_seconds.into());
-        match timeout(limit, self.exchange(view, question)).await {
+        match timeout(limit, self.send_question(view, question)).await {
             Ok(answer) => answer.map_err(|error| error.to_string()),
             Err(_) => Err(format!(
                 "context deadline exceeded: no answer within {} s",
@@ -72,7 +73,7 @@ impl Webhooks {
         }
     }
 
-    async fn exchange(&self, view: &View, question: &Question) -> io::Result<Value> {
+    async fn send_question(&self, view: &View, question: &Question) -> io::Result<Value> {
         let url = Url::parse(&question.server.url()).map_err(io::Error::other)?;
         let host = url.host_str().unwrap_or_default();
         let host = host.trim_matches(['[', ']']).to_owned();
@@ -133,15 +134,15 @@ impl Webhooks {
         name: &str,
         port: &str,
     ) -> io::Result<BoxStream> {
-        let counter = self.calls.get();
-        self.calls.set(counter.wrapping_add(1));
+        let counter = self.call_count.get();
+        self.call_count.set(counter.wrapping_add(1));
         let backend = service_endpoint(view, namespace, name, port, counter);
         self.connect_backend(backend.map_err(io::Error::other)?)
             .await
     }
 
-    /// Opens TLS with a server whose certificate is signed by one of `authorities` (PEM). Without them, the
-    /// server is not verified.
+    /// Starts TLS on `stream`. The server's certificate must be signed by one of `authorities` (PEM). If `authorities`
+    /// is `None`, the server's certificate is not verified.
     pub async fn secure(
         &self,
         stream: BoxStream,
@@ -178,7 +179,7 @@ impl Webhooks {
         user.secure(stream).await
     }
 
-    /// A connection without TLS.
+    /// Connects to a webhook server, without TLS.
     async fn connect(&self, view: &View, server: &Address, url: &Url) -> io::Result<BoxStream> {
         let backend = match server {
             Address::Url(_) => {
@@ -213,20 +214,20 @@ impl Webhooks {
             let Ok(chunk) = frame.map_err(io::Error::other)?.into_data() else {
                 continue;
             };
-            if buffer.len() + chunk.len() > ANSWER_BYTES_MAX {
-                let reason = format!("the answer has more than {ANSWER_BYTES_MAX} bytes");
+            if buffer.len() + chunk.len() > RESPONSE_BYTES_MAX {
+                let reason = format!("the answer has more than {RESPONSE_BYTES_MAX} bytes");
                 return Err(io::Error::other(reason));
             }
             buffer.extend_from_slice(&chunk);
-            let needed = buffer
+            let needed_kib = buffer
                 .len()
                 .saturating_sub(UNBUDGETED_BYTES_MAX)
                 .div_ceil(1 << 10);
-            let held: usize = permits.iter().map(SemaphorePermit::num_permits).sum();
-            if needed > held {
-                let more = self.budget.try_acquire_many((needed - held) as u32);
-                permits.push(more.map_err(|_| {
-                    io::Error::other("this node has no room for more long answers")
+            let held_kib: usize = permits.iter().map(SemaphorePermit::num_permits).sum();
+            if needed_kib > held_kib {
+                let permit = self.budget.try_acquire_many((needed_kib - held_kib) as u32);
+                permits.push(permit.map_err(|_| {
+                    io::Error::other("this node has no memory left for large responses")
                 })?);
             }
         }

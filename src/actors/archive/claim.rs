@@ -1,17 +1,18 @@
 //! A claim of an epoch: which node may begin it, when the next epoch may be claimed, and when a claim is void.
 //!
-//! This file is pure. The object store guarantees that only one node can create an object with a given name; this file
-//! decides what a claim allows.
+//! This file does no I/O. The object store guarantees that only one node can create an object with a given name. This
+//! file decides what a claim allows. A claim lists *seeds*: the peer addresses at which its cluster can be found.
 //!
-//! **Why only one cluster continues from a state.** A node begins an epoch when it bootstraps or recovers a cluster. It
-//! first creates the object with the epoch's number, and then begins the epoch at once or never. It claims the number
-//! after the latest one that it saw. Before that, it checks that each earlier valid claim belongs either to its own
-//! cluster or to a cluster that is gone (whose seeds and nodes hold no state). So two nodes that do not know each other
-//! want the same number, and only one gets it.
+//! **Why only one cluster continues from an archived state.** A node begins an epoch when it bootstraps or recovers a
+//! cluster. The node first checks each earlier valid claim. Each must belong either to the node's own cluster or to a
+//! cluster that is gone (its seeds and nodes hold no state). Then the node claims the number after the latest claimed
+//! epoch, by creating the object with that number. Afterwards the node begins the epoch at once or never. So two nodes
+//! that do not know each other try to claim the same number, and only one of them succeeds.
 //!
-//! A later node sees the claim, and queries the claim's seeds and the node that made it. That node answers for as long
-//! as it may still begin the epoch (`joiner/restore.rs`). A claim whose epoch never began blocks all other nodes until
-//! it is *void*. [`Claim::never_begun`] decides when that is, and a second object next to the claim records it.
+//! A node that starts later sees the claim. It queries the claim's seeds and the *claimant*, the node that made the
+//! claim. The claimant answers for as long as it may still begin the epoch (`joiner/restore.rs`). A claim whose epoch
+//! never began blocks all other nodes until the claim is declared *void*. [`Claim::never_begun`] decides whether a
+//! claim is void, and a second object next to the claim records the decision.
 //!
 //! **Why the epoch of a void claim never begins.** Only the process that made the claim can begin the epoch, and only
 //! while it belongs to no cluster. There are two cases:
@@ -45,9 +46,9 @@ const VOID_SUFFIX: &str = ".void.json";
 pub enum Purpose {
     /// A cluster is bootstrapped, empty or from a snapshot.
     Formation,
-    /// The survivors of a lost majority continue.
+    /// A majority of the voters was lost, and the surviving nodes continue the cluster.
     Recovery,
-    /// The epoch had begun before its cluster was given this archive.
+    /// The epoch was already running when the archive was configured. The claim only marks the archive as in use.
     Keeping,
 }
 
@@ -60,20 +61,20 @@ pub struct Claim {
     /// The epoch claimed.
     #[serde(rename = "generation")] // as every version has written it
     pub epoch: u64,
-    /// How it begins.
+    /// How the epoch begins.
     pub purpose: Purpose,
-    /// The incarnation that made the claim. Only it may begin the epoch.
+    /// The id of the process (the incarnation) that made the claim. Only that process may begin the epoch.
     #[serde(rename = "founder")] // as every version has written it
     pub claimant: PeerId,
-    /// Its node's name.
+    /// The name of the claimant's node.
     pub node: String,
-    /// Its peer address.
+    /// The claimant's peer address.
     #[serde(default)]
     pub address: String,
-    /// Its machine.
+    /// The id of the claimant's machine.
     #[serde(default)]
     pub machine: String,
-    /// The peer addresses at which its cluster can be found.
+    /// The peer addresses at which the cluster can be found.
     pub seeds: BTreeSet<String>,
     /// When it was claimed, RFC 3339.
     pub time: String,
@@ -94,10 +95,10 @@ pub enum ClaimRefused {
         node: String,
         /// When it was claimed.
         time: String,
-        /// Its seeds.
+        /// The seeds of the claim.
         seeds: String,
     },
-    /// Another cluster continues from the archive, or another recovery was first.
+    /// A later epoch was claimed first, by a cluster that was restored from the archive or by another recovery.
     #[error(
         "epoch {epoch} of this cluster was claimed by {node} at {time}: another recovery was first, or a \
          cluster was restored from a snapshot. If that failed, start Kagero on {node} again, which proves \
@@ -144,28 +145,28 @@ pub(super) fn void_name(epoch: u64) -> String {
 /// All epochs that were ever claimed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EpochClaims {
-    /// The latest one.
+    /// The highest claimed epoch, even if its claim is void.
     pub latest: Option<u64>,
     /// The epochs whose claims are valid (not void), in order.
     pub valid: Vec<u64>,
 }
 
 impl EpochClaims {
-    /// Reads the names of all objects in the folder.
+    /// Collects the epochs from the names of all objects in [`FOLDER`].
     pub(super) fn of(names: &[String]) -> Self {
-        let numbers = |suffix: &str| -> BTreeSet<u64> {
+        let epochs_with_suffix = |suffix: &str| -> BTreeSet<u64> {
             let stems = names.iter().filter_map(|name| name.strip_prefix(FOLDER));
             let stems = stems.filter_map(|stem| stem.strip_suffix(suffix));
             stems.filter_map(|stem| stem.parse().ok()).collect()
         };
-        let (claimed, void) = (numbers(CLAIM_SUFFIX), numbers(VOID_SUFFIX));
+        let (claimed, void) = (epochs_with_suffix(CLAIM_SUFFIX), epochs_with_suffix(VOID_SUFFIX));
         Self {
             latest: claimed.last().copied(),
             valid: claimed.difference(&void).copied().collect(),
         }
     }
 
-    /// The epochs after this one that have a valid claim.
+    /// The epochs after `epoch` that have a valid claim.
     pub fn after(&self, epoch: u64) -> impl Iterator<Item = u64> {
         let valid = self.valid.iter().copied();
         valid.filter(move |claimed| *claimed > epoch)
@@ -191,10 +192,11 @@ impl Claim {
         serde_json::from_slice(bytes)
     }
 
-    /// Whether a node at `own_address` may bootstrap a cluster after this claim. The caller has checked that the node
-    /// and all its `seeds` hold no state. If these include all seeds of the claim, the claim's cluster is gone, because
-    /// a live cluster can be found at its seeds.
-    pub fn may_be_followed(&self, seeds: &[String], own_address: &str) -> Result<(), ClaimRefused> {
+    /// Checks whether the node at `own_address` may bootstrap a cluster although this claim exists.
+    ///
+    /// The caller has checked that the node and all its `seeds` hold no state. A live cluster can be found at its
+    /// seeds. So if the checked addresses include all seeds of the claim, the claim's cluster is gone.
+    pub fn check_may_bootstrap(&self, seeds: &[String], own_address: &str) -> Result<(), ClaimRefused> {
         let was_queried = |seed: &String| seeds.contains(seed) || seed == own_address;
         if self.seeds.iter().all(was_queried) {
             return Ok(());
@@ -208,9 +210,11 @@ impl Claim {
         })
     }
 
-    /// Whether this claim belongs to a recovery that never began its epoch. That is so if the node that made it is
-    /// among the survivors that are about to promise a later epoch. If that node had begun the claimed epoch, it would
-    /// belong to it; and after the promise it cannot begin an earlier epoch.
+    /// Whether this claim belongs to a recovery that never began its epoch.
+    ///
+    /// That is the case if the claimant is one of the `survivors`, which are about to promise to join a later epoch.
+    /// The claimant has not begun the claimed epoch, or else it would belong to that epoch now. And after its promise,
+    /// the claimant can no longer begin the claimed epoch.
     pub fn is_aborted_recovery(&self, survivors: &BTreeSet<PeerId>) -> bool {
         self.purpose == Purpose::Recovery && survivors.contains(&self.claimant)
     }
@@ -254,14 +258,15 @@ impl Claim {
         };
         let is_alive = reports.values().any(|report| report.id == self.claimant);
         let is_dead = !is_alive && !self.address.is_empty() && reports.values().any(is_successor);
-        // Each seed must answer from a different process, because an attacker could route two requests to the same one.
+        // Each seed must answer with a different process id, because an attacker could route the requests for two seeds
+        // to the same process.
         let answered = self.seeds.iter().filter_map(|seed| reports.get(seed));
         let answered: BTreeSet<PeerId> = answered.map(|report| report.id).collect();
         let all_answered = answered.len() == self.seeds.len();
         gave_up || is_dead && all_answered && !has_archived_data
     }
 
-    /// The error for a cluster that wants to save to the archive or recover, but finds this later claim.
+    /// The error for a cluster that wants to save to the archive or to recover, but finds this claim of a later epoch.
     pub fn superseded_error(&self) -> ClaimRefused {
         ClaimRefused::Superseded {
             epoch: self.epoch,
@@ -272,7 +277,7 @@ impl Claim {
     }
 
     /// The error for another cluster that finds this claim.
-    pub fn other_cluster(&self) -> ClaimRefused {
+    pub fn other_cluster_error(&self) -> ClaimRefused {
         ClaimRefused::OtherCluster {
             cluster: self.cluster,
             epoch: self.epoch,
@@ -301,7 +306,7 @@ mod tests {
         }
     }
 
-    /// The report of this incarnation at an address, and the epoch that it belongs to, if any.
+    /// The report that process `id` gives at `address`. `epoch` is the epoch that the process belongs to, if any.
     fn report_of(address: &str, id: u64, epoch: Option<u64>) -> (String, RecoveryReport) {
         let node = if address == "a:1" { "n1" } else { "n2" };
         let summary = epoch.map(|epoch| RaftSummary {
@@ -336,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn void_claim_does_not_count() {
+    fn a_void_claim_is_not_listed_as_valid() {
         let names = [
             name(1),
             name(2),
@@ -353,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn node_that_lists_all_seeds_of_a_claim_may_follow_it() {
+    fn a_node_may_bootstrap_after_a_claim_if_it_has_queried_all_seeds_of_the_claim() {
         let seeds = |all: &[&str]| {
             all.iter()
                 .map(|seed| (*seed).to_owned())
@@ -361,14 +366,14 @@ mod tests {
         };
         let claim = claim(3, Purpose::Formation);
         let all = seeds(&["c:1", "b:1", "a:1"]);
-        assert_eq!(claim.may_be_followed(&all, "c:1"), Ok(()));
+        assert_eq!(claim.check_may_bootstrap(&all, "c:1"), Ok(()));
         let some = seeds(&["a:1", "c:1"]);
-        let refused = claim.may_be_followed(&some, "c:1").unwrap_err();
+        let refused = claim.check_may_bootstrap(&some, "c:1").unwrap_err();
         assert!(refused.to_string().contains("a:1, b:1"), "{refused}");
         assert_eq!(
-            claim.may_be_followed(&some, "b:1"),
+            claim.check_may_bootstrap(&some, "b:1"),
             Ok(()),
-            "the own address counts as a seed"
+            "the node's own address should count as queried"
         );
     }
 
@@ -385,7 +390,8 @@ mod tests {
     const SUCCESSOR: u64 = 11;
     const SEED: u64 = 2;
 
-    /// Whether a claim of epoch 3 is void after these answers of its first and second seed.
+    /// Whether a claim of epoch 3 is void, given the answers of its two seeds. An answer is a process id and the epoch
+    /// that the process belongs to.
     fn is_void(
         purpose: Purpose,
         first: Option<(u64, Option<u64>)>,
@@ -399,16 +405,16 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_is_void_once_its_claimant_belongs_elsewhere() {
+    fn a_claim_is_void_once_its_claimant_belongs_to_another_epoch() {
         use Purpose::{Formation, Recovery};
         let (unjoined, joined, began) = (None, Some(2), Some(3));
         let claimant = |epoch| Some((CLAIMANT, epoch));
         assert!(is_void(Formation, claimant(joined), None, false));
         assert!(
             is_void(Formation, claimant(joined), None, true),
-            "another node wrote the archived data"
+            "the claim should be void, because another node wrote the archived data"
         );
-        assert!(!is_void(Formation, None, None, false), "nobody answers");
+        assert!(!is_void(Formation, None, None, false), "the claim should stay valid if nobody answers");
         assert!(!is_void(
             Formation,
             claimant(unjoined),
@@ -436,27 +442,27 @@ mod tests {
         assert!(is_void(Recovery, died, seed(None), false));
         assert!(
             !is_void(Keeping, died, seed(earlier), false),
-            "the epoch began before the claim"
+            "the claim should stay valid if the epoch began before the claim"
         );
         assert!(
             !is_void(Formation, died, seed(earlier), true),
-            "the archive has data of the epoch"
+            "the claim should stay valid if the archive has data of the epoch"
         );
         assert!(
             !is_void(Formation, died, None, false),
-            "a seed does not answer"
+            "the claim should stay valid if a seed does not answer"
         );
         assert!(
             !is_void(Formation, died, died, false),
-            "one process answers for both seeds"
+            "the claim should stay valid if one process answers for both seeds"
         );
         assert!(
             !is_void(Formation, died, seed(later), false),
-            "a seed is in a later epoch"
+            "the claim should stay valid if a seed is in a later epoch"
         );
         assert!(
             !is_void(Formation, died, Some((CLAIMANT, None)), false),
-            "the claimant is alive at another address"
+            "the claim should stay valid if the claimant is alive at another address"
         );
     }
 }

@@ -1,9 +1,11 @@
 //! How a snapshot is stored as an object: its name and its bytes.
 //!
-//! Pure. Layout: the header's length (4 bytes, little-endian), the header as JSON, the store's own encoding (which
-//! ends with its checksum), and a checksum of the header and of that checksum (8 bytes). So a damaged or truncated
-//! object is detected, and so is one that was put together from two. It is not compressed, and not encrypted, because
-//! buckets can do that.
+//! This file does no I/O. An object has four parts: the header's length (4 bytes, little-endian), the header as JSON,
+//! the body, and a trailer (8 bytes). The body is the encoded store, and ends with its own checksum. The trailer is a
+//! checksum over the header and the body's checksum.
+//!
+//! The checksums detect a damaged or truncated object, and also a header and a body from different snapshots. This
+//! format neither compresses nor encrypts, because buckets can do both.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
@@ -24,22 +26,22 @@ const CHECKSUM_BYTES: usize = size_of::<u64>();
 pub struct Header {
     /// The cluster's id.
     pub cluster: u64,
-    /// Its epoch.
+    /// The cluster's epoch.
     #[serde(rename = "generation")] // as every version has written it
     pub epoch: u64,
     /// The term of the entry at `index`.
     pub term: Term,
-    /// The snapshot contains all entries up to this one.
+    /// The snapshot contains all log entries up to this index.
     pub index: Index,
     /// The store's revision at that entry.
     pub revision: Revision,
-    /// When it was taken, milliseconds since the Unix epoch on its leader's clock.
+    /// When the snapshot was taken, in milliseconds since the Unix epoch, on the leader's clock.
     pub time_ms: i64,
     /// The leader that took it.
     pub node: String,
 }
 
-/// A snapshot's name. Later snapshots are greater.
+/// A snapshot's name. Names are ordered from the oldest snapshot to the newest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Name {
     /// The epoch.
@@ -68,7 +70,7 @@ pub enum Unreadable {
     #[error(transparent)]
     Body(#[from] RestoreError),
     /// Its name or header describes another snapshot.
-    #[error("its content is another snapshot than its name says")]
+    #[error("it contains another snapshot, which does not match its name")]
     Misnamed,
 }
 
@@ -130,10 +132,10 @@ impl Name {
     }
 }
 
-/// A snapshot's bytes, in pieces, so that the body, which may be large, is not copied.
+/// Encodes a snapshot. The result is a list of pieces, so that the large body need not be copied.
 pub fn encode(header: &Header, body: Bytes) -> Vec<Bytes> {
     let header = serde_json::to_vec(header).expect("a header has only string keys");
-    let length = u32::try_from(header.len()).expect("a header has some hundred bytes");
+    let length = u32::try_from(header.len()).expect("a header has only a few hundred bytes");
     let mut head = BytesMut::with_capacity(LENGTH_BYTES + header.len());
     head.put_u32_le(length);
     head.put_slice(&header);
@@ -147,7 +149,7 @@ fn trailer_checksum(header: &[u8], body: &[u8]) -> u64 {
     checksum(&[header, body_checksum].concat())
 }
 
-/// Reads what [`encode`] wrote. The store reads and checks the body.
+/// Reads what [`encode`] wrote. The body is returned unchecked; `Store::restore` verifies it.
 pub fn decode(bytes: &Bytes) -> Result<(Header, Bytes), Unreadable> {
     let mut rest = bytes.clone();
     if rest.len() < LENGTH_BYTES + CHECKSUM_BYTES {

@@ -1,8 +1,9 @@
-//! A node list: every node that may hold a cluster's log or know its leader, as an object beside the snapshots.
+//! A node list names every node that may have a cluster's Raft log or know the cluster's leader. The list is stored as
+//! an object next to the snapshots.
 //!
-//! This file is pure. A snapshot lists only the nodes that existed when it was taken. A node list is small, so it is
-//! written as soon as nodes change. A node queries all listed nodes before it restores a cluster from the archive. The
-//! list holds only addresses, no cluster state.
+//! This file does no I/O. A snapshot lists only the nodes that existed when the snapshot was taken. A node list is
+//! small, so the leader can write it as soon as nodes change. Before a node restores a cluster from the archive, it
+//! queries all listed nodes to make sure that the cluster is gone. The list holds only addresses, no cluster state.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +31,7 @@ pub(super) fn folder(cluster: u64) -> String {
 pub struct NodeList {
     /// The cluster's id.
     pub cluster: u64,
-    /// Its epoch.
+    /// The cluster's epoch.
     #[serde(rename = "generation")] // as every version has written it
     pub epoch: u64,
     /// The term of the entry at `index`.
@@ -39,11 +40,11 @@ pub struct NodeList {
     pub index: Index,
     /// The leader that wrote it.
     pub node: String,
-    /// The nodes, by incarnation id.
+    /// The nodes, by incarnation id (the id of one run of a node's process).
     pub nodes: BTreeMap<String, Listed>,
 }
 
-/// One node.
+/// One node in a [`NodeList`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Listed {
@@ -51,7 +52,7 @@ pub struct Listed {
     pub name: String,
     /// Its peer address.
     pub address: String,
-    /// Its machine's id; "" in lists of earlier versions.
+    /// The id of the node's machine. Empty in lists that earlier versions of Kagero wrote.
     #[serde(default)]
     pub machine_id: String,
     /// The id of the machine's boot.
@@ -77,11 +78,11 @@ impl From<Contact> for Listed {
     }
 }
 
-/// A node list's name. Later lists are greater.
+/// A node list's name. Names are ordered from the oldest list to the newest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct NodeListName(pub Name);
 
-/// All nodes that appear in a state: registered nodes, and Raft members, which may no longer be registered.
+/// All nodes of a cluster: those with a Node object in `view`, and the Raft members, whose Node object may be gone.
 pub fn listed_nodes<'a>(
     view: &View,
     members: impl Iterator<Item = (&'a PeerId, &'a Bytes)>,
@@ -161,6 +162,6 @@ mod tests {
             term: 1,
             ..name.0
         });
-        assert!(name < later, "a later entry is newer");
+        assert!(name < later, "a higher index should sort later");
     }
 }

@@ -1,8 +1,8 @@
-//! [`NodeLists`] saves the node list to the archive: on the leader, as soon as nodes change.
+//! [`NodeLists`] runs on the leader, and saves the list of all nodes to the archive as soon as nodes change.
 //!
-//! A snapshot may be a minute old and names only the nodes of that time. The node list also names the later ones, so
-//! that a joiner asks them before it restores a cluster from the archive. It is written at once, and then at most
-//! once a second. Nodes do not wait for it when they join.
+//! A snapshot may be a minute old, and names only the nodes of that time. The node list also names the nodes that
+//! joined later. So a starting node can query them too, before it restores the cluster from the archive. The first
+//! change is written at once, and further changes at most once a second. A joining node does not wait for the write.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,11 +19,13 @@ use crate::actors::protocol::registration::registered;
 use crate::actors::raft::peer::archive::{LeaderSnapshot, TakeSnapshot};
 use crate::store::{Event, Record};
 
-/// Shortest time between two writes, so that many nodes that join at once cost one or two writes. Each write comes
-/// with more requests (is the archive still this cluster's, which node lists are there, remove the last one): five or
-/// six in all. So a cluster whose nodes change all the time makes six requests a second.
+/// The shortest time between two writes, so that many nodes joining at once cause only one or two writes.
+///
+/// Each write needs five or six requests to the object store: it also checks that the archive still belongs to this
+/// cluster, lists the node lists, and removes the previous list. So a cluster whose nodes change all the time makes six
+/// requests a second.
 const WRITE_INTERVAL_MS: u64 = 1_000;
-/// After a failure the pause is doubled each time, up to this.
+/// The longest pause between two writes. The pause is doubled after each failure, up to this limit.
 const RETRY_DELAY_MS_MAX: u64 = 30_000;
 
 /// The actor. Invariant: a timer is set only while this node leads.
@@ -109,7 +111,7 @@ async fn write(
     saved_nodes: Option<BTreeMap<String, Listed>>,
 ) -> Result<Option<BTreeMap<String, Listed>>, NotOwner> {
     // No answer means that the node is stopping.
-    let Ok(Some(taken)) = archive_owner.peer.send(TakeSnapshot).await else {
+    let Ok(Some(leader_snapshot)) = archive_owner.peer.send(TakeSnapshot).await else {
         return Ok(None);
     };
     let LeaderSnapshot {
@@ -118,7 +120,7 @@ async fn write(
         term,
         snapshot,
         contacts,
-    } = taken;
+    } = leader_snapshot;
     let nodes = listed_nodes(snapshot.view(), contacts.iter());
     if saved_nodes.as_ref() == Some(&nodes) {
         return Ok(saved_nodes);
@@ -136,8 +138,8 @@ async fn write(
     Ok(Some(node_list.nodes))
 }
 
-/// Whether a node was added, removed, or registered by another process. Most writes are other changes to nodes.
-fn changes_nodes(events: &[Event]) -> bool {
+/// Whether a node was added, removed, or registered by another process. Most writes to Node objects do none of these.
+fn has_registration_change(events: &[Event]) -> bool {
     let registration = |record: &Option<Record>| {
         let node: Node = serde_json::from_slice(&record.as_ref()?.value).ok()?;
         let (id, contact) = registered(&node)?;
@@ -168,7 +170,7 @@ impl Handler<Applied> for NodeLists {
     type Result = ();
 
     fn handle(&mut self, Applied { events, .. }: Applied, ctx: &mut Self::Context) {
-        if changes_nodes(&events) {
+        if has_registration_change(&events) {
             self.has_changes = true;
             self.schedule_write(ctx);
         }
@@ -201,7 +203,8 @@ impl Handler<WriteFinished> for NodeLists {
                 self.failures = self.failures.saturating_add(1);
                 self.has_changes = true;
                 self.metrics.node_list_failed();
-                // This is only a warning: if the store fails, saving the snapshot fails as well and writes an event.
+                // A warning in the log is enough. If the object store fails, the next snapshot fails too, and that
+                // failure is reported in an Event.
                 tracing::warn!(%error, times = self.failures, "saving the node list failed");
             }
         }

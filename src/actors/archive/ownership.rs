@@ -1,8 +1,11 @@
 //! [`ArchiveOwner`] checks that the archive belongs to this node's cluster, and claims epochs there.
 //!
-//! A leader claims its cluster's epoch before it saves any data, so that another cluster that is later given the same
-//! archive can see that it is taken. `archive/claim.rs` decides what claims mean. This file queries a claim's seeds and
-//! the node that made it.
+//! An epoch is one life of a cluster, and a claim is an object in the archive that reserves an epoch. A leader claims
+//! its cluster's epoch before it saves any data. If another cluster is later given the same archive, that cluster sees
+//! that the archive is in use.
+//!
+//! `archive/claim.rs` decides what claims mean. This file does the I/O: it queries the seed addresses in a claim and
+//! the node that made the claim.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -22,7 +25,7 @@ use crate::raft::{ClusterId, PeerId, ProcessInfo, RecoveryPlan, RecoveryReport};
 use crate::resource::Status;
 use crate::resource::request::time;
 
-/// A node that does not answer within this time counts as silent. Twice the timeout for dialling.
+/// How long a node may take to send its report. This is twice the timeout for connecting.
 const REPORT_TIMEOUT_MS: u64 = 2_000;
 
 /// Why this node may not save to the archive.
@@ -45,7 +48,7 @@ pub struct ArchiveOwner {
     pub rpc_client: Addr<RpcClient>,
     /// Reports this node's own Raft state.
     pub peer: Addr<RaftPeer>,
-    /// This incarnation.
+    /// The id of this process (its incarnation).
     pub id: PeerId,
     /// This node's addresses.
     pub contact: Contact,
@@ -63,8 +66,8 @@ impl ArchiveOwner {
             let claim = self.archive.claim_of(epoch).await?;
             ensure_same_cluster(&claim, cluster)?;
             if !self.never_begun(&claim).await? {
-                // Another cluster has continued from this archive. This cluster's state is not part of that one's
-                // history.
+                // Another cluster was restored or recovered from this archive. It does not know this cluster's newer
+                // state, so this cluster must not save that state here.
                 return Err(claim.superseded_error().into());
             }
             self.archive.make_void(&claim).await?;
@@ -79,12 +82,13 @@ impl ArchiveOwner {
                 return Ok(());
             }
         }
-        let holder = self.archive.claim(&self.keeping_claim(cluster)).await?;
-        Ok(ensure_same_cluster(&holder, cluster)?)
+        let winner = self.archive.claim(&self.keeping_claim(cluster)).await?;
+        Ok(ensure_same_cluster(&winner, cluster)?)
     }
 
-    /// The epoch that a planned recovery may claim: the planned one, or a later one if earlier attempts failed. If the
-    /// archive belongs to another cluster, its claims are ignored, because this cluster is never restored from it.
+    /// The epoch that a planned recovery may claim. This is `plan.epoch`, or a later epoch if failed attempts have left
+    /// claims. If the archive belongs to another cluster, the claims are ignored, because this cluster is never
+    /// restored from that archive.
     pub async fn next_recovery_epoch(&self, plan: &RecoveryPlan) -> Result<u64, Status> {
         let unavailable_error =
             |error: ArchiveError| Status::unavailable(format!("no recovery was started: {error}"));
@@ -114,7 +118,7 @@ impl ArchiveOwner {
     }
 
     /// Claims the epoch of a recovery. Does nothing if the archive belongs to another cluster, because this cluster is
-    /// never restored from it.
+    /// never restored from that archive.
     pub async fn claim_recovery(&self, new_claim: &Claim) -> Result<(), NotOwner> {
         if let Some(latest) = self.archive.claims().await?.latest {
             let latest = self.archive.claim_of(latest).await?;
@@ -123,16 +127,16 @@ impl ArchiveOwner {
                 return Ok(());
             }
         }
-        let holder = self.archive.claim(new_claim).await?;
-        let won = holder.claimant == new_claim.claimant && holder.purpose == new_claim.purpose;
-        if won || holder.cluster != new_claim.cluster {
+        let winner = self.archive.claim(new_claim).await?;
+        let has_won = winner.claimant == new_claim.claimant && winner.purpose == new_claim.purpose;
+        if has_won || winner.cluster != new_claim.cluster {
             return Ok(());
         }
-        Err(holder.superseded_error().into())
+        Err(winner.superseded_error().into())
     }
 
-    /// Whether the epoch of a claim certainly never began and never will. Asks the claim's seeds and the node that
-    /// made it.
+    /// Whether the epoch of a claim certainly never began and never will. Asks the claim's seeds and the node that made
+    /// the claim.
     pub async fn never_begun(&self, claim: &Claim) -> Result<bool, ArchiveError> {
         // Ask the nodes first, then the archive: in the other order an epoch that begins in between would be missed.
         let reports = self.collect_reports(claim).await;
@@ -176,6 +180,7 @@ impl ArchiveOwner {
         reports
     }
 
+    /// The claim for an epoch that is already running.
     fn keeping_claim(&self, cluster: ClusterId) -> Claim {
         Claim {
             cluster: cluster.id,
@@ -195,5 +200,5 @@ fn ensure_same_cluster(claim: &Claim, cluster: ClusterId) -> Result<(), ClaimRef
     if claim.cluster == cluster.id {
         return Ok(());
     }
-    Err(claim.other_cluster())
+    Err(claim.other_cluster_error())
 }

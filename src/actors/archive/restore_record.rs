@@ -1,6 +1,7 @@
-//! The record of a restore, for people to read. An epoch that was restored from the archive begins with it.
+//! When a cluster is restored from the archive, a record is stored in the restored state. The record tells operators
+//! which snapshot was used, and which writes may be lost.
 //!
-//! Pure. `epoch/record.rs` defines where records are stored.
+//! This file does no I/O. `epoch/record.rs` defines where records are stored.
 
 use jiff::Timestamp;
 use rand::RngCore;
@@ -16,7 +17,7 @@ const RESTORE: Kind = Kind("restore");
 
 const MILLIS_PER_SECOND: i64 = 1_000;
 
-/// Makes the record from the claim, the snapshot, if there was one, and the store's URL.
+/// Builds the record. `found` is the restored snapshot, if there was one, and `url` is the object store's URL.
 pub(crate) fn describe(
     claim: &Claim,
     found: Option<&FoundSnapshot>,
@@ -39,7 +40,7 @@ pub(crate) fn describe(
     };
     let Some(found) = found else { return record };
     let header = &found.header;
-    // The clock of the leader that took it may have been ahead of this one.
+    // The clock of the leader that took the snapshot may have been ahead of this node's clock.
     let age_ms = now.as_millisecond().saturating_sub(header.time_ms).max(0);
     let taken_at = Timestamp::from_millisecond(header.time_ms).unwrap_or_default();
     record.source = format!("{url}/{}", found.name);

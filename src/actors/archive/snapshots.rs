@@ -1,8 +1,11 @@
-//! [`Snapshots`] saves the cluster's state to the archive: on the leader, at an interval, if the state has changed.
+//! [`Snapshots`] runs on the leader, and periodically saves the cluster's state to the archive if the state has
+//! changed.
 //!
-//! The snapshot is taken in O(1), encoded in pieces so that it does not block the node's one thread, and sent by a
-//! task. One save runs at a time, so at most one encoded state is in memory. Nothing waits for the archive: without
-//! it the cluster serves as usual, and only `/metrics` shows how old the last snapshot is.
+//! Taking a snapshot is O(1). The snapshot is encoded in pieces, so that the node's only thread is not blocked, and a
+//! separate task uploads it. One save runs at a time, so at most one encoded state is in memory.
+//!
+//! No request waits for the archive. If the archive is unreachable, the cluster works as usual, and `/metrics` shows
+//! how old the last snapshot is.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -28,12 +31,12 @@ use crate::env::entropy::Entropy;
 use crate::resource::request::time;
 use crate::store::Revision;
 
-/// A new leader takes its first snapshot after this time. This saves a bootstrapped, restored or taken-over state
-/// soon, without flooding the store while leaders change again and again.
+/// A new leader takes its first snapshot after this delay. The delay is short, so that a new leader's state is saved
+/// soon. It is not zero, so that frequent changes of leader do not flood the object store.
 const FIRST_SNAPSHOT_DELAY_MS: u64 = 5_000;
-/// Pause after a failure, doubled each time.
+/// The pause after a failed save. It is doubled after each further failure.
 const RETRY_DELAY_MS: u64 = 1_000;
-/// The longest pause.
+/// The longest pause after a failed save.
 const RETRY_DELAY_MS_MAX: u64 = 60_000;
 /// A namespace that exists in every cluster. Events about the whole cluster refer to it.
 const EVENT_NAMESPACE: &str = "kube-system";
@@ -106,9 +109,9 @@ pub struct Dependencies {
     pub status_sender: watch::Sender<Option<SnapshotStatus>>,
 }
 
-/// Asks for an immediate save, because this process is about to exit and no other node takes over. The reply is whether
-/// the archive then holds the whole state; it is `false` if this node is not the leader. Does not wait for a save in
-/// progress.
+/// Asks for an immediate save, because this process is about to exit and no other node takes over. The reply is `true`
+/// if the archive now holds the whole state, and `false` if this node is not the leader. The new save starts even if
+/// another save is in progress.
 #[derive(Message, Clone, Copy, Debug)]
 #[rtype(result = "Result<bool, NotOwner>")]
 pub struct SaveNow;
@@ -130,7 +133,7 @@ pub struct Snapshots {
 
 /// How a save ended.
 enum Outcome {
-    /// The state was saved, in this many bytes.
+    /// The state was saved. `bytes` is the size of the encoded state.
     Saved { revision: Revision, bytes: usize },
     /// Nothing has changed since the last save.
     Unchanged,
@@ -143,7 +146,7 @@ enum Outcome {
 #[rtype(result = "()")]
 struct SaveFinished {
     began: Instant,
-    /// When it began, on the wall clock.
+    /// When the save began, on the wall clock.
     wall_time: Timestamp,
     result: Result<Outcome, NotOwner>,
 }
@@ -178,9 +181,10 @@ impl Snapshots {
         }
         self.is_saving = true;
         let sealed_with = self.deps.archive_owner.archive.sealed_with();
-        let before = std::mem::replace(&mut self.sealed_with, sealed_with);
-        if before.is_some() && before != self.sealed_with {
-            // This Event changes the state. So another snapshot follows, which is encrypted with the new secret.
+        let old_fingerprint = std::mem::replace(&mut self.sealed_with, sealed_with);
+        if old_fingerprint.is_some() && old_fingerprint != self.sealed_with {
+            // Writing this Event changes the state, so another snapshot will be saved. That snapshot is encrypted with
+            // the new secret.
             let message =
                 "the cluster's secret was replaced: snapshots are encrypted with the new one";
             self.write_event(Level::Normal, "SecretReplaced", message);
@@ -226,7 +230,8 @@ impl Snapshots {
         Duration::from_millis(millis.min(RETRY_DELAY_MS_MAX)).min(self.deps.interval)
     }
 
-    /// Writes an event, shown by `kubectl get events -A`. If the write fails, the log and the metrics still show it.
+    /// Writes an Event, which `kubectl get events -A` shows. If the write fails, the log and the metrics still show
+    /// what happened.
     fn write_event(&mut self, level: Level, reason: &str, message: &str) {
         let meta = ObjectMeta {
             name: Some(EVENT_NAMESPACE.to_owned()),
@@ -288,7 +293,7 @@ struct SaveJob {
 impl SaveJob {
     async fn save(self) -> Result<Outcome, NotOwner> {
         // No answer means that the node is stopping.
-        let Ok(Some(taken)) = self.archive_owner.peer.send(TakeSnapshot).await else {
+        let Ok(Some(leader_snapshot)) = self.archive_owner.peer.send(TakeSnapshot).await else {
             return Ok(Outcome::NotLeader);
         };
         let LeaderSnapshot {
@@ -297,7 +302,7 @@ impl SaveJob {
             term,
             snapshot,
             ..
-        } = taken;
+        } = leader_snapshot;
         let revision = snapshot.view().revision();
         if self.saved == Some(revision) {
             return Ok(Outcome::Unchanged);
@@ -323,8 +328,8 @@ impl SaveJob {
         }
         let archive = &self.archive_owner.archive;
         match archive.prune_volumes(&view, self.wall_time).await {
-            Ok(removed) => tracing::trace!(removed, "removed volumes that have arrived"),
-            Err(error) => tracing::warn!(%error, "removing volumes that have arrived failed"),
+            Ok(removed) => tracing::trace!(removed, "removed saved volumes that are no longer needed"),
+            Err(error) => tracing::warn!(%error, "removing obsolete saved volumes failed"),
         }
         Ok(Outcome::Saved { revision, bytes })
     }

@@ -1,4 +1,4 @@
-//! Saving, claiming, finding and removing objects, with an object store in memory.
+//! Tests of saving, claiming, finding and removing objects, with an object store in memory.
 
 use super::*;
 use crate::actors::testing::objects::MemoryObjectStore;
@@ -64,7 +64,7 @@ fn claim(claimant: u64) -> Claim {
 }
 
 #[test]
-fn newest_snapshots_of_two_epochs_are_kept_and_one_of_each_earlier_epoch() {
+fn the_last_two_epochs_keep_three_snapshots_and_the_two_before_keep_one() {
     let names: Vec<Name> = [1, 2, 3, 4, 5, 6]
         .into_iter()
         .flat_map(|epoch| (1..=5).map(move |index| name(epoch, index)))
@@ -90,18 +90,18 @@ async fn an_epoch_is_claimed_once() {
     assert_eq!(
         archive.claim(&claim(2)).await,
         Ok(claim(1)),
-        "the first claim wins"
+        "the first claim should win"
     );
     assert_eq!(
         archive.claim(&claim(1)).await,
         Ok(claim(1)),
-        "claiming is idempotent"
+        "claiming should be idempotent"
     );
     assert_eq!(archive.claim_of(3).await, Ok(claim(1)));
     let valid = archive.claims().await.unwrap().valid;
-    assert_eq!(valid, [0, 3], "epoch 0 is claimed too");
+    assert_eq!(valid, [0, 3], "epoch 0 should be claimed too");
 
-    // A claim of another cluster, which begins with a later epoch and has not seen the first claim.
+    // Another cluster has not seen the first claim, and begins with a later epoch. It loses the claim of epoch 0.
     let other = Claim {
         cluster: 8,
         epoch: 9,
@@ -135,19 +135,19 @@ async fn a_claim_whose_answer_was_lost_is_read_back() {
     bucket.objects.borrow_mut().clear();
     assert!(
         archive.claim(&claim(1)).await.is_err(),
-        "the winner is unknown"
+        "claiming should fail if the winner is unknown"
     );
     bucket.objects.borrow_mut().clear();
     bucket.loses_answers.set(false);
     assert_eq!(
         archive.claim(&claim(2)).await,
         Ok(claim(2)),
-        "the store confirmed the write"
+        "claiming should succeed if the store confirms the write"
     );
 }
 
 #[tokio::test]
-async fn only_the_own_clusters_snapshots_are_removed() {
+async fn pruning_removes_no_snapshots_of_other_clusters() {
     let (bucket, archive) = archive();
     for index in 1..=5 {
         save(&archive, 1, index, 1).await;
@@ -163,12 +163,12 @@ async fn only_the_own_clusters_snapshots_are_removed() {
     assert_eq!(
         archive.prune(cluster_at(1)).await,
         Ok(2),
-        "snapshots of later epochs are kept"
+        "snapshots of later epochs should be kept"
     );
     assert_eq!(
         archive.prune(cluster_at(2)).await,
         Ok(2),
-        "the previous epoch keeps three snapshots"
+        "the previous epoch should keep three snapshots"
     );
     assert_eq!(archive.prune(cluster_at(2)).await, Ok(0));
     assert_eq!(bucket.names("snapshots/").len(), 3 + 3 + 1);
@@ -178,13 +178,13 @@ async fn only_the_own_clusters_snapshots_are_removed() {
     assert_eq!(
         archive.prune(cluster_at(5)).await,
         Ok(3 + 2),
-        "epoch 1 loses all snapshots, and epoch 2 all but one"
+        "epoch 1 should keep no snapshot, and epoch 2 should keep one"
     );
     assert_eq!(bucket.names("snapshots/").len(), 1 + 3 + 1);
 }
 
 #[tokio::test]
-async fn archive_of_several_clusters_needs_a_choice() {
+async fn reading_a_snapshot_fails_if_the_archive_holds_several_clusters() {
     let (_, archive) = archive();
     save(&archive, 1, 1, 1).await;
     assert!(archive.newest_snapshot(Some(7)).await.is_ok());
@@ -192,7 +192,7 @@ async fn archive_of_several_clusters_needs_a_choice() {
     let clusters = ["0000000000000007", "0000000000000008"].map(str::to_owned);
     let clusters = clusters.to_vec();
     let store = "test://bucket".to_owned();
-    assert_eq!(refused, ArchiveError::Several { store, clusters });
+    assert_eq!(refused, ArchiveError::SeveralClusters { store, clusters });
 }
 
 #[tokio::test]
@@ -250,7 +250,7 @@ async fn the_newest_undamaged_snapshot_is_found() {
     assert_eq!((found.name, found.store.view().len()), (newest.clone(), 3));
     assert_eq!(found.skipped, [""; 0]);
 
-    // The newest is damaged, and the older one's name has another snapshot's content.
+    // Damage the newest snapshot, and overwrite the second newest with the content of the oldest.
     bucket.damage(&newest);
     let content = bucket.objects.borrow()[&oldest].clone();
     bucket.objects.borrow_mut().insert(older.clone(), content);

@@ -1,7 +1,8 @@
-//! Removes volumes from the archive once their move between two nodes is over.
+//! Removes saved volumes from the archive once they are no longer needed.
 //!
-//! Nodes upload and download these volumes (`actors/worker/moves.rs`). Only the leader removes them, because only the
-//! leader knows for sure whether a PersistentVolumeClaim still needs one.
+//! To move a volume between nodes, one node uploads it to the archive and the other downloads it
+//! (`actors/worker/moves.rs`). Only the leader removes the uploaded copies, because only the leader knows for sure
+//! whether a PersistentVolumeClaim still needs one. In this file, "claim" always means a PersistentVolumeClaim.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,20 +14,22 @@ use crate::control::volumes::local_path::saved_volumes;
 use crate::resource::cache::storage::{LEAVING, RESTORE, parse_move_id};
 use crate::store::View;
 
-/// Objects younger than this are always kept, because a deposed leader may not know yet that they are needed.
+/// Saved volumes younger than this are always kept, because a leader that has just been replaced may not know that they
+/// are needed.
 const MIN_RETENTION_SECONDS: u64 = 600;
-/// How long the object of a deleted claim is kept, in case the deletion was a mistake.
+/// How long the saved volume of a deleted claim is kept, in case the deletion was a mistake.
 const DELETED_RETENTION_SECONDS: u64 = 24 * 3_600;
-/// How long an object is kept if the state shows the claim's volume somewhere else. After the loss of all machines, the
-/// restored snapshot may be older than the move, and then this object is the only copy.
+/// How long a saved volume is kept if the state does not show that its move was completed. After the loss of all
+/// machines, the restored snapshot may be older than the move. Then the saved volume is the only copy of the data.
 const UNKNOWN_RETENTION_SECONDS: u64 = 30 * 24 * 3_600;
 
 /// The volume moves that the cluster's state records.
 #[derive(Default)]
 struct VolumeMoves {
-    /// The UIDs of all claims, each with its last completed move.
+    /// The UIDs of all claims, each with the id of its last completed move. A move id is the time at which the move was
+    /// requested, in Unix seconds.
     claims: BTreeMap<String, Option<u64>>,
-    /// The claims and marks of moves that are under way.
+    /// The claim UID and the move id of each move that is in progress.
     in_progress: BTreeSet<(String, u64)>,
 }
 
@@ -40,7 +43,7 @@ impl VolumeMoves {
             let restored = parse_move_id(&claim.metadata, RESTORE);
             moves
                 .in_progress
-                .extend(restored.map(|mark| (uid.clone(), mark)));
+                .extend(restored.map(|move_id| (uid.clone(), move_id)));
             moves.claims.insert(uid, None);
         }
         for (_, record) in view.range("persistentvolumes/") {
@@ -52,22 +55,23 @@ impl VolumeMoves {
             let leaving = parse_move_id(&volume.metadata, LEAVING);
             moves
                 .in_progress
-                .extend(leaving.map(|mark| (uid.clone(), mark)));
-            if let Some(arrived) = moves.claims.get_mut(&uid) {
-                *arrived = parse_move_id(&volume.metadata, RESTORE);
+                .extend(leaving.map(|move_id| (uid.clone(), move_id)));
+            if let Some(last_move_id) = moves.claims.get_mut(&uid) {
+                *last_move_id = parse_move_id(&volume.metadata, RESTORE);
             }
         }
         Some(moves)
     }
 
-    /// Whether the object of this claim and move is no longer needed, `age` seconds after the move began.
-    fn is_obsolete(&self, claim: &str, mark: u64, age: u64) -> bool {
+    /// Whether the volume that was saved for this claim and move is no longer needed. `age` is the time since the move
+    /// began, in seconds.
+    fn is_obsolete(&self, claim: &str, move_id: u64, age: u64) -> bool {
         let retention = match self.claims.get(claim) {
             None => DELETED_RETENTION_SECONDS,
-            Some(Some(arrived)) if *arrived >= mark => MIN_RETENTION_SECONDS,
+            Some(Some(last_move_id)) if *last_move_id >= move_id => MIN_RETENTION_SECONDS,
             Some(_) => UNKNOWN_RETENTION_SECONDS,
         };
-        age > retention && !self.in_progress.contains(&(claim.to_owned(), mark))
+        age > retention && !self.in_progress.contains(&(claim.to_owned(), move_id))
     }
 }
 
@@ -88,9 +92,9 @@ impl Archive {
         obsolete.retain(|name| {
             let parts = name.strip_prefix(&folder);
             let parts = parts.and_then(|parts| parts.split_once('/'));
-            parts.is_some_and(|(claim, mark)| {
-                let mark = mark.parse::<u64>();
-                mark.is_ok_and(|mark| moves.is_obsolete(claim, mark, now.saturating_sub(mark)))
+            parts.is_some_and(|(claim, move_id)| {
+                let move_id = move_id.parse::<u64>();
+                move_id.is_ok_and(|move_id| moves.is_obsolete(claim, move_id, now.saturating_sub(move_id)))
             })
         });
         for name in &obsolete {
@@ -111,7 +115,7 @@ mod tests {
     use crate::store::Store;
 
     #[tokio::test(start_paused = true)]
-    async fn only_volumes_that_a_claim_waits_for_stay() {
+    async fn saved_volumes_are_removed_unless_a_claim_still_needs_them() {
         let bucket = MemoryObjectStore::default();
         let names = [
             "volumes/ours/u1/100",
@@ -155,7 +159,7 @@ mod tests {
         let now = Timestamp::from_second(1_000).unwrap();
         assert_eq!(archive.prune_volumes(&state.view(), now).await.unwrap(), 1);
         assert_eq!(bucket.names("volumes/"), names[1..]);
-        // After a month, an object that no move has requested is removed.
+        // After a month, a saved volume is removed even if the state does not know its move.
         let now = Timestamp::from_second(3_000_000).unwrap();
         assert_eq!(archive.prune_volumes(&state.view(), now).await.unwrap(), 3);
         let rest = [names[3], names[4], names[6]];

@@ -1,10 +1,14 @@
-//! Records which pods an epoch's initial state contained, so that a later leader can decide what to do with the pods
-//! that a returning node reports.
+//! Records which pods the state contained when an epoch began. (A recovery from the loss of a majority of the voters
+//! begins a new epoch.) A later leader uses this record to decide what to do with the pods that a returning node
+//! reports.
 //!
-//! This file is pure. A node may report a pod that the store does not have. Either the pod was lost with the majority,
-//! and its containers must keep running, or it was deleted, and must not come back. The last version of the pod that
-//! the node received decides. If the initial state includes that revision, the pod was known, so it must have been
-//! deleted. There is no list of deleted pods, because it would grow without limit.
+//! This file does no I/O. A node may report a pod that the store does not have. There are two possible reasons. The pod
+//! was lost in the recovery; then its containers must keep running. Or the pod was deleted; then it must not be created
+//! again.
+//!
+//! To tell the cases apart, the leader looks at the revision at which the node last received the pod. If the initial
+//! state includes that revision, the store knew the pod, so the pod must have been deleted. There is no list of deleted
+//! pods, because such a list would grow without limit.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,13 +18,13 @@ use serde::Deserialize;
 
 use crate::store::{Event, Operation, Record, Revision, View};
 
-/// Key prefix, followed by a node's name. The value has the UIDs of the pods that were bound to that node when an epoch
-/// began. The empty name stands for the unbound pods. This is not an API object.
+/// A key prefix, which is followed by a node's name. The value lists the UIDs of the pods that were bound to that node
+/// when an epoch began. The key with an empty node name lists the unbound pods. These values are not API objects.
 const KNOWN_PODS_PREFIX: &str = "kagero-known-pods/";
 
-/// Key prefix, followed by an epoch. The value is the last revision of the previous epoch that the initial state
-/// certainly contains. It is written at the epoch's first revision and never changed. This is not an API object. The
-/// key says "generation" because all released versions use that word for an epoch here.
+/// A key prefix, which is followed by the number of an epoch. The value is the last revision of the previous epoch that
+/// the initial state certainly contains. The value is written at the epoch's first revision and never changed. It is
+/// not an API object. The key says "generation" instead of "epoch", for compatibility with all released versions.
 const EPOCH_START_PREFIX: &str = "kagero-generation-began/";
 
 /// How an epoch ended, and what the next one begins with.
@@ -29,15 +33,15 @@ pub(crate) struct EndedEpoch<'a> {
     pub(crate) epoch: u64,
     /// The last revision that was certainly committed.
     pub(crate) committed: Revision,
-    /// The changes after `committed` in the log that won the recovery. Other nodes may have committed different changes
-    /// at these revisions.
+    /// The changes after `committed` in the Raft log that the recovery chose. Other nodes may have committed different
+    /// changes at these revisions.
     pub(crate) tail: &'a [Event],
     /// The state after all these changes.
     pub(crate) state: &'a View,
 }
 
-/// The writes that record which pods the new epoch's initial state contains, together with the records of earlier
-/// epochs.
+/// Returns the writes that record which pods the new epoch's initial state contains. The pods that earlier epochs
+/// recorded stay in the lists.
 pub(crate) fn initial_state_writes(ended: &EndedEpoch<'_>) -> Vec<Operation> {
     let mut known: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for (node, uids) in known_pods(ended.state) {
@@ -59,7 +63,7 @@ pub(crate) fn initial_state_writes(ended: &EndedEpoch<'_>) -> Vec<Operation> {
     let put = |(node, uids): (String, BTreeSet<String>)| Operation::Put {
         key: format!("{KNOWN_PODS_PREFIX}{node}"),
         value: serde_json::to_vec(&uids)
-            .expect("strings serialise into memory")
+            .expect("a set of strings can always be serialised")
             .into(),
     };
     let epoch_start = Operation::Put {
@@ -104,7 +108,8 @@ impl InitialState {
         }
     }
 
-    /// The records for a node's pods. They include unbound pods, which may have been bound to this node since.
+    /// The records for a node's pods. They include the pods that were unbound, because such a pod may have been bound
+    /// to this node later.
     pub(crate) fn of_node(&self, node: &str) -> KnownPods {
         let lists = [node, ""]
             .into_iter()
@@ -115,15 +120,16 @@ impl InitialState {
         }
     }
 
-    /// The UIDs of the pods that were unbound. Some may be running, because their binding was lost.
+    /// The UIDs of the pods that were unbound. Some of these pods may be running, because the recovery lost their
+    /// binding.
     pub(crate) fn unbound(&self) -> BTreeSet<String> {
         self.pods.get("").map(uids_of).unwrap_or_default()
     }
 }
 
 impl KnownPods {
-    /// Whether a pod that the store does not have was lost with the majority, given the last version that its node
-    /// received. Otherwise it was deleted.
+    /// For a pod that the store does not have: returns true if the pod was lost in a recovery, and false if it was
+    /// deleted. `pod` is the last version of the pod that its node received.
     pub(crate) fn was_lost(&self, uid: &str, pod: &Pod) -> bool {
         let received = revision(pod);
         let is_in_range = |(committed, epoch_start): &(Revision, Revision)| {
@@ -149,7 +155,7 @@ fn known_pods(view: &View) -> BTreeMap<String, Bytes> {
 }
 
 fn uids_of(known: &Bytes) -> BTreeSet<String> {
-    serde_json::from_slice(known).expect("written by `initial_state_writes`")
+    serde_json::from_slice(known).expect("`initial_state_writes` wrote valid JSON")
 }
 
 /// The fields of a pod that tell where it is bound.
@@ -232,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn pod_missing_in_the_initial_state_was_deleted_or_lost() {
+    fn a_missing_pod_counts_as_lost_only_if_the_initial_state_never_knew_it() {
         let mut store = Store::new();
         apply(&mut store, put("deleted", Some("n1")));
         apply(&mut store, delete("deleted"));
@@ -240,7 +246,7 @@ mod tests {
         apply(&mut store, put("unbound", None));
         apply(&mut store, put("elsewhere", Some("n2")));
         let end = store.revision();
-        assert!(!was_lost(&store, "new", end + 1), "no epoch ended");
+        assert!(!was_lost(&store, "new", end + 1), "no pod should be lost before a recovery");
         begin(&mut store, 1, end, &[]);
         let first = 1 << 40;
         let cases = [
@@ -267,10 +273,11 @@ mod tests {
         assert!(!was_lost(&store, "known", end + 1));
         assert!(was_lost(&store, "new", end + 1));
         assert!(!was_lost(&store, "new", end_of_first));
-        assert!(was_lost(&store, "of the epoch that died young", 2 << 40));
+        assert!(was_lost(&store, "of the short-lived epoch 2", 2 << 40));
     }
 
-    /// Other nodes may have committed different changes at the revisions of the tail.
+    /// The tail is the part of the chosen log that may be uncommitted. Other nodes may have committed different changes
+    /// at its revisions.
     #[test]
     fn the_tail_of_the_winning_log_counts_only_for_the_pods_that_it_changes() {
         let mut store = Store::new();

@@ -1,7 +1,7 @@
-//! The record of how an epoch began, for people to read: with a restore or a recovery.
+//! Stores a record that tells operators how an epoch began: with a restore or with a recovery.
 //!
-//! Pure. [`Kind`] stores it as a ConfigMap in `kube-system`, because Events expire and this record must not.
-//! `restore_record.rs` and `recovery_record.rs` decide what it contains.
+//! This file does no I/O. The record is stored as a ConfigMap in `kube-system`. An Event would not do, because Events
+//! expire. `restore_record.rs` and `recovery_record.rs` decide what a record contains.
 
 use rand::RngCore;
 use serde::Serialize;
@@ -15,15 +15,16 @@ use crate::store::{Operation, View};
 
 /// Namespace of the records.
 const NAMESPACE: &str = "kube-system";
-/// The key of the record as JSON.
+/// The key in the ConfigMap's `data` that holds the whole record as JSON.
 const RECORD_KEY: &str = "record.json";
 
-/// One way for an epoch to begin.
+/// The kind of a record: "restore" or "recovery".
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Kind(pub(crate) &'static str);
 
 impl Kind {
-    /// The writes that store the record, at the beginning of the epoch; `data` is for people to read.
+    /// The writes that store the record at the beginning of the epoch. `data` holds further ConfigMap entries, which
+    /// summarise the record for people.
     pub(crate) fn operations(
         self,
         epoch: u64,
@@ -52,7 +53,7 @@ impl Kind {
         }]
     }
 
-    /// The record of an epoch, if the epoch began this way and the record still exists.
+    /// The epoch's record of this kind, if one was written and still exists.
     pub(crate) fn find<R: DeserializeOwned>(self, view: &View, epoch: u64) -> Option<R> {
         let value = &view.get(&self.key(epoch))?.value;
         let object: Value = serde_json::from_slice(value).ok()?;

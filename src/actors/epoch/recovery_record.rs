@@ -1,6 +1,7 @@
-//! A recovery, for people to read: its plan, and the record that the new epoch begins with.
+//! Describes a recovery for operators: which members survived, and which writes may be lost. The description is shown
+//! as the recovery's plan, and is stored as a record when the new epoch begins.
 //!
-//! Pure. `epoch/record.rs` defines where records are stored.
+//! This file does no I/O. `epoch/record.rs` defines where records are stored.
 
 use rand::RngCore;
 use serde_json::json;
@@ -50,8 +51,8 @@ fn describe_member((id, report): (&PeerId, &MemberReport)) -> RecoveryMember {
 }
 
 /// Describes which writes may be lost. A write is acknowledged once a majority of the voters has it. If a majority is
-/// dead, no survivor may have that write. So a recovery cannot promise that nothing is lost; it can only name the last
-/// entry that is certainly kept.
+/// dead, it is possible that only dead voters had the write. So a recovery cannot promise that nothing is lost. It can
+/// only name the last entry that is certainly kept.
 fn may_be_lost(plan: &RecoveryPlan, winner: &str) -> String {
     let voters = plan.members.values().filter(|member| member.votes);
     let dead = voters
@@ -115,7 +116,7 @@ mod tests {
         });
         let superseded = MemberState::Dead(Evidence::Superseded { by: PeerId(22) });
         let operator = MemberState::Dead(Evidence::Operator);
-        let member_with = |number: u64, fate| {
+        let member_in_state = |number: u64, state| {
             let process = ProcessInfo {
                 name: format!("n{number}"),
                 ..ProcessInfo::default()
@@ -126,7 +127,7 @@ mod tests {
                 process,
                 contact,
                 votes,
-                fate,
+                state,
             };
             (PeerId(number), report)
         };
@@ -137,15 +138,15 @@ mod tests {
             position,
             term: 6,
             members: BTreeMap::from([
-                member_with(1, survivor),
-                member_with(2, superseded),
-                member_with(3, operator),
+                member_in_state(1, survivor),
+                member_in_state(2, superseded),
+                member_in_state(3, operator),
             ]),
         }
     }
 
     #[test]
-    fn a_record_names_the_evidence_and_what_may_be_lost() {
+    fn a_record_says_why_members_count_as_dead_and_which_writes_may_be_lost() {
         let record = describe(&plan(), "n1");
         let dead: Vec<_> = record.members.iter().map(|m| m.dead.as_str()).collect();
         let superseded = "superseded by incarnation 0000000000000016";

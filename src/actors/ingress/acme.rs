@@ -1,8 +1,9 @@
 //! Orders certificates from an ACME server (RFC 8555), e.g. Let's Encrypt, for Ingresses whose Secret is missing.
 //!
-//! Only the leader places orders, so a cluster orders each certificate once. The ACME server then requests a token from
-//! one of the nodes by plain HTTP (HTTP-01), so the token is stored in a ConfigMap that all nodes read. The certificate
-//! is stored in the Secret that the Ingress names. Secrets that were not created here are never changed.
+//! Only the leader places orders, so a cluster orders each certificate once. The ACME server then requests a token by
+//! plain HTTP (the HTTP-01 challenge). The request may reach any node, so the token is stored in a ConfigMap that all
+//! nodes read. The certificate is stored in the Secret that the Ingress names. A Secret that this module did not create
+//! is never changed.
 
 mod order;
 
@@ -30,19 +31,19 @@ use crate::resource::{ObjectKey, PatchType, Request, ResourceName, Status, Verb,
 use crate::store::{Revision, View};
 use order::{Issued, OrderError};
 
-/// How often the leader looks for certificates that are due.
+/// How often the leader looks for certificates that must be ordered or renewed.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// Longest time for one order. The servers take seconds.
+/// The timeout for one order. ACME servers normally need only seconds.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(180);
-/// Pause after a failed order, doubled with each further one up to the longest. Let's Encrypt allows five failures an
-/// hour for a host.
+/// The pause after a failed order. It is doubled after each further failure, up to [`RETRY_DELAY_MAX`]. Let's Encrypt
+/// allows five failures an hour for a host.
 const RETRY_DELAY: Duration = Duration::from_secs(120);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(6 * 3_600);
-/// A certificate is renewed when less than its lifetime divided by this number is left.
+/// A certificate is renewed when the remaining time is less than `lifetime / RENEWAL_DIVISOR`.
 const RENEWAL_DIVISOR: i32 = 3;
-/// The annotation on Secrets that were created here. Its value is the time of the next renewal, in RFC 3339.
+/// The annotation on Secrets that this module created. Its value is the time of the next renewal, in RFC 3339.
 const RENEW_AT_ANNOTATION: &str = "kagero.dev/renew-certificate-at";
-/// The namespace and the names of the objects that the whole cluster needs.
+/// The namespace of the ConfigMap and the Secret below, which exist once per cluster.
 const NAMESPACE: &str = "kube-system";
 const CHALLENGES_CONFIG_MAP: &str = "kagero-acme-challenges";
 const ACCOUNT_SECRET: &str = "kagero-acme-account";
@@ -86,13 +87,13 @@ pub(super) fn challenges(view: &View) -> (Revision, BTreeMap<String, String>) {
     (record.mod_revision, tokens.data)
 }
 
-/// When a Secret must be renewed; `None` if it was not ordered here.
+/// When the certificate in a Secret must be renewed. `None` if this module did not order the certificate.
 fn renewal_time(secret: &[u8]) -> Option<Timestamp> {
     #[derive(Deserialize)]
-    struct Ordered {
+    struct SecretMetadata {
         metadata: ObjectMeta,
     }
-    let secret: Ordered = serde_json::from_slice(secret).ok()?;
+    let secret: SecretMetadata = serde_json::from_slice(secret).ok()?;
     secret
         .metadata
         .annotations?
@@ -107,12 +108,12 @@ fn due_certificates<'a>(
     view: &View,
     now: Timestamp,
 ) -> Vec<DueCertificate> {
-    let mut all = BTreeMap::<ObjectKey, DueCertificate>::new();
+    let mut by_secret = BTreeMap::<ObjectKey, DueCertificate>::new();
     for (ingress, object) in ingresses {
         for (secret, hosts) in secrets_of(ingress, object) {
             // A wildcard name needs a DNS challenge, which is not supported.
             let hosts = hosts.into_iter().filter(|host| !host.starts_with('*'));
-            let due = all.entry(secret.clone()).or_insert_with(|| DueCertificate {
+            let due = by_secret.entry(secret.clone()).or_insert_with(|| DueCertificate {
                 secret,
                 hosts: BTreeSet::new(),
                 ingress: ingress.clone(),
@@ -129,7 +130,7 @@ fn due_certificates<'a>(
         }
         (!due.hosts.is_empty()).then_some(due)
     };
-    all.into_values().filter_map(keep_if_due).collect()
+    by_secret.into_values().filter_map(keep_if_due).collect()
 }
 
 /// Orders certificates while this node leads.
@@ -143,7 +144,7 @@ pub(super) struct Certifier {
 }
 
 impl Certifier {
-    /// A certifier that begins to work with [`Self::run`].
+    /// Creates a certifier. It does nothing until [`Self::run`] is called.
     pub(super) fn new(options: AcmeOptions, deps: Dependencies) -> Self {
         Self {
             options,
@@ -157,7 +158,7 @@ impl Certifier {
     /// Works until the node stops.
     pub(super) async fn run(mut self) {
         let mut replica = Replica::new(self.deps.known.clone());
-        let mut newest = None;
+        let mut newest_view = None;
         loop {
             // Even without changes, a certificate may need a renewal.
             match timeout(CHECK_INTERVAL, replica.next()).await {
@@ -165,13 +166,13 @@ impl Certifier {
                 Ok(Some(news)) => {
                     self.ingresses.update_yielding(&news).await;
                     self.classes.update(&news);
-                    newest = Some(news.view);
+                    newest_view = Some(news.view);
                 }
                 Err(_) => {}
             }
             let known = self.deps.known.borrow().clone();
             let leads = known.is_some_and(|known| known.soft_state.leads);
-            let Some(view) = newest.as_ref().filter(|_| leads) else {
+            let Some(view) = newest_view.as_ref().filter(|_| leads) else {
                 continue;
             };
             if let Some(next) = self.next_due(view) {
@@ -196,12 +197,12 @@ impl Certifier {
         self.backoffs
             .retain(|secret, _| due.iter().any(|due| due.secret == *secret));
         let now = Instant::now();
-        let may_begin = |due: &DueCertificate| {
+        let is_backoff_over = |due: &DueCertificate| {
             self.backoffs
                 .get(&due.secret)
                 .is_none_or(|(_, at)| *at <= now)
         };
-        due.into_iter().find(may_begin)
+        due.into_iter().find(is_backoff_over)
     }
 
     async fn order(&mut self, due: DueCertificate, view: &View) {

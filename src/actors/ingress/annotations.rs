@@ -1,7 +1,7 @@
-//! Reads the annotations of an Ingress: those of ingress-nginx that change how a request is answered.
+//! Reads the ingress-nginx annotations of an Ingress that change how a request is answered.
 //!
-//! `resource/validate/ingress.rs` lists them, and warns about all others. If an annotation that protects the backend
-//! cannot be read or is not supported, all requests are refused.
+//! `resource/validate/ingress.rs` lists the supported annotations, and warns about all others. If an annotation that
+//! restricts access is invalid or not supported, all requests to that Ingress are refused.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,10 +10,10 @@ use kagero_ingress::{AddressRanges, Protocol};
 
 use crate::resource::validate::ingress::{NGINX, restricts_access};
 
-/// The default timeout for a backend that sends no data. nginx uses a minute, which is too short for reports and long
-/// polls.
+/// The default timeout for a backend that sends no data. nginx uses a minute, which is too short for slow responses and
+/// long polling.
 const DEFAULT_READ_TIMEOUT: Duration = Duration::from_secs(300);
-/// The longest time that an Ingress may set: a day, in seconds. A much larger number would overflow the clock.
+/// The longest read timeout that an Ingress may set: a day, in seconds. A much larger number would overflow the clock.
 const READ_TIMEOUT_SECONDS_MAX: u64 = 86_400;
 
 /// The settings that an Ingress' annotations contain.
@@ -40,7 +40,7 @@ pub(super) struct AnnotationSettings {
 pub(super) struct Passwords {
     /// The name of a Secret in the Ingress' namespace.
     pub(super) secret: String,
-    /// Whether the Secret has one key per user; otherwise its key `auth` is a file of `htpasswd`.
+    /// If true, the Secret has one key per user. If false, the Secret's key `auth` holds an `htpasswd` file.
     pub(super) has_key_per_user: bool,
     /// The text that browsers show when they ask for the password.
     pub(super) realm: String,
@@ -83,7 +83,7 @@ pub(super) fn read(annotations: Option<&BTreeMap<String, String>>) -> Annotation
         }
         ranges
     };
-    // Both names mean the same; ingress-nginx takes the newer one first.
+    // Both annotations mean the same. As in ingress-nginx, the newer name `allowlist` takes precedence.
     let allowed_from =
         ranges("allowlist-source-range").or_else(|| ranges("whitelist-source-range"));
     let denied_from = ranges("denylist-source-range");
@@ -157,7 +157,7 @@ fn protocol(text: &str) -> Option<Protocol> {
     }
 }
 
-/// nginx' sizes: `512k`, `8m`, `1g`, or bytes.
+/// Parses a size in nginx's format: `512k`, `8m`, `1g`, or a number of bytes.
 fn parse_size(text: &str) -> Option<u64> {
     let text = text.to_ascii_lowercase();
     let shift = match text.chars().next_back()? {
@@ -204,7 +204,7 @@ mod tests {
             "10.0.0.0/8",
         ];
         for (name, value) in NGINX_SUPPORTED.iter().zip(values) {
-            // Some annotations only refine another one.
+            // Some annotations have an effect only together with another annotation.
             let other = match *name {
                 "auth-realm" | "auth-secret-type" => ("auth-secret", "users"),
                 "auth-signin" | "auth-response-headers" => ("auth-url", "http://auth/"),

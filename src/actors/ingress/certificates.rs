@@ -1,4 +1,4 @@
-//! The certificates of Ingresses, from TLS Secrets in the store. Each is parsed once.
+//! Reads the certificates of Ingresses from TLS Secrets in the store. A Secret is parsed again only when it changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,7 +28,7 @@ struct CachedKey {
     key: Option<Arc<CertifiedKey>>,
 }
 
-/// The Secrets that Ingresses name.
+/// A cache of the TLS Secrets that Ingresses refer to.
 pub(super) struct Secrets {
     /// The self-signed certificate for all hosts that have none of their own.
     default_certificate: Arc<CertifiedKey>,
@@ -39,12 +39,12 @@ pub(super) struct Secrets {
 #[derive(Debug)]
 pub(super) struct Unusable {
     pub(super) secret: ObjectKey,
-    /// An Ingress that names it.
+    /// An Ingress that refers to the Secret.
     pub(super) ingress: ObjectKey,
     pub(super) reason: String,
 }
 
-/// The Secrets that an Ingress names, and the hosts that each is for.
+/// The TLS Secrets that an Ingress refers to, each with the hosts that it is used for.
 pub(super) fn secrets_of(key: &ObjectKey, ingress: &Ingress) -> Vec<(ObjectKey, BTreeSet<String>)> {
     let Some(spec) = &ingress.spec else {
         return Vec::new();
@@ -90,13 +90,14 @@ impl Secrets {
     ) -> (Certificates, Vec<Unusable>) {
         let (mut hosts, mut unusable) = (BTreeMap::new(), Vec::new());
         let mut old_cache = std::mem::take(&mut self.cache);
-        let mut since_yield = 0;
-        // The oldest Ingress comes first, so that a newer one cannot replace the certificate of its host.
+        let mut work_since_yield = 0;
+        // The oldest Ingress comes first, so that a newer Ingress cannot replace the certificate of an older one's
+        // host.
         for (ingress, object) in oldest_first(ingresses.collect()) {
             for (secret, names) in secrets_of(ingress, object) {
-                since_yield += 1 + names.len();
-                if since_yield >= RULES_PER_YIELD {
-                    since_yield = 0;
+                work_since_yield += 1 + names.len();
+                if work_since_yield >= RULES_PER_YIELD {
+                    work_since_yield = 0;
                     tokio::task::yield_now().await;
                 }
                 let current_revision = revision(view, &secret);
@@ -218,7 +219,7 @@ mod tests {
         assert_eq!(
             refresh(&store),
             (false, vec![]),
-            "a missing Secret is no error"
+            "a missing Secret should not be reported"
         );
         put(&mut store, &json!({"data": {"tls.crt": "eA=="}}));
         assert_eq!(

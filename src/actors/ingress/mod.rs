@@ -1,9 +1,9 @@
 //! Serves Ingresses on this node: follows the node's replica of the state, and gives the proxy its routing table.
 //!
-//! The proxy is a separate crate, `src/ingress`. The ports are bound only while there is an Ingress to serve, and only
-//! if they are free, so that a machine's own web server is disturbed as little as possible. If several nodes share a
-//! machine, the first one binds the ports, and another takes them over when it exits. The leader writes the nodes'
-//! addresses to the Ingresses (`control/ingress.rs`) and orders certificates (`acme`).
+//! The proxy is a separate crate, `src/ingress`. The HTTP and HTTPS ports are bound only while there is an Ingress to
+//! serve, and only if the ports are free. This disturbs a machine's own web server as little as possible. If several
+//! nodes share a machine, the first node binds the ports, and another node takes them over when the first one exits.
+//! The leader writes the nodes' addresses to the Ingresses (`control/ingress.rs`) and orders certificates (`acme`).
 
 pub mod acme;
 mod annotations;
@@ -51,10 +51,10 @@ use certificates::{Secrets, Unusable};
 use passwords::{UserLists, UsersResult};
 use routes::Rules;
 
-/// How often a busy port is tried again, and a lost write is repeated.
+/// How often the server tries again to bind a busy port, and repeats a write that had no effect.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
-/// How long a port may be busy before an Event reports it. Another node on this machine may be about to announce that
-/// it serves Ingresses.
+/// How long a port may be busy before an Event reports it. The delay gives another node on this machine, which may hold
+/// the port, time to announce that it serves Ingresses.
 const PORT_BUSY_REPORT_DELAY: Duration = Duration::from_secs(10);
 /// The longest pause between two rebuilds of the routing table.
 const REBUILD_DELAY_MAX: Duration = Duration::from_secs(1);
@@ -64,11 +64,11 @@ const RULES_PER_YIELD: usize = 1_000;
 const THREADS_MAX: usize = 4;
 /// The maximum number of client connections.
 const CONNECTIONS_MAX: usize = 10_000;
-/// The connection limit is at most the limit of open files divided by this number. The proxy may use a quarter of the
-/// files, and each connection may need two. The API server gets half of the files.
+/// The connection limit is at most `open_files_max / FILES_DIVISOR`. The proxy may use a quarter of the process's open
+/// files, and each connection may need two files. The API server gets half of the open files.
 const FILES_DIVISOR: u64 = 8;
-/// The connection limit is at most the process's memory limit divided by this number. A connection with an unfinished
-/// request takes about half of this size, and the node must survive a flood of such connections.
+/// The connection limit is at most `memory_bytes / MEMORY_BYTES_PER_CONNECTION`. A connection with an unfinished
+/// request uses about 256 KiB, and the node must survive a flood of such connections.
 const MEMORY_BYTES_PER_CONNECTION: u64 = 512 << 10;
 const WRITER: Writer = Writer {
     user: "system:kagero:ingress-server",
@@ -79,7 +79,7 @@ const COMPONENT: &str = "ingress-server";
 /// An operator's options for Ingresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IngressOptions {
-    /// Addresses for plain HTTP; the first that can be used is used.
+    /// Addresses for plain HTTP. The server listens on the first address that it can bind.
     pub http: Vec<SocketAddr>,
     /// Addresses for HTTPS.
     pub https: Vec<SocketAddr>,
@@ -90,7 +90,7 @@ pub struct IngressOptions {
 /// The parts of the node that the Ingress server uses.
 #[derive(Clone)]
 pub struct Dependencies {
-    /// The node's incarnation and name.
+    /// The id of the node's process (its incarnation), and the node's name.
     pub node: (PeerId, String),
     /// The node's replica.
     pub known: watch::Receiver<Option<ClusterView>>,
@@ -135,7 +135,7 @@ struct IngressServer {
     classes: Objects<IngressClass>,
     services: Objects<Service>,
     slices: Objects<EndpointSlice>,
-    slices_of: SliceIndex,
+    slice_index: SliceIndex,
     /// The Services that the served Ingresses route to.
     used_services: BTreeSet<ObjectKey>,
     secrets: Secrets,
@@ -143,15 +143,15 @@ struct IngressServer {
     /// The revision of the ACME challenge responses that the proxy has.
     challenges_revision: Revision,
     proxy: Option<Proxy>,
-    /// Since when the ports cannot be used, and whether an Event has reported it.
+    /// While the ports cannot be bound: since when, and whether an Event has reported the problem.
     ports_busy: Option<(Instant, bool)>,
-    /// The revision of the Node object for which this node last wrote whether it serves Ingresses.
+    /// The revision of this node's Node object at the last check by [`Self::announce`].
     announced_revision: Revision,
 }
 
-/// The annotations of this node's own Node.
+/// The metadata of a Node, without its spec and status.
 #[derive(Deserialize)]
-struct OwnNode {
+struct NodeMetadata {
     metadata: ObjectMeta,
 }
 
@@ -164,7 +164,7 @@ fn guard(work: Guarded) -> Guarded {
 }
 
 impl IngressServer {
-    /// A server that begins to work with [`Self::run`].
+    /// Creates a server. It does nothing until [`Self::run`] is called.
     fn new(
         options: IngressOptions,
         deps: Dependencies,
@@ -178,7 +178,7 @@ impl IngressServer {
             classes: Objects::new("ingressclasses.networking.k8s.io"),
             services: Objects::new("services"),
             slices: Objects::new("endpointslices.discovery.k8s.io"),
-            slices_of: SliceIndex::default(),
+            slice_index: SliceIndex::default(),
             used_services: BTreeSet::new(),
             secrets: Secrets::new()?,
             users: UserLists::default(),
@@ -194,7 +194,7 @@ impl IngressServer {
         let mut replica = Replica::new(self.deps.known.clone());
         let mut retry = interval_at(timers::deadline(RETRY_INTERVAL), RETRY_INTERVAL);
         retry.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut newest: Option<View> = None;
+        let mut newest_view: Option<View> = None;
         loop {
             tokio::select! {
                 news = replica.next() => {
@@ -202,19 +202,20 @@ impl IngressServer {
                     if self.apply_changes(&news).await {
                         let began = Instant::now();
                         self.update_proxy(&news.view).await;
-                        // Even if pods change all the time, rebuilding may use at most half of the thread's time.
+                        // Pause for as long as the rebuild took, so that rebuilding uses at most half of the thread's
+                        // time.
                         sleep(began.elapsed().min(REBUILD_DELAY_MAX)).await;
                     }
-                    newest = Some(news.view);
+                    newest_view = Some(news.view);
                 }
                 _ = retry.tick() => {
                     self.announced_revision = 0;
-                    if let Some(view) = newest.as_ref().filter(|_| self.ports_busy.is_some()) {
+                    if let Some(view) = newest_view.as_ref().filter(|_| self.ports_busy.is_some()) {
                         self.update_proxy(view).await;
                     }
                 }
             }
-            if let Some(view) = &newest {
+            if let Some(view) = &newest_view {
                 self.announce(view);
             }
         }
@@ -228,7 +229,7 @@ impl IngressServer {
         for key in self.slices.update_yielding(news).await {
             let slice = self.slices.get(&key);
             let service = slice.and_then(|slice| routes::service_of(slice));
-            services.extend(self.slices_of.assign(&key, service));
+            services.extend(self.slice_index.assign(&key, service));
         }
         affects_proxy
             || self.secrets.have_changed(&news.view)
@@ -282,11 +283,11 @@ impl IngressServer {
         self.used_services = used_services;
         #[expect(
             clippy::disallowed_methods,
-            reason = "no simulation has an Ingress, and strangers' patterns may take a second to read"
+            reason = "no simulation has an Ingress, and compiling untrusted patterns may take a second"
         )]
         let table = tokio::task::spawn_blocking(move || Table::new(rules)).await;
         let Ok((table, invalid_patterns)) = table else {
-            return tracing::error!("Ingresses cannot be read; the earlier ones stay");
+            return tracing::error!("Ingresses cannot be read; the previous routes stay in use");
         };
         for pattern in invalid_patterns {
             tracing::warn!(
@@ -312,14 +313,14 @@ impl IngressServer {
 
     fn start_proxy(&mut self, state: State, view: &View) {
         let listen = |addresses: &[SocketAddr]| {
-            let mut tried = addresses.iter().map(|address| (address, bind(*address)));
-            let first = tried.next().expect("an option has an address");
+            let mut attempts = addresses.iter().map(|address| (address, bind(*address)));
+            let first = attempts.next().expect("each option has at least one address");
             match first {
                 (_, Ok(listener)) => Ok(listener),
                 // The second address is the IPv4 fallback for machines without IPv6. The first error is more useful.
                 (address, Err(error)) => {
-                    let other = tried.find_map(|(_, listener)| listener.ok());
-                    other.ok_or_else(|| format!("{address}: {error}"))
+                    let fallback = attempts.find_map(|(_, listener)| listener.ok());
+                    fallback.ok_or_else(|| format!("{address}: {error}"))
                 }
             }
         };
@@ -359,9 +360,9 @@ impl IngressServer {
         let others = view.range("nodes/");
         let mut others =
             others.filter_map(|(_, record)| serde_json::from_slice(&record.value).ok());
-        if others.any(|node: OwnNode| serves(&node.metadata) && host_of(&node.metadata) == host) {
-            // Restart the wait, so that when that node exits, the next one has the full time to take over and announce
-            // it.
+        if others.any(|node: NodeMetadata| serves(&node.metadata) && host_of(&node.metadata) == host) {
+            // Restart the wait. When the serving node exits, its successor then has the full delay to bind the ports
+            // and to announce that it serves Ingresses.
             self.ports_busy = Some((Instant::now(), false));
             return;
         }
@@ -394,7 +395,7 @@ impl IngressServer {
         };
         let id = self.deps.node.0.to_string();
         let get = |name: &str| meta.annotations.as_ref()?.get(name);
-        // Another process may have the name now, or this one is not registered yet.
+        // Another process may have taken over this node's name, or this process may not be registered yet.
         if get(INCARNATION) != Some(&id) || serves(&meta) == self.proxy.is_some() {
             return;
         }
@@ -406,11 +407,11 @@ impl IngressServer {
 
     fn own_node(&self, view: &View) -> Option<ObjectMeta> {
         let record = view.get(&format!("nodes//{}", self.deps.node.1))?;
-        let node: OwnNode = serde_json::from_slice(&record.value).ok()?;
+        let node: NodeMetadata = serde_json::from_slice(&record.value).ok()?;
         Some(node.metadata)
     }
 
-    /// Only the leader reports Secrets that cannot be used, because all nodes see the same ones.
+    /// Writes an Event for each unusable Secret. Only the leader does so, because all nodes see the same Secrets.
     fn report_unusable_secrets(&mut self, unusable: &[Unusable]) {
         let known = self.deps.known.borrow();
         let leads = known.as_ref().is_some_and(|known| known.soft_state.leads);
@@ -461,7 +462,8 @@ impl IngressServer {
         self.write(event);
     }
 
-    /// Submits a write. A lost write is repeated after [`RETRY_INTERVAL`], but a lost Event is not.
+    /// Submits a write without waiting for the reply. If the write of [`Self::announce`] is lost, it is repeated after
+    /// [`RETRY_INTERVAL`]. A lost Event is not repeated.
     fn write(&self, request: Request) {
         self.deps.submit.do_send(Submit(vec![request]));
     }
@@ -473,7 +475,7 @@ impl routes::Services for IngressServer {
     }
 
     fn slices(&self, key: &ObjectKey) -> Vec<Arc<EndpointSlice>> {
-        let slices = self.slices_of.of(key);
+        let slices = self.slice_index.of(key);
         slices
             .filter_map(|slice| self.slices.get(slice).cloned())
             .collect()
@@ -484,7 +486,7 @@ impl routes::Services for IngressServer {
     }
 }
 
-/// The address of a Node's process, without its port. Nodes with the same one share the machine's ports.
+/// The host part of a Node's peer address. Nodes with the same host run on one machine and share its ports.
 fn host_of(meta: &ObjectMeta) -> Option<String> {
     let node = Node {
         metadata: meta.clone(),

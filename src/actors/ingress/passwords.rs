@@ -12,7 +12,7 @@ use super::secrets::{revision, store_key};
 use crate::resource::ObjectKey;
 use crate::store::{Revision, View};
 
-/// The key of a Secret that has a file of `htpasswd`.
+/// The key under which a Secret holds an `htpasswd` file.
 const HTPASSWD_KEY: &str = "auth";
 
 /// The part of a Secret that matters here.
@@ -24,7 +24,7 @@ struct SecretData {
 
 /// An Ingress's namespace and its password settings.
 type ListKey = (String, Passwords);
-/// Users, or why there are none.
+/// The users of an Ingress, or the reason why they cannot be read.
 pub(super) type UsersResult = Result<Arc<Users>, String>;
 
 /// The users of all Ingresses, each list with the revision of its Secret (0 if the Secret does not exist).
@@ -34,21 +34,21 @@ pub(super) struct UserLists(BTreeMap<ListKey, (Revision, UsersResult)>);
 impl UserLists {
     /// Whether a Secret has changed since it was read.
     pub(super) fn have_changed(&self, view: &View) -> bool {
-        let mut read = self.0.iter();
-        read.any(|(list_key, (before, _))| {
+        let mut lists = self.0.iter();
+        lists.any(|(list_key, (revision_read, _))| {
             secret(list_key).map_or(0, |secret| revision(view, &secret)) != *before
         })
     }
 
     /// Reads the user lists that are needed now, and drops all others.
     pub(super) fn read(&mut self, view: &View, list_keys: impl Iterator<Item = ListKey>) {
-        let mut before = std::mem::take(&mut self.0);
+        let mut old_lists = std::mem::take(&mut self.0);
         for list_key in list_keys {
             let secret = secret(&list_key);
             let current_revision = secret.as_ref().map_or(0, |secret| revision(view, secret));
-            let cached = before
+            let cached = old_lists
                 .remove(&list_key)
-                .filter(|(read, _)| *read == current_revision);
+                .filter(|(revision_read, _)| *revision_read == current_revision);
             self.0.entry(list_key).or_insert_with_key(|list_key| {
                 cached.unwrap_or_else(|| {
                     (
@@ -60,7 +60,7 @@ impl UserLists {
         }
     }
 
-    /// The users that were read.
+    /// Returns the users that [`Self::read`] has loaded for these settings.
     pub(super) fn get(&self, namespace: &str, passwords: &Passwords) -> UsersResult {
         let found = self.0.get(&(namespace.to_owned(), passwords.clone()));
         found.map_or_else(
@@ -118,7 +118,7 @@ mod tests {
     use crate::store::Store;
 
     #[test]
-    fn users_are_in_a_secret_of_the_same_namespace() {
+    fn users_are_read_only_from_a_secret_in_the_same_namespace() {
         let (mut store, mut lists) = (Store::new(), UserLists::default());
         let settings = |secret: &str, has_key_per_user| Passwords {
             secret: secret.to_owned(),
@@ -159,7 +159,8 @@ mod tests {
                     .collect()
             )
         );
-        // `me:{SHA}…`, and a user `auth` whose password has an unknown form.
+        // Read as an `htpasswd` file, this is `me:{SHA}…`. Read with one key per user, it is a user `auth` whose
+        // password has an unknown format.
         let secret = json!({"data": {"auth": "bWU6e1NIQX01ZW42RzZNZXpScm9UM1hLcWtkUE9tWS9CZlE9"}});
         write(&mut store, "secrets/a/users", Some(&secret.to_string()));
         let (changed, found) = refresh(&store);

@@ -1,4 +1,4 @@
-//! Turns Ingresses, Services and EndpointSlices into the rules of the proxy. Pure.
+//! Turns Ingresses, Services and EndpointSlices into the rules of the proxy. This file does no I/O.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,7 +24,7 @@ const AUTH_SERVER_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) trait Services {
     /// A Service.
     fn service(&self, key: &ObjectKey) -> Option<Arc<Service>>;
-    /// Its EndpointSlices.
+    /// The EndpointSlices of a Service.
     fn slices(&self, key: &ObjectKey) -> Vec<Arc<EndpointSlice>>;
     /// The users for an Ingress in this namespace with these password settings.
     fn users(&self, namespace: &str, passwords: &Passwords) -> UsersResult;
@@ -36,7 +36,8 @@ pub(super) fn service_of(slice: &EndpointSlice) -> Option<&str> {
     Some(name)
 }
 
-/// The Services that an Ingress uses: for its backends, also by their DNS names, and for external authentication.
+/// The Services that an Ingress uses: its backends, the Services that `ExternalName` backends point to, and the Service
+/// for external authentication.
 pub(super) fn backends(
     key: &ObjectKey,
     ingress: &Ingress,
@@ -69,7 +70,7 @@ pub(super) fn backends(
     service_keys
 }
 
-/// The Service that a name stands for in this cluster: `web.default.svc`, or with the cluster's domain.
+/// The Service that a DNS name refers to in this cluster, such as `web.default.svc` or `web.default.svc.cluster.local`.
 fn service_of_dns_name(name: &str) -> Option<ObjectKey> {
     let name = name.trim_end_matches('.');
     let name = name
@@ -90,16 +91,16 @@ pub(super) fn oldest_first<'a>(
     ingresses
 }
 
-/// The endpoints of ports of Services, each by the port's name.
+/// Endpoint addresses, by Service and port name.
 type EndpointsOfPorts = BTreeMap<(ObjectKey, String), Arc<[String]>>;
 
-/// The rules of Ingresses. They are added one Ingress at a time, because thousands at once would block the node's
-/// thread.
+/// The proxy rules of all Ingresses. The caller adds one Ingress at a time and can yield in between, because adding
+/// thousands at once would block the node's thread.
 pub(super) struct Rules<'a> {
     services: &'a dyn Services,
     path_rules: Vec<Rule>,
     default_rules: Vec<Rule>,
-    /// All paths that lead to a port share its endpoints.
+    /// A cache, so that all paths to the same Service port share one list of endpoints.
     endpoints: RefCell<EndpointsOfPorts>,
 }
 
@@ -121,7 +122,8 @@ impl<'a> Rules<'a> {
 
     /// All rules.
     pub(super) fn into_rules(mut self) -> Vec<Rule> {
-        // Equal rules keep their order, so a default backend gets only the requests that no other rule matches.
+        // Among equally specific rules, the first one wins. So default backends go last, and get only the requests that
+        // no other rule matches.
         self.path_rules.append(&mut self.default_rules);
         self.path_rules
     }
@@ -233,7 +235,7 @@ impl<'a> Rules<'a> {
             let is_name_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
             if is_local_address || name.is_empty() || !name.bytes().all(is_name_byte) {
                 return Err(format!(
-                    "it stands for {name:?}, which does not name another machine"
+                    "it points to {name:?}, which is not the name of another machine"
                 ));
             }
             return Ok([format!("{name}:{port}")].into());
@@ -243,7 +245,7 @@ impl<'a> Rules<'a> {
             .as_ref()
             .and_then(|service| service.spec.as_ref()?.ports.as_ref());
         let ports =
-            ports.ok_or_else(|| format!("it stands for Service {key}, which is not there"))?;
+            ports.ok_or_else(|| format!("it points to Service {key}, which does not exist"))?;
         let port = ports.iter().find(|service_port| service_port.port == port);
         let port = port.ok_or_else(|| format!("Service {key} has no such port"))?;
         Ok(self.endpoints(&key, port))
@@ -366,7 +368,7 @@ fn path_match(
 ) -> (PathMatch, Option<String>) {
     let text = path.path.clone().filter(|text| !text.is_empty());
     let text = text.unwrap_or_else(|| "/".to_owned());
-    // As in ingress-nginx, a target that is the path itself changes nothing: old manifests have `/` for both.
+    // As in ingress-nginx, a rewrite target that equals the path is ignored. Old manifests often use `/` for both.
     let rewrite = settings.rewrite.clone().filter(|target| *target != text);
     let matched = match path.path_type.as_str() {
         "Exact" => PathMatch::Exact(text),
@@ -378,7 +380,8 @@ fn path_match(
     (matched, rewrite)
 }
 
-/// The addresses of a port's ready endpoints. If there are none, those of terminating endpoints that still serve.
+/// The addresses of a port's ready endpoints. If no endpoint is ready, returns the terminating endpoints that still
+/// serve.
 fn endpoints(slices: &[Arc<EndpointSlice>], port: &str) -> Arc<[String]> {
     let (mut ready, mut terminating) = (BTreeSet::new(), BTreeSet::new());
     for slice in slices {
@@ -397,7 +400,7 @@ fn endpoints(slices: &[Arc<EndpointSlice>], port: &str) -> Arc<[String]> {
                 (false, true) => &mut terminating,
                 (false, false) => continue,
             };
-            // All addresses of an endpoint are the same pod.
+            // All addresses of an endpoint belong to the same pod, so the first address is enough.
             let address = endpoint.addresses.first();
             if let Some(ip) = address.and_then(|address| address.parse::<IpAddr>().ok()) {
                 list.insert(SocketAddr::new(ip, port));

@@ -82,8 +82,8 @@ impl TestNode {
         self.known.send_replace(Some(published));
     }
 
-    /// A Service `web` with this endpoint, and an Ingress that leads there.
-    fn publish(&mut self, endpoint: SocketAddr) {
+    /// Adds a Service `web` with this endpoint, and an Ingress that routes to the Service.
+    fn add_ingress(&mut self, endpoint: SocketAddr) {
         let ports = json!([{"port": 80}]);
         let service = json!({"metadata": {"name": "web"}, "spec": {"ports": ports}});
         self.set("services/default/web", Some(&service));
@@ -149,12 +149,12 @@ async fn a_node_serves_the_ingresses_in_its_replica() {
     tokio::time::sleep(Duration::from_millis(50)).await;
     assert!(
         get(node.http).await.is_err(),
-        "without an Ingress the port is free"
+        "the port should be free while there is no Ingress"
     );
 
-    node.publish(backend("first").await);
+    node.add_ingress(backend("first").await);
     node.wait_for_response("first").await;
-    node.publish(backend("second").await);
+    node.add_ingress(backend("second").await);
     node.wait_for_response("second").await;
     let (mut has_event, mut announced) = (false, false);
     while !(has_event && announced) {
@@ -173,10 +173,10 @@ async fn a_node_serves_the_ingresses_in_its_replica() {
 }
 
 #[actix::test]
-async fn a_taken_port_is_taken_over_when_it_is_free() {
+async fn the_server_binds_a_busy_port_once_it_becomes_free() {
     let other = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut node = TestNode::start(other.local_addr().unwrap()).await;
-    node.publish(backend("mine").await);
+    node.add_ingress(backend("mine").await);
     tokio::time::sleep(Duration::from_millis(100)).await;
     drop(other);
     node.wait_for_response("mine").await;

@@ -1,4 +1,4 @@
-//! Reads the validity period of a certificate, and parses only as much as that needs (RFC 5280, 4.1).
+//! Reads the validity period of a certificate (RFC 5280, 4.1). The rest of the certificate is not parsed.
 
 use jiff::Timestamp;
 use jiff::civil::DateTime;
@@ -10,28 +10,28 @@ const UTC_TIME: u8 = 0x17;
 
 /// The start and end of the validity of a DER certificate; `None` if it cannot be parsed.
 pub(super) fn validity(certificate: &[u8]) -> Option<(Timestamp, Timestamp)> {
-    let (_, certificate, _) = element(certificate)?;
-    let (_, signed, _) = element(certificate)?;
-    let (tag, _, after_version) = element(signed)?;
+    let (_, certificate, _) = split_element(certificate)?;
+    let (_, signed, _) = split_element(certificate)?;
+    let (tag, _, after_version) = split_element(signed)?;
     let rest = if tag == VERSION {
         after_version
     } else {
         signed
     };
-    let (_, _, rest) = element(rest)?; // serial number
-    let (_, _, rest) = element(rest)?; // algorithm
-    let (_, _, rest) = element(rest)?; // issuer
-    let (tag, validity, _) = element(rest)?;
-    let (not_before_tag, not_before, rest) = element(validity).filter(|_| tag == SEQUENCE)?;
-    let (not_after_tag, not_after, _) = element(rest)?;
+    let (_, _, rest) = split_element(rest)?; // serial number
+    let (_, _, rest) = split_element(rest)?; // algorithm
+    let (_, _, rest) = split_element(rest)?; // issuer
+    let (tag, validity, _) = split_element(rest)?;
+    let (not_before_tag, not_before, rest) = split_element(validity).filter(|_| tag == SEQUENCE)?;
+    let (not_after_tag, not_after, _) = split_element(rest)?;
     Some((
         time(not_before_tag, not_before)?,
         time(not_after_tag, not_after)?,
     ))
 }
 
-/// The tag and the content of the first element, and what follows it.
-fn element(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
+/// Splits off the first DER element. Returns its tag, its content, and the remaining bytes.
+fn split_element(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
     let (&tag, rest) = der.split_first()?;
     let (&first, rest) = rest.split_first()?;
     let (length, rest) = if first < 0x80 {
@@ -48,7 +48,7 @@ fn element(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
     Some((tag, content, rest))
 }
 
-/// `YYMMDDhhmmssZ`, or with four digits for the year.
+/// Parses a time in the format `YYMMDDhhmmssZ` or `YYYYMMDDhhmmssZ`.
 fn time(tag: u8, text: &[u8]) -> Option<Timestamp> {
     let text = std::str::from_utf8(text).ok()?;
     let text = if tag == UTC_TIME {
@@ -66,8 +66,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_forms_of_time_are_read() {
-        // rcgen's own default: before 2050 the short form is used, after it the long one.
+    fn times_with_two_digit_and_four_digit_years_are_parsed() {
+        // The certificate has rcgen's default validity. Years before 2050 are encoded with two digits, and later years
+        // with four.
         let key = kagero_ingress::self_signed().unwrap();
         let (first, last) = validity(&key.cert[0]).unwrap();
         assert_eq!(first.to_string(), "1975-01-01T00:00:00Z");

@@ -1,11 +1,13 @@
-//! Adopts pods after a recovery: pods that a node runs but that the recovered store does not have are written again,
-//! rather than killed.
+//! Adopts pods after a recovery. If a node runs a pod that the recovered store does not have, the leader writes the pod
+//! to the store again instead of killing it.
 //!
-//! This module does no I/O. The newest acknowledged writes may be lost together with the majority that had them, but
-//! the containers that they started still run. A pod that is stored without a node lost only its binding, and is bound
-//! again. A pod that was deleted must not come back when its node returns late; `epoch/initial_state.rs` distinguishes
-//! lost pods from deleted ones. Only the process that received a pod can offer it for adoption, because no other
-//! process has the pod's spec.
+//! This module does no I/O. When a majority of the voters is lost, the newest acknowledged writes may be lost too. But
+//! the containers that those writes started still run. If the store has such a pod without a node name, only the
+//! binding was lost, and the pod is bound again.
+//!
+//! A pod that was deleted must not be created again when its node reconnects late. `epoch/initial_state.rs`
+//! distinguishes lost pods from deleted pods. Only the process that received a pod can offer the pod for adoption,
+//! because no other process has the pod's spec.
 
 use k8s_openapi::api::core::v1::{Namespace, Pod, PodStatus};
 use rand::RngCore;
@@ -28,9 +30,9 @@ const ADOPTED_ANNOTATION: &str = "kagero.dev/adopted-in-epoch";
 /// A pod to be written again.
 #[derive(Clone, Debug)]
 pub(super) struct Adoption {
-    /// Its name.
+    /// The pod's namespace and name.
     pub(super) key: ObjectKey,
-    /// What was lost, for messages: its binding or the whole object.
+    /// What was lost, for use in messages: "binding" or "object".
     pub(super) lost: &'static str,
     /// The pod as it will be stored.
     pub(super) pod: Pod,
@@ -49,8 +51,8 @@ impl Adoption {
     }
 }
 
-/// Returns the writes for the pods that a node holds. Skips pods that are already stored, were deleted, have ended,
-/// were about to be deleted, or cannot be decoded.
+/// Returns an adoption for each lost pod among `held`, the pods that a node reports. Skips pods that are already
+/// stored, were deleted, have ended, were about to be deleted, or cannot be decoded.
 pub(super) fn adoptions(
     cache: &Cache,
     node: &str,
@@ -149,14 +151,16 @@ pub(super) fn namespaces(
     missing.into_iter().map(&mut namespace).collect()
 }
 
-/// Removes references to owners that are gone: if all owners of a pod are gone, garbage collection deletes it.
+/// Removes references to owners that are gone. Otherwise garbage collection would delete a pod whose owners are all
+/// gone.
 fn remove_dead_owners(cache: &Cache, namespace: &str, pod: &mut Pod) {
     let mut references = pod.metadata.owner_references.take().unwrap_or_default();
     references.retain(|reference| owner(cache, namespace, reference) != Owner::Gone);
     pod.metadata.owner_references = (!references.is_empty()).then_some(references);
 }
 
-/// Writes an object unchanged, UID included, if its key has this modification revision (0: if the key is free).
+/// Writes an object as it is, including its UID. The write succeeds only if the key's modification revision is
+/// `expected`. An `expected` of 0 means that the key must not exist.
 fn put_if_unchanged(
     plural: &str,
     namespace: Option<&str>,
@@ -307,8 +311,8 @@ mod tests {
         assert!(adopt(&skipped).is_empty());
     }
 
-    /// The pod was deleted while its node was away, before the recovery or after. The store does not have it, but it
-    /// was never lost.
+    /// The pod was deleted while its node was disconnected, before or after the recovery. So the pod is missing from
+    /// the store, but was not lost.
     #[test]
     fn deleted_pod_is_not_adopted() {
         let mut early = pod("early", None);
@@ -333,9 +337,9 @@ mod tests {
         assert_eq!(names, ["lost"]);
     }
 
-    /// The chosen log has the pod, but not its binding.
+    /// The log that the recovery chose has the pod, but not the pod's binding.
     #[test]
-    fn a_pod_whose_binding_alone_was_lost_is_bound_where_it_runs() {
+    fn a_pod_that_lost_only_its_binding_is_bound_to_the_node_that_runs_it() {
         let mut unbound = pod("unbound", None);
         unbound["spec"]["nodeName"] = Value::Null;
         unbound["metadata"]["labels"] = json!({ "of": "the store" });
@@ -371,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn owners_that_are_gone_are_forgotten_and_living_ones_kept() {
+    fn adoption_removes_only_references_to_owners_that_are_gone() {
         let cases = [("living", 1), ("another", 0)];
         for (uid, kept) in cases {
             let adopted = adopt(&[held_pod(&pod("lost", Some(uid)), "Running")]);
@@ -381,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_namespace_comes_back_with_its_pods() {
+    fn a_lost_namespace_is_created_again_for_its_adopted_pods() {
         let store = store(&[]);
         let mut other = pod("lost", None);
         other["metadata"]["namespace"] = json!("other");

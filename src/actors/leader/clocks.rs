@@ -1,16 +1,17 @@
 //! [`ClockWatch`] compares a node's clock with the leader's. It reports a difference in a Node condition, a metric and
 //! a log line.
 //!
-//! It cannot know which of the two clocks is wrong, and nothing else depends on its result.
+//! The watch cannot know which of the two clocks is wrong. Its result is only reported, and changes no behaviour.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use crate::actors::metrics::ClusterMetrics;
 
-/// A larger difference between the clocks is reported. Token validation tolerates twice this difference.
+/// A difference above this many seconds is reported. Token validation tolerates twice this difference.
 const SKEW_REPORT_SECONDS: u64 = 30;
-/// The report is cleared when the difference falls below this value, so that it does not flap at the limit.
+/// The report is cleared when the difference falls to this value. The value is lower than [`SKEW_REPORT_SECONDS`], so
+/// that the condition does not flap.
 const SKEW_CLEAR_SECONDS: u64 = 20;
 
 /// The result of the recent comparisons with one node's clock.
@@ -18,7 +19,7 @@ const SKEW_CLEAR_SECONDS: u64 = 20;
 pub(super) struct ClockWatch {
     /// The last measurement was over the limit.
     was_over_limit: bool,
-    /// Whether the clock is wrong. `None` until that is known.
+    /// Whether the two clocks differ too much. `None` until the first result is known.
     is_skewed: Option<bool>,
 }
 
@@ -40,7 +41,7 @@ impl ClockWatch {
         let is_over_limit = seconds_ahead.unsigned_abs() > limit;
         let was_over_limit = std::mem::replace(&mut self.was_over_limit, is_over_limit);
         if is_over_limit && !was_over_limit {
-            // A single message may be late, because one of the machines was paused.
+            // Wait for a second measurement. A single message may be late, for example if a machine was paused.
             return;
         }
         metrics.clocks.with_label_values(&[node]).set(seconds_ahead);
@@ -52,7 +53,8 @@ impl ClockWatch {
         }
     }
 
-    /// The Node's condition. It does not contain the difference, because every change of it would cause a write.
+    /// The Node's `ClockSkew` condition. The condition omits the measured difference, because each change of that
+    /// number would cause a write.
     pub(super) fn condition(&self) -> Option<Value> {
         let (status, reason, message) = if self.is_skewed? {
             ("True", "ClocksDiffer", skew_message())
@@ -81,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_clock_that_stays_off_is_reported_and_one_late_message_is_not() {
+    fn lasting_clock_skew_is_reported_but_a_single_late_message_is_ignored() {
         let metrics = ClusterMetrics::new(&Registry::new()).unwrap();
         let now = Timestamp::from_second(1_000_000).unwrap();
         let mut watch = ClockWatch::default();

@@ -1,5 +1,5 @@
-//! [`ControllerHost`] runs the controllers on the leader: it queues keys for committed changes, reconciles them, and
-//! submits the writes.
+//! [`ControllerHost`] runs the controllers on the leader. It queues the keys of the objects that a committed change
+//! affects, reconciles those objects, and submits the resulting writes.
 //!
 //! The controllers' logic is in `crate::control`. On a node that does not lead, the host is idle.
 
@@ -45,12 +45,12 @@ use writing::AdmissionClient;
 /// The maximum number of keys reconciled in one round.
 const KEYS_PER_ROUND_MAX: usize = 256;
 const _: () = assert!(OUTCOME_WRITES_MAX == SUBMIT_REQUESTS_MAX);
-/// The time budget per turn for mapping changes to keys. The searches for dependents and for adopters each have a
-/// separate budget of the same size.
+/// The time budget per [`ControllerHost::turn`] for finding the keys that changes affect. The search for an owner's
+/// dependents and the search for owners that may adopt an object each have a budget of the same size.
 const MAPPING_BUDGET: Duration = Duration::from_millis(3);
-/// The maximum number of submits in flight. A few hide the latency of a commit; more would only wait in a queue.
+/// The maximum number of submits in flight. A few submits hide the commit latency; more would only queue up.
 const SUBMITS_IN_FLIGHT_MAX: usize = 4;
-/// How often expired events are looked for; events live for an hour.
+/// How often expired Events are deleted (a sweep). Events expire after an hour.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 /// Pause before the next sweep if there may be more expired Events, so that other writes get their turn.
 const SWEEP_DELAY: Duration = Duration::from_millis(100);
@@ -61,7 +61,7 @@ const TIMER_DELAY_MIN: Duration = Duration::from_millis(1);
 type MapStep =
     fn(&mut PendingChanges, &[Box<dyn Controller>], &Cache, &mut [WorkQueue<ObjectKey>]) -> bool;
 
-/// The deletes of a sweep were answered.
+/// The store has answered the requests that delete expired Events.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct EventsSwept {
@@ -76,9 +76,9 @@ pub struct ControllerHost {
     clock: Rc<dyn Clock>,
     entropy: Entropy,
     filter: EventFilter,
-    /// Incremented when leadership begins and when it ends, so that answers from an earlier leadership are recognised.
+    /// Incremented when leadership begins and when it ends. A message with an older value is stale and is ignored.
     leadership: u64,
-    /// The state for a cache that is being filled; never set together with `leading`.
+    /// The leader state while the cache is still being filled. Never set together with `leading`.
     loading: Option<LeaderState>,
     leading: Option<LeaderState>,
     timer: Option<SpawnHandle>,
@@ -90,7 +90,7 @@ pub struct ControllerHost {
     admission: Option<AdmissionClient>,
 }
 
-/// What exists only while this node leads.
+/// The state that exists only while this node is the leader.
 struct LeaderState {
     cache: Cache,
     queues: Vec<WorkQueue<ObjectKey>>,
@@ -98,18 +98,18 @@ struct LeaderState {
     applied: Revision,
     /// Keys whose writes have committed at a revision that the cache has not reached.
     ///
-    /// Until it has, their reconcilers would see the state before their own writes and ask for them again (a ReplicaSet
-    /// would create its pods twice). So such a key stays busy: changes mark it, and it is handed out only when the
-    /// cache has caught up. Kubernetes' controllers keep "expectations" for the same reason.
+    /// Until the cache has caught up, a reconciler would not see its own writes and would repeat them (a ReplicaSet
+    /// would create its pods twice). So such a key stays busy in its queue: new changes are noted, but the key is not
+    /// reconciled. Kubernetes' controllers keep "expectations" for the same reason.
     awaiting: BTreeMap<Revision, Vec<Work>>,
     /// Keys that are paused after expensive work, so that other work can run.
     pace: Pace,
-    /// Delays owners whose new pods are deleted at once.
+    /// Delays an owner, such as a ReplicaSet, if its new pods are deleted right after their creation.
     churn: PodChurn,
     /// Changes for which no keys were queued yet.
     pending_changes: PendingChanges,
     effort: Effort,
-    /// Whether a round is under way.
+    /// Whether a round (the reconciling of one batch of keys) is in progress.
     reconciling: bool,
     /// Keys that did not fit into the time budget of the last round.
     leftover_keys: VecDeque<(usize, ObjectKey)>,
@@ -121,11 +121,11 @@ struct LeaderState {
     events: EventTtl,
     next_sweep: Duration,
     /// The deletes of a sweep are in flight.
-    sweeping: bool,
+    is_sweeping: bool,
 }
 
 impl LeaderState {
-    /// Finishes a key once the cache contains its writes. After expensive work the key stays busy for a while.
+    /// Releases a key once the cache contains its writes. After expensive work, the key is first paused for a while.
     fn finish(&mut self, work: Work, now: Duration) {
         if let Some(work) = self.pace.pause_if_expensive(work, now) {
             self.queues[work.controller].done(&work.key);
@@ -172,7 +172,7 @@ impl ControllerHost {
         }
     }
 
-    /// Reconciles on these threads if there are many objects.
+    /// Sets the worker threads on which the controllers run if there are many objects.
     #[must_use]
     pub fn with_workers(self, workers: Workers) -> Self {
         Self { workers, ..self }
@@ -215,7 +215,7 @@ impl ControllerHost {
         ctx.spawn(mapping.into_actor(self));
     }
 
-    /// Asks the controllers for keys, until there is nothing left to ask about or [`MAPPING_BUDGET`] has passed.
+    /// Calls `next` until no change is left or [`MAPPING_BUDGET`] has passed.
     fn run_steps(&mut self, next: MapStep) {
         let Some(leading) = &mut self.leading else {
             return;
@@ -265,7 +265,7 @@ impl ControllerHost {
         {
             keys.push_back(next);
         }
-        // A few hundred keys may take a minute. Newly due keys go first, so that they do not wait for all of them.
+        // The leftover keys may take a minute. Newly due keys go first, so that they do not wait that long.
         keys.extend(leftover_keys);
         let Some(leading) = self.leading.as_mut().filter(|_| !keys.is_empty()) else {
             return;
@@ -362,7 +362,7 @@ impl ControllerHost {
         let Some(leading) = &mut self.leading else {
             return;
         };
-        if now < leading.next_sweep || leading.sweeping {
+        if now < leading.next_sweep || leading.is_sweeping {
             return;
         }
         leading.next_sweep = now + SWEEP_INTERVAL;
@@ -370,7 +370,7 @@ impl ControllerHost {
         if deletes.is_empty() {
             return;
         }
-        leading.sweeping = true;
+        leading.is_sweeping = true;
         let answer = self.submit.send(Submit(deletes));
         let (leadership, me) = (self.leadership, ctx.address());
         let wait = async move {
@@ -398,12 +398,12 @@ impl ControllerHost {
         let Some(leading) = &self.leading else { return };
         let mut due = if !leading.pending_changes.is_empty() {
             now
-        } else if leading.sweeping {
+        } else if leading.is_sweeping {
             now + SWEEP_INTERVAL
         } else {
             leading.next_sweep
         };
-        // The end of a round, and the answer to a submit, are followed by another turn.
+        // While a round runs or all submit slots are taken, the queues need no timer: a turn follows when that ends.
         if leading.in_flight < SUBMITS_IN_FLIGHT_MAX && !leading.reconciling {
             let queues = leading.queues.iter().filter_map(|q| q.next_due(now));
             due = queues
@@ -428,8 +428,8 @@ impl ControllerHost {
                 queue.add_at(key.clone(), now + after);
                 continue;
             }
-            // Losing a race is normal, because the cache was a few milliseconds old. Of other failures only the first
-            // is logged, because hundreds of writes may fail for the same reason.
+            // Losing a race against another write is normal, because the cache is a few milliseconds old. For other
+            // errors, only the first failed write is logged, because hundreds may fail for the same reason.
             if matches!(status.code, 404 | 409) {
                 tracing::debug!(controller = name, %key, %status, "a write lost a race");
             } else if !failed {
@@ -494,7 +494,7 @@ impl Handler<CacheGrew> for ControllerHost {
             next_controller: 0,
             events: EventTtl::default(),
             next_sweep: now,
-            sweeping: false,
+            is_sweeping: false,
         });
         leading.events.take(&message.events, self.clock.wall());
         for (controller, queue) in self.controllers.iter().zip(&mut leading.queues) {
@@ -593,7 +593,7 @@ impl Handler<EventsSwept> for ControllerHost {
         let Some(leading) = self.state_of(message.leadership) else {
             return;
         };
-        leading.sweeping = false;
+        leading.is_sweeping = false;
         leading.next_sweep = now + SWEEP_DELAY;
         self.set_timer(now, ctx);
     }

@@ -1,12 +1,12 @@
 //! Sends transactions to the leader. Each is committed at most once, even if the leader changes meanwhile.
 //!
 //! A leader may commit a transaction and then die, or transfer its leadership, before it answers. So each transaction
-//! has an id, and the planning node asks again with the same ids until its deadline. Two rules keep a transaction from
-//! being executed twice:
+//! has an id, and the node that planned the write sends the transactions again, with the same ids, until the write's
+//! deadline. Two rules keep a transaction from being executed twice:
 //!
 //! - A leader proposes a transaction only in the term named in the request. If a leader does not respond, the request
 //!   is only retried with the leader of a later term. Once that leader has applied an entry of its own term, every
-//!   earlier proposal is decided.
+//!   earlier proposal has either been committed or will never be committed.
 //! - A leader that receives a retry first looks up the ids among the applied outcomes (they are replicated), and
 //!   returns the outcomes that it finds. It proposes only the transactions that were not executed. It proposes nothing
 //!   if the outcomes may already have been discarded.
@@ -29,19 +29,20 @@ use crate::raft::{PeerId, Rejected};
 use crate::resource::Status;
 use crate::store::{Operation, Outcome, ProposalId, Revision, Transaction};
 
-/// The first id of the transactions that a node plans for the leader. A peer's own proposals are numbered from 1.
+/// The first sequence number in the ids of the transactions that a node sends to the leader. The Raft peer numbers its
+/// own proposals from 1, so the two ranges do not overlap.
 const FIRST_PLANNED_SEQUENCE: u64 = 1 << 63;
-/// Approximate size of the transactions in one call, in bytes. A single one may be larger (an object has 1.5 MiB at
-/// most).
+/// The approximate size limit for the transactions in one call, in bytes. A call with a single transaction may be
+/// larger (an object has 1.5 MiB at most).
 const CALL_BYTES_MAX: usize = 2 << 20;
-/// How long to wait for a new leader after the old one did not respond. Long enough for several elections. No new
-/// leader appears if only the connection to the current one was lost.
+/// How long to wait for a new leader after the old leader did not respond. This is long enough for several elections.
+/// The wait must end, because no election happens if only this node's connection to the leader was lost.
 const NEXT_LEADER_TIMEOUT_MS: u64 = 4_000;
 
 /// The outcome of each transaction, in order.
 pub(super) type Outcomes = Vec<Result<Outcome, ProposeError>>;
 
-/// Gives each transaction that this process plans an id of its own. Clones share the same series.
+/// Generates a unique id for each transaction that this process plans. Clones share one counter.
 #[derive(Clone, Debug)]
 pub(in crate::actors) struct ProposalIds {
     origin: PeerId,
@@ -49,7 +50,8 @@ pub(in crate::actors) struct ProposalIds {
 }
 
 impl ProposalIds {
-    /// Creates the id generator of an incarnation. Each incarnation must have only one.
+    /// Creates the id generator of an incarnation (one run of a node's process). Each incarnation must have only one
+    /// generator.
     pub(in crate::actors) fn new(origin: PeerId) -> Self {
         let next = Rc::new(Cell::new(FIRST_PLANNED_SEQUENCE));
         Self { origin, next }
@@ -76,19 +78,20 @@ impl From<Commit> for Propose {
 }
 
 impl LeaderClient {
-    /// Commits transactions that were planned on the state of revision `planned_at`. An error applies to all of them.
+    /// Commits transactions that were planned on the state of revision `planned_at`. If this returns `Err`, the error
+    /// applies to all transactions.
     pub(super) async fn commit(
         &mut self,
         transactions: Vec<Transaction>,
         (committer, planned_at): (Committer, Revision),
         deadline: Instant,
     ) -> Result<Outcomes, Status> {
-        let identified = transactions.into_iter().map(|t| (self.ids.next_id(), t));
+        let with_ids = transactions.into_iter().map(|t| (self.ids.next_id(), t));
         let mut commit = Commit {
             term: 0,
             time_ms: self.clock.wall().as_millisecond(),
             asked_before: None,
-            transactions: identified.collect(),
+            transactions: with_ids.collect(),
         };
         if let Committer::ThisNode(term) = committer {
             commit.term = term;
@@ -115,7 +118,7 @@ impl LeaderClient {
         planned_at: Revision,
         deadline: Instant,
     ) -> Result<Outcomes, Status> {
-        // The latest term whose leader was asked and may have committed some of them.
+        // The latest term whose leader did not answer, but may have committed some of the transactions.
         let mut unanswered_term = None;
         loop {
             let give_up_error = || unanswered_term.map_or_else(no_leader, |_| outcome_unknown());
@@ -157,7 +160,7 @@ impl LeaderClient {
                     );
                     unanswered_term = Some(term);
                 }
-                // The previous leader may have committed the transactions that this leader rejects.
+                // This leader rejects the transactions, but the previous leader may already have committed them.
                 Attempt::Done(Err(status)) => {
                     return Err(unanswered_term.map_or(status, |_| outcome_unknown()));
                 }
@@ -185,7 +188,7 @@ impl LeaderClient {
         deadline: Instant,
     ) -> Attempt<Outcomes> {
         let mut known = self.known.clone();
-        let deposed = known.wait_for(|known| {
+        let leader_changed = known.wait_for(|known| {
             let soft_state = known.as_ref().map(|known| &known.soft_state);
             soft_state.is_some_and(|now| now.term > commit.term && now.leader.is_some())
         });
@@ -196,7 +199,7 @@ impl LeaderClient {
                 Answer::Committed(outcomes) if outcomes.len() == commit.transactions.len() => Ok(outcomes),
                 other => Err(unexpected(&other)),
             }),
-            Ok(_) = deposed => Attempt::Done(Err(outcome_unknown())),
+            Ok(_) = leader_changed => Attempt::Done(Err(outcome_unknown())),
         }
     }
 }
@@ -205,9 +208,9 @@ impl LeaderClient {
 enum Verdict {
     /// Each transaction has an outcome, or was rejected permanently.
     Decided,
-    /// Certainly none was executed, because the node that was asked does not lead.
+    /// No transaction was executed, because the node that was asked is not the leader.
     NoneExecuted,
-    /// Some may have been executed.
+    /// Some of the transactions may have been executed.
     Unknown,
 }
 
@@ -280,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn transactions_travel_in_calls_that_fit_into_a_frame() {
+    fn transactions_are_split_into_calls_that_fit_into_a_frame() {
         let ids = ProposalIds::new(PeerId(7));
         let split = |sizes: &[usize]| {
             let transactions = sizes.iter().map(|bytes| (ids.next_id(), put(*bytes)));
@@ -291,11 +294,11 @@ mod tests {
         assert_eq!(split(&[1 << 20, 1 << 20, 10]), [1, 2]);
         assert_eq!(split(&[3 << 20, 3 << 20]), [1, 1]);
         let (one, other) = (ids.next_id(), ids.clone().next_id());
-        assert!(one < other, "clones never return the same id");
+        assert!(one < other, "clones should return different ids");
     }
 
     #[test]
-    fn a_call_is_decided_once_each_transaction_is() {
+    fn a_call_is_decided_once_all_its_transactions_are_decided() {
         let committed = || Ok(Outcome::Committed { revision: 1 });
         let not_leader = || {
             let leader = None;

@@ -10,7 +10,7 @@ use crate::resource::{Stamp, Status};
 use crate::store::View;
 
 impl LeaderClient {
-    /// The questions to webhooks that still need an answer, and the state on which the write was planned.
+    /// Returns the webhook calls (questions) that the write still needs, and the state on which the write was planned.
     pub(in crate::actors) async fn consult(
         self,
         Consult(request, consistency): Consult,

@@ -1,9 +1,11 @@
 //! Writes: the node that received a request plans it, and the leader commits the result.
 //!
 //! The planning node turns a request into transactions, using its own copy of the state, and sends only the
-//! transactions to the leader. The leader checks their preconditions and applies them. So a request that crashes or
-//! stalls the planner harms one node, and not one leader after another. A stale copy of the state is harmless too: the
-//! preconditions fail, and the write is planned again on a newer state.
+//! transactions to the leader. This step is called planning. The leader checks the preconditions of the transactions
+//! and applies them. So if a request crashes or stalls the planner, only the planning node is harmed. If the leader did
+//! the planning, a repeated request would crash each new leader in turn.
+//!
+//! A stale copy of the state is harmless too: the preconditions fail, and the write is planned again on a newer state.
 
 use std::collections::BTreeSet;
 use std::mem::take;
@@ -21,8 +23,8 @@ use crate::resource::plan::{COLLECTION_WORK_BYTES, charged_namespace, plan_again
 use crate::resource::{Plan, PlannedReply, Reply, Request, Stamp, Status, Verb};
 use crate::store::{Outcome, Revision, View};
 
-/// The maximum number of planning rounds in a row in which no write succeeds. Each conflict means that a competing
-/// write succeeded.
+/// The maximum number of consecutive planning rounds in which none of the requests is written. The cluster still makes
+/// progress in such a round, because each conflict means that a competing write succeeded.
 const PLAN_ROUNDS_MAX: usize = 64;
 
 /// Which node may commit a write.
@@ -30,16 +32,16 @@ const PLAN_ROUNDS_MAX: usize = 64;
 pub(super) enum Committer {
     /// The current leader, on any node.
     AnyLeader,
-    /// This node, while it leads in this term.
+    /// Only this node, and only while it is the leader of the given term.
     ThisNode(Term),
 }
 
 /// The replies so far, in the order of the requests.
 type Replies = [Option<Result<Reply, Status>>];
 
-/// The plans of requests on one state, each with its position among the requests.
+/// The result of planning several requests on the same state. Each `usize` is the index of a request.
 #[derive(Default)]
-struct Planned {
+struct PlannedRequests {
     /// Requests that need a write.
     writes: Vec<(usize, Plan)>,
     /// Requests that can be answered from the state, without a write.
@@ -49,16 +51,16 @@ struct Planned {
     charged: BTreeSet<String>,
 }
 
-/// The plans that lost a race against another write.
+/// What must happen before the requests that conflicted with other writes are planned again.
 #[derive(Default)]
 struct Conflicts {
-    /// This node must have reached this revision before they are planned again.
+    /// This node must have reached this revision before the requests are planned again.
     revision: Revision,
-    /// One of the writes lost to a deletion, and the revision of the deletion is not known.
+    /// One of the requests conflicted with a deletion. The revision of that deletion is not known.
     has_deletion: bool,
 }
 
-impl Planned {
+impl PlannedRequests {
     fn add(&mut self, index: usize, plan: Result<Plan, Status>) {
         match plan {
             Ok(plan) if !plan.transactions.is_empty() => self.writes.push((index, plan)),
@@ -94,11 +96,11 @@ impl LeaderClient {
     async fn write(
         &mut self,
         requests: Arc<[Request]>,
-        by: Committer,
+        committer: Committer,
     ) -> Vec<Result<Reply, Status>> {
         let deadline = deadline_in(SUBMIT_TIMEOUT_MS);
         let mut replies = vec![None; requests.len()];
-        let written = self.write_until(&requests, by, deadline, &mut replies);
+        let written = self.write_until(&requests, committer, deadline, &mut replies);
         let fallback_error = match written.await {
             Ok(()) => Status::unavailable("the object changes too fast to be written; try again"),
             Err(status) => status,
@@ -112,37 +114,38 @@ impl LeaderClient {
     async fn write_until(
         &mut self,
         requests: &Arc<[Request]>,
-        by: Committer,
+        committer: Committer,
         deadline: Instant,
         replies: &mut Replies,
     ) -> Result<(), Status> {
         let (mut min_revision, mut start) = (0, None);
-        // No precondition covers an object that the selector did not find. So a stale copy of the state could miss
-        // objects whose creation was already acknowledged.
-        let is_collection = |r: &Request| matches!(r.verb, Verb::DeleteCollection { .. });
-        if by == Committer::AnyLeader && requests.iter().any(is_collection) {
-            min_revision = self.newest_view(by, deadline).await?.revision();
+        // A precondition can only protect an object that the selector found. On a stale copy of the state, the selector
+        // could miss objects whose creation was already acknowledged. So the newest state is read first.
+        let is_collection_delete = |r: &Request| matches!(r.verb, Verb::DeleteCollection { .. });
+        if committer == Committer::AnyLeader && requests.iter().any(is_collection_delete) {
+            min_revision = self.newest_view(committer, deadline).await?.revision();
         }
         let mut rounds = 0;
         while rounds < PLAN_ROUNDS_MAX {
             rounds += 1;
-            let view = self.wait_for_replica(by, min_revision, deadline).await?;
+            let view = self.wait_for_replica(committer, min_revision, deadline).await?;
             let start = *start.get_or_insert(view.revision());
             let planned = self
-                .plan((by, deadline), &view, requests, start, replies)
+                .plan((committer, deadline), &view, requests, start, replies)
                 .await?;
             fill_invalid_replies(&planned.answers, replies);
             let conflicts = self
-                .commit_plans(planned.writes, (by, view.revision()), deadline, replies)
+                .commit_plans(planned.writes, (committer, view.revision()), deadline, replies)
                 .await?;
             if planned.answers.iter().any(|(i, _)| replies[*i].is_none()) {
-                // Another node may lead by now, and this one may lag behind. So these answers must come from a view
-                // that contains every acknowledged write. Requests that do need a write on that view are planned again.
-                let newest = self.newest_view(by, deadline).await?;
+                // Some requests need no write, so no precondition checks whether `view` was stale. Their answers must
+                // come from a view that contains every acknowledged write. If a request does need a write on that newer
+                // view, the request is planned again in the next round.
+                let newest = self.newest_view(committer, deadline).await?;
                 let answers = if newest.revision() == view.revision() {
                     planned.answers
                 } else {
-                    self.plan((by, deadline), &newest, requests, start, replies)
+                    self.plan((committer, deadline), &newest, requests, start, replies)
                         .await?
                         .answers
                 };
@@ -155,38 +158,38 @@ impl LeaderClient {
             }
             let written_revision = finished.flatten().map(|reply| reply.revision).max();
             if written_revision > Some(min_revision) {
-                // Other requests had to wait for these writes.
+                // Some requests were written, and the others had to wait for them. Restart the round count.
                 (rounds, min_revision) = (0, written_revision.unwrap_or(min_revision));
             }
             if Instant::now() >= deadline {
                 return Ok(());
             }
             min_revision = min_revision.max(conflicts.revision);
-            if conflicts.has_deletion && by == Committer::AnyLeader {
+            if conflicts.has_deletion && committer == Committer::AnyLeader {
                 // A conflict on a deleted key does not report the revision of the deletion. Without this read, the node
                 // would plan again after every commit until it has applied the deletion.
-                min_revision = min_revision.max(self.newest_view(by, deadline).await?.revision());
+                min_revision = min_revision.max(self.newest_view(committer, deadline).await?.revision());
             }
         }
         Ok(())
     }
 
-    /// This node's copy of the state, once it has reached a revision.
+    /// Waits until this node's copy of the state has reached `min_revision`, and returns the copy.
     async fn wait_for_replica(
         &mut self,
-        by: Committer,
+        committer: Committer,
         min_revision: Revision,
         deadline: Instant,
     ) -> Result<View, Status> {
-        let can_commit = |known: &ClusterView| match by {
+        let can_commit = |known: &ClusterView| match committer {
             Committer::AnyLeader => true,
             Committer::ThisNode(term) => known.soft_state.leads && known.soft_state.term == term,
         };
-        let is_decided = |known: &Option<ClusterView>| match known {
+        let can_stop_waiting = |known: &Option<ClusterView>| match known {
             Some(known) => !can_commit(known) || known.view.revision() >= min_revision,
-            None => by != Committer::AnyLeader,
+            None => committer != Committer::AnyLeader,
         };
-        let Ok(Ok(known)) = timeout_at(deadline, self.known.wait_for(is_decided)).await else {
+        let Ok(Ok(known)) = timeout_at(deadline, self.known.wait_for(can_stop_waiting)).await else {
             return Err(no_leader());
         };
         let view = known.as_ref().filter(|known| can_commit(known));
@@ -194,11 +197,11 @@ impl LeaderClient {
     }
 
     /// A view that contains every write that was acknowledged before the call.
-    async fn newest_view(&mut self, by: Committer, deadline: Instant) -> Result<View, Status> {
+    async fn newest_view(&mut self, committer: Committer, deadline: Instant) -> Result<View, Status> {
         loop {
             match self.clone().read_linearizable().await {
                 Ok(view) => return Ok(view),
-                Err(_) if by != Committer::AnyLeader => return Err(not_leader()),
+                Err(_) if committer != Committer::AnyLeader => return Err(not_leader()),
                 Err(status) if Instant::now() >= deadline => return Err(status),
                 Err(_) => self.wait_before_retry(deadline).await,
             }
@@ -206,17 +209,17 @@ impl LeaderClient {
     }
 
     /// Plans the requests that have no reply yet. Large client requests are queued for the worker threads. Requests of
-    /// the leader's own actors skip that queue, because the cluster depends on them.
+    /// the leader's own actors skip that queue, because the cluster cannot work without these requests.
     async fn plan(
         &self,
-        (by, deadline): (Committer, Instant),
+        (committer, deadline): (Committer, Instant),
         view: &View,
         requests: &Arc<[Request]>,
-        start: Revision,
+        start_revision: Revision,
         replies: &Replies,
-    ) -> Result<Planned, Status> {
+    ) -> Result<PlannedRequests, Status> {
         let unanswered = (0..requests.len()).filter(|index| replies[*index].is_none());
-        let mut planned = Planned::default();
+        let mut planned = PlannedRequests::default();
         let mut charged = BTreeSet::new();
         for (group, bytes) in
             split_into_groups(unanswered.map(|index| (index, work_bytes(view, &requests[index]))))
@@ -226,9 +229,9 @@ impl LeaderClient {
             let pod_security = self.pod_security;
             let already_charged = take(&mut charged);
             let job = move || {
-                let mut planned = Planned {
+                let mut planned = PlannedRequests {
                     charged: already_charged,
-                    ..Planned::default()
+                    ..PlannedRequests::default()
                 };
                 for index in group {
                     let namespace = charged_namespace(&view, &requests[index]);
@@ -240,7 +243,7 @@ impl LeaderClient {
                         entropy: &mut entropy,
                         pod_security,
                     };
-                    let plan = contain(|| plan_again(&view, &requests[index], &mut stamp, start));
+                    let plan = contain(|| plan_again(&view, &requests[index], &mut stamp, start_revision));
                     let plan = plan.unwrap_or_else(|error| Err(error.into()));
                     if plan
                         .as_ref()
@@ -252,7 +255,7 @@ impl LeaderClient {
                 }
                 planned
             };
-            let group = match by {
+            let group = match committer {
                 Committer::AnyLeader => {
                     let planned = timeout_at(deadline, self.workers.run(bytes, job));
                     planned.await.map_err(|_| busy_error())??
@@ -277,7 +280,7 @@ impl LeaderClient {
     async fn commit_plans(
         &mut self,
         plans: Vec<(usize, Plan)>,
-        (by, planned_at): (Committer, Revision),
+        (committer, planned_at): (Committer, Revision),
         deadline: Instant,
         replies: &mut Replies,
     ) -> Result<Conflicts, Status> {
@@ -291,7 +294,7 @@ impl LeaderClient {
             return Ok(Conflicts::default());
         }
         let outcomes = self
-            .commit(transactions, (by, planned_at), deadline)
+            .commit(transactions, (committer, planned_at), deadline)
             .await?;
         let (mut conflicts, mut is_leader) = (Conflicts::default(), true);
         let mut outcomes = outcomes.into_iter();
@@ -322,8 +325,8 @@ impl LeaderClient {
     }
 }
 
-/// Groups requests so that planning one group reads about [`LONG_BYTES_MIN`] bytes. Each request comes with the
-/// number of bytes that planning it reads.
+/// Groups requests so that planning one group reads about [`LONG_BYTES_MIN`] bytes. Each item of `requests` is the
+/// index of a request and the number of bytes that planning the request reads.
 fn split_into_groups(requests: impl Iterator<Item = (usize, usize)>) -> Vec<(Vec<usize>, usize)> {
     let mut groups: Vec<(Vec<usize>, usize)> = Vec::new();
     for (index, bytes) in requests {
@@ -353,7 +356,8 @@ fn fill_invalid_replies(answers: &[(usize, Result<PlannedReply, Status>)], repli
     }
 }
 
-/// Fills in the replies of requests that need no write, as of this revision.
+/// Fills in the replies of requests that need no write. `revision` is the revision of the state that they were answered
+/// from.
 fn fill_replies(
     answers: Vec<(usize, Result<PlannedReply, Status>)>,
     revision: Revision,

@@ -18,7 +18,7 @@ async fn connection_ends() -> (Reader, Writer) {
 }
 
 #[actix::test]
-async fn a_reader_may_pause_for_long() {
+async fn a_reader_that_pauses_for_an_hour_still_receives_every_chunk() {
     const CHUNKS: usize = 200;
     static CHUNK: [u8; 32 << 10] = [7; 32 << 10];
     tokio::time::pause();
@@ -52,15 +52,15 @@ async fn a_reader_may_pause_for_long() {
 }
 
 #[actix::test]
-async fn a_reader_that_leaves_is_noticed_before_the_log_opens() {
-    /// Never answers.
-    struct Stuck;
+async fn a_readers_disconnect_is_noticed_before_the_log_opens() {
+    /// An agent that never answers.
+    struct StuckAgent;
 
-    impl Actor for Stuck {
+    impl Actor for StuckAgent {
         type Context = Context<Self>;
     }
 
-    impl Handler<ReadLog> for Stuck {
+    impl Handler<ReadLog> for StuckAgent {
         type Result = ResponseFuture<Result<LogStream, Status>>;
 
         fn handle(&mut self, _: ReadLog, _: &mut Self::Context) -> Self::Result {
@@ -79,14 +79,14 @@ async fn a_reader_that_leaves_is_noticed_before_the_log_opens() {
         container: "c".into(),
         options: LogOptions::default(),
     };
-    let agent = Stuck.start().recipient();
+    let agent = StuckAgent.start().recipient();
     let answered = answer_log(agent, open, &writer_outbox, &mut writer_inbox);
     let answered = timeout(Duration::from_secs(60), answered).await;
-    assert!(answered.is_ok(), "a hung engine must not block it");
+    assert!(answered.is_ok(), "`answer_log` should return although the agent hangs");
 }
 
 #[actix::test]
-async fn a_reader_that_leaves_ends_a_quiet_log() {
+async fn streaming_of_an_idle_log_stops_when_the_reader_disconnects() {
     tokio::time::pause();
     let ((reader_outbox, inbox), (writer_outbox, mut writer_inbox)) = connection_ends().await;
     let (log, stream) = mpsc::channel(1);
@@ -95,6 +95,6 @@ async fn a_reader_that_leaves_ends_a_quiet_log() {
     drop(read);
     let ended = send_chunks(stream, &writer_outbox, &mut writer_inbox);
     let ended = timeout(Duration::from_secs(60), ended).await;
-    assert_eq!(ended.expect("sending stops"), None);
+    assert_eq!(ended.expect("`send_chunks` should return"), None);
     assert!(log.is_closed());
 }

@@ -23,10 +23,10 @@ use crate::resource::{Deletion, Options, ResourceName, Verb};
 use crate::store::{Command, Operation, Outcome, ProposalId, Record, Store, Transaction};
 
 fn service(wires: &Wires) -> (Addr<StoreService>, watch::Receiver<Option<ClusterView>>) {
-    service_of(wires, silent_peer())
+    service_with_peer(wires, silent_peer())
 }
 
-fn service_of(
+fn service_with_peer(
     wires: &Wires,
     peer: Addr<RaftPeer>,
 ) -> (Addr<StoreService>, watch::Receiver<Option<ClusterView>>) {
@@ -97,7 +97,7 @@ async fn a_removed_node_ends_its_watches() {
     assert!(watch.events.recv().await.is_none());
 }
 
-/// Batches that a watcher does not read stay in memory; all watchers share them.
+/// Batches that a watcher has not read stay in memory. So a watcher that reads nothing must be dropped.
 #[actix::test]
 async fn a_watcher_that_is_too_many_bytes_behind_is_dropped() {
     const BYTES: usize = 1 << 20;
@@ -135,14 +135,14 @@ async fn a_watcher_that_is_too_many_bytes_behind_is_dropped() {
         change("configmaps/a/b", revision).await;
         assert_eq!(reading.recv().await.unwrap()[0].revision, revision);
     }
-    assert!(stuck.recv().await.is_some(), "the queued batch arrives");
-    assert!(stuck.recv().await.is_none(), "then the watch is closed");
+    assert!(stuck.recv().await.is_some(), "the queued batch should arrive");
+    assert!(stuck.recv().await.is_none(), "the watch should be closed");
     let received = quiet.try_recv();
     assert_eq!(received, Err(mpsc::error::TryRecvError::Empty));
 }
 
 #[actix::test]
-async fn a_write_ends_at_its_deadline_though_the_leader_is_known_but_out_of_reach() {
+async fn a_write_fails_at_its_deadline_if_the_known_leader_is_unreachable() {
     tokio::time::pause();
     let (service, _) = service(&Wires::default());
     service.send(published(&[1, 2], Some(2))).await.unwrap();
@@ -151,7 +151,7 @@ async fn a_write_ends_at_its_deadline_though_the_leader_is_known_but_out_of_reac
         Duration::from_secs(60),
         service.send(Submit(vec![request()])),
     );
-    let replies = submitted.await.expect("no timeout").unwrap();
+    let replies = submitted.await.expect("the write should end in time").unwrap();
     assert_eq!(replies[0].as_ref().unwrap_err().code, 503);
     assert!(start.elapsed() < Duration::from_secs(12));
 }
@@ -171,7 +171,7 @@ async fn an_unconfirmed_leader_does_not_answer_from_its_own_state() {
     invalid.verb = Verb::Create(serde_json::json!([]));
     let submitted = service.send(Submit(vec![absent, invalid]));
     let replies = timeout(Duration::from_secs(60), submitted).await;
-    let codes = replies.expect("no timeout").unwrap().into_iter();
+    let codes = replies.expect("the write should end in time").unwrap().into_iter();
     let codes: Vec<_> = codes.map(|reply| reply.unwrap_err().code).collect();
     assert_eq!(codes, [503, 400]);
 }
@@ -195,14 +195,14 @@ async fn a_write_with_a_lost_response_is_not_retried_with_the_same_leader() {
     service.send(published(&[1, 2], Some(2))).await.unwrap();
     let submitted = tokio::task::spawn_local(service.send(Submit(vec![request()])));
     drop(accept_call(&mut leader).await);
-    let again = timeout(Duration::from_secs(30), leader.accept()).await;
-    assert!(again.is_err(), "the write is not sent again");
+    let reconnect = timeout(Duration::from_secs(30), leader.accept()).await;
+    assert!(reconnect.is_err(), "the write should not be sent again");
     let replies = submitted.await.unwrap().unwrap();
     assert_eq!(replies[0].as_ref().unwrap_err().code, 504);
 }
 
 #[actix::test]
-async fn a_later_leader_is_asked_for_the_same_transaction() {
+async fn an_unanswered_transaction_is_sent_to_the_next_leader_with_the_same_id() {
     tokio::time::pause();
     let wires = Wires::default();
     let listen = async |number| wires.network().listen(&contact(number).address).await;
@@ -215,11 +215,11 @@ async fn a_later_leader_is_asked_for_the_same_transaction() {
         panic!("{call:?}");
     };
     assert_eq!((before.term, before.asked_before), (1, None));
-    let mut now = published(&[1, 2, 3], None);
-    now.soft_state.term = 2;
-    service.send(now.clone()).await.unwrap();
-    now.soft_state.leader = Some(PeerId(3));
-    service.send(now).await.unwrap();
+    let mut next_term = published(&[1, 2, 3], None);
+    next_term.soft_state.term = 2;
+    service.send(next_term.clone()).await.unwrap();
+    next_term.soft_state.leader = Some(PeerId(3));
+    service.send(next_term).await.unwrap();
     let (node, id, call) = accept_call(&mut second).await;
     let Call::Commit(after) = call else {
         panic!("{call:?}");
@@ -235,7 +235,8 @@ async fn a_later_leader_is_asked_for_the_same_transaction() {
     assert_eq!(created["metadata"]["resourceVersion"], "7");
 }
 
-/// The leader receives only transactions, so a request that could crash a process is parsed on this node alone.
+/// The leader receives only transactions. So a request that could crash a process is parsed only on the node that
+/// received it.
 #[actix::test]
 async fn invalid_request_never_reaches_the_leader() {
     tokio::time::pause();
@@ -251,7 +252,7 @@ async fn invalid_request_never_reaches_the_leader() {
     assert!(connection.is_err());
 }
 
-/// A clock that advances whenever it is read, as if all work took long.
+/// A clock that advances by 20 ms whenever it is read, so that all work seems slow.
 struct JumpingClock(Cell<u32>);
 
 impl Clock for JumpingClock {
@@ -270,7 +271,7 @@ impl Clock for JumpingClock {
 }
 
 /// Counts how often other tasks ran while `work` was in progress.
-async fn turns_during(work: impl Future<Output = ()>) -> usize {
+async fn count_turns_during(work: impl Future<Output = ()>) -> usize {
     let turns = Rc::new(Cell::new(0));
     let counted = turns.clone();
     let ticks = tokio::task::spawn_local(poll_fn::<(), _>(move |cx| {
@@ -307,7 +308,7 @@ async fn other_actors_run_between_the_requests_of_many_clients() {
             assert_eq!(replies.unwrap()[0].as_ref().unwrap_err().code, 400);
         }
     };
-    let turns = turns_during(writes).await;
+    let turns = count_turns_during(writes).await;
     assert!(turns >= CLIENTS, "{turns} turns between writes");
     let watches = (0..CLIENTS).map(|_| {
         service.send(Watch {
@@ -320,12 +321,12 @@ async fn other_actors_run_between_the_requests_of_many_clients() {
             watch.unwrap().unwrap();
         }
     };
-    let turns = turns_during(watches).await;
+    let turns = count_turns_during(watches).await;
     assert!(turns >= CLIENTS, "{turns} turns between history reads");
 }
 
-/// No precondition covers an object that the selector did not find. So a stale copy of the state would fail to delete
-/// objects whose creation was acknowledged.
+/// A precondition can only protect an object that the selector found. On a stale copy of the state, the deletion would
+/// miss objects whose creation was already acknowledged.
 #[actix::test]
 async fn deleting_a_collection_needs_an_up_to_date_state() {
     tokio::time::pause();
@@ -363,11 +364,11 @@ async fn deleting_a_collection_needs_an_up_to_date_state() {
     let replies = service.send(Submit(vec![collection])).await.unwrap();
     assert_eq!(replies[0].as_ref().unwrap_err().code, 503);
     let connection = timeout(Duration::from_secs(1), leader.accept()).await;
-    assert!(connection.is_err(), "nothing was committed");
+    assert!(connection.is_err(), "the leader should not be contacted");
 }
 
 #[actix::test]
-async fn the_error_names_a_leader_of_an_older_version() {
+async fn a_write_fails_with_the_leaders_name_if_the_leader_runs_an_older_version() {
     tokio::time::pause();
     let (service, _) = service(&Wires::default());
     let mut publication = published(&[1, 2], Some(2));
@@ -407,7 +408,8 @@ async fn writes_of_the_leaders_own_actors_are_never_forwarded() {
     assert!(forwarded.is_err());
 }
 
-/// The identity of a node that has a session with this leader, or that leads these members.
+/// The identity that node `number` reports. It names `leader` as its leader. `members` is empty unless the node is the
+/// leader itself.
 fn identity(number: u16, leader: u16, members: &[u16]) -> Identity {
     Identity {
         id: PeerId(number.into()),
@@ -422,9 +424,10 @@ fn identity(number: u16, leader: u16, members: &[u16]) -> Identity {
     }
 }
 
-/// All members that the node knew have been replaced, and all API addresses are equal.
+/// The other members that the node knew have been replaced. All members report the same API address, so only their ids
+/// distinguish them.
 #[actix::test]
-async fn a_removed_node_learns_it_from_the_leader_that_others_name() {
+async fn a_node_learns_of_its_removal_from_the_leader_that_other_nodes_report() {
     tokio::time::pause();
     let cases: [(&str, &[u16], bool); 2] = [
         ("the node was replaced", &[4, 5, 6], true),
@@ -454,7 +457,7 @@ async fn a_removed_node_asks_for_no_votes() {
     };
     let bootstrap = Some(configuration);
     peer.send(StartRaft { cluster, bootstrap }).await.unwrap();
-    let (service, _) = service_of(&Wires::default(), peer);
+    let (service, _) = service_with_peer(&Wires::default(), peer);
     service.send(published(&[1, 2, 3], None)).await.unwrap();
     for removed in [false, true] {
         let verdict = RemovalChecked {
@@ -470,7 +473,7 @@ async fn a_removed_node_asks_for_no_votes() {
     }
 }
 
-/// A node that does not lead may lag behind.
+/// A follower's list of members may be out of date.
 #[actix::test]
 async fn a_followers_answer_does_not_prove_a_removal() {
     tokio::time::pause();
@@ -482,7 +485,7 @@ async fn a_followers_answer_does_not_prove_a_removal() {
     assert!(known.borrow().is_some());
 }
 
-/// A removal from the previous epoch does not apply to this one.
+/// A removal from the previous epoch does not apply to the current epoch.
 #[actix::test]
 async fn a_late_removal_does_not_affect_the_next_epoch() {
     let (service, known) = service(&Wires::default());
@@ -519,7 +522,7 @@ fn every_change_of_leadership_is_logged_once() {
             vec!["no leader heard; standing for election"],
         ),
         (soft_state(None, Role::Candidate, false), vec![]),
-        // It does not lead before it has committed an entry of its own term.
+        // An elected node does not count as leading before it has committed an entry of its own term.
         (soft_state(Some(1), Role::Leader, false), vec![]),
         (
             soft_state(Some(1), Role::Leader, true),
@@ -538,7 +541,7 @@ fn every_change_of_leadership_is_logged_once() {
     ];
     let mut before = None;
     for (now, lines) in steps {
-        assert_eq!(leadership_events(before.as_ref(), &now), lines, "{now:?}");
+        assert_eq!(leadership_log_lines(before.as_ref(), &now), lines, "{now:?}");
         before = Some(now);
     }
 }

@@ -1,22 +1,22 @@
-//! Tests of a command that is connected to a client across two nodes: slow sides, disconnects and the end of input.
+//! Tests of a stream between a client and a command on another node: slow readers, disconnects and the end of input.
 
 use super::*;
 use crate::actors::testing::network::Wires;
 use crate::env::frames;
 
-/// The pod's ends of the client's channels.
+/// The command's ends of the channels.
 struct Command {
     stdin: mpsc::Receiver<Bytes>,
     size: watch::Receiver<TerminalSize>,
     output: mpsc::Sender<ExecOutput>,
 }
 
-/// A client's and a command's ends, with two nodes between them.
+/// Connects a client to a command through two nodes, and returns the channels of both.
 async fn connected() -> (Exec, Command) {
     let network = Wires::default().network();
     let mut listener = network.listen("[::1]:1").await.unwrap();
     let (outbox, mut inbox) = frames::open(network.connect("[::1]:1").await.unwrap());
-    let (far_outbox, mut far_inbox) = frames::open(listener.accept().await.unwrap().0);
+    let (pod_outbox, mut pod_inbox) = frames::open(listener.accept().await.unwrap().0);
     let (stdin, inputs) = mpsc::channel(1);
     let (size, sizes) = watch::channel(TerminalSize::default());
     let (outputs, output) = mpsc::channel(1);
@@ -26,9 +26,9 @@ async fn connected() -> (Exec, Command) {
         output,
     };
     tokio::task::spawn_local(async move {
-        if let Some(ended) = PodEnd::new(exec).pump(&far_outbox, &mut far_inbox).await {
+        if let Some(ended) = PodEnd::new(exec).pump(&pod_outbox, &mut pod_inbox).await {
             let last = FromListener::Stream(FromPod::Output(ended));
-            far_outbox.send_when_ready(&last).await.unwrap();
+            pod_outbox.send_when_ready(&last).await.unwrap();
         }
     });
     let first = inbox.next().await;
@@ -53,7 +53,7 @@ fn chunk(number: usize) -> Bytes {
 }
 
 #[actix::test]
-async fn everything_arrives_in_order_however_slow_a_side_is() {
+async fn all_chunks_arrive_in_order_even_if_client_and_command_are_slow() {
     const CHUNKS: usize = 100;
     tokio::time::pause();
     let (mut client, mut command) = connected().await;
@@ -87,13 +87,13 @@ async fn everything_arrives_in_order_however_slow_a_side_is() {
 }
 
 #[actix::test]
-async fn a_side_that_leaves_ends_the_other() {
+async fn the_stream_ends_on_one_side_when_the_other_side_disconnects() {
     let (client, command) = connected().await;
     drop(client);
     let closed = timeout(Duration::from_secs(10), command.output.closed());
     closed
         .await
-        .expect("the command's end is dropped, which kills it");
+        .expect("the command's output should be closed when the client disconnects");
 
     let (mut client, command) = connected().await;
     drop(command);
@@ -105,7 +105,7 @@ async fn a_side_that_leaves_ends_the_other() {
 }
 
 #[actix::test]
-async fn the_terminal_follows_the_clients_window() {
+async fn the_terminal_is_resized_when_the_clients_window_changes() {
     let (client, mut command) = connected().await;
     for columns in [80, 120] {
         let size = TerminalSize { rows: 24, columns };

@@ -18,9 +18,10 @@ use crate::actors::protocol::messages::Submit;
 use crate::resource::{ObjectKey, ResourceName, Status};
 use crate::store::View;
 
-/// Time for all nodes to learn a token, before the server asks one of them. They need milliseconds.
+/// How long to wait for all nodes to receive a token before the ACME server may request it. The nodes normally need
+/// only milliseconds.
 const PROPAGATION_DELAY: Duration = Duration::from_secs(1);
-/// How the server is asked whether it is done.
+/// How to poll the ACME server for the status of an order.
 const POLLING: RetryPolicy = RetryPolicy::new().timeout(Duration::from_secs(60));
 
 /// Why an order failed.
@@ -28,7 +29,7 @@ const POLLING: RetryPolicy = RetryPolicy::new().timeout(Duration::from_secs(60))
 pub(super) enum OrderError {
     #[error("{0}")]
     Server(#[from] instant_acme::Error),
-    #[error("the server does not offer to ask by HTTP for {0}")]
+    #[error("the server offers no HTTP-01 challenge for {0}")]
     NoHttpChallenge(String),
     #[error(
         "the server could not verify {0}. Does its name lead to this cluster's nodes, and is port 80 open?"
@@ -61,7 +62,7 @@ pub(super) async fn order(
     let mut tokens = Map::new();
     let solved = solve_challenges(&mut order, &mut tokens, submit).await;
     if !tokens.is_empty() {
-        // Null removes a key. If this fails, an unused token remains, which is harmless.
+        // In a merge patch, null removes a key. If the write fails, an unused token remains, which is harmless.
         let removals = tokens.into_iter().map(|(token, _)| (token, Value::Null));
         let _ = publish_tokens(removals.collect(), submit).await;
     }
@@ -107,7 +108,7 @@ async fn solve_challenges(
     if order.poll_ready(&POLLING).await? == OrderStatus::Ready {
         return Ok(());
     }
-    let mut refused = Vec::new();
+    let mut failed_hosts = Vec::new();
     let mut authorizations = order.authorizations();
     while let Some(authorization) = authorizations.next().await {
         let mut authorization = authorization?;
@@ -120,13 +121,13 @@ async fn solve_challenges(
             .iter()
             .filter_map(|challenge| challenge.error.as_ref());
         let reason = problems.next().map(|problem| format!(" ({problem})"));
-        refused.push(format!(
+        failed_hosts.push(format!(
             "{}{}",
             state.identifier(),
             reason.unwrap_or_default()
         ));
     }
-    Err(OrderError::Unverified(refused.join(", ")))
+    Err(OrderError::Unverified(failed_hosts.join(", ")))
 }
 
 /// Writes tokens and their answers to the ConfigMap that all nodes read.
@@ -148,18 +149,18 @@ async fn publish_tokens(
     }
 }
 
-/// The cluster's account at this server. It is created with the first order.
+/// Returns the cluster's account at the ACME server. The account is created for the first order.
 async fn account(
     options: &AcmeOptions,
     view: &View,
     submit: &Recipient<Submit>,
 ) -> Result<Account, OrderError> {
     #[derive(Deserialize)]
-    struct Stored {
+    struct AccountSecret {
         data: std::collections::BTreeMap<String, ByteString>,
     }
     let record = view.get(&format!("secrets/{NAMESPACE}/{ACCOUNT_SECRET}"));
-    let stored: Option<Stored> =
+    let stored: Option<AccountSecret> =
         record.and_then(|record| serde_json::from_slice(&record.value).ok());
     let field = |name: &str| Some(stored.as_ref()?.data.get(name)?.0.as_slice());
     if field("server") == Some(options.server.as_bytes())

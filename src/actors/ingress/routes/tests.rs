@@ -25,7 +25,7 @@ impl Services for FakeServices {
     }
 }
 
-/// A Service `web` with a port `http`, 80, and endpoints with these conditions.
+/// A Service `web` whose port 80 is named `http`. `endpoints` are its addresses, each with its conditions.
 fn web(endpoints: &[(&str, Value)]) -> FakeServices {
     let ports = json!([{"name": "http", "port": 80, "targetPort": 8080}]);
     let service = json!({"metadata": {"name": "web"}, "spec": {"ports": ports}});
@@ -115,7 +115,7 @@ fn paths_to_one_service_share_its_endpoints() {
 }
 
 #[test]
-fn backend_without_service_or_port_says_why() {
+fn a_route_is_closed_with_a_reason_if_its_service_or_port_is_missing() {
     let services = web(&[]);
     for (backend, reason) in [
         (backend_to("web", json!({"number": 80})), None),
@@ -178,7 +178,7 @@ fn paths_are_patterns_only_if_annotations_say_so() {
 }
 
 #[test]
-fn tls_is_demanded_only_where_it_was_asked_for() {
+fn tls_is_required_only_if_an_annotation_asks_for_it() {
     let redirect = |name: &str, hosts: Value| {
         let paths = json!({"paths": [{"pathType": "Prefix", "path": "/", "backend": backend_to("web", json!({"number": 80}))}]});
         let rules = json!([{"host": "a", "http": paths}, {"host": "b", "http": paths}]);
@@ -196,10 +196,10 @@ fn tls_is_demanded_only_where_it_was_asked_for() {
 }
 
 #[test]
-fn a_service_may_be_a_name_outside_or_inside_of_the_cluster() {
-    struct Name(&'static str, FakeServices);
+fn an_external_name_service_may_point_outside_or_inside_the_cluster() {
+    struct AliasServices(&'static str, FakeServices);
 
-    impl Services for Name {
+    impl Services for AliasServices {
         fn service(&self, key: &ObjectKey) -> Option<Arc<Service>> {
             if key.name == "web" {
                 return self.1.service(key);
@@ -221,7 +221,7 @@ fn a_service_may_be_a_name_outside_or_inside_of_the_cluster() {
     }
 
     let route_of = |name, port: i32| {
-        let services = Name(name, web(&[("10.0.0.1", json!({"ready": true}))]));
+        let services = AliasServices(name, web(&[("10.0.0.1", json!({"ready": true}))]));
         let spec = json!({"defaultBackend": backend_to("alias", json!({"number": port}))});
         let ingress: Ingress =
             serde_json::from_value(json!({"metadata": {}, "spec": spec})).unwrap();
@@ -255,7 +255,7 @@ fn a_service_may_be_a_name_outside_or_inside_of_the_cluster() {
 }
 
 #[test]
-fn protection_holds_for_every_path_of_an_ingress() {
+fn authentication_applies_to_every_path_of_an_ingress() {
     let protection_with = |annotations: &[(&str, &str)]| {
         let nginx = |(name, value): &(&str, &str)| {
             (format!("nginx.ingress.kubernetes.io/{name}"), json!(value))

@@ -104,7 +104,7 @@ impl RestorePlanner {
         if let Some(epoch) = last_valid {
             let claim = self.archive.claim_of(*epoch).await?;
             let own = &self.introduction.contact.address;
-            claim.may_be_followed(&self.introduction.seeds, own)?;
+            claim.check_may_bootstrap(&self.introduction.seeds, own)?;
         }
         let newest = self.archive.newest_name().await?;
         let claimed = latest.as_ref().map(|claim| claim.cluster);
