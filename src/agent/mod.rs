@@ -1,8 +1,8 @@
 //! The node agent's decisions: which containers to start, stop and remove, and which pod statuses to report.
 //!
-//! [`Agent`] is a pure state machine, like the kubelet's sync loop without its side effects. `actors::worker::agent`
-//! performs its actions against an `env::runtime::ContainerRuntime` and feeds the outcomes back. `render/volumes.rs`
-//! says which volumes are supported.
+//! [`Agent`] is a pure state machine, like the kubelet's sync loop without the side effects. The agent only returns
+//! actions. `actors::worker::agent` performs these actions on an `env::runtime::ContainerRuntime`, and passes the
+//! outcomes back to the agent. `render/volumes.rs` says which volumes are supported.
 
 pub mod bounds;
 mod checks;

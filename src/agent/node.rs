@@ -1,5 +1,11 @@
-//! [`Agent`]: all pods of one node. It rejects messages from old leaders, passes inputs to each [`PodMachine`], and
-//! stops pods that the leader no longer wants.
+//! [`Agent`]: manages all pods of one node. It rejects messages from old leaders, passes inputs to each [`PodMachine`],
+//! and stops pods that the leader no longer wants.
+//!
+//! Terms:
+//! - The *full set* is a leader's message that lists all pods that should run on this node.
+//! - An *inventory* is the runtime's list of its sandboxes and containers.
+//! - A *unique* pod, such as a pod of a StatefulSet, must never run on two nodes at once. It may only run while the
+//!   node holds a *lease*: a permission from the leader that expires.
 
 mod pressure;
 
@@ -12,7 +18,7 @@ use k8s_openapi::api::core::v1::{Container, Pod};
 use super::links::ServiceLinks;
 use super::maps::Maps;
 use super::operation::{Action, Desired, Input, LeaderTerm, Leased, Operation, Refusal, Report};
-use super::pod::{PodMachine, Rendered, Slot, StepContext};
+use super::pod::{PodMachine, RenderLimiter, Slot, StepContext};
 use super::render::{self, NodeInfo};
 use super::status;
 use super::supplies::Resource;
@@ -22,26 +28,29 @@ use crate::resource::cache::pods::{Requests, has_left_nothing, is_unique};
 /// A node's agent.
 ///
 /// Invariants:
-/// - A pod is not killed as unwanted before the newest leader has sent its full set of pods.
-/// - A pod is not started before an inventory has shown whether it already runs.
-/// - A pod that was reported gone stays known until the leader stops wanting it, so that it never starts again in that
-///   epoch.
-/// - A lease is valid only after its leader has sent the full set, and only for the pods that this leader wants.
+/// - The agent kills no unwanted pod before the newest leader has sent its full set.
+/// - The agent starts no pod before an inventory has shown whether the pod already runs.
+/// - After reporting a pod as gone, the agent remembers the pod until the leader stops wanting it. The pod therefore
+///   never starts again in the same epoch.
+/// - A lease is valid only after the granting leader has sent its full set, and only for pods that this leader wants.
 #[derive(Debug)]
 pub struct Agent {
     node: NodeInfo,
     leader_term: Option<LeaderTerm>,
     /// The leader whose full set was received last.
-    synced: Option<LeaderTerm>,
-    listed: bool,
+    synced_leader: Option<LeaderTerm>,
+    has_inventory: bool,
+    /// How many operations have ended.
     performed: u64,
-    tickets: u64,
-    rendered: Rendered,
+    /// The number (ticket) that identifies the newest operation.
+    last_ticket: u64,
+    render_limiter: RenderLimiter,
     maps: Maps,
     pods: BTreeMap<Uid, PodMachine>,
     /// The newest lease for unique pods.
     lease: Option<Leased>,
-    /// Leases of this node's previous process, by pod, until the first inventory shows which of these pods still run.
+    /// Leases that the previous process of this node held. They are kept here until the first inventory shows which
+    /// pods still run.
     inherited_leases: Leases,
     /// For each resource: until when the node counts as under pressure.
     pressure_until: BTreeMap<Resource, Duration>,
@@ -49,7 +58,7 @@ pub struct Agent {
     disk_bytes: u64,
 }
 
-/// When the lease of each unique pod that runs here ends, on the clock that is passed to [`Agent::step`].
+/// The end of the lease of each unique pod that runs here. Times use the same clock as `now` in [`Agent::step`].
 pub type Leases = BTreeMap<Uid, Duration>;
 
 /// How many pods a node has.
@@ -69,11 +78,11 @@ impl Agent {
         Self {
             node,
             leader_term: None,
-            synced: None,
-            listed: false,
+            synced_leader: None,
+            has_inventory: false,
             performed: 0,
-            tickets: 0,
-            rendered: Rendered::default(),
+            last_ticket: 0,
+            render_limiter: RenderLimiter::default(),
             maps: Maps::default(),
             pods: BTreeMap::new(),
             lease: None,
@@ -83,7 +92,8 @@ impl Agent {
         }
     }
 
-    /// Takes over the leases of an earlier process since the machine last booted. Call it before the first inventory.
+    /// Takes over the leases of an earlier process of this node. The machine must not have rebooted since that process
+    /// ran. Call this before the first inventory.
     pub fn inherit_leases(&mut self, inherited_leases: Leases) {
         self.inherited_leases = inherited_leases;
     }
@@ -106,14 +116,14 @@ impl Agent {
         self.pods.values().any(is_expired)
     }
 
-    /// Whether a queued operation may still begin. After a unique pod's lease has ended, none of its processes may
-    /// start. `now` is on the clock that is passed to [`Self::step`].
+    /// Whether a queued operation may still begin. After a unique pod's lease has ended, no process of the pod may
+    /// start. `now` uses the same clock as `now` in [`Self::step`].
     pub fn may_begin(&self, uid: &str, operation: &Operation, now: Duration) -> bool {
         let pod = self.pods.get(uid);
         !operation.starts_process() || pod.is_some_and(|pod| pod.may_still_start(now))
     }
 
-    /// The number of outcomes received so far. Copy it into [`Input::Listed`] when the listing begins.
+    /// How many operations have ended so far. Read this number when a listing begins, and pass it in [`Input::Listed`].
     pub fn performed(&self) -> u64 {
         self.performed
     }
@@ -128,7 +138,7 @@ impl Agent {
         &self.node
     }
 
-    /// Sets the Services that containers find in their environment from their next start on.
+    /// Sets the Services that appear in the environment variables of containers. Only later starts are affected.
     pub fn set_services(&mut self, services: ServiceLinks) {
         self.node.services = services;
     }
@@ -137,12 +147,12 @@ impl Agent {
     pub fn check(&self, leader_term: LeaderTerm, full: bool) -> Result<(), Refusal> {
         match self.leader_term {
             Some(seen) if leader_term < seen => Err(Refusal::Superseded { seen }),
-            _ if !full && self.synced != Some(leader_term) => Err(Refusal::FullSetWanted),
+            _ if !full && self.synced_leader != Some(leader_term) => Err(Refusal::FullSetWanted),
             _ => Ok(()),
         }
     }
 
-    /// The runtime's id of a container: of its newest start, or of the one before (`previous`).
+    /// The runtime's id for the newest start of a container. If `previous` is true, the id for the start before that.
     pub fn container_id(&self, uid: &str, container: &str, previous: bool) -> Option<String> {
         let slot = self.pods.get(uid)?.slots.get(container)?;
         let is_waiting = slot.current.as_ref().is_none_or(|c| c.id.is_empty());
@@ -177,7 +187,7 @@ impl Agent {
         for machine in self.pods.values().filter(|machine| !machine.gone) {
             match &machine.desired {
                 None => counts.unclaimed += 1,
-                Some(_) if machine.ending.is_some() => {}
+                Some(_) if machine.terminal_phase.is_some() => {}
                 Some(_) => {
                     counts.active += 1;
                     counts.running += usize::from(machine.slots.values().any(Slot::is_running));
@@ -190,8 +200,8 @@ impl Agent {
     /// Takes an input and returns what to do. A refused [`Input::Desired`] (see [`Self::check`]) changes nothing.
     pub fn step(&mut self, input: Input, now: Duration, wall: Timestamp) -> Vec<Action> {
         let mut actions = Vec::new();
-        self.rendered.begin_step(input == Input::Tick);
-        let touched: Option<Uid> = match input {
+        self.render_limiter.begin_step(input == Input::Tick);
+        let affected_uid: Option<Uid> = match input {
             Input::Desired(desired) => {
                 self.on_desired(desired, now, wall);
                 None
@@ -211,7 +221,7 @@ impl Agent {
                 outcome,
             } => {
                 self.performed += 1;
-                self.rendered.on_performed(ticket);
+                self.render_limiter.on_performed(ticket);
                 let pod = self.pods.get_mut(&uid);
                 if pod
                     .is_none_or(|pod| pod.on_performed(ticket, self.performed, outcome, now, wall))
@@ -237,7 +247,7 @@ impl Agent {
             }
             Input::Tick => None,
         };
-        match touched {
+        match affected_uid {
             Some(uid) => self.advance(&uid, now, wall, &mut actions),
             None => {
                 for uid in self.pods.keys().cloned().collect::<Vec<_>>() {
@@ -245,7 +255,7 @@ impl Agent {
                 }
             }
         }
-        if self.rendered.has_deferred() {
+        if self.render_limiter.has_deferred() {
             actions.push(Action::StepAgain);
         }
         actions
@@ -257,7 +267,7 @@ impl Agent {
         }
         self.leader_term = Some(desired.leader_term);
         if desired.full {
-            self.synced = Some(desired.leader_term);
+            self.synced_leader = Some(desired.leader_term);
             for machine in self.pods.values_mut() {
                 // The new leader has not received any status yet.
                 machine.reported = None;
@@ -268,11 +278,11 @@ impl Agent {
             let unwanted = self.pods.keys().filter(|uid| !wanted.contains(uid));
             let unwanted: Vec<Uid> = unwanted.cloned().collect();
             for uid in &unwanted {
-                self.abandon(uid);
+                self.mark_unwanted(uid);
             }
         }
         for uid in &desired.remove {
-            self.abandon(uid);
+            self.mark_unwanted(uid);
         }
         let changed = self.maps.update(desired.full, desired.maps);
         for machine in self.pods.values_mut() {
@@ -285,7 +295,7 @@ impl Agent {
             };
             let existing = self.pods.get(&pod.uid);
             if has_left_nothing(&wanted.pod) && existing.is_none_or(PodMachine::is_empty_on_node) {
-                // Forget it at once: there may be thousands of pods that this node refused.
+                // Forget the pod at once: this node may have refused thousands of pods.
                 self.pods.remove(&pod.uid);
                 continue;
             }
@@ -303,8 +313,8 @@ impl Agent {
                 machine.extend_lease(lease.until);
             }
             machine.set_desired(wanted, &self.maps);
-            if self.listed {
-                machine.resolve(now, wall);
+            if self.has_inventory {
+                machine.restore_from_status(now, wall);
             }
         }
         self.reject_excess_pods(&new_uids);
@@ -326,7 +336,7 @@ impl Agent {
     }
 
     fn on_leased(&mut self, leased: Leased) {
-        if self.synced != Some(leased.leader_term) || self.leader_term != self.synced {
+        if self.synced_leader != Some(leased.leader_term) || self.leader_term != self.synced_leader {
             return;
         }
         let before = self
@@ -341,7 +351,7 @@ impl Agent {
         }
     }
 
-    fn abandon(&mut self, uid: &str) {
+    fn mark_unwanted(&mut self, uid: &str) {
         if let Some(machine) = self.pods.get_mut(uid) {
             machine.desired = None;
             machine.reported = None;
@@ -356,7 +366,7 @@ impl Agent {
         now: Duration,
         wall: Timestamp,
     ) -> bool {
-        self.listed = true;
+        self.has_inventory = true;
         let mut found: BTreeMap<Uid, (PodRef, Vec<SandboxRecord>, Vec<ContainerRecord>)> =
             BTreeMap::new();
         for sandbox in inventory.sandboxes {
@@ -400,7 +410,7 @@ impl Agent {
         is_stale
     }
 
-    /// The resources allocated to all other pods. Only computed if this pod requests more than it has.
+    /// The resources allocated to all pods except `uid`. `None` unless pod `uid` requests more than its allocation.
     fn allocated_to_others(&self, uid: &str) -> Option<Requests> {
         self.pods.get(uid)?.pending_increase()?;
         let mut sum = Requests::default();
@@ -415,7 +425,7 @@ impl Agent {
     }
 
     fn advance(&mut self, uid: &str, now: Duration, wall: Timestamp, actions: &mut Vec<Action>) {
-        let may_kill = self.synced.is_some() && self.synced == self.leader_term;
+        let may_kill = self.synced_leader.is_some() && self.synced_leader == self.leader_term;
         let lease = self
             .lease
             .filter(|lease| Some(lease.leader_term) == self.leader_term);
@@ -430,10 +440,10 @@ impl Agent {
             now,
             wall,
             node: &self.node,
-            tickets: &mut self.tickets,
+            last_ticket: &mut self.last_ticket,
             actions,
             may_start: lease.is_some_and(|lease| lease.start),
-            rendered: &mut self.rendered,
+            render_limiter: &mut self.render_limiter,
         };
         machine.plan(may_kill, &mut step);
         machine.emit_notes(actions);
@@ -477,7 +487,7 @@ fn has_started(pod: &Pod) -> bool {
     status.is_some_and(|status| status.start_time.is_some())
 }
 
-/// Identifies a pod; `None` if it has no UID, which a leader never sends.
+/// Identifies a pod; `None` if the pod has no UID. A leader never sends a pod without a UID.
 fn pod_ref(pod: &Pod) -> Option<PodRef> {
     let meta = &pod.metadata;
     Some(PodRef {

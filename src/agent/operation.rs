@@ -17,7 +17,7 @@ use super::types::{
 };
 use crate::resource::cache::reads::Read;
 
-/// Identifies a leader. A higher one replaces a lower one, whose messages are then refused.
+/// Identifies a leader. Once the agent has seen a higher `LeaderTerm`, it refuses messages with a lower one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LeaderTerm {
     /// The cluster's epoch.
@@ -31,10 +31,10 @@ pub struct LeaderTerm {
 pub struct Desired {
     /// The leader that sent it.
     pub leader_term: LeaderTerm,
-    /// `upsert` is the complete set: all other pods are unwanted. Otherwise this is a delta to the last full set.
+    /// If true, `upsert` is the complete set, and all other pods are unwanted. If false, the message only has changes.
     pub full: bool,
-    /// New or changed ConfigMaps and Secrets that pods here refer to; `None` if it was deleted, or if no pod here refers
-    /// to it any more.
+    /// New or changed ConfigMaps and Secrets that pods on this node refer to. The data is `None` if the object was
+    /// deleted, or if no pod on this node refers to the object any more.
     pub maps: Vec<(Read, Option<Arc<Data>>)>,
     /// New or changed pods.
     pub upsert: Vec<DesiredPod>,
@@ -45,14 +45,15 @@ pub struct Desired {
     pub unreadable: Vec<Uid>,
 }
 
-/// A lease for unique pods. None of these pods starts on another node before the lease has ended.
+/// A lease: a temporary permission to run unique pods (pods that must never run on two nodes at once). None of these
+/// pods starts on another node before the lease has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Leased {
-    /// The leader that granted it. The lease is ignored before that leader's full set.
+    /// The leader that granted the lease. The agent ignores the lease until that leader has sent its full set of pods.
     pub leader_term: LeaderTerm,
-    /// When it ends, on the clock that is passed to [`super::Agent::step`].
+    /// When the lease ends, on the same clock as `now` in [`super::Agent::step`].
     pub until: Duration,
-    /// No other node can still run the unique pods that are wanted here, so they may start.
+    /// Whether the unique pods of this node may start. True if no other node can still be running them.
     pub start: bool,
 }
 
@@ -79,8 +80,8 @@ pub enum Input {
     Leased(Leased),
     /// The runtime listed its sandboxes and containers.
     Listed {
-        /// [`super::Agent::performed`] when the listing began. A listing that is older than the end of a pod's last
-        /// operation is ignored for that pod.
+        /// The value of [`super::Agent::performed`] when the listing began. A pod ignores a listing that began before
+        /// the pod's last operation ended.
         performed: u64,
         /// The listing.
         inventory: Inventory,
@@ -103,7 +104,7 @@ pub enum Input {
     },
     /// The machine's available resources. Send it every [`super::MEASURE_INTERVAL`].
     Measured(Box<Supplies>),
-    /// Time has passed. Send it at least once a second: back-offs and deadlines are only checked then.
+    /// Time has passed. Send this at least once a second, because the agent has no timers for back-offs and deadlines.
     Tick,
 }
 
@@ -133,12 +134,12 @@ pub enum Action {
     Report(Box<Report>),
     /// List the runtime again soon, because the last inventory is too old.
     Relist,
-    /// Send [`Input::Tick`] as soon as other tasks have had their turn: the limit on rendering for one step was
-    /// reached.
+    /// Send [`Input::Tick`] as soon as other tasks have had their turn. The agent has rendered as many bytes as one
+    /// step allows, and has more to render.
     StepAgain,
 }
 
-/// One request to a runtime. All are idempotent: what is already done, or already removed, counts as success.
+/// One request to a runtime. Every operation is idempotent: it also succeeds if its work was already done.
 #[expect(clippy::large_enum_variant, reason = "few exist at a time")]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Operation {
@@ -158,13 +159,13 @@ pub enum Operation {
     },
     /// Make sure that an image is on the node. Ends with [`Outcome::ImageReady`].
     EnsureImage {
-        /// The container that needs it, to run it or to mount its files.
+        /// The container that needs the image, either to run it or to mount its files.
         container: String,
         /// The image.
         image: String,
         /// When to pull.
         policy: PullPolicy,
-        /// The pod's image pull secrets, without those that do not exist.
+        /// The pod's image pull secrets. Secrets that do not exist are left out.
         secrets: Vec<Arc<Data>>,
     },
     /// Create and start a container. Ends with [`Outcome::ContainerStarted`].
@@ -192,7 +193,7 @@ pub enum Operation {
         /// The hook.
         check: Box<Check>,
     },
-    /// Remove a container and its log; kills it if it runs.
+    /// Remove a container and its log. A running container is killed.
     RemoveContainer {
         /// Its id.
         id: String,
@@ -267,7 +268,7 @@ pub enum Outcome {
         /// Its digest or id.
         image_id: String,
     },
-    /// The container was started. A short one may have ended since.
+    /// The container was started. A short-lived container may already have ended.
     ContainerStarted {
         /// Its id.
         id: String,
@@ -285,7 +286,7 @@ pub enum Outcome {
     },
 }
 
-/// Why an operation failed, as far as a pod's status distinguishes it.
+/// Why an operation failed. Failures have separate variants only if a pod's status shows them differently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failure {
     /// The image could not be pulled.
@@ -309,8 +310,8 @@ pub struct Report {
     pub pod: PodRef,
     /// Its status as this node sees it.
     pub status: PodStatus,
-    /// The pod-level resources in effect, if the pod requests any and no resize is pending or in progress. They are a
-    /// separate field because `PodStatus` in `k8s_openapi` does not have them yet.
+    /// The pod-level resources in effect. `None` if the pod requests none, or if a resize is pending or in progress.
+    /// This is a separate field because `PodStatus` in `k8s_openapi` does not have it yet.
     pub resources: Option<ResourceRequirements>,
     /// The pod was deleted, has ended and its containers are removed: the leader may remove the object.
     pub gone: bool,

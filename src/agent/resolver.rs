@@ -1,7 +1,8 @@
 //! [`Resolver`]: a pod's `/etc/resolv.conf`, from its `dnsPolicy` and `dnsConfig`.
 //!
-//! It works as in the kubelet, except that the host's search domains are not appended to the cluster's. A search
-//! through them returns an empty answer, at which musl stops searching (k3s#6561).
+//! The file is built as in the kubelet, with one difference: the host's search domains are not appended to the
+//! cluster's search domains. A query in a host domain may return an empty answer, and musl then stops searching
+//! (k3s#6561).
 
 use std::net::IpAddr;
 
@@ -33,14 +34,14 @@ pub enum ResolverSource {
     /// The name servers of the host (`Default`).
     #[default]
     Host,
-    /// The node, for a pod of this namespace (`ClusterFirst`).
+    /// The node's DNS server for the cluster (`ClusterFirst`). The value is the pod's namespace.
     Cluster(String),
     /// Only the pod's own name servers (`None`).
     Nobody,
 }
 
 impl Resolver {
-    /// Reads a pod's spec. As in Kubernetes, `ClusterFirst` means the host's name servers on the host's network.
+    /// Reads a pod's spec. As in Kubernetes, a pod with `ClusterFirst` and `hostNetwork` uses the host's name servers.
     pub fn of(spec: &PodSpec, namespace: &str) -> Self {
         let config = spec.dns_config.clone().unwrap_or_default();
         let uses_host_network = spec.host_network == Some(true);
@@ -69,8 +70,8 @@ impl Resolver {
         }
     }
 
-    /// Renders the file. `node` is the DNS server for the cluster's names; without one, the host's name servers are
-    /// used. `host` is the host's own file, with name servers that a pod can reach.
+    /// Renders the file. `node` is the DNS server for the cluster's names. If `node` is `None`, the host's name servers
+    /// are used. `host` is the text of the host's `resolv.conf`, and must list name servers that a pod can reach.
     pub fn text(&self, node: Option<IpAddr>, host: &str) -> String {
         let mut file = match (&self.source, node) {
             (ResolverSource::Nobody, _) => File::default(),
@@ -158,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn each_policy_has_its_name_servers() {
+    fn the_dns_policy_selects_the_name_servers() {
         let cluster = "nameserver 10.42.1.1\nsearch shop.svc.cluster.local svc.cluster.local cluster.local\noptions ndots:5\n";
         let host = "nameserver 9.9.9.9\nsearch home.example\noptions edns0 ndots:1\n";
         assert_eq!(text(json!({"dnsPolicy": "ClusterFirst"})), cluster);

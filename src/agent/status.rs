@@ -1,6 +1,6 @@
 //! Converts a [`PodMachine`]'s state into a Kubernetes `PodStatus`: phase, conditions, container statuses.
 //!
-//! `qosClass` is not set here, because the pod has had it since it was created.
+//! `qosClass` is not set here, because it is already set when the pod is created.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::bounds::{IMAGE_BYTES_MAX, MESSAGE_BYTES_MAX, MESSAGE_BYTES_MIN, MESSAGES_BYTES_MAX};
-use super::pod::{Instance, PodMachine, RESIZE_IN_PROGRESS, RESIZE_PENDING, Slot, restarts};
+use super::pod::{Instance, PodMachine, RESIZE_IN_PROGRESS, RESIZE_PENDING, Slot, should_restart};
 use super::render::{self, NodeInfo, truncated};
 use super::types::{Assignment, ContainerState, Exit};
 use crate::resource::cache::pods::are_readiness_gates_met;
@@ -37,22 +37,22 @@ pub(super) fn status(
     let host_ips = context.host_ips();
     let previous = machine.reported.as_ref().map(|report| &report.status);
     let previous = previous.or(assignment.pod.status.as_ref());
-    let view = View::new(machine, assignment, node, previous);
-    let phase = view.phase();
-    let ending = machine.ending.as_ref();
+    let builder = StatusBuilder::new(machine, assignment, node, previous);
+    let phase = builder.phase();
+    let ending = machine.terminal_phase.as_ref();
     let init: Vec<ContainerStatus> = render::init_containers(assignment)
-        .map(|container| view.container(container, true))
+        .map(|container| builder.container(container, true))
         .collect();
     let ephemeral = assignment.ephemeral.iter();
     let ephemeral: Vec<_> = ephemeral
-        .map(|container| view.container(container, false))
+        .map(|container| builder.container(container, false))
         .collect();
     PodStatus {
         ephemeral_container_statuses: (!ephemeral.is_empty()).then_some(ephemeral),
-        conditions: Some(view.conditions(phase, wall)),
+        conditions: Some(builder.conditions(phase, wall)),
         container_statuses: Some(
             render::main_containers(assignment)
-                .map(|container| view.container(container, false))
+                .map(|container| builder.container(container, false))
                 .collect(),
         ),
         host_ip: host_ips.first().cloned(),
@@ -75,36 +75,37 @@ pub(super) fn resources(machine: &PodMachine, status: &PodStatus) -> Option<Reso
     let conditions = status.conditions.iter().flatten();
     let mut names = conditions.map(|condition| condition.type_.as_str());
     let is_resizing = names.any(|name| [RESIZE_PENDING, RESIZE_IN_PROGRESS].contains(&name));
-    machine.shared.clone().filter(|_| !is_resizing)
+    machine.pod_level_resources.clone().filter(|_| !is_resizing)
 }
 
 fn time(timestamp: Timestamp) -> Time {
     Time(whole_second(timestamp))
 }
 
-/// The inputs of one status. Values that depend on all containers are computed once, because a pod may have hundreds.
-struct View<'a> {
+/// Builds one status. Values that depend on all containers are computed only once, because a pod may have hundreds of
+/// containers.
+struct StatusBuilder<'a> {
     machine: &'a PodMachine,
     assignment: &'a Assignment,
     node: &'a NodeInfo,
     /// Names of the init containers that have not finished.
-    incomplete: Vec<&'a str>,
+    unfinished_init_containers: Vec<&'a str>,
     /// The maximum size of one container's message, in bytes.
     message_bytes_max: usize,
     /// The status that was last reported.
     previous: Option<&'a PodStatus>,
 }
 
-impl<'a> View<'a> {
+impl<'a> StatusBuilder<'a> {
     fn new(
         machine: &'a PodMachine,
         assignment: &'a Assignment,
         node: &'a NodeInfo,
         previous: Option<&'a PodStatus>,
     ) -> Self {
-        let mains_began = machine.have_mains_started(assignment);
+        let has_main_started = machine.has_main_started(assignment);
         let init = render::init_containers(assignment);
-        let incomplete = init.filter(|init| !machine.is_initialized(mains_began, init));
+        let unfinished_init_containers = init.filter(|init| !machine.is_initialized(has_main_started, init));
         let mains = render::main_containers(assignment).count();
         let containers = mains + render::init_containers(assignment).count();
         let bytes_per_container = MESSAGES_BYTES_MAX / containers.max(1);
@@ -112,7 +113,7 @@ impl<'a> View<'a> {
             machine,
             assignment,
             node,
-            incomplete: incomplete.map(|init| init.name.as_str()).collect(),
+            unfinished_init_containers: unfinished_init_containers.map(|init| init.name.as_str()).collect(),
             message_bytes_max: bytes_per_container.clamp(MESSAGE_BYTES_MIN, MESSAGE_BYTES_MAX),
             previous,
         }
@@ -125,7 +126,7 @@ impl<'a> View<'a> {
     /// The phase by the rules of the kubelet's `getPhase`: Pending until all containers have started once, then
     /// Running.
     fn phase(&self) -> &'static str {
-        if let Some(ending) = &self.machine.ending {
+        if let Some(ending) = &self.machine.terminal_phase {
             return ending.phase;
         }
         if !self.is_initialized() {
@@ -140,7 +141,7 @@ impl<'a> View<'a> {
     }
 
     fn is_initialized(&self) -> bool {
-        self.incomplete.is_empty()
+        self.unfinished_init_containers.is_empty()
     }
 
     /// The four conditions that the kubelet always sets, and the conditions of a resize. Conditions of other types stay
@@ -165,7 +166,7 @@ impl<'a> View<'a> {
             reason: completed.or(Some("ContainersNotInitialized")),
             message: format!(
                 "containers with incomplete status: [{}]",
-                self.incomplete.join(" ")
+                self.unfinished_init_containers.join(" ")
             ),
         };
         let pod = if ready && !gates_pass {
@@ -205,7 +206,7 @@ impl<'a> View<'a> {
 
     /// The condition that shows controllers that the pod was evicted.
     fn eviction_condition(&self) -> Option<PodCondition> {
-        let ending = self.machine.ending.as_ref()?;
+        let ending = self.machine.terminal_phase.as_ref()?;
         self.machine.is_evicted().then(|| PodCondition {
             type_: "DisruptionTarget".to_owned(),
             status: "True".to_owned(),
@@ -224,14 +225,14 @@ impl<'a> View<'a> {
             message: message.map(|message| self.shorten(message)),
             ..PodCondition::default()
         };
-        if let Some(postponed) = &self.machine.postponed {
+        if let Some(postponed) = &self.machine.postponed_resize {
             return Some(condition(
                 RESIZE_PENDING,
                 Some(postponed.reason),
                 Some(&postponed.message),
             ));
         }
-        let outdated = |container: &&Container| {
+        let slot_with_pending_resize = |container: &&Container| {
             let slot = self.slot(container)?;
             self.machine
                 .pending_limits(slot.current.as_ref()?, container)?;
@@ -239,7 +240,7 @@ impl<'a> View<'a> {
         };
         let slot = self
             .long_running_containers()
-            .find_map(|container| outdated(&container))?;
+            .find_map(|container| slot_with_pending_resize(&container))?;
         let error = slot.resize_error.as_ref();
         Some(condition(RESIZE_IN_PROGRESS, error.map(|_| "Error"), error))
     }
@@ -250,10 +251,11 @@ impl<'a> View<'a> {
         sidecars.chain(render::main_containers(self.assignment))
     }
 
-    /// The resources of a running container: its requested ones, once the node has applied them.
+    /// The resources of a running container. During a resize, these are the previously reported resources. Otherwise
+    /// they are the resources in the container's definition.
     fn resources(&self, container: &Container) -> Option<ResourceRequirements> {
         let current = self.slot(container)?.current.as_ref()?;
-        let is_postponed = self.machine.postponed.is_some();
+        let is_postponed = self.machine.postponed_resize.is_some();
         if !current.is_running() {
             return None;
         }
@@ -292,8 +294,8 @@ impl<'a> View<'a> {
         let current = slot.current.as_ref();
         let will_restart = slot
             .effective_exit_code()
-            .is_some_and(|code| restarts(self.assignment, code, container, init));
-        let is_ending = self.machine.ending.is_some() || self.machine.is_deleted();
+            .is_some_and(|code| should_restart(self.assignment, code, container, init));
+        let is_ending = self.machine.terminal_phase.is_some() || self.machine.is_deleted();
         let restart_wait = slot.waiting.as_ref().filter(|_| will_restart && !is_ending);
         let terminated = |instance: &Instance| {
             let exit = instance.exit()?;

@@ -1,5 +1,5 @@
 //! The resources that all pods of a machine share, and the thresholds for a shortage. Resources and thresholds are the
-//! kubelet's, except that a large disk with only a tenth free does not count as short.
+//! same as in the kubelet, with one exception: a large disk is not short of space just because only 10% of it is free.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,16 +8,17 @@ use serde::{Deserialize, Serialize};
 
 use super::types::{PodUsage, Uid};
 
-/// How often supplies are measured (the kubelet's `MonitoringInterval`).
+/// How often the available resources are measured (the kubelet's `MonitoringInterval`).
 pub const MEASURE_INTERVAL: Duration = Duration::from_secs(10);
-/// How long a shortage counts after it has ended, so that pods do not come back at once (the kubelet's
-/// `evictionPressureTransitionPeriod`).
+/// How long the node still reports a shortage after the shortage has ended. This keeps new pods from being scheduled
+/// here at once (the kubelet's `evictionPressureTransitionPeriod`).
 pub(super) const PRESSURE_TRANSITION_PERIOD: Duration = Duration::from_secs(300);
 /// Less free memory than this is a shortage, in bytes.
 const MEMORY_MIN: u64 = 100 << 20;
 /// Less free disk than this is a shortage, in bytes.
 const DISK_MIN: u64 = 2 << 30;
-/// On small machines the threshold is the capacity divided by this number, if that is less than the amounts above.
+/// On a small machine, the threshold is the capacity divided by this number, if the result is less than
+/// [`MEMORY_MIN`] or [`DISK_MIN`].
 const THRESHOLD_DIVISOR: u64 = 10;
 
 /// The capacity of a resource, and the available amount.
@@ -97,7 +98,7 @@ impl PodFiles {
 /// A measurement of a machine's available resources and of the pods' usage. Unknown values are absent.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Supplies {
-    /// By resource.
+    /// The capacity and the available amount of each resource.
     pub left: BTreeMap<Resource, Supply>,
     /// The usage of the pods' containers; only needed if memory is short.
     pub usage: Vec<PodUsage>,
@@ -105,7 +106,7 @@ pub struct Supplies {
     pub files: BTreeMap<Uid, PodFiles>,
 }
 
-/// Bytes as a quantity.
+/// Formats bytes as a Kubernetes quantity, such as `100Mi`.
 pub(super) fn quantity(bytes: u64) -> String {
     let units = [(30, "Gi"), (20, "Mi"), (10, "Ki")];
     let divides_evenly = |(bits, _): &&(u32, &str)| bytes > 0 && bytes.trailing_zeros() >= *bits;

@@ -45,17 +45,17 @@ struct World {
     leader_term: LeaderTerm,
     objects: BTreeMap<String, Value>,
     maps: BTreeMap<String, Value>,
-    engine: Inventory,
-    failing: BTreeMap<String, Failure>,
+    inventory: Inventory,
+    failures: BTreeMap<String, Failure>,
     hanging_tickets: BTreeSet<u64>,
     hanging_operation: Option<String>,
     /// Assigned pods are sent as fresh: no other node can ever have run them.
     fresh: bool,
     last_id: u32,
-    /// The results of probes, by the name of their kind. The others succeed.
+    /// The result of each kind of probe. Kinds that are not listed succeed.
     verdicts: BTreeMap<&'static str, Verdict>,
     /// Probes that have begun since the last tick.
-    probings: Vec<(Box<Probing>, Verdict)>,
+    pending_probes: Vec<(Box<Probing>, Verdict)>,
     output: String,
 }
 
@@ -67,14 +67,14 @@ impl World {
             leader_term: LeaderTerm { epoch: 0, term: 1 },
             objects: BTreeMap::new(),
             maps: BTreeMap::new(),
-            engine: Inventory::default(),
-            failing: BTreeMap::new(),
+            inventory: Inventory::default(),
+            failures: BTreeMap::new(),
             hanging_tickets: BTreeSet::new(),
             hanging_operation: None,
             fresh: false,
             last_id: 0,
             verdicts: BTreeMap::new(),
-            probings: Vec::new(),
+            pending_probes: Vec::new(),
             output: String::new(),
         }
     }
@@ -101,7 +101,7 @@ impl World {
     fn listing(&self) -> Input {
         Input::Listed {
             performed: self.agent.performed(),
-            inventory: self.engine.clone(),
+            inventory: self.inventory.clone(),
         }
     }
 
@@ -122,7 +122,7 @@ impl World {
                     .get(kind)
                     .cloned()
                     .unwrap_or(Verdict::Succeeded);
-                self.probings.push((probing, verdict));
+                self.pending_probes.push((probing, verdict));
                 None
             }
             Action::Report(report) => {
@@ -175,7 +175,7 @@ impl World {
             Operation::StartContainer(spec) => spec.name.clone(),
             _ => name.to_owned(),
         };
-        if let Some(failure) = self.failing.get(&key) {
+        if let Some(failure) = self.failures.get(&key) {
             let message = format!("{key} fails");
             return Outcome::Failed {
                 failure: *failure,
@@ -198,7 +198,7 @@ impl World {
                 self.last_id += 1;
                 let id = format!("s{}", self.last_id);
                 let ips = vec!["172.17.0.2".parse().unwrap()];
-                self.engine.sandboxes.push(SandboxRecord {
+                self.inventory.sandboxes.push(SandboxRecord {
                     id: id.clone(),
                     pod: spec.pod.clone(),
                     attempt: spec.attempt,
@@ -212,7 +212,7 @@ impl World {
             Operation::StartContainer(spec) => {
                 self.last_id += 1;
                 let id = format!("c{}", self.last_id);
-                self.engine.containers.push(ContainerRecord {
+                self.inventory.containers.push(ContainerRecord {
                     id: id.clone(),
                     pod: spec.pod.clone(),
                     name: spec.name.clone(),
@@ -234,18 +234,18 @@ impl World {
                 Outcome::Done
             }
             Operation::RemoveContainer { id } => {
-                self.engine.containers.retain(|c| c.id != *id);
+                self.inventory.containers.retain(|c| c.id != *id);
                 Outcome::Done
             }
             Operation::ResizeContainer { id, limits } => {
-                let mut all = self.engine.containers.iter_mut();
+                let mut all = self.inventory.containers.iter_mut();
                 if let Some(container) = all.find(|container| container.id == *id) {
                     container.limits = Some(*limits);
                 }
                 Outcome::Done
             }
             Operation::RemoveSandbox { id } => {
-                self.engine.sandboxes.retain(|s| s.id != *id);
+                self.inventory.sandboxes.retain(|s| s.id != *id);
                 Outcome::Done
             }
             Operation::WriteVolumes { .. }
@@ -256,7 +256,8 @@ impl World {
 
     fn exit_containers(&mut self, is_selected: impl Fn(&ContainerRecord) -> bool, code: i32) {
         let finished_at = self.wall();
-        for container in self.engine.containers.iter_mut().filter(|c| is_selected(c)) {
+        let containers = self.inventory.containers.iter_mut();
+        for container in containers.filter(|c| is_selected(c)) {
             if let ContainerState::Running { started_at } = container.state {
                 container.state = ContainerState::Exited(Exit {
                     code,
@@ -299,7 +300,7 @@ impl Runner for World {
         let mut words = Words(words.into_iter());
         let name = command.name.as_str();
         let is_known = self.leader_command(name, &mut words)?
-            || self.engine_command(name, &mut words)?
+            || self.runtime_command(name, &mut words)?
             || self.agent_command(name, &mut words)?;
         if !is_known {
             return Err(format!("unknown command {name}").into());
@@ -318,7 +319,7 @@ impl World {
                 let object = object(uid, words.word()?)?;
                 self.objects.insert(uid.to_owned(), object);
             }
-            // unique UID: a StatefulSet owns the pod.
+            // unique UID: gives the pod a StatefulSet as its owner, which makes the pod unique.
             "unique" => {
                 let object = self.objects.get_mut(words.word()?).ok_or("no such pod")?;
                 object["metadata"]["ownerReferences"] = json!([
@@ -359,7 +360,7 @@ impl World {
                 meta["deletionGracePeriodSeconds"] = json!(grace);
                 self.send_desired(false, &[uid], Vec::new());
             }
-            // restore UID: the leader's state is from before the pod's deletion.
+            // restore UID: undoes the pod's deletion, as if the leader had restored an older state.
             "restore" => {
                 let uid = words.word()?;
                 let meta = &mut self.objects.get_mut(uid).ok_or("no such pod")?["metadata"];
@@ -378,7 +379,7 @@ impl World {
     }
 
     /// Commands for the runtime and its containers.
-    fn engine_command(&mut self, name: &str, words: &mut Words<'_>) -> Result<bool, ScriptError> {
+    fn runtime_command(&mut self, name: &str, words: &mut Words<'_>) -> Result<bool, ScriptError> {
         match name {
             "list" => {
                 let listed = self.listing();
@@ -394,7 +395,7 @@ impl World {
             }
             "kill-sandbox" => {
                 let uid = words.word()?;
-                let mut sandboxes = self.engine.sandboxes.iter_mut();
+                let mut sandboxes = self.inventory.sandboxes.iter_mut();
                 let sandbox = sandboxes.find(|s| s.pod.uid == uid).ok_or("no sandbox")?;
                 sandbox.running = false;
                 let listed = self.listing();
@@ -402,8 +403,8 @@ impl World {
             }
             "lose" => {
                 let uid = words.word()?;
-                self.engine.containers.retain(|c| c.pod.uid != uid);
-                self.engine.sandboxes.retain(|s| s.pod.uid != uid);
+                self.inventory.containers.retain(|c| c.pod.uid != uid);
+                self.inventory.sandboxes.retain(|s| s.pod.uid != uid);
             }
             // fail WHAT HOW: an image, a container or an operation fails from now on.
             "fail" => {
@@ -415,9 +416,9 @@ impl World {
                     "other" => Failure::Other,
                     how => return Err(format!("unknown failure {how}").into()),
                 };
-                self.failing.insert(what, failure);
+                self.failures.insert(what, failure);
             }
-            "mend" => self.failing.clear(),
+            "mend" => self.failures.clear(),
             // hang OPERATION
             "hang" => self.hanging_operation = Some(words.word()?.to_owned()),
             // stops UID: operations that hang end, and the pod's containers are killed.
@@ -434,7 +435,7 @@ impl World {
                 self.end_hanging(uid);
             }
             "short" => self.measure(words)?,
-            "engine" => self.print_engine(),
+            "engine" => self.print_inventory(),
             _ => return Ok(false),
         }
         Ok(true)
@@ -450,13 +451,13 @@ impl World {
         }
     }
 
-    fn print_engine(&mut self) {
-        for c in &self.engine.containers {
+    fn print_inventory(&mut self) {
+        for c in &self.inventory.containers {
             let exited = matches!(c.state, ContainerState::Exited(_));
             let state = if exited { "exited" } else { "running" };
             writeln!(self.output, "{} {}#{} {state}", c.id, c.name, c.attempt).unwrap();
         }
-        for sandbox in &self.engine.sandboxes {
+        for sandbox in &self.inventory.sandboxes {
             writeln!(self.output, "{} sandbox#{}", sandbox.id, sandbox.attempt).unwrap();
         }
     }
@@ -476,7 +477,7 @@ impl World {
                 for _ in 0..words.number::<u64>()? {
                     self.now += Duration::from_secs(1);
                     let before = self.output.len();
-                    for (probing, verdict) in std::mem::take(&mut self.probings) {
+                    for (probing, verdict) in std::mem::take(&mut self.pending_probes) {
                         self.feed(Input::Probed { probing, verdict });
                     }
                     self.feed(Input::Tick);
@@ -486,7 +487,7 @@ impl World {
                     }
                 }
             }
-            // probe KIND RESULT: the result of these probes from now on.
+            // probe KIND RESULT: from now on, probes of this kind have this result.
             "probe" => {
                 let word = words.word()?;
                 let mut kinds = ProbeKind::ALL.into_iter().map(ProbeKind::name);
@@ -514,7 +515,7 @@ impl World {
 
 fn run_script(name: &str) {
     let path = format!("../agent/testscripts/{name}");
-    goldenscript::run(&mut World::new(), path).expect("the script's output is as recorded");
+    goldenscript::run(&mut World::new(), path).expect("the output should match the recording");
 }
 
 #[test]
@@ -579,7 +580,7 @@ fn a_container_that_never_ran_reports_the_unix_epoch_as_its_start_time() {
     world.now = Duration::from_secs(1_000_000);
     let spec = r#"{"restartPolicy":"Never","containers":[{"name":"bad","image":"i:1"}]}"#;
     world.objects.insert("p".into(), object("p", spec).unwrap());
-    world.failing.insert("bad".into(), Failure::Start);
+    world.failures.insert("bad".into(), Failure::Start);
     world.feed(world.listing());
     world.send_desired(true, &["p"], Vec::new());
     let ended = "/status/containerStatuses/0/state/terminated";

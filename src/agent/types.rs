@@ -1,6 +1,7 @@
 //! Types that the agent and the container runtimes share: pods, sandboxes, containers, volumes and the inventory.
 //!
-//! The terms are those of CRI. Each runtime (Docker, processes, the simulator) translates them into its own.
+//! The terms come from Kubernetes' Container Runtime Interface (CRI). Each runtime (Docker, processes, the simulator)
+//! translates these types into its own types.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -20,8 +21,8 @@ use crate::resource::cache::reads::{Read, reads};
 /// A pod's UID. Everything on a node is looked up by it.
 pub type Uid = String;
 
-/// Identifies the pod that something belongs to. Runtimes store it in labels, so that a restarted agent recognises its
-/// own containers.
+/// Identifies the pod that a sandbox, container or volume belongs to. Runtimes store these fields in labels, so that a
+/// restarted agent recognises its own containers.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PodRef {
     /// Namespace.
@@ -30,7 +31,7 @@ pub struct PodRef {
     pub name: String,
     /// UID.
     pub uid: Uid,
-    /// A unique pod: at most one pod of this name may run in the cluster. It is stopped when its lease ends.
+    /// Whether the pod must never run on two nodes at once. Such a pod is stopped when its lease from the leader ends.
     #[serde(default)]
     pub unique: bool,
 }
@@ -48,7 +49,7 @@ pub struct DesiredPod {
 }
 
 impl DesiredPod {
-    /// Wraps a pod that is bound to this node. `fresh`: no other node can ever have run it.
+    /// Wraps a pod that is bound to this node. `fresh` means that no other node can ever have run the pod.
     pub fn new(pod: Pod, fresh: bool) -> Self {
         let spec = pod.spec.iter();
         let containers = spec.flat_map(|spec| {
@@ -76,7 +77,7 @@ impl DesiredPod {
 pub struct Assignment {
     /// The pod, bound to this node.
     pub pod: Pod,
-    /// Its ephemeral containers, as ordinary ones.
+    /// The pod's ephemeral containers, converted to the type of ordinary containers.
     pub ephemeral: Vec<Container>,
     /// The ConfigMaps that it refers to, by name.
     pub config_maps: ByName,
@@ -94,14 +95,14 @@ impl Assignment {
     }
 }
 
-/// A sandbox to create: the network namespace that a pod's containers share. Some runtimes hold it with a pause
-/// container, others need no process for it.
-#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
+/// A sandbox to create: the network namespace that a pod's containers share. Some runtimes keep the namespace alive
+/// with a pause container. Other runtimes need no process for the namespace.
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SandboxSpec {
     /// The pod it belongs to.
     pub pod: PodRef,
-    /// 0 for the first sandbox, then one more for each that replaces a dead one.
+    /// 0 for the first sandbox. Increases by one each time a dead sandbox is replaced.
     pub attempt: u32,
     /// Host name seen inside.
     pub hostname: String,
@@ -125,7 +126,8 @@ pub struct SandboxSpec {
     pub ports: Vec<PortMapping>,
     /// Lines for the hosts file: address and names.
     pub host_aliases: Vec<(String, Vec<String>)>,
-    /// Follows the host name in the pod's full name, e.g. `db.shop.svc.cluster.local`; "" if the pod has no `subdomain`.
+    /// The part of the pod's full name after the host name, e.g. `db.shop.svc.cluster.local`. Empty if the pod has no
+    /// `subdomain`.
     #[serde(default)]
     pub domain: String,
     /// Its DNS configuration.
@@ -134,7 +136,7 @@ pub struct SandboxSpec {
     /// Sysctls for its own network and IPC namespaces.
     #[serde(default)]
     pub sysctls: BTreeMap<String, String>,
-    /// The pod may access the cloud's metadata service, which treats it as the machine itself.
+    /// The pod may access the cloud's metadata service. That service treats the pod's requests as the machine's own.
     #[serde(default)]
     pub asks_cloud: bool,
     /// Seconds that its containers get to stop if the agent no longer has the pod's definition.
@@ -149,7 +151,7 @@ pub enum PodUsers {
     /// Its own namespace if the node supports user namespaces, otherwise the host's.
     #[default]
     OwnIfPossible,
-    /// Its own namespace; otherwise the pod does not start (`hostUsers: false`).
+    /// The pod's own namespace (`hostUsers: false`). If the node cannot provide one, the pod does not start.
     Own,
 }
 
@@ -215,13 +217,13 @@ pub struct ContainerSpec {
     pub spec_hash: String,
     /// Image as the pod names it.
     pub image: String,
-    /// Entrypoint; the image's if empty.
+    /// Entrypoint. If empty, the image's entrypoint is used.
     pub command: Vec<String>,
-    /// Arguments; the image's if both this and `command` are empty.
+    /// Arguments. If both `args` and `command` are empty, the image's arguments are used.
     pub args: Vec<String>,
-    /// Working directory; the image's if absent.
+    /// Working directory. If absent, the image's working directory is used.
     pub working_dir: Option<String>,
-    /// Environment, in order; later ones win.
+    /// Environment variables, in order. A later variable overrides an earlier variable of the same name.
     pub env: Vec<(String, String)>,
     /// Its mounts.
     pub mounts: Vec<Mount>,
@@ -230,7 +232,7 @@ pub struct ContainerSpec {
     /// Its `oom_score_adj`. When memory runs out, the kernel kills processes with a higher score first.
     #[serde(default)]
     pub oom_score: i32,
-    /// User to run as, `uid[:gid]`, or `:gid` for the image's user in this group; the image's if absent.
+    /// The user to run as: `uid[:gid]`, or `:gid` for the image's user with this group. If absent, the image's user.
     pub user: Option<String>,
     /// It may not run as root, even if the image's user is root.
     #[serde(default)]
@@ -241,7 +243,7 @@ pub struct ContainerSpec {
     pub privileged: bool,
     /// Its root file system is read-only.
     pub read_only_root: bool,
-    /// Its programs cannot gain rights, as `sudo` does.
+    /// The container's programs cannot gain privileges, for example through `sudo`.
     #[serde(default)]
     pub no_new_privileges: bool,
     /// Whether it may use all system calls: its seccomp profile is `Unconfined`.
@@ -260,7 +262,7 @@ pub struct ContainerSpec {
     /// Sees the processes of the pod's other containers.
     #[serde(default)]
     pub share_processes: bool,
-    /// The id of a running container whose processes it sees.
+    /// The id of another running container. This container sees the processes of that container.
     #[serde(default)]
     pub beside: Option<String>,
     /// Standard input stays open.
@@ -274,7 +276,7 @@ pub struct ContainerSpec {
     pub grace_seconds: u64,
     /// Path inside the container of its termination message file; `None` if it has no such file.
     pub message_path: Option<String>,
-    /// If the container fails and that file is empty, the end of its log becomes the message.
+    /// If the container fails and its termination message file is empty, the end of its log becomes the message.
     pub message_from_log: bool,
 }
 
@@ -350,8 +352,8 @@ pub enum MountSource {
 pub struct Volume {
     /// Its name in the pod.
     pub name: String,
-    /// The group (`fsGroup`) that may read its files and write to an empty directory; the runtime's own group if
-    /// absent. Not used for a host path.
+    /// The group (`fsGroup`) that may read the volume's files and write to an empty directory. If absent, the runtime's
+    /// own group is used. Not used for a host path.
     pub group: Option<u32>,
     /// What the volume holds.
     pub content: VolumeContent,
@@ -475,7 +477,7 @@ pub struct SandboxRecord {
     pub pod: PodRef,
     /// Which of the pod's sandboxes it is ([`SandboxSpec::attempt`]).
     pub attempt: u32,
-    /// It still holds the pod's namespaces.
+    /// Whether the sandbox is alive, so that the pod's namespaces still exist.
     pub running: bool,
     /// The pod's addresses; empty on the host's network.
     pub ips: Vec<IpAddr>,
@@ -533,7 +535,8 @@ pub struct Exit {
     pub started_at: Option<Timestamp>,
     /// When it ended.
     pub finished_at: Timestamp,
-    /// `OOMKilled`, `ContainerStatusUnknown`, `StartError`; absent: `Completed` for 0, else `Error`.
+    /// `OOMKilled`, `ContainerStatusUnknown` or `StartError`. If absent, the pod's status shows `Completed` for exit
+    /// code 0, and `Error` for any other code.
     pub reason: Option<String>,
     /// The runtime's message about it, "" if none.
     pub message: String,

@@ -23,13 +23,14 @@ pub(super) const CREDENTIALS_HINT: &str =
 pub struct Access {
     /// Its `host:port`.
     pub address: String,
-    /// `None` for plain HTTP, which only nodes without a secret serve, and only on loopback.
+    /// `None` means plain HTTP. Only nodes without a secret serve plain HTTP, and only on loopback.
     pub credentials: Option<Credentials>,
 }
 
 impl Access {
-    /// Finds the credentials for the API at `host:port`. If a secret is given, they are derived from it. Otherwise the
-    /// kubeconfig's current context is used, if it names this API or if the address is not a loopback address.
+    /// Finds the credentials for the API at `host:port`. If a secret is given, the credentials are derived from the
+    /// secret. Otherwise they come from the kubeconfig's current context. For a loopback address, that context is only
+    /// used if it names the same address.
     pub async fn to(address: &str, secret: Option<&SecretSource>) -> anyhow::Result<Self> {
         let address = address.to_owned();
         if let Some(source) = secret {

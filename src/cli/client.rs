@@ -1,8 +1,9 @@
 //! [`Client`]: a small HTTP client for the Kubernetes API over any [`Network`], with JSON requests and answers and with
 //! watches.
 //!
-//! It opens a connection for each request, so that a dead node is noticed when connecting. It never retries, and
-//! supports neither redirects nor compression. The network provides TLS and the user's certificate (`credentials.rs`).
+//! The client opens a new connection for each request, so that it notices a dead node when it connects. It never
+//! retries, and supports neither redirects nor compression. The [`Network`] provides TLS and the user's certificate
+//! (see `credentials.rs`).
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -176,8 +177,8 @@ impl Client {
         self.json(Method::DELETE, path, None).await
     }
 
-    /// Opens a watch. `path` must contain `watch=true`. The timeout only applies until the answer begins;
-    /// [`Lines::next`] has its own.
+    /// Opens a watch. `path` must contain `watch=true`. The client's timeout only applies until the response begins.
+    /// After that, each call of [`Lines::next`] takes its own timeout.
     pub async fn watch(&self, path: &str) -> Result<Lines, ClientError> {
         let until = Instant::now() + self.deadline;
         let response = timeout_at(until, self.send(Method::GET, path, None));
@@ -253,7 +254,7 @@ impl Client {
         let (mut sender, connection) = http1::handshake(TokioIo::new(stream))
             .await
             .map_err(broken)?;
-        // The task ends when the response was read or dropped. Its errors reach the code that reads the response.
+        // The task ends when the response has been read or dropped. Connection errors appear when the response is read.
         tokio::task::spawn_local(connection);
         sender.send_request(request).await.map_err(broken)
     }
@@ -341,7 +342,7 @@ fn take_line(buffer: &mut BytesMut) -> Option<Bytes> {
     }
 }
 
-/// Converts an error answer: its Status object, or else the beginning of its body.
+/// Builds an error from a response. Uses the Status object in the body, or else the beginning of the body.
 fn status_error(code: u16, body: &[u8]) -> ClientError {
     const SHOWN_CHARS_MAX: usize = 200;
     let status: Value = serde_json::from_slice(body).unwrap_or_default();

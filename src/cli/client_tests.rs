@@ -1,5 +1,5 @@
-//! Tests the client against scripted servers on in-memory pipes: answers, errors, timeouts, and watches that are cut
-//! anywhere.
+//! Tests the client against scripted servers on in-memory pipes: responses, errors, timeouts, and watch events that
+//! arrive in several chunks.
 
 use std::cell::RefCell;
 use std::io;
@@ -12,7 +12,7 @@ use tokio::task::LocalSet;
 use super::*;
 use crate::env::network::{BoxStream, Listener};
 
-/// A network with one connection, whose other end the test holds.
+/// A network with one connection. The test holds the server's end of that connection.
 struct OnePipe(RefCell<Option<DuplexStream>>);
 
 #[async_trait(?Send)]
@@ -29,9 +29,9 @@ impl Network for OnePipe {
 }
 
 fn client_and_server() -> (Client, DuplexStream) {
-    let (ours, theirs) = tokio::io::duplex(64 << 10);
-    let network = Rc::new(OnePipe(RefCell::new(Some(ours))));
-    (Client::new(network, "api:6443"), theirs)
+    let (client_end, server_end) = tokio::io::duplex(64 << 10);
+    let network = Rc::new(OnePipe(RefCell::new(Some(client_end))));
+    (Client::new(network, "api:6443"), server_end)
 }
 
 /// Reads the head and the body of one request.

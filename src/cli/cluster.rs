@@ -35,14 +35,14 @@ use crate::env::runtime::{ContainerRuntime, RuntimeOptions};
 
 /// Delay between two checks of the cluster. An election takes about ten times as long.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// How long a node may take to end before it is killed: the time for its container engine, and 3 s for everything else.
+/// How long a node may take to stop before it is killed: the time to close its container engine, plus 3 s.
 const STOP_TIMEOUT: Duration = CLOSE_TIMEOUT.saturating_add(Duration::from_secs(3));
 /// Timeout for a simple request to a node.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
-/// The range of ports for nodes: above the well-known ones and below the ephemeral ones (Linux: from 32,768), so that
-/// no outgoing connection takes a dead node's port before its node is back.
+/// The range of ports for nodes. It lies above the well-known ports and below the ephemeral ports (Linux: from 32,768).
+/// An outgoing connection therefore cannot take the port of a node while that node is down.
 const PORTS: std::ops::Range<u16> = 10_000..30_000;
-/// How many ports are tried until enough free ones are found.
+/// How many extra ports are tried before the search for free ports fails.
 const PORT_TRIES_MAX: usize = 1_000;
 /// How many bytes from the end of a dead node's log are shown: enough for a panic's message and its stack.
 const LOG_SHOWN_BYTES: usize = 8_000;
@@ -54,16 +54,16 @@ const SECRET_FILE: &str = "secret";
 pub struct Layout {
     /// How many nodes it has.
     pub nodes: usize,
-    /// What runs their containers; never `Auto`.
+    /// The runtime for the nodes' containers; never `Auto`.
     pub runtime: RuntimeChoice,
     /// The value of `--log` for each node.
     pub log: String,
-    /// Whether each node serves Ingresses at free ports of its own. Otherwise all share [`ingress_ports`].
+    /// Whether each node serves Ingresses on its own free ports. If false, all nodes share [`ingress_ports`].
     pub own_ingress_ports: bool,
 }
 
 impl Layout {
-    /// How many voters it wants: an odd number, at most 3.
+    /// How many voters the cluster should have: 1 or 3.
     pub fn voters(&self) -> usize {
         if self.nodes < 3 { 1 } else { 3 }
     }
@@ -98,7 +98,7 @@ pub struct LocalNode {
     directories: RuntimeOptions,
     boot_id: String,
     child: Option<Child>,
-    /// When its last process died, unless that ended by itself after SIGTERM.
+    /// When the node's last process died. Not set if the process exited cleanly after SIGTERM.
     died_at: Option<Instant>,
 }
 
@@ -108,12 +108,12 @@ impl LocalNode {
         self.child.as_ref().and_then(Child::id)
     }
 
-    /// The resource usage of its process; `None` if that does not run.
+    /// The resource usage of the node's process; `None` if the process does not run.
     pub fn usage(&self) -> Option<Usage> {
         self.pid().and_then(Usage::of)
     }
 
-    /// The exit status of its process, if that has ended. Returned only once.
+    /// The exit status of the node's process, if the process has ended. Each status is returned only once.
     pub fn take_exit_status(&mut self) -> Option<std::process::ExitStatus> {
         let status = self.child.as_mut()?.try_wait().ok().flatten()?;
         self.child = None;
@@ -135,7 +135,7 @@ impl LocalNode {
     async fn stop(&mut self) -> anyhow::Result<()> {
         let pid = self.pid().and_then(|pid| Pid::from_raw(pid.cast_signed()));
         if let (Some(pid), Some(child)) = (pid, &mut self.child) {
-            // An error means that the process has just ended, which `wait` shows.
+            // An error means that the process has just ended. In that case `wait` below returns at once.
             let _ = kill_process(pid, Signal::TERM);
             if let Ok(Ok(status)) = timeout(STOP_TIMEOUT, child.wait()).await
                 && status.success()
@@ -192,7 +192,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Starts a node's process again, on the same boot of its machine.
+    /// Starts a node's process again with the same boot id, as if only the process had been restarted.
     pub fn start_process(&mut self, index: usize) -> anyhow::Result<()> {
         self.start_process_with(index, &[])
     }
@@ -245,8 +245,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// The runtime of a node whose process does not run. It is opened for each use, because the node changes the
-    /// runtime's state.
+    /// Opens the runtime of a node whose process does not run. The runtime is not cached, because the node's process
+    /// changes the runtime's state while it runs.
     async fn runtime(&self, node: &LocalNode) -> anyhow::Result<Rc<dyn ContainerRuntime>> {
         edges::runtime(self.layout.runtime, &node.directories).await
     }
@@ -289,7 +289,7 @@ impl Cluster {
             ),
             ("log", self.layout.log.clone()),
             ("ingress", node.ingress.join(",")),
-            // Everything that is published for Kubernetes can be tried on one's own machine.
+            // Allow privileged pods, so that users can try any Kubernetes manifest on their own machine.
             ("pod-security", "privileged".to_owned()),
         ];
         let options = options.map(|(flag, value)| format!("--{flag}={value}"));
@@ -399,9 +399,9 @@ impl Cluster {
         self.directory.path().join(format!("{name}.log"))
     }
 
-    /// Removes everything: the processes, their pods, the directory. Continues after an error, and returns the first
-    /// one. After an error, or if this is cancelled, the directory stays, so that the next start of `dev` or `demo` can
-    /// remove the rest.
+    /// Removes everything: the processes, their pods, and the directory. Continues after an error, and returns the
+    /// first error. The directory is kept if an error occurs or if this call is cancelled. The next start of `dev` or
+    /// `demo` then removes what is left.
     pub async fn stop(mut self) -> anyhow::Result<()> {
         self.directory.keep();
         let stopping = self.nodes.iter_mut().map(LocalNode::stop);
@@ -424,8 +424,8 @@ impl Cluster {
     }
 }
 
-/// The addresses at which the nodes serve Ingresses: only on this machine, and at the usual ports if this user may bind
-/// them.
+/// The loopback addresses at which the nodes serve Ingresses. The ports are 80 and 443 if this user may bind them, and
+/// 8080 and 8443 otherwise.
 pub fn ingress_ports() -> [&'static str; 2] {
     if has_network_capabilities() {
         ["127.0.0.1:80", "127.0.0.1:443"]
@@ -438,10 +438,10 @@ fn removal_context(node: &LocalNode) -> String {
     format!("removing the pods of {}", node.name)
 }
 
-/// Whether a status shows all voters, a recent heartbeat from each member, and no node twice. After a restart a node is
-/// a member twice until the configuration without its old incarnation is committed.
+/// Checks that all voters are present, that each member has sent a recent heartbeat, and that no node is listed twice.
+/// A restarted node is listed twice until Raft commits a configuration without the node's old incarnation.
 fn check_members(status: &ClusterStatus) -> Result<(), String> {
-    /// A member that was silent for longer counts as gone: twenty heartbeats at the slowest.
+    /// A member that was silent for longer than this counts as gone. This is at least twenty heartbeat intervals.
     const SILENT_MS_MAX: u64 = 2_000;
     let mut names = BTreeSet::new();
     for member in &status.members {
@@ -544,7 +544,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_is_complete_with_all_voters_alive_and_no_node_twice() {
+    fn the_member_check_fails_for_a_missing_voter_a_silent_member_or_a_duplicate_node() {
         let (leader, second) = (("n1", "leader", 0), ("n2", "voter", 100));
         let healthy = status(&[leader, second, ("n3", "voter", 90), ("n4", "learner", 80)]);
         assert_eq!(check_members(&healthy), Ok(()));

@@ -1,6 +1,6 @@
 //! `kagero status --cost`: what the cloud's machines have cost this month.
 //!
-//! The leader keeps the ledger in a ConfigMap; this only shows it.
+//! The leader records the costs in a ledger, which is stored in a ConfigMap. This command only prints the ledger.
 
 use anyhow::{Context, bail};
 
@@ -67,7 +67,7 @@ mod tests {
     use crate::control::machines::MonthLine;
 
     #[test]
-    fn the_month_is_shown_with_its_sum() {
+    fn the_output_shows_the_total_cost_of_the_month() {
         let line = MonthLine {
             running: 3,
             hours: 1_500.0,

@@ -14,9 +14,10 @@ use crate::env::entropy::Entropy;
 use crate::env::network::Network;
 use crate::env::tls::User;
 
-/// How far a new certificate's beginning lies in the past, because a node's clock may be a day behind.
+/// How long before its creation a new certificate becomes valid. A node's clock may be a day behind.
 const BACKDATE_PERIOD: Duration = Duration::from_secs(2 * 24 * 3_600);
-/// How long a command's own certificate is valid; a node's clock may be a day ahead. It is never shown to the user.
+/// How long the certificate that a command creates for itself is valid. A node's clock may be a day ahead. The user
+/// never sees this certificate.
 const COMMAND_VALIDITY: Duration = Duration::from_secs(2 * 24 * 3_600);
 
 /// A user's client certificate, and the data to verify the API's certificate, all in PEM.
@@ -24,7 +25,7 @@ const COMMAND_VALIDITY: Duration = Duration::from_secs(2 * 24 * 3_600);
 pub struct Credentials {
     /// The certificate authorities that may sign the API's certificate.
     pub authorities: String,
-    /// The name that the API's certificate must have; the API's address if absent.
+    /// The name that the API's certificate must have. If absent, the host in the API's address is used.
     pub server_name: Option<String>,
     /// The user's certificate and private key, if there are any.
     pub user: Option<(String, String)>,
@@ -69,7 +70,7 @@ impl Credentials {
         Self::issue(secret, "admin", &[ADMINS.to_owned()], COMMAND_VALIDITY)
     }
 
-    /// Connects to the API at this address as this user.
+    /// A network that connects to the API at `address` over TLS, with these credentials.
     pub fn network(&self, address: &str) -> anyhow::Result<Rc<dyn Network>> {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         let host = host.trim_start_matches('[').trim_end_matches(']');

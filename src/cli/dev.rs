@@ -32,15 +32,16 @@ Then, in another terminal:
 pub const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Delay before a node's process is started again, as in the systemd unit in deploy/.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
-/// `dev` gives up after this many starts of a node in a row that ended within [`STABLE_AFTER`].
+/// `dev` gives up if a node's process exits this many times in a row, each time within [`STABLE_AFTER`] of its start.
 const QUICK_EXITS_MAX: u32 = 5;
 /// A process that ran this long counts as stable.
 const STABLE_AFTER: Duration = Duration::from_secs(10);
 
 /// How often the nodes are polled for the current leader.
-const NEWS_INTERVAL: Duration = Duration::from_secs(1);
-/// The maximum number of development clusters in one kubeconfig. A further one replaces the last.
-const DEVS_MAX: usize = 10;
+const LEADER_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The maximum number of development clusters in one kubeconfig. When the limit is reached, a new cluster overwrites
+/// the contexts of the last cluster.
+const DEV_CLUSTERS_MAX: usize = 10;
 
 /// Arguments of `kagero dev`.
 #[derive(Args, Debug)]
@@ -104,7 +105,8 @@ impl DevArgs {
     }
 }
 
-/// Returns only after an error. `added` has the kubeconfig's entries that must be removed at the end.
+/// Announces the cluster and supervises its nodes. Returns only after an error. Stores the new kubeconfig entries in
+/// `added`, so that the caller can remove them at the end.
 async fn serve(
     cluster: &mut Cluster,
     kubeconfig: &Path,
@@ -129,11 +131,12 @@ async fn serve(
     supervise(cluster, news).await
 }
 
-/// The contexts to add, with their servers: `kagero-dev` and `kagero-dev-n1` for the first node, `kagero-dev-n2` and so
-/// on for the others. If the file has another running cluster's contexts, the names begin with `kagero-dev2` and so on.
+/// The kubeconfig contexts to add, each with its server. The first node gets `kagero-dev` and `kagero-dev-n1`. The
+/// other nodes get `kagero-dev-n2`, `kagero-dev-n3` and so on. If another running cluster already uses these names, the
+/// prefix is `kagero-dev2`, or `kagero-dev3` and so on.
 async fn contexts(cluster: &Cluster, kubeconfig: &Path) -> anyhow::Result<Vec<(String, String)>> {
     let mut prefix = "kagero-dev".to_owned();
-    for number in 2..=DEVS_MAX {
+    for number in 2..=DEV_CLUSTERS_MAX {
         match kubeconfig::server_of(kubeconfig, &prefix)? {
             Some(server) if edges::is_reachable(&server).await => {
                 prefix = format!("kagero-dev{number}");
@@ -209,7 +212,7 @@ async fn supervise(cluster: &mut Cluster, mut news: News) -> anyhow::Result<()> 
             *started_at = Instant::now();
             print_node(cluster, index);
         }
-        if polled_at.elapsed() >= NEWS_INTERVAL {
+        if polled_at.elapsed() >= LEADER_POLL_INTERVAL {
             let statuses = cluster.statuses().await;
             polled_at = Instant::now();
             if let Some(line) = news.on_poll(&addresses, &statuses, polled_at) {

@@ -1,7 +1,7 @@
 //! [`Directory`]: the temporary directory of a local cluster.
 //!
-//! The owner locks a file in it, and the kernel releases the lock however the owner ends. `leftovers.rs` removes
-//! directories that are no longer locked.
+//! The process that owns the directory locks a file in it. The kernel releases the lock when that process ends, even
+//! after a crash. `leftovers.rs` removes directories that are no longer locked.
 
 use std::fs::{self, File, TryLockError};
 use std::io;
@@ -23,20 +23,20 @@ pub(super) const RUNTIME: &str = "runtime";
 /// How many names are tried for a directory. Each has 32 random bits, so the first one is nearly always free.
 const NAME_TRIES_MAX: usize = 8;
 
-/// A directory that is removed with its owner.
+/// A directory that is removed when this value is dropped.
 #[derive(Debug)]
 pub struct Directory {
     path: PathBuf,
     /// Locked while the owner lives.
     _lock: File,
-    /// Whether the directory stays after its owner ends, so that the next start can remove the rest.
+    /// Whether to keep the directory on drop, so that the next start of `dev` or `demo` can remove leftover pods.
     should_keep: bool,
 }
 
 impl Directory {
-    /// Creates a directory, in memory if there is a tmpfs, for nodes whose pods run on `runtime`.
+    /// Creates a directory for nodes whose pods run on `runtime`. A location in memory (tmpfs) is preferred.
     pub fn create(entropy: &mut Entropy, runtime: RuntimeChoice) -> anyhow::Result<Self> {
-        // Root's processes may run as other users, which must be able to reach their files in the directory.
+        // Under root, pod processes may run as other users. These users must be able to reach their files.
         let is_root = rustix::process::geteuid().is_root();
         let is_traversable = runtime == RuntimeChoice::Process && is_root;
         let mode = if is_traversable { 0o711 } else { 0o700 };
@@ -66,10 +66,11 @@ impl Directory {
         Err(error).with_context(|| format!("creating {}", path.display()))
     }
 
-    /// Creates the directory and locks it. Returns `None` if another process removed it as an orphan first.
+    /// Creates the directory and locks it. Returns `None` if another process removed the directory before it was
+    /// locked, because an unlocked directory looks abandoned.
     pub(super) fn create_and_lock(path: &Path, mode: u32) -> io::Result<Option<File>> {
         fs::DirBuilder::new().mode(0o700).create(path)?;
-        // Set explicitly, whatever the umask is.
+        // Set the mode explicitly, so that the umask has no effect.
         fs::set_permissions(path, fs::Permissions::from_mode(mode))?;
         let lock = match create_private(&path.join(LOCK)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),

@@ -1,4 +1,4 @@
-//! Creates the production implementations of the interfaces in `env`. The other commands get them from here.
+//! Creates the production implementations of the interfaces in `env` (network, runtime, data plane) for all commands.
 
 use std::collections::BTreeMap;
 use std::fs::{File, TryLockError};
@@ -43,8 +43,9 @@ const WEB_TAG: &str = "built-in";
 /// Timeout for the Docker engine's first answer. An engine that is starting on a slow machine takes seconds.
 const ENGINE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// How long the container engine may take to finish creations when the node stops. One takes less than a second if
-/// eight run in parallel (Docker 20.10 on two shared cores); this allows for a machine that is ten times as slow.
+/// How long the container engine may take to finish creating containers when the node stops. With eight creations in
+/// parallel, each takes less than a second (Docker 20.10 on two shared cores). The timeout allows for a machine that is
+/// ten times as slow.
 pub const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The maximum number of nodes on one machine. It protects against typing errors: each node takes a process and up to
@@ -74,7 +75,7 @@ pub struct NetworkOptions {
     pub ipv6: Option<Ipv6Addr>,
     /// `--pod-network`; `None` if other machines cannot reach this node.
     pub mode: Option<PodNetworkMode>,
-    /// The ranges of all pods, if the traffic to every other machine is encrypted.
+    /// The address ranges of all pods if traffic to all other machines must be encrypted; otherwise `None`.
     pub always_encrypted: Option<Ranges>,
     /// Name servers for names outside the cluster; the host's own if empty.
     pub dns_upstream: Vec<SocketAddr>,
@@ -93,8 +94,8 @@ impl RuntimeOptions {
         }
     }
 
-    /// Locks the run directory until the returned file is dropped or this process ends. A node's containers are
-    /// identified by its run directory, so two processes with the same one would stop each other's containers.
+    /// Locks the run directory until the returned file is dropped or this process ends. The run directory identifies a
+    /// node's containers, so two processes with the same run directory would stop each other's containers.
     pub fn lock_run_dir(&self) -> anyhow::Result<File> {
         let path_text = self.run_dir.display();
         let lock = File::open(&self.run_dir).with_context(|| format!("--run-dir {path_text}"))?;
@@ -164,8 +165,8 @@ pub fn has_pod_network(runtime: RuntimeChoice) -> bool {
     }
 }
 
-/// Fails if this machine has a route into the range of pods or of Services. A node that already had a pod range skips
-/// the check, so that a new route cannot keep a voter from restarting.
+/// Fails if this machine has a route into the address range of pods or of Services. A node that had a pod range before
+/// skips the check, so that a route that was added later cannot prevent a voter from restarting.
 pub fn check_ranges(
     runtime: RuntimeChoice,
     network: &NetworkOptions,
@@ -183,8 +184,8 @@ pub fn check_ranges(
     Ok(())
 }
 
-/// Fails if another program uses one of a node's ports. Call it before [`env()`], which creates resources on this
-/// machine that a node would leave behind if it could not start.
+/// Fails if another program uses one of a node's ports. Call this before [`env()`]. That function creates resources on
+/// this machine, and the node would leave them behind if it then failed to start.
 pub async fn check_ports(addresses: [(&'static str, &String); 2]) -> Result<(), StartError> {
     for (flag, address) in addresses {
         let bound = Tcp.listen(address).await.map(drop);
@@ -240,7 +241,7 @@ fn data_plane(
             wireguard_port: WIREGUARD_PORT,
             key: wireguard_key(mode)?,
             always_encrypted: options.always_encrypted,
-            // Behind address translation, the address does not belong to this machine.
+            // Behind NAT, the address is not assigned to this machine, so it cannot be used here.
             own_ipv6: options.ipv6.filter(|address| is_local_address(*address)),
         },
         mode,
@@ -298,8 +299,8 @@ async fn probe_native() -> anyhow::Result<()> {
     directory.remove()
 }
 
-/// Resolves `auto` for a node. It chooses Kagero's own containers, unless they do not work or this node already has
-/// containers in Docker; then it chooses Docker. Pods only run as plain processes if an operator chooses that.
+/// Resolves `auto` for a node. Prefers Kagero's own runtime. Chooses Docker if Kagero's runtime does not work, or if
+/// this node already has containers in Docker. Never chooses plain processes: only an operator can select them.
 async fn auto_runtime(directories: &RuntimeOptions) -> anyhow::Result<Rc<dyn ContainerRuntime>> {
     let docker = match docker(directories).await {
         Err(error) => Err(error),
@@ -354,8 +355,8 @@ async fn native(directories: &RuntimeOptions) -> anyhow::Result<NativeRuntime> {
     opened.context("--runtime kagero")
 }
 
-/// Connects to the Docker engine. The run directory identifies the node's containers, because no two nodes of a machine
-/// share it, and it stays the same after a restart.
+/// Connects to the Docker engine. The run directory identifies the node's containers: each node of a machine has a
+/// different run directory, and keeps that directory across restarts.
 async fn docker(directories: &RuntimeOptions) -> anyhow::Result<DockerRuntime> {
     let scope = directories.run_dir.display().to_string();
     let mut options = DockerOptions::new(&scope, &directories.run_dir, &directories.data_dir)?;
@@ -401,8 +402,8 @@ pub async fn demo_container(runtime: RuntimeChoice) -> anyhow::Result<Value> {
     }))
 }
 
-/// Imports the image `kagero.dev/web:built-in` into Docker, so that the same manifest works with both runtimes, without
-/// a registry.
+/// Imports the image `kagero.dev/web:built-in` into Docker or into Kagero's own runtime. The same manifest then works
+/// with every runtime, without a registry.
 pub async fn provide_web_image(runtime: RuntimeChoice) -> anyhow::Result<()> {
     if runtime == RuntimeChoice::Process {
         return Ok(());
@@ -433,7 +434,7 @@ async fn import_web_image(docker: &DockerRuntime) -> anyhow::Result<String> {
     image.context("importing the web server's image")
 }
 
-/// Imported before the nodes start. Otherwise all of them would import it at the same time.
+/// Imports the pause image before the nodes start. Otherwise all nodes would import the image at the same time.
 async fn import_pause_image(docker: &DockerRuntime) -> anyhow::Result<()> {
     let imported = docker.ensure_pause_image().await;
     imported.context("importing the pause container's image")?;

@@ -1,5 +1,5 @@
-//! Evicts pods when the node runs short of a resource, or when they exceed their storage limits. The order and the
-//! messages are those of the kubelet's eviction manager.
+//! Evicts pods when the node runs short of a resource, and evicts pods that exceed their storage limits. The order of
+//! eviction and the messages are the same as in the kubelet's eviction manager.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -64,7 +64,7 @@ impl Agent {
                 shortage = shortage.or(Some((*resource, *supply)));
             }
         }
-        // Evict one pod at a time: the resources that it frees may be enough for all others.
+        // Evict one pod at a time, because one eviction may free enough resources for the remaining pods.
         let is_evicting = self.pods.values().any(PodMachine::is_being_evicted);
         let (Some((resource, supply)), false) = (shortage, is_evicting) else {
             return;
@@ -76,7 +76,8 @@ impl Agent {
             machine.is_active()
                 && spec.is_some_and(|spec| spec.priority.unwrap_or(0) < CRITICAL_PRIORITY)
         };
-        // Order: pods that use more than they request, then by lowest priority, then by usage above the request.
+        // Pods that use more than they request are evicted first. Ties are broken by the lowest priority, and then by
+        // the largest usage above the request.
         let rank = |uid: &Uid, machine: &PodMachine| {
             let pod = &machine.desired.as_ref()?.pod;
             let priority = pod.spec.as_ref()?.priority.unwrap_or(0);
@@ -142,7 +143,7 @@ fn limit_violation(spec: &PodSpec, files: &PodFiles) -> Option<String> {
             ));
         }
     }
-    // If one container has no limit, the pod has none either.
+    // If any container has no limit, the pod has no total limit.
     let limits = spec.containers.iter().map(storage_limit);
     let total_limit: Option<u64> = limits.sum();
     if let Some(total_limit) = total_limit.filter(|total_limit| files.total() > *total_limit) {
@@ -195,8 +196,8 @@ fn usage_by_pod(resource: Resource, supplies: &Supplies) -> BTreeMap<&Uid, u64> 
 fn requested(pod: &Pod, resource: Resource) -> u64 {
     let name = resource.name();
     let spec = pod.spec.as_ref();
-    let all = spec.and_then(|spec| totals(spec, Part::Requests).ok());
-    all.and_then(|all| all.get(name).copied())
+    let requests = spec.and_then(|spec| totals(spec, Part::Requests).ok());
+    requests.and_then(|requests| requests.get(name).copied())
         .unwrap_or_default()
 }
 

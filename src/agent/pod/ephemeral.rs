@@ -14,8 +14,8 @@ impl PodMachine {
         }
     }
 
-    /// The id of the target container, whose processes this ephemeral container sees. Fails if the target is not
-    /// running.
+    /// The id of the container whose processes the ephemeral container `name` should see (`targetContainerName`).
+    /// Returns `None` if no target is set. Fails if the target is not running.
     pub(super) fn target_container_id(
         &self,
         assignment: &Assignment,

@@ -19,14 +19,14 @@ pub(super) enum FilesState {
 }
 
 impl PodMachine {
-    /// Ends the pod at once. With `frees_disk` its files are removed too; otherwise a full disk would stay full, and
-    /// all other pods would be evicted.
+    /// Ends the pod at once. If `frees_disk` is true, the pod's files are removed too. Without that removal a full disk
+    /// would stay full, and all other pods would be evicted as well.
     pub(crate) fn evict(&mut self, message: String, frees_disk: bool) {
         self.notes.push((true, EVICTED, message.clone()));
         if frees_disk {
             self.files = FilesState::ToRemove;
         }
-        self.ending = Some(TerminalPhase {
+        self.terminal_phase = Some(TerminalPhase {
             phase: "Failed",
             reason: Some(EVICTED.to_owned()),
             message: Some(message),
@@ -35,7 +35,7 @@ impl PodMachine {
 
     /// Whether the pod was evicted.
     pub(crate) fn is_evicted(&self) -> bool {
-        let ending = self.ending.as_ref();
+        let ending = self.terminal_phase.as_ref();
         ending.and_then(|ending| ending.reason.as_deref()) == Some(EVICTED)
     }
 
@@ -45,7 +45,8 @@ impl PodMachine {
         self.is_evicted() && (is_running || self.files == FilesState::ToRemove)
     }
 
-    /// Called when a removal has ended. Returns whether it only freed disk space, in which case the pod itself stays.
+    /// Called when `RemovePod` has ended. Returns true if the purpose was only to free disk space after an eviction.
+    /// In that case the pod must not be reported as gone.
     pub(super) fn finish_freeing_disk(&mut self) -> bool {
         let was_freeing_disk = self.files == FilesState::ToRemove;
         if was_freeing_disk {

@@ -1,4 +1,4 @@
-//! What a failed operation means for its pod: a waiting reason in the status, and a delay before the next attempt.
+//! Handles failed operations: sets a waiting reason for the pod's status, and delays the next attempt.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ impl PodMachine {
             InFlight::Resize(name, ..) => self.on_resize_failed(&name, message, now),
             InFlight::Image(container, image) => {
                 let slot = self.slots.entry(container).or_default();
-                // The container's own image comes first.
+                // The container's own image is pulled before the images of its volumes.
                 let is_main_image = slot.images.is_empty();
                 slot.pull_backoff.fail(now);
                 slot.waiting = Some(Waiting {
@@ -31,7 +31,7 @@ impl PodMachine {
                     message: if is_main_image {
                         message
                     } else {
-                        // The container's status names only its own image.
+                        // The container's status does not name a volume's image, so the message names it.
                         format!("Failed to pull image {image:?}: {message}")
                     },
                 });
@@ -44,7 +44,7 @@ impl PodMachine {
                     reason: Some("StartError".to_owned()),
                     message,
                 };
-                self.on_attempt(&spec, String::new(), ContainerState::Exited(exit), now);
+                self.on_start_attempt(&spec, String::new(), ContainerState::Exited(exit), now);
             }
             InFlight::Start(spec) => {
                 let slot = self.slots.entry(spec.name.clone()).or_default();

@@ -1,4 +1,5 @@
-//! Gets the images that a container needs before it starts: its own, and those whose files it mounts.
+//! Gets the images that a container needs before it starts: the image that it runs, and the images that it mounts as
+//! volumes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +16,7 @@ use crate::resource::defaults;
 const PULL_ERROR_DISPLAY_TIME: Duration = Duration::from_secs(2);
 
 impl PodMachine {
-    /// Whether all images for the next start are on the node. Pulls those that are not, one after the other.
+    /// Whether all images for the container's next start are on the node. Pulls missing images one after the other.
     pub(super) fn ensure_images(
         &mut self,
         assignment: &Assignment,
@@ -63,7 +64,7 @@ impl PodMachine {
     }
 }
 
-/// The images that a container needs, its own first, and when to pull them.
+/// The images that a container needs, each with its pull policy. The image that the container runs comes first.
 fn required_images(assignment: &Assignment, container: &Container) -> Vec<(String, PullPolicy)> {
     let main_image = container.image.clone().unwrap_or_default();
     let policy = pull_policy(container.image_pull_policy.as_deref(), &main_image);
@@ -82,7 +83,7 @@ fn required_images(assignment: &Assignment, container: &Container) -> Vec<(Strin
     images
 }
 
-/// The Secrets in `imagePullSecrets`. One that does not exist is left out, as the kubelet does: the image may be public.
+/// The Secrets in `imagePullSecrets`. Like the kubelet, this skips a missing Secret, because the image may be public.
 fn pull_secrets(assignment: &Assignment) -> Vec<Arc<Data>> {
     let spec = assignment.pod.spec.iter();
     let references = spec.flat_map(|spec| spec.image_pull_secrets.iter().flatten());

@@ -16,8 +16,8 @@ mod unique;
 mod watch;
 
 use evicted::FilesState;
-pub(super) use plan::restarts;
-pub(super) use rendered::Rendered;
+pub(super) use plan::should_restart;
+pub(super) use rendered::RenderLimiter;
 use resize::PostponedResize;
 pub(super) use resize::{RESIZE_IN_PROGRESS, RESIZE_PENDING};
 pub(super) use slot::{Instance, Slot};
@@ -44,21 +44,21 @@ pub(super) struct StepContext<'a> {
     pub(super) now: Duration,
     pub(super) wall: Timestamp,
     pub(super) node: &'a NodeInfo,
-    pub(super) tickets: &'a mut u64,
+    pub(super) last_ticket: &'a mut u64,
     pub(super) actions: &'a mut Vec<Action>,
-    /// No other node can run the unique pods that are wanted here.
+    /// Whether unique pods may start, because no other node can still be running them.
     pub(super) may_start: bool,
-    pub(super) rendered: &'a mut Rendered,
+    pub(super) render_limiter: &'a mut RenderLimiter,
 }
 
 /// An operation that has begun and not ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum InFlight {
     Volumes(u64),
-    /// Attempt, grace period in seconds.
+    /// The number of the attempt, and the grace period in seconds.
     Sandbox(u32, u64),
     RemoveSandbox(String),
-    /// The container's name, and the image's.
+    /// The container's name and the image's name.
     Image(String, String),
     Start(Box<super::types::ContainerSpec>),
     /// The container's id, and when SIGKILL is sent.
@@ -86,19 +86,19 @@ pub(super) struct TerminalPhase {
 /// One pod on this node.
 ///
 /// Invariants:
-/// - At most one operation is in flight for a container, a sandbox or a container's image, except that a second stop
-///   with an earlier SIGKILL may join the first.
-/// - Once `ending` is set, nothing starts any more.
+/// - At most one operation is in flight for each container, sandbox and container image. The one exception is a second
+///   stop of a container, if that stop sends SIGKILL earlier than the first.
+/// - Once `terminal_phase` is set, nothing starts any more.
 /// - If `gone` is set, neither sandbox nor container is left.
-/// - Nothing of a unique pod starts without a lease.
+/// - A unique pod (see `unique.rs`) starts no sandbox and no container without a lease.
 #[derive(Debug)]
 #[expect(
     clippy::struct_excessive_bools,
-    reason = "each is a fact of its own, not a state"
+    reason = "the flags are independent of each other"
 )]
 pub(super) struct PodMachine {
     pub(super) pod: PodRef,
-    /// The definition that the leader wants; `None` if it does not want the pod.
+    /// The definition that the leader wants; `None` if the leader does not want the pod.
     pub(super) desired: Option<Assignment>,
     /// The ConfigMaps and Secrets that `desired` refers to.
     reads: BTreeSet<Read>,
@@ -110,7 +110,7 @@ pub(super) struct PodMachine {
     /// Addresses of the newest sandbox.
     pub(super) ips: Vec<IpAddr>,
     pub(super) slots: BTreeMap<String, Slot>,
-    pub(super) ending: Option<TerminalPhase>,
+    pub(super) terminal_phase: Option<TerminalPhase>,
     pub(super) started_at: Timestamp,
     pub(super) gone: bool,
     /// The last report to the leader.
@@ -120,32 +120,32 @@ pub(super) struct PodMachine {
     /// The resources that the pod's current definition requests.
     requested: Option<Requests>,
     /// The pod-level resources (`spec.resources`).
-    pub(super) shared: Option<ResourceRequirements>,
+    pub(super) pod_level_resources: Option<ResourceRequirements>,
     /// Why the node has not allocated the requested resources.
-    pub(super) postponed: Option<PostponedResize>,
+    pub(super) postponed_resize: Option<PostponedResize>,
     files: FilesState,
     sandbox_attempt: u32,
     stale_sandboxes: BTreeSet<String>,
     stale_containers: BTreeSet<String>,
     /// Ids in `slots` whose containers were removed from the runtime.
-    removed: BTreeSet<String>,
+    removed_containers: BTreeSet<String>,
     in_flight: BTreeMap<u64, InFlight>,
     runtime_backoff: Backoff,
     volumes_dirty: bool,
     volumes_hash: Option<u64>,
-    resolved: bool,
+    is_state_known: bool,
     /// The agent's count of outcomes when this pod's last operation ended. Older inventories are ignored.
     last_performed: u64,
     /// A stop has ended, so the containers' states are unknown until the next inventory.
     needs_inventory: bool,
     /// When a unique pod's lease ends; `None` if it never had one here, or lost it.
     pub(super) leased_until: Option<Duration>,
-    /// For a unique pod: its leases have followed each other without a gap since it was started here, so it cannot have
-    /// run on another node.
+    /// For a unique pod: the pod cannot have run on another node, because this node has held a lease without a gap
+    /// since it started the pod.
     pub(super) trusted: bool,
     /// Events to write in the next step.
     notes: Vec<PendingNote>,
-    /// When a unique pod without a lease may be killed again.
+    /// The earliest time to repeat the kill of a unique pod that has no lease.
     next_kill_at: Duration,
 }
 
@@ -161,7 +161,7 @@ impl PodMachine {
             last_error: None,
             ips: Vec::new(),
             slots: BTreeMap::new(),
-            ending: None,
+            terminal_phase: None,
             started_at: wall,
             gone: false,
             reported: None,
@@ -169,16 +169,16 @@ impl PodMachine {
             sandbox_attempt: 0,
             stale_sandboxes: BTreeSet::new(),
             stale_containers: BTreeSet::new(),
-            removed: BTreeSet::new(),
+            removed_containers: BTreeSet::new(),
             in_flight: BTreeMap::new(),
             runtime_backoff: Backoff::quick(),
             volumes_dirty: true,
             volumes_hash: None,
-            resolved: false,
+            is_state_known: false,
             allocated: None,
             requested: None,
-            shared: None,
-            postponed: None,
+            pod_level_resources: None,
+            postponed_resize: None,
             last_performed: 0,
             needs_inventory: false,
             leased_until: None,
@@ -188,7 +188,7 @@ impl PodMachine {
         }
     }
 
-    /// Takes the definition that the leader wants.
+    /// Stores the definition that the leader wants.
     pub(super) fn set_desired(&mut self, wanted: DesiredPod, maps: &Maps) {
         (self.reads, self.hashes) = (wanted.reads, wanted.hashes);
         let mut assignment = Assignment {
@@ -218,7 +218,7 @@ impl PodMachine {
             if let Some(start) = &status.start_time {
                 self.started_at = start.0;
             }
-            self.ending = terminal_phase_of(status);
+            self.terminal_phase = terminal_phase_of(status);
         }
         // Most updates only repeat the status that this node reported.
         let before = self.desired.as_ref();
@@ -245,14 +245,14 @@ impl PodMachine {
     fn render_again(&mut self) {
         self.volumes_dirty = true;
         for slot in self.slots.values_mut() {
-            slot.is_refused = false;
+            slot.has_config_error = false;
         }
     }
 
     /// Ends the pod with `OutOfpods`: the node is full.
     pub(super) fn reject(&mut self, pods_max: u64) {
         let used = format!("requested: 1, used: {pods_max}, capacity: {pods_max}");
-        self.ending = Some(TerminalPhase {
+        self.terminal_phase = Some(TerminalPhase {
             phase: "Failed",
             reason: Some("OutOfpods".to_owned()),
             message: Some(format!(
@@ -261,15 +261,15 @@ impl PodMachine {
         });
     }
 
-    /// Whether it counts towards the node's limit of pods.
+    /// Whether the pod counts towards the node's limit of pods.
     pub(super) fn is_active(&self) -> bool {
-        self.desired.is_some() && self.ending.is_none() && !self.gone
+        self.desired.is_some() && self.terminal_phase.is_none() && !self.gone
     }
 
     /// Whether the runtime has no sandbox or container of this pod, and no operation is in flight.
     pub(super) fn is_empty_on_node(&self) -> bool {
         let is_empty = |slot: &Slot| slot.current.is_none() && slot.last.is_none();
-        self.resolved
+        self.is_state_known
             && self.sandbox.is_none()
             && self.slots.values().all(is_empty)
             && self.stale_sandboxes.is_empty()
@@ -285,7 +285,7 @@ impl PodMachine {
 
     /// Whether an inventory has shown the pod's state, so that its status can be reported.
     pub(super) fn is_known(&self) -> bool {
-        self.resolved
+        self.is_state_known
     }
 
     /// Whether the pod is completely removed and the leader no longer wants it.
@@ -305,24 +305,24 @@ impl PodMachine {
         }
     }
 
-    /// Whether an init container has finished (a sidecar: runs). `mains_started` is the result of [`Self::have_mains_started`],
-    /// which looks at all main containers.
-    pub(super) fn is_initialized(&self, mains_started: bool, init: &Container) -> bool {
+    /// Whether an init container has finished or, if it is a sidecar, has started. The caller passes the result of
+    /// [`Self::has_main_started`], so that the main containers are not scanned again for each init container.
+    pub(super) fn is_initialized(&self, has_main_started: bool, init: &Container) -> bool {
         let Some(slot) = self.slots.get(&init.name) else {
             return false;
         };
-        if mains_started {
+        if has_main_started {
             return true;
         }
         if render::is_sidecar(init) {
-            return slot.is_started() || self.ending.is_some();
+            return slot.is_started() || self.terminal_phase.is_some();
         }
         let has_succeeded = slot.exit().is_some_and(|exit| exit.code == 0);
         has_succeeded && (self.sandbox.is_none() || self.has_succeeded(&init.name))
     }
 
-    /// Takes the runtime's sandboxes and containers of this pod. `performed` is the agent's count of outcomes when the
-    /// listing began. Returns false if the listing was too old.
+    /// Updates the state from the runtime's sandboxes and containers of this pod. `performed` is the number of
+    /// operations that had ended when the listing began. Returns false if the listing was too old.
     pub(super) fn observe(
         &mut self,
         performed: u64,
@@ -337,8 +337,8 @@ impl PodMachine {
         self.needs_inventory = false;
         self.observe_sandboxes(sandboxes);
         self.observe_containers(containers, now, wall);
-        if !self.resolved {
-            self.resolve(now, wall);
+        if !self.is_state_known {
+            self.restore_from_status(now, wall);
         }
         true
     }
@@ -401,13 +401,13 @@ impl PodMachine {
         }
     }
 
-    /// Called with the first inventory: a container that the pod's status shows as started, and that the runtime does
-    /// not have, has ended.
-    pub(super) fn resolve(&mut self, now: Duration, wall: Timestamp) {
+    /// Called with the first inventory. If the pod's status shows a container as started, but the runtime does not have
+    /// that container, the container is recorded as ended.
+    pub(super) fn restore_from_status(&mut self, now: Duration, wall: Timestamp) {
         let Some(assignment) = &self.desired else {
             return;
         };
-        self.resolved = true;
+        self.is_state_known = true;
         let Some(status) = &assignment.pod.status else {
             return;
         };
@@ -486,7 +486,7 @@ impl PodMachine {
             }
             (InFlight::Start(spec), Outcome::ContainerStarted { id, started_at }) => {
                 self.runtime_backoff.reset();
-                self.on_attempt(&spec, id, ContainerState::Running { started_at }, now);
+                self.on_start_attempt(&spec, id, ContainerState::Running { started_at }, now);
             }
             (InFlight::Stop(..), _) => {
                 self.needs_inventory = true;
@@ -511,7 +511,7 @@ impl PodMachine {
             .extend(before.map(|sandbox| sandbox.id));
     }
 
-    fn on_attempt(
+    fn on_start_attempt(
         &mut self,
         spec: &super::types::ContainerSpec,
         id: String,
@@ -541,16 +541,16 @@ impl PodMachine {
                 .take_if(|c| c.id == id && c.state == ContainerState::Created);
             let both = [slot.current.as_ref(), slot.last.as_ref()];
             if both.into_iter().flatten().any(|c| c.id == id) {
-                // It stays in the pod's status, although the runtime has removed it.
-                self.removed.insert(id.to_owned());
+                // The container stays in the pod's status, although the runtime has removed it.
+                self.removed_containers.insert(id.to_owned());
             }
         }
     }
 
     fn perform(&mut self, flight: InFlight, operation: Operation, step: &mut StepContext<'_>) {
-        *step.tickets += 1;
-        let ticket = *step.tickets;
-        step.rendered
+        *step.last_ticket += 1;
+        let ticket = *step.last_ticket;
+        step.render_limiter
             .track(ticket, &self.pod.uid, operation.bytes());
         self.in_flight.insert(ticket, flight);
         step.actions.push(Action::Perform {
@@ -561,7 +561,7 @@ impl PodMachine {
     }
 }
 
-/// A pod whose stored phase is final keeps it, whatever state its containers are in.
+/// The phase in a stored status, if that phase is final. A final phase never changes, whatever the containers do.
 fn terminal_phase_of(status: &PodStatus) -> Option<TerminalPhase> {
     let phase = match status.phase.as_deref() {
         Some("Succeeded") => "Succeeded",

@@ -15,14 +15,14 @@ use super::super::types::{Assignment, ContainerState, GRACE_DEFAULT, Volume};
 use super::slot::{Slot, Waiting};
 use super::{FilesState, InFlight, PodMachine, StepContext, TerminalPhase};
 
-/// The most stops with a grace period in flight for one container.
+/// How many graceful stops may be in flight for one container at the same time.
 const STOPS_MAX: usize = 2;
 /// The grace period of an evicted pod (the kubelet's `immediateEvictionGracePeriodSeconds`).
 const GRACE_EVICTED: Duration = Duration::from_secs(1);
 
 impl PodMachine {
-    /// Starts all operations that are due. `may_kill`: a leader's full set has arrived, so a pod that it does not
-    /// contain may be stopped.
+    /// Starts all operations that are due. `may_kill` is true once the leader has sent its full set of pods. Only then
+    /// may a pod be stopped for being unwanted.
     pub(crate) fn plan(&mut self, may_kill: bool, step: &mut StepContext<'_>) {
         if self.is_in_flight(&InFlight::RemovePod) || self.gone && !self.restart_if_undeleted(step)
         {
@@ -44,10 +44,10 @@ impl PodMachine {
             }
             return;
         };
-        if self.resolved {
+        if self.is_state_known {
             self.update_terminal_phase(&assignment, step.wall);
             self.remove_stale(step);
-            if assignment.pod.metadata.deletion_timestamp.is_some() || self.ending.is_some() {
+            if assignment.pod.metadata.deletion_timestamp.is_some() || self.terminal_phase.is_some() {
                 self.terminate(Some(&assignment), step);
             } else if !self.has_exclusive_lease(step) {
                 self.wait_for_lease(&assignment);
@@ -59,8 +59,8 @@ impl PodMachine {
         self.desired = Some(assignment);
     }
 
-    /// Starts a deleted pod again if the leader sends it without a deletion timestamp. Within an epoch a deletion is
-    /// never undone, so a later epoch must have begun from an older state. The pod's containers are treated as lost.
+    /// Starts a deleted pod again if the leader sends the pod without a deletion timestamp. This only happens when the
+    /// cluster has begun a new epoch from a state older than the deletion. The pod's containers are treated as lost.
     fn restart_if_undeleted(&mut self, step: &StepContext<'_>) -> bool {
         let deleted = self.is_deleted();
         let Some(assignment) = self.desired.take_if(|_| !deleted) else {
@@ -74,27 +74,27 @@ impl PodMachine {
             ..Self::new(self.pod.clone(), step.wall)
         };
         self.assign(assignment);
-        self.resolve(step.now, step.wall);
+        self.restore_from_status(step.now, step.wall);
         true
     }
 
-    /// Sets `ending` if the pod will never run again.
+    /// Sets `terminal_phase` if the pod will never run again.
     fn update_terminal_phase(&mut self, assignment: &Assignment, wall: Timestamp) {
-        if self.ending.is_some() {
+        if self.terminal_phase.is_some() {
             return;
         }
-        self.ending = self
-            .deadline_exceeded(assignment, wall)
-            .or_else(|| self.init_failed(assignment))
-            .or_else(|| self.all_ended(assignment));
+        self.terminal_phase = self
+            .phase_if_deadline_exceeded(assignment, wall)
+            .or_else(|| self.phase_if_init_failed(assignment))
+            .or_else(|| self.phase_if_all_ended(assignment));
     }
 
-    fn deadline_exceeded(&self, assignment: &Assignment, wall: Timestamp) -> Option<TerminalPhase> {
+    fn phase_if_deadline_exceeded(&self, assignment: &Assignment, wall: Timestamp) -> Option<TerminalPhase> {
         let seconds = assignment.pod.spec.as_ref()?.active_deadline_seconds?;
         let deadline = self
             .started_at
             .saturating_add(SignedDuration::from_secs(seconds))
-            .expect("saturates");
+            .expect("adding a duration saturates instead of failing");
         (wall >= deadline).then(|| TerminalPhase {
             phase: "Failed",
             reason: Some("DeadlineExceeded".to_owned()),
@@ -104,8 +104,8 @@ impl PodMachine {
         })
     }
 
-    fn init_failed(&self, assignment: &Assignment) -> Option<TerminalPhase> {
-        if self.have_mains_started(assignment) {
+    fn phase_if_init_failed(&self, assignment: &Assignment) -> Option<TerminalPhase> {
+        if self.has_main_started(assignment) {
             return None;
         }
         let failed = |init: &Container| {
@@ -113,7 +113,7 @@ impl PodMachine {
                 .slots
                 .get(&init.name)
                 .and_then(Slot::effective_exit_code);
-            code.is_some_and(|code| code != 0 && !restarts(assignment, code, init, true))
+            code.is_some_and(|code| code != 0 && !should_restart(assignment, code, init, true))
         };
         let has_failed = render::init_containers(assignment).any(failed);
         has_failed.then_some(TerminalPhase {
@@ -123,11 +123,11 @@ impl PodMachine {
         })
     }
 
-    fn all_ended(&self, assignment: &Assignment) -> Option<TerminalPhase> {
+    fn phase_if_all_ended(&self, assignment: &Assignment) -> Option<TerminalPhase> {
         let mut all_succeeded = true;
         for container in render::main_containers(assignment) {
             let code = self.slots.get(&container.name)?.effective_exit_code()?;
-            if restarts(assignment, code, container, false) {
+            if should_restart(assignment, code, container, false) {
                 return None;
             }
             all_succeeded &= code == 0;
@@ -172,7 +172,7 @@ impl PodMachine {
     /// Stops all containers, sidecars last. A pod that is deleted or unwanted is then removed completely.
     fn terminate(&mut self, assignment: Option<&Assignment>, step: &mut StepContext<'_>) {
         let grace = self.grace_period(assignment);
-        let running: Vec<(String, String)> = self.running().collect();
+        let running: Vec<(String, String)> = self.running_containers().collect();
         let is_sidecar = |name: &str| {
             assignment.is_some_and(|a| {
                 render::init_containers(a).any(|c| c.name == name && render::is_sidecar(c))
@@ -198,12 +198,12 @@ impl PodMachine {
             self.remove_sandbox(sandbox.id.clone(), step);
             return;
         }
-        // An unwanted pod is only removed from this node. A deleted pod is reported to the leader as running nowhere,
-        // so this node must be sure of that.
-        let deleted = assignment.is_none_or(|a| {
+        // An unwanted pod can always be removed from this node. Removing a deleted pod also tells the leader that the
+        // pod runs on no node at all, so this needs an exclusive lease.
+        let should_remove = assignment.is_none_or(|a| {
             a.pod.metadata.deletion_timestamp.is_some() && self.has_exclusive_lease(step)
         });
-        if deleted || self.files == FilesState::ToRemove {
+        if should_remove || self.files == FilesState::ToRemove {
             self.remove_from_runtime(step);
         }
     }
@@ -214,7 +214,7 @@ impl PodMachine {
         let ids: Vec<String> = instances
             .flatten()
             .map(|instance| instance.id.clone())
-            .filter(|id| !id.is_empty() && !self.removed.contains(id))
+            .filter(|id| !id.is_empty() && !self.removed_containers.contains(id))
             .collect();
         for id in &ids {
             self.remove_container(id.clone(), step);
@@ -233,7 +233,7 @@ impl PodMachine {
             let sandbox = self.sandbox.as_ref();
             let sandbox_grace =
                 sandbox.map_or(GRACE_DEFAULT, |s| Duration::from_secs(s.grace_seconds));
-            // The pod was deleted by force, or its object is lost. Its own period may be hours long.
+            // The pod was deleted by force, or its object is lost. Do not wait for a grace period that may take hours.
             return sandbox_grace.min(GRACE_DEFAULT);
         };
         let spec = assignment.pod.spec.as_ref();
@@ -243,7 +243,7 @@ impl PodMachine {
         seconds.map_or(GRACE_DEFAULT, Duration::from_secs)
     }
 
-    pub(super) fn running(&self) -> impl Iterator<Item = (String, String)> {
+    pub(super) fn running_containers(&self) -> impl Iterator<Item = (String, String)> {
         self.slots.iter().filter_map(|(name, slot)| {
             let current = slot.current.as_ref().filter(|c| c.is_running())?;
             Some((name.clone(), current.id.clone()))
@@ -261,13 +261,13 @@ impl PodMachine {
         let kill_at = step.now + grace;
         let is_stop =
             |flight: &&InFlight| matches!(flight, InFlight::Stop(other, _) if other == id);
-        let soon_enough =
+        let kills_early_enough =
             |flight: &InFlight| matches!(flight, InFlight::Stop(_, at) if *at <= kill_at);
         let mut stops = self.in_flight.values().filter(is_stop);
         let is_first = stops.clone().next().is_none();
-        // A client may shorten the grace period many times. With two stops in flight, only a kill is added.
+        // A client may shorten the grace period many times. After `STOPS_MAX` stops, only an immediate kill is added.
         let is_at_limit = !grace.is_zero() && stops.clone().count() >= STOPS_MAX;
-        if is_at_limit || stops.any(soon_enough) || !self.runtime_backoff.is_over(step.now) {
+        if is_at_limit || stops.any(kills_early_enough) || !self.runtime_backoff.is_over(step.now) {
             return;
         }
         // A second stop does not run the preStop hook again, and a kill skips the hook.
@@ -289,15 +289,15 @@ impl PodMachine {
             return;
         }
         self.run_ephemeral(assignment, step);
-        let mains_started = self.have_mains_started(assignment);
+        let has_main_started = self.has_main_started(assignment);
         for init in render::init_containers(assignment) {
             let sidecar = render::is_sidecar(init);
-            if !sidecar && (mains_started || self.has_succeeded(&init.name)) {
+            if !sidecar && (has_main_started || self.has_succeeded(&init.name)) {
                 continue;
             }
             self.ensure_container(assignment, init, true, step);
             let is_started = self.slots.get(&init.name).is_some_and(Slot::is_started);
-            let may_continue = mains_started || (sidecar && is_started);
+            let may_continue = has_main_started || (sidecar && is_started);
             if !may_continue {
                 return;
             }
@@ -310,7 +310,7 @@ impl PodMachine {
     }
 
     /// Whether any main container was started in the current sandbox.
-    pub(crate) fn have_mains_started(&self, assignment: &Assignment) -> bool {
+    pub(crate) fn has_main_started(&self, assignment: &Assignment) -> bool {
         let Some(sandbox) = &self.sandbox else {
             return false;
         };
@@ -335,11 +335,11 @@ impl PodMachine {
     fn ensure_volumes(&mut self, assignment: &Assignment, step: &mut StepContext<'_>) -> bool {
         let is_writing = |flight: &InFlight| matches!(flight, InFlight::Volumes(_));
         let should_render = self.volumes_dirty && !self.in_flight.values().any(is_writing);
-        if should_render && step.rendered.may_render(&self.pod.uid) {
+        if should_render && step.render_limiter.may_render(&self.pod.uid) {
             let context = self.context(assignment, step.node);
             // Render only once per change: a large pod that is rendered at each step would keep the node busy.
             let (rendered, bytes) = render::volumes(&context);
-            step.rendered.on_rendered(bytes);
+            step.render_limiter.on_rendered(bytes);
             self.volumes_dirty = false;
             match rendered {
                 Ok(volumes) => {
@@ -361,20 +361,20 @@ impl PodMachine {
         self.volumes_hash.is_some()
     }
 
-    /// Whether the sandbox runs. A dead one is replaced after its containers have been stopped.
+    /// Whether the sandbox runs. A dead sandbox is replaced after its containers have been stopped.
     fn ensure_sandbox(&mut self, assignment: &Assignment, step: &mut StepContext<'_>) -> bool {
         let is_starting = |flight: &InFlight| matches!(flight, InFlight::Sandbox(..));
         if self.in_flight.values().any(is_starting) {
             return false;
         }
-        let alive = self.sandbox.as_ref().filter(|sandbox| sandbox.running);
-        let alive = alive.map(|sandbox| sandbox.id.clone());
-        let stranded = self.slots.values().filter_map(|slot| {
+        let running_sandbox = self.sandbox.as_ref().filter(|sandbox| sandbox.running);
+        let running_sandbox = running_sandbox.map(|sandbox| sandbox.id.clone());
+        let ids_without_sandbox = self.slots.values().filter_map(|slot| {
             let current = slot.current.as_ref().filter(|c| c.is_running())?;
-            (alive.as_ref() != Some(&current.sandbox_id)).then(|| current.id.clone())
+            (running_sandbox.as_ref() != Some(&current.sandbox_id)).then(|| current.id.clone())
         });
-        let stranded: Vec<String> = stranded.collect();
-        for id in &stranded {
+        let ids_without_sandbox: Vec<String> = ids_without_sandbox.collect();
+        for id in &ids_without_sandbox {
             self.stop(
                 id,
                 self.grace_period(Some(assignment)),
@@ -382,10 +382,10 @@ impl PodMachine {
                 step,
             );
         }
-        if !stranded.is_empty() {
+        if !ids_without_sandbox.is_empty() {
             return false;
         }
-        if alive.is_some() {
+        if running_sandbox.is_some() {
             return true;
         }
         if let Some(dead) = &self.sandbox {
@@ -407,7 +407,7 @@ impl PodMachine {
         false
     }
 
-    /// Starts a container, or records why it waits. Returns whether the next one may start.
+    /// Starts a container, or records why it waits. Returns whether the next container may start.
     pub(super) fn ensure_container(
         &mut self,
         assignment: &Assignment,
@@ -446,11 +446,11 @@ impl PodMachine {
                     return true;
                 }
                 ContainerState::Exited(exit) => {
-                    // An init container runs once in each sandbox. A changed definition runs whatever the restart
-                    // policy is.
+                    // An init container runs once in each sandbox. A container whose definition has changed runs
+                    // again, regardless of the restart policy.
                     let must_run_again = changed || (init && is_in_old_sandbox);
                     let code = slot.effective_exit_code().unwrap_or(exit.code);
-                    if !must_run_again && !restarts(assignment, code, container, init) {
+                    if !must_run_again && !should_restart(assignment, code, container, init) {
                         return true;
                     }
                     if !must_run_again && !slot.restart_backoff.is_over(step.now) {
@@ -489,16 +489,16 @@ impl PodMachine {
         let sandbox = self
             .sandbox
             .as_ref()
-            .expect("containers start in a sandbox");
+            .expect("the sandbox is started before any container");
         let slot = &self.slots[&container.name];
-        if slot.is_refused || !step.rendered.may_render(&self.pod.uid) {
+        if slot.has_config_error || !step.render_limiter.may_render(&self.pod.uid) {
             return;
         }
         let attempt = slot.next_attempt();
         let context = self.context(assignment, step.node);
         let (rendered, bytes) =
             render::container(&context, &self.pod, &sandbox.id, container, attempt);
-        step.rendered.on_rendered(bytes);
+        step.render_limiter.on_rendered(bytes);
         match rendered {
             Ok(mut spec) => {
                 let Ok(target_id) = self.target_container_id(assignment, &container.name) else {
@@ -511,7 +511,7 @@ impl PodMachine {
             }
             Err(error) => {
                 let slot = self.slots.entry(container.name.clone()).or_default();
-                slot.is_refused = true;
+                slot.has_config_error = true;
                 slot.waiting = Some(Waiting {
                     reason: "CreateContainerConfigError",
                     message: error.to_string(),
@@ -521,7 +521,7 @@ impl PodMachine {
     }
 }
 
-/// Whether the containers after this one wait for its hook.
+/// Whether the container has a postStart hook. The following containers wait until that hook has ended.
 fn has_post_start(container: &Container) -> bool {
     let lifecycle = container.lifecycle.as_ref();
     lifecycle.is_some_and(|lifecycle| lifecycle.post_start.is_some())
@@ -535,7 +535,7 @@ fn hash_of(volumes: &[Volume]) -> u64 {
 }
 
 /// Whether a container that ended with exit code `code` is started again.
-pub(crate) fn restarts(
+pub(crate) fn should_restart(
     assignment: &Assignment,
     code: i32,
     container: &Container,

@@ -1,9 +1,10 @@
-//! [`ProbeTracker`]: the probes of one start of a container: when each is due, and what its results mean for the container
-//! (the kubelet's `prober/worker.go`).
+//! [`ProbeTracker`]: tracks the probes of one start of a container. It decides when each probe is due, and what the
+//! results mean for the container (like the kubelet's `prober/worker.go`).
 //!
-//! It differs from the kubelet in two points. The first probe begins when the initial delay has passed, not up to a
-//! period later. And until a container was ready once, it is probed after 1, 2, 4 … seconds, up to the probe's period,
-//! so that a rollout does not wait for the next period.
+//! There are two differences from the kubelet:
+//! - The first probe begins as soon as the initial delay has passed. The kubelet may begin up to one period later.
+//! - Until a container is ready for the first time, a failed readiness probe is repeated after 1, 2, 4 … seconds, up to
+//!   the probe's period. A rollout therefore does not wait for a whole period.
 
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use super::super::render::fingerprint;
 
 /// A probe's period if it has none (Kubernetes' default).
 const PERIOD_DEFAULT: Duration = Duration::from_secs(10);
-/// How far ahead probes are planned: one tick of the agent. This lets them begin at different moments.
+/// How far ahead probes are planned: one tick of the agent. Planning ahead lets probes begin between two ticks.
 const PLANNING_HORIZON: Duration = Duration::from_secs(1);
 
 /// The state of one probe.
@@ -34,19 +35,19 @@ struct ProbeState {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(
     clippy::struct_excessive_bools,
-    reason = "each is true or false for itself"
+    reason = "the flags are independent of each other"
 )]
 pub(crate) struct ProbeTracker {
     /// The runtime's id of the container.
     pub(crate) id: String,
     states: [ProbeState; 3],
-    /// Its startup probe has succeeded, or it has none.
+    /// The container's startup probe has succeeded, or the container has no startup probe.
     pub(crate) started: bool,
-    /// The last verdict of its readiness probe.
-    passed: bool,
-    /// It was ready before.
+    /// The last verdict of the readiness probe.
+    passes_readiness: bool,
+    /// The container has been ready at least once.
     was_ready: bool,
-    /// Its postStart hook has ended, or it has none. No probe runs before that.
+    /// The postStart hook has ended, or the container has no such hook. No probe runs while this is false.
     pub(crate) post_start_done: bool,
     /// Why the container must be stopped.
     pub(crate) fault: Option<Fault>,
@@ -90,8 +91,9 @@ fn threshold(number: Option<i32>, default: u32) -> u32 {
 }
 
 impl ProbeTracker {
-    /// Begins to watch a container that started at `started_at`. `stored_status` is its status in the store. If that status is
-    /// about the same start, an earlier agent has watched the container, and its readiness is kept.
+    /// Begins to track a container that started at `started_at`. `stored_status` is its status in the store.
+    /// If that status has the same container id, an earlier agent has already probed the container. The tracker then
+    /// takes over the stored readiness.
     pub(crate) fn new(
         id: &str,
         container: &Container,
@@ -100,13 +102,13 @@ impl ProbeTracker {
         now: Duration,
         wall: Timestamp,
     ) -> Self {
-        let is_same = |status: &&ContainerStatus| {
+        let is_same_start = |status: &&ContainerStatus| {
             let stored_id = status.container_id.as_deref().unwrap_or_default();
             stored_id
                 .rsplit_once("//")
                 .is_some_and(|(_, stored_id)| stored_id == id)
         };
-        let stored_status = stored_status.filter(is_same);
+        let stored_status = stored_status.filter(is_same_start);
         let age = wall.duration_since(started_at);
         let age = Duration::try_from(age).unwrap_or_default();
         let probe_state = |kind| {
@@ -114,7 +116,7 @@ impl ProbeTracker {
                 return ProbeState::default();
             };
             let delay = seconds(probe.initial_delay_seconds).unwrap_or_default();
-            // After a restart of the agent, the probes of all containers would be due at once.
+            // Without jitter, the probes of all containers would be due at once after a restart of the agent.
             let jitter = if stored_status.is_some() {
                 period(probe).mul_f64(jitter_fraction(id, kind))
             } else {
@@ -131,7 +133,7 @@ impl ProbeTracker {
             states: ProbeKind::ALL.map(probe_state),
             started: container.startup_probe.is_none()
                 || stored_status.is_some_and(|status| status.started == Some(true)),
-            passed: was_ready,
+            passes_readiness: was_ready,
             was_ready,
             post_start_done: stored_status.is_some_and(is_running)
                 || container
@@ -144,11 +146,11 @@ impl ProbeTracker {
 
     /// Whether the container is ready for requests.
     pub(crate) fn is_ready(&self, container: &Container) -> bool {
-        self.started && (container.readiness_probe.is_none() || self.passed)
+        self.started && (container.readiness_probe.is_none() || self.passes_readiness)
     }
 
-    /// The probes that begin within the next second, and when. `is_terminating`: the pod is being deleted, so only readiness
-    /// still matters.
+    /// Returns the probes that begin within the next second, with their start times. `is_terminating` means that the
+    /// pod is being stopped, so only the readiness probe still runs.
     pub(crate) fn plan_due(
         &mut self,
         container: &Container,
@@ -224,7 +226,7 @@ impl ProbeTracker {
                 }
                 (ProbeKind::Liveness, true) => {}
                 (ProbeKind::Readiness, _) => {
-                    self.passed = passed;
+                    self.passes_readiness = passed;
                     self.was_ready |= passed;
                 }
             }

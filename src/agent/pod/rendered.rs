@@ -1,5 +1,7 @@
-//! Limits how much is rendered: rendered specs and files stay in memory until the runtime has taken them, and rendering
-//! blocks the node's only thread.
+//! Limits how much is rendered. *Rendering* turns a pod's definition into container specs and volume files.
+//!
+//! The limits have two reasons. Rendered data stays in memory until the runtime has taken it. Also, rendering blocks
+//! the node's only thread.
 
 use std::collections::BTreeMap;
 
@@ -9,24 +11,24 @@ use super::super::types::Uid;
 /// Counts the rendered bytes of all pods. Invariant: `total_bytes` is the sum of `by_ticket`, and `by_pod` has the sum for
 /// each pod.
 #[derive(Debug, Default)]
-pub(crate) struct Rendered {
+pub(crate) struct RenderLimiter {
     /// The pod and the bytes of each operation in flight, by ticket.
     by_ticket: BTreeMap<u64, (Uid, usize)>,
     total_bytes: usize,
     by_pod: BTreeMap<Uid, usize>,
-    /// Bytes rendered since the last tick. Failed renderings count too: they take as long.
-    since_tick: usize,
-    /// Something was not rendered in this step because `since_tick` has reached its limit.
+    /// Bytes rendered since the last tick. Failed renderings count too, because they also take time.
+    bytes_since_tick: usize,
+    /// Something was not rendered in this step because `bytes_since_tick` has reached its limit.
     deferred: bool,
 }
 
-impl Rendered {
-    /// Called when the agent begins a step. Only a tick resets `since_tick`: the outcomes of many operations may arrive
-    /// together, and Raft gets no turn between them.
+impl RenderLimiter {
+    /// Called when the agent begins a step. Only a tick resets `bytes_since_tick`. Other inputs must not reset it,
+    /// because the outcomes of many operations may arrive together, and Raft cannot run between those steps.
     pub(crate) fn begin_step(&mut self, is_tick: bool) {
         self.deferred = false;
         if is_tick {
-            self.since_tick = 0;
+            self.bytes_since_tick = 0;
         }
     }
 
@@ -41,14 +43,14 @@ impl Rendered {
         if self.total_bytes >= RENDERED_BYTES_MAX || pod_bytes >= POD_RENDERED_BYTES_MAX {
             return false;
         }
-        let may_render = self.since_tick < STEP_BYTES_MAX;
+        let may_render = self.bytes_since_tick < STEP_BYTES_MAX;
         self.deferred |= !may_render;
         may_render
     }
 
     /// Counts rendered bytes, whether rendering succeeded or failed.
     pub(super) fn on_rendered(&mut self, bytes: usize) {
-        self.since_tick += bytes;
+        self.bytes_since_tick += bytes;
     }
 
     /// Counts `bytes` for an operation until it ends.
@@ -57,7 +59,7 @@ impl Rendered {
             return;
         }
         let before = self.by_ticket.insert(ticket, (uid.clone(), bytes));
-        assert!(before.is_none(), "each operation has a ticket of its own");
+        assert!(before.is_none(), "a ticket should be used only once");
         self.total_bytes += bytes;
         *self.by_pod.entry(uid.clone()).or_default() += bytes;
     }

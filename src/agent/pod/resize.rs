@@ -44,15 +44,16 @@ impl PodMachine {
         if refusal.is_none() {
             self.allocated = self.requested;
         }
-        self.postponed = refusal;
+        self.postponed_resize = refusal;
     }
 
-    /// Sums up the requests of a new definition. The first definition needs no check, because the scheduler has checked
-    /// that it fits. A pod whose resize was pending when this agent started is checked again.
+    /// Computes the total requests of a new definition. The first definition is allocated without a check, because the
+    /// scheduler has already checked that the pod fits. The exception is a pod whose resize was pending when this agent
+    /// started: that pod is checked again.
     pub(super) fn update_requests(&mut self, assignment: &Assignment) {
         self.requested = requests(&assignment.pod).ok();
         let spec = assignment.pod.spec.as_ref();
-        self.shared = spec.and_then(shared).cloned();
+        self.pod_level_resources = spec.and_then(shared).cloned();
         let status = assignment.pod.status.as_ref();
         let mut conditions = status
             .into_iter()
@@ -97,12 +98,12 @@ impl PodMachine {
         current: &Instance,
         container: &Container,
     ) -> Option<Limits> {
-        if self.postponed.is_some() || !current.is_running() {
+        if self.postponed_resize.is_some() || !current.is_running() {
             return None;
         }
-        let wanted = render::limits(container.resources.as_ref(), self.shared.as_ref()).ok()?;
-        // After a restart of the agent, the runtime may not report a container's limits. Limits cannot be removed, so a
-        // container that should have none never had any.
+        let wanted = render::limits(container.resources.as_ref(), self.pod_level_resources.as_ref()).ok()?;
+        // After a restart of the agent, the runtime may not report a container's limits. A resize cannot remove limits.
+        // So if the definition has no limits, the running container has no limits either.
         let actual = current.limits.or_else(|| {
             render::limits(None, None)
                 .ok()

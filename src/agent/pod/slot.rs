@@ -13,12 +13,12 @@ use super::probes::ProbeTracker;
 const BACKOFF_FIRST: Duration = Duration::from_secs(10);
 /// The longest delay between restarts and between pulls, as in the kubelet.
 const BACKOFF_MAX: Duration = Duration::from_secs(300);
-/// A container that ran this long resets its restart delay.
+/// If a container ran for at least this many seconds, its restart delay is reset.
 const BACKOFF_RESET_SECONDS: i64 = 600;
 /// The first delay after an error of the runtime. Such errors usually pass soon.
-const ENGINE_BACKOFF_FIRST: Duration = Duration::from_secs(1);
+const RUNTIME_BACKOFF_FIRST: Duration = Duration::from_secs(1);
 /// The longest delay after errors of the runtime.
-const ENGINE_BACKOFF_MAX: Duration = Duration::from_secs(30);
+const RUNTIME_BACKOFF_MAX: Duration = Duration::from_secs(30);
 
 /// Exponential back-off.
 #[derive(Clone, Copy, Debug)]
@@ -43,8 +43,8 @@ impl Backoff {
     /// For errors of the runtime: 1 s … 30 s.
     pub(crate) fn quick() -> Self {
         Self {
-            first: ENGINE_BACKOFF_FIRST,
-            max: ENGINE_BACKOFF_MAX,
+            first: RUNTIME_BACKOFF_FIRST,
+            max: RUNTIME_BACKOFF_MAX,
             ..Self::slow()
         }
     }
@@ -142,7 +142,7 @@ pub(crate) struct Waiting {
 }
 
 impl Waiting {
-    /// Whether the reason is the image.
+    /// Whether the container waits because of a problem with an image.
     pub(crate) fn is_image_error(&self) -> bool {
         self.reason.contains("Image")
     }
@@ -153,21 +153,21 @@ impl Waiting {
 pub(crate) struct Slot {
     /// The newest start.
     pub(crate) current: Option<Instance>,
-    /// The start before it, which has ended: `lastState`, `logs --previous`.
+    /// The previous start, which has ended. It is shown in `lastState` and by `kubectl logs --previous`.
     pub(crate) last: Option<Instance>,
     /// Why the next start has not happened yet.
     pub(crate) waiting: Option<Waiting>,
-    /// The images for the next start that are on the node: their ids, by the names that the pod gives them.
+    /// The images for the next start that are already on the node. Maps the image's name in the pod to the image's id.
     pub(crate) images: BTreeMap<String, String>,
-    /// The container cannot be rendered from its present definition. It is not tried again until that changes.
-    pub(crate) is_refused: bool,
-    /// The probes and the hook of the newest start; `None` if it never ran under this agent.
+    /// Rendering the container has failed. Rendering is not tried again until its inputs change.
+    pub(crate) has_config_error: bool,
+    /// Tracks the probes and the postStart hook of the newest start; `None` if this agent never saw the container run.
     pub(crate) tracker: Option<ProbeTracker>,
     /// Delays restarts.
     pub(crate) restart_backoff: Backoff,
     /// Delays pulls.
     pub(crate) pull_backoff: Backoff,
-    /// Delays changes of its limits.
+    /// Delays the retry of a failed resize.
     pub(crate) resize_backoff: Backoff,
     /// Why the last resize failed.
     pub(crate) resize_error: Option<String>,
@@ -180,7 +180,7 @@ impl Default for Slot {
             last: None,
             waiting: None,
             images: BTreeMap::new(),
-            is_refused: false,
+            has_config_error: false,
             tracker: None,
             restart_backoff: Backoff::slow(),
             pull_backoff: Backoff::slow(),
@@ -207,7 +207,7 @@ impl Slot {
         }
     }
 
-    /// Takes the state of the newest start from the runtime. Returns an older container to remove, if any.
+    /// Records the state that the runtime reports for the newest start. Returns an older container to remove, if any.
     pub(crate) fn on_seen(&mut self, mut seen: Instance, now: Duration) -> Option<Instance> {
         let was_running = self.is_running();
         let ended = seen.exit().cloned();
@@ -253,8 +253,8 @@ impl Slot {
         self.waiting = None;
     }
 
-    /// Takes a new start, or one that failed (its exit is then in its state). Returns an older container to remove, if
-    /// any.
+    /// Records a new start. If the start failed, the state of `instance` is `Exited`. Returns an older container to
+    /// remove, if any.
     pub(crate) fn on_started(&mut self, instance: Instance, now: Duration) -> Option<Instance> {
         if self.exit().is_some() {
             self.restart_backoff.lengthen();
@@ -262,14 +262,14 @@ impl Slot {
         self.waiting = None;
         self.images.clear();
         if self.current.as_ref().is_some_and(|c| c.exit().is_none()) {
-            // Its start was interrupted, and the runtime has removed it.
+            // The previous start was interrupted, and the runtime has removed that container.
             self.current = None;
         }
         self.on_seen(instance, now)
     }
 
-    /// Restores the state of a container that the runtime does not have from the pod's status, so that a container with
-    /// restart policy `Never` does not run again after a reboot.
+    /// Restores a container's state from the pod's status, when the runtime no longer has the container. Without this,
+    /// a container with restart policy `Never` would run again after a reboot.
     pub(crate) fn restore_from_status(
         &mut self,
         status: &ContainerStatus,

@@ -1,8 +1,10 @@
-//! Unique pods: at most one pod of a name may run in the cluster. They run only under a lease, are killed when it ends,
-//! and start only if no other node can run them.
+//! Unique pods: pods that must never run on two nodes at once, such as the pods of a StatefulSet.
 //!
-//! How long a lease is, and how it is renewed, is decided in `actors/protocol/lease.rs`; here it is only a time on the
-//! agent's clock. A pod that is not unique needs no lease.
+//! A unique pod runs only while this node holds a *lease*, a permission from the leader that expires. The pod is killed
+//! when the lease ends. The pod starts only if no other node can still be running it.
+//!
+//! `actors/protocol/lease.rs` decides how long a lease lasts and how it is renewed. In this file, a lease is only an
+//! end time on the agent's clock. A pod that is not unique needs no lease.
 
 use std::time::Duration;
 
@@ -12,8 +14,8 @@ use super::super::types::Assignment;
 use super::slot::{Slot, Waiting};
 use super::{InFlight, PodMachine, StepContext};
 
-/// Delay before a kill is repeated. It leaves time for the first one to work, and limits the load on a runtime that has
-/// problems.
+/// Delay before a kill is repeated. The delay gives the first kill time to work, and limits the load on a runtime that
+/// has problems.
 const KILL_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// The reason in a container's status while its pod waits for a lease.
@@ -30,8 +32,8 @@ impl PodMachine {
         self.leased_until = self.leased_until.max(Some(until));
     }
 
-    /// The leader wants this pod here. If its lease has lapsed, another node may have run it since, so it is no longer
-    /// trusted, unless it is `fresh`: no other node can ever have run it.
+    /// Called when the leader assigns the pod to this node. If the lease has expired, another node may have run the pod
+    /// in the meantime, so `trusted` is cleared. A `fresh` pod is always trusted: no other node can ever have run it.
     pub(crate) fn claim(&mut self, unique: bool, fresh: bool, now: Duration) {
         self.pod.unique = unique;
         let has_lease = self.has_lease(now);
@@ -41,7 +43,7 @@ impl PodMachine {
         self.trusted = fresh || has_lease && self.trusted;
     }
 
-    /// Whether this node may start the pod, or report it as gone: no other node can run it.
+    /// Whether no other node can be running the pod. Only then may this node start the pod or report it as gone.
     pub(super) fn has_exclusive_lease(&self, step: &StepContext<'_>) -> bool {
         !self.pod.unique || self.has_lease(step.now) && (self.trusted || step.may_start)
     }
@@ -51,8 +53,8 @@ impl PodMachine {
         !self.pod.unique || self.has_lease(now) && self.trusted
     }
 
-    /// Kills the pod's containers, because its lease has ended. Also removes its sandbox, so that a container whose
-    /// start is in flight fails.
+    /// Kills the pod's containers, because the lease has ended. Also removes the sandbox, which makes any container
+    /// start in flight fail.
     pub(super) fn kill_unleased(&mut self, step: &mut StepContext<'_>) {
         if self.leased_until.is_some() {
             self.trusted = false;
@@ -61,7 +63,7 @@ impl PodMachine {
             return;
         }
         let grace = Duration::ZERO;
-        let ids: Vec<String> = self.running().map(|(_, id)| id).collect();
+        let ids: Vec<String> = self.running_containers().map(|(_, id)| id).collect();
         for id in ids {
             let is_kill = |flight: &InFlight| matches!(flight, InFlight::Stop(other, at) if *other == id && *at <= step.now);
             if self.in_flight.values().any(is_kill) {

@@ -10,9 +10,9 @@ use super::super::operation::{Action, Operation};
 use super::super::render::{self, Context, NodeInfo};
 use super::super::types::{Assignment, ContainerState, EXIT_CODE_UNKNOWN};
 use super::probes::{Fault, ProbeTracker, probe};
-use super::{InFlight, Instance, PodMachine, Slot, StepContext, restarts};
+use super::{InFlight, Instance, PodMachine, Slot, StepContext, should_restart};
 
-/// A probe's time limit if it has none (Kubernetes' default).
+/// The timeout of a probe that sets no `timeoutSeconds` (Kubernetes' default).
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(1);
 /// The longest message of an Event, in bytes (Kubernetes' `NoteLengthLimit`). A command may print 10 KB.
 const NOTE_BYTES_MAX: usize = 1_024;
@@ -22,7 +22,7 @@ fn post_start(container: &Container) -> Option<&LifecycleHandler> {
 }
 
 impl Slot {
-    /// Whether the container runs and its postStart hook has ended. Before that it counts as being created.
+    /// Whether the container runs and its postStart hook has ended. Until then, the status shows it as being created.
     pub(crate) fn is_up(&self) -> bool {
         self.is_running()
             && self
@@ -31,7 +31,7 @@ impl Slot {
                 .is_none_or(|tracker| tracker.post_start_done)
     }
 
-    /// Whether it is up, and its startup probe has succeeded.
+    /// Whether the container is up (see [`Self::is_up`]), and its startup probe has succeeded.
     pub(crate) fn is_started(&self) -> bool {
         self.is_up() && self.tracker.as_ref().is_none_or(|tracker| tracker.started)
     }
@@ -60,11 +60,11 @@ impl Slot {
 impl PodMachine {
     /// Plans the probes that begin within the next second.
     pub(super) fn plan_probes(&mut self, step: &mut StepContext<'_>) {
-        let Some(assignment) = self.desired.as_ref().filter(|_| self.resolved) else {
+        let Some(assignment) = self.desired.as_ref().filter(|_| self.is_state_known) else {
             return;
         };
         let is_terminating =
-            assignment.pod.metadata.deletion_timestamp.is_some() || self.ending.is_some();
+            assignment.pod.metadata.deletion_timestamp.is_some() || self.terminal_phase.is_some();
         let context = Context {
             assignment,
             node: step.node,
@@ -165,7 +165,7 @@ impl PodMachine {
         if before.2 != after.2 {
             let name = &container.name;
             let init = render::is_sidecar(container);
-            let suffix = if restarts(assignment, EXIT_CODE_UNKNOWN, container, init) {
+            let suffix = if should_restart(assignment, EXIT_CODE_UNKNOWN, container, init) {
                 ", will be restarted"
             } else {
                 ""
@@ -180,9 +180,11 @@ impl PodMachine {
         before != after || !self.notes.is_empty()
     }
 
-    /// Maintains a running container: applies new limits, runs its postStart hook, or stops it if it has failed.
-    /// Returns whether the next container may start. The kubelet starts containers one by one, and some pods rely on a
-    /// hook that delays the others.
+    /// Maintains a running container: applies new limits, runs the postStart hook, and stops the container if a probe
+    /// or the hook has failed.
+    ///
+    /// Returns whether the next container may start. The kubelet starts containers one by one, and some pods use a
+    /// postStart hook to delay their other containers.
     pub(super) fn maintain(
         &mut self,
         assignment: &Assignment,
@@ -256,7 +258,7 @@ impl PodMachine {
         let container = probed_containers(assignment).find(has_id)?;
         let hook = container.lifecycle.as_ref()?.pre_stop.as_ref()?;
         let check = render::hook(&self.context(assignment, node), container, hook);
-        // Kubernetes goes on without a hook that cannot be run.
+        // Like Kubernetes, stop the container without the hook if the hook cannot be run.
         check.ok().map(Box::new)
     }
 
@@ -279,8 +281,9 @@ fn probed_containers(assignment: &Assignment) -> impl Iterator<Item = &Container
     init.chain(render::main_containers(assignment))
 }
 
-/// The note for a probe's result. `streak` is how often the result has come in a row. Only the first, second, fourth,
-/// eighth … failure is reported, much as Kubernetes counts repeated Events instead of storing each.
+/// The Event text for a probe's result. `streak` is how often the result has come in a row. Only the first, second,
+/// fourth, eighth … failure is reported. Kubernetes has a similar limit: it counts repeated Events instead of storing
+/// each one.
 fn probe_note(kind: ProbeKind, verdict: &Verdict, streak: u32) -> Option<super::PendingNote> {
     let kind = kind.name();
     let (reason, text) = match verdict {

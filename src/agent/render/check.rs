@@ -56,7 +56,7 @@ pub fn hook(
         let seconds = u64::try_from(sleep.seconds).unwrap_or_default();
         return Ok(Check::Sleep(Duration::from_secs(seconds)));
     }
-    // `tcpSocket` is only there for old manifests, and Kubernetes' validation says that it fails when it runs.
+    // Kubernetes accepts `tcpSocket` in a hook only for old manifests. Such a hook fails when it runs.
     Err("invalid handler: only exec, httpGet and sleep can be run".to_owned())
 }
 
@@ -103,7 +103,7 @@ fn http(
     }))
 }
 
-/// A port by its number, or by the name that the container gives it.
+/// Resolves a port, which is given either as a number or as the name of one of the container's ports.
 fn port(port: &IntOrString, container: &Container) -> Result<u16, String> {
     match port {
         IntOrString::Int(number) => port_number(*number),

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::{
     AppArmorProfile, Container, ContainerPort, Pod, PodSpec, ResourceRequirements, SecurityContext,
 };
-use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity as ApiQuantity;
 
 use super::super::types::{
     Assignment, CPU_PERIOD_US, ContainerSpec, GRACE_DEFAULT, Limits, POD_USERS, PodRef, PodUsers,
@@ -25,7 +25,7 @@ const SHARES_MAX: u64 = 262_144;
 const QUOTA_MIN_US: u64 = 1_000;
 /// The default of `terminationMessagePath`, as in Kubernetes.
 const MESSAGE_PATH: &str = "/dev/termination-log";
-/// The longest host name in bytes: Linux' `HOST_NAME_MAX` less one, as in the kubelet.
+/// The longest host name in bytes: Linux's `HOST_NAME_MAX` minus one, as in the kubelet.
 const HOSTNAME_BYTES_MAX: usize = 63;
 
 /// The pod's init containers in order, with its sidecars (init containers that always restart).
@@ -88,12 +88,13 @@ pub fn sandbox(context: &Context<'_>, pod: &PodRef, attempt: u32) -> SandboxSpec
         domain: domain(spec, &pod.namespace),
         resolver: Resolver::of(spec, &pod.namespace),
         sysctls: sysctls(spec),
-        asks_cloud: context.asks_cloud(),
+        asks_cloud: context.may_access_metadata_service(),
         grace_seconds: grace_seconds(context),
     }
 }
 
-/// The pod's sysctls. In a name like `net/ipv4/a.b`, slashes and dots are swapped.
+/// The pod's sysctls, with dotted names. If the first separator in a name is a slash, slashes and dots are swapped:
+/// `net/ipv4/a.b` becomes `net.ipv4.a/b`.
 fn sysctls(spec: &PodSpec) -> BTreeMap<String, String> {
     let security = spec.security_context.iter();
     let all = security.flat_map(|security| security.sysctls.iter().flatten());
@@ -122,8 +123,8 @@ fn domain(spec: &PodSpec, namespace: &str) -> String {
     subdomain.map(full).unwrap_or_default()
 }
 
-/// Whether the pod gets a user namespace. `hostUsers` decides. If that is unset, the pod gets one unless it needs the
-/// host's users; in Kubernetes it never gets one.
+/// Whether the pod gets its own user namespace. `hostUsers` decides. If `hostUsers` is unset, the pod gets a user
+/// namespace unless it needs the host's users. This differs from Kubernetes, where such a pod never gets one.
 fn user_namespace(spec: &PodSpec) -> PodUsers {
     match spec.host_users {
         Some(false) => PodUsers::Own,
@@ -132,10 +133,10 @@ fn user_namespace(spec: &PodSpec) -> PodUsers {
     }
 }
 
-/// Whether a pod needs the host's user namespace, because it uses another resource of the host, or has user or group
-/// ids that a user namespace does not map.
+/// Whether a pod needs the host's user namespace. This is the case if the pod uses other parts of the host (such as
+/// its network or paths), has extra privileges, or has user or group ids that a user namespace does not map.
 fn needs_host_users(spec: &PodSpec) -> bool {
-    let is_outside =
+    let is_unmapped =
         |id: &Option<i64>| id.is_some_and(|id| !(0..i64::from(POD_USERS)).contains(&id));
     let uses_host = |security: &SecurityContext| {
         let added_capabilities = security
@@ -144,15 +145,15 @@ fn needs_host_users(spec: &PodSpec) -> bool {
             .and_then(|own| own.add.as_ref());
         security.privileged == Some(true)
             || added_capabilities.is_some_and(|added_capabilities| !added_capabilities.is_empty())
-            || is_outside(&security.run_as_user)
-            || is_outside(&security.run_as_group)
+            || is_unmapped(&security.run_as_user)
+            || is_unmapped(&security.run_as_group)
     };
     let has_unmapped_ids = spec.security_context.as_ref().is_some_and(|security| {
         let mut groups = security.supplemental_groups.iter().flatten();
-        is_outside(&security.run_as_user)
-            || is_outside(&security.run_as_group)
-            || is_outside(&security.fs_group)
-            || groups.any(|group| is_outside(&Some(*group)))
+        is_unmapped(&security.run_as_user)
+            || is_unmapped(&security.run_as_group)
+            || is_unmapped(&security.fs_group)
+            || groups.any(|group| is_unmapped(&Some(*group)))
     });
     let init = spec.init_containers.iter().flatten();
     let mut containers = spec.containers.iter().chain(init);
@@ -257,7 +258,8 @@ fn is_seccomp_unconfined(context: &Context<'_>, security: &SecurityContext) -> b
     profile.is_some_and(|profile| profile.type_ == "Unconfined")
 }
 
-/// Whether a container's AppArmor profile is `Unconfined`: by its own field, else by the older annotation, else by the pod's field.
+/// Whether a container's AppArmor profile is `Unconfined`. The first of these settings that exists decides: the
+/// container's field, the pod's older annotation for the container, the pod's field.
 fn is_app_armor_unconfined(pod: &Pod, container: &Container) -> bool {
     let is_unconfined = |profile: &AppArmorProfile| profile.type_ == "Unconfined";
     let own = || {
@@ -271,7 +273,7 @@ fn is_app_armor_unconfined(pod: &Pod, container: &Container) -> bool {
         "container.apparmor.security.beta.kubernetes.io/{}",
         container.name
     );
-    let annotated = || Some(pod.metadata.annotations.as_ref()?.get(&key)? == "unconfined");
+    let annotation_setting = || Some(pod.metadata.annotations.as_ref()?.get(&key)? == "unconfined");
     let of_pod = || {
         pod.spec
             .as_ref()?
@@ -280,7 +282,7 @@ fn is_app_armor_unconfined(pod: &Pod, container: &Container) -> bool {
             .app_armor_profile
             .as_ref()
     };
-    let setting = own().map(is_unconfined).or_else(annotated);
+    let setting = own().map(is_unconfined).or_else(annotation_setting);
     setting.unwrap_or_else(|| of_pod().is_some_and(is_unconfined))
 }
 
@@ -315,33 +317,33 @@ fn must_run_as_non_root(context: &Context<'_>, own: &SecurityContext) -> bool {
     setting == Some(true)
 }
 
-/// A container's limits. Without limits of its own, it may use as much as its whole pod. `of_pod` is the pod-level
-/// resources.
+/// A container's limits. `own` is the container's resources, and `pod_level` is the pod's `spec.resources`. A container
+/// without its own limits may use as much as the whole pod.
 pub fn limits(
     own: Option<&ResourceRequirements>,
-    of_pod: Option<&ResourceRequirements>,
+    pod_level: Option<&ResourceRequirements>,
 ) -> Result<Limits, ConfigError> {
     let own = convert_resources(own)?;
-    let shared = of_pod
-        .map(|of_pod| convert_resources(Some(of_pod)))
+    let shared = pod_level
+        .map(|pod_level| convert_resources(Some(pod_level)))
         .transpose()?;
-    let of_pod = shared.unwrap_or_default();
+    let pod_level = shared.unwrap_or_default();
     Ok(Limits {
         cpu_shares: own.cpu_shares,
-        cpu_quota_us: own.cpu_quota_us.or(of_pod.cpu_quota_us),
-        memory_bytes: own.memory_bytes.or(of_pod.memory_bytes),
+        cpu_quota_us: own.cpu_quota_us.or(pod_level.cpu_quota_us),
+        memory_bytes: own.memory_bytes.or(pod_level.memory_bytes),
         shared,
     })
 }
 
-/// Converts resources as the kubelet does: CPU shares from the request (from the limit if there is none), CPU quota and
-/// memory from the limit.
+/// Converts resources as the kubelet does. CPU shares come from the CPU request, or from the CPU limit if there is no
+/// request. The CPU quota and the memory come from the limits.
 fn convert_resources(
     resources: Option<&ResourceRequirements>,
 ) -> Result<SharedLimits, ConfigError> {
     let limit = |name: &str| resources.and_then(|r| r.limits.as_ref()?.get(name));
     let request = |name: &str| resources.and_then(|r| r.requests.as_ref()?.get(name));
-    let parse = |text: &Text| Quantity::parse(&text.0);
+    let parse = |text: &ApiQuantity| Quantity::parse(&text.0);
     let cpu_limit = limit("cpu").map(parse).transpose()?.map(Quantity::millis);
     let cpu_request = request("cpu").map(parse).transpose()?;
     let shares = cpu_request.map(Quantity::millis).or(cpu_limit).unwrap_or(0);
@@ -362,14 +364,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pod_has_its_own_users_unless_it_needs_the_hosts() {
+    fn a_pod_gets_a_user_namespace_unless_it_needs_the_users_of_the_host() {
         use PodUsers::{Host, Own, OwnIfPossible};
         let of_pod = |security| json!({"securityContext": security});
-        let with =
+        let with_container =
             |list: &str, security| json!({list: [{"name": "c", "securityContext": security}]});
-        let main = |security| with("containers", security);
-        let adds = || main(json!({"capabilities": {"add": ["NET_ADMIN"]}}));
-        let mut explicit_namespace = adds();
+        let main = |security| with_container("containers", security);
+        let with_capability = || main(json!({"capabilities": {"add": ["NET_ADMIN"]}}));
+        let mut explicit_namespace = with_capability();
         explicit_namespace["hostUsers"] = json!(false);
         let volume = json!({"name": "v", "hostPath": {"path": "/"}});
         for (spec, expected) in [
@@ -388,18 +390,18 @@ mod tests {
             (of_pod(json!({"runAsGroup": 65_536})), Host),
             (of_pod(json!({"fsGroup": 65_536})), Host),
             (of_pod(json!({"supplementalGroups": [1, 65_536]})), Host),
-            (adds(), Host),
+            (with_capability(), Host),
             (main(json!({"runAsUser": 65_536})), Host),
             (main(json!({"runAsGroup": 65_536})), Host),
-            (with("initContainers", json!({"privileged": true})), Host),
+            (with_container("initContainers", json!({"privileged": true})), Host),
         ] {
-            let read = serde_json::from_value(spec.clone()).unwrap();
-            assert_eq!(user_namespace(&read), expected, "{spec}");
+            let pod_spec = serde_json::from_value(spec.clone()).unwrap();
+            assert_eq!(user_namespace(&pod_spec), expected, "{spec}");
         }
     }
 
     #[test]
-    fn the_older_annotation_for_app_armor_counts_unless_the_container_has_the_field() {
+    fn the_app_armor_annotation_applies_only_if_the_container_sets_no_profile() {
         let key = |name| format!("container.apparmor.security.beta.kubernetes.io/{name}");
         let confined = json!({"appArmorProfile": {"type": "RuntimeDefault"}});
         let pod = json!({

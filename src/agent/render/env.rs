@@ -1,7 +1,8 @@
 //! Renders a container's environment: `envFrom`, then `env` with its references and `$(VAR)`s.
 //!
-//! Each string is counted before it is copied ([`Budget`]), because a small definition can expand to gigabytes: it may
-//! name one ConfigMap thousands of times, and a variable may contain another one twice.
+//! Each string is counted against a [`Budget`] before it is copied, because a small definition can expand to gigabytes.
+//! For example, a definition may refer to one ConfigMap thousands of times. Or each variable may double the size of the
+//! previous variable: `B=$(A)$(A)`, `C=$(B)$(B)`, and so on.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,8 +14,8 @@ use super::super::maps::Pair;
 use super::expand::expand;
 use super::{ConfigError, Context, field};
 
-/// Renders the environment: first the Services' variables, then the container's own in the order of their definition. A
-/// later variable replaces an earlier one of the same name.
+/// Renders the environment. The variables for Services come first. The container's own variables follow, in the order
+/// of their definition. A later variable replaces an earlier variable of the same name.
 pub(super) fn environment(
     context: &Context<'_>,
     container: &Container,
@@ -37,11 +38,11 @@ pub(super) fn environment(
     Ok(environment)
 }
 
-/// Counts how many more bytes a program's arguments and environment may take. A variable that a later one overrides
-/// counts too, because the node has rendered it.
+/// Counts how many more bytes a program's arguments and environment may take. An overridden variable counts too,
+/// because the node still had to render it.
 #[derive(Debug)]
 pub(super) struct Budget {
-    bytes: usize,
+    remaining_bytes: usize,
     /// Bytes rendered so far.
     rendered: usize,
 }
@@ -49,7 +50,7 @@ pub(super) struct Budget {
 impl Default for Budget {
     fn default() -> Self {
         Self {
-            bytes: PROGRAM_BYTES_MAX,
+            remaining_bytes: PROGRAM_BYTES_MAX,
             rendered: 0,
         }
     }
@@ -66,29 +67,29 @@ impl Budget {
         self.rendered += bytes;
     }
 
-    /// Counts a string of `bytes` (without its final zero). `what` names it in the error message.
-    fn count_string(&mut self, bytes: usize, what: fmt::Arguments<'_>) -> Result<(), ConfigError> {
+    /// Counts a string whose length is `bytes`, without the final zero byte. `description` names the string in errors.
+    fn count_string(&mut self, bytes: usize, description: fmt::Arguments<'_>) -> Result<(), ConfigError> {
         self.rendered += bytes + STRING_WORK_BYTES;
         if bytes >= STRING_BYTES_MAX {
-            return Err(ConfigError::TooLong(what.to_string()));
+            return Err(ConfigError::TooLong(description.to_string()));
         }
-        self.subtract(bytes + 1 + POINTER_BYTES, what)
+        self.subtract(bytes + 1 + POINTER_BYTES, description)
     }
 
-    /// Counts a key whose value no variable can hold. A ConfigMap may have tens of thousands of them, and may be named
-    /// as often.
+    /// Counts a binary key, which is skipped because a variable cannot hold its value. Skipping takes time too: a
+    /// ConfigMap may have tens of thousands of binary keys, and a pod may refer to the ConfigMap thousands of times.
     fn count_skipped(&mut self, key: &str) -> Result<(), ConfigError> {
         self.rendered += POINTER_BYTES;
         self.subtract(POINTER_BYTES, format_args!("binary key {key:?}"))
     }
 
-    fn subtract(&mut self, bytes: usize, what: fmt::Arguments<'_>) -> Result<(), ConfigError> {
-        let left = self.bytes.checked_sub(bytes);
-        self.bytes = left.ok_or_else(|| ConfigError::TooMuch(what.to_string()))?;
+    fn subtract(&mut self, bytes: usize, description: fmt::Arguments<'_>) -> Result<(), ConfigError> {
+        let left = self.remaining_bytes.checked_sub(bytes);
+        self.remaining_bytes = left.ok_or_else(|| ConfigError::TooMuch(description.to_string()))?;
         Ok(())
     }
 
-    /// Expands a command line. `field` is its name in the container, for error messages.
+    /// Expands the variables in a command line. `field` is `command` or `args`, and is used in error messages.
     pub(super) fn expand_args(
         &mut self,
         field: &str,
@@ -172,7 +173,7 @@ impl Environment {
             let value = self
                 .values
                 .remove(&name)
-                .expect("order names the known keys, each once");
+                .expect("`order` has each key of `values` exactly once");
             (name, value)
         };
         self.order.into_iter().map(take).collect()

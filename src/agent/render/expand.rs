@@ -1,8 +1,8 @@
 //! Expands `$(VAR)` in commands, arguments and environment variables, by the rules of Kubernetes.
 //!
-//! `$$(VAR)` becomes the literal `$(VAR)`; an unknown variable stays as written. The time is proportional to the length
-//! of the input and of the output. The output is limited, because variables that contain each other twice grow
-//! exponentially.
+//! `$$(VAR)` becomes the literal `$(VAR)`; an unknown variable stays as written. The running time is proportional to
+//! the length of the input and of the output. The length of the output is limited, because values can grow
+//! exponentially: `B=$(A)$(A)`, `C=$(B)$(B)`, and so on.
 
 use std::collections::BTreeMap;
 
@@ -17,17 +17,17 @@ pub fn expand(
         let fits = output.len() + piece.len() <= bytes_max;
         fits.then(|| output.push_str(piece))
     };
-    // No variable ends after the last `)`, so none is searched there.
+    // A variable cannot end after the last `)`, so the text after that position is not searched for variables.
     let names_end = input.rfind(')').unwrap_or_default();
     let mut rest = input;
     while let Some(at) = rest.find('$') {
         add(&rest[..at])?;
         rest = &rest[at + 1..];
-        let has_end = input.len() - rest.len() < names_end;
+        let has_closing_bracket = input.len() - rest.len() < names_end;
         if let Some(after) = rest.strip_prefix('$') {
             add("$")?;
             rest = after;
-        } else if has_end
+        } else if has_closing_bracket
             && let Some((name, after)) = rest.strip_prefix('(').and_then(|t| t.split_once(')'))
         {
             match variables.get(name) {
@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn follows_the_documented_cases() {
+    fn expansion_follows_the_cases_that_kubernetes_documents() {
         let variables = BTreeMap::from([
             ("A".to_owned(), "1".to_owned()),
             ("B".into(), "$(A)".into()),
@@ -75,9 +75,9 @@ mod tests {
         }
     }
 
-    /// If the rest of the text were searched again at each `$(`, this would take hours and run into the test's timeout.
+    /// If `expand` searched the rest of the text again at each `$(`, this test would take hours and time out.
     #[test]
-    fn takes_time_in_proportion_to_the_text() {
+    fn expansion_takes_linear_time() {
         for piece in ["$(", "$()", "$$", "$(A"] {
             let text = piece.repeat(4 << 20);
             let expanded = expand(&text, &BTreeMap::new(), text.len()).unwrap();

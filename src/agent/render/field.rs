@@ -1,7 +1,7 @@
 //! The downward API: a pod's own fields and resources as strings.
 
 use k8s_openapi::api::core::v1::{Container, ResourceFieldSelector};
-use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity as ApiQuantity;
 
 use super::{ConfigError, Context};
 use crate::resource::cache::pods::shared;
@@ -53,7 +53,8 @@ fn lines<'a>(pairs: impl Iterator<Item = (&'a String, &'a String)>) -> String {
     lines.join("\n")
 }
 
-/// The value of a `resourceFieldRef`. A limit that is not set counts as that of the whole pod, or else as the node's capacity.
+/// The value of a `resourceFieldRef`. If the container sets no limit, the pod-level limit is used. If the pod sets no
+/// limit either, the node's capacity is used.
 pub(super) fn resource(
     context: &Context<'_>,
     current_container: Option<&Container>,
@@ -73,9 +74,9 @@ pub(super) fn resource(
         .split_once('.')
         .ok_or_else(|| ConfigError::Field(selector.resource.clone()))?;
     let capacity = match name {
-        "cpu" => Text(format!("{}m", context.node.cpu_millis)),
-        "memory" => Text(context.node.memory_bytes.to_string()),
-        "ephemeral-storage" => Text("0".to_owned()),
+        "cpu" => ApiQuantity(format!("{}m", context.node.cpu_millis)),
+        "memory" => ApiQuantity(context.node.memory_bytes.to_string()),
+        "ephemeral-storage" => ApiQuantity("0".to_owned()),
         _ => return Err(ConfigError::Field(selector.resource.clone())),
     };
     let value = match kind {
@@ -84,7 +85,7 @@ pub(super) fn resource(
             .unwrap_or(capacity),
         "requests" => request(name)
             .or_else(|| limit(name))
-            .unwrap_or_else(|| Text("0".to_owned())),
+            .unwrap_or_else(|| ApiQuantity("0".to_owned())),
         _ => return Err(ConfigError::Field(selector.resource.clone())),
     };
     let value = Quantity::parse(&value.0)?;

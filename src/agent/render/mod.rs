@@ -1,7 +1,8 @@
 //! Renders a pod's definition into what a runtime needs: sandboxes, containers with their environment, files.
 //!
-//! Rendering is pure: the same assignment, node and addresses give the same result. Like Kubernetes it ignores missing
-//! `optional` references and unknown `$(VAR)`s. Whatever keeps a container from starting is a [`ConfigError`].
+//! Rendering is pure: the same assignment, node and addresses give the same result. As in Kubernetes, missing
+//! `optional` references and unknown `$(VAR)`s are ignored. A problem that prevents a container from starting is
+//! returned as a [`ConfigError`].
 
 mod check;
 mod container;
@@ -46,9 +47,9 @@ pub struct NodeInfo {
     pub memory_bytes: u64,
     /// The maximum number of pods on it.
     pub pods_max: u64,
-    /// The runtime's name, which begins each container id in a pod's status.
+    /// The runtime's name. In a pod's status, it is the prefix of each container id: `NAME://ID`.
     pub runtime: &'static str,
-    /// The Services whose variables its containers get.
+    /// The Services for which containers get environment variables.
     pub services: ServiceLinks,
 }
 
@@ -63,7 +64,7 @@ pub struct Context<'a> {
     pub ips: &'a [IpAddr],
 }
 
-/// Why a container's configuration cannot be rendered. The messages are the kubelet's where it has the same error.
+/// Why a container's configuration cannot be rendered. If the kubelet has the same error, its message is used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
     /// A ConfigMap or Secret does not exist, or a claim has no volume.
@@ -120,7 +121,7 @@ pub enum ConfigError {
         "arguments and environment are more than {PROGRAM_BYTES_MAX} bytes from {0} on, the most that Linux gives to a program"
     )]
     TooMuch(String),
-    /// The files of the pod's volumes are larger than a node holds for one pod.
+    /// The files of the pod's volumes exceed the size limit for one pod.
     #[error(
         "the files of the pod's volumes are more than {FILES_BYTES_MAX} bytes from volume {0:?} on"
     )]
@@ -184,7 +185,8 @@ pub(super) fn truncated(text: &str, bytes_max: usize) -> String {
     text[..end].to_owned()
 }
 
-/// Whether two versions of a pod render to the same result. Its status, for example, is not used ([`field`]).
+/// Whether two versions of a pod render to the same result. A change of the status, for example, does not matter,
+/// because rendering does not read status fields from the pod (see [`field`]).
 pub fn renders_the_same(one: &Assignment, other: &Assignment) -> bool {
     let (a, b) = (&one.pod.metadata, &other.pod.metadata);
     one.pod.spec == other.pod.spec
@@ -202,7 +204,7 @@ impl<'a> Context<'a> {
     }
 
     /// Whether the pod may access the cloud's metadata service.
-    fn asks_cloud(&self) -> bool {
+    fn may_access_metadata_service(&self) -> bool {
         let annotations = self.assignment.pod.metadata.annotations.as_ref();
         let setting = annotations.and_then(|all| all.get(METADATA_SERVICE));
         setting.is_some_and(|setting| setting == "allow")

@@ -1,21 +1,21 @@
 //! OOM scores. When a machine runs out of memory, the kernel first kills containers without a memory request, then
-//! containers with a small one.
+//! containers with a small memory request.
 
 use k8s_openapi::api::core::v1::{Container, ResourceRequirements};
 
 use super::Context;
 use crate::resource::schema::quantity::Quantity;
 
-/// For pods of the class `Guaranteed`. Kubernetes has −997; here the node's own process, which has −900
-/// (`deploy/kagero.service`), must outlive them.
+/// The score for pods of the class `Guaranteed`. Kubernetes uses −997. Kagero uses a higher score, so that the kernel
+/// kills these pods before the node's own process, whose score is −900 (`deploy/kagero.service`).
 const GUARANTEED: i32 = -800;
 /// For pods of the class `BestEffort`, as in Kubernetes.
 const BEST_EFFORT: i32 = 1_000;
 /// Pods of this priority class are treated like guaranteed ones, as in Kubernetes.
 const CRITICAL_PRIORITY_CLASS: &str = "system-node-critical";
 
-/// The `oom_score_adj` of a container. All burstable containers that use exactly their requested memory get about the
-/// same final score, because the kernel adds the usage.
+/// The `oom_score_adj` of a container. The kernel adds the container's memory usage to this value. As a result, all
+/// burstable containers that use exactly their requested memory get about the same final score.
 pub(super) fn oom_score(context: &Context<'_>, container: &Container) -> i32 {
     let spec = context.spec();
     let status = context.assignment.pod.status.as_ref();

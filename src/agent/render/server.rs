@@ -1,5 +1,5 @@
-//! Volumes on file servers, which the kernel mounts: NFS, and PersistentVolumes for the drivers csi-driver-nfs and
-//! csi-driver-smb. Their fields have the same meaning as in those drivers, but no driver is needed.
+//! Volumes on file servers: NFS volumes, and PersistentVolumes for the drivers csi-driver-nfs and csi-driver-smb. The
+//! fields of a volume mean the same as in those drivers. No driver is needed, because the kernel mounts the volumes.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +24,7 @@ fn with_read_only(mut options: Vec<String>, read_only: Option<bool>) -> Vec<Stri
     options
 }
 
-/// Renders a CSI volume; `None` if its driver is not one of the two. `group` is the pod's `fsGroup`.
+/// Renders a CSI volume; `None` if its driver is neither the NFS nor the SMB driver. `group` is the pod's `fsGroup`.
 pub(super) fn csi(
     source: &CSIPersistentVolumeSource,
     options: Vec<String>,
@@ -89,7 +89,7 @@ fn with_group(mut options: Vec<String>, group: Option<u32>) -> Vec<String> {
     options
 }
 
-/// The login from the Secret in `nodeStageSecretRef`. The leader sends it with the volume.
+/// The login from the Secret in `nodeStageSecretRef`. The leader adds the login to the volume's attributes.
 fn login(source: &CSIPersistentVolumeSource) -> Result<Option<Login>, ConfigError> {
     let Some(secret) = &source.node_stage_secret_ref else {
         return Ok(None);
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn volumes_of_known_drivers_name_their_server() {
+    fn nfs_and_smb_csi_volumes_render_to_a_server_path_and_mount_options() {
         let nfs = json!({"server": "s", "share": "/a/", "subdir": "b"});
         assert_eq!(
             render(NFS_DRIVER, nfs).unwrap(),

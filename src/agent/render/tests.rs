@@ -174,7 +174,7 @@ fn volumes_render_to_files() {
 }
 
 #[test]
-fn a_path_stays_in_its_volume() {
+fn a_path_that_leaves_its_volume_is_refused() {
     let assignment = assignment(json!({"containers": [], "volumes": [
         {"name": "v", "configMap": {"name": "cfg", "items": [{"key": "mode", "path": "../x"}]}}]}));
     let node = node();
@@ -260,14 +260,14 @@ fn containers_with_small_memory_requests_are_killed_first() {
     assert_eq!(
         score("Burstable", "256Mi", "512Mi"),
         625,
-        "the container gets a share of the pod-level request"
+        "the container should get a share of the pod-level request"
     );
     assert_eq!(score("Burstable", "1Gi", "1Gi"), 200);
     assert_eq!(score("Guaranteed", "1Mi", "1Mi"), -800);
 }
 
 #[test]
-fn the_files_of_an_image_are_mounted_by_its_name() {
+fn an_image_volume_is_mounted_by_image_name() {
     let spec = json!({
         "containers": [{"name": "c", "image": "i", "volumeMounts": [{"name": "v", "mountPath": "/v", "subPath": "data"}]}],
         "volumes": [{"name": "v", "image": {"reference": "data:1"}}],
@@ -285,11 +285,11 @@ fn the_files_of_an_image_are_mounted_by_its_name() {
         node: &node(),
         ips: &[],
     };
-    assert_eq!(volumes(&context).0, Ok(Vec::new()), "nothing is written");
+    assert_eq!(volumes(&context).0, Ok(Vec::new()), "no volume should be written");
 }
 
 #[test]
-fn mounts_are_read_only_when_rendered() {
+fn mounts_of_rendered_files_are_read_only() {
     let spec = render(json!({
         "containers": [{"name": "c", "image": "i", "env": [{"name": "N", "value": "x"}], "volumeMounts": [
             {"name": "cfg", "mountPath": "/etc/cfg"},
@@ -352,7 +352,7 @@ fn a_pods_full_name_can_be_its_host_name() {
         full.starts_with("h.db.") && full.ends_with(".svc.cluster.local"),
         "{full}"
     );
-    let refused = hostname_with(&"d".repeat(63)).expect_err("Linux takes 64 characters");
+    let refused = hostname_with(&"d".repeat(63)).expect_err("the name should be too long");
     assert!(refused.contains("leave setHostnameAsFQDN out"), "{refused}");
 }
 
@@ -367,9 +367,9 @@ fn the_spec_hash_depends_only_on_the_definition() {
     assert_ne!(hash_of("a"), hash_of("b"));
 }
 
-/// Each variable contains the one before twice, so that 1 KB becomes gigabytes.
+/// Each variable is twice as long as the previous one (`V1=$(V0)$(V0)`), so 1 KB of definitions becomes gigabytes.
 #[test]
-fn exponentially_growing_variables_are_refused_and_named() {
+fn exponentially_growing_variables_fail_with_an_error_that_names_the_variable() {
     let mut env = vec![json!({"name": "V0", "value": "x".repeat(64)})];
     env.extend((1..=25).map(|n| {
         let before = n - 1;
@@ -405,7 +405,7 @@ fn arguments_and_environment_are_limited_as_in_linux() {
 }
 
 #[test]
-fn one_config_map_named_often_is_counted_each_time() {
+fn each_reference_to_a_config_map_counts_towards_the_size_limit() {
     let mut assignment = assignment(json!({}));
     let data = json!({"data": {"a": "", "b": "", "big": "x".repeat(1_000_000), "c": ""}});
     let map: ConfigMap = serde_json::from_value(data).unwrap();
@@ -438,9 +438,10 @@ fn one_config_map_named_often_is_counted_each_time() {
     assert_eq!(render(spec).0, Err(too_long));
 }
 
-/// These keys do not become variables, but reading them takes time as well: 300 keys, named 10,000 times.
+/// Binary keys do not become variables, but reading them takes time. The pod refers 10,000 times to a ConfigMap with
+/// 300 binary keys.
 #[test]
-fn keys_that_no_variable_can_hold_are_counted_too() {
+fn binary_keys_count_towards_the_size_limit_of_the_environment() {
     let mut assignment = assignment(json!({}));
     let binary: serde_json::Map<String, Value> =
         (0..300).map(|n| (format!("k{n}"), json!(""))).collect();
@@ -462,7 +463,7 @@ fn keys_that_no_variable_can_hold_are_counted_too() {
 }
 
 #[test]
-fn a_claim_is_rendered_as_its_volume_and_waited_for_until_it_has_one() {
+fn a_bound_claim_renders_as_its_volume_and_an_unbound_claim_is_an_error() {
     let claim =
         json!({"name": "v", "persistentVolumeClaim": {"claimName": "data", "readOnly": true}});
     let mount = json!({"name": "v", "mountPath": "/v", "subPath": "db"});
@@ -519,7 +520,7 @@ fn a_claim_is_rendered_as_its_volume_and_waited_for_until_it_has_one() {
 }
 
 #[test]
-fn a_class_whose_handler_the_node_lacks_starts_no_pod() {
+fn a_runtime_class_with_an_unsupported_handler_is_refused() {
     let check_with = |handler: Option<&str>| {
         let spec = json!({"containers": [], "runtimeClassName": "strong"});
         let mut assignment = assignment(spec);

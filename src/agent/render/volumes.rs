@@ -1,7 +1,8 @@
 //! Renders a pod's volumes with their files, and the mounts of its containers.
 //!
-//! A claim is rendered as the volume that is bound to it. An image volume is not a volume for the runtime: each
-//! container mounts the image directly. Other types are not supported.
+//! A PersistentVolumeClaim is rendered as the PersistentVolume that it is bound to. The runtime creates no volume
+//! for an image volume: each container mounts the image directly. Volume types that this file does not handle are not
+//! supported.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,7 @@ use k8s_openapi::api::core::v1::{
     Container, DownwardAPIVolumeFile, HostPathVolumeSource, KeyToPath, PersistentVolumeSpec,
     ResourceRequirements, Volume as PodVolume, VolumeProjection,
 };
-use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity as ApiQuantity;
 
 use super::super::bounds::{FILE_BYTES_MIN, FILES_BYTES_MAX, PATH_BYTES_MAX, PATH_PARTS_MAX};
 use super::super::maps::Data;
@@ -124,9 +125,9 @@ fn content(
     Ok(VolumeContent::Files(files.entries))
 }
 
-/// The size of an `emptyDir` in memory, as in Kubernetes: its `sizeLimit`, but no more than the pod's containers may use
-/// together, or than the node has.
-fn memory_bytes(context: &Context<'_>, limit: Option<&Text>) -> Result<u64, ConfigError> {
+/// The size of an `emptyDir` in memory. As in Kubernetes, this is the smallest of three values: the volume's
+/// `sizeLimit`, the memory limit of the whole pod, and the node's memory.
+fn memory_bytes(context: &Context<'_>, limit: Option<&ApiQuantity>) -> Result<u64, ConfigError> {
     let limit = limit.map(|limit| Quantity::parse(&limit.0)).transpose()?;
     let limit = limit.map(Quantity::value).filter(|bytes| *bytes > 0);
     let memory_limit = |resources: Option<&ResourceRequirements>| {
@@ -145,7 +146,7 @@ fn memory_bytes(context: &Context<'_>, limit: Option<&Text>) -> Result<u64, Conf
     Ok(limits.fold(context.node.memory_bytes, u64::min))
 }
 
-/// The claim behind a volume, if it is one.
+/// The PersistentVolumeClaim that a volume uses; `None` if the volume uses no claim.
 fn claimed(context: &Context<'_>, volume: &PodVolume) -> Option<Claimed> {
     let pod = context.assignment.pod.metadata.name.as_deref();
     storage::claimed(pod.unwrap_or_default(), volume)
@@ -169,7 +170,7 @@ impl<'a> KeySelection<'a> {
     }
 }
 
-/// The files of one volume. Each is counted before it is copied, so that the limit also holds for memory.
+/// The files of one volume. Each file is counted before it is copied, so that the size limit also bounds memory use.
 struct Files<'a> {
     volume: &'a str,
     /// How many more bytes the files of this pod may take.
@@ -308,7 +309,7 @@ impl Files<'_> {
         } else if let Some(source) = &projection.service_account_token {
             let audience = source.audience.as_deref().filter(|text| !text.is_empty());
             let key = token_key(audience, source.expiration_seconds);
-            // A cluster without a secret issues no tokens, so the volume does not have this file.
+            // A cluster without a cluster secret issues no tokens. In that case the file is left out.
             match context.tokens()?.get(&key) {
                 Some(token) => self.add(&source.path, mode, token.value),
                 None => Ok(()),
@@ -393,7 +394,7 @@ pub(super) fn mounts(
     Ok(mounts)
 }
 
-/// Where the volume of a claim is.
+/// The mount source for the PersistentVolume of a claim.
 fn claim_path(spec: PersistentVolumeSpec, volume: &str) -> Result<MountSource, ConfigError> {
     match (spec.local, &spec.host_path) {
         (Some(source), _) => Ok(MountSource::HostPath {

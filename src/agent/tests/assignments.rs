@@ -25,7 +25,7 @@ impl World {
 }
 
 #[test]
-fn a_pod_over_the_nodes_limit_fails_and_the_others_stay() {
+fn a_pod_beyond_the_pod_limit_fails_and_the_other_pods_keep_running() {
     let mut world = World::new();
     world.agent = Agent::new(NodeInfo {
         pods_max: 2,
@@ -41,7 +41,7 @@ fn a_pod_over_the_nodes_limit_fails_and_the_others_stay() {
     let phase = |world: &World, uid: &str| world.objects[uid]["status"]["phase"].clone();
     assert_eq!(phase(&world, "a"), "Failed");
     assert_eq!(world.objects["a"]["status"]["reason"], "OutOfpods");
-    // The next agent gets all of them at once, and sees in their status which were there before.
+    // A restarted agent gets all pods at once. The statuses tell the agent which pods were running before.
     world.agent = Agent::new(NodeInfo {
         pods_max: 2,
         ..node()
@@ -51,14 +51,14 @@ fn a_pod_over_the_nodes_limit_fails_and_the_others_stay() {
     world.send_desired(true, &["0", "a", "b", "c"], Vec::new());
     let phases = ["0", "a", "b", "c"].map(|uid| phase(&world, uid));
     assert_eq!(phases, ["Failed", "Failed", "Running", "Running"]);
-    // When a pod goes, another one may take its place.
+    // When a pod is removed, a new pod may take its place.
     world.objects.insert("d".into(), object("d", spec).unwrap());
     world.send_desired(false, &["d"], vec!["b".into()]);
     assert_eq!(phase(&world, "d"), "Running");
 }
 
 #[test]
-fn a_waiting_pod_starts_when_only_its_config_map_is_sent() {
+fn a_waiting_pod_starts_when_its_config_map_arrives_without_a_pod_update() {
     let mut world = World::new();
     let from = r#"[{"configMapRef":{"name":"settings"}}]"#;
     let spec = format!(r#"{{"containers":[{{"name":"c","image":"i:1","envFrom":{from}}}]}}"#);
@@ -127,7 +127,7 @@ fn ticks_for(world: &mut World, mut input: Input) -> usize {
     unreachable!("the loop only ends by returning")
 }
 
-/// A delta with these pods and nothing else.
+/// A message from the leader that only updates these pods.
 fn delta(world: &World, uids: &[&str]) -> Input {
     Input::Desired(Desired {
         leader_term: world.leader_term,
@@ -136,7 +136,8 @@ fn delta(world: &World, uids: &[&str]) -> Input {
     })
 }
 
-/// The variables take half of what may be rendered in one step. Each container also needs a key that does not exist.
+/// The variables of each container take half of the rendering limit for one step. Rendering then fails, because each
+/// container also refers to a key that does not exist.
 #[test]
 fn long_rendering_that_fails_is_spread_over_steps() {
     const CONTAINERS: usize = 10;
@@ -164,7 +165,7 @@ fn long_rendering_that_fails_is_spread_over_steps() {
     assert_eq!(
         ticks_for(&mut world, unchanged),
         0,
-        "a status change renders nothing"
+        "a status change should not cause any rendering"
     );
     world.objects.get_mut("p").unwrap()["metadata"]["annotations"] = json!({"n": "1"});
     let annotated = delta(&world, &["p"]);

@@ -1,4 +1,4 @@
-//! Formats what the agent reports for the scripts.
+//! Formats the agent's reports as lines of output for the test scripts.
 
 use std::fmt::Write as _;
 

@@ -24,7 +24,7 @@ impl World {
             left: [(resource, supply)].into(),
             ..Supplies::default()
         };
-        let writers = self.agent.pods_to_measure(self.now);
+        let measured_uids = self.agent.pods_to_measure(self.now);
         for (uid, containers) in used {
             if resource == Resource::Memory {
                 let usage = |bytes| Usage {
@@ -36,7 +36,7 @@ impl World {
                     .map(|(name, bytes)| (name, usage(bytes)));
                 let containers = containers.collect();
                 supplies.usage.push(PodUsage { uid, containers });
-            } else if writers.contains(&uid) {
+            } else if measured_uids.contains(&uid) {
                 let files = PodFiles {
                     volumes: containers.clone(),
                     containers,

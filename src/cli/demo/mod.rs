@@ -1,6 +1,6 @@
 //! `kagero demo`: starts a cluster with pods, kills the leader's machine, and shows how the cluster recovers.
 //!
-//! Everything that it prints was checked through the public API. No check can be skipped.
+//! Every result that the demo prints was checked through the public API. No check can be skipped.
 
 mod problems;
 mod report;
@@ -40,13 +40,13 @@ const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
 const EVENTS: &str = "/api/v1/namespaces/default/events";
 /// The path of the demo's pods.
 const PODS: &str = "/api/v1/namespaces/default/pods?labelSelector=app%3Dweb";
-/// Delay between two lists of pods. A list of 100 costs the cluster more than a request for its status.
+/// Delay between two lists of pods. Listing 100 pods is more work for the cluster than a status request.
 const LIST_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Delay between two requests for the cluster's warnings, while the pods do not show why they wait.
+/// Delay between two requests for warning Events. They are only requested if no pod's status shows a problem.
 const WARNINGS_INTERVAL: Duration = Duration::from_secs(1);
-/// Warnings are shown if the number of running pods has not changed for this long: more than the 15 s after which pods
-/// of a lost node are replaced.
+/// Warnings are shown if the number of running pods has not changed for this long. This must exceed 15 s, the time
+/// after which the pods of a lost node are replaced.
 const STALL_TIMEOUT: Duration = Duration::from_secs(20);
 /// The longest `--deadline`, a day. It prevents overflows when times are added.
 const DEADLINE_SECONDS_MAX: u64 = 86_400;
@@ -87,10 +87,10 @@ pub struct DemoArgs {
 
 fn nodes(text: &str) -> Result<usize, String> {
     match dev::nodes(text)? {
-        few @ (1 | 2) => Err(format!(
-            "{few} nodes cannot lose one and keep a majority: expected 3 or more"
+        count @ (1 | 2) => Err(format!(
+            "{count} nodes cannot lose one and keep a majority: expected 3 or more"
         )),
-        enough => Ok(enough),
+        count => Ok(count),
     }
 }
 
@@ -137,7 +137,7 @@ impl DemoArgs {
             Runner::ThisProcess(runtime) => runtime,
             Runner::Helper(helper) => return helper.forward_signals(stop).await,
         };
-        let no_visitors = self.why_no_visitors(runtime);
+        let no_visitors_reason = self.why_no_visitors(runtime);
         let prepared = async {
             leftovers::collect().await;
             let container = match self.image {
@@ -166,7 +166,7 @@ impl DemoArgs {
             progress: Progress::new(),
             pods: self.pods.into(),
             until,
-            no_visitors,
+            no_visitors_reason,
         };
         let steps = timeout_at(until, demo.run_steps(container, runtime));
         let outcome = match stop.or(steps).await {
@@ -190,7 +190,7 @@ struct Demo {
     pods: usize,
     until: Instant,
     /// Why no requests are sent to the pods; `None` if they are sent.
-    no_visitors: Option<&'static str>,
+    no_visitors_reason: Option<&'static str>,
 }
 
 /// The fields of a pod that the demo needs.
@@ -216,7 +216,7 @@ impl Pod {
     }
 }
 
-/// The cluster's newest warning, requested while the number of running pods does not change.
+/// Decides when to request the cluster's newest warning: only while the number of running pods does not change.
 struct WarningPoller {
     newest: Option<String>,
     running_count: usize,
@@ -262,7 +262,7 @@ impl Demo {
         };
         let started_at = Instant::now();
         self.progress.step("starting the cluster");
-        let ready_by = (started_at + READY_TIMEOUT).min(self.last_check());
+        let ready_by = (started_at + READY_TIMEOUT).min(self.checks_until());
         let status = self.cluster.wait_until_ready(ready_by).await?;
         report.formed = started_at.elapsed();
         self.report_step(
@@ -275,21 +275,21 @@ impl Demo {
         );
         self.deploy(container, &mut report).await?;
         let (leader, term) = (status.leader, status.term);
-        let lost = self
+        let lost_index = self
             .cluster
             .index(&leader)
-            .context("the leader is none of the nodes")?;
-        let before = self.list_pods(lost).await?;
-        let visitors = match self.no_visitors {
-            None => Ok(self.start_visitors(lost).await?),
+            .context("the leader is not one of the demo's nodes")?;
+        let before = self.list_pods(lost_index).await?;
+        let visitors = match self.no_visitors_reason {
+            None => Ok(self.start_visitors(lost_index).await?),
             Some(why) => Err(why),
         };
-        let killed_at = self.lose_machine(lost, term, &mut report).await?;
-        self.wait_for_replacements(lost, &before, killed_at, &mut report)
+        let killed_at = self.lose_machine(lost_index, term, &mut report).await?;
+        self.wait_for_replacements(lost_index, &before, killed_at, &mut report)
             .await?;
-        self.restart_machine(lost, &mut report).await?;
+        self.restart_machine(lost_index, &mut report).await?;
         report.visits = visitors.map(Visitors::finish);
-        report.machines = self.node_lines(lost).await?;
+        report.machines = self.node_lines(lost_index).await?;
         Ok(report)
     }
 
@@ -309,7 +309,7 @@ impl Demo {
     async fn start_visitors(&self, leader: usize) -> anyhow::Result<Visitors> {
         self.progress.step("a Service and an Ingress");
         let mut visitors = Visitors::prepare(&self.cluster, leader).await?;
-        for page in visitors.first_pages(self.last_check()).await? {
+        for page in visitors.first_pages(self.checks_until()).await? {
             self.progress.done(&page);
         }
         visitors.start();
@@ -319,19 +319,19 @@ impl Demo {
     /// Kills the leader's process and its pods. Returns the time of the kill, once another node leads.
     async fn lose_machine(
         &mut self,
-        lost: usize,
+        lost_index: usize,
         term: u64,
         report: &mut Report,
     ) -> anyhow::Result<Instant> {
-        report.lost_node.clone_from(&self.cluster.nodes[lost].name);
+        report.lost_node.clone_from(&self.cluster.nodes[lost_index].name);
         let killed_at = Instant::now();
-        self.cluster.kill_process(lost).await?;
+        self.cluster.kill_process(lost_index).await?;
         self.progress
             .done(&format!("killed {} and its pods: it led", report.lost_node));
         self.progress.step("electing a leader");
         let (wiped, elected) = tokio::join!(
-            self.cluster.remove_pods(lost),
-            self.wait_for_leader(lost, term, killed_at)
+            self.cluster.remove_pods(lost_index),
+            self.wait_for_leader(lost_index, term, killed_at)
         );
         wiped?;
         let (leader, took) = elected?;
@@ -345,13 +345,13 @@ impl Demo {
     /// took.
     async fn wait_for_leader(
         &self,
-        lost: usize,
+        lost_index: usize,
         term: u64,
         since: Instant,
     ) -> anyhow::Result<(String, Duration)> {
-        let lost_name = &self.cluster.nodes[lost].name;
+        let lost_name = &self.cluster.nodes[lost_index].name;
         loop {
-            for index in (0..self.cluster.nodes.len()).filter(|index| *index != lost) {
+            for index in (0..self.cluster.nodes.len()).filter(|index| *index != lost_index) {
                 let Ok(status) = self.cluster.status(index).await else {
                     continue; // it knows no leader yet
                 };
@@ -367,13 +367,13 @@ impl Demo {
     /// Waits until all pods run on the surviving nodes.
     async fn wait_for_replacements(
         &self,
-        lost: usize,
+        lost_index: usize,
         before: &[Pod],
         killed_at: Instant,
         report: &mut Report,
     ) -> anyhow::Result<()> {
-        let lost_name = &self.cluster.nodes[lost].name;
-        let via_node = self.cluster.other_running_node(lost)?;
+        let lost_name = &self.cluster.nodes[lost_index].name;
+        let via_node = self.cluster.other_running_node(lost_index)?;
         let count_running = |pods: &[Pod]| {
             pods.iter()
                 .filter(|pod| pod.running && pod.node != *lost_name)
@@ -393,12 +393,12 @@ impl Demo {
     }
 
     /// Starts the lost machine again, and waits until there are enough voters.
-    async fn restart_machine(&mut self, lost: usize, report: &mut Report) -> anyhow::Result<()> {
+    async fn restart_machine(&mut self, index: usize, report: &mut Report) -> anyhow::Result<()> {
         let started_at = Instant::now();
         self.progress
             .step(&format!("{} comes back, empty", report.lost_node));
-        self.cluster.start_machine(lost, &mut self.entropy)?;
-        let status = self.cluster.wait_until_ready(self.last_check()).await?;
+        self.cluster.start_machine(index, &mut self.entropy)?;
+        let status = self.cluster.wait_until_ready(self.checks_until()).await?;
         report.rejoined = started_at.elapsed();
         report.voters = status.voters_wanted;
         self.report_step(
@@ -427,7 +427,7 @@ impl Demo {
         self.cluster.nodes.iter().map(line).collect()
     }
 
-    /// Waits until `count` returns the wanted number of pods. Returns these pods.
+    /// Lists the pods until `count` returns the wanted number of pods. Returns the last list.
     async fn wait_for_pods(
         &self,
         via_node: usize,
@@ -484,14 +484,14 @@ impl Demo {
         Ok(items(&list).to_vec())
     }
 
-    /// The last time for a check, so that there is still time to report what is missing.
-    fn last_check(&self) -> Instant {
+    /// The deadline for checks. It is just before the demo's deadline, which leaves time to report what is missing.
+    fn checks_until(&self) -> Instant {
         self.until - LIST_INTERVAL
     }
 
-    /// Waits, or fails with what is missing if the time is up.
+    /// Sleeps for `time`. If that would pass the deadline, fails instead, with `missing` in the error message.
     async fn sleep_or_time_out(&self, time: Duration, missing: &str) -> anyhow::Result<()> {
-        if Instant::now() + time >= self.last_check() {
+        if Instant::now() + time >= self.checks_until() {
             bail!("out of time: {missing}");
         }
         sleep(time).await;
@@ -504,7 +504,7 @@ impl Demo {
     }
 }
 
-/// Counts the pods that were created since. Fails if a pod of a surviving node has changed.
+/// Counts the running pods that are in `after` but not in `before`. Fails if a pod of a surviving node has changed.
 fn count_replaced(before: &[Pod], after: &[Pod], lost_name: &str) -> anyhow::Result<usize> {
     let by_uid: BTreeMap<_, _> = after.iter().map(|pod| (&pod.uid, pod)).collect();
     let is_on_survivor = |pod: &&Pod| pod.node != lost_name;

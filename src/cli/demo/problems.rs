@@ -1,5 +1,5 @@
-//! [`Problems`]: explains in one line why pods do not run. It reports the most frequent reason among them, or the
-//! cluster's newest warning.
+//! [`Problems`]: explains in one line why pods do not run. The line has the most frequent waiting reason of the pods,
+//! or the cluster's newest warning.
 //!
 //! A pod that is still being created does not count as a problem.
 
@@ -20,7 +20,7 @@ const PULL_FAILURE_REASONS: [&str; 4] = [
 ];
 /// Reasons of containers that are being created.
 const CREATING_REASONS: [&str; 2] = ["ContainerCreating", "PodInitializing"];
-/// The most characters of a message that are shown. An engine's message may fill a page.
+/// How many characters of a message are shown at most. A message from a container engine may fill a page.
 const MESSAGE_CHARS_MAX: usize = 300;
 
 /// The problems of the pods that should run.
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn commonest_reason_for_waiting_is_printed() {
+    async fn the_most_frequent_waiting_reason_is_reported() {
         let now = Instant::now();
         let mut problems = Problems::default();
         let creating = waiting("a", "ContainerCreating");
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn gives_up_when_no_pod_can_pull_its_image() {
+    async fn the_demo_gives_up_when_no_pod_can_pull_its_image() {
         let started_at = Instant::now();
         let mut problems = Problems::default();
         let one = waiting("a", "ErrImagePull");
@@ -162,7 +162,7 @@ mod tests {
         );
         assert!(
             !problems.should_give_up(started_at + NO_IMAGE_TIMEOUT),
-            "pod b may still get its image"
+            "the demo should not give up while pod b may still get its image"
         );
         let all = [one, waiting("b", "ImagePullBackOff")];
         let _ = problems.observe_pods(&all, started_at);

@@ -14,40 +14,41 @@ pub struct Report {
     pub runtime: RuntimeChoice,
     /// The wanted number of pods.
     pub pods: usize,
-    /// From the start of the processes until there were enough voters.
+    /// Time from the start of the processes until there were enough voters.
     pub formed: Duration,
-    /// From the creation of the Deployment until all pods ran.
+    /// Time from the creation of the Deployment until all pods ran.
     pub deployed: Duration,
     /// The node whose machine was lost.
     pub lost_node: String,
-    /// The leader after that.
+    /// The node that was elected leader after the loss.
     pub new_leader: String,
-    /// From the SIGKILL until a survivor's API named a new leader.
+    /// Time from the SIGKILL until the API of a surviving node named a new leader.
     pub election: Duration,
     /// How many pods the lost machine had.
     pub pods_lost: usize,
-    /// How many pods were created since.
+    /// How many pods were created to replace the lost pods.
     pub pods_replaced: usize,
-    /// From the SIGKILL until all pods ran on surviving machines.
+    /// Time from the SIGKILL until all pods ran on surviving machines.
     pub healed: Duration,
-    /// From the restart of the lost machine until there were enough voters.
+    /// Time from the restart of the lost machine until there were enough voters.
     pub rejoined: Duration,
     /// The number of voters.
     pub voters: usize,
-    /// The requests through the Service and through the Ingress, from before the kill to the end; or why there were none.
+    /// Counts of the requests through the Service and through the Ingress, from before the kill to the end of the demo.
+    /// The error says why no requests were sent.
     pub visits: Result<[Visits; 2], &'static str>,
     /// The nodes at the end.
     pub machines: Vec<NodeLine>,
 }
 
-/// A node at the end.
+/// The state of a node at the end of the demo.
 #[derive(Debug)]
 pub struct NodeLine {
-    /// Its node's name.
+    /// The node's name.
     pub name: String,
     /// How many pods it has.
     pub pods: usize,
-    /// What its `kagero` process uses.
+    /// The resource usage of the node's `kagero` process.
     pub usage: Usage,
 }
 

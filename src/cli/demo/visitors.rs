@@ -20,9 +20,10 @@ const INGRESSES: &str = "/apis/networking.k8s.io/v1/namespaces/default/ingresses
 const REQUEST_INTERVAL: Duration = Duration::from_millis(50);
 /// A try without an answer in this time has failed.
 const TRY_TIMEOUT: Duration = Duration::from_secs(2);
-/// How often a request is tried. Until the cluster notices the loss, the Service sends every third try to a dead pod.
+/// How often a request is tried. Until the cluster notices the lost machine, the Service sends about every third try
+/// to a dead pod.
 const TRIES_MAX: usize = 20;
-/// A new Service and a new Ingress must lead to a pod within this time. It takes less than a second.
+/// A new Service and a new Ingress must lead to a pod within this time. They usually need less than a second.
 const FIRST_PAGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The counts of a visitor's requests.
@@ -36,9 +37,9 @@ pub struct Visits {
     pub failed: usize,
 }
 
-/// One client. As a browser does, it stays with an address until that fails, and then tries the next one.
+/// One visitor. Like a browser, it uses one address until a request fails, and then tries the next address.
 struct Visitor {
-    addresses: Vec<Client>,
+    clients: Vec<Client>,
     current_index: Cell<usize>,
     visits: Cell<Visits>,
 }
@@ -47,14 +48,14 @@ impl Visitor {
     fn new(addresses: impl IntoIterator<Item = String>, first: usize) -> Rc<Self> {
         let client = |address| Client::new(edges::network(), address).with_deadline(TRY_TIMEOUT);
         Rc::new(Self {
-            addresses: addresses.into_iter().map(client).collect(),
+            clients: addresses.into_iter().map(client).collect(),
             current_index: Cell::new(first),
             visits: Cell::default(),
         })
     }
 
     fn client(&self) -> &Client {
-        &self.addresses[self.current_index.get() % self.addresses.len()]
+        &self.clients[self.current_index.get() % self.clients.len()]
     }
 
     /// Makes one request, with all its tries.
@@ -73,7 +74,7 @@ impl Visitor {
     }
 }
 
-/// The visitor of the Service and that of the Ingress. They stop when this is dropped.
+/// Two visitors: one for the Service and one for the Ingress. Both stop when this value is dropped.
 pub struct Visitors {
     visitors: [Rc<Visitor>; 2],
     tasks: Vec<JoinHandle<()>>,
@@ -108,7 +109,7 @@ impl Visitors {
         })
     }
 
-    /// Waits until each visitor gets a page. Returns a line for each, which names the pod that answered.
+    /// Waits until each visitor gets a page. Returns one line per visitor, with the name of the pod that answered.
     pub async fn first_pages(&self, until: Instant) -> anyhow::Result<Vec<String>> {
         let until = until.min(Instant::now() + FIRST_PAGE_TIMEOUT);
         let mut lines = Vec::new();
@@ -140,7 +141,7 @@ impl Visitors {
         }
     }
 
-    /// Stops them. Returns the visits of the Service and of the Ingress.
+    /// Stops both visitors. Returns the request counts for the Service and for the Ingress.
     pub fn finish(self) -> [Visits; 2] {
         self.visitors.each_ref().map(|visitor| visitor.visits.get())
     }

@@ -10,7 +10,7 @@ fn after_a_restart_of_the_agent_the_probes_are_spread_over_their_period() {
         "name": "c", "readinessProbe": {"tcpSocket": {"port": 80}, "periodSeconds": 10}
     }))
     .unwrap();
-    let due = |id: &str, is_known: bool| {
+    let next_probe_time = |id: &str, has_stored_status: bool| {
         let status = json!({
             "name": "c", "image": "", "imageID": "", "restartCount": 0, "ready": true, "started": true,
             "containerID": format!("fake://{id}"),
@@ -20,19 +20,19 @@ fn after_a_restart_of_the_agent_the_probes_are_spread_over_their_period() {
             Duration::from_secs(100),
             Timestamp::from_second(500).unwrap(),
         );
-        let status = is_known.then_some(&status);
+        let status = has_stored_status.then_some(&status);
         let tracker = ProbeTracker::new(id, &container, status, Timestamp::UNIX_EPOCH, now, wall);
-        assert_eq!(tracker.is_ready(&container), is_known);
+        assert_eq!(tracker.is_ready(&container), has_stored_status);
         tracker.states[ProbeKind::Readiness as usize].due
     };
     let ids = (0..100).map(|n| format!("c{n}"));
-    let mut dues: Vec<_> = ids.map(|id| due(&id, true)).collect();
-    dues.sort();
-    dues.dedup();
-    assert!(dues.len() > 50, "{dues:?}");
+    let mut probe_times: Vec<_> = ids.map(|id| next_probe_time(&id, true)).collect();
+    probe_times.sort();
+    probe_times.dedup();
+    assert!(probe_times.len() > 50, "{probe_times:?}");
     assert_eq!(
-        due("c1", false),
-        due("c2", false),
-        "a new container is probed at once"
+        next_probe_time("c1", false),
+        next_probe_time("c2", false),
+        "a new container should be probed at once, without jitter"
     );
 }
