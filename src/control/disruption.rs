@@ -1,7 +1,7 @@
 //! [`DisruptionBudgets`] computes how many pods of each PodDisruptionBudget may be evicted now.
 //!
-//! The eviction itself checks and lowers that number (`resource/plan/eviction.rs`). A budget does not protect against
-//! the failure of a machine.
+//! The result is `status.disruptionsAllowed`. Each eviction request checks and lowers that number
+//! (`resource/plan/eviction.rs`). A budget does not protect against the failure of a machine.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,7 +30,7 @@ use crate::resource::{Cache, ObjectKey, Writer};
 const WRITER: Writer = Writer {
     user: "system:kagero:disruption-controller",
 };
-/// How long an evicted pod counts as gone although its deletion has not been seen; Kubernetes' `DeletionTimeout`.
+/// How long an evicted pod counts as gone while the cache does not show its deletion (Kubernetes' `DeletionTimeout`).
 const DELETION_TIMEOUT: SignedDuration = SignedDuration::from_secs(120);
 
 /// The controller of PodDisruptionBudgets.
@@ -42,8 +42,8 @@ impl Controller for DisruptionBudgets {
         "disruption-controller"
     }
 
-    /// A changed budget itself. For a pod or its owner, all budgets of the namespace, because the pod's labels may have
-    /// changed.
+    /// If a budget changed, returns that budget. If a pod or a pod's owner changed, returns all budgets of the
+    /// namespace, because the pod's labels may have changed.
     fn keys_for(&self, change: &Change, cache: &Cache) -> Vec<ObjectKey> {
         match change.prefix.as_str() {
             PodDisruptionBudget::PREFIX => vec![change.key.clone()],
@@ -76,14 +76,14 @@ impl Controller for DisruptionBudgets {
         };
         let spec = budget.spec.as_ref();
         let spec = spec.ok_or_else(|| ReconcileError::no_spec::<PodDisruptionBudget>(key))?;
-        let before = budget.status.clone().unwrap_or_default();
+        let old_status = budget.status.clone().unwrap_or_default();
         let pods = selected_pods(cache, key, spec)?;
-        let disrupted = still_disrupted(&before, &pods, now, &mut outcome);
+        let disrupted = still_disrupted(&old_status, &pods, now, &mut outcome);
         let healthy = pods.iter().filter(|(key, pod)| {
             is_active(pod) && is_ready(pod) && !disrupted.contains_key(&key.name)
         });
         let healthy = healthy.count() as i32;
-        let (expected, desired) = expected_and_healthy(cache, &pods, spec);
+        let (expected, desired) = expected_and_desired_healthy(cache, &pods, spec);
         let allowed = if expected > 0 {
             (healthy - desired).max(0)
         } else {
@@ -96,19 +96,20 @@ impl Controller for DisruptionBudgets {
             disruptions_allowed: allowed,
             disrupted_pods: Some(disrupted).filter(|pods| !pods.is_empty()),
             observed_generation: budget.metadata.generation,
-            conditions: before.conditions.clone(),
+            conditions: old_status.conditions.clone(),
         };
         sync_condition(&mut status, now);
         if budget.status.as_ref() != Some(&status) {
             let mut patch = json!(status);
-            // A merge patch removes only what it names.
-            let previous = before.disrupted_pods.into_iter().flatten();
+            // A merge patch removes an entry only if the patch sets the entry to null.
+            let previous = old_status.disrupted_pods.into_iter().flatten();
             for (name, _) in previous {
                 if patch["disruptedPods"][&name].is_null() {
                     patch["disruptedPods"][&name] = Value::Null;
                 }
             }
-            // Patch only this version. If an eviction has lowered the number in the meantime, this count is outdated.
+            // Patch only this version of the budget. If an eviction has lowered `disruptionsAllowed` in the meantime,
+            // the new status is outdated, and the patch must fail.
             let patch = json!({ "metadata": at_this_version(&budget.metadata), "status": patch });
             outcome.write(WRITER.patch::<PodDisruptionBudget>(key, patch).on("status"));
         }
@@ -137,14 +138,14 @@ fn selected_pods<'a>(
 
 /// The evicted pods whose deletion is not visible yet.
 fn still_disrupted(
-    before: &PodDisruptionBudgetStatus,
+    old_status: &PodDisruptionBudgetStatus,
     pods: &[PodEntry<'_>],
     now: Timestamp,
     outcome: &mut Outcome,
 ) -> BTreeMap<String, Time> {
     let alive = pods.iter().filter(|(_, pod)| is_active(pod));
     let alive: BTreeSet<&str> = alive.map(|(key, _)| key.name.as_str()).collect();
-    let mut disrupted = before.disrupted_pods.clone().unwrap_or_default();
+    let mut disrupted = old_status.disrupted_pods.clone().unwrap_or_default();
     disrupted.retain(|name, since| {
         let remaining = since.0 + DELETION_TIMEOUT - now;
         let remaining = Duration::try_from(remaining).unwrap_or_default();
@@ -158,7 +159,7 @@ fn still_disrupted(
 }
 
 /// How many pods there should be, and how many of them must be healthy.
-fn expected_and_healthy(
+fn expected_and_desired_healthy(
     cache: &Cache,
     pods: &[PodEntry<'_>],
     spec: &PodDisruptionBudgetSpec,
@@ -180,7 +181,7 @@ fn expected_and_healthy(
     }
 }
 
-/// The sum of the sizes that the pods' controllers want. A pod without a controller that can be scaled counts as one.
+/// The sum of the desired replicas of the pods' controllers. A pod that has no scalable controller adds 1 to the sum.
 fn expected_scale(cache: &Cache, pods: &[PodEntry<'_>]) -> i32 {
     let mut sizes = BTreeMap::new();
     for (key, pod) in pods {
@@ -194,7 +195,7 @@ fn expected_scale(cache: &Cache, pods: &[PodEntry<'_>]) -> i32 {
     sizes.into_values().fold(0, i32::saturating_add)
 }
 
-/// The size that a controller wants, and the UID of the object that defines that size.
+/// The UID of the object that defines a controller's desired replicas, and the number of these replicas.
 fn controller_scale<'a>(
     cache: &'a Cache,
     key: &ObjectKey,
@@ -203,7 +204,7 @@ fn controller_scale<'a>(
     let (meta, replicas) = match kind {
         "ReplicaSet" => {
             let set = cache.get::<ReplicaSet>(key)?;
-            // During a roll-out the Deployment's size counts once, and not that of each of its sets.
+            // Use the Deployment's replicas, so that a roll-out with several ReplicaSets is counted only once.
             let deployment = controller_of(&set.metadata).and_then(|owner| {
                 cache.get::<Deployment>(&ObjectKey::new(&key.namespace, &owner.name))
             });

@@ -1,10 +1,12 @@
-//! Holds back v1 Events of a source that writes too many, as Kubernetes' event recorder does.
+//! Drops v1 Events if a source (a component such as the scheduler) writes too many, as Kubernetes' event recorder does.
 //!
-//! A source may write 25 Events about an object, and then one every five minutes (client-go,
-//! `record.EventSourceObjectSpamFilter`); and some fifty a second about all objects together (`--kube-api-qps` of
-//! kube-scheduler and kube-controller-manager). Without this, a Deployment of a million pods would write two Events per
-//! pod, which no user reads but every replica stores. Unlike Kubernetes, it does not merge similar Events into one with
-//! a count.
+//! There are two limits. About one object, a source may write 25 Events, and then one Event every five minutes
+//! (client-go, `record.EventSourceObjectSpamFilter`). About all objects together, it may write 50 Events per second
+//! (`--kube-api-qps` of kube-scheduler and kube-controller-manager).
+//!
+//! Without these limits, a Deployment of a million pods would cause two Events per pod. No user would read those
+//! Events, but every replica of the store would keep them. Unlike Kubernetes, this filter does not merge similar Events
+//! into one Event with a count.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,15 +15,16 @@ use serde_json::Value;
 
 use crate::resource::{Request, Verb};
 
-/// Events of one source about one object that always pass, whatever their rate (client-go, `defaultSpamBurst`).
+/// How many Events a source may write about one object before the rate limit applies (client-go, `defaultSpamBurst`).
 const OBJECT_BURST: f64 = 25.0;
-/// Further Events per second (client-go, `defaultSpamQPS`).
+/// The rate limit for one object after the burst, in Events per second (client-go, `defaultSpamQPS`).
 const OBJECT_PER_SECOND: f64 = 1.0 / 300.0;
 /// The burst for all objects together: a few thousand pods may be created at once, and each gets its Events.
 const GLOBAL_BURST: f64 = 2_000.0;
-/// Kubernetes' scheduler writes no more than this.
+/// The rate limit for all objects together. Kubernetes' scheduler has the same limit.
 const GLOBAL_PER_SECOND: f64 = 50.0;
-/// The maximum number of objects in each of `recent` and `older`. An object that was dropped may have 25 Events again.
+/// The maximum number of buckets in each of `recent` and `older`. If an object's bucket is dropped, the object gets a
+/// full burst again.
 const OBJECTS_MAX: usize = 2_048;
 
 /// A token bucket: how many Events may still pass.
@@ -44,7 +47,7 @@ impl Bucket {
     }
 }
 
-/// Limits the Events that one of the leader's actors writes. Times are those of its monotonic clock.
+/// Limits the Events that one of the leader's actors writes. All times come from that actor's monotonic clock.
 #[derive(Debug)]
 pub struct EventFilter {
     global: Bucket,
@@ -68,8 +71,8 @@ impl Default for EventFilter {
 }
 
 impl EventFilter {
-    /// Removes the Events that exceed the limits from these create requests.
-    pub fn pass(&mut self, mut events: Vec<Request>, now: Duration) -> Vec<Request> {
+    /// Takes requests that create Events, and returns only the requests that are within the limits.
+    pub fn retain_allowed(&mut self, mut events: Vec<Request>, now: Duration) -> Vec<Request> {
         events.retain(|event| self.allows(event, now));
         events
     }
@@ -94,7 +97,7 @@ impl EventFilter {
     }
 }
 
-/// The source and the object of an Event.
+/// The key of an Event's bucket, made from the Event's source and the object that the Event is about.
 fn key(event: &Value) -> String {
     let object = &event["involvedObject"];
     let parts = [
@@ -122,7 +125,7 @@ mod tests {
         Duration::from_secs(n)
     }
 
-    /// This many Events about one object.
+    /// Builds `count` Events about the pod `name`.
     fn events(component: &'static str, name: &str, count: usize) -> Vec<Request> {
         let mut entropy = StdRng::seed_from_u64(1);
         let meta = ObjectMeta {
@@ -141,29 +144,29 @@ mod tests {
     }
 
     #[test]
-    fn an_object_gets_25_from_a_source_and_then_one_in_five_minutes() {
+    fn a_source_may_write_25_events_about_an_object_and_then_one_every_five_minutes() {
         let mut filter = EventFilter::default();
-        let mut passed = |source, name, count, now| {
+        let mut count_allowed = |source, name, count, now| {
             let events = events(source, name, count);
-            filter.pass(events, seconds(now)).len()
+            filter.retain_allowed(events, seconds(now)).len()
         };
-        assert_eq!(passed("a", "web", 20, 0), 20);
-        assert_eq!(passed("a", "web", 500, 1), 5);
-        assert_eq!(passed("b", "web", 30, 1), 25, "another source");
-        assert_eq!(passed("a", "db", 30, 1), 25, "another object");
-        assert_eq!(passed("a", "web", 500, 302), 1);
+        assert_eq!(count_allowed("a", "web", 20, 0), 20);
+        assert_eq!(count_allowed("a", "web", 500, 1), 5);
+        assert_eq!(count_allowed("b", "web", 30, 1), 25, "each source should have its own limit");
+        assert_eq!(count_allowed("a", "db", 30, 1), 25, "each object should have its own limit");
+        assert_eq!(count_allowed("a", "web", 500, 302), 1);
     }
 
     #[test]
-    fn all_objects_together_get_fifty_a_second_after_a_burst() {
+    fn all_objects_together_get_fifty_events_per_second_after_a_burst() {
         let mut filter = EventFilter::default();
-        let mut passed = |now| {
+        let mut count_allowed = |now| {
             let objects = (0..10_000).map(|at| format!("p{at}"));
             let all = objects.flat_map(|name| events("a", &name, 1)).collect();
-            filter.pass(all, seconds(now)).len()
+            filter.retain_allowed(all, seconds(now)).len()
         };
-        assert_eq!(passed(0), 2_000);
-        assert_eq!(passed(10), 500);
+        assert_eq!(count_allowed(0), 2_000);
+        assert_eq!(count_allowed(10), 500);
         assert!(filter.recent.len() + filter.older.len() <= 2 * OBJECTS_MAX);
     }
 }

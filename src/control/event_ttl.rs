@@ -1,7 +1,8 @@
 //! Deletes v1 Events after an hour, or earlier if there are too many.
 //!
-//! It reads the store's changes and not typed objects, because thousands of Events would otherwise be decoded and kept
-//! for one timestamp each. It is not a [`Controller`](super::Controller), because it has no keys to reconcile.
+//! [`EventTtl`] reads the store's raw changes instead of the typed cache. It needs only one timestamp of each Event,
+//! and the cache would have to decode and keep thousands of whole Events. It is not a
+//! [`Controller`](super::Controller), because it has no keys to reconcile.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,7 +16,7 @@ use crate::store;
 
 /// How long an event is kept after it was last seen (kube-apiserver's `--event-ttl` default).
 const EVENT_AGE_MAX: Duration = Duration::from_secs(3_600);
-/// The maximum number of events: about 10 MB of memory on every voter.
+/// The maximum number of Events. They take about 10 MB of memory on every node that stores the cluster's state.
 const EVENTS_MAX: usize = 10_000;
 /// How far in the future an Event's time may be. Clocks do not differ by more, so a later time is wrong.
 const CLOCK_SKEW_MAX: SignedDuration = SignedDuration::from_secs(60);
@@ -51,21 +52,21 @@ struct Meta {
 }
 
 impl EventTtl {
-    /// Reads changes, in order. Ignores those of other kinds.
-    pub fn take(&mut self, changes: &[store::Event], now: Timestamp) {
+    /// Records changes of the store, which must be in commit order. Ignores changes of objects that are not Events.
+    pub fn observe(&mut self, changes: &[store::Event], now: Timestamp) {
         for change in changes.iter().filter(|c| c.key.starts_with(PREFIX)) {
             self.track(&change.key, change.current.as_ref(), now);
         }
     }
 
-    /// Whether there are so many events that a sweep should not wait. The limit is exceeded by half a sweep then, so
-    /// that a cluster at the limit does not sweep after every Event.
+    /// Whether there are so many Events that a sweep should start at once. The threshold is half a sweep above
+    /// `EVENTS_MAX`, so that a cluster at the limit does not sweep after every new Event.
     pub fn is_overfull(&self) -> bool {
         self.by_age.len() >= EVENTS_MAX + SWEEP_EVENTS_MAX / 2
     }
 
-    /// Requests that delete events that are too old or too many, the oldest first. They are returned again until the
-    /// events are gone.
+    /// Returns requests that delete the Events that are too old or exceed the limit, oldest first. Later calls return
+    /// the same requests until the Events are gone.
     pub fn sweep(&self, now: Timestamp) -> Vec<Request> {
         let excess = self.by_age.len().saturating_sub(EVENTS_MAX);
         let events = self.by_age.iter().enumerate();
@@ -105,8 +106,8 @@ fn is_expired(seen: Timestamp, now: Timestamp) -> bool {
     now.duration_since(seen).unsigned_abs() > EVENT_AGE_MAX && now > seen
 }
 
-/// When an event was last seen, according to the event, if that is plausible. A client may write any time, and an event
-/// of the far future would outlive all others.
+/// When an Event was last seen. A client may write any time, and an Event dated far in the future would outlive all
+/// other Events. So if the reported time is missing or too far in the future, the creation time is used.
 fn last_seen(times: &Times, now: Timestamp) -> Option<Timestamp> {
     let reported = times.last_timestamp.or(times.event_time);
     let reported = reported.filter(|time| time.duration_since(now) <= CLOCK_SKEW_MAX);
@@ -143,17 +144,17 @@ mod tests {
         let value = json!({"metadata": {"name": "kept", "deletionTimestamp": LATER}});
         let record = kept.current.as_mut().unwrap();
         record.value = Bytes::from(value.to_string());
-        take(&mut ttl, &[event("old", None), kept], LATER);
-        assert_eq!(swept(&ttl, LATER), ["old"]);
+        observe(&mut ttl, &[event("old", None), kept], LATER);
+        assert_eq!(swept_names(&ttl, LATER), ["old"]);
     }
 
     const LATER: &str = "2026-01-02T00:00:00Z";
 
-    fn take(ttl: &mut EventTtl, changes: &[store::Event], now: &str) {
-        ttl.take(changes, now.parse().unwrap());
+    fn observe(ttl: &mut EventTtl, changes: &[store::Event], now: &str) {
+        ttl.observe(changes, now.parse().unwrap());
     }
 
-    fn swept(ttl: &EventTtl, now: &str) -> Vec<String> {
+    fn swept_names(ttl: &EventTtl, now: &str) -> Vec<String> {
         let requests = ttl.sweep(now.parse().unwrap());
         requests.into_iter().map(|r| r.name.unwrap()).collect()
     }
@@ -162,18 +163,18 @@ mod tests {
     fn events_expire_an_hour_after_they_were_last_seen() {
         let mut ttl = EventTtl::default();
         let (a, b) = ("2026-01-01T00:00:00Z", "2026-01-01T00:30:00Z");
-        take(&mut ttl, &[event("a", Some(a)), event("b", Some(b))], LATER);
-        assert!(swept(&ttl, "2026-01-01T01:00:00Z").is_empty());
-        assert_eq!(swept(&ttl, "2026-01-01T01:00:01Z"), ["a"]);
+        observe(&mut ttl, &[event("a", Some(a)), event("b", Some(b))], LATER);
+        assert!(swept_names(&ttl, "2026-01-01T01:00:00Z").is_empty());
+        assert_eq!(swept_names(&ttl, "2026-01-01T01:00:01Z"), ["a"]);
         let again = event("a", Some("2026-01-01T01:00:00Z"));
-        take(&mut ttl, &[again], LATER);
-        assert!(swept(&ttl, "2026-01-01T01:00:01Z").is_empty());
+        observe(&mut ttl, &[again], LATER);
+        assert!(swept_names(&ttl, "2026-01-01T01:00:01Z").is_empty());
         let gone = store::Event {
             current: None,
             ..event("b", None)
         };
-        take(&mut ttl, &[gone], LATER);
-        assert!(swept(&ttl, "2026-01-01T01:59:00Z").is_empty());
+        observe(&mut ttl, &[gone], LATER);
+        assert!(swept_names(&ttl, "2026-01-01T01:59:00Z").is_empty());
     }
 
     #[test]
@@ -182,15 +183,15 @@ mod tests {
         let seconds = |n: usize| format!("2026-01-01T00:{:02}:{:02}Z", n / 60 % 60, n % 60);
         for n in 0..EVENTS_MAX + 2 {
             let event = event(&format!("e{n:05}"), Some(&seconds(n / 10)));
-            take(&mut ttl, &[event], LATER);
+            observe(&mut ttl, &[event], LATER);
         }
-        assert_eq!(swept(&ttl, "2026-01-01T00:00:00Z"), ["e00000", "e00001"]);
+        assert_eq!(swept_names(&ttl, "2026-01-01T00:00:00Z"), ["e00000", "e00001"]);
         assert!(!ttl.is_overfull());
         for n in 0..SWEEP_EVENTS_MAX {
-            take(&mut ttl, &[event(&format!("f{n:05}"), None)], LATER);
+            observe(&mut ttl, &[event(&format!("f{n:05}"), None)], LATER);
         }
         assert!(ttl.is_overfull());
-        assert_eq!(swept(&ttl, "2026-01-02T00:00:00Z").len(), SWEEP_EVENTS_MAX);
+        assert_eq!(swept_names(&ttl, "2026-01-02T00:00:00Z").len(), SWEEP_EVENTS_MAX);
     }
 
     #[test]
@@ -203,11 +204,11 @@ mod tests {
                 "metadata": {"creationTimestamp": created}, "lastTimestamp": "9999-01-01T00:00:00Z",
             });
             future.current.as_mut().unwrap().value = Bytes::from(value.to_string());
-            take(&mut ttl, &[future], created);
+            observe(&mut ttl, &[future], created);
         }
         let now = "2026-01-01T00:00:10Z";
-        take(&mut ttl, &[event("real", Some(now))], now);
-        assert_eq!(swept(&ttl, now), ["f00000", "f00001"]);
-        assert_eq!(swept(&ttl, "2026-01-01T01:00:05Z").len(), SWEEP_EVENTS_MAX);
+        observe(&mut ttl, &[event("real", Some(now))], now);
+        assert_eq!(swept_names(&ttl, now), ["f00000", "f00001"]);
+        assert_eq!(swept_names(&ttl, "2026-01-01T01:00:05Z").len(), SWEEP_EVENTS_MAX);
     }
 }

@@ -1,6 +1,6 @@
-//! Builds v1 Events with Kubernetes' names and texts.
+//! Builds v1 Events that have the same form as the Events of Kubernetes.
 //!
-//! It does not merge repeated Events: callers decide whether to repeat one.
+//! Repeated Events are not merged here. Each caller decides whether to repeat an Event.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use rand::{Rng, RngCore};
@@ -31,9 +31,11 @@ pub struct EventSource<'a> {
     pub meta: &'a ObjectMeta,
 }
 
-/// The request that creates an Event about `source.meta`. Events about cluster-scoped objects go to `default`. Its name
-/// is the object's name, a dot, and the time in hexadecimal nanoseconds (client-go, `record.makeEvent`). The part below
-/// a second is random, because one reconciliation may write many Events at the same time.
+/// Builds the request that creates an Event about `source.meta`.
+///
+/// An Event about a cluster-scoped object goes to the namespace `default`. The Event's name is the object's name, a
+/// dot, and the time in hexadecimal nanoseconds (client-go, `record.makeEvent`). The fraction of the second is random,
+/// because one reconciliation may write many Events with the same time, and their names must differ.
 pub fn event(
     source: EventSource<'_>,
     level: Level,

@@ -1,6 +1,7 @@
-//! [`Extensions`]: reports in each APIService's status whether a ready server is behind it.
+//! [`Extensions`] reports in each APIService's status whether the extension API server behind the APIService is ready.
 //!
-//! Unlike Kubernetes' controller it sends no request to the server, because a reconciler cannot wait for a response.
+//! Kubernetes' controller sends a test request to that server. This controller checks only the server's Service and
+//! EndpointSlices, because a reconciler cannot wait for a response.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Service;
@@ -87,14 +88,14 @@ fn service_reference(api: &APIService) -> Option<&ServiceReference> {
     api.spec.as_ref()?.service.as_ref()
 }
 
-/// A reason as in Kubernetes, and a message.
+/// The `reason` and `message` of the condition `Available`. The reasons are the same as in Kubernetes.
 type Explanation = (&'static str, String);
 
-/// Whether requests can reach the server.
+/// Checks whether requests can reach the server: `Ok` if they can, `Err` if they cannot.
 fn availability(cache: &Cache, api: &APIService) -> Result<Explanation, Explanation> {
     let group = api.spec.as_ref().and_then(|spec| spec.group.as_deref());
     let Some(server) = service_reference(api) else {
-        return Ok(("Local", "Kagero serves it itself".to_owned()));
+        return Ok(("Local", "Kagero itself serves this API".to_owned()));
     };
     if let Some(group) = group.filter(|group| is_built_in(group)) {
         let message =
@@ -149,8 +150,8 @@ mod tests {
     use super::*;
     use crate::control::world::World;
 
-    const METRICS: &str = "apiservices.apiregistration.k8s.io//v1beta1.metrics.k8s.io";
-    const FROGS: &str = "apiservices.apiregistration.k8s.io//v1.example.com";
+    const METRICS_API: &str = "apiservices.apiregistration.k8s.io//v1beta1.metrics.k8s.io";
+    const EXAMPLE_API: &str = "apiservices.apiregistration.k8s.io//v1.example.com";
 
     fn api_service(group: &str, version: &str) -> Value {
         json!({"metadata": {"name": format!("{version}.{group}")}, "spec": {
@@ -173,27 +174,27 @@ mod tests {
         let expected =
             |status: &str, reason: &str, time: &str| (status.into(), reason.into(), at(time));
         assert_eq!(
-            state(&mut world, FROGS),
+            state(&mut world, EXAMPLE_API),
             expected("False", "ServiceNotFound", "00")
         );
         world.pass(Duration::from_secs(1));
         let service = |port: u16| json!({"metadata": {"name": "frogs", "namespace": "default"}, "spec": {"ports": [{"port": port}]}});
         world.create("services", service(444));
         assert_eq!(
-            state(&mut world, FROGS),
+            state(&mut world, EXAMPLE_API),
             expected("False", "ServicePortError", "00")
         );
         world.merge("services/default/frogs", service(443));
         assert_eq!(
-            state(&mut world, FROGS),
+            state(&mut world, EXAMPLE_API),
             expected("False", "MissingEndpoints", "00")
         );
         let slice = json!({"metadata": {"name": "frogs-1", "namespace": "default",
             "labels": {"kubernetes.io/service-name": "frogs"}}, "addressType": "IPv4",
             "endpoints": [{"addresses": ["10.0.0.1"]}], "ports": [{"port": 443}]});
         world.create("endpointslices.discovery.k8s.io", slice);
-        assert_eq!(state(&mut world, FROGS), expected("True", "Passed", "01"));
+        assert_eq!(state(&mut world, EXAMPLE_API), expected("True", "Passed", "01"));
         world.create(prefix, api_service("metrics.k8s.io", "v1beta1"));
-        assert_eq!(state(&mut world, METRICS), expected("True", "Local", "01"));
+        assert_eq!(state(&mut world, METRICS_API), expected("True", "Local", "01"));
     }
 }

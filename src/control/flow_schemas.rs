@@ -1,5 +1,5 @@
-//! [`FlowSchemas`]: reports in each FlowSchema's status whether its priority level is missing. Nodes do not depend on
-//! this status; they read the objects directly.
+//! [`FlowSchemas`] reports in each FlowSchema's status whether the priority level that the schema names is missing.
+//! Nodes do not use this status; they read the FlowSchemas and priority levels directly.
 
 use jiff::Timestamp;
 use k8s_openapi::api::flowcontrol::v1::FlowSchema;
@@ -14,7 +14,7 @@ use crate::resource::{Cache, ObjectKey, Writer};
 const WRITER: Writer = Writer {
     user: "system:kagero:flowschema-controller",
 };
-/// The prefix of priority levels' names in the cache.
+/// Priority levels are cached as [`CustomObject`]s. The name in a level's cache key starts with this prefix.
 const LEVEL_PREFIX: &str = "prioritylevelconfigurations.flowcontrol.apiserver.k8s.io/";
 
 /// The controller of FlowSchemas.
@@ -83,7 +83,7 @@ impl Controller for FlowSchemas {
     }
 }
 
-/// Whether a key of [`CustomObject`]'s table is that of a priority level.
+/// Whether this [`CustomObject`] key belongs to a priority level.
 pub(super) fn is_level(key: &ObjectKey) -> bool {
     key.name.starts_with(LEVEL_PREFIX)
 }

@@ -1,7 +1,7 @@
 //! [`History`]: the templates that a DaemonSet or StatefulSet has had, each as a ControllerRevision.
 //!
-//! kubectl reads them (`rollout history`) and puts one back (`rollout undo`): the data of a revision is a strategic merge
-//! patch of the object.
+//! `kubectl rollout history` lists the revisions, and `kubectl rollout undo` restores one. A revision's `data` is a
+//! strategic merge patch that restores the template in the DaemonSet or StatefulSet.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,19 +27,19 @@ const DEFAULT_HISTORY_LIMIT: i32 = 10;
 
 /// The revisions of one object.
 pub(crate) struct History<'a> {
-    /// All of them, the latest last.
+    /// All revisions, sorted from the oldest to the latest.
     revisions: Vec<(&'a ObjectKey, &'a Arc<ControllerRevision>)>,
     /// The revision of the present template.
     current: &'a ControllerRevision,
 }
 
-/// Finds the revision of the present template, or creates it. If an old template is the present one again, its revision
-/// becomes the latest.
+/// Finds or creates the revision of the current template. If the owner has returned to an old template, that template's
+/// revision becomes the latest revision.
 ///
-/// None if it had to write something: the rest waits until the cache shows it. `collisions` is the `collisionCount` of the
-/// `T`'s status, which goes up if another object has the revision's name.
+/// Returns `None` if this function added a write; the caller must then wait until the cache shows the write.
+/// `collisions` is the owner's `status.collisionCount`. It is increased if the new revision's name is already taken.
 pub(crate) fn sync<'a, T: Cached>(
-    maker: Workload,
+    workload: Workload,
     owner: &ControllerRefManager<'_>,
     cache: &'a Cache,
     template: &PodTemplateSpec,
@@ -65,7 +65,7 @@ pub(crate) fn sync<'a, T: Cached>(
         }
         let metadata = at_this_version(&matching.metadata);
         let patch = json!({"metadata": metadata, "revision": latest + 1});
-        outcome.write(maker.writer.patch::<ControllerRevision>(key, patch));
+        outcome.write(workload.writer.patch::<ControllerRevision>(key, patch));
         return None;
     }
     let collisions = collisions.unwrap_or_default();
@@ -78,18 +78,18 @@ pub(crate) fn sync<'a, T: Cached>(
     if cache.get::<ControllerRevision>(&revision_key).is_some() {
         let status = json!({"collisionCount": collisions + 1});
         let owner = ObjectKey::new(namespace, owner_name);
-        outcome.write(maker.writer.patch_status::<T>(&owner, status));
+        outcome.write(workload.writer.patch_status::<T>(&owner, status));
         return None;
     }
-    let mut revision = new_revision(maker, meta, template, &name, &hash);
+    let mut revision = new_revision(workload, meta, template, &name, &hash);
     revision["data"] = data;
     revision["revision"] = json!(latest + 1);
     let resource = ResourceName::of::<ControllerRevision>();
-    outcome.write(maker.writer.create(resource, namespace, revision));
+    outcome.write(workload.writer.create(resource, namespace, revision));
     None
 }
 
-/// The patch that puts a template back.
+/// The patch that restores `template` in its DaemonSet or StatefulSet.
 fn template_patch(template: &PodTemplateSpec) -> Value {
     let mut template = json!(template);
     template["$patch"] = json!("replace");
@@ -97,7 +97,7 @@ fn template_patch(template: &PodTemplateSpec) -> Value {
 }
 
 fn new_revision(
-    maker: Workload,
+    workload: Workload,
     owner: &ObjectMeta,
     template: &PodTemplateSpec,
     name: &str,
@@ -124,7 +124,7 @@ fn new_revision(
             "namespace": owner.namespace,
             "labels": labels,
             "annotations": annotations,
-            "ownerReferences": [controller_reference(maker.api_version, maker.kind, owner)],
+            "ownerReferences": [controller_reference(workload.api_version, workload.kind, owner)],
         },
     })
 }
@@ -149,25 +149,25 @@ impl<'a> History<'a> {
         Some(found)
     }
 
-    /// Deletes the oldest revisions beyond the limit, except the present one and those that `in_use` names by hash or
-    /// by name.
+    /// Deletes the oldest revisions that exceed the limit. Never deletes the current revision, or a revision whose hash
+    /// or name is in `in_use`.
     pub(crate) fn clean_up(
         &self,
-        maker: Workload,
+        workload: Workload,
         limit: Option<i32>,
         in_use: &BTreeSet<&str>,
         outcome: &mut Outcome,
     ) {
         let limit = usize::try_from(limit.unwrap_or(DEFAULT_HISTORY_LIMIT)).unwrap_or_default();
         let is_old = |(key, revision): &(&ObjectKey, &Arc<ControllerRevision>)| {
-            let used =
+            let is_used =
                 in_use.contains(key.name.as_str()) || in_use.contains(label(&revision.metadata));
-            !used && key.name != self.current.metadata.name.as_deref().unwrap_or_default()
+            !is_used && key.name != self.current.metadata.name.as_deref().unwrap_or_default()
         };
         let old: Vec<_> = self.revisions.iter().copied().filter(is_old).collect();
         let excess = old.len().saturating_sub(limit);
         for (key, revision) in old.into_iter().take(excess) {
-            let delete = maker
+            let delete = workload
                 .writer
                 .delete::<ControllerRevision>(key, &revision.metadata);
             outcome.write(delete);
@@ -175,7 +175,7 @@ impl<'a> History<'a> {
     }
 }
 
-/// The template that a revision puts back.
+/// The pod template that is stored in a revision.
 pub(crate) fn template(revision: &ControllerRevision) -> Option<PodTemplateSpec> {
     let mut template = revision.data.as_ref()?.0.pointer("/spec/template")?.clone();
     template.as_object_mut()?.remove("$patch");

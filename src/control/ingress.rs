@@ -1,4 +1,4 @@
-//! Creates the IngressClass `kagero`, and writes to each Ingress the addresses of the nodes that serve it.
+//! Creates the IngressClass `kagero`. Writes the addresses of the nodes that serve Ingresses into each Ingress' status.
 //!
 //! The nodes themselves route requests to Services (`actors/ingress`).
 
@@ -19,7 +19,7 @@ const WRITER: Writer = Writer {
     user: "system:kagero:ingress-controller",
 };
 
-/// The controller of all Ingresses. It has one key, because all of them have the same addresses.
+/// The controller of all Ingresses. It reconciles a single key, because all Ingresses have the same addresses.
 #[derive(Debug, Default)]
 pub struct Ingresses;
 
@@ -125,8 +125,8 @@ mod tests {
         assert_eq!(class.unwrap()["spec"]["controller"], CONTROLLER);
 
         let classes = "ingressclasses.networking.k8s.io";
-        let theirs = json!({"metadata": {"name": "theirs"}, "spec": {"controller": "a.b/c"}});
-        world.create(classes, theirs);
+        let foreign_class = json!({"metadata": {"name": "theirs"}, "spec": {"controller": "a.b/c"}});
+        world.create(classes, foreign_class);
         for (name, class) in [
             ("plain", None),
             ("absent", Some("nginx")),
@@ -142,7 +142,7 @@ mod tests {
             .unwrap();
         assert_eq!(
             stored["spec"]["ingressClassName"], CLASS,
-            "the default class"
+            "an Ingress without a class should get the default class"
         );
 
         for (name, incarnation, ip) in [
@@ -165,7 +165,7 @@ mod tests {
         assert_eq!(
             addresses(&world, "plain"),
             both,
-            "n3's annotation is from an earlier incarnation"
+            "n3 should be left out, because an earlier process wrote its annotation"
         );
         assert_eq!(addresses(&world, "absent"), both);
         assert_eq!(addresses(&world, "other"), Value::Null);

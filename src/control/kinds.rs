@@ -12,7 +12,7 @@ use crate::resource::kinds::registry;
 use crate::resource::plan::{FOREGROUND, ORPHAN};
 use crate::resource::{Cache, ObjectKey};
 
-/// Evaluates an expression of the type `T` for each cached kind in turn: `each_kind!(T => …)`.
+/// Evaluates an expression once for each cached kind, with `T` as an alias of the kind's type: `each_kind!(T => …)`.
 macro_rules! each_kind {
     ($t:ident => $body:expr) => {{
         macro_rules! visit {
@@ -73,17 +73,17 @@ pub(crate) fn is_cluster_scoped(kind: &str) -> bool {
 /// The state of an owner.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Owner {
-    /// It exists, or its kind is not cached.
+    /// The owner exists, or its kind is not cached.
     Present,
-    /// It exists, and is deleted only after its dependents.
+    /// The owner is being deleted in the foreground, and waits until its dependents are deleted.
     Waiting,
-    /// It exists, and waits until its dependents are released from it.
+    /// The owner is being deleted with the policy `Orphan`, and waits until no dependent refers to it.
     Orphaning,
-    /// It is gone, or another object has its name now.
+    /// The owner is gone, or another object has its name now.
     Gone,
 }
 
-/// Looks up an owner.
+/// Looks up the state of the owner that `reference` points to. `namespace` is the dependent's namespace.
 pub fn owner(cache: &Cache, namespace: &str, reference: &OwnerReference) -> Owner {
     let custom = cache.definition(&reference.api_version, &reference.kind);
     let namespace = if is_cluster_scoped_owner(custom, &reference.kind) {
@@ -119,7 +119,8 @@ fn is_cluster_scoped_owner(custom: Option<&Arc<CustomDefinition>>, kind: &str) -
     )
 }
 
-/// The objects in [`CustomObject`]'s table that may be these owners. The lookup does not know an owner's API group.
+/// The [`CustomObject`] keys that these owners may have. An owner's API group is not known here, so there is one key
+/// for each group that has a kind with the owner's kind name.
 pub(crate) fn custom_owners(
     cache: &Cache,
     namespace: &str,
@@ -156,10 +157,11 @@ pub(crate) fn has_finalizer(meta: &ObjectMeta, name: &str) -> bool {
     meta.finalizers.iter().flatten().any(|f| f == name)
 }
 
-/// Whether any object of any kind has an owner reference to this UID that passes the test.
+/// Whether any object of any kind has an owner reference to `uid` for which `predicate` is true.
 ///
-/// The test is not a type parameter, to keep the binary small. The garbage collector of each kind calls this for all
-/// kinds, and one copy for each pair of kinds took a seventh of the whole program.
+/// `predicate` is `dyn` and not generic, to keep the binary small. The garbage collector of each kind calls this
+/// function, and this function visits every kind. With a generic predicate, the compiler generated code for each pair
+/// of kinds, and that code was a seventh of the binary.
 pub(crate) fn any_dependent(
     cache: &Cache,
     uid: &str,
@@ -181,7 +183,7 @@ fn is_dependent(
     uid: &str,
     predicate: &dyn Fn(&OwnerReference) -> bool,
 ) -> bool {
-    // A cluster-scoped object cannot depend on one in a namespace (`owner`).
+    // A cluster-scoped object cannot depend on a namespaced object (see the function `owner`).
     let is_valid_scope = |r: &OwnerReference| {
         let custom = cache.definition(&r.api_version, &r.kind);
         !key.namespace.is_empty() || is_cluster_scoped_owner(custom, &r.kind)

@@ -1,5 +1,5 @@
-//! [`LoadBalancers`]: assigns node addresses to Services of type LoadBalancer. Every node accepts traffic on their
-//! ports.
+//! [`LoadBalancers`] assigns node addresses to Services of type LoadBalancer. Every node accepts traffic on the ports
+//! of these Services.
 //!
 //! A Service with a `loadBalancerClass` belongs to another controller. This controller creates no cloud load balancers.
 
@@ -23,13 +23,13 @@ const WRITER: Writer = Writer {
 };
 /// Label of nodes that get no traffic from outside; the same as in Kubernetes.
 const EXCLUDED_LABEL: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
-/// Label of a Service that takes only the addresses of nodes with the same label.
+/// A Service with this label gets only the addresses of nodes that have the same label with the same value.
 const POOL_LABEL: &str = "kagero.dev/load-balancer-pool";
-/// The maximum number of addresses of a Service. Clients try only a few, and the status is sent to every watcher of
-/// Services.
+/// The maximum number of addresses of a Service. More would be wasteful: clients try only a few addresses, and the
+/// status is sent to every watcher of Services.
 const ADDRESSES_MAX: usize = 100;
 
-/// The controller of these Services' status. Its keys are Services.
+/// The controller that writes the status of LoadBalancer Services. It reconciles the keys of Services.
 #[derive(Debug, Default)]
 pub struct LoadBalancers;
 
@@ -212,7 +212,7 @@ mod tests {
         assert_eq!(ingress_ips(&world, "all"), ["10.0.0.2", "192.0.2.1"]);
         assert_eq!(ingress_ips(&world, "edge"), ["10.0.0.2"]);
         assert_eq!(ingress_ips(&world, "other"), [""; 0]);
-        assert_eq!(ingress_ips(&world, "local"), [""; 0], "no node has a pod");
+        assert_eq!(ingress_ips(&world, "local"), [""; 0], "a Service without pods should have no address");
         let pod = json!({"metadata": {"name": "p", "namespace": "default", "labels": {"app": "local"}},
             "spec": {"containers": [{"name": "c", "image": "i"}]}});
         world.create("pods", pod);

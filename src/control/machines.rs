@@ -1,8 +1,8 @@
 //! [`Fleet`] decides which of the cloud's machines should run. It restarts evicted machines, starts more while pods
 //! wait for capacity, and stops idle ones.
 //!
-//! It is pure: `actors/leader/machines.rs` queries the cloud, carries out the orders and reports their results. A new
-//! leader begins with an empty state, so it may repeat a start that the previous leader tried.
+//! [`Fleet`] does no I/O: `actors/leader/machines.rs` queries the cloud, carries out the [`Orders`] and reports their
+//! results. A new leader begins with an empty `Fleet`, so it may repeat a start that the previous leader tried.
 
 mod awaited;
 mod ledger;
@@ -36,22 +36,22 @@ const COMPONENT: &str = "machine-controller";
 const WRITER: Writer = Writer {
     user: "system:kagero:machine-controller",
 };
-/// The back-off after a machine could not be started; doubled each time, up to [`BACKOFF_MAX`]. A cloud that is out of
-/// capacity usually stays so for some minutes.
+/// The first back-off after a machine could not be started. It doubles with each failure, up to [`BACKOFF_MAX`]. A
+/// cloud that is out of capacity usually needs some minutes to recover.
 const BACKOFF_MIN: Duration = Duration::from_secs(60);
 /// The first back-off after a timeout or an error of the cloud. Most such errors pass quickly.
 const ERROR_BACKOFF_MIN: Duration = Duration::from_secs(10);
-/// The longest back-off. A cluster of three has no spare voter while it waits, and a request costs nothing.
+/// The longest back-off. It is short, because a retry is free, and a three-node cluster meanwhile has no spare voter.
 const BACKOFF_MAX: Duration = Duration::from_secs(600);
 /// The back-off after the cloud has answered that it starts the machine by itself.
-const BY_CLOUD_BACKOFF: Duration = Duration::from_secs(3_600);
-/// A started machine is expected to join within this time. Until then no others are started for the same pods.
+const AUTO_START_BACKOFF: Duration = Duration::from_secs(3_600);
+/// A started machine should join within this time. Until then, no other machine is started for the same pods.
 const JOIN_TIMEOUT: SignedDuration = SignedDuration::from_mins(5);
 /// A started machine counts as running for this long, even if the cloud still shows it as stopped.
 const LISTING_TIMEOUT: SignedDuration = SignedDuration::from_mins(2);
-/// The length of the termination notice for an idle machine. Its node gives up its vote in this time.
+/// The length of the termination notice for an idle machine. In this time, its node stops being a Raft voter.
 const IDLE_NOTICE: SignedDuration = SignedDuration::from_secs(30);
-/// The Node of a machine that no longer exists stays for this long.
+/// How long a Node must be unready before it may be deleted because its machine no longer exists.
 const NODE_GC_DELAY: SignedDuration = SignedDuration::from_mins(2);
 
 /// Whether a machine runs.
@@ -63,16 +63,16 @@ pub enum Power {
     Stopping,
     /// It is stopped, and costs nothing but its disk.
     Off,
-    /// Its scale set was told to add a machine, and creates it as soon as the cloud has capacity.
+    /// The machine was ordered from its scale set, which will create the machine as soon as the cloud has capacity.
     Awaited,
-    /// It does not exist, but its scale set can grow by one machine.
+    /// The machine does not exist. This entry means that its scale set can grow by one machine.
     Placeholder,
 }
 
 /// A machine that belongs to a pool.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Machine {
-    /// Its id, as its node has it in `spec.providerID`.
+    /// The machine's id, which is also in its Node's `spec.providerID`.
     pub id: String,
     /// Its name, for people.
     pub name: String,
@@ -87,14 +87,14 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// The scale set that must grow, so that this machine exists.
+    /// For a [`Power::Placeholder`], the scale set that must grow to create the machine.
     pub fn set_to_grow(&self) -> Option<&str> {
         self.set
             .as_deref()
             .filter(|_| self.power == Power::Placeholder)
     }
 
-    /// The scale set that should have made this machine already.
+    /// For a [`Power::Awaited`] machine, the scale set that must be asked again to create the machine.
     pub fn set_to_retry(&self) -> Option<&str> {
         self.set.as_deref().filter(|_| self.power == Power::Awaited)
     }
@@ -103,11 +103,11 @@ impl Machine {
 /// The result of an order to start a machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Started {
-    /// The cloud starts it.
+    /// The cloud is starting the machine.
     Yes,
-    /// The cloud has no capacity for it now; with the cloud's message.
+    /// The cloud has no capacity for the machine now. Holds the cloud's message.
     NoCapacity(String),
-    /// The cloud will start it by itself; with the cloud's message.
+    /// The cloud will start the machine later, without a new order. Holds the cloud's message.
     ByCloud(String),
     /// The cloud refused, or did not answer.
     Failed(String),
@@ -127,16 +127,16 @@ pub struct PoolSize {
 pub struct MachineOptions {
     /// The pools, by name.
     pub pools: BTreeMap<String, PoolSize>,
-    /// Prices of an hour by size, in any currency; that of `default` for other sizes.
+    /// The hourly price of each machine size, in any currency. The key `default` applies to unlisted sizes.
     pub prices: BTreeMap<String, f64>,
-    /// Once a month has cost this much, no machine is started until the next one.
+    /// The monthly budget. Once it is spent, no machine is started until the next month.
     pub budget: Option<f64>,
     /// How long a machine that is not needed may be idle.
     pub idle: Duration,
 }
 
 impl MachineOptions {
-    /// The price of an hour of a machine; 0 if it is not known.
+    /// The hourly price of a machine of this size; 0 if the price is not known.
     pub fn price(&self, size: &str) -> f64 {
         let price = self.prices.get(size).or_else(|| self.prices.get("default"));
         price.copied().unwrap_or_default()
@@ -162,7 +162,7 @@ pub struct FleetSnapshot<'a> {
 type NodeRef<'a> = (&'a ObjectKey, &'a Node);
 
 impl<'a> FleetSnapshot<'a> {
-    /// The Nodes that claim each machine, by the machine's id.
+    /// The Nodes, grouped by the id of the machine that each Node claims to run on.
     fn nodes(&self) -> BTreeMap<&'a str, Vec<NodeRef<'a>>> {
         let mut nodes: BTreeMap<&str, Vec<_>> = BTreeMap::new();
         for (key, node) in self.cache.list::<Node>() {
@@ -174,8 +174,8 @@ impl<'a> FleetSnapshot<'a> {
     }
 }
 
-/// The Node of a machine, among the Nodes that claim it. A worker may lie about its machine to get another machine
-/// stopped. So if two ready Nodes claim the same machine, it has no Node.
+/// Picks a machine's Node from the Nodes that claim to run on the machine. A worker may report a false machine id to get
+/// another machine stopped. So if two ready Nodes claim the same machine, this returns `None`.
 fn node_of<'a>(machine: &Machine, nodes: &BTreeMap<&str, Vec<NodeRef<'a>>>) -> Option<NodeRef<'a>> {
     let claimants = nodes.get(machine.id.as_str())?;
     let mut ready = claimants.iter().filter(|(_, node)| is_ready(node));
@@ -213,7 +213,7 @@ struct Attempts {
     last: Timestamp,
     next: Timestamp,
     failures: u32,
-    /// The cloud has not refused the last one.
+    /// The cloud has not refused the last attempt.
     may_succeed: bool,
     /// The cloud refused the last attempt for lack of capacity.
     no_capacity: bool,
@@ -224,7 +224,7 @@ struct Attempts {
 pub struct Fleet {
     /// The start attempts of each machine, until its node is ready.
     attempts: BTreeMap<String, Attempts>,
-    /// Since when a machine of a scale set, which gets its id late, has run without being ready.
+    /// Since when each running machine of a scale set has been unready. Its id is new, so `attempts` has no entry.
     unready_since: BTreeMap<String, Timestamp>,
     /// Since when a machine has had nothing to do.
     idle_since: BTreeMap<String, Timestamp>,
@@ -233,7 +233,7 @@ pub struct Fleet {
 }
 
 impl Fleet {
-    /// Decides what to do now. `spent` is what the month has cost.
+    /// Decides what to do now. `spent` is the cost of the current month so far.
     pub fn reconcile(
         &mut self,
         options: &MachineOptions,
@@ -295,7 +295,7 @@ impl Fleet {
         };
         match machine.power {
             Power::On => true,
-            // While the cloud has no capacity for it, another scale set of the pool may create a machine.
+            // A refused machine does not count as running, so that another scale set of the pool can be tried.
             Power::Awaited => {
                 let attempts = self.attempts.get(&machine.id);
                 attempts.is_none_or(|attempts| attempts.may_succeed)
@@ -322,7 +322,7 @@ impl Fleet {
         joining.count()
     }
 
-    /// Orders up to `count` machines. Returns why there are fewer.
+    /// Orders up to `count` machines. If too few can be ordered, returns the reason that should be reported.
     fn start(
         &mut self,
         pool: &[Member<'_>],
@@ -344,7 +344,7 @@ impl Fleet {
         let refused = self.refused_sets(pool);
         let is_due = |machine: &&Machine| match self.attempts.get(&machine.id) {
             Some(attempts) => attempts.next <= now,
-            // A set that could not make or start one machine would not make another one either.
+            // If a scale set could not create or start one machine, it cannot create another machine either.
             None => machine
                 .set_to_grow()
                 .is_none_or(|set| !refused.contains(set)),
@@ -376,7 +376,7 @@ impl Fleet {
         )
     }
 
-    /// Writes an Event about a pool, unless it repeats the last one.
+    /// Writes an Event that says why a pool cannot grow, unless the pool's last Event gave the same reason.
     fn report_pool(
         &mut self,
         pool: &str,
@@ -398,8 +398,8 @@ impl Fleet {
         self.last_message.insert(pool.to_owned(), why);
     }
 
-    /// Stops at most `spare` machines that have been idle for `idle_timeout`. Each first gets a termination notice, so that its
-    /// node gives up leadership and its vote. A machine whose vote cannot move keeps running.
+    /// Stops at most `spare` machines that have been idle for `idle_timeout`. Each machine first gets a termination
+    /// notice, so that its node stops leading and voting. A machine keeps running as long as its node is a voter.
     fn stop_idle(
         &mut self,
         idle_timeout: Option<Duration>,
@@ -458,11 +458,11 @@ impl Fleet {
         attempts.no_capacity = matches!(started, Started::NoCapacity(_));
         let factor = 2_u32.pow(attempts.failures.min(9));
         let backoff = match started {
-            Started::ByCloud(_) => BY_CLOUD_BACKOFF,
+            Started::ByCloud(_) => AUTO_START_BACKOFF,
             Started::Failed(_) => (ERROR_BACKOFF_MIN * factor).min(BACKOFF_MAX),
             Started::Yes | Started::NoCapacity(_) => (BACKOFF_MIN * factor).min(BACKOFF_MAX),
         };
-        // Machines that were evicted together shall not all come back at the same moment.
+        // Add jitter, so that machines that were evicted together do not all restart at the same moment.
         let backoff = backoff.mul_f64(entropy.random_range(0.75..1.25));
         attempts.next = now + backoff;
         let retry_text = match backoff.as_secs() {
@@ -499,14 +499,14 @@ impl Fleet {
     }
 }
 
-/// The id that the node's process gave to its machine.
+/// The id of the node's machine, as the node itself reports it.
 pub fn machine_id(node: &Node) -> Option<&String> {
     let info = node.status.as_ref()?.node_info.as_ref()?;
     Some(&info.machine_id)
 }
 
-/// The Nodes that have been silent for a while, with the ids of their machines and boots. If a machine no longer exists, its
-/// Node can go.
+/// The key, machine id and boot id of each Node that has been unready for at least two minutes. The caller may delete
+/// such a Node if its machine no longer exists.
 pub fn unready_nodes(cache: &Cache, now: Timestamp) -> Vec<(ObjectKey, String, String)> {
     let nodes = cache.list::<Node>();
     let unready = nodes.filter(|(_, node)| {
@@ -576,7 +576,7 @@ fn termination_notice(key: &ObjectKey, node: &Node, now: Timestamp) -> Option<Re
     Some(WRITER.patch::<Node>(key, patch))
 }
 
-/// An Event about a node, or about all machines if there is none.
+/// Builds an Event about `node`. Without a node, the Event is attached to the [`Ledger`]'s ConfigMap.
 fn machine_event(
     node: Option<&ObjectMeta>,
     level: Level,

@@ -1,7 +1,8 @@
 //! Controllers: pure reconcilers `(cache, key, now) → writes`, and the work queue that feeds them.
 //!
-//! A reconciler gets no event payload. It reads the cache, returns what to write, and is called again until it returns
-//! nothing. `actors/leader/controllers.rs` runs the controllers; it has the clock and the timers for retries.
+//! A reconciler is not told what has changed. It reads the cache and returns the writes to make. It is called again
+//! until it returns no writes. `actors/leader/controllers.rs` runs the controllers, and owns the clock and the timers
+//! for retries.
 
 mod api_service;
 mod autoscaler;
@@ -127,15 +128,16 @@ pub fn controllers(bootstrap: Bootstrap) -> Vec<Box<dyn Controller>> {
 pub trait Controller: Send + Sync {
     /// Its name in logs and metrics, e.g. `replicaset-controller`.
     fn name(&self) -> &'static str;
-    /// The keys to reconcile after a change. It may return too many, but never too few, except those that
-    /// [`adopters`](Self::adopters) and [`dependents`](Self::dependents) find.
+    /// The keys to reconcile after a change. Extra keys are harmless, but no affected key may be missing, unless
+    /// [`adopters`](Self::adopters) or [`dependents`](Self::dependents) finds that key.
     fn keys_for(&self, change: &Change, cache: &Cache) -> Vec<ObjectKey>;
-    /// For a change that affects any number of dependent objects: the owner by which [`dependents`](Self::dependents)
-    /// finds them.
+    /// If a change may affect very many dependent objects, returns an id of their owner, such as its UID. The caller
+    /// passes this id to [`dependents`](Self::dependents) to get the objects in batches.
     fn owner(&self, _change: &Change, _cache: &Cache) -> Option<String> {
         None
     }
-    /// The next objects after `last` that belong to an owner: [`DEPENDENTS_MAX`], or fewer if no more follow.
+    /// The next batch of an owner's dependents, after the key `last`. Only the final batch has fewer than
+    /// [`DEPENDENTS_MAX`] keys.
     fn dependents(
         &self,
         _owner: &str,
@@ -148,11 +150,11 @@ pub trait Controller: Send + Sync {
     fn may_adopt(&self, _change: &Change, _cache: &Cache) -> bool {
         false
     }
-    /// Checks the next batch of this controller's objects, after `last`, for those that want to adopt the given object.
+    /// Searches the next batch of this controller's objects, after the key `last`, for adopters of the given object.
     fn adopters(&self, _object: &ObjectKey, _cache: &Cache, _last: Option<&ObjectKey>) -> Adopters {
         Adopters::default()
     }
-    /// The store's prefix of the kind that its keys name. A new leader reconciles all objects of this kind.
+    /// The store prefix of the kind that this controller reconciles. A new leader reconciles all objects of this kind.
     fn prefix(&self) -> &'static str;
     /// Keys that a new leader reconciles even if their objects do not exist.
     fn initial_keys(&self) -> Vec<ObjectKey> {
@@ -169,7 +171,8 @@ pub trait Controller: Send + Sync {
     ) -> Result<Outcome, ReconcileError>;
 }
 
-/// How many dependents of an owner are looked up at once. An owner may have as many as the cluster has objects.
+/// How many dependents of an owner are looked up at once. A limit is needed, because one owner may own almost all
+/// objects of the cluster.
 pub const DEPENDENTS_MAX: usize = 500;
 
 /// The keys of the first [`DEPENDENTS_MAX`] objects.
@@ -177,30 +180,30 @@ fn next_keys<'a>(keys: impl Iterator<Item = &'a ObjectKey>) -> Vec<ObjectKey> {
     keys.take(DEPENDENTS_MAX).cloned().collect()
 }
 
-/// The objects of one batch that want to adopt an object.
+/// The result of searching one batch: the objects (such as ReplicaSets) that want to adopt an orphan (such as a pod).
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Adopters {
-    /// Their keys.
+    /// The keys of the adopters.
     pub keys: Vec<ObjectKey>,
-    /// The last object of the batch, if more follow.
+    /// The key after which the next batch starts; `None` if this was the final batch.
     pub last: Option<ObjectKey>,
 }
 
 /// What a reconciler returns.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Outcome {
-    /// Writes, in this order, each independent of the others.
+    /// The writes. They are made in this order, but each write succeeds or fails independently.
     pub writes: Vec<Write>,
     /// Reconcile again after this time, even if nothing changes.
     pub requeue_after: Option<Duration>,
 }
 
-/// The maximum number of writes in one outcome, which is the limit of one submission.
+/// The maximum number of writes in one outcome. The leader accepts no more requests in one batch.
 pub const OUTCOME_WRITES_MAX: usize = 1_024;
 
 impl Outcome {
-    /// Whether it holds [`OUTCOME_WRITES_MAX`] writes. A reconciler with more to write stops there, and is called again
-    /// as soon as the cache shows these.
+    /// Whether the outcome holds [`OUTCOME_WRITES_MAX`] writes. A reconciler must then stop adding writes. It is called
+    /// again as soon as the cache shows the outcome's writes.
     pub fn is_full(&self) -> bool {
         self.writes.len() >= OUTCOME_WRITES_MAX
     }
@@ -252,10 +255,10 @@ pub enum ReconcileError {
     },
     /// A selector that no ReplicaSet of the Deployment can match. Validation refuses it.
     #[error(
-        "Deployment {0} selects by the label {HASH_LABEL}, whose value differs for each ReplicaSet; create it again without"
+        "Deployment {0} selects by the label {HASH_LABEL}, whose value differs for each ReplicaSet; create the Deployment again without this label"
     )]
     SelectsByHash(ObjectKey),
-    /// A field that every stored object of the kind has is missing.
+    /// The object lacks a field that every stored object of its kind should have.
     #[error("{kind} {key} has no {field}")]
     Incomplete {
         /// The object's kind.

@@ -1,8 +1,8 @@
 //! Namespace deletion: deletes all objects in a namespace that is being deleted, then removes the namespace's
 //! finalizer.
 //!
-//! Pods go first, so that none runs on without the ConfigMaps, Services or policies that it needs.
-//! From the moment of its deletion the write path refuses new objects in the namespace, so their number only falls.
+//! Pods are deleted first, so that no pod keeps running without the ConfigMaps, Services or policies that it needs.
+//! The API refuses new objects in a namespace that is being deleted, so the number of objects can only fall.
 //! Objects that stay too long are reported in the namespace's conditions, with the finalizers that hold them.
 
 use std::collections::BTreeMap;
@@ -23,13 +23,13 @@ use crate::resource::{Cache, Deletion, ObjectKey, ResourceName, Verb, Writer};
 const WRITER: Writer = Writer {
     user: "system:kagero:namespace-controller",
 };
-/// The maximum number of deletions in one reconciliation, which is the limit of one submission. The rest follows in the
-/// next.
+/// The maximum number of deletions in one reconciliation, so that they fit into one batch of writes. The next
+/// reconciliation deletes more objects.
 const DELETES_MAX: usize = 1_000;
-/// How long an object may stay after it should be gone, before the namespace reports it. Objects that are deleted
-/// normally are gone by then, and cause no write of the namespace's status.
+/// How long after its `deletionTimestamp` an object is reported as stuck. A normal deletion has finished by then, and
+/// so causes no write of the namespace's status.
 const STUCK_REPORT_DELAY: SignedDuration = SignedDuration::from_secs(2);
-/// The maximum number of finalizers named in a condition. Clients may invent as many as there are objects.
+/// The maximum number of finalizers named in a condition. Every object could have a different finalizer.
 const FINALIZERS_NAMED_MAX: usize = 20;
 
 /// The controller of namespaces that are being deleted.
@@ -41,7 +41,8 @@ impl Controller for NamespaceDeletion {
         "namespace-controller"
     }
 
-    /// The namespace itself; and for a change inside a namespace that is being deleted, that namespace.
+    /// If a namespace changed, returns that namespace. If another object changed, returns the object's namespace, but
+    /// only if the namespace is being deleted.
     fn keys_for(&self, change: &Change, cache: &Cache) -> Vec<ObjectKey> {
         if change.prefix == Namespace::PREFIX {
             return vec![change.key.clone()];
@@ -87,7 +88,7 @@ fn is_terminating(namespace: &Namespace) -> bool {
     namespace.metadata.deletion_timestamp.is_some()
 }
 
-/// How many different finalizers are counted. Objects may have any number.
+/// The maximum number of different finalizers that are counted. Objects may have any number of finalizers.
 const FINALIZERS_COUNTED_MAX: usize = 100;
 
 /// What a namespace that is being deleted still contains.
@@ -97,7 +98,7 @@ struct Remaining {
     objects: usize,
     /// Objects that should be gone, counted by resource.
     stuck: BTreeMap<String, usize>,
-    /// The finalizers that hold them, with the number of objects that have each.
+    /// The finalizers of the stuck objects, each with the number of objects that have it.
     finalizers: BTreeMap<String, usize>,
 }
 
@@ -149,7 +150,7 @@ fn delete_all<T: Cached>(
     }
 }
 
-/// Reports what is left in the namespace's conditions, with Kubernetes' texts, unless they are there already.
+/// Writes conditions that list the stuck objects, unless the namespace already has these conditions.
 fn report_remaining(
     key: &ObjectKey,
     namespace: &Namespace,
@@ -188,7 +189,7 @@ fn report_remaining(
             finalizers.collect::<Vec<_>>(),
         ),
     ];
-    let conditions = conditions.map(|(kind, reason, intro, items): (_, _, _, Vec<String>)| {
+    let conditions = conditions.map(|(kind, reason, heading, items): (_, _, _, Vec<String>)| {
         let current = stored.into_iter().flatten().find(|c| c.type_ == kind);
         let (status, reason, message) = if items.is_empty() {
             (
@@ -197,7 +198,7 @@ fn report_remaining(
                 "All content successfully removed".to_owned(),
             )
         } else {
-            ("True", reason, format!("{intro}: {}", items.join(", ")))
+            ("True", reason, format!("{heading}: {}", items.join(", ")))
         };
         let since = current.filter(|c| c.status == status);
         let since = since.and_then(|c| c.last_transition_time.clone());
@@ -216,8 +217,8 @@ fn report_remaining(
     }
 }
 
-/// Removes the namespace's finalizer. Before that, one request deletes the namespace's events. If there are too many
-/// for one request, the rest expire later and do not delay the deletion.
+/// Deletes the namespace's Events with one request, and then removes the namespace's finalizer. If one request cannot
+/// delete all Events, the remaining Events expire later and do not delay the namespace's deletion.
 fn finalize(key: &ObjectKey, namespace: &Namespace, outcome: &mut Outcome) {
     let events = ResourceName::new("", "v1", "events");
     let delete_collection = Verb::DeleteCollection {

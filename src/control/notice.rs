@@ -1,7 +1,8 @@
-//! What a termination notice means for the pods on the machine: until when each may serve, and its grace period.
+//! A termination notice announces that a machine will soon be stopped. This module computes how long each pod on the
+//! machine may keep running, and which grace period the pod gets.
 //!
-//! Pure arithmetic. `replica_set.rs` replaces pods before they are deleted; `node_lifecycle/notice.rs` ensures that
-//! every pod is deleted in time.
+//! This module writes nothing. `replica_set.rs` replaces pods before they are deleted, and `node_lifecycle/notice.rs`
+//! ensures that every pod is deleted in time.
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
@@ -12,8 +13,8 @@ use crate::resource::cache::pods::node_name;
 use crate::resource::cache::storage::{claims_of, class_of, follows_pods, volume_name};
 use crate::resource::{Cache, ObjectKey};
 
-/// Time reserved before the deadline, because the pods' last reports must reach the leader, and the cloud's clock may
-/// differ.
+/// Pods must end this long before the notice's deadline, because their last statuses must reach the leader, and the
+/// cloud's clock may differ from the leader's clock.
 const DEADLINE_MARGIN: SignedDuration = SignedDuration::from_secs(2);
 /// Shortest grace period: with 0 a pod would be removed without asking its node.
 const GRACE_SECONDS_MIN: i64 = 1;
@@ -26,9 +27,9 @@ pub(crate) fn notice_of(cache: &Cache, pod: &Pod) -> Option<TerminationNotice> {
     eviction(node)
 }
 
-/// Whether a volume of the pod follows it to another node. Such a volume can be saved only after the pod has ended,
-/// even if the pod was created when the volume was already moving.
-pub(crate) fn brings_volume(cache: &Cache, pod: &Pod) -> bool {
+/// Whether the pod has a volume that moves with the pod to another node. Such a volume can be saved only after the pod
+/// has ended. This also holds for a pod that was created while the volume was already moving.
+pub(crate) fn has_moving_volume(cache: &Cache, pod: &Pod) -> bool {
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let mut claims = claims_of(pod).filter(|claim_use| !claim_use.ephemeral);
     claims.any(|claim_use| {
@@ -43,15 +44,15 @@ pub(crate) fn brings_volume(cache: &Cache, pod: &Pod) -> bool {
     })
 }
 
-/// The latest time at which a pod is deleted. One that `brings_volume` is deleted at once. A ReplicaSet's pod serves for at
-/// least half of the notice, even if its grace period is longer than the other half. Any other pod gets its whole grace
-/// period, as far as there is time.
+/// The latest time at which a pod is deleted. A pod with a moving volume is deleted at once. A ReplicaSet's pod keeps
+/// running for at least half of the notice period, even if that shortens its grace period. Any other pod is deleted
+/// early enough to get its whole grace period, if the notice period is long enough.
 pub(crate) fn deletion_deadline(
     pod: &Pod,
     eviction: &TerminationNotice,
-    brings_volume: bool,
+    has_moving_volume: bool,
 ) -> Timestamp {
-    if brings_volume {
+    if has_moving_volume {
         return eviction.since;
     }
     let end = eviction.deadline - DEADLINE_MARGIN;
@@ -61,16 +62,16 @@ pub(crate) fn deletion_deadline(
     end - own_grace(pod).min(grace_max)
 }
 
-/// The grace period in seconds for a pod that is deleted now: its own, or the time until shortly before the deadline.
-/// With `brings_volume` the pod gets a third of that time, and the rest is left for saving the volume.
+/// The grace period in seconds for a pod that is deleted now: the pod's own grace period, but at most the time left
+/// before the deadline. A pod with a moving volume gets at most a third of that time; the rest is for saving the volume.
 pub(crate) fn grace_seconds(
     pod: &Pod,
     eviction: &TerminationNotice,
     now: Timestamp,
-    brings_volume: bool,
+    has_moving_volume: bool,
 ) -> i64 {
     let mut time_left = (eviction.deadline - DEADLINE_MARGIN).duration_since(now);
-    if brings_volume {
+    if has_moving_volume {
         time_left /= 3;
     }
     own_grace(pod)
@@ -102,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn grace_ends_two_seconds_before_the_machine() {
+    fn the_grace_period_ends_two_seconds_before_the_machine_is_terminated() {
         let eviction = |notice: i64| TerminationNotice {
             incarnation: String::new(),
             since: at(100),
@@ -110,8 +111,9 @@ mod tests {
         };
         let set = json!([{"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "s", "uid": "u", "controller": true}]);
         let no_owner = json!([]);
-        // Notice, own grace period, owner, whether it brings a volume; latest time of deletion, and the grace period then.
-        for (notice, own, owner, brings_volume, after, grace) in [
+        // Inputs: notice period, the pod's own grace period, its owner, and whether it has a moving volume.
+        // Expected: seconds from the notice to the deletion, and the grace period of that deletion.
+        for (notice, own_grace_seconds, owner, has_moving_volume, deleted_after, grace) in [
             (30, 30, &set, false, 14, 14),
             (30, 5, &set, false, 23, 5),
             (120, 30, &set, false, 88, 30),
@@ -124,17 +126,17 @@ mod tests {
             (120, 30, &no_owner, true, 0, 30),
             (0, 30, &no_owner, true, 0, 1),
         ] {
-            let (pod, eviction) = (pod(own, owner), eviction(notice));
-            let deletion_deadline = deletion_deadline(&pod, &eviction, brings_volume);
+            let (pod, eviction) = (pod(own_grace_seconds, owner), eviction(notice));
+            let deletion_deadline = deletion_deadline(&pod, &eviction, has_moving_volume);
             let deleted_at = deletion_deadline.max(at(100));
             let actual = (
                 deletion_deadline.as_second() - 100,
-                grace_seconds(&pod, &eviction, deleted_at, brings_volume),
+                grace_seconds(&pod, &eviction, deleted_at, has_moving_volume),
             );
             assert_eq!(
                 actual,
-                (after, grace),
-                "{notice} s, own grace {own} s, {owner}, {brings_volume}"
+                (deleted_after, grace),
+                "{notice} s, own grace {own_grace_seconds} s, {owner}, {has_moving_volume}"
             );
         }
     }

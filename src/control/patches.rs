@@ -3,7 +3,7 @@
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use serde_json::{Map, Value, json};
 
-/// `metadata` of a patch that applies only to this version of the object.
+/// The `metadata` for a patch that must fail if the object has changed: the object's `uid` and `resourceVersion`.
 pub(crate) fn at_this_version(meta: &ObjectMeta) -> Map<String, Value> {
     let mut map = Map::new();
     map.insert("uid".into(), json!(meta.uid));
@@ -39,7 +39,7 @@ pub(crate) fn set_owners(meta: &ObjectMeta, owners: &[OwnerReference]) -> Value 
     json!({ "metadata": metadata })
 }
 
-/// A patch that takes finalizers away, if the object has not changed since it was read.
+/// A patch that removes the finalizers in `removed`, if the object has not changed since it was read.
 pub(crate) fn without_finalizers(meta: &ObjectMeta, removed: &[&str]) -> Value {
     let finalizers = meta.finalizers.iter().flatten();
     let remaining: Vec<_> = finalizers
@@ -55,7 +55,7 @@ pub(crate) fn without_finalizers(meta: &ObjectMeta, removed: &[&str]) -> Value {
     json!({ "metadata": metadata })
 }
 
-/// A count as Kubernetes writes it: absent when 0, so that a merge patch removes it.
+/// A count for a merge patch. 0 becomes null, which removes the field, because Kubernetes omits counts that are 0.
 pub(crate) fn omit_zero(count: i32) -> Value {
     if count == 0 {
         Value::Null

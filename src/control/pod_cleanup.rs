@@ -1,8 +1,8 @@
 //! Deletes pods that are bound to a node whose Node object no longer exists. It also removes the Job tracking finalizer
 //! from pods that no longer belong to a Job.
 //!
-//! It acts at once. The cache follows the leader's own state in order, so a missing Node was really deleted and is not
-//! just delayed.
+//! The controller deletes these pods without delay. The cache applies the leader's changes in order, so a Node that is
+//! missing from the cache was really deleted.
 
 use jiff::Timestamp;
 use k8s_openapi::Resource;
@@ -10,7 +10,7 @@ use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use rand::RngCore;
 
-use super::job::{TRACKING, release};
+use super::job::{TRACKING_FINALIZER, release};
 use super::kinds::has_finalizer;
 use super::{Controller, Outcome, ReconcileError, next_keys};
 use crate::resource::cache::pods::node_name;
@@ -21,7 +21,7 @@ const WRITER: Writer = Writer {
     user: "system:kagero:pod-garbage-collector",
 };
 
-/// The prefix of a node's name in a key, because a key can also be a Job's UID.
+/// An owner id (see `Controller::owner`) is either a Job's UID, or this prefix followed by a node's name.
 const NODE_OWNER_PREFIX: &str = "node ";
 
 /// The controller of pods without a node.
@@ -38,7 +38,7 @@ impl Controller for PodCleanup {
         is_pod.then(|| change.key.clone()).into_iter().collect()
     }
 
-    /// The owner's key for a deleted node, or for a Job that is being deleted.
+    /// Returns an owner id if the change deleted a node, or advanced the deletion of a Job.
     fn owner(&self, change: &Change, cache: &Cache) -> Option<String> {
         match change.prefix.as_str() {
             Node::PREFIX if cache.get::<Node>(&change.key).is_none() => {
@@ -71,7 +71,7 @@ impl Controller for PodCleanup {
         let Some(pod) = cache.get::<Pod>(key) else {
             return Ok(outcome);
         };
-        if has_finalizer(&pod.metadata, TRACKING) && !has_job(cache, key, pod) {
+        if has_finalizer(&pod.metadata, TRACKING_FINALIZER) && !has_job(cache, key, pod) {
             outcome.write(release(key, pod));
         }
         let node = node_name(pod).map(|name| ObjectKey::new("", name));

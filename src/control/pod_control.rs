@@ -1,5 +1,5 @@
-//! [`PodControl`] makes the requests and Events with which a workload's controller creates and deletes its pods, as
-//! Kubernetes' `RealPodControl`.
+//! [`PodControl`] builds the requests and Events with which a workload's controller creates and deletes pods. It
+//! corresponds to Kubernetes' `RealPodControl`.
 
 use std::collections::BTreeSet;
 
@@ -16,14 +16,14 @@ use crate::resource::request::names;
 use crate::resource::schema::json::memory_bytes;
 use crate::resource::{Cache, Deletion, ObjectKey, Request, ResourceName, Writer};
 
-/// The maximum number of pods created or deleted in one reconciliation; Kubernetes' `BurstReplicas`. The rest follows
-/// in the next.
+/// The maximum number of pods created or deleted in one reconciliation (Kubernetes' `BurstReplicas`). The next
+/// reconciliation handles the remaining pods.
 pub(crate) const BURST_PODS_MAX: usize = 500;
-/// Approximate memory limit for the pods created in one reconciliation, as JSON. 500 usual pods take half of it, and a
-/// single one with a template of 50,000 values takes all of it.
+/// The approximate memory limit for the JSON of all pods created in one reconciliation. 500 typical pods use half of
+/// this limit. A single pod whose template has 50,000 JSON values uses the whole limit.
 const BURST_BYTES_MAX: usize = 16 << 20;
-/// How many pods created or deleted in one reconciliation get an Event. More Events would be held back
-/// (`event_filter.rs`).
+/// How many of the pods created or deleted in one reconciliation get an Event. `event_filter.rs` would drop any further
+/// Events.
 const POD_EVENTS_MAX: usize = 25;
 
 /// A kind of workload and its controller.
@@ -39,7 +39,7 @@ pub(crate) struct Workload {
     pub(crate) kind: &'static str,
 }
 
-/// One workload, which creates and deletes pods.
+/// Creates and deletes the pods of one workload during one reconciliation.
 pub(crate) struct PodControl<'a> {
     workload: Workload,
     key: &'a ObjectKey,
@@ -47,7 +47,7 @@ pub(crate) struct PodControl<'a> {
     now: Timestamp,
     entropy: &'a mut dyn RngCore,
     created: usize,
-    /// Size of the first pod created. The others are much the same.
+    /// The size of the first pod created. The other pods have about the same size.
     pod_bytes: usize,
     events_written: usize,
 }
@@ -78,7 +78,7 @@ impl<'a> PodControl<'a> {
         self.created >= BURST_PODS_MAX || bytes > BURST_BYTES_MAX
     }
 
-    /// A name with this start that no pod in the namespace has.
+    /// Generates a name that starts with `name_prefix` and that no pod in the namespace has.
     pub(crate) fn unused_name(&mut self, cache: &Cache, name_prefix: &str) -> String {
         loop {
             let name = names::generate(name_prefix, self.entropy);
@@ -89,7 +89,7 @@ impl<'a> PodControl<'a> {
         }
     }
 
-    /// A pod of the template with a name of its own, made from the workload's.
+    /// Builds a pod from the template. The pod's name is the workload's name with a random suffix.
     pub(crate) fn pod_with_generated_name(
         &mut self,
         cache: &Cache,
@@ -102,7 +102,7 @@ impl<'a> PodControl<'a> {
         pod
     }
 
-    /// A pod of the template, owned by the workload.
+    /// Builds a pod from the template, with the workload as its owner.
     pub(crate) fn pod(&self, template: Option<&PodTemplateSpec>, name: &str) -> Value {
         let meta = template.and_then(|t| t.metadata.as_ref());
         let metadata = ObjectMeta {
@@ -181,7 +181,7 @@ pub(crate) fn is_namespace_terminating(cache: &Cache, namespace: &str) -> bool {
     namespace.is_some_and(|n| n.metadata.deletion_timestamp.is_some())
 }
 
-/// The objects of one kind whose pods are on a changed node.
+/// The workloads of this kind that have a pod on the changed node.
 pub(crate) fn owners_on(kind: &str, change: &Change, cache: &Cache) -> Vec<ObjectKey> {
     let owners: BTreeSet<ObjectKey> = cache
         .pod_summaries_on(&change.key.name, None)

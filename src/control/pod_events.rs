@@ -1,9 +1,9 @@
 //! Writes Events about pods' containers, as Kubernetes' kubelet does: started, stopped, failed, waiting.
 //!
-//! They come from committed changes of the pods' statuses, so that nodes need not report them separately. This is not a
-//! [`Controller`](super::Controller), because an Event is about a transition, and a reconciler sees only states.
-//! Changes while there is no leader cause no Events. `Pulled` and `Created` are absent, because a status does not show
-//! them.
+//! The Events are derived from committed changes of the pods' statuses, so nodes need not send Events themselves. This
+//! is not a [`Controller`](super::Controller), because an Event is about a transition, and a reconciler sees only
+//! states. A change causes no Event if the cluster has no leader at that time. The Events `Pulled` and `Created` are
+//! never written, because a pod's status does not show these steps.
 
 use std::collections::BTreeMap;
 
@@ -39,7 +39,7 @@ struct Status {
 }
 
 impl Pod {
-    /// `None` for a pod that cannot be read; other code reports that.
+    /// Returns `None` if the record cannot be parsed. Other code reports that error.
     fn read(record: &Record) -> Option<Self> {
         let mut pod: Self = serde_json::from_slice(&record.value).ok()?;
         pod.metadata.resource_version = Some(record.mod_revision.to_string());
@@ -55,7 +55,7 @@ impl Pod {
 /// Level, reason and message of an Event.
 type EventContent = (Level, &'static str, String);
 
-/// The requests that create Events about these changes. Other kinds are ignored.
+/// Returns the requests that create Events about these changes. Changes of objects other than pods are ignored.
 pub fn pod_events(changes: &[Event], now: Timestamp, entropy: &mut dyn RngCore) -> Vec<Request> {
     let mut requests = Vec::new();
     for change in changes.iter().filter(|c| c.key.starts_with(PREFIX)) {
@@ -80,14 +80,14 @@ fn transitions(before: Option<&Pod>, pod: &Pod) -> Vec<EventContent> {
     let mut contents = Vec::new();
     let is_terminating = |pod: &Pod| pod.metadata.deletion_timestamp.is_some();
     let is_newly_terminating = is_terminating(pod) && !before.is_some_and(is_terminating);
-    let earlier = before.into_iter().flat_map(Pod::containers);
-    // A map, because a client may write any number of containers.
-    let earlier: BTreeMap<&str, _> = earlier.map(|c| (c.name.as_str(), c)).collect();
+    let previous = before.into_iter().flat_map(Pod::containers);
+    // Use a map for fast lookups, because a client may write a status with any number of containers.
+    let previous: BTreeMap<&str, _> = previous.map(|c| (c.name.as_str(), c)).collect();
     for container in pod.containers() {
-        let earlier = earlier.get(container.name.as_str()).copied();
-        contents.extend(started_event(earlier, container));
-        contents.extend(failed_start_event(earlier, container));
-        contents.extend(waiting_event(earlier, container, &pod.metadata));
+        let previous = previous.get(container.name.as_str()).copied();
+        contents.extend(started_event(previous, container));
+        contents.extend(failed_start_event(previous, container));
+        contents.extend(waiting_event(previous, container, &pod.metadata));
         if is_newly_terminating && is_running(container) {
             let message = format!("Stopping container {}", container.name);
             contents.push((Level::Normal, "Killing", message));
@@ -105,13 +105,13 @@ fn is_running(container: &ContainerStatus) -> bool {
 }
 
 fn started_event(
-    earlier: Option<&ContainerStatus>,
+    previous: Option<&ContainerStatus>,
     container: &ContainerStatus,
 ) -> Option<EventContent> {
-    // A container that ended between two reports was started too.
+    // Compare container ids, not states: a container may start and end between two status reports.
     let id_of = |c: &ContainerStatus| c.container_id.clone();
     let id = id_of(container)?;
-    let is_same_instance = earlier.and_then(id_of) == Some(id);
+    let is_same_instance = previous.and_then(id_of) == Some(id);
     let message = || format!("Started container {}", container.name);
     (!is_same_instance).then(|| (Level::Normal, "Started", message()))
 }
@@ -125,11 +125,11 @@ fn start_error(container: &ContainerStatus) -> Option<&ContainerStateTerminated>
 }
 
 fn failed_start_event(
-    earlier: Option<&ContainerStatus>,
+    previous: Option<&ContainerStatus>,
     container: &ContainerStatus,
 ) -> Option<EventContent> {
     let terminated = start_error(container)?;
-    if earlier.and_then(start_error) == Some(terminated) {
+    if previous.and_then(start_error) == Some(terminated) {
         return None;
     }
     let why = terminated.message.as_deref().unwrap_or_default();
@@ -138,13 +138,13 @@ fn failed_start_event(
 }
 
 fn waiting_event(
-    earlier: Option<&ContainerStatus>,
+    previous: Option<&ContainerStatus>,
     container: &ContainerStatus,
     pod: &ObjectMeta,
 ) -> Option<EventContent> {
     let waiting = |c| state(c).and_then(|state: &ContainerState| state.waiting.as_ref());
     let current = waiting(container)?;
-    if earlier.and_then(waiting) == Some(current) {
+    if previous.and_then(waiting) == Some(current) {
         return None;
     }
     Some(match reason_of(current) {
@@ -157,7 +157,7 @@ fn waiting_event(
             );
             (Level::Warning, "BackOff", message)
         }
-        // It may be the image of a volume. Then the message names it.
+        // The image may belong to a volume and not to the container. In that case the reported message names the image.
         "ImagePullBackOff" => {
             let reported = current.message.as_deref().unwrap_or_default();
             let reported = reported.split(": ").next().unwrap_or_default();
@@ -177,7 +177,7 @@ fn waiting_event(
             };
             (Level::Warning, "Failed", message)
         }
-        // Without a message there is no error.
+        // For any other reason, waiting is an error only if there is a message.
         _ => {
             let message = format!("Error: {}", current.message.as_deref()?);
             (Level::Warning, "Failed", message)
@@ -347,16 +347,16 @@ mod tests {
 
     #[test]
     fn a_status_with_very_many_containers_is_compared_quickly() {
-        // Comparing each with each would take minutes here.
-        let mut many = pod(running("r://a"));
-        let one = many["status"]["containerStatuses"][0].take();
+        // Comparing every container with every other container would take minutes here.
+        let mut large_pod = pod(running("r://a"));
+        let first_container = large_pod["status"]["containerStatuses"][0].take();
         let named = |n: usize| {
-            let mut container = one.clone();
+            let mut container = first_container.clone();
             container["name"] = format!("c{n}").into();
             container
         };
-        many["status"]["containerStatuses"] = (0..20_000).map(named).collect();
-        assert!(events_between(Some(&many), &many).is_empty());
+        large_pod["status"]["containerStatuses"] = (0..20_000).map(named).collect();
+        assert!(events_between(Some(&large_pod), &large_pod).is_empty());
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! A work queue of keys without duplicates, with delays and an exponential back-off for each key.
 //!
-//! Pure: `now` is the caller's monotonic clock. A key that is being worked on is not handed out again until that is
-//! done.
+//! The queue reads no clock: the caller passes its monotonic time as `now`. A key is "busy" from `take` until `done`.
+//! The queue does not return a busy key a second time.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -10,22 +10,22 @@ use rand::{Rng, RngCore};
 
 /// First back-off after a failure. The next batch of changes usually resolves a conflict.
 const BACKOFF_FIRST: Duration = Duration::from_millis(10);
-/// Longest back-off, so that a person who repaired something waits no longer than this.
+/// The longest back-off. After a user has fixed a problem, the next retry comes within this time.
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
-/// After this many failures the back-off is no longer doubled: 2^13 times the first one is more than `BACKOFF_MAX`.
+/// After this many failures the back-off stops doubling, because `BACKOFF_FIRST` × 2^13 exceeds `BACKOFF_MAX`.
 const FAILURES_COUNTED_MAX: u32 = 13;
 
 /// Keys waiting for work.
 ///
-/// Invariants: a key is in `ready` at most once, and `queued` is the set of those; `delays` and `due` hold the same
-/// pairs; a busy key is never in `ready`. So the queue is bounded by the number of distinct keys.
+/// Invariants: a key is in `ready` at most once. `queued` holds the same keys as `ready`. `delays` and `due` hold the
+/// same pairs. A busy key is never in `ready`. So the queue's size is bounded by the number of distinct keys.
 #[derive(Debug)]
 pub struct WorkQueue<K> {
     ready: VecDeque<K>,
     queued: BTreeSet<K>,
     delays: BTreeMap<K, Duration>,
     due: BTreeSet<(Duration, K)>,
-    /// Keys that are being worked on; `true` if they must be handed out again afterwards.
+    /// The busy keys. The value is `true` if the key must be queued again after `done`.
     busy: BTreeMap<K, bool>,
     failures: BTreeMap<K, u32>,
 }
@@ -44,7 +44,7 @@ impl<K: Ord + Clone> Default for WorkQueue<K> {
 }
 
 impl<K: Ord + Clone> WorkQueue<K> {
-    /// Work on this key as soon as possible. A key in work is handed out again after [`done`](Self::done).
+    /// Queues a key. A busy key is queued only after [`done`](Self::done).
     pub fn add(&mut self, key: K) {
         if let Some(is_dirty) = self.busy.get_mut(&key) {
             *is_dirty = true;
@@ -53,7 +53,7 @@ impl<K: Ord + Clone> WorkQueue<K> {
         }
     }
 
-    /// Work on this key at `at` (or earlier, if an earlier time is already set).
+    /// Queues a key at the time `at`. If the key is already due at an earlier time, the earlier time stays.
     pub fn add_at(&mut self, key: K, at: Duration) {
         if let Some(&earlier) = self.delays.get(&key) {
             if earlier <= at {
@@ -65,8 +65,8 @@ impl<K: Ord + Clone> WorkQueue<K> {
         self.due.insert((at, key));
     }
 
-    /// Work on this key after its back-off, which grows with each failure since [`succeeded`](Self::succeeded).
-    /// Half of the back-off is jitter, so that keys that failed together do not come back together.
+    /// Queues a key after its back-off, which grows with each failure since [`succeeded`](Self::succeeded).
+    /// Half of the back-off is jitter, so that keys that failed together are not retried together.
     pub fn add_failed(&mut self, key: K, now: Duration, entropy: &mut dyn RngCore) {
         let failures = self.failures.entry(key.clone()).or_default();
         let backoff = (BACKOFF_FIRST * 2_u32.pow(*failures)).min(BACKOFF_MAX);
@@ -75,7 +75,7 @@ impl<K: Ord + Clone> WorkQueue<K> {
         self.add_at(key, now + delay);
     }
 
-    /// Work as soon as possible on the keys that have failed and pass this test: their next attempt may succeed.
+    /// Queues every failed key for which `may_succeed` is true, without waiting for the key's back-off.
     pub fn retry(&mut self, may_succeed: impl Fn(&K) -> bool) {
         let failed = self.failures.keys().filter(|key| may_succeed(key));
         let failed: Vec<K> = failed.cloned().collect();
@@ -84,29 +84,29 @@ impl<K: Ord + Clone> WorkQueue<K> {
         }
     }
 
-    /// The key's work succeeded: its next failure backs off from the start.
+    /// Records that the work on a key succeeded, which resets the key's back-off.
     pub fn succeeded(&mut self, key: &K) {
         self.failures.remove(key);
     }
 
-    /// The next key to work on; [`done`](Self::done) must follow.
+    /// Returns the next key to work on, and marks it as busy. The caller must call [`done`](Self::done) afterwards.
     pub fn take(&mut self, now: Duration) -> Option<K> {
         self.promote(now);
         let key = self.ready.pop_front()?;
-        assert!(self.queued.remove(&key), "a ready key is marked as queued");
+        assert!(self.queued.remove(&key), "a ready key should be in `queued`");
         let before = self.busy.insert(key.clone(), false);
-        assert!(before.is_none(), "a busy key is never ready");
+        assert!(before.is_none(), "a ready key should not be busy");
         Some(key)
     }
 
-    /// The key is no longer worked on.
+    /// Marks a key as no longer busy.
     pub fn done(&mut self, key: &K) {
         if self.busy.remove(key) == Some(true) {
             self.add(key.clone());
         }
     }
 
-    /// When there will be work: `None` means never, and a time not after `now` means at once.
+    /// When the next key is due. `None` means never. A time at or before `now` means at once.
     pub fn next_due(&self, now: Duration) -> Option<Duration> {
         if !self.ready.is_empty() {
             return Some(now);
@@ -114,7 +114,7 @@ impl<K: Ord + Clone> WorkQueue<K> {
         self.due.first().map(|(at, _)| *at)
     }
 
-    /// Keys waiting, delayed or in work.
+    /// The number of keys that are ready, delayed or busy.
     pub fn len(&self) -> usize {
         self.ready.len() + self.due.len() + self.busy.len()
     }
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_in_work_is_handed_out_again_only_when_done() {
+    fn a_busy_key_is_returned_again_only_after_done() {
         let mut queue = WorkQueue::default();
         queue.add("a");
         assert_eq!(queue.take(ms(0)), Some("a"));
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn earlier_of_two_delays_counts() {
+    fn a_key_with_several_delays_is_due_at_the_earliest_time() {
         let mut queue = WorkQueue::default();
         queue.add_at("a", ms(50));
         queue.add_at("a", ms(20));
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn back_off_grows_to_its_bound_and_ends_with_a_success() {
+    fn back_off_grows_to_its_maximum_and_a_success_resets_it() {
         let mut entropy = StdRng::seed_from_u64(1);
         let mut queue = WorkQueue::default();
         let mut delays = Vec::new();

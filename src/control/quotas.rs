@@ -45,8 +45,8 @@ impl Controller for ResourceQuotas {
             let mut names = hard.into_iter().flatten().map(|(name, _)| name);
             names.any(|name| counts_for(&change.prefix, name))
         };
-        let is_own = |key: &ObjectKey| change.prefix == ResourceQuota::PREFIX && *key == change.key;
-        let affected = quotas.filter(|(key, quota)| is_own(key) || counts_kind(quota));
+        let is_changed_quota = |key: &ObjectKey| change.prefix == ResourceQuota::PREFIX && *key == change.key;
+        let affected = quotas.filter(|(key, quota)| is_changed_quota(key) || counts_kind(quota));
         affected.map(|(key, _)| key.clone()).collect()
     }
 
@@ -83,7 +83,8 @@ impl Controller for ResourceQuotas {
             used: Some(used.collect()).filter(|used: &BTreeMap<_, _>| !used.is_empty()),
         };
         if quota.status.clone().unwrap_or_default() != status {
-            // If anything was counted since the cache was filled, the quota has changed, and this write fails.
+            // If admission has counted a new object since the cache was updated, the quota's version has changed, and
+            // this outdated write fails.
             let status = as_merge_patch(quota, json!(status));
             let patch = json!({"metadata": at_this_version(&quota.metadata), "status": status});
             outcome.write(WRITER.patch::<ResourceQuota>(key, patch).on("status"));
@@ -125,7 +126,7 @@ fn add_usage(
     }
 }
 
-/// The status as a merge patch, which removes only what it names.
+/// Turns the new status into a merge patch: entries that only the old status has are set to null, which removes them.
 fn as_merge_patch(quota: &ResourceQuota, mut status: Value) -> Value {
     let before = quota.status.clone().unwrap_or_default();
     for (part, before) in [("hard", before.hard), ("used", before.used)] {
@@ -191,7 +192,7 @@ mod tests {
         assert_eq!(used(&world)["pods"], "0");
     }
 
-    /// An object's usage is added by its own write, and subtracted soon after its deletion.
+    /// Creating an object adds its usage in the same write. The controller subtracts the usage after the deletion.
     #[test]
     fn quota_counts_configmap_and_quota_counts_secret_and_quota_counts_service_and_quota_counts_replicaset_and_quota_counts_rc()
      {
@@ -266,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_that_cannot_be_stopped_counts_until_its_time_is_over() {
+    fn a_pod_that_cannot_be_stopped_counts_until_its_grace_period_ends() {
         let mut world = World::new();
         world.create("pods", pod("p", "1"));
         world.run_pod("p", "n1");

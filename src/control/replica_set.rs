@@ -1,9 +1,10 @@
-//! [`ReplicaSets`] keeps the wanted number of pods of one template, adopts pods that match and releases those that no
-//! longer do. A pod whose machine has a termination notice serves until another pod is ready in its place.
-//! [`ReplicationControllers`] does the same for the older kind ReplicationController.
+//! [`ReplicaSets`] keeps the desired number of pods of one template. It adopts pods that match the selector, and
+//! releases pods that no longer match. If a pod's machine will soon be stopped (it has a termination notice), the pod
+//! keeps running until a replacement is ready. [`ReplicationControllers`] manages the older kind ReplicationController
+//! in the same way. In this file, a "set" is an object of either kind.
 //!
-//! Unlike Kubernetes, it does not remember which pods it just created: a key is reconciled again only after the cache
-//! shows its writes.
+//! Unlike Kubernetes' controller, this controller need not remember which pods it has just created: a set is reconciled
+//! again only after the cache shows the previous writes.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,7 +19,7 @@ use rand::RngCore;
 use serde_json::{Value, json};
 
 use super::claim::{Claims, ControllerRefManager, adopters, is_orphan, managers};
-use super::notice::{brings_volume, grace_seconds, notice_of};
+use super::notice::{has_moving_volume, grace_seconds, notice_of};
 use super::patches::omit_zero;
 use super::pod_control::{
     BURST_PODS_MAX, PodControl, Workload, is_namespace_terminating, owners_on,
@@ -41,20 +42,21 @@ const WORKLOAD: Workload = Workload {
     api_version: "apps/v1",
     kind: "ReplicaSet",
 };
-/// How many failed pods of a ReplicaSet are kept for inspection, the newest ones. Without a limit, every pod that a
-/// node refuses would stay for ever.
+/// How many of a ReplicaSet's newest failed pods are kept for inspection. Without a limit, every pod that a node
+/// refuses would stay forever.
 const FAILED_KEPT_MAX: usize = 20;
-/// How many deleted pods that a finalizer holds a ReplicaSet may have, in addition to its wanted pods.
+/// A "held" pod is past its grace period, but a finalizer keeps it. A ReplicaSet stops creating pods when it has more
+/// held pods than `replicas` plus this number.
 const HELD_EXTRA_MAX: usize = 100;
-/// If more than this many pods that were created within [`FAILURE_WINDOW`] have failed, the next ones are created
-/// slowly. The same cause may make any number of pods fail, and each pod costs the cluster some writes.
+/// Pod creation is throttled if more than this many pods that were created within [`FAILURE_WINDOW`] have failed.
+/// One fault can make every new pod fail, and each pod costs the cluster some writes.
 const FAILURES_BEFORE_THROTTLE: usize = 5;
 const FAILURE_WINDOW: Duration = Duration::from_secs(600);
-/// How many pods are then created at once.
+/// While creation is throttled, at most this many pods are created at once.
 const FAILURE_BURST: usize = 10;
-/// None are created while the newest failed pod is younger than this.
+/// While creation is throttled, no pod is created until the newest failed pod has reached this age.
 const FAILURE_DELAY: Duration = Duration::from_secs(10);
-/// The template may name a node that has a termination notice. This is the pause between two checks of that node.
+/// If the template's `nodeName` is a node with a termination notice, that node is checked again after this delay.
 const PINNED_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// The controller of ReplicaSets.
@@ -80,11 +82,11 @@ struct Counts {
     ready: i32,
     available: i32,
     observed_generation: Option<i64>,
-    /// It has the condition [`FAILURE_CONDITION`].
+    /// Whether the set has the condition [`FAILURE_CONDITION`].
     has_failure: bool,
 }
 
-/// The condition of a set that misses pods because one could not be created.
+/// The condition of a set that has too few pods because a pod could not be created.
 const FAILURE_CONDITION: &str = "ReplicaFailure";
 
 /// A kind that keeps a number of equal pods.
@@ -132,7 +134,7 @@ macro_rules! replicated {
                 match change.prefix.as_str() {
                     $kind::PREFIX => vec![change.key.clone()],
                     Pod::PREFIX => managers::<$kind>(change),
-                    // The node may have got a termination notice, or lost it.
+                    // The node's termination notice may have been added or withdrawn.
                     Node::PREFIX => owners_on($kind::WORKLOAD.kind, change, cache),
                     _ => Vec::new(),
                 }
@@ -198,10 +200,10 @@ fn reconcile<T: Replicated>(
     let owner = ControllerRefManager::of(T::WORKLOAD.writer, key, &**set)?;
     let mut pods = owner.claim::<Pod>(cache, is_active, &mut outcome);
     if !outcome.writes.is_empty() {
-        // Adopting and releasing pods comes first: a second write to the same version would conflict.
+        // Finish adopting and releasing pods first. A second write to the same version of a pod would conflict.
         return Ok(outcome);
     }
-    let failed = failed(&pods);
+    let failed = failed_pods(&pods);
     // Past its grace period, only a finalizer keeps a pod.
     let is_past_grace = |pod: &Pod| {
         pod.metadata
@@ -218,7 +220,7 @@ fn reconcile<T: Replicated>(
             outcome.write(delete);
         }
         let mut throttle = Throttle::after(&failed, now);
-        // A finalizer may hold pods forever. They are replaced, but only up to a limit.
+        // A finalizer may hold pods forever. Held pods are replaced, but only up to a limit.
         let held_max = usize::try_from(desired.replicas).unwrap_or_default() + HELD_EXTRA_MAX;
         if held > held_max {
             throttle.burst = 0;
@@ -239,7 +241,7 @@ fn reconcile<T: Replicated>(
 }
 
 /// The failed pods that are not being deleted, the newest first.
-fn failed<'a>(pods: &[(&'a ObjectKey, &'a Arc<Pod>)]) -> Vec<(&'a ObjectKey, &'a Arc<Pod>)> {
+fn failed_pods<'a>(pods: &[(&'a ObjectKey, &'a Arc<Pod>)]) -> Vec<(&'a ObjectKey, &'a Arc<Pod>)> {
     let has_failed = |pod: &Pod| phase(pod) == "Failed" && !is_terminating(pod);
     let failed = pods.iter().copied().filter(|(_, pod)| has_failed(pod));
     let mut failed: Vec<_> = failed.collect();
@@ -254,9 +256,9 @@ fn creation_time(pod: &Pod) -> Timestamp {
 
 /// How fast pods are created after others have failed.
 struct Throttle {
-    /// How many pods at once.
+    /// How many pods may be created at once.
     burst: usize,
-    /// How long to wait before that.
+    /// How long to wait before creating pods.
     wait: Duration,
 }
 
@@ -279,8 +281,8 @@ impl Throttle {
     }
 }
 
-/// Creates or deletes pods until the wanted number will stay. Pods with a termination notice are deleted as others
-/// become ready. Returns the names of the deleted pods.
+/// Creates or deletes pods until the desired number of pods is on machines without a termination notice. A pod on a
+/// machine with a notice is deleted when a replacement is ready. Returns the keys of the deleted pods.
 fn scale<'a>(
     cache: &Cache,
     target: &DesiredPods<'_>,
@@ -296,7 +298,7 @@ fn scale<'a>(
         pods.iter().copied().partition(|(_, pod)| has_notice(pod));
     let missing = desired.saturating_sub(staying.len());
     if missing > 0 && is_pinned_to_draining_node(cache, target.template) {
-        // Each new pod would have to leave at once, and would be missing again.
+        // Each new pod would be evicted from that node at once, and would have to be replaced again.
         outcome.requeue_within(PINNED_RETRY_DELAY);
     } else if missing > 0 && !throttle.wait.is_zero() {
         outcome.requeue_within(throttle.wait);
@@ -319,7 +321,7 @@ fn scale<'a>(
         let notice = notice_of(cache, pod);
         let deletion = Deletion {
             grace_period_seconds: notice
-                .map(|eviction| grace_seconds(pod, &eviction, now, brings_volume(cache, pod))),
+                .map(|eviction| grace_seconds(pod, &eviction, now, has_moving_volume(cache, pod))),
             ..Deletion::default()
         };
         control.delete(pod_key, pod, deletion, outcome);
@@ -336,7 +338,7 @@ fn is_pinned_to_draining_node(cache: &Cache, template: Option<&PodTemplateSpec>)
     node.is_some_and(|node| eviction(node).is_some())
 }
 
-/// The first `count` pods in order of deletion. There may be a hundred thousand pods, and usually none is deleted.
+/// The first `count` pods in deletion order. Usually `count` is 0; then the pods (perhaps 100,000) are not sorted.
 fn pods_to_delete<'a>(
     pods: &[(&'a ObjectKey, &'a Arc<Pod>)],
     count: usize,
@@ -355,8 +357,8 @@ fn pods_to_delete<'a>(
     order
 }
 
-/// Counts the present pods, but those that were just deleted no longer count as ready: a Deployment relies on this
-/// status, and must never believe that more pods serve than do.
+/// Writes the pod counts to the set's status. Pods in `deleted` no longer count as ready, because a Deployment relies
+/// on this status and must never see more ready pods than there really are.
 fn update_status<T: Replicated>(
     key: &ObjectKey,
     set: &T,
@@ -370,7 +372,7 @@ fn update_status<T: Replicated>(
     let template_labels = template.and_then(|m| m.labels.clone()).unwrap_or_default();
     let (mut labeled, mut ready, mut available) = (0, 0, 0);
     for (pod_key, pod) in pods {
-        // Both are sorted, and there may be many of both.
+        // Both label maps are sorted and may be large, so compare them in a single pass.
         let mut labels = pod.metadata.labels.iter().flatten();
         let mut expected = template_labels.iter();
         labeled += i32::from(expected.all(|label| labels.any(|other| other == label)));
@@ -409,8 +411,8 @@ fn update_status<T: Replicated>(
     }
 }
 
-/// Records in a set's status that one of its pods was refused, unless the status already shows that. `event` is the
-/// Event that was planned for the pod's creation.
+/// Builds the patch that adds the condition `ReplicaFailure` after the creation or deletion of a set's pod was refused.
+/// Returns `None` if the set already has the condition. `event` is the Event that was planned for the refused write.
 pub fn failure_condition_patch(
     cache: &Cache,
     event: &Request,

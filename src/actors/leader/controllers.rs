@@ -383,7 +383,7 @@ impl ControllerHost {
 
     /// Submits Events without waiting for a reply. Drops Events that exceed the rate limit.
     fn submit_events(&mut self, requests: Vec<Request>) {
-        let mut requests = self.filter.pass(requests, self.clock.now());
+        let mut requests = self.filter.retain_allowed(requests, self.clock.now());
         while !requests.is_empty() {
             let rest = requests.split_off(requests.len().min(SUBMIT_REQUESTS_MAX));
             self.submit.do_send(Submit(requests));
@@ -496,7 +496,7 @@ impl Handler<CacheGrew> for ControllerHost {
             next_sweep: now,
             sweeping: false,
         });
-        leading.events.take(&message.events, self.clock.wall());
+        leading.events.observe(&message.events, self.clock.wall());
         for (controller, queue) in self.controllers.iter().zip(&mut leading.queues) {
             let is_own = |change: &&Change| change.prefix == controller.prefix();
             for change in message.changes.iter().filter(is_own) {
@@ -554,7 +554,7 @@ impl Handler<CacheChanged> for ControllerHost {
             .count_lost_pods(&changes, old, &message.cache, wall);
         leading.pending_changes.add(changes, &mut leading.queues);
         leading.cache = message.cache;
-        leading.events.take(&message.events, wall);
+        leading.events.observe(&message.events, wall);
         if leading.events.is_overfull() {
             let soon = self.clock.now() + SWEEP_DELAY;
             leading.next_sweep = leading.next_sweep.min(soon);

@@ -331,7 +331,7 @@ impl Scheduler {
             }
         }
         if !requests.is_empty() {
-            requests.extend(self.filter.pass(preemption_events, self.clock.now()));
+            requests.extend(self.filter.retain_allowed(preemption_events, self.clock.now()));
             self.submit.do_send(Submit(requests));
         }
     }
@@ -524,7 +524,7 @@ impl Handler<Submitted> for Scheduler {
                 self.on_bound(pod, revision, now);
             }
         }
-        let events = self.filter.pass(events, now);
+        let events = self.filter.retain_allowed(events, now);
         if !events.is_empty() {
             self.submit.do_send(Submit(events));
         }

@@ -1,4 +1,4 @@
-//! The behaviour of a Deployment, together with the ReplicaSets' controller.
+//! Tests of the Deployment controller, which runs together with the ReplicaSet controller.
 
 use std::time::Duration;
 
@@ -52,7 +52,7 @@ fn set_image(world: &mut World, image: &str) {
     world.patch(DEPLOYMENT, json!({"spec": {"template": template}}));
 }
 
-/// `image: size` of every ReplicaSet, by image.
+/// The image and the replica count of every ReplicaSet, e.g. `web:1 4`, sorted by image.
 fn sizes(world: &World) -> Vec<String> {
     let sets = world.cache.list::<ReplicaSet>();
     let mut sizes: Vec<_> = sets
@@ -81,7 +81,7 @@ fn revision(world: &World) -> Value {
 }
 
 #[test]
-fn a_deployment_of_any_name_gets_its_pods() {
+fn a_deployment_gets_its_pods_whatever_the_length_of_its_name() {
     for length in [1, 52, 53, 62, 63, 64, 120, 242, 243, 253] {
         let mut world = World::new();
         let name = "d".repeat(length);
@@ -157,7 +157,7 @@ fn the_first_roll_out_makes_one_replica_set_and_ends_complete() {
 }
 
 #[test]
-fn a_new_template_rolls_over_and_an_old_one_rolls_back_to_its_replica_set() {
+fn a_new_template_gets_a_new_replica_set_and_a_rollback_reuses_the_old_one() {
     let mut world = world(&json!({}));
     settle_all(&mut world);
     set_image(&mut world, "web:2");
@@ -182,7 +182,7 @@ fn a_new_template_rolls_over_and_an_old_one_rolls_back_to_its_replica_set() {
 }
 
 #[test]
-fn a_template_that_never_gets_ready_stops_and_times_out() {
+fn a_roll_out_whose_pods_never_become_ready_stalls_and_times_out() {
     let mut world = world(&json!({}));
     settle_all(&mut world);
     set_image(&mut world, "broken");
@@ -216,7 +216,7 @@ fn deployment_recreate() {
     set_image(&mut world, "web:2");
     world.settle(&CONTROLLERS);
     assert_eq!(sizes(&world), ["web:1 0"]);
-    assert_eq!(world.pods().len(), 4, "old pods are still terminating");
+    assert_eq!(world.pods().len(), 4, "the old pods should still be terminating");
     settle_all(&mut world);
     assert_eq!(sizes(&world), ["web:1 0", "web:2 4"]);
 }
@@ -237,7 +237,7 @@ fn scaling_changes_the_only_replica_set_at_once() {
     assert_eq!(sizes(&world), ["web:1 2"]);
 }
 
-/// Scaling in the middle of a roll-out keeps proportions.
+/// Scaling in the middle of a roll-out keeps the ratio between the sizes of the ReplicaSets.
 #[test]
 fn deployment_proportional() {
     let bounds = json!({"maxSurge": 3, "maxUnavailable": 2});
@@ -274,7 +274,7 @@ fn a_paused_deployment_scales_but_does_not_roll() {
     assert_eq!(condition(&world, "Progressing").1, "NewReplicaSetAvailable");
 }
 
-/// As many old ReplicaSets stay as `revisionHistoryLimit` says.
+/// Only `revisionHistoryLimit` old ReplicaSets are kept.
 #[test]
 fn deployment_history_limit() {
     let mut world = world(&json!({"revisionHistoryLimit": 2}));
@@ -306,7 +306,7 @@ fn matching_replica_sets_are_adopted() {
     assert_eq!(sizes(&world), ["web:1 4"]);
 }
 
-/// It adopts a ReplicaSet of another template, and replaces its pods.
+/// A Deployment adopts a ReplicaSet that has a different template, and replaces the pods of that ReplicaSet.
 #[test]
 fn deployment_rolling() {
     let world = world_with_orphan("web:0");
@@ -319,7 +319,7 @@ fn deployment_rolling() {
     assert!(world.pods().iter().all(|(_, pod)| is_ready(pod)));
 }
 
-/// A template that is set in the middle of a roll-out replaces both earlier ones.
+/// A template that is set in the middle of a roll-out replaces the pods of both earlier templates.
 #[test]
 fn deployment_rollover() {
     let mut world = world(&json!({}));
@@ -356,7 +356,7 @@ fn deployment_lifecycle() {
 
 #[test]
 fn bounds_are_rounded_as_in_kubernetes() {
-    // (replicas, maxSurge, maxUnavailable) → pods
+    // Each row: replicas, maxSurge, maxUnavailable, and the expected (surge, unavailable) as numbers of pods.
     let table = [
         (10, json!("25%"), json!("25%"), (3, 2)),
         (1, json!("25%"), json!("25%"), (1, 0)),
@@ -378,7 +378,7 @@ fn bounds_are_rounded_as_in_kubernetes() {
     }
 }
 
-/// One thing that can happen next.
+/// One step of a random test: a controller reconciles, a pod starts or ends, or the image changes.
 #[derive(Clone, Debug)]
 enum Action {
     Deployment,
@@ -431,9 +431,9 @@ fn apply_action(world: &mut World, action: &Action) {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 48, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// The limits hold for any order of events, and however late each controller sees the other's writes.
+    /// The limits hold for any order of actions, even if one controller sees the other controller's writes late.
     #[test]
-    fn a_rolling_update_never_leaves_its_bounds(
+    fn a_rolling_update_respects_max_surge_and_max_unavailable(
         replicas in 1_usize..8,
         surge in 0_usize..4,
         unavailable in 0_usize..4,
@@ -443,10 +443,10 @@ proptest! {
     }
 }
 
-/// There are never more pods than replicas + maxSurge, and never fewer available than replicas − maxUnavailable; and
-/// the roll-out ends.
+/// Checks that there are never more than `replicas + surge` pods, that at least `replicas - unavailable` pods are
+/// always available, and that the roll-out ends.
 fn assert_within_bounds(replicas: usize, surge: usize, unavailable: usize, actions: &[Action]) {
-    // Validation rejects a spec in which both are 0.
+    // Validation rejects a spec in which `maxSurge` and `maxUnavailable` are both 0.
     let unavailable = unavailable.max(usize::from(surge == 0));
     let bounds = json!({"maxSurge": surge, "maxUnavailable": unavailable});
     let mut world = world(&json!({"replicas": replicas, "strategy": {"rollingUpdate": bounds}}));
@@ -461,11 +461,11 @@ fn assert_within_bounds(replicas: usize, surge: usize, unavailable: usize, actio
             .count();
         assert!(
             active <= replicas + surge,
-            "{active} pods after {index} of {actions:?}"
+            "too many pods ({active}) after action {index} of {actions:?}"
         );
         assert!(
             serving + unavailable >= replicas,
-            "{serving} serve after {index} of {actions:?}"
+            "too few ready pods ({serving}) after action {index} of {actions:?}"
         );
     }
     settle_all(&mut world);
@@ -475,10 +475,10 @@ fn assert_within_bounds(replicas: usize, surge: usize, unavailable: usize, actio
     assert_eq!(world.pods().len(), replicas);
 }
 
-/// A ReplicaSet had created a pod and was then scaled to 0 before its status counted the pod, so the next ReplicaSet
-/// grew too early.
+/// Regression test. A ReplicaSet created a pod, and was scaled to 0 before its status counted the pod. The Deployment
+/// then scaled up the next ReplicaSet too early.
 #[test]
-fn a_pod_just_made_counts_before_its_replica_set_has_counted_it() {
+fn a_new_pod_counts_towards_the_surge_before_a_status_shows_it() {
     use Action::{Deployment, Image, ReplicaSet};
     let actions = [
         Image(0),
@@ -500,7 +500,7 @@ fn a_pod_just_made_counts_before_its_replica_set_has_counted_it() {
 
 /// No pod ever becomes ready, so no roll-out completes.
 #[test]
-fn revisions_are_bounded_also_while_no_roll_out_completes() {
+fn the_number_of_revisions_is_limited_even_if_no_roll_out_completes() {
     let mut world = world(&json!({"revisionHistoryLimit": 2}));
     world.settle(&CONTROLLERS);
     for n in 2..40 {
@@ -513,7 +513,7 @@ fn revisions_are_bounded_also_while_no_roll_out_completes() {
     assert!((2..=12).contains(&sizes.len()), "{sizes:?}");
 }
 
-/// Such a Deployment can only come from a snapshot of an earlier version.
+/// Validation rejects this selector, so the Deployment can only come from a snapshot of an earlier Kagero version.
 #[test]
 fn no_replica_set_is_created_for_a_selector_with_the_hash_label() {
     let mut world = world(&json!({"paused": true, "replicas": 0}));
@@ -524,9 +524,9 @@ fn no_replica_set_is_created_for_a_selector_with_the_hash_label() {
         "template": template(&labels, "web:1"),
     });
     world.merge(DEPLOYMENT, json!({ "spec": spec }));
-    let refused = Deployments.reconcile(&world.cache, &key("web"), world.now, &mut world.entropy);
+    let result = Deployments.reconcile(&world.cache, &key("web"), world.now, &mut world.entropy);
     assert!(
-        refused
+        result
             .unwrap_err()
             .to_string()
             .contains("pod-template-hash")

@@ -1,4 +1,4 @@
-//! Budgets and evictions. Tests of Kubernetes' conformance suite have their id in the name.
+//! Tests of budgets and evictions. A test that stands for a Kubernetes conformance test has that test's id as its name.
 
 use super::*;
 use crate::control::world::{World, key, template};
@@ -7,7 +7,7 @@ use crate::resource::{Plan, PodSecurity, Request, ResourceName, Stamp, Status, V
 
 const BUDGET: &str = "poddisruptionbudgets.policy/default/b";
 
-/// Three pods that serve, and a budget for them.
+/// A world with three ready pods, and a budget that selects them.
 fn world(spec: Value) -> World {
     let mut world = World::new();
     let labels = json!({"app": "web"});
@@ -31,7 +31,7 @@ fn disruptions_allowed(world: &World) -> Value {
     world.get(BUDGET).unwrap()["status"]["disruptionsAllowed"].clone()
 }
 
-/// Writes into the budget that the eviction of this pod has used its last disruption.
+/// Sets the budget's status as if evicting `pod` had used the last allowed disruption.
 fn use_up_budget(world: &mut World, pod: &str) {
     let now = world.now;
     let status = json!({"disruptionsAllowed": 0, "disruptedPods": {pod: now}});
@@ -47,7 +47,7 @@ fn eviction(pod: &str) -> Request {
         .on("eviction")
 }
 
-/// Plans a request on the present state.
+/// Computes the transactions for a request from the current state, without applying them.
 fn plan_request(world: &World, request: &Request) -> Result<Plan, Status> {
     let mut stamp = Stamp {
         now: world.now,
@@ -101,13 +101,13 @@ fn pdb_blocks_eviction() {
             .any(|c| c["type"] == "DisruptionTarget" && c["status"] == "True")
     );
     evict(&mut world, &pods[0]).expect("a repeated eviction needs no budget");
-    let refused = evict(&mut world, &pods[1]).unwrap_err();
-    assert_eq!(refused.code, 429);
+    let error = evict(&mut world, &pods[1]).unwrap_err();
+    assert_eq!(error.code, 429);
     assert!(
-        refused
+        error
             .message
             .contains("The disruption budget b needs 2 healthy pods"),
-        "{refused}"
+        "{error}"
     );
     settle(&mut world);
     world.end_pods();
@@ -115,7 +115,7 @@ fn pdb_blocks_eviction() {
     assert_eq!(
         evict(&mut world, &pods[1]).unwrap_err().code,
         429,
-        "the new pod is not ready"
+        "the eviction should be refused until the new pod is ready"
     );
     world.run_pods();
     settle(&mut world);
@@ -170,7 +170,7 @@ fn an_unready_pod_may_always_be_evicted() {
 }
 
 #[test]
-fn an_eviction_that_deletes_nothing_is_forgotten() {
+fn the_budget_is_restored_if_an_evicted_pod_is_never_deleted() {
     let mut world = world(json!({"minAvailable": 2}));
     let pods = world.names::<Pod>();
     use_up_budget(&mut world, &pods[0]);
@@ -188,7 +188,7 @@ fn an_eviction_that_deletes_nothing_is_forgotten() {
 }
 
 #[test]
-fn of_two_evictions_at_once_only_one_uses_the_budget() {
+fn only_one_of_two_concurrent_evictions_can_use_the_budget() {
     let world = world(json!({"minAvailable": 2}));
     for pod in world.names::<Pod>() {
         let eviction = plan_request(&world, &eviction(&pod)).unwrap();
@@ -202,7 +202,7 @@ fn of_two_evictions_at_once_only_one_uses_the_budget() {
 }
 
 #[test]
-fn a_new_pod_cannot_reuse_the_disruption_of_its_namesake() {
+fn a_new_pod_cannot_reuse_the_disruption_of_an_earlier_pod_with_its_name() {
     let mut world = world(json!({"minAvailable": 2}));
     let pods = world.names::<Pod>();
     // An earlier pod of this name was evicted (as in a StatefulSet), and the controller has not recounted since.
@@ -223,6 +223,6 @@ fn an_outdated_count_does_not_undo_an_eviction() {
         .reconcile(&world.cache, &key("b"), world.now, &mut world.entropy)
         .unwrap();
     evict(&mut world, &pods[0]).unwrap();
-    let refused = plan_request(&world, &stale_outcome.writes[0].request).unwrap_err();
-    assert_eq!(refused.code, 409, "{refused}");
+    let error = plan_request(&world, &stale_outcome.writes[0].request).unwrap_err();
+    assert_eq!(error.code, 409, "{error}");
 }

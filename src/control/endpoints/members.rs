@@ -13,7 +13,7 @@ use crate::resource::{Cache, ObjectKey};
 
 const ZONE: &str = "topology.kubernetes.io/zone";
 
-/// The pods that the selector finds and that have an address, by name.
+/// The pods that match the selector, have not terminated, and have an address. They are sorted by name.
 pub(super) fn pods<'a>(
     cache: &'a Cache,
     namespace: &'a str,
@@ -32,13 +32,13 @@ pub(super) fn addresses(pod: &Pod) -> impl Iterator<Item = &str> {
     let listed = status.into_iter().flat_map(|s| s.pod_ips.iter().flatten());
     let listed = listed.map(|address| address.ip.as_str());
     let primary = status.and_then(|status| status.pod_ip.as_deref());
-    let is_other = move |address: &&str| primary != Some(*address);
-    let all = primary.into_iter().chain(listed.filter(is_other));
+    let is_secondary = move |address: &&str| primary != Some(*address);
+    let all = primary.into_iter().chain(listed.filter(is_secondary));
     all.filter(|address| !address.is_empty())
 }
 
-/// A Service's endpoints of one family. Pods with the same ports are in one group: where a target port is a name, its
-/// number may differ from pod to pod.
+/// A Service's endpoints of one IP family, grouped by the pods' ports. There can be several groups, because a named
+/// target port may have a different number in each pod.
 pub(super) fn groups(
     cache: &Cache,
     service: &Service,
@@ -66,7 +66,7 @@ pub(super) fn groups(
     groups.into_values().collect()
 }
 
-/// The Service's ports that the pod has.
+/// The Service's ports, each with its target port number in this pod. A named port that the pod lacks is left out.
 pub(super) fn ports(service: &Service, pod: &Pod) -> Vec<EndpointPort> {
     let spec = service.spec.as_ref();
     let ports = spec
@@ -122,13 +122,13 @@ fn endpoint(cache: &Cache, service: &Service, pod: &Pod, addresses: Vec<String>)
     }
 }
 
-/// Whether pods count as ready from the start, e.g. because they find each other through the Service.
+/// Whether the Service lists unready pods as ready. Pods need this, e.g., to find each other while they start.
 pub(super) fn publishes_not_ready(service: &Service) -> bool {
     let spec = service.spec.as_ref();
     spec.and_then(|spec| spec.publish_not_ready_addresses) == Some(true)
 }
 
-/// The name that a pod has within the Service, in DNS.
+/// The pod's DNS host name below the Service's name. A pod has one only if its `subdomain` is the Service's name.
 pub(super) fn hostname(service: &Service, pod: &Pod) -> Option<String> {
     let spec = pod.spec.as_ref()?;
     let name = spec.hostname.clone().filter(|name| !name.is_empty());

@@ -1,5 +1,5 @@
-//! [`Mirror`]: copies the `Endpoints` that users write for a Service without a selector into EndpointSlices, because
-//! Kagero reads only EndpointSlices.
+//! [`Mirror`] copies `Endpoints` objects into EndpointSlices, because Kagero reads only EndpointSlices. It copies only
+//! the `Endpoints` of Services without a selector, which users write by hand.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{EndpointAddress, EndpointSubset, Endpoints, Service};
@@ -19,12 +19,12 @@ const WRITER: Writer = Writer {
 };
 /// Label of Endpoints that are not to be copied.
 const SKIP_MIRROR_LABEL: &str = "endpointslice.kubernetes.io/skip-mirror";
-/// Annotation of Endpoints that programs used to elect a leader, before there were Leases.
+/// This annotation marks Endpoints that serve as a lock for leader election, as was usual before Leases existed.
 const LEADER_ANNOTATION: &str = "control-plane.alpha.kubernetes.io/leader";
 /// The maximum number of addresses copied from each subset, as in Kubernetes.
 const SUBSET_ADDRESSES_MAX: usize = 1_000;
 
-/// The controller of these copies. Its keys are Endpoints.
+/// The controller that copies Endpoints into EndpointSlices. It reconciles the keys of Endpoints.
 #[derive(Debug, Default)]
 pub struct Mirror;
 
@@ -95,7 +95,7 @@ fn should_mirror(endpoints: &Endpoints, service: &Service) -> bool {
     !has_selector && !is_leader_lock && skip.is_none_or(|skip| skip != "true")
 }
 
-/// Makes the Service the owner, so that its Endpoints are deleted with it, as in Kubernetes.
+/// Makes the Service an owner of the Endpoints, so that they are deleted together with the Service, as in Kubernetes.
 fn add_owner(key: &ObjectKey, endpoints: &Endpoints, service: &Service, outcome: &mut Outcome) {
     let meta = &endpoints.metadata;
     let mut owners = meta.owner_references.clone().unwrap_or_default();

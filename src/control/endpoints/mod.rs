@@ -1,8 +1,8 @@
-//! The endpoints of Services: which pods are behind each, at which ports, and whether they may get traffic.
+//! The endpoints of Services: which pods are behind each Service, at which ports, and whether the pods may get traffic.
 //!
-//! [`EndpointSlices`] writes them in slices, which Kagero's own network reads. [`WholeEndpoints`] writes the older
-//! `Endpoints`, one object a Service, for programs that still read these. [`Mirror`] copies `Endpoints` that people write
-//! into slices.
+//! [`EndpointSlices`] writes the EndpointSlices, which Kagero's own network reads. [`WholeEndpoints`] writes one
+//! `Endpoints` object per Service, for programs that still use this older kind. [`Mirror`] copies hand-written
+//! `Endpoints` into EndpointSlices.
 
 mod members;
 mod mirror;
@@ -28,10 +28,11 @@ use crate::resource::{Cache, ObjectKey};
 
 /// The label that names the controller of a slice.
 const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
-/// Label of the endpoints of a Service without an address.
+/// This label marks the slices and Endpoints of a headless Service, which is a Service without a cluster IP.
 const HEADLESS: &str = "service.kubernetes.io/headless";
 
-/// The selector of a Service whose endpoints the controllers write; `None` if a user or another program writes them.
+/// The Service's selector. `None` if the controllers do not write this Service's endpoints: the Service has no
+/// selector, or its type is `ExternalName`.
 fn selector(service: &Service) -> Option<&BTreeMap<String, String>> {
     let spec = service.spec.as_ref()?;
     let selector = spec.selector.as_ref()?;
@@ -58,7 +59,7 @@ fn services_of(change: &Change, cache: &Cache) -> Vec<ObjectKey> {
     services.map(|(key, _)| key.clone()).collect()
 }
 
-/// The labels of a Service's endpoints: its own, and whether it is headless.
+/// The labels for a Service's slices and Endpoints: the Service's labels, plus [`HEADLESS`] if it has no cluster IP.
 fn labels_of(service: &Service) -> BTreeMap<String, String> {
     let mut labels = service.metadata.labels.clone().unwrap_or_default();
     let address = service
@@ -72,12 +73,12 @@ fn labels_of(service: &Service) -> BTreeMap<String, String> {
     labels
 }
 
-/// Whether dependent objects may still be written for this object.
+/// Whether the object is not being deleted, so that dependent objects may still be written for it.
 fn is_live<T: Cached>(object: &T) -> bool {
     object.meta().deletion_timestamp.is_none()
 }
 
-/// The changes that a merge patch makes to a map so that it has exactly these entries; `None` if it has them.
+/// The merge patch that turns the map `current` into `wanted`; `None` if the two maps are already equal.
 fn map_patch(
     current: Option<&BTreeMap<String, String>>,
     wanted: &BTreeMap<String, String>,

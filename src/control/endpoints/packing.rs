@@ -1,7 +1,8 @@
 //! Packs endpoints into slices so that few slices are written when few endpoints change.
 //!
-//! An endpoint stays in its slice. New ones go into slices that are written anyway, then into the one that they fill best,
-//! and only then into new slices. Slices are never merged, because that would write many endpoints that did not change.
+//! An existing endpoint stays in its slice. New endpoints first go into slices that must be written anyway. The rest
+//! go into the fullest slice that has enough space, or else into new slices. Slices are never merged, because merging
+//! would rewrite many endpoints that did not change.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use crate::resource::{Cache, ObjectKey, ResourceName, Writer};
 /// The maximum number of endpoints in a slice, as in Kubernetes.
 pub(super) const SLICE_ENDPOINTS_MAX: usize = 100;
 
-/// Endpoints of one family with the same ports, which may share slices.
+/// Endpoints that have the same IP family and the same ports, and so can be in the same slice.
 #[derive(Clone, Debug)]
 pub(in crate::control) struct Group {
     family: &'static str,
@@ -45,16 +46,16 @@ impl Group {
     }
 }
 
-/// The groups that have endpoints. Groups with the same ports are merged; otherwise each would take over the other's
-/// slices.
+/// Drops empty groups, and merges groups that have the same family and ports. Without merging, two such groups would
+/// compete for the same slices.
 fn merge_groups(groups: Vec<Group>) -> Vec<Group> {
     let mut merged: Vec<Group> = Vec::new();
     for group in groups.into_iter().filter(|g| !g.endpoints.is_empty()) {
-        let same = merged
+        let same_group = merged
             .iter_mut()
             .find(|other| other.family == group.family && other.ports == group.ports);
-        match same {
-            Some(same) => same.endpoints.extend(group.endpoints),
+        match same_group {
+            Some(same_group) => same_group.endpoints.extend(group.endpoints),
             None => merged.push(group),
         }
     }
@@ -71,18 +72,18 @@ fn identity(endpoint: &Endpoint) -> String {
 #[derive(Debug)]
 pub(in crate::control) struct SliceOwner {
     pub(in crate::control) writer: Writer,
-    /// The controller that writes the slices, as their `managed-by` label names it.
+    /// The value of the slices' `managed-by` label: the name of the controller that writes them.
     pub(in crate::control) manager: &'static str,
     pub(in crate::control) service: ObjectKey,
     pub(in crate::control) owner: OwnerReference,
     /// Labels in addition to those that identify the slices' Service and controller.
     pub(in crate::control) labels: BTreeMap<String, String>,
-    /// The families in which there is a slice even if it has no endpoints.
+    /// The IP families that must have at least one slice, even an empty one.
     pub(in crate::control) required_families: Vec<&'static str>,
 }
 
 /// The desired content of a slice.
-struct Packed<'a> {
+struct PlannedSlice<'a> {
     key: &'a ObjectKey,
     slice: &'a Arc<EndpointSlice>,
     endpoints: Vec<Endpoint>,
@@ -90,7 +91,7 @@ struct Packed<'a> {
 }
 
 impl SliceOwner {
-    /// Writes what differs between the owner's slices and these groups.
+    /// Creates, updates and deletes the owner's slices, so that they contain exactly the endpoints of `groups`.
     pub(in crate::control) fn sync(
         mut self,
         cache: &Cache,
@@ -118,15 +119,15 @@ impl SliceOwner {
             self.pack(group, matching, outcome);
         }
         for (key, slice) in existing {
-            // The last slice stays as the empty one, so it is there when pods come back.
-            let kept = missing_families
+            // If a required family has no endpoints, keep one of its slices, empty, ready for future pods.
+            let family_index = missing_families
                 .iter()
                 .position(|family| slice.address_type == *family);
-            match kept {
+            match family_index {
                 Some(index) => {
                     missing_families.remove(index);
                     self.write(
-                        Packed {
+                        PlannedSlice {
                             key,
                             slice,
                             changed: !slice.endpoints.is_empty(),
@@ -151,13 +152,13 @@ impl SliceOwner {
         matching: Vec<(&ObjectKey, &Arc<EndpointSlice>)>,
         outcome: &mut Outcome,
     ) {
-        let mut slices: Vec<Packed<'_>> = Vec::new();
+        let mut slices: Vec<PlannedSlice<'_>> = Vec::new();
         for (key, slice) in matching {
             let current = slice.endpoints.iter();
             let endpoints: Vec<_> = current
                 .filter_map(|endpoint| group.endpoints.remove(&identity(endpoint)))
                 .collect();
-            slices.push(Packed {
+            slices.push(PlannedSlice {
                 key,
                 slice,
                 changed: endpoints != slice.endpoints,
@@ -167,10 +168,10 @@ impl SliceOwner {
         let mut unplaced: Vec<Endpoint> =
             std::mem::take(&mut group.endpoints).into_values().collect();
         let free_space =
-            |slice: &Packed<'_>| SLICE_ENDPOINTS_MAX.saturating_sub(slice.endpoints.len());
+            |slice: &PlannedSlice<'_>| SLICE_ENDPOINTS_MAX.saturating_sub(slice.endpoints.len());
         for slice in slices.iter_mut().filter(|slice| slice.changed) {
-            let taken = unplaced.len().min(free_space(slice));
-            slice.endpoints.extend(unplaced.drain(..taken));
+            let count = unplaced.len().min(free_space(slice));
+            slice.endpoints.extend(unplaced.drain(..count));
         }
         while unplaced.len() >= SLICE_ENDPOINTS_MAX {
             self.create(
@@ -180,10 +181,10 @@ impl SliceOwner {
             );
         }
         if !unplaced.is_empty() {
-            let with_room = slices
+            let large_enough = slices
                 .iter_mut()
                 .filter(|slice| free_space(slice) >= unplaced.len());
-            match with_room.min_by_key(|slice| free_space(slice)) {
+            match large_enough.min_by_key(|slice| free_space(slice)) {
                 Some(slice) => {
                     slice.changed = true;
                     slice.endpoints.append(&mut unplaced);
@@ -201,19 +202,19 @@ impl SliceOwner {
         }
     }
 
-    fn write(&self, packed: Packed<'_>, outcome: &mut Outcome) {
-        let meta = &packed.slice.metadata;
+    fn write(&self, planned: PlannedSlice<'_>, outcome: &mut Outcome) {
+        let meta = &planned.slice.metadata;
         let labels = map_patch(meta.labels.as_ref(), &self.labels);
-        if !packed.changed && labels.is_none() {
+        if !planned.changed && labels.is_none() {
             return;
         }
         let mut metadata = at_this_version(meta);
         metadata.extend(labels.map(|labels| ("labels".to_owned(), labels)));
         let mut patch = json!({ "metadata": metadata });
-        if packed.changed {
-            patch["endpoints"] = json!(packed.endpoints);
+        if planned.changed {
+            patch["endpoints"] = json!(planned.endpoints);
         }
-        outcome.write(self.writer.patch::<EndpointSlice>(packed.key, patch));
+        outcome.write(self.writer.patch::<EndpointSlice>(planned.key, patch));
     }
 
     fn create(&self, group: &Group, endpoints: Vec<Endpoint>, outcome: &mut Outcome) {

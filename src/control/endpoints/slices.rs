@@ -16,7 +16,7 @@ const WRITER: Writer = Writer {
     user: "system:kagero:endpointslice-controller",
 };
 
-/// The controller of Services' EndpointSlices. Its keys are Services.
+/// The controller of Services' EndpointSlices. It reconciles the keys of Services.
 #[derive(Debug, Default)]
 pub struct EndpointSlices;
 
@@ -39,7 +39,7 @@ impl Controller for EndpointSlices {
         Service::PREFIX
     }
 
-    /// The slices of a Service that loses its selector stay as they are: from then on its user writes them.
+    /// If a Service's selector is removed, its slices are left unchanged. From then on the user manages the slices.
     fn reconcile(
         &self,
         cache: &Cache,
@@ -79,13 +79,13 @@ fn is_external_name(service: &Service) -> bool {
     spec.and_then(|spec| spec.type_.as_deref()) == Some("ExternalName")
 }
 
-/// The families of the Service's addresses.
+/// The IP families of the Service's addresses; IPv4 if the spec lists none.
 fn families_of(service: &Service) -> Vec<&'static str> {
     let spec = service.spec.as_ref();
     let configured = spec.and_then(|spec| spec.ip_families.as_deref());
-    let has =
+    let is_configured =
         |family: &str| configured.is_some_and(|list| list.iter().any(|listed| listed == family));
     let mut families = vec!["IPv4", "IPv6"];
-    families.retain(|family| has(family) || configured.is_none() && *family == "IPv4");
+    families.retain(|family| is_configured(family) || configured.is_none() && *family == "IPv4");
     families
 }

@@ -1,4 +1,4 @@
-//! The endpoints of Services while pods come, change and go.
+//! Tests of the endpoints of Services while pods are created, changed and deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -105,7 +105,7 @@ fn endpointslice_for_pods_and_endpoints_for_pods() {
     ];
     assert_eq!(ready_endpoints(&world), expected);
     let all = slices(&world);
-    assert_eq!(all.len(), 2, "the port's number differs between the pods");
+    assert_eq!(all.len(), 2, "each port number should get its own slice");
     let labels = all[0].metadata.labels.as_ref().unwrap();
     assert_eq!(labels[SERVICE_NAME], "web");
     assert_eq!(labels["team"], "a");
@@ -261,12 +261,12 @@ fn endpointslice_mirroring() {
     settle(&mut world);
     assert!(
         world.get("endpoints/default/db").is_none(),
-        "deleted with its Service"
+        "the Endpoints should be deleted with their Service"
     );
 }
 
 #[test]
-fn a_pod_is_found_by_the_labels_that_it_had() {
+fn a_changed_pod_queues_services_that_select_its_current_or_previous_labels() {
     let mut world = World::new();
     create_service(&mut world, "web", json!({}));
     create_pod(&mut world, "p", "10.42.0.1", json!({}));
@@ -300,7 +300,7 @@ fn a_rollout_writes_few_slices() {
         create_pod(&mut world, &name(n), &address(n), json!({}));
     }
     world.settle(&[&EndpointSlices]);
-    assert_eq!(slices(&world).len(), 10, "a slice holds 100 endpoints");
+    assert_eq!(slices(&world).len(), 10, "each slice should be full");
     let mut writes = 0;
     for step in 0..100 {
         for n in step * 10..step * 10 + 10 {
@@ -314,7 +314,7 @@ fn a_rollout_writes_few_slices() {
         world.perform(&outcome);
     }
     assert_eq!(ready_endpoints(&world).len(), 1_000);
-    assert_eq!(writes, 100, "the new pods take the places of the old ones");
+    assert_eq!(writes, 100, "each step should write only one slice");
 }
 
 #[test]
@@ -342,9 +342,9 @@ fn large_endpoints_are_written_less_often() {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 32, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Whatever happens to pods, the ready ones that the selector finds are served, and nothing else.
+    /// After any sequence of pod changes, the ready endpoints are exactly the ready pods that match the selector.
     #[test]
-    fn a_ready_pod_that_matches_is_an_endpoint_and_a_gone_one_is_not(
+    fn the_ready_endpoints_are_exactly_the_ready_pods_that_match(
         steps in prop::collection::vec((0..6_u8, 0..8_usize), 1..40),
     ) {
         let mut world = World::new();

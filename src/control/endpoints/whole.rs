@@ -1,6 +1,8 @@
-//! [`WholeEndpoints`]: writes the `Endpoints` of Services with a selector, each with all addresses in one object.
+//! [`WholeEndpoints`] writes the `Endpoints` object of each Service that has a selector. "Whole" means that this one
+//! object holds all addresses of the Service, whereas an EndpointSlice holds only a part.
 //!
-//! Kagero itself does not read them. A change of one pod writes all addresses again, so large ones are written less often.
+//! Kagero itself does not read these objects. When one pod changes, the whole object must be written again, so large
+//! objects are written less often.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,18 +25,18 @@ use crate::resource::{Cache, ObjectKey, ResourceName, Writer};
 const WRITER: Writer = Writer {
     user: "system:kagero:endpoint-controller",
 };
-/// The maximum number of addresses, as in Kubernetes. The EndpointSlices have the addresses of all pods.
+/// The maximum number of addresses in one object, as in Kubernetes. The EndpointSlices still list all pods.
 const ADDRESSES_MAX: usize = 1_000;
 /// Annotation of an object whose addresses were truncated.
 const OVER_CAPACITY: &str = "endpoints.kubernetes.io/over-capacity";
-/// Annotation: when the addresses were written last.
+/// Annotation with the time at which the addresses were last written.
 const LAST_CHANGE_TIME: &str = "endpoints.kubernetes.io/last-change-trigger-time";
-/// An object with at most this many addresses, some 20 KB, is written at once.
+/// An object with at most this many addresses (about 20 KB) is written without delay.
 const UNTHROTTLED_ADDRESSES_MAX: usize = 100;
-/// A larger one is written again after this time for each address: 1,000 addresses once in 5 s.
+/// Two writes of a larger object are separated by this delay per address, e.g. by 5 s for 1,000 addresses.
 const DELAY_PER_ADDRESS: SignedDuration = SignedDuration::from_millis(5);
 
-/// The controller of Services' Endpoints. Its keys are Services, which have the same names.
+/// The controller of Endpoints. It reconciles the keys of Services; a Service and its Endpoints have the same name.
 #[derive(Debug, Default)]
 pub struct WholeEndpoints;
 
@@ -146,7 +148,7 @@ pub(in crate::control) struct DesiredEndpoints<'a> {
 }
 
 impl DesiredEndpoints<'_> {
-    /// Writes what differs from the stored object.
+    /// Creates the Endpoints object, or patches the stored object if it differs.
     pub(in crate::control) fn write(
         mut self,
         cache: &Cache,
@@ -208,15 +210,15 @@ fn remaining_delay(current: &Endpoints, now: Timestamp) -> Option<Duration> {
     if size <= UNTHROTTLED_ADDRESSES_MAX {
         return None;
     }
-    let written = current
+    let last_write = current
         .metadata
         .annotations
         .as_ref()?
         .get(LAST_CHANGE_TIME)?;
-    let written: Timestamp = written.parse().ok()?;
+    let last_write: Timestamp = last_write.parse().ok()?;
     let delay = DELAY_PER_ADDRESS * i32::try_from(size).unwrap_or(i32::MAX);
-    // A time in the future is a client's mistake, and must not stop all writes.
-    let elapsed = now.duration_since(written).max(SignedDuration::ZERO);
+    // If a client wrote a time in the future by mistake, treat that time as now.
+    let elapsed = now.duration_since(last_write).max(SignedDuration::ZERO);
     let remaining = Duration::try_from(delay - elapsed).ok()?;
     (!remaining.is_zero()).then_some(remaining)
 }

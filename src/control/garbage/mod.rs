@@ -1,7 +1,8 @@
 //! Garbage collection by owner references: background, foreground and orphan, as `propagationPolicy` asks.
 //!
-//! There is one controller per kind. It checks its own objects as dependents (do their owners still exist?) and as
-//! owners (can their finalizer be removed?). Only the controller of a dependent's kind deletes the dependent.
+//! There is one controller per kind. It checks each object of its kind in two roles. As a dependent: do the object's
+//! owners still exist? As an owner: can the object's finalizer be removed? A dependent is deleted only by the
+//! controller of its own kind.
 
 #[cfg(test)]
 mod tests;
@@ -48,7 +49,7 @@ impl<T: Cached + Resource> Controller for GarbageCollector<T> {
         "generic-garbage-collector"
     }
 
-    /// The object itself, and the owners of a changed object.
+    /// Returns the changed object and its owners, but only those of kind `T`.
     fn keys_for(&self, change: &Change, cache: &Cache) -> Vec<ObjectKey> {
         let mut keys = Vec::new();
         if change.prefix == T::PREFIX {
@@ -68,7 +69,8 @@ impl<T: Cached + Resource> Controller for GarbageCollector<T> {
         keys
     }
 
-    /// The UID of an object that is being deleted. Other changes of an owner do not matter to its dependents.
+    /// Returns the changed object's UID if its deletion has progressed and it has dependents of kind `T`. Other changes
+    /// of an owner do not affect its dependents.
     fn owner(&self, change: &Change, cache: &Cache) -> Option<String> {
         let has_dependents = || cache.owned_keys::<T>(&change.uid, None).next().is_some();
         (change.deletion_progressed && has_dependents()).then(|| change.uid.clone())
@@ -95,7 +97,7 @@ impl<T: Cached + Resource> Controller for GarbageCollector<T> {
         };
         let meta = object.meta();
         if meta.deletion_timestamp.is_some() {
-            release_owner::<T>(cache, key, meta, &mut outcome);
+            finalize_owner::<T>(cache, key, meta, &mut outcome);
         }
         if outcome.writes.is_empty() {
             collect_dependent::<T>(cache, key, meta, &mut outcome);
@@ -104,29 +106,29 @@ impl<T: Cached + Resource> Controller for GarbageCollector<T> {
     }
 }
 
-/// Removes the finalizer from an owner when its dependents are gone, or released from it.
-fn release_owner<T: Cached>(
+/// Removes an owner's `orphan` or `foregroundDeletion` finalizer once the owner has no dependents left to wait for.
+fn finalize_owner<T: Cached>(
     cache: &Cache,
     key: &ObjectKey,
     meta: &ObjectMeta,
     outcome: &mut Outcome,
 ) {
     let uid = meta.uid.as_deref().unwrap_or_default();
-    let is_released = if has_finalizer(meta, ORPHAN) {
+    let can_finalize = if has_finalizer(meta, ORPHAN) {
         !any_dependent(cache, uid, &|_| true)
     } else {
         let blocks = |r: &OwnerReference| r.block_owner_deletion == Some(true);
         has_finalizer(meta, FOREGROUND) && !any_dependent(cache, uid, &blocks)
     };
-    if !is_released {
+    if !can_finalize {
         return;
     }
     let patch = without_finalizers(meta, &[ORPHAN, FOREGROUND]);
     outcome.write(WRITER.patch::<T>(key, patch));
 }
 
-/// Deletes an object if all its owners are gone or wait for it. Removes its references to owners that are gone or that
-/// orphan it.
+/// Deletes an object if each of its owners is gone or is being deleted in the foreground. Otherwise, removes the
+/// object's references to all owners that are gone, are being deleted in the foreground, or are orphaning it.
 fn collect_dependent<T: Cached>(
     cache: &Cache,
     key: &ObjectKey,
@@ -150,8 +152,8 @@ fn collect_dependent<T: Cached>(
         }
         return;
     }
-    // An object that is being deleted is left as it is, as in Kubernetes: `release_owner` would remove a finalizer that
-    // is added here, and so on without end.
+    // As in Kubernetes, an object that is already being deleted is not deleted again. A second deletion could add a
+    // finalizer, `finalize_owner` would remove that finalizer, and the two steps would repeat forever.
     if meta.deletion_timestamp.is_some() {
         return;
     }
@@ -162,8 +164,8 @@ fn collect_dependent<T: Cached>(
         .iter()
         .filter(|r| r.block_owner_deletion == Some(true));
     if foreground && blocking.next().is_some() && any_waiting_dependent(cache, uid) {
-        // The owners may form a cycle, in which each would wait for the next forever. So this object stops blocking the
-        // deletion of its owners.
+        // The owner references may form a cycle, in which each object would wait for the next object forever. To break
+        // the cycle, this object stops blocking the deletion of its owners.
         let unblock = |r: &OwnerReference| OwnerReference {
             block_owner_deletion: Some(false),
             ..r.clone()

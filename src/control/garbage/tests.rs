@@ -62,7 +62,7 @@ fn gc_background_deployment() {
     assert!(world.names::<Deployment>().is_empty());
     settle(&mut world);
     assert!(world.names::<ReplicaSet>().is_empty());
-    assert_eq!(world.pods().len(), 2, "pods terminate gracefully");
+    assert_eq!(world.pods().len(), 2, "the pods should still be terminating");
     world.end_pods();
     settle(&mut world);
     assert!(world.names::<Pod>().is_empty());
@@ -180,7 +180,7 @@ fn gc_second_owner() {
     assert!(!remaining.iter().any(|(_, pod)| is_terminating(pod)));
 }
 
-/// Pods that own each other in a cycle are all deleted, whatever the first one waits for.
+/// Pods that own each other in a cycle are all deleted, with background and with foreground deletion.
 #[test]
 fn gc_owner_cycle() {
     for policy in ["Background", "Foreground"] {
@@ -209,7 +209,7 @@ fn gc_owner_cycle() {
 }
 
 #[test]
-fn one_living_owner_keeps_a_dependent_and_dead_ones_are_dropped() {
+fn a_dependent_stays_while_one_owner_exists_and_loses_references_to_deleted_owners() {
     let mut world = World::new();
     let alive = world.create("configmaps", config_map("alive", &json!([])));
     let dead = world.create("configmaps", config_map("dead", &json!([])));
@@ -259,7 +259,7 @@ fn namespace_delete_order() {
     let namespace = ObjectKey::new("", "mine");
     assert!(
         world.cache.get::<Namespace>(&namespace).is_some(),
-        "the namespace waits for its pod"
+        "the namespace should stay until its pod is gone"
     );
     assert!(world.get("configmaps/mine/a").is_some());
     world.patch("pods/mine/p", json!({"metadata": {"finalizers": null}}));
@@ -272,11 +272,11 @@ fn namespace_delete_order() {
     assert_eq!(
         world.names::<Deployment>(),
         ["web"],
-        "other namespaces are left alone"
+        "objects in other namespaces should stay"
     );
 }
 
-/// A namespace that is created again has none of the old one's objects.
+/// A namespace that is deleted and created again contains none of its earlier objects.
 #[test]
 fn namespace_delete_pods_and_namespace_delete_services() {
     let mut world = world_with_node();
@@ -306,7 +306,7 @@ fn namespace_delete_pods_and_namespace_delete_services() {
 }
 
 #[test]
-fn a_change_queues_the_object_and_its_owners_and_a_deletion_its_dependents() {
+fn a_change_queues_the_object_and_its_owners_and_a_deletion_queues_its_dependents() {
     let mut world = World::new();
     let owner = world.create("configmaps", config_map("owner", &json!([])));
     world.create(
@@ -338,11 +338,11 @@ fn a_change_queues_the_object_and_its_owners_and_a_deletion_its_dependents() {
     assert_eq!(collector.owner(&change, &world.cache), Some(owner.clone()));
     let dependents = collector.dependents(&owner, &world.cache, None);
     assert_eq!(dependents, [ObjectKey::new("default", "a")]);
-    change.uid = "of no dependents".into();
+    change.uid = "uid-without-dependents".into();
     assert_eq!(collector.owner(&change, &world.cache), None);
 }
 
-/// With 90,000 dependents, a single search delayed the leader for more than a second.
+/// Batches are needed: finding 90,000 dependents in a single search blocked the leader for more than a second.
 #[test]
 fn dependents_are_found_in_batches() {
     let mut world = World::new();
@@ -366,7 +366,8 @@ fn dependents_are_found_in_batches() {
     assert_eq!(found.len(), 1_200);
 }
 
-/// `b` blocks the deletion of `a` and does not wait for `c`; a finalizer of another program keeps both.
+/// `a` owns `b`, and `b` owns `c`. `b` blocks the deletion of `a`, but `c` does not block the deletion of `b`.
+/// Another program's finalizer keeps `b` and `c`.
 #[test]
 fn terminating_object_with_other_finalizers_is_left_alone() {
     let mut world = World::new();

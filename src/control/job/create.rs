@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::policy::{ended_at, was_disrupted};
 use super::tally::{INDEX, INDEX_FAILURES, Tally, index_of};
-use super::{JobSync, OwnedPod, TRACKING};
+use super::{JobSync, OwnedPod, TRACKING_FINALIZER};
 use crate::control::Outcome;
 use crate::control::pod_control::{BURST_PODS_MAX, PodControl};
 use crate::control::replicas::deletion_order;
@@ -17,7 +17,7 @@ use crate::resource::Deletion;
 use crate::resource::cache::pods::{has_left_nothing, is_terminated, phase};
 use crate::resource::schema::json::{items, member};
 
-/// The pause after the first failure, and the longest one; each is twice as long as the one before. Kubernetes' numbers.
+/// The back-off after the first failure. It doubles with each failure, up to [`BACKOFF_MAX`], as in Kubernetes.
 const BACKOFF_INITIAL: Duration = Duration::from_secs(10);
 const BACKOFF_MAX: Duration = Duration::from_secs(600);
 
@@ -37,7 +37,7 @@ impl JobSync<'_> {
         let active: Vec<OwnedPod<'_>> = self.active().collect();
         let parallelism = self.spec.parallelism.unwrap_or(1);
         let desired = match self.spec.completions {
-            // After the first success the others may end, but no new ones begin.
+            // After the first success, the running pods may finish, but no new pods are created.
             None if tally.all_succeeded > 0 => active.len(),
             None => usize::try_from(parallelism).unwrap_or_default(),
             Some(completions) => {
@@ -78,7 +78,7 @@ impl JobSync<'_> {
         }
     }
 
-    /// Pods that are too many, and those whose index another pod has or the Job no longer needs.
+    /// The pods to delete: pods beyond the `desired` number, and pods whose index is a duplicate or no longer needed.
     fn surplus<'p>(
         &self,
         active: &[OwnedPod<'p>],
@@ -104,7 +104,7 @@ impl JobSync<'_> {
         surplus
     }
 
-    /// Creates pods for the first indexes that have none.
+    /// Creates pods for the lowest unfinished indexes that have no pod.
     fn create_indexed(
         &self,
         missing: usize,
@@ -189,7 +189,7 @@ impl JobSync<'_> {
         pod
     }
 
-    /// How long no pods are created, because the last ones failed. Pods that were deleted cause no pause.
+    /// How long to wait before creating pods, because the most recent pods failed. Deleted pods cause no back-off.
     fn remaining_backoff(&self) -> Duration {
         let ended = self.pods.iter().filter(|(_, pod)| is_terminated(pod));
         let mut ended: Vec<(Timestamp, &Pod)> =
@@ -210,7 +210,7 @@ impl JobSync<'_> {
 /// The variable with a pod's completion index.
 const INDEX_VARIABLE: &str = "JOB_COMPLETION_INDEX";
 
-/// The remaining back-off after this pod, given the number of consecutive failures.
+/// The remaining back-off, counted from the end of `pod`. `failures` is the number of consecutive failures.
 fn backoff_after(pod: &Pod, failures: i32, now: Timestamp) -> Duration {
     /// After six doublings the back-off exceeds its maximum.
     const DOUBLINGS_MAX: u32 = 6;
@@ -222,12 +222,12 @@ fn backoff_after(pod: &Pod, failures: i32, now: Timestamp) -> Duration {
     backoff.min(BACKOFF_MAX).saturating_sub(elapsed)
 }
 
-/// The pod with the finalizer that it keeps until it is counted.
+/// Adds the tracking finalizer, which keeps the pod until the Job's status has counted the pod.
 fn with_tracking_finalizer(mut pod: Value) -> Value {
     let finalizers = &mut pod["metadata"]["finalizers"];
     match finalizers.as_array_mut() {
-        Some(finalizers) => finalizers.push(TRACKING.into()),
-        None => *finalizers = json!([TRACKING]),
+        Some(finalizers) => finalizers.push(TRACKING_FINALIZER.into()),
+        None => *finalizers = json!([TRACKING_FINALIZER]),
     }
     pod
 }

@@ -1,7 +1,8 @@
-//! When a Job has failed or succeeded, and how it is declared finished.
+//! Decides whether a Job has failed or succeeded, and marks the Job as finished.
 //!
-//! As in Kubernetes there are two steps. First a condition names the result (`FailureTarget`, `SuccessCriteriaMet`), and
-//! the remaining pods are stopped. Only when none is left is the Job `Failed` or `Complete`.
+//! As in Kubernetes, there are two steps. First a condition records the result (`FailureTarget` or
+//! `SuccessCriteriaMet`), and the remaining pods are stopped. When no pod runs any more, the Job becomes `Failed` or
+//! `Complete`.
 
 use std::time::Duration;
 
@@ -41,7 +42,7 @@ impl JobResult {
         }
     }
 
-    /// The result that a condition has already named.
+    /// Reads the result that an existing condition records.
     fn of(condition: &JobCondition, failed: bool) -> Self {
         let text = |text: &Option<String>| text.clone().unwrap_or_default();
         Self {
@@ -61,7 +62,7 @@ impl JobResult {
 }
 
 impl JobSync<'_> {
-    /// The Job's result, if there is one. It never changes again.
+    /// The Job's result, if it is decided. Once a condition records a result, the result never changes.
     pub(super) fn result(&self, tally: &Tally<'_>, outcome: &mut Outcome) -> Option<JobResult> {
         let recorded = self
             .condition("FailureTarget")
@@ -107,7 +108,7 @@ impl JobSync<'_> {
         self.spec.backoff_limit.unwrap_or(DEFAULT_BACKOFF_LIMIT)
     }
 
-    /// Whether the containers of running pods were restarted as often as the Job may retry (`restartPolicy: OnFailure`).
+    /// Whether the container restarts of the active pods have reached `backoffLimit` (`restartPolicy: OnFailure` only).
     fn is_restarted_too_often(&self) -> bool {
         let pod = self.spec.template.spec.as_ref();
         if pod.and_then(|pod| pod.restart_policy.as_deref()) != Some("OnFailure") {
@@ -124,7 +125,7 @@ impl JobSync<'_> {
         total > 0 && total >= i64::from(self.backoff_limit())
     }
 
-    /// Whether the Job has been active for too long. If not, it is checked again at its deadline.
+    /// Whether the Job has been active for too long. If not, asks for another reconciliation at the Job's deadline.
     fn is_past_deadline(&self, outcome: &mut Outcome) -> bool {
         let status = self.job.status.as_ref();
         let start = status.and_then(|status| status.start_time.as_ref());
@@ -159,15 +160,15 @@ impl JobSync<'_> {
         }
         let has_enough = match self.spec.completions {
             Some(completions) => tally.all_succeeded >= completions,
-            // The first success decides; the other pods end by themselves.
+            // Without `completions`, one success is enough, but the Job waits for the other pods to end.
             None => tally.all_succeeded > 0 && self.active().next().is_none(),
         };
         let message = "Reached expected number of succeeded pods";
         has_enough.then(|| JobResult::succeeded("CompletionsReached", message))
     }
 
-    /// Records the result in the status. Declares the Job finished if all its pods have ended and are counted, and
-    /// returns the Event about that.
+    /// Records the result in the status. If all pods have ended and are counted, also marks the Job as finished, and
+    /// returns the Event that reports the Job's end.
     pub(super) fn finish(
         &self,
         result: &JobResult,

@@ -1,8 +1,10 @@
 //! [`Jobs`] runs pods until enough have succeeded, or until the Job exceeds one of its limits and fails.
 //!
-//! Counting is that of Kubernetes: a pod has a finalizer until the Job's status counts it, so that no result is lost
-//! with a machine, and none counts twice. One rule differs. Kagero's machines vanish all the time, so a pod that was
-//! evicted, deleted or lost with its node does not use up a retry, unless a `podFailurePolicy` says `Count`.
+//! Pods are counted as in Kubernetes: each pod has a finalizer until the Job's status counts the pod. So a pod's result
+//! is not lost when its machine is lost, and no pod is counted twice.
+//!
+//! One rule differs from Kubernetes, because Kagero's machines vanish all the time. A pod that was evicted, deleted or
+//! lost with its node does not use up a retry, unless a `podFailurePolicy` rule with the action `Count` matches it.
 
 mod create;
 mod end;
@@ -43,7 +45,7 @@ const WRITER: Writer = Writer {
     user: "system:kagero:job-controller",
 };
 /// The finalizer of pods that their Job has not counted yet.
-pub(crate) const TRACKING: &str = "batch.kubernetes.io/job-tracking";
+pub(crate) const TRACKING_FINALIZER: &str = "batch.kubernetes.io/job-tracking";
 /// The `managedBy` value of the Jobs that this controller manages.
 const CONTROLLER_NAME: &str = "kubernetes.io/job-controller";
 
@@ -99,7 +101,7 @@ impl Controller for Jobs {
         let owner = ControllerRefManager::of(WRITER, key, &**job)?;
         let pods = owner.claim::<Pod>(cache, |_| true, &mut outcome);
         if !outcome.writes.is_empty() {
-            // Adopting and releasing pods comes first: a second write to the same version would conflict.
+            // Finish adopting and releasing pods first. A second write to the same version of a pod would conflict.
             return Ok(outcome);
         }
         let job_sync = JobSync {
@@ -127,7 +129,7 @@ impl Controller for Jobs {
     }
 }
 
-/// A Job with its pods.
+/// The inputs of one reconciliation: a Job, its pods, and the time.
 struct JobSync<'a> {
     cache: &'a Cache,
     key: &'a ObjectKey,
@@ -146,11 +148,11 @@ fn has_ended(pod: &Pod) -> bool {
 }
 
 fn is_tracked(pod: &Pod) -> bool {
-    has_finalizer(&pod.metadata, TRACKING)
+    has_finalizer(&pod.metadata, TRACKING_FINALIZER)
 }
 
 impl<'a> JobSync<'a> {
-    /// The condition of this type, if it is true.
+    /// The Job's condition of this type, if the condition's status is `True`.
     fn condition(&self, kind: &str) -> Option<&'a JobCondition> {
         let status = self.job.status.as_ref();
         let conditions = status.and_then(|status| status.conditions.as_ref());
@@ -177,7 +179,7 @@ impl<'a> JobSync<'a> {
         pods.filter(|(_, pod)| is_terminating(pod) && !has_ended(pod))
     }
 
-    /// One step towards the end of the Job.
+    /// Reconciles an unfinished Job: updates its status, and creates or deletes pods.
     fn advance(&self, control: &mut PodControl<'_>, outcome: &mut Outcome) {
         let tally = Tally::of(self);
         let result = self.result(&tally, outcome);
@@ -224,7 +226,8 @@ impl<'a> JobSync<'a> {
         }
     }
 
-    /// Keeps the condition `Suspended` and the start time, from which the deadline counts. Returns the Event about it.
+    /// Updates the condition `Suspended` and the start time, from which the deadline is measured. Returns an Event if
+    /// the Job was just suspended or resumed.
     fn sync_suspension(
         &self,
         status: &mut JobStatus,
@@ -292,7 +295,8 @@ impl<'a> JobSync<'a> {
         }
     }
 
-    /// Removes the finalizers of all pods of a Job that is being deleted, because they are no longer counted.
+    /// Removes the tracking finalizer from all pods. Used when the Job has finished or is being deleted, because its
+    /// pods are then no longer counted.
     fn release_all(&self, outcome: &mut Outcome) {
         for (key, pod) in self.pods.iter().filter(|(_, pod)| is_tracked(pod)) {
             if outcome.is_full() {
@@ -330,7 +334,7 @@ impl<'a> JobSync<'a> {
         outcome.write(WRITER.delete_with_options::<Job>(self.key, &self.job.metadata, deletion));
     }
 
-    /// Adopted pods may lack the finalizer.
+    /// Adds the tracking finalizer to active pods that lack it, such as adopted pods.
     fn track_adopted(&self, outcome: &mut Outcome) {
         for (key, pod) in self.active().filter(|(_, pod)| !is_tracked(pod)) {
             if outcome.is_full() {
@@ -339,7 +343,7 @@ impl<'a> JobSync<'a> {
             outcome.write(patch_finalizers(
                 key,
                 pod,
-                &json!({"finalizers": [TRACKING]}),
+                &json!({"finalizers": [TRACKING_FINALIZER]}),
             ));
         }
     }
@@ -363,16 +367,17 @@ fn condition(
     }
 }
 
-/// Removes a pod's finalizer, so that the pod can be deleted.
+/// Removes a pod's tracking finalizer, so that the pod can be deleted.
 pub(crate) fn release(key: &ObjectKey, pod: &Pod) -> Request {
     patch_finalizers(
         key,
         pod,
-        &json!({"$deleteFromPrimitiveList/finalizers": [TRACKING]}),
+        &json!({"$deleteFromPrimitiveList/finalizers": [TRACKING_FINALIZER]}),
     )
 }
 
-/// A strategic patch names only this finalizer. So it does not conflict with the pod's node, which writes the status.
+/// Builds a strategic merge patch that changes only the tracking finalizer. The patch has no `resourceVersion`, so it
+/// does not conflict with the status updates from the pod's node.
 fn patch_finalizers(key: &ObjectKey, pod: &Pod, patch: &Value) -> Request {
     let mut metadata = patch.clone();
     metadata["uid"] = json!(pod.metadata.uid);

@@ -13,19 +13,19 @@ use crate::resource::cache::pods::{condition, has_left_nothing, phase};
 /// What a pod's end means.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// It succeeded.
+    /// The pod succeeded.
     Succeeded,
-    /// It is replaced, and does not use up a retry.
+    /// The pod is replaced, and does not use up a retry.
     Ignored,
-    /// It is replaced, and uses up a retry.
+    /// The pod is replaced, and uses up a retry.
     Counts,
-    /// Its index gets no other pod.
+    /// The pod's completion index has failed, and is not retried.
     FailsIndex,
     /// The Job has failed, with this message.
     FailsJob(String),
 }
 
-/// Judges a pod that has ended.
+/// Decides what the end of this pod means for its Job.
 pub(super) fn verdict(spec: &JobSpec, key: &ObjectKey, pod: &Pod) -> Verdict {
     if phase(pod) == "Succeeded" {
         return Verdict::Succeeded;
@@ -51,37 +51,38 @@ pub(super) fn verdict(spec: &JobSpec, key: &ObjectKey, pod: &Pod) -> Verdict {
     }
 }
 
-/// Whether the pod ended without its own fault: it was deleted, or its node rejected, evicted or lost it.
+/// Whether the pod ended for an outside reason: the pod was deleted, or its node rejected, evicted or lost it.
 pub(super) fn was_disrupted(pod: &Pod) -> bool {
-    let is_target = condition(pod, "DisruptionTarget").is_some_and(|c| c.status == "True");
+    let is_disruption_target = condition(pod, "DisruptionTarget").is_some_and(|c| c.status == "True");
     let is_lost = |(_, state): (_, &ContainerStateTerminated)| {
         state.reason.as_deref() == Some("ContainerStatusUnknown")
     };
     was_deleted_before_its_end(pod)
-        || is_target
+        || is_disruption_target
         || has_left_nothing(pod)
         || terminated(pod).any(is_lost)
 }
 
 /// Whether the pod was deleted while it ran, and not after it had failed.
 fn was_deleted_before_its_end(pod: &Pod) -> bool {
-    let Some(end) = &pod.metadata.deletion_timestamp else {
+    let Some(grace_end) = &pod.metadata.deletion_timestamp else {
         return false;
     };
     let grace = pod.metadata.deletion_grace_period_seconds;
-    let deleted = end.0 - SignedDuration::from_secs(grace.unwrap_or_default());
-    // Times are whole seconds. If both are in the same second, the deletion counts as the cause.
+    let deleted = grace_end.0 - SignedDuration::from_secs(grace.unwrap_or_default());
+    // Times are whole seconds. If the pod ended in the same second as it was deleted, the deletion counts as the cause.
     phase(pod) != "Failed" || ended_at(pod) >= deleted
 }
 
-/// When the pod's last container ended. If none ran, when the pod was found not to be ready.
+/// When the pod's last container ended. If no container has ended, when the pod's `Ready` condition last changed, or
+/// else when the pod was created.
 pub(super) fn ended_at(pod: &Pod) -> Timestamp {
     let ends = terminated(pod).filter_map(|(_, state)| state.finished_at.as_ref());
-    let ends = ends.map(|end| end.0).max();
+    let last_end = ends.map(|end| end.0).max();
     let ready_changed = condition(pod, "Ready").and_then(|c| c.last_transition_time.as_ref());
     let created = pod.metadata.creation_timestamp.as_ref();
     let created = ready_changed.or(created).map(|time| time.0);
-    ends.or(created).unwrap_or(Timestamp::UNIX_EPOCH)
+    last_end.or(created).unwrap_or(Timestamp::UNIX_EPOCH)
 }
 
 /// The last states of the containers that have ended.
@@ -96,7 +97,7 @@ pub(super) fn terminated(
     statuses.filter_map(|status| Some((status, status.state.as_ref()?.terminated.as_ref()?)))
 }
 
-/// A message that describes how the pod matches the rule, with `POD` in place of its name.
+/// If the pod matches the rule, a message that describes the match. `POD` is a placeholder for the pod's name.
 fn describe_match(rule: &PodFailurePolicyRule, pod: &Pod) -> Option<String> {
     if let Some(codes) = &rule.on_exit_codes {
         let (status, state) = terminated(pod).find(|(status, state)| {
@@ -116,7 +117,7 @@ fn describe_match(rule: &PodFailurePolicyRule, pod: &Pod) -> Option<String> {
     Some(format!("Pod POD has condition {}", pattern.type_))
 }
 
-/// Whether a rule names this exit code. No rule matches a success.
+/// Whether the exit code meets the rule's requirement. Exit code 0 never does.
 fn has_code(codes: &PodFailurePolicyOnExitCodesRequirement, code: i32) -> bool {
     let is_listed = codes.values.contains(&code);
     code != 0 && is_listed == (codes.operator == "In")

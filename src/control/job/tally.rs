@@ -1,8 +1,8 @@
-//! [`Tally`] counts the pods of a Job that have ended, each once.
+//! [`Tally`] counts the ended pods of a Job, and makes sure that each pod is counted exactly once.
 //!
 //! A pod that ends is first listed in the status (`uncountedTerminatedPods`), then loses its finalizer, and is then
-//! added to a counter. If these steps are interrupted, the next reconciliation continues them. A succeeded index needs
-//! no such list, because adding it to a set twice is harmless.
+//! added to a counter. If these steps are interrupted, the next reconciliation continues them. A succeeded pod of an
+//! indexed Job is not listed, because adding its index to the set of completed indexes twice is harmless.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,11 +13,11 @@ use super::policy::{Verdict, verdict};
 use super::{JobSync, OwnedPod, has_ended, is_tracked};
 use crate::resource::indexes::Indexes;
 
-/// The maximum number of pods counted in one reconciliation, as in Kubernetes, because the status lists them.
+/// The maximum number of pods counted in one reconciliation, as in Kubernetes. This limits the list in the status.
 const UNCOUNTED_MAX: usize = 500;
-/// A pod's completion index, as its annotation and label.
+/// The annotation and label that hold a pod's completion index.
 pub(super) const INDEX: &str = "batch.kubernetes.io/job-completion-index";
-/// How often the pod's index had failed before the pod was created.
+/// The annotation that holds how often the pod's index had failed before the pod was created.
 pub(super) const INDEX_FAILURES: &str = "batch.kubernetes.io/job-index-failure-count";
 
 /// A pod that has ended and still has the finalizer.
@@ -33,13 +33,13 @@ pub(super) struct EndedPod<'a> {
 /// The results of a Job's pods.
 #[derive(Default)]
 pub(super) struct Tally<'a> {
-    /// Succeeded pods (or indexes) and failed pods that the status counts as numbers.
+    /// The values for `status.succeeded` and `status.failed`. For an indexed Job, `succeeded` counts indexes.
     pub(super) succeeded: i32,
     pub(super) failed: i32,
     /// The same counts, including pods that have ended and are not counted yet.
     pub(super) all_succeeded: i32,
     pub(super) all_failed: i32,
-    /// UIDs of succeeded and failed pods that the status names until their finalizer is gone.
+    /// The UIDs for `uncountedTerminatedPods`: `[succeeded, failed]`. A pod is listed until its finalizer is gone.
     uncounted_uids: [BTreeSet<String>; 2],
     /// Pods that may lose their finalizer once the status is written.
     pub(super) to_release: Vec<OwnedPod<'a>>,
@@ -47,8 +47,8 @@ pub(super) struct Tally<'a> {
     is_partial: bool,
     pub(super) completed: Indexes,
     pub(super) failed_indexes: Indexes,
-    /// For each index, the failed pod that the next pod of this index replaces. It keeps its finalizer until then,
-    /// because only it knows how often the index has failed.
+    /// For each index, the failed pod that must be replaced. The failed pod keeps its finalizer until its replacement
+    /// exists, because only the failed pod records how often the index has failed.
     pub(super) to_replace: BTreeMap<i32, EndedPod<'a>>,
     /// The message of the rule in the failure policy that ends the Job.
     pub(super) failure_message: Option<String>,
@@ -171,8 +171,8 @@ impl<'a> Tally<'a> {
         }
         for pod in ended {
             let Some(index) = pod.index else { continue };
-            let known = self.to_replace.get(&index).map(|other| other.failures);
-            let inherited = successors.get(&index).copied().max(known);
+            let recorded_failures = self.to_replace.get(&index).map(|other| other.failures);
+            let inherited = successors.get(&index).copied().max(recorded_failures);
             let is_done = self.completed.contains(index) || self.failed_indexes.contains(index);
             if !is_done && inherited.is_none_or(|failures| failures < pod.failures) {
                 self.to_replace.insert(index, pod.clone());
@@ -180,7 +180,7 @@ impl<'a> Tally<'a> {
         }
     }
 
-    /// The pods that the status names.
+    /// The value for `status.uncountedTerminatedPods`.
     pub(super) fn uncounted(&self) -> UncountedTerminatedPods {
         let list = |uids: &BTreeSet<String>| {
             Some(uids.iter().cloned().collect::<Vec<_>>()).filter(|uids| !uids.is_empty())

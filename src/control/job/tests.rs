@@ -1,4 +1,4 @@
-//! The behaviour of Jobs. Tests of Kubernetes' conformance suite have their id in the name.
+//! Tests of Jobs. A test that stands for a Kubernetes conformance test has that test's id as its name.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -51,7 +51,7 @@ fn conditions(world: &World) -> Vec<String> {
     conditions.map(text).collect()
 }
 
-/// Names of the pods that run or wait, by their completion index.
+/// The names of the running or pending pods, by their completion index.
 fn active_by_index(world: &World) -> BTreeMap<i32, String> {
     let pods = world.pods().into_iter().filter(|(_, pod)| is_active(pod));
     let index = |pod: &Pod| super::tally::index_of(pod).unwrap_or(-1);
@@ -74,7 +74,7 @@ fn end_pod(world: &mut World, pod: &str, code: i32) {
     world.merge(&pod, json!({"spec": {"nodeName": "n1"}, "status": status}));
 }
 
-/// Removes a pod as the eviction from a lost node does: without asking the node.
+/// Deletes a pod without a grace period, as happens when the pod's node is lost.
 fn lose_pod(world: &mut World, pod: &str) {
     let object = world.cache.get::<Pod>(&key(pod)).unwrap().clone();
     let deletion = Deletion {
@@ -84,7 +84,8 @@ fn lose_pod(world: &mut World, pod: &str) {
     world.submit(&WRITER.delete_with_options::<Pod>(&key(pod), &object.metadata, deletion));
 }
 
-/// Fails all active pods with odd indexes and lets the others succeed, again and again, with pauses between.
+/// Fails all active pods with odd indexes and lets the other pods succeed. Repeats this ten times, and waits for the
+/// back-off after each round.
 fn fail_odd_indexes(world: &mut World, code: i32) {
     for _ in 0..10 {
         for (index, name) in active_by_index(world) {
@@ -105,7 +106,7 @@ fn indexed(overrides: Value) -> Value {
 }
 
 #[test]
-fn runs_as_many_pods_as_it_may_until_enough_have_succeeded() {
+fn a_job_runs_pods_in_parallel_until_enough_pods_have_succeeded() {
     let mut world = world(json!({"completions": 3, "parallelism": 2}));
     assert_eq!(status(&world)["active"], 2);
     assert!(!status(&world)["startTime"].is_null());
@@ -133,17 +134,17 @@ fn runs_as_many_pods_as_it_may_until_enough_have_succeeded() {
             .iter()
             .any(|event| event == "Completed Job completed")
     );
-    assert_eq!(world.names::<Pod>().len(), 3, "finished pods can be read");
+    assert_eq!(world.names::<Pod>().len(), 3, "finished pods should be kept");
 }
 
 #[test]
-fn fails_when_its_retries_are_used_up_and_pauses_before_each() {
+fn a_job_backs_off_before_each_retry_and_fails_after_the_last_retry() {
     let mut world = world(json!({"backoffLimit": 2}));
     for pause in [10, 20] {
         let name = active_names(&world).remove(0);
         end_pod(&mut world, &name, 1);
         settle(&mut world);
-        assert_eq!(active_names(&world), [""; 0], "the Job backs off");
+        assert_eq!(active_names(&world), [""; 0], "no pod should start during the back-off");
         let outcome = Jobs.reconcile(&world.cache, &key("j"), world.now, &mut world.entropy);
         assert_eq!(
             outcome.unwrap().requeue_after,
@@ -168,7 +169,7 @@ fn fails_when_its_retries_are_used_up_and_pauses_before_each() {
 
 /// When a machine vanishes, the Job loses no result and uses up no retry.
 #[test]
-fn a_lost_machine_costs_no_retry_and_no_result() {
+fn a_lost_machine_uses_no_retry_and_loses_no_result() {
     let mut world = world(json!({"completions": 2, "parallelism": 1, "backoffLimit": 0}));
     for _ in 0..5 {
         let name = active_names(&world).remove(0);
@@ -194,7 +195,7 @@ fn a_lost_machine_costs_no_retry_and_no_result() {
 }
 
 #[test]
-fn without_completions_the_first_success_decides() {
+fn a_job_without_completions_starts_no_pods_after_the_first_success() {
     let mut world = world(json!({"completions": null, "parallelism": 3}));
     let pods = active_names(&world);
     end_pod(&mut world, &pods[0], 0);
@@ -202,7 +203,7 @@ fn without_completions_the_first_success_decides() {
     assert_eq!(
         active_names(&world).len(),
         2,
-        "the others go on, and no new one begins"
+        "the other pods should keep running, and no new pod should start"
     );
     end_pod(&mut world, &pods[1], 1);
     end_pod(&mut world, &pods[2], 0);
@@ -256,7 +257,7 @@ fn job_delete() {
         lose_pod(&mut world, &name);
     }
     settle(&mut world);
-    assert_eq!(world.names::<Pod>(), [""; 0], "no finalizer keeps them");
+    assert_eq!(world.names::<Pod>(), [""; 0], "no finalizer should keep the pods");
 }
 
 #[test]
@@ -268,7 +269,7 @@ fn job_adopt_release() {
     settle(&mut world);
     let meta = world.get(&pod).unwrap()["metadata"].clone();
     assert_eq!(meta["ownerReferences"][0]["name"], "j");
-    assert_eq!(meta["finalizers"], json!([TRACKING]));
+    assert_eq!(meta["finalizers"], json!([TRACKING_FINALIZER]));
     assert_eq!(active_names(&world).len(), 1);
     world.merge(
         &pod,
@@ -308,7 +309,7 @@ fn job_local_restart() {
 }
 
 #[test]
-fn restarts_in_place_use_up_retries() {
+fn container_restarts_count_towards_the_backoff_limit() {
     let template = json!({"spec": {"restartPolicy": "OnFailure"}});
     let mut world = world(json!({"template": template, "backoffLimit": 3}));
     let name = active_names(&world).remove(0);
@@ -412,7 +413,7 @@ fn the_failures_of_an_index_survive_the_loss_of_its_machine() {
     settle(&mut world);
     assert!(
         !active_by_index(&world).contains_key(&1),
-        "the Job backs off"
+        "no pod should start during the back-off"
     );
     world.pass(Duration::from_secs(10));
     settle(&mut world);
@@ -432,7 +433,7 @@ fn job_fail_index() {
     let mut world = world(indexed(spec));
     fail_odd_indexes(&mut world, 42);
     assert_eq!(status(&world)["failedIndexes"], "1,3");
-    assert_eq!(status(&world)["failed"], 2, "no index was retried");
+    assert_eq!(status(&world)["failed"], 2, "no index should be retried");
 }
 
 #[test]
@@ -442,11 +443,11 @@ fn job_max_failed_indexes() {
     let name = active_by_index(&world)[&1].clone();
     end_pod(&mut world, &name, 1);
     settle(&mut world);
-    assert_eq!(active_names(&world), [""; 0], "the others are stopped");
+    assert_eq!(active_names(&world), [""; 0], "the other pods should be stopped");
     assert_eq!(conditions(&world)[1], "Failed MaxFailedIndexesExceeded");
 }
 
-/// Ends a Job by its success policy after these indexes have succeeded.
+/// Checks that the success policy `rule` completes a Job exactly when the indexes in `done` have succeeded.
 fn assert_success_policy(rule: Value, done: &[i32]) {
     let mut world = world(indexed(json!({"successPolicy": {"rules": [rule]}})));
     for index in done {
@@ -455,7 +456,7 @@ fn assert_success_policy(rule: Value, done: &[i32]) {
         end_pod(&mut world, &name, 0);
         settle(&mut world);
     }
-    assert_eq!(active_names(&world), [""; 0], "the others are stopped");
+    assert_eq!(active_names(&world), [""; 0], "the other pods should be stopped");
     assert_eq!(
         conditions(&world),
         ["SuccessCriteriaMet SuccessPolicy", "Complete SuccessPolicy"]

@@ -1,5 +1,5 @@
-//! Handles scale sets that were told to create a machine and have not created it yet. A cloud accepts such an order at
-//! once, and only later reports that it has no capacity. So the order is repeated from time to time.
+//! Handles scale sets that were ordered to create a machine and have not created the machine yet. A cloud accepts the
+//! order at once, and may report only later that it has no capacity. So the order is repeated from time to time.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use super::{Attempts, BACKOFF_MIN, Fleet, Member, Order, Orders, Power, is_cordoned_by_hand};
 
 impl Fleet {
-    /// Repeats the order for each scale set's next overdue machine, with the same back-off as for other machines.
+    /// Repeats the order for the first awaited machine of each scale set, once that machine's back-off has passed.
     pub(super) fn retry_awaited(
         &mut self,
         pool: &[Member<'_>],
@@ -42,11 +42,11 @@ impl Fleet {
     /// The scale sets of a pool whose last order failed, or was refused for lack of capacity.
     pub(super) fn refused_sets<'a>(&self, pool: &[Member<'a>]) -> BTreeSet<&'a str> {
         let refused = pool.iter().filter(|(machine, node)| {
-            // A cordoned machine is not started again, so its last result is outdated.
+            // A cordoned machine is not started again, so the result of its last start attempt is outdated.
             let is_kept_off = node.is_some_and(|(_, node)| is_cordoned_by_hand(node));
             let is_refused = |attempts: &Attempts| match machine.power {
                 Power::On => false,
-                // Other failures of a stopped machine may be specific to that machine.
+                // For a stopped machine, only lack of capacity counts. Other failures may affect only that machine.
                 Power::Off => attempts.no_capacity,
                 _ => !attempts.may_succeed,
             };

@@ -1,7 +1,7 @@
 //! [`Ledger`] counts what the machines have cost this month, and how long evictions have interrupted pods.
 //!
-//! It is stored in a ConfigMap, so that the next leader continues it and `kubectl` shows it. The operator sets the
-//! prices. The cloud's bill also includes disks and traffic, which the ledger does not count.
+//! The ledger is stored in a ConfigMap, so that the next leader can continue counting and `kubectl` can show the
+//! numbers. The operator sets the prices. The cloud's bill also includes disks and traffic, which are not counted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,24 +19,24 @@ use crate::store::View;
 pub const NAMESPACE: &str = "kube-system";
 /// The name of the ledger's ConfigMap.
 pub const NAME: &str = "kagero-machines";
-/// A cluster that had no leader for longer was probably off, and cost nothing.
+/// The longest gap between two updates that is still counted. During a longer gap, the cluster was probably off.
 const GAP_MAX: SignedDuration = SignedDuration::from_hours(1);
 
 fn month_of(now: Timestamp) -> String {
     now.strftime("%Y-%m").to_string()
 }
 
-/// The machines of one size.
+/// One line of the ledger: this month's usage and cost of the machines of one size.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct MonthLine {
-    /// How many run now.
+    /// How many machines of this size run now.
     pub running: usize,
     /// Hours that machines of this size have run this month.
     pub hours: f64,
     /// What these hours have cost.
     pub cost: f64,
-    /// The price of an hour now.
+    /// The current hourly price.
     pub price: f64,
 }
 
@@ -50,30 +50,30 @@ pub struct Ledger {
     pub until: Timestamp,
     /// The costs by machine size.
     pub sizes: BTreeMap<String, MonthLine>,
-    /// What a month may cost, if the operator set it.
+    /// The monthly budget, if the operator set one.
     #[serde(default)]
     pub budget: Option<f64>,
-    /// Machines that were taken away.
+    /// How many times a machine stopped running although the leader had not stopped it.
     pub evictions: u64,
-    /// Minutes for which pods had no machine that runs.
+    /// The minutes that pods spent without a running machine, summed over all pods.
     pub interrupted_pod_minutes: f64,
-    /// What the month before has cost.
+    /// The total cost of the previous month.
     #[serde(default)]
     pub last_month: Option<f64>,
-    /// The machines that run, by id.
+    /// The ids of the running machines.
     #[serde(default)]
     pub on: BTreeSet<String>,
 }
 
 impl Ledger {
-    /// The ledger in the cluster; an empty one if there is none, or none that can be read.
+    /// Reads the ledger from the cache. Returns an empty ledger if the ConfigMap is missing or cannot be parsed.
     pub fn read(cache: &Cache) -> Self {
         let stored = cache.get::<Partial<ConfigMap>>(&ObjectKey::new(NAMESPACE, NAME));
         let ledger = stored.and_then(|stored| Self::parse(stored.json()));
         ledger.unwrap_or_default()
     }
 
-    /// What the month has cost, according to a member's last state.
+    /// The cost of the current month, read directly from a node's copy of the store (`view`).
     pub fn spent(view: &View, now: Timestamp) -> f64 {
         let stored = view.get(&format!("configmaps/{NAMESPACE}/{NAME}"));
         let ledger = stored.and_then(|stored| Self::parse(&stored.value));
@@ -95,13 +95,13 @@ impl Ledger {
         self.sizes.values().map(|line| line.cost).sum()
     }
 
-    /// For how many hours machines have run, all together.
+    /// The running hours of all machines this month, added up.
     pub fn hours(&self) -> f64 {
         self.sizes.values().map(|line| line.hours).sum()
     }
 
-    /// Adds the time since the last call. `interrupted` pods have no machine that runs; `stopped` are the machines that the
-    /// leader itself stopped since then.
+    /// Accounts for the time since the last call. `interrupted` is the number of pods without a running machine.
+    /// `stopped` holds the ids of the machines that the leader itself has stopped since the last call.
     pub fn add(
         &mut self,
         options: &MachineOptions,
@@ -154,7 +154,7 @@ impl Ledger {
 
     /// The request that stores the ledger.
     pub fn write(&self, cache: &Cache) -> Request {
-        let text = serde_json::to_string(self).expect("numbers and text are JSON");
+        let text = serde_json::to_string(self).expect("a ledger has only numbers and strings, so it serializes");
         let data = json!({ "month": text });
         let key = ObjectKey::new(NAMESPACE, NAME);
         if cache.get::<Partial<ConfigMap>>(&key).is_some() {

@@ -1,7 +1,7 @@
 //! How many machines the waiting pods need.
 //!
-//! This is an estimate from the sum of the pods' requests. The scheduler makes the real decision, and a surplus machine
-//! soon becomes idle.
+//! This is an estimate from the sum of the pods' resource requests. The scheduler decides where the pods really run. If
+//! the estimate is too high, the extra machine stays idle and is soon stopped.
 
 use std::collections::BTreeSet;
 
@@ -14,8 +14,8 @@ use crate::resource::{Cache, ObjectKey};
 
 /// The maximum number of pods on a machine whose node reports no limit: Kubernetes' default.
 const PODS_MAX_DEFAULT: u64 = 110;
-/// Parts of the scheduler's messages that name problems which another machine can solve. Other problems, such as a
-/// selector that no node matches, would remain.
+/// If the scheduler's message contains one of these texts, an additional machine can solve the pod's problem. Other
+/// problems, such as a selector that no node matches, would remain.
 const CAPACITY_PROBLEMS: [&str; 7] = [
     "Insufficient ",
     "Too many pods",
@@ -26,12 +26,12 @@ const CAPACITY_PROBLEMS: [&str; 7] = [
     "were unschedulable",
 ];
 
-/// Whether a pod has no node, and a further machine may help it.
+/// Whether a pod has no node, and might be scheduled if there were an additional machine.
 pub fn waits_for_capacity(pod: &Pod) -> bool {
     let scheduled = condition(pod, "PodScheduled").filter(|condition| condition.status == "False");
-    let why = scheduled.and_then(|condition| condition.message.as_deref());
-    let is_capacity_problem = |why: &str| CAPACITY_PROBLEMS.iter().any(|part| why.contains(part));
-    node_name(pod).is_none() && is_active(pod) && why.is_some_and(is_capacity_problem)
+    let message = scheduled.and_then(|condition| condition.message.as_deref());
+    let is_capacity_problem = |message: &str| CAPACITY_PROBLEMS.iter().any(|part| message.contains(part));
+    node_name(pod).is_none() && is_active(pod) && message.is_some_and(is_capacity_problem)
 }
 
 /// What the waiting pods request.
@@ -44,15 +44,16 @@ impl PendingRequests {
         Self(pods.filter_map(|pod| requests(pod).ok()).collect())
     }
 
-    /// How many more machines of a pool the pods need, at most `limit`. Pods that fit there are not counted for the next
-    /// pool. If no machine of the pool has ever joined, only one is started first.
+    /// How many more machines of this pool the pods need, at most `limit`. Pods that fit on the pool's machines are
+    /// removed, so that the next pool does not count them. If no machine of the pool has ever joined, the machines'
+    /// capacity is unknown, and the result is 1.
     pub(super) fn machines_needed(&mut self, pool: &[Member<'_>], limit: usize) -> usize {
         if self.0.is_empty() || limit == 0 {
             return 0;
         }
         let nodes = pool.iter().filter_map(|(_, node)| *node);
-        let largest = nodes.map(|(_, node)| capacity(node));
-        let Some((cpu, memory, pods)) = largest.max() else {
+        let capacities = nodes.map(|(_, node)| capacity(node));
+        let Some((cpu, memory, pods)) = capacities.max() else {
             self.0.clear();
             return 1;
         };

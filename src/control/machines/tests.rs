@@ -19,7 +19,8 @@ struct Fixture {
     spent: f64,
 }
 
-/// A pool of three machines that run, `main`, and one of four that are off, `batch`.
+/// Builds two pools: `main` has three running machines, and `batch` has four stopped machines. Each entry of `pools` is
+/// `(name, min, max)`.
 fn fixture(pools: &[(&str, usize, usize)]) -> Fixture {
     let machine = |pool: &str, number: usize, power| Machine {
         id: format!("cloud://{pool}{number}"),
@@ -57,7 +58,7 @@ fn fixture(pools: &[(&str, usize, usize)]) -> Fixture {
 }
 
 impl Fixture {
-    /// The machine's node is ready, with two CPUs.
+    /// Creates the machine's Node, which is ready and has two CPUs.
     fn join(&mut self, name: &str) {
         let annotations = json!({ INCARNATION: "0a" });
         let node = json!({"metadata": {"name": name, "annotations": annotations}, "spec": {}});
@@ -77,7 +78,7 @@ impl Fixture {
             .merge(&format!("nodes//{name}"), json!({ "status": status }));
     }
 
-    /// A pod that has no node, for this reason.
+    /// Creates an unscheduled pod. `why` is the scheduler's message.
     fn add_pending_pod(&mut self, name: &str, cpu: &str, why: &str) {
         let requests = json!({"requests": {"cpu": cpu}});
         let container = json!({"name": "c", "image": "i", "resources": requests});
@@ -94,8 +95,8 @@ impl Fixture {
         machine.unwrap().power = power;
     }
 
-    /// Runs one check of the leader. Returns the names of machines with `+` or `-`, and the reasons of Events. Starts
-    /// succeed at once if the cloud has capacity.
+    /// Runs one reconciliation. Returns `+name` for each machine to start, `-name` for each machine to stop, and the
+    /// reason of each Event. A start succeeds at once if `has_capacity` is true.
     fn reconcile(&mut self, has_capacity: bool) -> Vec<String> {
         let (machines, voters) = (self.machines.clone(), self.voters.clone());
         let pods = self.world.pods().into_iter();
@@ -154,7 +155,7 @@ impl Fixture {
 #[test]
 fn an_evicted_machine_is_restarted_with_growing_back_off() {
     let mut fixture = fixture(&[("main", 3, 3)]);
-    assert_eq!(fixture.reconcile(true), [""; 0], "all machines run");
+    assert_eq!(fixture.reconcile(true), [""; 0], "nothing should happen while all machines run");
     fixture.set_power("main2", Power::Stopping);
     fixture.set_ready("main2", false);
     assert_eq!(fixture.reconcile(false), [""; 0], "main2 is still stopping");
@@ -194,7 +195,7 @@ fn a_machine_that_was_cordoned_by_hand_stays_off() {
     assert_eq!(
         fixture.reconcile(true),
         [""; 0],
-        "the Event is not repeated"
+        "the Event should not be repeated"
     );
     let own_cordon = json!({"metadata": {"annotations": {CORDONED: "true"}}});
     fixture.world.patch("nodes//main1", own_cordon);
@@ -235,7 +236,7 @@ fn pending_pods_start_machines_and_idle_machines_are_stopped() {
     );
     fixture.join("batch1");
     let started = fixture.reconcile(true);
-    assert_eq!(started.len(), 6, "three more for five pods: {started:?}");
+    assert_eq!(started.len(), 6, "three more machines should start, each with an Event: {started:?}");
     for name in ["batch2", "batch3", "batch4"] {
         fixture.join(name);
     }
@@ -249,7 +250,7 @@ fn pending_pods_start_machines_and_idle_machines_are_stopped() {
     assert_eq!(
         fixture.reconcile(true),
         [""; 0],
-        "batch4 gets a notice first"
+        "batch4 should get a termination notice before it is stopped"
     );
     let has_notice = |fixture: &Fixture, name: &str| {
         let node = fixture.world.get(&format!("nodes//{name}")).unwrap();
@@ -258,7 +259,7 @@ fn pending_pods_start_machines_and_idle_machines_are_stopped() {
     assert!(has_notice(&fixture, "batch4") && !has_notice(&fixture, "batch3"));
     fixture.pass(30);
     fixture.voters.insert("batch4".to_owned());
-    assert_eq!(fixture.reconcile(true), [""; 0], "batch4 still votes");
+    assert_eq!(fixture.reconcile(true), [""; 0], "batch4 should keep running while it is a voter");
     fixture.voters.clear();
     assert_eq!(fixture.reconcile(true), ["-batch4"]);
     for pod in ["a", "b", "c", "d", "e"] {
@@ -272,7 +273,7 @@ fn pending_pods_start_machines_and_idle_machines_are_stopped() {
 }
 
 #[test]
-fn a_start_counts_before_the_cloud_shows_it() {
+fn a_started_machine_counts_as_running_before_the_cloud_shows_it() {
     let mut fixture = fixture(&[("batch", 1, 1)]);
     assert_eq!(fixture.reconcile(true), ["+batch1", "MachineStarting"]);
     fixture.set_power("batch1", Power::Off);
@@ -280,13 +281,13 @@ fn a_start_counts_before_the_cloud_shows_it() {
     assert_eq!(
         fixture.reconcile(true),
         [""; 0],
-        "a second one would be too many"
+        "no second machine should be started"
     );
     fixture.pass(120);
-    assert_eq!(fixture.reconcile(true).len(), 2, "the start is retried");
+    assert_eq!(fixture.reconcile(true).len(), 2, "the start should be retried");
 }
 
-/// The pool `batch` as a scale set without machines, and a pod that needs one.
+/// A fixture in which the pool `batch` is an empty scale set, and one pod waits for a machine.
 fn scale_set() -> Fixture {
     let mut fixture = fixture(&[("main", 3, 3), ("batch", 0, 4)]);
     for name in ["batch1", "batch2", "batch3", "batch4"] {
@@ -295,7 +296,7 @@ fn scale_set() -> Fixture {
     let batch = fixture
         .machines
         .iter_mut()
-        .filter(|one| one.pool == "batch");
+        .filter(|item| item.pool == "batch");
     batch.for_each(|machine| machine.set = Some("batch".to_owned()));
     assert_eq!(fixture.reconcile(true), [""; 0]);
     fixture.add_pending_pod("a", "1", "0/3 nodes are available: 3 Insufficient cpu.");
@@ -303,10 +304,10 @@ fn scale_set() -> Fixture {
 }
 
 #[test]
-fn a_scale_set_gets_as_many_machines_as_pods_need_also_while_it_waits_for_room() {
+fn a_scale_set_grows_only_as_far_as_pods_need_even_while_the_cloud_has_no_capacity() {
     let mut fixture = scale_set();
     assert_eq!(fixture.reconcile(true), ["+batch1", "MachineStarting"]);
-    // The set has accepted it, and there is no machine for an hour.
+    // The scale set has accepted the order, but creates no machine for an hour.
     fixture.set_power("batch1", Power::Awaited);
     assert_eq!(
         fixture.reconcile(true),
@@ -319,12 +320,12 @@ fn a_scale_set_gets_as_many_machines_as_pods_need_also_while_it_waits_for_room()
         let new_actions = fixture.reconcile(false);
         assert!(
             !new_actions.contains(&"+batch2".to_owned()),
-            "too many: {new_actions:?}"
+            "batch2 should not be started: {new_actions:?}"
         );
         actions.extend(new_actions);
     }
-    let count = actions.iter().filter(|one| *one == "NoCapacity").count();
-    assert!((7..=11).contains(&count), "the back-off grows: {actions:?}");
+    let count = actions.iter().filter(|item| *item == "NoCapacity").count();
+    assert!((7..=11).contains(&count), "the back-off should grow: {actions:?}");
     // The cloud has capacity again, but no Event is written before the machine exists.
     fixture.pass(4_500);
     assert_eq!(fixture.reconcile(true), ["+batch1"]);
@@ -337,13 +338,13 @@ fn a_scale_set_gets_as_many_machines_as_pods_need_also_while_it_waits_for_room()
         "batch2 has not joined yet"
     );
     fixture.pass(310);
-    assert_eq!(fixture.reconcile(true).len(), 2, "batch2 never joined");
+    assert_eq!(fixture.reconcile(true).len(), 2, "another machine should start, because batch2 never joined");
 }
 
 #[test]
-fn a_scale_set_without_room_is_not_asked_for_ever_more_machines() {
+fn a_scale_set_without_capacity_is_not_asked_for_additional_machines() {
     let mut fixture = scale_set();
-    // Azure keeps a machine that it could not make.
+    // When Azure fails to create a machine, it still lists the machine, as stopped.
     fixture.set_power("batch1", Power::Off);
     assert_eq!(fixture.reconcile(false), ["+batch1", "NoCapacity"]);
     for _ in 0..120 {
@@ -351,7 +352,7 @@ fn a_scale_set_without_room_is_not_asked_for_ever_more_machines() {
         let actions = fixture.reconcile(false);
         let starts_another = actions
             .iter()
-            .any(|one| one.starts_with("+batch") && one != "+batch1");
+            .any(|item| item.starts_with("+batch") && item != "+batch1");
         assert!(!starts_another, "{actions:?}");
     }
 }
@@ -370,7 +371,7 @@ fn a_machine_that_two_nodes_claim_is_not_stopped() {
 }
 
 #[test]
-fn a_pod_that_fits_no_machine_starts_none() {
+fn no_machine_is_started_for_a_pod_that_fits_on_no_machine() {
     let mut fixture = fixture(&[("batch", 0, 4)]);
     fixture.join("batch1");
     fixture.add_pending_pod("huge", "64", "0/3 nodes are available: 3 Insufficient cpu.");
@@ -423,7 +424,7 @@ fn the_ledger_counts_hours_evictions_and_months_over_a_change_of_leaders() {
     assert!(add(&mut fixture, 0, &stopped).cost() < 1e-9);
     fixture.pass(1_800);
     let ledger = add(&mut fixture, 4, &stopped);
-    // Three machines for half an hour at 2 an hour.
+    // Three machines ran for half an hour at an hourly price of 2.
     assert!((ledger.cost() - 3.0).abs() < 1e-9, "{ledger:?}");
     assert!((ledger.interrupted_pod_minutes - 120.0).abs() < 1e-9);
     fixture.set_power("main1", Power::Off);
@@ -431,14 +432,14 @@ fn the_ledger_counts_hours_evictions_and_months_over_a_change_of_leaders() {
     stopped.insert("cloud://main2".to_owned());
     fixture.pass(1_800);
     let ledger = add(&mut fixture, 0, &stopped);
-    assert_eq!(ledger.evictions, 1, "the other was stopped by the leader");
+    assert_eq!(ledger.evictions, 1, "main2 should not count, because the leader stopped it");
     assert!((ledger.cost() - 4.0).abs() < 1e-9, "{ledger:?}");
     let key = "configmaps/kube-system/kagero-machines";
     let value = fixture.world.get(key).unwrap().to_string().into();
-    let mut member = Store::new();
+    let mut store = Store::new();
     let key = key.to_owned();
-    member.begin_epoch(1, &[Operation::Put { key, value }]);
-    let spent = |now| Ledger::spent(&member.view(), now);
+    store.begin_epoch(1, &[Operation::Put { key, value }]);
+    let spent = |now| Ledger::spent(&store.view(), now);
     assert!((spent(fixture.world.now) - 4.0).abs() < 1e-9);
     fixture.pass(3_600);
     assert!(

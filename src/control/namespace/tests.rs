@@ -7,7 +7,8 @@ use crate::control::world::World;
 
 const NAMESPACE_KEY: &str = "namespaces//shop";
 
-/// A namespace with a pod, a Deployment and a ConfigMap that a finalizer holds, just deleted.
+/// A namespace whose deletion has just been requested. It contains a pod, a Deployment and a ConfigMap. The ConfigMap
+/// has a finalizer.
 fn world() -> World {
     let mut world = World::new();
     world.create("namespaces", json!({"metadata": {"name": "shop"}}));
@@ -44,7 +45,7 @@ fn object_held_by_a_finalizer_is_reported_and_the_others_are_deleted() {
     assert_eq!(
         conditions(&world),
         [],
-        "nothing is reported before the delay"
+        "nothing should be reported before STUCK_REPORT_DELAY has passed"
     );
     let outcome = NamespaceDeletion.reconcile(
         &world.cache,

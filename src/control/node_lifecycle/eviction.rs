@@ -1,7 +1,7 @@
 //! Eviction by NoExecute taints: which pods of a node are deleted, when, and how.
 //!
-//! It differs from Kubernetes in one number. A pod without its own toleration for a silent node is replaced after
-//! seconds, not after five minutes, because Kagero expects nodes to die.
+//! Only one delay differs from Kubernetes. When a node stops sending heartbeats, its pods are replaced after seconds
+//! instead of five minutes, because Kagero expects nodes to die. A pod can set a toleration to change this delay.
 
 use std::time::Duration;
 
@@ -16,18 +16,18 @@ use crate::resource::cache::taints::{NOT_READY, UNREACHABLE, taints, tolerations
 use crate::resource::{Cache, Deletion, ObjectKey};
 
 const COMPONENT: &str = "taint-eviction-controller";
-/// Time from a node's transition to not ready until its pods are evicted. The transition follows 10 s of silence, so
-/// pods are replaced 15 s after the last heartbeat: time enough for a process to restart or for the network to recover.
+/// The time from a node becoming unready until its pods are evicted. A node becomes unready 10 s after its last
+/// heartbeat, so its pods are replaced after 15 s. That is enough for a process to restart or the network to recover.
 const EVICTION_DELAY: Duration = Duration::from_secs(5);
-/// While no node at all is ready, nothing is evicted; this is the pause until the next check.
+/// While no node at all is ready, pods of unready nodes are not evicted. This is the delay until the next check.
 const OUTAGE_RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// Evicts pods that do not tolerate the node's NoExecute taints, or no longer do.
+/// Evicts pods that do not tolerate the node's NoExecute taints, or whose toleration has expired.
 ///
-/// While no node at all is ready, no pod is evicted because of a silent node: replacements would have nowhere to run,
-/// and the fault is more likely on the leader's side of the network. Kubernetes has the same rule for a zone that is
-/// wholly down. It also slows down when more than half of a zone is silent; Kagero does not, because losing one of two
-/// nodes is an ordinary event.
+/// While no node at all is ready, no pod is evicted because its node is unready: replacements would have nowhere to
+/// run, and the fault is more likely on the leader's side of the network. Kubernetes has the same rule for a zone that
+/// is completely down. Kubernetes also evicts more slowly when more than half of a zone is unready. Kagero does not
+/// slow down, because losing one of two nodes is an ordinary event.
 pub(super) fn evict(
     cache: &Cache,
     key: &ObjectKey,
@@ -40,8 +40,8 @@ pub(super) fn evict(
     let is_no_node_ready = || !cache.list::<Node>().any(|(_, n)| is_ready(n));
     let is_full_outage = !health.is_ready() && is_no_node_ready();
     let is_health_taint = |taint: &Taint| matches!(taint.key.as_str(), NOT_READY | UNREACHABLE);
-    // The node's condition decides, not this controller's own taints: an outdated taint must not evict pods, and a
-    // taint that cannot be written must not prevent their replacement.
+    // Health is read from the node's `Ready` condition, not from the taints that this controller wrote. So an outdated
+    // taint evicts no pods, and pods are replaced even if the taint cannot be written.
     let current_health_taint = health.taint.map(|key| health_taint(node, key));
     let other_taints = taints(node).iter().filter(|taint| !is_health_taint(taint));
     for taint in other_taints
@@ -77,7 +77,7 @@ pub(super) fn evict(
     }
 }
 
-/// The taint that a node has for its health, or will get.
+/// The node's NoExecute taint with this key. If the node does not have the taint yet, returns a new one.
 fn health_taint(node: &Node, key: &str) -> Taint {
     let is_match = |taint: &&Taint| taint.key == key && taint.effect == NO_EXECUTE;
     let new_taint = || Taint {
@@ -92,13 +92,13 @@ fn health_taint(node: &Node, key: &str) -> Taint {
         .unwrap_or_else(new_taint)
 }
 
-/// Whether the pod stays until its node reports that it is completely removed. This applies to a unique pod that is
-/// being deleted. A lost node never reports that.
+/// Whether the pod stays until its node reports that the pod is completely removed. This applies to a unique pod (a
+/// StatefulSet's pod) that is being deleted. A lost node never sends this report.
 fn waits_for_node(pod: &Pod) -> bool {
     is_unique(pod) && is_terminating(pod)
 }
 
-/// How long the pod tolerates the taint; `None` for ever.
+/// How long the pod tolerates the taint. `None` means forever.
 fn tolerated_for(pod: &Pod, taint: &Taint, is_for_health: bool) -> Option<Duration> {
     let seconds = |s: i64| Duration::from_secs(u64::try_from(s).unwrap_or_default());
     let mut matching = tolerations(pod, taint).peekable();
@@ -109,15 +109,15 @@ fn tolerated_for(pod: &Pod, taint: &Taint, is_for_health: bool) -> Option<Durati
             Duration::ZERO
         });
     }
-    // The shortest limit counts; a toleration without a limit does not change it (core/v1 `Toleration`).
+    // The shortest `tolerationSeconds` applies. Tolerations without that field are ignored (core/v1 `Toleration`).
     matching
         .filter_map(|t| t.toleration_seconds)
         .min()
         .map(seconds)
 }
 
-/// Deletes a pod. On a node that is not ready, the pod gets no grace period, even if it is being deleted already,
-/// because no agent can confirm that it has ended. On other nodes it is deleted as a client would do it.
+/// Deletes a pod. If the node is lost, the pod gets no grace period, even if the pod is already being deleted, because
+/// the node cannot confirm that the pod has ended. On other nodes the pod gets its normal grace period.
 fn delete_pod(
     key: &ObjectKey,
     pod: &Pod,

@@ -1,8 +1,9 @@
 //! Node life cycle: taints nodes that are not ready, marks their pods as not ready until the node is back, and evicts
-//! pods that do not tolerate the taints. It also drains a node whose machine has a termination notice.
+//! pods that do not tolerate the taints. It also drains a node whose machine has a termination notice (an announcement
+//! that the machine will soon be stopped).
 //!
-//! It sees no heartbeats: the leader's session with a node decides that the node is silent, and writes its condition
-//! `Ready`; this controller acts on the condition alone.
+//! This controller sees no heartbeats. The leader's session with a node detects missing heartbeats, and writes the
+//! node's `Ready` condition. This controller acts only on that condition.
 
 mod eviction;
 mod notice;
@@ -48,7 +49,8 @@ impl Controller for NodeLifecycle {
         COMPONENT
     }
 
-    /// A node that has changed, or the node of a changed pod if this controller may have to act on its pods.
+    /// If a node changed, returns that node. If a pod changed, returns the pod's node, but only if this controller may
+    /// have to act on that node's pods.
     fn keys_for(&self, change: &Change, cache: &Cache) -> Vec<ObjectKey> {
         if change.prefix == Node::PREFIX {
             return vec![change.key.clone()];
@@ -100,17 +102,17 @@ impl Controller for NodeLifecycle {
         } else {
             mark_pods_not_ready(cache, key, now, entropy, &mut outcome);
         }
-        // A pod may have to go for both reasons. The termination notice comes first, because it gives the pod its grace
-        // period.
+        // A pod may be evicted both by a termination notice and by a taint. The notice is handled first, because that
+        // eviction gives the pod a grace period.
         notice::evict(cache, key, node, now, entropy, &mut outcome);
         eviction::evict(cache, key, node, &health, now, entropy, &mut outcome);
         Ok(outcome)
     }
 }
 
-/// A node's `Ready` condition, and since when it has it.
+/// The state of a node's `Ready` condition, and the time of the condition's last transition.
 struct Health {
-    /// The key of the taints that follow from it; `None` if the node is ready.
+    /// The key of the taints that the node should have; `None` if the node is ready.
     taint: Option<&'static str>,
     since: Option<Timestamp>,
 }
@@ -136,8 +138,8 @@ impl Health {
     }
 }
 
-/// Sets the taints that follow from the node's health and cordon. Other taints stay, but get the time when they were
-/// added if it is missing, because a toleration's seconds count from it.
+/// Sets the taints that follow from the node's health and cordon. Other taints stay. Every NoExecute taint gets a
+/// `timeAdded` if it has none, because `tolerationSeconds` is measured from that time.
 fn sync_taints(
     key: &ObjectKey,
     node: &Node,
@@ -226,7 +228,7 @@ fn wanted_taints(node: &Node, health: &Health) -> Vec<(&'static str, &'static st
     wanted
 }
 
-/// Marks the pods of a node that is not ready as not ready, because the node cannot report it.
+/// Sets `Ready` to false on the pods of an unready node, because the node itself cannot report this change.
 fn mark_pods_not_ready(
     cache: &Cache,
     node: &ObjectKey,
@@ -260,9 +262,9 @@ fn mark_pods_not_ready(
     }
 }
 
-/// Removes the marks from the pods of a node that is ready again. The node itself may have nothing new to report, if
-/// its session never broke. The patch applies only to the state that was read, because the node may report at the same
-/// time.
+/// Undoes [`mark_pods_not_ready`] for a node that is ready again. The node itself may send no new pod statuses, if its
+/// session with the leader never broke. Each patch applies only to the pod version that was read, because the node may
+/// report a status at the same time.
 fn restore_pod_readiness(cache: &Cache, node: &ObjectKey, now: Timestamp, outcome: &mut Outcome) {
     let pods = cache.pods_on(&node.name);
     for (key, pod) in pods.filter(|(_, pod)| is_marked(pod) && is_ready_without_mark(pod)) {
@@ -297,7 +299,7 @@ fn is_marked(pod: &Pod) -> bool {
         && !is_terminated(pod)
 }
 
-/// Whether the pod is ready by its node's last report: its containers are ready, and its readiness gates hold.
+/// Whether the node's last report shows the pod as ready: its containers are ready, and its readiness gates are met.
 fn is_ready_without_mark(pod: &Pod) -> bool {
     let containers = condition(pod, "ContainersReady");
     containers.is_some_and(|condition| condition.status == "True") && are_readiness_gates_met(pod)

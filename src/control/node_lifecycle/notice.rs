@@ -1,6 +1,7 @@
-//! Drains a node whose machine has a termination notice: it gets no new pods, and every pod there is deleted in time.
+//! Drains a node whose machine has a termination notice (an announcement that the machine will soon be stopped). The
+//! node gets no new pods, and all its pods are deleted before the machine stops.
 //!
-//! Replacements come from the pods' ReplicaSet, before the pods are deleted (`replica_set.rs`).
+//! The ReplicaSet controller creates replacements before the pods are deleted (`replica_set.rs`).
 
 use std::time::Duration;
 
@@ -11,19 +12,19 @@ use serde_json::{Value, json};
 
 use super::{Level, Outcome, WRITER, event, pod_source};
 use crate::control::EventSource;
-use crate::control::notice::{brings_volume, deletion_deadline, grace_seconds};
+use crate::control::notice::{has_moving_volume, deletion_deadline, grace_seconds};
 use crate::control::patches::at_this_version;
 use crate::resource::cache::nodes::{EVICTION, eviction};
 use crate::resource::cache::pods::is_active;
 use crate::resource::{Cache, Deletion, ObjectKey};
 
 const COMPONENT: &str = "node-eviction-controller";
-/// Annotation: "true" if this controller cordoned the node because of a termination notice, "false" if an operator had
-/// done so before. When the notice is withdrawn, the controller removes only its own cordon.
+/// This annotation is "true" if this controller cordoned the node because of a termination notice. It is "false" if the
+/// node was already cordoned by an operator. When the notice is withdrawn, the controller removes only its own cordon.
 pub(in crate::control) const CORDONED: &str = "kagero.dev/cordoned-for-eviction";
 
-/// Cordons a node once when it gets a termination notice, and undoes this when the notice is withdrawn. Returns whether
-/// it wrote; other writes to the node wait until the cache shows this one.
+/// Cordons a node once when the node gets a termination notice, and removes the cordon when the notice is withdrawn.
+/// Returns whether a write was added. Other writes to the node must then wait until the cache shows that write.
 pub(super) fn cordon(
     key: &ObjectKey,
     node: &Node,
@@ -74,7 +75,7 @@ pub(super) fn cordon(
     };
     let mut annotations = json!({ CORDONED: annotation_value });
     if eviction.is_none() {
-        // If the annotation is still there, it was a notice for an earlier incarnation.
+        // If `EVICTION` is still set, it holds a notice for an earlier incarnation (an earlier process of the node).
         annotations[EVICTION] = Value::Null;
     }
     metadata.insert("annotations".into(), annotations);
@@ -91,7 +92,7 @@ pub(super) fn cordon(
     true
 }
 
-/// Deletes every pod that must not serve any longer, with the grace period that is left.
+/// Deletes every pod whose deletion deadline has passed. The pod's grace period is limited to the time that is left.
 pub(super) fn evict(
     cache: &Cache,
     key: &ObjectKey,
@@ -107,15 +108,15 @@ pub(super) fn evict(
         if outcome.is_full() {
             return;
         }
-        let brings_volume = brings_volume(cache, pod);
-        let time_left = deletion_deadline(pod, &eviction, brings_volume).duration_since(now);
+        let has_moving_volume = has_moving_volume(cache, pod);
+        let time_left = deletion_deadline(pod, &eviction, has_moving_volume).duration_since(now);
         if let Ok(time_left) = Duration::try_from(time_left)
             && !time_left.is_zero()
         {
             outcome.requeue_within(time_left);
             continue;
         }
-        let grace = grace_seconds(pod, &eviction, now, brings_volume);
+        let grace = grace_seconds(pod, &eviction, now, has_moving_volume);
         let deletion = Deletion {
             grace_period_seconds: Some(grace),
             ..Deletion::default()

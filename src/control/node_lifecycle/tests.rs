@@ -1,4 +1,4 @@
-//! What happens to a node that falls silent, and to its pods.
+//! What happens to a node that stops sending heartbeats, and to its pods.
 
 use std::time::Duration;
 
@@ -59,7 +59,7 @@ fn requeue_after(world: &mut World) -> Option<Duration> {
 }
 
 #[test]
-fn taints_follow_the_condition_and_leave_others_alone() {
+fn health_taints_follow_the_ready_condition_and_other_taints_stay() {
     let mut world = world(&["n1", "n2"]);
     world.patch(
         "nodes//n1",
@@ -86,7 +86,7 @@ fn taints_follow_the_condition_and_leave_others_alone() {
 }
 
 #[test]
-fn a_node_that_has_not_reported_yet_is_registered_not_broken() {
+fn a_node_that_has_not_reported_yet_gets_the_event_registered_node() {
     let mut world = World::new();
     world.create("nodes", json!({"metadata": {"name": "n1"}}));
     world.settle(&[&NodeLifecycle]);
@@ -98,7 +98,7 @@ fn a_node_that_has_not_reported_yet_is_registered_not_broken() {
 }
 
 #[test]
-fn a_cordon_is_a_taint_too() {
+fn a_cordoned_node_gets_the_unschedulable_taint() {
     let mut world = world(&["n1"]);
     world.patch("nodes//n1", json!({"spec": {"unschedulable": true}}));
     world.settle(&[&NodeLifecycle]);
@@ -182,36 +182,36 @@ fn report_conditions(world: &mut World, pod: &str, conditions: &[(&str, &str)]) 
 }
 
 #[test]
-fn a_pod_is_ready_again_with_its_node_even_without_a_new_report() {
+fn a_pod_becomes_ready_when_its_node_recovers_even_without_a_new_report() {
     let mut world = world(&["n1", "n2"]);
-    add_pod(&mut world, "well", json!([]));
-    add_pod(&mut world, "ill", json!([]));
+    add_pod(&mut world, "healthy", json!([]));
+    add_pod(&mut world, "unhealthy", json!([]));
     report_conditions(
         &mut world,
-        "well",
+        "healthy",
         &[("ContainersReady", "True"), ("Ready", "True")],
     );
-    report_conditions(&mut world, "ill", &[("Ready", "True")]);
+    report_conditions(&mut world, "unhealthy", &[("Ready", "True")]);
     set_ready(&mut world, "n1", "False");
     world.settle(&[&NodeLifecycle]);
-    assert_eq!(condition(&world, "well", "Ready")["reason"], "NodeNotReady");
+    assert_eq!(condition(&world, "healthy", "Ready")["reason"], "NodeNotReady");
     world.pass(Duration::from_secs(3));
     set_ready(&mut world, "n1", "True");
     world.settle(&[&NodeLifecycle]);
-    let ready = condition(&world, "well", "Ready");
+    let ready = condition(&world, "healthy", "Ready");
     assert_eq!(
         (&ready["status"], &ready["reason"]),
         (&json!("True"), &Value::Null)
     );
-    assert_eq!(condition(&world, "ill", "Ready")["status"], "False");
+    assert_eq!(condition(&world, "unhealthy", "Ready")["status"], "False");
 }
 
 #[test]
-fn a_late_mark_is_removed_too_unless_a_readiness_gate_fails() {
+fn a_pod_marked_not_ready_after_its_node_recovered_becomes_ready_unless_a_gate_fails() {
     let mut world = world(&["n1"]);
     let spec = |gates: Value| json!({"containers": [{"name": "c", "image": "i"}], "readinessGates": gates});
     for (name, gates) in [
-        ("free", json!([])),
+        ("ungated", json!([])),
         ("gated", json!([{"conditionType": "x/y"}])),
     ] {
         let meta = json!({"name": name, "namespace": "default"});
@@ -240,7 +240,7 @@ fn a_late_mark_is_removed_too_unless_a_readiness_gate_fails() {
         assert_eq!(NodeLifecycle.keys_for(&change, &world.cache).len(), 1);
     }
     world.settle(&[&NodeLifecycle]);
-    assert_eq!(condition(&world, "free", "Ready")["status"], "True");
+    assert_eq!(condition(&world, "ungated", "Ready")["status"], "True");
     assert_eq!(condition(&world, "gated", "Ready")["status"], "False");
 }
 
@@ -248,21 +248,21 @@ fn a_late_mark_is_removed_too_unless_a_readiness_gate_fails() {
 fn tolerations_decide_when_a_pod_is_evicted() {
     let mut world = world(&["n1", "n2"]);
     let toleration = |seconds: Value| json!([{"key": "node.kubernetes.io/unreachable", "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": seconds}]);
-    add_pod(&mut world, "ever", toleration(Value::Null));
+    add_pod(&mut world, "forever", toleration(Value::Null));
     add_pod(&mut world, "minute", toleration(json!(60)));
     add_pod(&mut world, "none", json!([]));
     set_ready(&mut world, "n1", "Unknown");
     world.settle(&[&NodeLifecycle]);
     world.pass(Duration::from_secs(5));
     world.settle(&[&NodeLifecycle]);
-    assert_eq!(world.names::<Pod>(), ["ever", "minute"]);
+    assert_eq!(world.names::<Pod>(), ["forever", "minute"]);
     assert_eq!(requeue_after(&mut world), Some(Duration::from_secs(55)));
     world.pass(Duration::from_secs(55));
     world.settle(&[&NodeLifecycle]);
-    assert_eq!(world.names::<Pod>(), ["ever"]);
+    assert_eq!(world.names::<Pod>(), ["forever"]);
 }
 
-/// A taint that a client sets evicts each pod when its `tolerationSeconds` are over, unless it is gone by then.
+/// A client's taint evicts each pod after the pod's `tolerationSeconds`, unless the taint has been removed by then.
 #[test]
 fn taint_evicts_on_time_and_taint_removed_in_time() {
     let mut world = world(&["n1"]);
@@ -285,29 +285,29 @@ fn taint_evicts_on_time_and_taint_removed_in_time() {
     assert!(pods_after(&full, 25).is_empty());
 }
 
-/// A pod that was not deleted stays, and shows how it ended.
+/// Only the pod whose deletion was requested is removed. The other pod stays, so that users can see how it ended.
 #[test]
 fn a_terminated_unique_pod_does_not_wait_for_a_lost_node() {
     let mut world = world(&["n1", "n2"]);
     let owner = json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "db", "uid": "s", "controller": true});
-    for name in ["asked", "left"] {
+    for name in ["deleted", "kept"] {
         add_pod(&mut world, name, json!([]));
         let failed =
             json!({"metadata": {"ownerReferences": [owner]}, "status": {"phase": "Failed"}});
         world.merge(&format!("pods/default/{name}"), failed);
     }
-    world.delete("pods/default/asked", "Background");
+    world.delete("pods/default/deleted", "Background");
     world.settle(&[&NodeLifecycle]);
     assert_eq!(
         world.names::<Pod>(),
-        ["asked", "left"],
-        "the pod waits for its node's report"
+        ["deleted", "kept"],
+        "the deleted pod should stay until its node reports the removal"
     );
     set_ready(&mut world, "n1", "Unknown");
     world.settle(&[&NodeLifecycle]);
     world.pass(Duration::from_secs(5));
     world.settle(&[&NodeLifecycle]);
-    assert_eq!(world.names::<Pod>(), ["left"]);
+    assert_eq!(world.names::<Pod>(), ["kept"]);
 }
 
 #[test]
@@ -326,7 +326,7 @@ fn no_pod_is_evicted_while_no_node_is_ready() {
 }
 
 #[test]
-fn a_users_taint_evicts_at_once_but_with_grace() {
+fn a_users_taint_evicts_pods_at_once_with_their_grace_period() {
     let mut world = world(&["n1"]);
     add_pod(&mut world, "a", json!([]));
     add_pod(&mut world, "b", json!([{"operator": "Exists"}]));
@@ -394,7 +394,7 @@ fn a_node_with_thousands_of_pods_is_cleared_in_batches() {
     };
     let annotations = json!({INCARNATION: "0a", EVICTION: notice.encode()});
     let node = ObjectKey::new("", "n1");
-    // Once because of a termination notice, once because the node is silent.
+    // The first round evicts because of a termination notice, the second round because the node is unreachable.
     for is_unreachable in [false, true] {
         let patch = if is_unreachable {
             json!({"metadata": {"annotations": null}})

@@ -65,12 +65,12 @@ fn a_pod_of_another_namespace_is_not_a_replica() {
     }]);
     world.create("pods", fake);
     world.settle(&[&ReplicaSets]);
-    assert_eq!(world.pods().len(), 2, "no pod is deleted as surplus");
+    assert_eq!(world.pods().len(), 2, "no pod should be deleted as surplus");
     assert_eq!(status(&world)["replicas"], 1);
 }
 
-/// A ReplicationController does the same as a ReplicaSet; its selector is a plain map.
-fn controller() -> World {
+/// A ReplicationController with two replicas, and an existing pod `stray` that matches its selector.
+fn world_with_replication_controller() -> World {
     let mut world = World::new();
     world.create("pods", pod("stray", json!({"app": "web"})));
     let template = template(&json!({"app": "web"}), "web:1");
@@ -86,7 +86,7 @@ fn controller() -> World {
 
 #[test]
 fn rc_adopt() {
-    let world = controller();
+    let world = world_with_replication_controller();
     assert_eq!(world.names::<Pod>().len(), 2);
     let owner = world.get("pods/default/stray").unwrap()["metadata"]["ownerReferences"][0].clone();
     assert_eq!(
@@ -100,7 +100,7 @@ fn rc_adopt() {
 
 #[test]
 fn rc_release() {
-    let mut world = controller();
+    let mut world = world_with_replication_controller();
     world.merge(
         "pods/default/stray",
         json!({"metadata": {"labels": {"app": "debug"}}}),
@@ -166,7 +166,7 @@ fn pods_that_fail_again_and_again_are_replaced_slowly_and_cleaned_up() {
     assert_eq!(
         world.names::<Pod>().len(),
         20,
-        "the newest failed ones stay"
+        "only the newest failed pods should stay"
     );
     world.pass(Duration::from_secs(10));
     world.reconcile(&ReplicaSets, &key("web"));
@@ -241,7 +241,8 @@ fn replicaset_replace_patch() {
 fn deletes_the_least_useful_pods_first() {
     let mut world = world(6);
     let names = world.names::<Pod>();
-    // 0 and 1 share a node; 2 is alone; 3 is bound and pending; 4 is running but not ready; 5 is unassigned.
+    // Pods 0 and 1 share a node. Pod 2 has its own node. Pod 3 is bound but pending. Pod 4 is running but not ready.
+    // Pod 5 has no node.
     world.run_pod(&names[0], "n1");
     world.pass(Duration::from_secs(1));
     world.run_pod(&names[1], "n1");
@@ -252,17 +253,17 @@ fn deletes_the_least_useful_pods_first() {
     );
     let running = json!({"spec": {"nodeName": "n4"}, "status": {"phase": "Running"}});
     world.merge(&format!("pods/default/{}", names[4]), running);
-    for (replicas, gone) in [(5, 5), (4, 3), (3, 4), (2, 1), (1, 2)] {
+    for (replicas, deleted_index) in [(5, 5), (4, 3), (3, 4), (2, 1), (1, 2)] {
         world.patch(
             "replicasets.apps/default/web",
             json!({"spec": {"replicas": replicas}}),
         );
         world.settle(&[&ReplicaSets]);
-        let pod = world.get(&format!("pods/default/{}", names[gone]));
+        let pod = world.get(&format!("pods/default/{}", names[deleted_index]));
         let is_deleted = pod.is_none_or(|p| !p["metadata"]["deletionTimestamp"].is_null());
         assert!(
             is_deleted,
-            "at {replicas} replicas pod {gone} should be gone"
+            "at {replicas} replicas pod {deleted_index} should be gone"
         );
         world.end_pods();
         assert_eq!(world.names::<Pod>().len(), replicas);
@@ -320,7 +321,7 @@ fn a_changed_pod_queues_its_owner_and_an_orphan_queues_its_adopters() {
 }
 
 #[test]
-fn pods_of_a_large_template_are_made_few_at_a_time() {
+fn pods_of_a_large_template_are_created_in_small_batches() {
     let mut world = World::new();
     let mut count_created = |name: &str, variables: usize, bytes: usize| {
         let mut template = template(&json!({"app": name}), "web:1");
@@ -347,7 +348,7 @@ fn pods_of_a_large_template_are_made_few_at_a_time() {
     assert!((1..10).contains(&largest), "{largest}");
 }
 
-/// The pods would have to leave at once, and be replaced by others that have to leave too.
+/// New pods on that node would be evicted at once, and so would their replacements.
 #[test]
 fn creates_no_pods_for_a_named_node_with_a_termination_notice() {
     let mut world = World::new();

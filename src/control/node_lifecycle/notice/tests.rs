@@ -12,7 +12,7 @@ use crate::resource::cache::nodes::{EVICTION, INCARNATION, TerminationNotice};
 
 const CONTROLLERS: [&dyn Controller; 2] = [&NodeLifecycle, &ReplicaSets];
 
-/// Two ready nodes, and this many web servers on the first.
+/// A world with two ready nodes, and a ReplicaSet whose `replicas` pods run on the first node.
 fn world(replicas: i32) -> World {
     let mut world = World::new();
     for node in ["n1", "n2"] {
@@ -36,12 +36,12 @@ fn world(replicas: i32) -> World {
 }
 
 fn add_notice(world: &mut World, seconds: u64) {
-    let eviction = TerminationNotice {
+    let notice = TerminationNotice {
         incarnation: "n1-first".into(),
         since: world.now,
         deadline: world.now + Duration::from_secs(seconds),
     };
-    let annotations = json!({EVICTION: eviction.encode()});
+    let annotations = json!({EVICTION: notice.encode()});
     world.patch(
         "nodes//n1",
         json!({"metadata": {"annotations": annotations}}),
@@ -89,7 +89,7 @@ fn a_node_is_cordoned_and_tainted_until_its_notice_is_withdrawn() {
         "{:?}",
         world.events
     );
-    // If an operator removes the cordon, it stays removed.
+    // If an operator removes the cordon, the controller does not cordon the node again.
     world.patch("nodes//n1", json!({"spec": {"unschedulable": null}}));
     world.settle(&CONTROLLERS);
     assert_eq!(
@@ -103,7 +103,7 @@ fn a_node_is_cordoned_and_tainted_until_its_notice_is_withdrawn() {
 }
 
 #[test]
-fn an_operators_own_cordon_outlasts_a_notice() {
+fn a_cordon_by_an_operator_stays_when_the_notice_is_withdrawn() {
     let mut world = world(0);
     world.patch("nodes//n1", json!({"spec": {"unschedulable": true}}));
     add_notice(&mut world, 30);
@@ -140,7 +140,7 @@ fn pods_serve_until_their_replacements_are_ready_and_get_the_remaining_grace() {
     assert_eq!(
         deletion_graces(&world),
         [0; 0],
-        "no replacement is ready yet"
+        "no pod should be deleted before a replacement is ready"
     );
     world.pass(Duration::from_secs(3));
     world.run_pod(new[0], "n2");
