@@ -65,7 +65,7 @@ pub(super) async fn forward(
     let query = Query::parse(uri.query().unwrap_or_default())?;
     let info = RequestInfo::of(request.method(), request.match_info().as_str(), &query)?;
     context
-        .enter(&identity, request, &info.access())
+        .authorize_and_take_seat(&identity, request, &info.access())
         .await?
         .release_seat();
     let label = Label {
@@ -116,7 +116,7 @@ pub(super) async fn forward(
             let _ = tokio::time::timeout(RESPONSE_TIMEOUT, lost).await;
         }
     });
-    Ok(response.map_body(|_, body| WhileAllowed { body, loss }.boxed()))
+    Ok(response.map_body(|_, body| WhileAllowed { body, permission_lost: loss }.boxed()))
 }
 
 /// The reason why a response with this code must not be forwarded to the client, if there is one.

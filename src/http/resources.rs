@@ -38,8 +38,8 @@ pub(super) async fn handle(
     response.unwrap_or_else(|status| answer::failure(&status))
 }
 
-/// Reads the body before anything can fail, because a connection can only be used again if the request was read to its
-/// end.
+/// Reads the whole body first, and then dispatches the request. Even if the request is refused, its body must be read
+/// to the end, or the connection could not be reused.
 async fn read_and_dispatch(
     request: &HttpRequest,
     payload: web::Payload,
@@ -64,8 +64,8 @@ async fn dispatch(
     } else {
         Some(context.definitions().await?)
     };
-    if let Some(found) = find_extension(path, view.as_ref())? {
-        return extension::forward(context, identity, request, body, found).await;
+    if let Some(view_and_server) = find_extension(path, view.as_ref())? {
+        return extension::forward(context, identity, request, body, view_and_server).await;
     }
     let mut resource_path = match route::parse(path, view.as_ref())? {
         Route::ResourcePath(resource_path) => resource_path,
@@ -81,12 +81,12 @@ async fn dispatch(
         Route::Usage(target) => return usage::get(&context, &identity, request, target).await,
     };
     let mut query = match resource_path.subresource.as_deref() {
-        // The query belongs to the program in the pod.
+        // The query string is meant for the server in the pod, so it is not parsed here.
         Some("proxy") => Query::default(),
         _ => Query::parse(request.query_string())?,
     };
     if path_without_watch.is_some() {
-        watch_by_path(request, &mut resource_path, &mut query)?;
+        convert_watch_path(request, &mut resource_path, &mut query)?;
     }
     let verb = Verb::of(request.method(), &resource_path, &query)?;
     let label = Label {
@@ -99,7 +99,7 @@ async fn dispatch(
     request.extensions_mut().insert(label);
     verb.check(&resource_path)?;
     let access = rights::access(verb, &resource_path, query.text("fieldSelector"));
-    let flow = context.enter(&identity, request, &access).await?;
+    let flow = context.authorize_and_take_seat(&identity, request, &access).await?;
     load_schema(&context, &resource_path.kind).await?;
     let call = Call {
         context,
@@ -115,11 +115,11 @@ async fn dispatch(
         limit: request.extensions().get().cloned().unwrap_or_default(),
         upgrade: request.extensions().get().cloned().unwrap_or_default(),
     };
-    serve(call, verb, request, body).await
+    respond_while_allowed(call, verb, request, body).await
 }
 
 /// Converts a deprecated `/watch/` path to the equivalent request with `?watch=true`.
-fn watch_by_path(
+fn convert_watch_path(
     request: &HttpRequest,
     resource_path: &mut ResourcePath,
     query: &mut Query,
@@ -137,7 +137,8 @@ fn watch_by_path(
     Ok(())
 }
 
-/// The extension API server that serves a path, if there is one, and the view in which to look up its Service.
+/// Returns the extension API server that serves `path`, if there is one. Also returns the view in which to look up the
+/// Service of that server.
 fn find_extension(path: &str, view: Option<&View>) -> Result<Option<(View, Extension)>, Status> {
     route::check_length(path)?;
     let found = view.and_then(|view| Some((view.clone(), Extension::at(view, path)?)));
@@ -162,8 +163,9 @@ async fn load_schema(context: &Context, kind: &AnyKind) -> Result<(), Status> {
     Ok(())
 }
 
-/// Answers an authorized request. A watch or a connection ends when the client loses the permission for it.
-async fn serve(
+/// Answers an authorized request. A long-running request, such as a watch or `exec`, is ended when the client loses
+/// the permission for the request.
+async fn respond_while_allowed(
     call: Call,
     verb: Verb,
     request: &HttpRequest,
@@ -179,14 +181,14 @@ async fn serve(
         return respond(call, verb, request, body).await;
     }
     if verb != Verb::Watch {
-        // Release the seat, because the request waits for a pod.
+        // Release the request's seat (its concurrency slot, see `flow.rs`), because the request now waits for a pod.
         call.flow.release_seat();
     }
-    let (loss, upgrade) = (rights::permission_loss(&call, verb), call.upgrade.clone());
+    let (permission_lost, upgrade) = (rights::permission_loss(&call, verb), call.upgrade.clone());
     let response = respond(call, verb, request, body).await?;
-    Ok(match upgrade.end_with(loss) {
+    Ok(match upgrade.end_with(permission_lost) {
         None => response,
-        Some(loss) => response.map_body(|_, body| WhileAllowed { body, loss }.boxed()),
+        Some(permission_lost) => response.map_body(|_, body| WhileAllowed { body, permission_lost }.boxed()),
     })
 }
 

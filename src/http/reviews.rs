@@ -1,4 +1,5 @@
-//! Answers the reviews behind `kubectl auth whoami` and `kubectl auth can-i`: a user's identity and permissions.
+//! Answers review requests, which ask for a user's identity or permissions. `kubectl auth whoami` and
+//! `kubectl auth can-i` send such requests.
 
 use actix_web::HttpResponse;
 use actix_web::http::StatusCode;
@@ -14,7 +15,7 @@ use super::{accept, body, tokens};
 use crate::resource::Status;
 use crate::resource::rbac::{Access, MASTERS, Policy, Rule, Target, User};
 
-/// Answers the POST of a review with the same object and its status.
+/// Answers the POST of a review. The response is the posted object, with the result in its `status`.
 pub(super) async fn review(call: &Call, body: &CompleteBody) -> Result<HttpResponse, Status> {
     accept::json(call.accept())?;
     let mut reservation = None;
@@ -38,8 +39,8 @@ pub(super) async fn review(call: &Call, body: &CompleteBody) -> Result<HttpRespo
         }
         "SelfSubjectAccessReview" => {
             let spec: SelfSubjectAccessReviewSpec = parse_spec(spec)?;
-            let paths = spec.non_resource_attributes.as_ref();
-            review_access(&policy, user, spec.resource_attributes.as_ref(), paths)?
+            let non_resource = spec.non_resource_attributes.as_ref();
+            review_access(&policy, user, spec.resource_attributes.as_ref(), non_resource)?
         }
         _ => review_subject_access(&policy, spec, call.path.namespace.as_deref())?,
     };
@@ -52,7 +53,7 @@ fn parse_spec<T: DeserializeOwned>(spec: &Value) -> Result<T, Status> {
     T::deserialize(spec).map_err(|error| Status::bad_request(format!("spec: {error}")))
 }
 
-/// `SubjectAccessReview`, or in a namespace `LocalSubjectAccessReview`.
+/// Returns the status of a `SubjectAccessReview`, or of a `LocalSubjectAccessReview` if `path_namespace` is set.
 fn review_subject_access(
     policy: &Policy,
     spec: &Value,
@@ -66,8 +67,8 @@ fn review_subject_access(
         extra: spec.extra.unwrap_or_default(),
     };
     if user.name.is_empty() && user.groups.is_empty() {
-        let why = "spec.user: Invalid value: \"\": at least one of user or group must be specified";
-        return Err(Status::bad_request(why));
+        let message = "spec.user: Invalid value: \"\": at least one of user or group must be specified";
+        return Err(Status::bad_request(message));
     }
     let resource = spec.resource_attributes;
     if let Some(path_namespace) = path_namespace {
@@ -75,15 +76,15 @@ fn review_subject_access(
             .as_ref()
             .and_then(|attributes| attributes.namespace.as_deref());
         if namespace != Some(path_namespace) {
-            let why = format!(
+            let message = format!(
                 "spec.resourceAttributes.namespace: Invalid value: {:?}: must match metadata.namespace {path_namespace:?}",
                 namespace.unwrap_or_default()
             );
-            return Err(Status::bad_request(why));
+            return Err(Status::bad_request(message));
         }
     }
-    let paths = spec.non_resource_attributes;
-    review_access(policy, &user, resource.as_ref(), paths.as_ref())
+    let non_resource = spec.non_resource_attributes;
+    review_access(policy, &user, resource.as_ref(), non_resource.as_ref())
 }
 
 fn review_access(
@@ -92,27 +93,27 @@ fn review_access(
     resource: Option<&ResourceAttributes>,
     path: Option<&NonResourceAttributes>,
 ) -> Result<Value, Status> {
-    fn text(text: Option<&String>) -> &str {
+    fn or_empty(text: Option<&String>) -> &str {
         text.map(String::as_str).unwrap_or_default()
     }
     let access = match (resource, path) {
         (Some(attributes), None) => Access {
-            verb: text(attributes.verb.as_ref()),
+            verb: or_empty(attributes.verb.as_ref()),
             target: Target::Resource {
-                group: text(attributes.group.as_ref()),
-                resource: text(attributes.resource.as_ref()),
-                subresource: text(attributes.subresource.as_ref()),
-                namespace: text(attributes.namespace.as_ref()),
-                name: text(attributes.name.as_ref()),
+                group: or_empty(attributes.group.as_ref()),
+                resource: or_empty(attributes.resource.as_ref()),
+                subresource: or_empty(attributes.subresource.as_ref()),
+                namespace: or_empty(attributes.namespace.as_ref()),
+                name: or_empty(attributes.name.as_ref()),
             },
         },
         (None, Some(attributes)) => Access {
-            verb: text(attributes.verb.as_ref()),
-            target: Target::Path(text(attributes.path.as_ref())),
+            verb: or_empty(attributes.verb.as_ref()),
+            target: Target::Path(or_empty(attributes.path.as_ref())),
         },
         _ => {
-            let why = "spec: exactly one of nonResourceAttributes or resourceAttributes must be specified";
-            return Err(Status::bad_request(why));
+            let message = "spec: exactly one of nonResourceAttributes or resourceAttributes must be specified";
+            return Err(Status::bad_request(message));
         }
     };
     if user.is_master() {
@@ -137,7 +138,7 @@ fn rules(policy: &Policy, user: &User, namespace: &str) -> Value {
     // Several bindings may grant the same rule.
     rules.sort();
     rules.dedup();
-    let (paths, resources): (Vec<&Rule>, Vec<&Rule>) =
+    let (non_resource_rules, resource_rules): (Vec<&Rule>, Vec<&Rule>) =
         rules.into_iter().partition(|rule| !rule.urls.is_empty());
-    json!({"resourceRules": resources, "nonResourceRules": paths, "incomplete": false})
+    json!({"resourceRules": resource_rules, "nonResourceRules": non_resource_rules, "incomplete": false})
 }

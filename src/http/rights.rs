@@ -29,7 +29,8 @@ use crate::env::network::Certificate;
 use crate::resource::Status;
 use crate::resource::rbac::{Access, Policy, Target};
 
-/// Paths that need no authentication, so that load balancers can find a healthy node and clients the server's version.
+/// Paths that need no authentication. Load balancers use them to find a healthy node, and clients use them to read the
+/// server's version.
 const PUBLIC_PATHS: [&str; 4] = ["/healthz", "/livez", "/readyz", "/version"];
 
 /// How often the permissions of an open watch, log, command or forwarded port are checked again.
@@ -45,7 +46,7 @@ impl Context {
         Ok(self.rights.update_to(view))
     }
 
-    /// Answers 403 unless the client may do this.
+    /// Fails with 403 unless the client has the permission `access`.
     pub(super) async fn check(
         &self,
         identity: &Identity,
@@ -61,7 +62,7 @@ impl Context {
         Err(policy.refusal(&identity.user, access))
     }
 
-    /// Whether a client still has a permission, and its identity is still valid.
+    /// Whether the client still has the permission `access`, and the client's identity is still valid.
     async fn is_still_allowed(&self, identity: &Identity, access: &Access<'_>) -> bool {
         let Ok(view) = self.view(Consistency::AtLeast(0)).await else {
             return identity.user.is_master();
@@ -74,9 +75,9 @@ impl Context {
         let policy = self.rights.update_to(view);
         let user = &identity.user;
         if let Some(sender) = identity.sender.as_deref() {
-            let needed = identity::impersonation_permissions(user);
+            let required_permissions = identity::impersonation_permissions(user);
             if !sender.is_master()
-                && !needed
+                && !required_permissions
                     .iter()
                     .all(|permission| policy.allows(sender, permission))
             {
@@ -87,8 +88,9 @@ impl Context {
         !policy.is_revoked(&sender.name) && (user.is_master() || policy.allows(user, access))
     }
 
-    /// Answers 403 unless the client may do this, and then waits for a seat. Dropping the result frees the seat.
-    pub(super) async fn enter(
+    /// Fails with 403 unless the client has the permission `access`. Then waits for a seat, which is a concurrency slot
+    /// (see `flow.rs`). Dropping the returned `Flow` frees the seat.
+    pub(super) async fn authorize_and_take_seat(
         &self,
         identity: &Identity,
         request: &HttpRequest,
@@ -101,8 +103,8 @@ impl Context {
             .await
     }
 
-    /// Like [`Self::enter`], for a non-resource path. The seat is released at once, because some of these requests wait
-    /// for extension API servers.
+    /// Like [`Self::authorize_and_take_seat`], for a non-resource path. The seat is released at once, because some of
+    /// these requests wait for extension API servers.
     pub(super) async fn check_path(
         &self,
         identity: &Identity,
@@ -113,11 +115,11 @@ impl Context {
             verb: &request.method().as_str().to_ascii_lowercase(),
             target: Target::Path(path),
         };
-        self.enter(identity, request, &access).await.map(drop)
+        self.authorize_and_take_seat(identity, request, &access).await.map(drop)
     }
 }
 
-/// Authenticates a request and passes it to its handler with its [`Identity`], or refuses it.
+/// Authenticates a request. Passes the request and its [`Identity`] to the handler, or refuses the request.
 pub(super) async fn admit(
     context: web::Data<Context>,
     request: ServiceRequest,
@@ -136,7 +138,8 @@ pub(super) async fn admit(
         ),
     };
     if is_unauthenticated && !is_trusted {
-        // Otherwise an unauthenticated client could pipeline thousands of requests and delay other clients.
+        // Close the connection. Otherwise an unauthenticated client could pipeline thousands of requests, which would
+        // delay other clients.
         let close = HeaderValue::from_static("close");
         response.headers_mut().insert(CONNECTION, close);
     }
@@ -171,7 +174,7 @@ async fn identify(context: &Context, request: &ServiceRequest) -> Result<Identit
     Ok(identity)
 }
 
-/// Completes when the client loses the permission for its request, or is revoked.
+/// Returns a future that completes when the client loses the permission for its request, or its user is revoked.
 pub(super) fn permission_loss(call: &Call, verb: Verb) -> LocalBoxFuture<'static, ()> {
     let (context, identity, path) = (
         call.context.clone(),
@@ -205,7 +208,7 @@ pub(super) async fn until_permission_lost(
 /// A response body that ends when the client loses its permission.
 pub(super) struct WhileAllowed {
     pub(super) body: BoxBody,
-    pub(super) loss: LocalBoxFuture<'static, ()>,
+    pub(super) permission_lost: LocalBoxFuture<'static, ()>,
 }
 
 impl MessageBody for WhileAllowed {
@@ -219,14 +222,14 @@ impl MessageBody for WhileAllowed {
         mut self: Pin<&mut Self>,
         cx: &mut task::Context<'_>,
     ) -> Poll<Option<Result<Bytes, Self::Error>>> {
-        if self.loss.as_mut().poll(cx).is_ready() {
+        if self.permission_lost.as_mut().poll(cx).is_ready() {
             return Poll::Ready(None);
         }
         Pin::new(&mut self.body).poll_next(cx)
     }
 }
 
-/// The access that a request for a resource needs, as roles describe it.
+/// Returns the permission that a resource request needs, in the terms of RBAC rules.
 pub(super) fn access<'a>(
     verb: Verb,
     path: &'a ResourcePath,
@@ -239,12 +242,12 @@ pub(super) fn access<'a>(
         (verb, _) => verb,
     };
     let name = match verb {
-        // A client that may read only one object may also list and watch that one.
+        // A client that may access only one named object may list and watch that object with a field selector.
         Verb::List | Verb::Watch => selection::required_name(field_selector),
         _ => path.name.as_deref(),
     };
     let name = name.unwrap_or_default();
-    // A Namespace belongs to itself, so that a RoleBinding in it is enough to read it.
+    // A Namespace object counts as being inside that namespace, so a RoleBinding there can allow reading the object.
     let kind = path.kind.row();
     let is_namespace = kind.group.is_empty() && kind.plural == "namespaces";
     let own_namespace = path.name.as_deref().filter(|_| is_namespace);

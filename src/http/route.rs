@@ -1,7 +1,7 @@
 //! Parses URL paths: the resource's kind, the object and the subresource.
 //!
-//! Paths are compared with the kinds at each request, not registered with the router one by one, because custom resources
-//! are added and removed at run time.
+//! Resource paths are not registered with the router, because custom resources are added and removed at run time.
+//! Instead, each request's path is looked up among the kinds that currently exist.
 
 use actix_web::http::Uri;
 
@@ -42,7 +42,7 @@ pub(super) enum Route<'a> {
     ResourcePath(ResourcePath),
 }
 
-/// Splits a path at its slashes, ignoring those at its ends.
+/// Splits a path into its segments. Leading and trailing slashes are ignored.
 fn segments(path: &str) -> Vec<&str> {
     path.trim_matches('/').split('/').collect()
 }
@@ -66,9 +66,8 @@ pub(super) fn is_built_in(path: &str) -> bool {
     }
 }
 
-/// If a path has the deprecated form `/api/v1/watch/…`, returns it without `watch/`; the request then means
-/// `?watch=true`. Ruby's `kubeclient` still uses such paths, and so do programs built on it, such as Fluentd's
-/// Kubernetes filter.
+/// Removes `watch/` from a path of the deprecated form `/api/v1/watch/…`. Returns `None` for other paths. The deprecated
+/// form means `?watch=true`. Ruby's `kubeclient` still uses it, for example in Fluentd's Kubernetes filter.
 pub(super) fn strip_watch_segment(path: &str) -> Option<String> {
     let mut parts = segments(path);
     let index = match parts[..] {
@@ -80,7 +79,7 @@ pub(super) fn strip_watch_segment(path: &str) -> Option<String> {
     Some(format!("/{}", parts.join("/")))
 }
 
-/// Parses a path that starts with `/api/` or `/apis/`. Custom resources are looked up in the view, which is not needed
+/// Parses a path that starts with `/api/` or `/apis/`. Custom resources are looked up in `view`. `view` may be `None`
 /// if [`is_built_in`] is true for the path.
 pub(super) fn parse<'a>(path: &'a str, view: Option<&View>) -> Result<Route<'a>, Status> {
     check_length(path)?;
@@ -109,8 +108,8 @@ fn resource_path(
     view: Option<&View>,
 ) -> Result<ResourcePath, Status> {
     let (namespace, rest) = match *rest {
-        // `namespaces/<name>/status` is a subresource of the Namespace. Any other third part is a resource in the
-        // namespace.
+        // `status` and `finalize` are subresources of the Namespace. Any other segment after `namespaces/<name>/` names
+        // a resource in that namespace.
         ["namespaces", _, "status" | "finalize"] => (None, rest),
         ["namespaces", namespace, ref inner @ ..] if !inner.is_empty() => (Some(namespace), inner),
         _ => (None, rest),
@@ -119,10 +118,10 @@ fn resource_path(
         [plural] => (plural, None, None),
         [plural, name] => (plural, Some(name), None),
         [plural, name, subresource] => (plural, Some(name), Some(subresource)),
-        // The rest is the path of a program in a pod.
+        // The segments after `proxy` are the path that is requested from the server in the pod.
         [plural, name, "proxy", ..] => (plural, Some(name), Some("proxy")),
-        [plural, ref deeper @ ..] => {
-            let part = deeper[1..].join("/");
+        [plural, ref extra_segments @ ..] => {
+            let part = extra_segments[1..].join("/");
             return Err(Status::not_served(group, plural, Some(&part)));
         }
         [] => return Err(Status::unknown_resource(&format!("{group}/{version}"))),
@@ -160,7 +159,7 @@ mod tests {
     /// Formats a path as `prefix namespace name subresource`, with "-" for missing parts.
     fn summarize(path: &str) -> String {
         let Ok(Route::ResourcePath(resource_path)) = parse(path, None) else {
-            return "nowhere".to_owned();
+            return "not a resource path".to_owned();
         };
         let parts = [
             resource_path.namespace,

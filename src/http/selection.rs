@@ -1,6 +1,6 @@
-//! [`Selection`]: the records of a list or a watch, as a range of keys and a selector.
+//! [`Selection`]: describes which records a list or a watch returns. It consists of a range of keys and a selector.
 //!
-//! Values are only decoded if the selector needs more than the key.
+//! A record's value is decoded only if the key is not enough to apply the selector.
 
 use super::query::Query;
 use super::render;
@@ -11,12 +11,12 @@ use crate::resource::limits::SELECTOR_VALUES_MAX;
 use crate::resource::selector::Selector;
 use crate::store::{Record, View};
 
-/// The longest name of any object, in bytes. A longer name in a selector is not used as a key. It matches nothing, and
-/// thousands of watches would each store it and compare it with each change.
+/// The longest name of any object, in bytes. A longer name in a selector cannot match, so it is not turned into a key.
+/// Otherwise thousands of watches could each store a huge key and compare it with every change.
 const NAME_BYTES_MAX: usize = 253;
 /// How many records are checked before other tasks run.
 const BATCH_RECORDS: usize = 256;
-/// How many bytes are decoded before other requests continue: about 1 ms. A single record may be longer.
+/// How many bytes are decoded before other tasks run. This takes about 1 ms. A single record may exceed the limit.
 const BATCH_BYTES: usize = 128 << 10;
 
 /// The selected part of a collection.
@@ -26,7 +26,7 @@ pub(super) struct Selection {
     /// The only possible key, if the selector names an object.
     single_key: Option<String>,
     kind: AnyKind,
-    /// `None` if the key alone decides.
+    /// `None` if the key is enough to decide whether a record is selected.
     selector: Option<Selector>,
 }
 
@@ -52,7 +52,7 @@ impl Selection {
         })
     }
 
-    /// Refuses a selector that is too long for a watch, which stores it and applies it to each change.
+    /// Refuses a selector that is too long for a watch. A watch stores its selector and applies it to every change.
     pub(super) fn check_watch_limits(&self) -> Result<(), Status> {
         let values = self.selector.as_ref().map_or(0, Selector::values);
         if values > SELECTOR_VALUES_MAX {
@@ -83,7 +83,8 @@ impl Selection {
         self.selector.is_some()
     }
 
-    /// The size of the next batch from a key on: the number of records, and their bytes (0 unless `should_count_bytes`).
+    /// Measures the batch that begins at the key `start`. Returns the number of records and their total bytes. The bytes
+    /// are 0 unless `should_count_bytes` is set.
     pub(super) fn batch_size(
         &self,
         view: &View,

@@ -1,6 +1,6 @@
-//! [`serve`]: accepts connections and runs the application for each.
+//! [`serve`]: accepts connections and passes their requests to the actix-web application.
 //!
-//! hyper handles HTTP/1.1 on the caller's thread. Each connection is a local task, and all of them end with [`serve`].
+//! hyper handles HTTP/1.1 on the caller's thread. Each connection is a local task. Dropping [`serve`] ends all tasks.
 //! A panic ends only the connection in which it happens.
 
 use std::cell::Cell;
@@ -37,22 +37,22 @@ use crate::env::turns::{Turn, Turns};
 use crate::env::workers::contain_future;
 use crate::resource::limits::HEAD_BYTES_MAX;
 
-/// The most connections at once, if the process may open at least twice as many files. Each watcher needs one (the
-/// design allows for 1,000), and each takes about 20 KB.
+/// The maximum number of open connections. [`connections_max`] lowers it if the process may open only a few files. Each
+/// watch needs a connection, and the design allows for 1,000 watches. A connection takes about 20 KB.
 const CONNECTIONS_MAX: usize = 4_096;
-/// The most unauthenticated connections: those without a certificate of this cluster that have had no successful
-/// request yet. Each can take 120 KB, with a large certificate and an incomplete TLS message.
+/// The maximum number of unauthenticated connections. A connection is unauthenticated if it has no certificate of this
+/// cluster and no successful request yet. With a large certificate and an incomplete TLS message, it can take 120 KB.
 const UNAUTHENTICATED_MAX: usize = 1_024;
 /// Timeout for the next request's head after an answer. Go's clients close idle connections after 90 s, and the server
 /// must not close them first.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Delay after a failed accept (too many open files), to avoid a busy loop.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
-/// How often expired views, and views and answers that hold too much memory, are dropped.
+/// The interval of the cleanup. It drops expired views, and also views and responses that hold too much memory.
 const EXPIRE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How many connections to serve if the process may open this many files: half of them, because peers, pods and the
-/// container engine need some too.
+/// Returns how many connections to serve if the process may open `open_files` files. The API gets at most half of the
+/// files, because connections to peers, pods and the container engine need files too.
 pub fn connections_max(open_files: Option<u64>) -> usize {
     let half = open_files.map_or(CONNECTIONS_MAX, |files| (files / 2) as usize);
     if half < CONNECTIONS_MAX {
@@ -77,12 +77,12 @@ pub async fn serve(mut listener: Box<dyn Listener>, state: State) {
     };
     let (application, heads) = (Rc::new(application), Heads::default());
     let mut tasks = JoinSet::new();
-    let mut expire = pin!(timers::sleep(EXPIRE_INTERVAL));
+    let mut expiry_timer = pin!(timers::sleep(EXPIRE_INTERVAL));
     loop {
         tokio::select! {
             biased;
-            Some(ended) = tasks.join_next() => {
-                if let Err(error) = ended {
+            Some(task_result) = tasks.join_next() => {
+                if let Err(error) = task_result {
                     tracing::error!(%error, "a connection's task failed");
                 }
             }
@@ -92,9 +92,9 @@ pub async fn serve(mut listener: Box<dyn Listener>, state: State) {
                     let (application, turn) = (application.clone(), turns.enter());
                     let address = peer.address;
                     let unauthenticated_slot = needs_token(&context, &peer).then(|| unauthenticated.enter(address.ip(), abort_registration.handle()));
-                    let serving = serve_requests(application, stream, peer, (slot, unauthenticated_slot), heads.clone(), turn);
+                    let connection_future = serve_requests(application, stream, peer, (slot, unauthenticated_slot), heads.clone(), turn);
                     tasks.spawn_local(async move {
-                        if Abortable::new(serving, abort_registration).await.is_err() {
+                        if Abortable::new(connection_future, abort_registration).await.is_err() {
                             // The reason was logged in `connections.rs`.
                             tracing::debug!(%address, "this node closed the connection");
                         }
@@ -105,8 +105,8 @@ pub async fn serve(mut listener: Box<dyn Listener>, state: State) {
                     tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 }
             },
-            () = &mut expire => {
-                expire.set(timers::sleep(EXPIRE_INTERVAL));
+            () = &mut expiry_timer => {
+                expiry_timer.set(timers::sleep(EXPIRE_INTERVAL));
                 if context.rights.has_view()
                     || !context.views.is_empty()
                     || connections.is_any_stalled()
@@ -127,9 +127,9 @@ pub async fn serve(mut listener: Box<dyn Listener>, state: State) {
 
 /// Whether a client has no valid certificate, and so must authenticate with a token.
 fn needs_token(context: &Context, peer: &Remote) -> bool {
-    let presented = peer.certificate.as_deref();
+    let certificate = peer.certificate.as_deref();
     context.state.signer.keys().is_some()
-        && presented.is_none_or(|presented| presented.problem.is_some())
+        && certificate.is_none_or(|certificate| certificate.problem.is_some())
 }
 
 /// Whether a response proves that the client is authenticated. An unauthenticated client gets an error, or its
@@ -186,11 +186,11 @@ async fn serve_requests(
         }
         Ok::<_, hyper::Error>(())
     });
-    let polled = poll_fn(|cx| {
+    let tracked_connection = poll_fn(|cx| {
         activity.on_polled();
         connection.as_mut().poll(cx)
     });
-    match contain_future(turn.take(polled)).await {
+    match contain_future(turn.take(tracked_connection)).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => tracing::debug!(%address, %error, "connection ended"),
         Err(panicked) => tracing::error!(%address, error = %panicked, "connection ended"),
@@ -203,9 +203,9 @@ mod tests {
 
     #[test]
     fn only_a_successful_response_proves_authentication() {
-        let is_proof = |code: u16, next: &str| {
+        let is_proof = |code: u16, connection_header: &str| {
             let answer = Response::builder().status(code);
-            proves_authentication(&answer.header(header::CONNECTION, next).body(()).unwrap())
+            proves_authentication(&answer.header(header::CONNECTION, connection_header).body(()).unwrap())
         };
         assert!(is_proof(200, "keep-alive") && is_proof(101, "Upgrade"));
         assert!(

@@ -1,7 +1,7 @@
-//! SPDY/3.1 frames, as far as kubectl needs them to forward ports: several byte streams on one connection.
+//! The part of SPDY/3.1 that kubectl needs to forward ports. SPDY carries several byte streams on one connection.
 //!
-//! kubectl sends the frames inside WebSocket messages; older versions send them directly. Kubernetes' clients have no
-//! flow control, so a stream that is not read blocks the other streams of its connection.
+//! kubectl sends the frames inside WebSocket messages. Older versions of kubectl send the frames directly. Kubernetes'
+//! clients have no flow control, so a stream that is not read blocks the other streams of its connection.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,9 +13,9 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 /// The longest piece of data, in bytes.
 const PIECE_BYTES_MAX: usize = 16 << 10;
-/// The longest control frame, in bytes. Streams have three short headers.
+/// The longest control frame, in bytes. This is plenty: kubectl opens a stream with only three short headers.
 const CONTROL_BYTES_MAX: usize = 16 << 10;
-/// The most bytes of a frame's headers after decompression.
+/// The maximum size of a frame's headers after decompression, in bytes.
 const HEADERS_BYTES_MAX: usize = 64 << 10;
 
 const VERSION: u16 = 0x8003;
@@ -28,8 +28,8 @@ const FIN: u8 = 1;
 /// The status of a RST_STREAM frame: `REFUSED_STREAM`.
 const REFUSED: u32 = 3;
 
-/// The zlib dictionary for headers (SPDY draft 3, 2.6.10.1). `DICTIONARY_WORDS` are stored with a length prefix,
-/// `DICTIONARY_TAIL` without.
+/// The first part of the zlib dictionary for headers (SPDY draft 3, 2.6.10.1). In the dictionary, each of these words
+/// has a length prefix. `DICTIONARY_TAIL` follows without a prefix.
 const DICTIONARY_WORDS: &str = "options head post put delete trace accept accept-charset accept-encoding accept-language \
     accept-ranges age allow authorization cache-control connection content-base content-encoding content-language \
     content-length content-location content-md5 content-range content-type date etag expect expires from host if-match \
@@ -45,14 +45,14 @@ const DICTIONARY_TAIL: &str = "1001012012022052063003023033043053063074024054064
     utf-8charset=iso-8859-1,utf-,*,enq=0.";
 
 static DICTIONARY: LazyLock<Vec<u8>> = LazyLock::new(|| {
-    let mut all = Vec::new();
+    let mut dictionary = Vec::new();
     for word in DICTIONARY_WORDS.split_ascii_whitespace() {
         let word = word.replace('_', " ");
-        all.extend((word.len() as u32).to_be_bytes());
-        all.extend(word.into_bytes());
+        dictionary.extend((word.len() as u32).to_be_bytes());
+        dictionary.extend(word.into_bytes());
     }
-    all.extend(DICTIONARY_TAIL.as_bytes());
-    all
+    dictionary.extend(DICTIONARY_TAIL.as_bytes());
+    dictionary
 });
 
 /// A frame from a client.
@@ -67,7 +67,7 @@ pub(super) enum Frame {
     Data {
         stream: u32,
         bytes: Bytes,
-        /// The client sends no more on this stream.
+        /// Whether this is the last data that the client sends on this stream.
         ends: bool,
     },
     /// The client aborts a stream.
@@ -116,7 +116,7 @@ impl<R: AsyncRead + Unpin> Reader<R> {
         }
     }
 
-    /// Takes a frame that has arrived.
+    /// Takes the next frame from the buffer. Returns `None` if more bytes are needed.
     fn parse_frame(&mut self) -> io::Result<Option<Frame>> {
         loop {
             if let Some((stream, remaining, is_last)) = self.data {
@@ -139,22 +139,22 @@ impl<R: AsyncRead + Unpin> Reader<R> {
             let Some(mut head) = self.buffer.get(..8) else {
                 return Ok(None);
             };
-            let (first, flags) = (head.get_u32(), head.get_u8());
+            let (first_word, flags) = (head.get_u32(), head.get_u8());
             let length = head.get_uint(3) as usize;
-            if first >> 31 == 0 {
+            if first_word >> 31 == 0 {
                 self.buffer.advance(8);
-                self.data = Some((first, length, flags & FIN != 0));
+                self.data = Some((first_word, length, flags & FIN != 0));
                 continue;
             }
-            if length > CONTROL_BYTES_MAX || (first >> 16) as u16 != VERSION {
-                return Err(invalid("not a frame of SPDY/3"));
+            if length > CONTROL_BYTES_MAX || (first_word >> 16) as u16 != VERSION {
+                return Err(invalid("the frame is not SPDY/3, or is too long"));
             }
             if self.buffer.len() < 8 + length {
                 return Ok(None);
             }
             self.buffer.advance(8);
             let payload = self.buffer.split_to(length).freeze();
-            let frame = self.parse_control(first as u16, payload)?;
+            let frame = self.parse_control(first_word as u16, payload)?;
             if frame.is_some() {
                 return Ok(frame);
             }
@@ -178,25 +178,25 @@ impl<R: AsyncRead + Unpin> Reader<R> {
             }),
             PING => Some(Frame::Ping(payload.get_u32())),
             GOAWAY => Some(Frame::GoAway),
-            // Settings, windows and further headers change nothing here.
+            // SETTINGS, WINDOW_UPDATE, HEADERS and other frames are ignored.
             _ => None,
         })
     }
 
-    /// The headers of all frames form one zlib stream, and each frame carries the next part of it.
+    /// Decompresses a frame's headers. The headers of all frames form one zlib stream, which each frame continues.
     fn read_headers(&mut self, compressed: &[u8]) -> io::Result<BTreeMap<String, String>> {
         let mut uncompressed = Vec::with_capacity(HEADERS_BYTES_MAX);
         let offset_before = self.headers.total_in();
         loop {
             let rest = &compressed[(self.headers.total_in() - offset_before) as usize..];
-            let read = self
+            let progress = self
                 .headers
                 .decompress_vec(rest, &mut uncompressed, FlushDecompress::Sync);
-            match read {
+            match progress {
                 Ok(Progress::Ok | Progress::BufError | Progress::StreamEnd) => break,
                 Err(error) if error.needs_dictionary().is_some() => {
-                    let set = self.headers.set_dictionary(&DICTIONARY);
-                    set.map_err(io::Error::other)?;
+                    let result = self.headers.set_dictionary(&DICTIONARY);
+                    result.map_err(io::Error::other)?;
                 }
                 Err(error) => return Err(invalid(error.to_string())),
             }
@@ -216,7 +216,7 @@ impl<R: AsyncRead + Unpin> Reader<R> {
 fn read_string(bytes: &mut Bytes) -> io::Result<String> {
     let length = bytes.try_get_u32().map_err(io::Error::other)? as usize;
     if length > bytes.len() {
-        return Err(invalid("a header of SPDY/3 is cut"));
+        return Err(invalid("a SPDY/3 header is truncated"));
     }
     String::from_utf8(bytes.split_to(length).to_vec()).map_err(io::Error::other)
 }
@@ -251,7 +251,8 @@ impl<W: AsyncWrite + Unpin> Writer<W> {
         if !std::mem::replace(&mut self.has_replied, true) {
             payload.extend([0x78, 0x01]); // a zlib stream begins (RFC 1950)
         }
-        // "No headers", as a block that is not compressed, and an empty one, which flushes (RFC 1951, 3.2.4).
+        // Two uncompressed deflate blocks (RFC 1951, 3.2.4). The first holds a header count of 0. The second is empty,
+        // and flushes the zlib stream.
         payload.extend([0, 4, 0, !4, !0, 0, 0, 0, 0]);
         payload.extend([0, 0, 0, !0, !0]);
         self.send_control(SYN_REPLY, &payload).await
@@ -287,7 +288,7 @@ mod tests {
     use super::*;
 
     /// A SYN_STREAM frame, compressed as kubectl does.
-    fn open(zlib: &mut Compress, stream: u32, headers: &[(&str, &str)]) -> Vec<u8> {
+    fn open_frame(zlib: &mut Compress, stream: u32, headers: &[(&str, &str)]) -> Vec<u8> {
         let mut uncompressed = (headers.len() as u32).to_be_bytes().to_vec();
         for text in headers.iter().flat_map(|(name, value)| [name, value]) {
             uncompressed.extend((text.len() as u32).to_be_bytes());
@@ -302,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn the_dictionary_is_that_of_the_draft() {
+    fn the_dictionary_has_the_checksum_of_the_spdy_draft() {
         let mut zlib = Compress::new(Compression::best(), true);
         assert_eq!(zlib.set_dictionary(&DICTIONARY).unwrap(), 0xe3c6_a7c2);
     }
@@ -312,8 +313,8 @@ mod tests {
         let mut zlib = Compress::new(Compression::best(), true);
         zlib.set_dictionary(&DICTIONARY).unwrap();
         let sent = [
-            open(&mut zlib, 1, &[("port", "80"), ("streamtype", "error")]),
-            open(&mut zlib, 3, &[("port", "80"), ("streamtype", "data")]),
+            open_frame(&mut zlib, 1, &[("port", "80"), ("streamtype", "error")]),
+            open_frame(&mut zlib, 3, &[("port", "80"), ("streamtype", "data")]),
             vec![0, 0, 0, 3, 0, 0, 0, 2, b'h', b'i'],
             vec![0, 0, 0, 3, 1, 0, 0, 0],
             vec![0x80, 3, 0, 6, 0, 0, 0, 4, 0, 0, 0, 9],

@@ -24,8 +24,9 @@ pub struct State {
     pub submit: Recipient<Submit>,
     /// Asks admission webhooks about writes.
     pub admission: Admission,
-    /// Returns views. Before a view is returned, all changes up to its revision must have been sent to
-    /// [`State::watch`]'s subscriptions, because a bookmark tells clients that no earlier change will follow.
+    /// Returns views (snapshots of the store). Before a view is returned, all changes up to its revision must have been
+    /// sent to the subscriptions of [`State::watch`]. Bookmarks rely on this order: a bookmark tells the client that no
+    /// earlier change will follow.
     pub read: Recipient<Read>,
     /// Returns this node's newest state without waiting for an actor. If it returns `None`, [`State::read`] is used.
     pub newest: Rc<dyn Fn() -> Option<View>>,
@@ -39,7 +40,7 @@ pub struct State {
     pub cluster: Recipient<DescribeCluster>,
     /// Returns the resource usage of nodes and pods.
     pub usage: Recipient<MeasureCluster>,
-    /// Recovers from the loss of a majority.
+    /// Recovers the cluster after a majority of its members was lost.
     pub recovery: Recipient<Recover>,
     /// The registry of request metrics, shown at `/metrics`.
     pub registry: prometheus::Registry,
@@ -51,13 +52,13 @@ pub struct State {
     pub entropy: Entropy,
     /// Whether this node can serve requests; the error says why not (`/readyz`).
     pub readiness: Rc<dyn Fn() -> Result<(), String>>,
-    /// Signs and checks tokens. Without keys clients cannot authenticate, and each one is an administrator.
+    /// Signs and checks tokens. If the signer has no keys, authentication is off and every client is an administrator.
     pub signer: Signer,
     /// The OpenID Connect provider for user logins; `None` without `--oidc-issuer-url`.
     pub login: Option<Rc<Login>>,
     /// The audit log; `None` without `--audit`.
     pub audit: Option<AuditLog>,
-    /// The most connections at once.
+    /// The maximum number of open connections.
     pub connections_max: usize,
     /// The `host:port` that `/api` advertises to clients.
     pub server_address: String,

@@ -1,8 +1,8 @@
-//! Texts that are sent to clients, built and sent in pieces.
+//! [`Text`]: the JSON text of a response, which is built and sent in pieces.
 //!
-//! Thousands of clients may watch an object of 1.5 MB, so a large value is not copied into each text. The text refers
-//! to the stored bytes instead, which the store and all responses share. Bytes that are built for a single client are
-//! counted in `budget.rs`.
+//! Thousands of clients may watch an object of 1.5 MB, so a large value is not copied into each text. Instead, the text
+//! refers to the bytes in the store. Bytes that are built for a single client count against the memory limits in
+//! `budget.rs`.
 
 use std::collections::VecDeque;
 
@@ -16,21 +16,22 @@ use crate::store::Revision;
 
 /// Roughly how many bytes of a text are built at once, and passed to the connection at once.
 pub(super) const CHUNK_BYTES: usize = 64 << 10;
-/// Stored values with at least this many bytes are shared. Copying a smaller one costs less than another piece.
+/// Stored values with at least this many bytes are shared. Copying a smaller value is cheaper than sending it as a
+/// separate piece.
 const SHARED_BYTES_MIN: usize = 32 << 10;
-/// The longest piece. Most texts end with a small value that makes them slightly longer than a chunk, and another piece
-/// would cost a system call.
+/// The longest piece. It is longer than [`CHUNK_BYTES`], because the last value usually makes a text slightly longer
+/// than a chunk. Sending that remainder as a separate piece would cost another system call.
 const PIECE_BYTES_MAX: usize = CHUNK_BYTES + SHARED_BYTES_MIN;
 const _: () = assert!(
     PIECE_BYTES_MAX <= SMALL_TEXT_BYTES,
-    "pieces of a list are not counted"
+    "a piece must be a small text, because the pieces of a list are not counted in the budget"
 );
 
 /// A text that is being built.
 #[derive(Default)]
 pub(super) struct Text {
     parts: Vec<Part>,
-    /// What was written after `parts`.
+    /// The bytes that follow `parts`.
     buffer: Vec<u8>,
     /// The total length of `parts`.
     bytes: usize,
@@ -63,7 +64,7 @@ impl Text {
     /// Appends a JSON value.
     pub(super) fn put_json(&mut self, value: &Value) {
         serde_json::to_writer(&mut self.buffer, value)
-            .expect("a JSON value always has a JSON form");
+            .expect("writing a JSON value to memory cannot fail");
     }
 
     /// Appends a stored object with its resourceVersion.
@@ -79,7 +80,7 @@ impl Text {
         self.parts.push(Part::Shared(value.slice(offset..)));
     }
 
-    /// Completes the text. Fails if too many texts wait to be read by clients.
+    /// Completes the text. Fails if clients have too many texts that they have not read yet.
     pub(super) fn finish(mut self, answers: &Answers) -> Result<Pieces, Status> {
         let buffer = std::mem::take(&mut self.buffer);
         let parts = self.parts.into_iter().chain([Part::Owned(buffer)]);
@@ -130,7 +131,7 @@ mod tests {
 
     #[test]
     fn a_large_value_is_shared_and_a_small_one_is_copied() {
-        for (bytes, shared) in [(100, false), (1 << 20, true)] {
+        for (bytes, should_be_shared) in [(100, false), (1 << 20, true)] {
             let object = json!({"metadata": {"name": "a"}, "data": {"k": "x".repeat(bytes)}});
             let value = codec::encode(&object);
             let mut text = Text::default();
@@ -145,10 +146,10 @@ mod tests {
             let pieces: Vec<Bytes> = pieces.collect();
             assert!(pieces.iter().all(|piece| piece.len() <= PIECE_BYTES_MAX));
             let stored = value.as_ptr_range();
-            let is_stored = |piece: &&Bytes| stored.contains(&piece.as_ptr());
-            let copied = pieces.iter().filter(|piece| !is_stored(piece));
+            let is_shared = |piece: &&Bytes| stored.contains(&piece.as_ptr());
+            let copied = pieces.iter().filter(|piece| !is_shared(piece));
             assert!(copied.map(Bytes::len).sum::<usize>() < 300);
-            assert_eq!(pieces.iter().any(|piece| is_stored(&piece)), shared);
+            assert_eq!(pieces.iter().any(|piece| is_shared(&piece)), should_be_shared);
             let parsed: Value = serde_json::from_slice(&pieces.concat()).unwrap();
             assert_eq!(parsed[0]["metadata"]["resourceVersion"], "7");
             assert_eq!(

@@ -1,5 +1,5 @@
-//! ServiceAccount tokens: issues them (`kubectl create token`), reviews them for other programs, and publishes the
-//! public keys that verify them.
+//! Issues ServiceAccount tokens (`kubectl create token`), checks tokens for other programs (`TokenReview`), and
+//! publishes the public keys that verify tokens.
 //!
 //! `resource/account_token.rs` decides the claims of a token. The signing key is derived from the cluster's secret.
 
@@ -29,8 +29,8 @@ use crate::resource::request::time;
 const JWKS_PATH: &str = "/openid/v1/jwks";
 
 impl Context {
-    /// Authenticates a bearer token. Returns the user, the audiences that are both requested and in the token, and the
-    /// claims if it is a ServiceAccount's token.
+    /// Authenticates a bearer token. Returns three values: the user, the requested audiences that the token is valid for,
+    /// and the token's claims. Only a ServiceAccount's token has claims here.
     ///
     /// # Errors
     /// Returns the reason why the token is refused, as a sentence without a full stop.
@@ -42,19 +42,19 @@ impl Context {
         if let Some(login) = &self.state.login
             && let Some(user) = login.user(token, self.wall().as_second()).await
         {
-            // Such a token is only valid for this API.
+            // A token of the OpenID Connect provider is valid only for this API's own audience.
             let audiences = common_audiences(&[ISSUER.to_owned()], requested_audiences);
             if audiences.is_empty() {
-                return Err("this token is for somebody else".to_owned());
+                return Err("this token is for another audience".to_owned());
             }
             return Ok((user?, audiences, None));
         }
         let claims = self.state.signer.keys().and_then(|keys| keys.claims(token));
         let claims = claims.and_then(|claims| serde_json::from_slice::<Claims>(&claims).ok());
-        let claims = claims.ok_or("this token is not of this cluster")?;
+        let claims = claims.ok_or("this token was not issued by this cluster")?;
         let audiences = claims.audiences(requested_audiences);
         if audiences.is_empty() {
-            return Err("this token is for somebody else".to_owned());
+            return Err("this token is for another audience".to_owned());
         }
         let view = self.view(Consistency::AtLeast(0)).await;
         let view = view.map_err(|status| status.message)?;
@@ -63,7 +63,7 @@ impl Context {
     }
 
     fn token_keys(&self) -> Result<Rc<TokenKeys>, Status> {
-        let why = "this cluster has no secret, so it makes no tokens: whoever reaches it may do everything";
+        let why = "this cluster has no secret, so it issues no tokens: every client has all permissions";
         let keys = self.state.signer.keys();
         keys.ok_or_else(|| Status::bad_request(why))
     }
@@ -79,7 +79,7 @@ pub(super) async fn issue(call: &Call, body: &CompleteBody) -> Result<HttpRespon
         .map_err(|error| Status::bad_request(format!("spec: {error}")))?;
     let spec = spec.unwrap_or_default();
     let seconds = spec.expiration_seconds.unwrap_or(SECONDS_DEFAULT);
-    let wanted = TokenParams {
+    let params = TokenParams {
         audiences: spec.audiences,
         seconds,
         bound: spec.bound_object_ref.map(|object| {
@@ -92,8 +92,8 @@ pub(super) async fn issue(call: &Call, body: &CompleteBody) -> Result<HttpRespon
     let view = call.context.view(Consistency::Linearizable).await?;
     let mut entropy = call.context.state.entropy.clone();
     let now = call.context.wall();
-    let claims = Claims::new(&view, (namespace, account), wanted, now, &mut entropy)?;
-    let text = serde_json::to_vec(&claims).expect("claims serialise into memory");
+    let claims = Claims::new(&view, (namespace, account), params, now, &mut entropy)?;
+    let text = serde_json::to_vec(&claims).expect("serialising claims to memory cannot fail");
     let expires_at = Timestamp::from_second(claims.exp).unwrap_or(Timestamp::MAX);
     request["apiVersion"] = "authentication.k8s.io/v1".into();
     request["kind"] = "TokenRequest".into();
@@ -132,7 +132,8 @@ pub(super) async fn review(context: &Context, spec: &Value) -> Result<Value, Sta
     )
 }
 
-/// `/.well-known/openid-configuration`: where others find the keys (OpenID Connect Discovery 1.0, 3).
+/// `/.well-known/openid-configuration`: tells other programs the URL of the public keys (OpenID Connect Discovery 1.0,
+/// section 3).
 pub(super) async fn discovery(context: web::Data<Context>) -> HttpResponse {
     match context.token_keys() {
         Ok(_) => answer::value(&json!({
@@ -146,7 +147,7 @@ pub(super) async fn discovery(context: web::Data<Context>) -> HttpResponse {
     }
 }
 
-/// `/openid/v1/jwks`: the keys (RFC 7517).
+/// `/openid/v1/jwks`: returns the public keys as a JSON Web Key Set (RFC 7517).
 pub(super) async fn keys(context: web::Data<Context>) -> HttpResponse {
     let keys = match context.token_keys() {
         Ok(keys) => keys,

@@ -1,7 +1,7 @@
 //! Upgrades a client's connection to another protocol: WebSocket, or SPDY for older clients.
 //!
-//! The handler responds with 101 and stores a function here that will use the connection. `server.rs` then takes the
-//! connection from hyper and calls that function.
+//! A handler responds with 101 and stores a callback in [`Upgrade`]. `server.rs` then takes the connection from hyper
+//! and passes the connection to the callback.
 
 use std::cell::RefCell;
 use std::future::Future;
@@ -19,8 +19,8 @@ use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use crate::env::network::BoxStream;
 use crate::resource::Status;
 
-/// How often the server sends a keep-alive to the client. While a command reads no input, the client's pings are not
-/// read and not answered, and kubectl would give up after 60 s.
+/// How often the server sends a keep-alive to the client. While a command reads no input, the server cannot read or
+/// answer the client's pings. Without keep-alives, kubectl would then give up after 60 s.
 pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
 /// How long a client may take to close its side.
 pub(super) const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -32,7 +32,8 @@ const STREAM_PROTOCOL: &str = "X-Stream-Protocol-Version";
 
 type OnUpgrade = Box<dyn FnOnce(BoxStream) -> LocalBoxFuture<'static, ()>>;
 
-/// The function that takes over a connection after the current request. Shared by a connection and its handlers.
+/// Holds the callback that takes over a connection after the current request. The connection's task and the request
+/// handlers share this value.
 #[derive(Clone, Default)]
 pub(super) struct Upgrade(Rc<RefCell<Option<OnUpgrade>>>);
 
@@ -87,16 +88,17 @@ impl UpgradeRequest {
         })
     }
 
-    /// The first offered protocol that is also in `supported`. A client that offers none gets the last one.
+    /// Returns the client's first offered protocol that is in `supported`. If the client offers no protocol, returns the
+    /// last entry of `supported`.
     pub(super) fn choose<'a>(&self, supported: &[&'a str]) -> Result<&'a str, Status> {
         let (Self::WebSocket { offered, .. } | Self::Spdy { offered }) = self;
         if offered.is_empty() {
             return Ok(supported.last().copied().unwrap_or_default());
         }
-        let mut chosen = offered
+        let mut common_protocols = offered
             .iter()
             .filter_map(|offer| supported.iter().find(|name| *name == offer));
-        chosen.next().copied().ok_or_else(|| {
+        common_protocols.next().copied().ok_or_else(|| {
             let (offered, supported) = (offered.join(", "), supported.join(", "));
             Status::bad_request(format!(
                 "unable to upgrade: unable to negotiate protocol: client supports [{offered}], server accepts [{supported}]"
@@ -139,8 +141,8 @@ impl Upgrade {
         response.finish()
     }
 
-    /// If a handler has accepted an upgrade, makes the upgraded connection end when `end` completes. Otherwise returns
-    /// `end`.
+    /// Makes the upgraded connection close when the future `end` completes. If no handler has accepted an upgrade, gives
+    /// `end` back to the caller.
     pub(super) fn end_with(
         &self,
         end: LocalBoxFuture<'static, ()>,
@@ -148,7 +150,7 @@ impl Upgrade {
         let Some(on_upgrade) = self.0.take() else {
             return Some(end);
         };
-        let limited = move |stream| -> LocalBoxFuture<'static, ()> {
+        let run_until_end = move |stream| -> LocalBoxFuture<'static, ()> {
             Box::pin(async move {
                 tokio::select! {
                     () = on_upgrade(stream) => {}
@@ -156,7 +158,7 @@ impl Upgrade {
                 }
             })
         };
-        self.0.replace(Some(Box::new(limited)));
+        self.0.replace(Some(Box::new(run_until_end)));
         None
     }
 
@@ -185,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_answered_as_in_the_rfc() {
+    fn the_accept_header_matches_the_example_in_the_rfc() {
         let request_headers = headers(&[
             ("Connection", "keep-alive, Upgrade"),
             ("Upgrade", "websocket"),
@@ -206,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_without_a_protocol_gets_the_oldest() {
+    fn a_client_that_offers_no_protocol_gets_the_oldest_one() {
         let request_headers = headers(&[("Connection", "upgrade"), ("Upgrade", "SPDY/3.1")]);
         let request = UpgradeRequest::of(&request_headers).unwrap();
         assert_eq!(request.choose(&["v2", "v1"]).unwrap(), "v1");

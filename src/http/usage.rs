@@ -1,7 +1,7 @@
-//! `metrics.k8s.io/v1beta1`: the current resource usage of nodes and pods, for `kubectl top`. Kubernetes needs
-//! metrics-server for this.
+//! `metrics.k8s.io/v1beta1`: the current resource usage of nodes and pods, for `kubectl top`. In Kubernetes, the
+//! metrics-server add-on serves this API.
 //!
-//! The figures are not stored. The nodes report them to the leader continuously.
+//! Usage is not written to the store. The nodes continuously report their usage to the leader.
 
 use std::collections::BTreeMap;
 
@@ -35,7 +35,7 @@ pub(super) enum UsageTarget {
     Pods(Option<String>, Option<String>),
 }
 
-/// The fields of a Node or Pod that are needed here. The other fields of a pod may have a megabyte.
+/// The fields of a Node or Pod that are needed here. The other fields are skipped, because they may take a megabyte.
 #[derive(Deserialize)]
 struct Object {
     metadata: Metadata,
@@ -74,14 +74,14 @@ impl UsageTarget {
 
 /// Parses what follows `/apis/metrics.k8s.io/v1beta1/`.
 pub(super) fn route(rest: &[&str]) -> Option<UsageTarget> {
-    let text = |text: &str| Some(text.to_owned()).filter(|text| !text.is_empty());
+    let non_empty = |text: &str| Some(text.to_owned()).filter(|text| !text.is_empty());
     Some(match *rest {
         ["nodes"] => UsageTarget::Nodes(None),
-        ["nodes", name] => UsageTarget::Nodes(Some(text(name)?)),
+        ["nodes", name] => UsageTarget::Nodes(Some(non_empty(name)?)),
         ["pods"] => UsageTarget::Pods(None, None),
-        ["namespaces", namespace, "pods"] => UsageTarget::Pods(Some(text(namespace)?), None),
+        ["namespaces", namespace, "pods"] => UsageTarget::Pods(Some(non_empty(namespace)?), None),
         ["namespaces", namespace, "pods", name] => {
-            UsageTarget::Pods(Some(text(namespace)?), Some(text(name)?))
+            UsageTarget::Pods(Some(non_empty(namespace)?), Some(non_empty(name)?))
         }
         _ => return None,
     })
@@ -94,7 +94,7 @@ pub(super) async fn get(
     request: &HttpRequest,
     target: UsageTarget,
 ) -> Result<HttpResponse, Status> {
-    let _flow = context.enter(identity, request, &target.access()).await?;
+    let _flow = context.authorize_and_take_seat(identity, request, &target.access()).await?;
     let query = Query::parse(request.query_string())?;
     if request.method() != Method::GET || query.flag("watch") {
         return Err(Status::method_not_allowed());
@@ -121,16 +121,16 @@ pub(super) async fn get(
             &labels,
         ),
     };
-    let found = context.state.workers.run(work_bytes, build).await??;
-    Ok(answer::value(&found))
+    let metrics = context.state.workers.run(work_bytes, build).await??;
+    Ok(answer::value(&metrics))
 }
 
-/// The objects under a key, or under the keys that start with it.
+/// Returns the objects that match `labels`. `key` is an object's key if `is_exact_key` is set, and otherwise a prefix.
 fn objects(view: &View, key: &str, is_exact_key: bool, labels: &Labels) -> Vec<Object> {
     let records = view
         .range(key)
         .take(if is_exact_key { 1 } else { usize::MAX });
-    let records = records.filter(|(found, _)| !is_exact_key || *found == key);
+    let records = records.filter(|(record_key, _)| !is_exact_key || *record_key == key);
     let objects = records.filter_map(|(_, record)| serde_json::from_slice(&record.value).ok());
     objects
         .filter(|object: &Object| labels.matches(object.metadata.labels.as_ref()))
@@ -185,7 +185,7 @@ fn pods(
     object_or_list("PodMetrics", name, items.collect())
 }
 
-/// One object, or a list of all.
+/// Returns the single item if the request has a `name`, and otherwise a list of all items.
 fn object_or_list(kind: &str, name: Option<&str>, items: Vec<Value>) -> Result<Value, Status> {
     let Some(name) = name else {
         return Ok(
@@ -193,9 +193,9 @@ fn object_or_list(kind: &str, name: Option<&str>, items: Vec<Value>) -> Result<V
         );
     };
     let plural = kind.to_lowercase();
-    let missing = format!("{plural}.metrics.k8s.io {name:?} not found");
-    let found = items.into_iter().next();
-    found.ok_or_else(|| Status::new(404, "NotFound", missing))
+    let message = format!("{plural}.metrics.k8s.io {name:?} not found");
+    let first_item = items.into_iter().next();
+    first_item.ok_or_else(|| Status::new(404, "NotFound", message))
 }
 
 fn item(kind: &str, metadata: &Metadata, usage: &NodeUsage) -> Value {
@@ -229,7 +229,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_name_nodes_and_pods() {
+    fn paths_are_parsed_into_node_and_pod_targets() {
         let some = |text: &str| Some(text.to_owned());
         for (path, expected) in [
             ("nodes", Some(UsageTarget::Nodes(None))),

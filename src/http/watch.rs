@@ -1,8 +1,8 @@
-//! Watches: sends each change as a line of JSON, as long as the client stays.
+//! Watches: sends each change as a line of JSON, until the client disconnects or the watch times out.
 //!
-//! A watch without a revision, or from 0, begins with the existing objects as `ADDED`. If a change makes an object
-//! match the selector, or no longer match it, the client sees `ADDED` or `DELETED`. If a client is too slow, its
-//! subscription ends, and the client reconnects with the last revision that it saw.
+//! A watch without a revision, or from revision 0, first sends the existing objects as `ADDED`. If an object starts to
+//! match the selector, the client sees `ADDED`. If it stops matching, the client sees `DELETED`. If a client is too slow,
+//! its subscription ends, and the client reconnects with the last revision that it saw.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -37,22 +37,23 @@ use crate::resource::Status;
 use crate::resource::kinds::registry::AnyKind;
 use crate::store::{Event, Record, Revision, View};
 
-/// The shortest duration of a watch without `timeoutSeconds`; the longest is twice this, as in Kubernetes. It is
-/// random, so that clients do not all reconnect at once.
+/// A watch without `timeoutSeconds` lasts between this many seconds and twice as many, as in Kubernetes. The duration
+/// is random, so that clients do not all reconnect at once.
 const DEFAULT_SECONDS: u64 = 1_800;
 /// The longest duration of any watch.
 const SECONDS_MAX: u64 = 24 * 3_600;
-/// How often a quiet watch with bookmarks gets one, as in Kubernetes.
+/// How often a bookmark is sent to a client that asked for bookmarks, as in Kubernetes.
 const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
-/// How long after the watch's end a client may take to read what was sent before.
+/// How long a client may take to read the remaining data after its watch has ended.
 const END_GRACE: Duration = Duration::from_secs(5);
-/// The most changes that are sent in one piece with the bookmark that follows them.
+/// The maximum number of pending changes that are sent together with a bookmark. More changes delay the bookmark.
 const EVENTS_BEFORE_BOOKMARK_MAX: usize = 16;
-/// After a watch has sent all changes, it pauses this long for each other watch of its resource, and then sends the new
-/// changes together. One write to a socket costs as much as about twenty changes, so without the pause a hundred
-/// watches of a busy resource would use a whole CPU. The first change after an idle period is sent at once.
+/// After a watch has sent all changes, it pauses, and then sends the new changes together. The pause is this duration
+/// times the number of other watches of the same resource. One write to a socket costs as much as about twenty changes,
+/// so without the pause a hundred watches of a busy resource would use a whole CPU. The first change after an idle
+/// period is sent at once.
 const PAUSE_PER_WATCH: Duration = Duration::from_micros(400);
-/// The longest such pause.
+/// The longest pause between two writes of a watch.
 const PAUSE_MAX: Duration = Duration::from_millis(20);
 /// A shorter pause is left out, because timers count whole milliseconds.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
@@ -65,7 +66,7 @@ pub(super) async fn watch(call: Call) -> Result<HttpResponse, Status> {
     selection.check_watch_limits()?;
     let timeout = watch_timeout(&call)?;
     let plan = Plan::of(&call)?;
-    let view = match plan.read {
+    let view = match plan.consistency {
         Some(consistency) => Some(call.view(consistency).await?),
         None => None,
     };
@@ -124,9 +125,9 @@ pub(super) async fn watch(call: Call) -> Result<HttpResponse, Status> {
 
 /// Where a watch begins.
 struct Plan {
-    /// The view to begin with, if any.
-    read: Option<Consistency>,
-    /// Without a view, the revision to begin after.
+    /// The consistency of the view that the watch begins with. `None` if the watch needs no view.
+    consistency: Option<Consistency>,
+    /// The watch sends the changes after this revision. Used only if there is no view.
     after: Revision,
     /// Whether the view's objects are sent.
     should_send_initial: bool,
@@ -151,7 +152,7 @@ impl Plan {
         }
         let should_mark_initial_end = send_initial == Some(true);
         let latest = Consistency::Linearizable;
-        let (read, after, should_send_initial) = match revision {
+        let (consistency, after, should_send_initial) = match revision {
             None => (Some(latest), 0, send_initial != Some(false)),
             Some(0) => (
                 Some(Consistency::AtLeast(0)),
@@ -164,7 +165,7 @@ impl Plan {
             Some(revision) => (None, revision, false),
         };
         Ok(Self {
-            read,
+            consistency,
             after,
             should_send_initial,
             should_mark_initial_end,
@@ -192,9 +193,9 @@ struct Initial {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Bookmarks {
     Disabled,
-    /// One from time to time (`allowWatchBookmarks`).
+    /// A bookmark at regular intervals (`allowWatchBookmarks`).
     Periodic,
-    /// In addition, one after the initial objects (`sendInitialEvents`).
+    /// Periodic bookmarks, and also a bookmark after the initial objects (`sendInitialEvents`).
     WithInitialEnd,
 }
 
@@ -228,7 +229,7 @@ struct Watcher {
 struct Changes {
     batches: VecDeque<Arc<Vec<Event>>>,
     /// How many changes of the first batch were sent.
-    sent: usize,
+    sent_count: usize,
 }
 
 impl Changes {
@@ -246,18 +247,18 @@ impl Changes {
 
     fn pop(&mut self) -> Option<Event> {
         let first = self.batches.front()?;
-        let event = first.get(self.sent).cloned();
-        self.sent += 1;
-        if self.sent == first.len() {
+        let event = first.get(self.sent_count).cloned();
+        self.sent_count += 1;
+        if self.sent_count == first.len() {
             self.batches.pop_front();
-            self.sent = 0;
+            self.sent_count = 0;
         }
         event
     }
 
     fn len(&self) -> usize {
-        let all: usize = self.batches.iter().map(|batch| batch.len()).sum();
-        all - self.sent
+        let total: usize = self.batches.iter().map(|batch| batch.len()).sum();
+        total - self.sent_count
     }
 
     fn is_empty(&self) -> bool {
@@ -270,7 +271,7 @@ impl Changes {
 struct EventEncoder {
     selection: Arc<Selection>,
     renderer: Renderer,
-    /// Whether the next Table has column definitions.
+    /// Whether the next event includes the Table's column definitions. Only the first event of a Table watch does.
     has_columns: bool,
 }
 
@@ -281,14 +282,14 @@ impl EventEncoder {
     }
 
     fn put_event(&mut self, out: &mut Text, event: &Event, now: Timestamp) {
-        let selected = |record: &&Record| self.selection.matches(&event.key, record);
-        let previous = event.previous.as_ref().filter(selected);
-        let current = event.current.as_ref().filter(selected);
+        let is_selected = |record: &&Record| self.selection.matches(&event.key, record);
+        let previous = event.previous.as_ref().filter(is_selected);
+        let current = event.current.as_ref().filter(is_selected);
         let (event_type, record) = match (previous, current) {
             (None, None) => return,
             (None, Some(record)) => ("ADDED", record),
             (Some(_), Some(record)) => ("MODIFIED", record),
-            // The last state that matched, with the revision at which it changed.
+            // Send the last state that matched the selector, with the revision of this change.
             (Some(record), None) => ("DELETED", record),
         };
         put_event_start(out, event_type);
@@ -301,7 +302,7 @@ impl EventEncoder {
 type Piece = Result<Bytes, actix_web::Error>;
 
 impl Watcher {
-    /// The next piece, and the watcher for the one after it.
+    /// Returns the next piece of the response. Also returns the watcher, as `stream::unfold` requires.
     async fn next_piece(mut self) -> Option<(Piece, Self)> {
         loop {
             if let Some(piece) = self.unsent.next() {
@@ -342,10 +343,10 @@ impl Watcher {
         let selection = self.encoder.selection.clone();
         let (records, bytes) = selection.batch_size(&view, &start, true);
         let range = selection.range().to_owned();
-        let (mut events, mut next) = (Vec::with_capacity(records), None);
+        let (mut events, mut next_key) = (Vec::with_capacity(records), None);
         for (key, record) in view.range_from(&range, &start) {
             if events.len() == records {
-                next = Some(key.to_owned());
+                next_key = Some(key.to_owned());
                 break;
             }
             events.push(Event {
@@ -356,7 +357,7 @@ impl Watcher {
             });
         }
         self.put_events(events, bytes, out).await?;
-        if let Some(start) = next {
+        if let Some(start) = next_key {
             self.initial = Some(Initial { view, start });
         } else if self.bookmarks == Bookmarks::WithInitialEnd {
             self.put_bookmark(
@@ -386,7 +387,8 @@ impl Watcher {
         Ok(())
     }
 
-    /// Takes this batch, pauses, and then takes up to a chunk of the batches that have arrived meanwhile.
+    /// Queues `batch` after the current pause. Also queues the batches that have arrived meanwhile, up to about
+    /// [`CHUNK_BYTES`].
     async fn collect_batches(&mut self, mut batch: Arc<Vec<Event>>) {
         if Instant::now() < self.paused_until {
             sleep_until(self.paused_until).await;
@@ -416,14 +418,14 @@ impl Watcher {
         self.pending.push(batch);
     }
 
-    /// Adds a bookmark, and before it all changes that came earlier.
+    /// Writes all earlier changes to `out`, and then a bookmark.
     async fn flush_and_bookmark(&mut self, out: &mut Text) -> Result<(), Status> {
         self.next_bookmark = Instant::now() + BOOKMARK_INTERVAL;
         if self.bookmarks == Bookmarks::Disabled {
             return Ok(());
         }
-        // A view is only returned after the changes up to it were sent to the channel, so changes that are not in the
-        // channel now are later.
+        // A view is returned only after all changes up to its revision were sent to the channel. So any change that
+        // reaches the channel later is newer than the view.
         let Ok(view) = self.context.view(Consistency::AtLeast(self.revision)).await else {
             return Ok(());
         };
@@ -444,7 +446,7 @@ impl Watcher {
             return Ok(());
         }
         if is_disconnected {
-            // Changes may be missing, and after a bookmark the client would never ask for them.
+            // The subscription has ended, so changes may be missing. Send no bookmark, or the client would skip them.
             self.has_ended = true;
             return Ok(());
         }

@@ -17,10 +17,10 @@ const BINARY: u8 = 2;
 const CLOSE: u8 = 8;
 const PING: u8 = 9;
 const PONG: u8 = 10;
-/// The last frame of a message.
+/// The flag that marks the last frame of a message.
 const FIN: u8 = 0x80;
 const MASKED: u8 = 0x80;
-/// "Normal closure".
+/// The status code for "normal closure".
 const CLOSE_NORMAL: u16 = 1_000;
 
 /// A piece of data or a ping from a client.
@@ -29,12 +29,12 @@ pub(super) enum Incoming {
     /// A piece of a message. Text is treated like bytes.
     Piece {
         bytes: Bytes,
-        /// This is the first piece of its message.
+        /// Whether this is the first piece of its message.
         begins: bool,
-        /// This is the last piece of its message.
+        /// Whether this is the last piece of its message.
         ends: bool,
     },
-    /// To be answered with a pong of the same content.
+    /// A ping. The server must answer with a pong that has the same content.
     Ping(Bytes),
 }
 
@@ -43,7 +43,7 @@ pub(super) enum Incoming {
 struct Frame {
     head: u8,
     mask: [u8; 4],
-    /// Bytes of the payload that were passed on.
+    /// How many bytes of the payload were already returned to the caller.
     consumed: u64,
     length: u64,
 }
@@ -53,7 +53,7 @@ pub(super) struct Reader<R> {
     stream: R,
     buffer: BytesMut,
     frame: Option<Frame>,
-    /// The next piece of data is the first of its message.
+    /// Whether the next piece of data is the first piece of a message.
     begins: bool,
 }
 
@@ -108,7 +108,7 @@ impl<R: AsyncRead + Unpin> Reader<R> {
         let [head, length, ..] = self.buffer[..] else {
             return Ok(None);
         };
-        let extra = match length & !MASKED {
+        let extra_length_bytes = match length & !MASKED {
             126 => 2,
             127 => 8,
             _ => 0,
@@ -116,11 +116,11 @@ impl<R: AsyncRead + Unpin> Reader<R> {
         if length & MASKED == 0 {
             return Err(invalid("a WebSocket frame of a client is not masked"));
         }
-        if self.buffer.len() < 2 + extra + 4 {
+        if self.buffer.len() < 2 + extra_length_bytes + 4 {
             return Ok(None);
         }
         self.buffer.advance(2);
-        let length = match extra {
+        let length = match extra_length_bytes {
             2 => self.buffer.get_u16().into(),
             8 => self.buffer.get_u64(),
             _ => u64::from(length & !MASKED),
@@ -214,12 +214,12 @@ impl<W: AsyncWrite + Unpin> Writer<W> {
         self.send_frame(BINARY, [&[channel], bytes]).await
     }
 
-    /// Answers a ping. Also sent without a ping, as a keep-alive.
+    /// Sends a pong, either to answer a ping or as a keep-alive.
     pub(super) async fn pong(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.send_frame(PONG, [&[], bytes]).await
     }
 
-    /// Ends the connection in the regular way.
+    /// Sends a close frame and shuts down the connection.
     pub(super) async fn close(&mut self) -> io::Result<()> {
         self.send_frame(CLOSE, [&CLOSE_NORMAL.to_be_bytes(), &[]])
             .await?;

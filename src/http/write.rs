@@ -1,6 +1,6 @@
-//! Handles writes: converts the body and the query into a `resource::Request`, and its reply into a response.
+//! Handles writes: converts the body and the query into a `resource::Request`, and the reply into an HTTP response.
 //!
-//! Whether the write is allowed, and what it changes, is decided behind `Submit`.
+//! The actor that receives `Submit` decides whether the write is allowed and what it changes.
 
 use actix_web::HttpResponse;
 use bytes::Bytes;
@@ -34,7 +34,7 @@ pub(super) async fn write(
         has_large_body: body.len() >= LARGE_BODY_BYTES,
     };
     let permits = context.acquire_permits(&needs).await?;
-    // Counts the memory of the decoded body until the answer.
+    // Reserves memory for the decoded body until the response is built.
     let mut reservation = None;
     let mut warnings = Vec::new();
     let is_full_object = !matches!(verb, Verb::Patch);
@@ -68,12 +68,12 @@ pub(super) async fn write(
         }
         Verb::Get | Verb::List | Verb::Watch => unreachable!("reads are dispatched elsewhere"),
     };
-    let translate = call.path.kind.row().translation();
+    let translation = call.path.kind.row().translation();
     let is_audited = context.state.audit.is_some();
     let mut reply = context
         .submit(request(call, verb, options), permits, &needs)
         .await?;
-    reply.body = translate_body(reply.body, translate);
+    reply.body = translate_body(reply.body, translation);
     if form == Form::Partial {
         let (workers, full_body) = (&context.state.workers, reply.body);
         reply.body = workers
@@ -133,7 +133,7 @@ fn metadata_only(body: Bytes) -> Bytes {
 fn delete_collection_verb(call: &Call, deletion: Deletion) -> Result<resource::Verb, Status> {
     if call.query.number("limit")?.is_some_and(|limit| limit > 0) {
         return Err(Status::bad_request(
-            "limit: a collection is deleted whole; narrow the selectors, or delete objects by their names",
+            "limit: not supported when deleting a collection; narrow the selectors, or delete objects by their names",
         ));
     }
     Ok(resource::Verb::DeleteCollection {
@@ -143,8 +143,9 @@ fn delete_collection_verb(call: &Call, deletion: Deletion) -> Result<resource::V
     })
 }
 
-/// Handles duplicate keys according to `fieldValidation`: returns an error, warnings, or nothing. The error also lists
-/// the unknown fields of a whole object, because the request fails before the later check for them.
+/// Handles duplicate keys according to `fieldValidation`: returns an error, warnings, or nothing. For a full object
+/// (not a patch), the error also lists unknown fields. They are normally reported by a later check, which a failed
+/// request does not reach.
 fn check_duplicates(
     path: &ResourcePath,
     document: &Document,

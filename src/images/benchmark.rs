@@ -1,8 +1,10 @@
-//! Pulls one image alternately with `docker pull` and with this crate, from Debian's `docker-registry` on loopback.
+//! Compares `docker pull` with this crate. Both pull the same image in turn, from Debian's `docker-registry` on loopback.
 //!
-//! `cargo bench -p kagero-images -- DIRECTORY…`: each directory becomes a layer. Or `-- 127.0.0.1:PORT/NAME:TAG`, of a
-//! registry that runs already. Needs root, a running dockerd and the package `docker-registry`; removes what it made.
-//! Docker's store and ours should be on the same disk.
+//! Run `cargo bench -p kagero-images -- DIRECTORY…` to build an image with one layer for each directory. To use an image
+//! in a running registry, pass `127.0.0.1:PORT/NAME:TAG` instead.
+//!
+//! The benchmark needs root, a running dockerd and the package `docker-registry`. It cleans up after itself. Docker's
+//! store should be on the same disk as `/var/tmp`, where this crate's store is created.
 
 use std::error::Error;
 use std::fmt::Write;
@@ -30,7 +32,7 @@ fn main() -> Result<()> {
         .filter(|argument| argument != "--bench")
         .collect();
     match &arguments[..] {
-        [] => Err("say of which directories: cargo bench -p kagero-images -- DIRECTORY…".into()),
+        [] => Err("usage: cargo bench -p kagero-images -- DIRECTORY…".into()),
         [image] if image.starts_with("127.0.0.1:") => compare(image),
         directories => {
             let registry = docker_registry::DockerRegistry::start();
@@ -42,7 +44,7 @@ fn main() -> Result<()> {
 }
 
 fn compare(image: &str) -> Result<()> {
-    let (mut docker, mut ours) = (Vec::new(), Vec::new());
+    let (mut docker_seconds, mut kagero_seconds) = (Vec::new(), Vec::new());
     for round in 1..=ROUNDS {
         run("sync", &[])?;
         let docker_pull = measure(&docker_pids()?, || {
@@ -51,19 +53,19 @@ fn compare(image: &str) -> Result<()> {
         run("docker", &["image", "rm", image])?;
         run("sync", &[])?;
         let store = TempDir::new_in("/var/tmp")?;
-        fs::write("/proc/self/clear_refs", "5")?; // forgets the peak
+        fs::write("/proc/self/clear_refs", "5")?; // resets the process's peak memory usage
         let kagero_pull = measure(&["self".to_owned()], || pull(image, store.path()))?;
         println!(
             "{round}: docker pull {docker_pull}, kagero-images {kagero_pull}, {} MB at most",
             peak_megabytes()?
         );
-        docker.push(docker_pull.seconds);
-        ours.push(kagero_pull.seconds);
+        docker_seconds.push(docker_pull.seconds);
+        kagero_seconds.push(kagero_pull.seconds);
     }
     println!(
         "median: docker pull {:.1} s, kagero-images {:.1} s",
-        median(docker),
-        median(ours)
+        median(docker_seconds),
+        median(kagero_seconds)
     );
     Ok(())
 }
@@ -71,7 +73,7 @@ fn compare(image: &str) -> Result<()> {
 /// Builds an image, pushes it and removes it from Docker's store.
 fn push(image: &str, directories: &[String]) -> Result<()> {
     let context = TempDir::new_in("/var/tmp")?;
-    let mut steps = "FROM scratch\n".to_owned();
+    let mut dockerfile = "FROM scratch\n".to_owned();
     for (number, directory) in directories.iter().enumerate() {
         let archive = format!("{number}.tar");
         let path = context.path().join(&archive);
@@ -84,9 +86,9 @@ fn push(image: &str, directories: &[String]) -> Result<()> {
             "layer {number}: {directory}, {} MB",
             fs::metadata(&path)?.len() / 1_000_000
         );
-        writeln!(steps, "ADD {archive} /")?;
+        writeln!(dockerfile, "ADD {archive} /")?;
     }
-    fs::write(context.path().join("Dockerfile"), steps)?;
+    fs::write(context.path().join("Dockerfile"), dockerfile)?;
     run(
         "docker",
         &[
@@ -111,19 +113,19 @@ fn pull(image: &str, store: &Path) -> Result<()> {
     Ok(())
 }
 
-struct Measured {
+struct Measurement {
     seconds: f64,
     cpu_seconds: f64,
 }
 
-impl std::fmt::Display for Measured {
+impl std::fmt::Display for Measurement {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{:.1} s ({:.1} s CPU)", self.seconds, self.cpu_seconds)
     }
 }
 
 #[expect(clippy::disallowed_methods, reason = "a benchmark measures real time")]
-fn measure(processes: &[String], work: impl FnOnce() -> Result<()>) -> Result<Measured> {
+fn measure(processes: &[String], work: impl FnOnce() -> Result<()>) -> Result<Measurement> {
     let cpu_used = || -> Result<f64> {
         processes
             .iter()
@@ -133,7 +135,7 @@ fn measure(processes: &[String], work: impl FnOnce() -> Result<()>) -> Result<Me
     let (before, started_at) = (cpu_used()?, Instant::now());
     work()?;
     let elapsed: Duration = started_at.elapsed();
-    Ok(Measured {
+    Ok(Measurement {
         seconds: elapsed.as_secs_f64(),
         cpu_seconds: cpu_used()? - before,
     })
@@ -142,7 +144,7 @@ fn measure(processes: &[String], work: impl FnOnce() -> Result<()>) -> Result<Me
 /// The processor time of a process, including its threads and its exited children.
 fn cpu_seconds_of(process: &str) -> Result<f64> {
     let text = fs::read_to_string(format!("/proc/{process}/stat"))?;
-    let (_, fields) = text.rsplit_once(") ").ok_or("a malformed stat")?;
+    let (_, fields) = text.rsplit_once(") ").ok_or("/proc/PID/stat is malformed")?;
     let ticks = fields.split(' ').skip(11).take(4).map(str::parse::<f64>);
     Ok(ticks.sum::<std::result::Result<f64, _>>()? / TICKS_PER_SECOND)
 }
@@ -160,7 +162,7 @@ fn peak_megabytes() -> Result<u64> {
     let status = fs::read_to_string("/proc/self/status")?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
     let kilobytes: u64 = line
-        .ok_or("no VmHWM")?
+        .ok_or("/proc/self/status has no VmHWM line")?
         .trim()
         .trim_end_matches(" kB")
         .parse()?;

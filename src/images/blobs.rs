@@ -1,7 +1,7 @@
-//! [`Blobs`]: stores the layers, configurations and manifests of pushed images unchanged, each in a file named by its
-//! digest.
+//! [`Blobs`]: stores the layers, configurations and manifests of images that were pushed to this node. Each blob is
+//! stored unchanged, in a file that is named after the blob's digest.
 //!
-//! It does not track which images exist. All functions block on disk I/O.
+//! This module does not track which images exist. All functions block on disk I/O.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -13,14 +13,15 @@ use crate::ImageError;
 use crate::digest::{Digest, Hasher};
 use crate::manifest::{self, Document};
 
-/// The percentage of the disk that must stay free. Below it, unused images are removed and soon pods are evicted.
+/// The percentage of the disk that must stay free. With less free space, the node removes unused images and may soon
+/// evict pods.
 const FREE_PERCENT_MIN: u64 = 15;
 /// Bytes that are hashed at once.
 const HASH_BUFFER_BYTES: usize = 256 << 10;
 
 /// A directory of blobs, and of uploads that will become blobs.
 ///
-/// Invariant: a file that is named by a digest has that digest, also after a crash of the machine.
+/// Invariant: the content of a blob's file matches the digest in the file's name, even after a crash of the machine.
 #[derive(Clone, Debug)]
 pub struct Blobs(pub PathBuf);
 
@@ -35,7 +36,7 @@ impl Blobs {
         Ok((size, piece))
     }
 
-    /// Updates a blob's modification time, which protects it from [`sweep`](Self::sweep), and returns its size.
+    /// Returns a blob's size, and updates its modification time so that [`sweep`](Self::sweep) keeps the blob.
     pub fn renew(&self, digest: &Digest, now: SystemTime) -> io::Result<u64> {
         let file = File::open(self.0.join(digest.as_str()))?;
         file.set_modified(now)?;
@@ -51,14 +52,14 @@ impl Blobs {
         File::create_new(self.upload_path(upload)).map(drop)
     }
 
-    /// Adds to an upload, and returns its size.
+    /// Appends bytes to an upload, and returns the upload's new size.
     pub fn append(&self, upload: u64, piece: &[u8]) -> io::Result<u64> {
         let mut file = File::options()
             .append(true)
             .open(self.upload_path(upload))?;
         let disk = rustix::fs::fstatvfs(&file)?;
-        let usable = disk.f_blocks.saturating_sub(disk.f_bfree) + disk.f_bavail;
-        if disk.f_bavail * 100 < usable * FREE_PERCENT_MIN {
+        let usable_blocks = disk.f_blocks.saturating_sub(disk.f_bfree) + disk.f_bavail;
+        if disk.f_bavail * 100 < usable_blocks * FREE_PERCENT_MIN {
             let text = format!(
                 "less than {FREE_PERCENT_MIN} % of the disk of {} is free: free some space",
                 self.0.display()
@@ -100,7 +101,7 @@ impl Blobs {
         entries.filter_map(|entry| digest_of(&entry)).collect()
     }
 
-    /// Removes unfinished uploads and the `unused` blobs, except those that were written or renewed after `since`.
+    /// Removes unfinished uploads and the `unused` blobs. Keeps every file that was written or renewed after `since`.
     pub fn sweep(&self, unused: &[Digest], since: SystemTime) -> io::Result<()> {
         for entry in fs::read_dir(&self.0).into_iter().flatten().flatten() {
             let is_unused = digest_of(&entry).is_none_or(|digest| unused.contains(&digest));
@@ -135,10 +136,10 @@ pub fn referenced_digests(
             Vec::new(),
         ),
         Document::Manifest(image) => {
-            let all = image.layers.into_iter().chain([image.config]);
+            let descriptors = image.layers.into_iter().chain([image.config]);
             (
                 Vec::new(),
-                all.map(|descriptor| descriptor.digest).collect(),
+                descriptors.map(|descriptor| descriptor.digest).collect(),
             )
         }
     })

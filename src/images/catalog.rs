@@ -1,6 +1,7 @@
-//! [`Catalog`], the file `images.json`: lists the store's images with their names. It is replaced as a whole, under a
-//! lock, so readers need no lock. Beside it are the configurations of the images, and a file for each container that
-//! uses one.
+//! [`Catalog`]: the list of the store's images and their names, kept in the file `images.json`.
+//!
+//! A writer takes a lock and replaces the whole file atomically, so readers need no lock. The store also keeps each
+//! image's configuration, and one file for each user. A user is a container that uses images.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -19,9 +20,9 @@ use crate::name::Reference;
 /// All images of a store.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Catalog {
-    /// By full name, e.g. `docker.io/library/busybox:1.36`.
+    /// The image for each full name, e.g. `docker.io/library/busybox:1.36`.
     pub names: BTreeMap<String, NameTarget>,
-    /// By id, the digest of the configuration.
+    /// The images by id. An image's id is the digest of its configuration.
     pub images: BTreeMap<Digest, StoredImage>,
 }
 
@@ -35,11 +36,11 @@ impl Catalog {
                 .ok()?;
             return self.by_digest(&digest);
         };
-        let named = self
+        let target = self
             .names
             .get(&reference.to_string())
-            .map(|named| named.id.clone());
-        named.or_else(|| self.by_digest(reference.digest()?))
+            .map(|target| target.id.clone());
+        target.or_else(|| self.by_digest(reference.digest()?))
     }
 
     fn by_digest(&self, digest: &Digest) -> Option<Digest> {
@@ -47,8 +48,8 @@ impl Catalog {
         let by_name = || {
             self.names
                 .values()
-                .find(|named| named.digest == *digest)
-                .map(|named| named.id.clone())
+                .find(|target| target.digest == *digest)
+                .map(|target| target.id.clone())
         };
         let by_manifest = || {
             self.images
@@ -64,7 +65,7 @@ impl Catalog {
         self.images.remove(id);
         let (removed, kept) = std::mem::take(&mut self.names)
             .into_iter()
-            .partition::<BTreeMap<_, _>, _>(|(_, named)| named.id == *id);
+            .partition::<BTreeMap<_, _>, _>(|(_, target)| target.id == *id);
         self.names = kept;
         removed.into_keys().collect()
     }
@@ -74,7 +75,7 @@ impl Catalog {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct NameTarget {
     pub id: Digest,
-    /// The digest that the registry has for this name: that of an index, or of the image's own manifest.
+    /// The digest that the registry has for this name. It is the digest of an index or of the image's own manifest.
     pub digest: Digest,
 }
 
@@ -104,7 +105,7 @@ pub(crate) enum Origin {
 pub(crate) struct CatalogFiles {
     catalog: PathBuf,
     configurations: PathBuf,
-    /// `users/NAME` has a line for each image that NAME uses: its id.
+    /// The directory of users. The file `users/NAME` lists the ids of the images that NAME uses, one per line.
     users: PathBuf,
     lock: PathBuf,
 }
@@ -130,7 +131,7 @@ impl CatalogFiles {
         serde_json::from_slice(&text).map_err(|error| {
             let path = self.catalog.display();
             let reason = format!(
-                "{path} is malformed: {error}; remove it, and images are pulled and imported anew"
+                "{path} is malformed: {error}; remove it, then pull or import the images again"
             );
             io::Error::new(io::ErrorKind::InvalidData, reason)
         })
@@ -156,7 +157,8 @@ impl CatalogFiles {
         Ok(result)
     }
 
-    /// Stores an image's configuration. Call it only within [`change`](Self::change), whose lock prevents its removal.
+    /// Stores an image's configuration. Call this only inside [`change`](Self::change), whose lock keeps other processes
+    /// from removing the configuration.
     pub fn write_configuration(&self, id: &Digest, configuration: &[u8]) -> io::Result<()> {
         replace_atomically(&self.configuration_path(id), configuration)
     }
@@ -165,7 +167,7 @@ impl CatalogFiles {
         fs::read(self.configuration_path(id))
     }
 
-    /// Records that an image is used now, as the modification time of its configuration file.
+    /// Records the current time as the image's last use. The time is stored as the configuration file's modification time.
     pub fn touch(&self, id: &Digest) -> io::Result<()> {
         let now = Timespec {
             tv_sec: 0,
@@ -219,7 +221,7 @@ impl CatalogFiles {
                 text => text?,
             };
             let used: BTreeSet<Digest> = parse_ids(&text).collect();
-            // An empty file is being written now, or was being written when the machine stopped.
+            // Skip an empty file. Either another process is writing it now, or the machine stopped during the write.
             if let (Ok(name), false) = (entry.file_name().into_string(), used.is_empty()) {
                 users.insert(name, used);
             }

@@ -1,9 +1,11 @@
-//! Correction layers, which repair directories that a layer uses without describing them.
+//! Correction layers, which repair undescribed directories. A directory is undescribed if a layer's archive has files
+//! in the directory, but no entry for the directory itself.
 //!
-//! A layer's archive may contain `tmp/x` without `tmp`, or `lib/x` where a lower layer has `lib` as a link to `usr/lib`.
-//! Each layer is unpacked separately, because images share layers. So the new directory would hide the lower one: `/tmp`
-//! would lose its mode, and `/lib` its libraries. A correction is an extra layer, mounted directly above that layer,
-//! which fixes this. Most images need none.
+//! For example, an archive may contain `tmp/x` without `tmp`. Or it may contain `lib/x`, while a lower layer has `lib` as
+//! a link to `usr/lib`. Each layer is unpacked separately, because images share layers. So unpacking creates new `tmp`
+//! and `lib` directories, which hide the lower ones: `/tmp` would lose its mode, and `/lib` would lose its libraries.
+//! A correction is an extra layer that restores them. It is mounted directly above the faulty layer. Most images need no
+//! correction.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -45,16 +47,17 @@ impl<'a> Correction<'a> {
     ) -> io::Result<Option<Self>> {
         let mut mismatches: Vec<(PathBuf, FileInfo)> = Vec::new();
         for path in undescribed {
-            let is_symlink_parent = |(parent_path, found): &(PathBuf, FileInfo)| {
-                found.metadata.is_symlink() && path.starts_with(parent_path)
+            let is_symlink_parent = |(parent_path, lower_file): &(PathBuf, FileInfo)| {
+                lower_file.metadata.is_symlink() && path.starts_with(parent_path)
             };
             if mismatches.iter().any(is_symlink_parent) {
                 continue;
             }
-            let Some(found) = look_up(below, path)? else {
+            let Some(lower_file) = look_up(below, path)? else {
                 continue;
             };
-            // A later entry may have replaced this path or a parent with a link, which could lead to the node's files.
+            // A later entry of the archive may have replaced this path or a parent with a link. Skip such a path, because
+            // the link could lead to the node's files.
             let in_layer =
                 look_up(std::slice::from_ref(&layer), path)?.map(|in_layer| in_layer.metadata);
             let Some(in_layer) = in_layer.filter(Metadata::is_dir) else {
@@ -62,11 +65,11 @@ impl<'a> Correction<'a> {
             };
             let owner_and_mode =
                 |metadata: &Metadata| (metadata.mode(), metadata.uid(), metadata.gid());
-            if found.metadata.is_symlink()
-                || (found.metadata.is_dir()
-                    && owner_and_mode(&found.metadata) != owner_and_mode(&in_layer))
+            if lower_file.metadata.is_symlink()
+                || (lower_file.metadata.is_dir()
+                    && owner_and_mode(&lower_file.metadata) != owner_and_mode(&in_layer))
             {
-                mismatches.push((path.clone(), found));
+                mismatches.push((path.clone(), lower_file));
             }
         }
         let correction = Self {
@@ -79,52 +82,52 @@ impl<'a> Correction<'a> {
     }
 
     /// Writes the correcting layer into an empty directory.
-    pub fn write(&self, to: &Path) -> io::Result<()> {
-        self.copy_metadata(Path::new(""), to)?;
-        for (path, found) in &self.mismatches {
-            if found.metadata.is_dir() {
-                self.create_directory(path, to)?;
+    pub fn write(&self, output_root: &Path) -> io::Result<()> {
+        self.copy_metadata(Path::new(""), output_root)?;
+        for (path, lower_file) in &self.mismatches {
+            if lower_file.metadata.is_dir() {
+                self.create_directory(path, output_root)?;
                 continue;
             }
-            self.create_directory(path.parent().unwrap_or(Path::new("")), to)?;
-            symlink(fs::read_link(&found.disk_path)?, to.join(path))?;
+            self.create_directory(path.parent().unwrap_or(Path::new("")), output_root)?;
+            symlink(fs::read_link(&lower_file.disk_path)?, output_root.join(path))?;
             lchown(
-                to.join(path),
-                Some(found.metadata.uid()),
-                Some(found.metadata.gid()),
+                output_root.join(path),
+                Some(lower_file.metadata.uid()),
+                Some(lower_file.metadata.gid()),
             )?;
-            self.copy_content(path, &resolve(self.below, path)?, to)?;
+            self.copy_content(path, &resolve(self.below, path)?, output_root)?;
         }
         Ok(())
     }
 
     /// Creates a directory and its parents, each with the correct metadata.
-    fn create_directory(&self, path: &Path, to: &Path) -> io::Result<()> {
+    fn create_directory(&self, path: &Path, output_root: &Path) -> io::Result<()> {
         if path.components().count() > DEPTH_MAX {
             return Err(Errno::NAMETOOLONG.into());
         }
         // Check the parents first, because the kernel follows a link in the middle of a path.
         if let Some(parent_path) = path.parent() {
-            self.create_directory(parent_path, to)?;
+            self.create_directory(parent_path, output_root)?;
         }
-        match fs::symlink_metadata(to.join(path)) {
+        match fs::symlink_metadata(output_root.join(path)) {
             Ok(metadata) if metadata.is_dir() => return Ok(()),
             // Continuing would follow a link of the image, which may lead anywhere.
             Ok(_) => {
                 return Err(io::Error::new(
                     io::ErrorKind::InvalidData,
-                    "links and directories contradict each other",
+                    "a path of the image is needed as a directory, but is a link or a file",
                 ));
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => return Err(error),
         }
-        fs::create_dir(to.join(path))?;
-        self.copy_metadata(path, to)
+        fs::create_dir(output_root.join(path))?;
+        self.copy_metadata(path, output_root)
     }
 
-    /// Sets a directory's metadata as in the topmost layer that describes it.
-    fn copy_metadata(&self, path: &Path, to: &Path) -> io::Result<()> {
+    /// Copies a directory's owner and mode from the topmost layer that describes the directory.
+    fn copy_metadata(&self, path: &Path, output_root: &Path) -> io::Result<()> {
         let in_layer = look_up(std::slice::from_ref(&self.layer), path)?;
         let is_described = in_layer.is_some() && !self.undescribed.contains(path);
         let template = if is_described {
@@ -138,72 +141,73 @@ impl<'a> Correction<'a> {
             }
             _ => (0o755, 0, 0),
         };
-        chown(to.join(path), Some(uid), Some(gid))?;
-        fs::set_permissions(to.join(path), Permissions::from_mode(mode & 0o7777))
+        chown(output_root.join(path), Some(uid), Some(gid))?;
+        fs::set_permissions(output_root.join(path), Permissions::from_mode(mode & 0o7777))
     }
 
     /// Copies the content of one of the layer's directories into another directory. Files are hard-linked.
-    fn copy_content(&self, from: &Path, target: &Path, to: &Path) -> io::Result<()> {
-        self.create_directory(target, to)?;
+    fn copy_content(&self, from: &Path, target: &Path, output_root: &Path) -> io::Result<()> {
+        self.create_directory(target, output_root)?;
         for entry in fs::read_dir(self.layer.join(from))? {
             let entry = entry?;
             let (source_path, target_path) =
                 (from.join(entry.file_name()), target.join(entry.file_name()));
             if !entry.file_type()?.is_dir() {
-                match fs::hard_link(entry.path(), to.join(target_path)) {
-                    Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {} // two links lead here
+                match fs::hard_link(entry.path(), output_root.join(target_path)) {
+                    Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {} // already copied through another link
                     other => other?,
                 }
                 continue;
             }
-            self.copy_content(&source_path, &target_path, to)?;
+            self.copy_content(&source_path, &target_path, output_root)?;
             if !self.undescribed.contains(&source_path) {
                 let metadata = entry.metadata()?;
                 chown(
-                    to.join(&target_path),
+                    output_root.join(&target_path),
                     Some(metadata.uid()),
                     Some(metadata.gid()),
                 )?;
-                fs::set_permissions(to.join(&target_path), metadata.permissions())?;
+                fs::set_permissions(output_root.join(&target_path), metadata.permissions())?;
             }
             if is_opaque(&entry.path())? {
-                setxattr(to.join(&target_path), OPAQUE, b"y", XattrFlags::empty())?;
+                setxattr(output_root.join(&target_path), OPAQUE, b"y", XattrFlags::empty())?;
             }
         }
         Ok(())
     }
 }
 
-/// Looks up a path in a stack of layers, the lowest first. Returns `None` if a parent in the path is a link.
+/// Looks up a directory or a link in a stack of layers. `stack` has the lowest layer first. Returns `None` if a parent in
+/// the path is a link.
 fn look_up(stack: &[PathBuf], path: &Path) -> io::Result<Option<FileInfo>> {
-    let mut merged: Vec<PathBuf> = stack.iter().rev().cloned().collect();
+    let mut directories: Vec<PathBuf> = stack.iter().rev().cloned().collect();
     let depth = path.components().count();
     for (level, name) in path.components().enumerate() {
-        let mut next = Vec::new();
-        for directory in &merged {
+        let mut subdirectories = Vec::new();
+        for directory in &directories {
             let disk_path = directory.join(name);
             let metadata = match fs::symlink_metadata(&disk_path) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                 metadata => metadata?,
             };
             if !metadata.is_dir() {
-                if metadata.is_symlink() && next.is_empty() && level + 1 == depth {
+                if metadata.is_symlink() && subdirectories.is_empty() && level + 1 == depth {
                     return Ok(Some(FileInfo {
                         disk_path,
                         metadata,
                     }));
                 }
-                break; // it hides what is below, as a whiteout does
+                break; // a file, a link or a whiteout hides this path in the lower layers
             }
             let hides_lower = is_opaque(&disk_path)?;
-            next.push(disk_path);
+            subdirectories.push(disk_path);
             if hides_lower {
                 break;
             }
         }
-        merged = next;
+        directories = subdirectories;
     }
-    let top = merged.into_iter().next();
+    let top = directories.into_iter().next();
     top.map(|disk_path| {
         fs::symlink_metadata(&disk_path).map(|metadata| FileInfo {
             disk_path,
@@ -257,7 +261,7 @@ fn resolve(stack: &[PathBuf], path: &Path) -> io::Result<PathBuf> {
 mod tests {
     use super::*;
 
-    /// The folders `node` (with `folder/secret`), `below`, `layer` and `to`.
+    /// Creates the folders `node`, `below`, `layer` and `to`, and the file `node/folder/secret`.
     fn folders(root: &Path) -> [PathBuf; 4] {
         let all = ["node", "below", "layer", "to"].map(|name| root.join(name));
         for folder in &all {
@@ -269,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_in_place_of_a_directory_brings_no_file_of_the_node_into_the_image() {
+    fn a_link_that_replaces_a_directory_does_not_expose_the_nodes_files() {
         let root = tempfile::tempdir().unwrap();
         let [node, below, layer, _] = folders(root.path());
         symlink("/loot", below.join("a")).unwrap();
@@ -279,12 +283,12 @@ mod tests {
         symlink(&node, layer.join("b")).unwrap();
         let undescribed = BTreeSet::from(["a", "b/folder"].map(PathBuf::from));
         let below = [below];
-        let found = Correction::find(&below, layer, &undescribed).unwrap();
-        assert!(found.is_none());
+        let correction = Correction::find(&below, layer, &undescribed).unwrap();
+        assert!(correction.is_none());
     }
 
     #[test]
-    fn no_file_of_an_image_is_put_behind_one_of_its_links() {
+    fn a_correction_does_not_write_through_a_link_of_the_image() {
         let root = tempfile::tempdir().unwrap();
         let [node, below, layer, to] = folders(root.path());
         for (name, target) in [("a", "/t"), ("b", "/t/out/folder")] {
@@ -295,8 +299,8 @@ mod tests {
         fs::write(layer.join("b/planted"), "").unwrap();
         let undescribed = BTreeSet::from(["a", "b"].map(PathBuf::from));
         let below = [below];
-        let found = Correction::find(&below, layer, &undescribed).unwrap();
-        found.unwrap().write(&to).unwrap_err();
+        let correction = Correction::find(&below, layer, &undescribed).unwrap();
+        correction.unwrap().write(&to).unwrap_err();
         assert!(!node.join("folder/planted").exists());
     }
 }

@@ -1,7 +1,7 @@
 //! [`Credentials`] for registries, from pull secrets and from Docker's configuration with its credential helpers.
 //!
-//! Only the node's own file may name helper programs to run. In a secret they are ignored, because many users may write
-//! secrets.
+//! Only the node's own configuration file may name helper programs to run. Helpers named in a Secret are ignored, because
+//! many users may write Secrets.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -17,21 +17,21 @@ use tokio::process::Command;
 
 use crate::name::{DOCKER_HUB, Reference};
 
-/// Accepts base64 with and without padding, because some tools write none.
+/// Accepts base64 with and without padding, because some tools omit the padding.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
     &STANDARD,
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
 );
-/// Time limit of a credential helper, which asks a keyring or a cloud.
+/// The time limit for a credential helper, which may query a keyring or a cloud service.
 const HELPER_SECONDS_MAX: u64 = 30;
 /// The key for Docker Hub in Docker's configuration files.
 const HUB_KEY: &str = "https://index.docker.io/v1/";
 
-/// Logins for registries, in the order in which they are tried. The default is none: anonymous.
+/// Logins for registries, in the order in which they are tried. The default value has no logins, so pulls are anonymous.
 #[derive(Clone, Default)]
 pub struct Credentials {
     logins_by_pattern: Vec<(Pattern, Login)>,
-    /// The suffix of the helper program's name, by registry. The empty key is for all other registries.
+    /// The helper for each registry: `NAME` runs `docker-credential-NAME`. The empty key is for all other registries.
     helpers: BTreeMap<String, String>,
 }
 
@@ -54,16 +54,16 @@ pub(crate) enum Login {
         user: String,
         password: String,
     },
-    /// An identity token, which is exchanged for a token like an OAuth 2 refresh token.
+    /// An identity token. Like an OAuth 2 refresh token, it is exchanged for an access token.
     Identity(String),
-    /// The token itself.
+    /// An access token, which is sent to the registry unchanged.
     Token(String),
 }
 
 /// Why credentials cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CredentialsError {
-    /// Neither `.dockerconfigjson` nor `.dockercfg`.
+    /// The content has neither the format of `.dockerconfigjson` nor the format of `.dockercfg`.
     #[error(
         "the credentials are not in Docker's format ({{\"auths\": {{\"REGISTRY\": {{\"auth\": \"…\"}}}}}}): {0}"
     )]
@@ -105,20 +105,20 @@ struct Auth {
 }
 
 impl Credentials {
-    /// From the content of a Secret of type `kubernetes.io/dockerconfigjson` (key `.dockerconfigjson`) or
-    /// `kubernetes.io/dockercfg` (key `.dockercfg`). Helpers that it names are not run.
+    /// Parses the content of a Secret of type `kubernetes.io/dockerconfigjson` (key `.dockerconfigjson`) or
+    /// `kubernetes.io/dockercfg` (key `.dockercfg`). Helpers that the Secret names are ignored.
     pub fn of_secret(content: &[u8]) -> Result<Self, CredentialsError> {
-        let file = Self::of_file(content)?;
+        let file = Self::parse_config(content)?;
         Ok(Self {
             helpers: BTreeMap::new(),
             ..file
         })
     }
 
-    /// From a configuration like `~/.docker/config.json`, with its helpers. Anonymous if there is no such file.
+    /// Reads a file like `~/.docker/config.json`, including its helpers. Returns no logins if the file does not exist.
     pub fn of_docker(path: &Path) -> Result<Self, CredentialsError> {
         match std::fs::read(path) {
-            Ok(content) => Self::of_file(&content),
+            Ok(content) => Self::parse_config(&content),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Self::default()),
             Err(error) => Err(CredentialsError::File {
                 path: path.display().to_string(),
@@ -137,7 +137,7 @@ impl Credentials {
         self
     }
 
-    fn of_file(content: &[u8]) -> Result<Self, CredentialsError> {
+    fn parse_config(content: &[u8]) -> Result<Self, CredentialsError> {
         let malformed = |error: serde_json::Error| {
             // Report only the position, because the error's full text may quote a password.
             CredentialsError::Format(format!("line {}, column {}", error.line(), error.column()))
@@ -181,7 +181,8 @@ impl Credentials {
         })
     }
 
-    /// The most specific user name and password for an image, for an engine that accepts only one. Helpers are not run.
+    /// Returns the user name and password whose pattern matches the image most specifically. This is for container engines
+    /// that accept only one login. Helpers are not run.
     pub fn password(&self, image: &str) -> Option<(String, String)> {
         let image: Reference = image.parse().ok()?;
         let matching = self
@@ -313,7 +314,7 @@ fn split_port(host: &str) -> (&str, &str) {
     host.split_at(colon.unwrap_or(host.len()))
 }
 
-/// Whether a label matches a pattern, in which one `*` may stand for any part of it. No registry needs more than one.
+/// Whether a label of a host name matches a pattern. The pattern may have one `*`, which matches any characters.
 fn label_matches(pattern: &str, label: &str) -> bool {
     match pattern.split_once('*') {
         None => pattern == label,
@@ -335,7 +336,7 @@ async fn run_helper(helper: &str, registry: &str) -> Result<Option<Login>, Strin
         secret: String,
     }
     if helper.contains('/') {
-        return Err("a helper's name is no path".to_owned());
+        return Err("a helper's name must not contain a slash".to_owned());
     }
     let mut command = Command::new(format!("docker-credential-{helper}"));
     command
@@ -372,7 +373,7 @@ async fn run_helper(helper: &str, registry: &str) -> Result<Option<Login>, Strin
         };
     }
     let helper_output: HelperOutput =
-        serde_json::from_slice(&output.stdout).map_err(|_| "its answer is malformed".to_owned())?;
+        serde_json::from_slice(&output.stdout).map_err(|_| "the helper's output is malformed".to_owned())?;
     Ok(Some(match helper_output.username.as_str() {
         "<token>" => Login::Identity(helper_output.secret),
         _ => Login::Password {

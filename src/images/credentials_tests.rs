@@ -11,7 +11,7 @@ use crate::credentials::Login;
 use crate::testing::run;
 use crate::{Credentials, CredentialsError};
 
-/// A helper whose user is its own name, and whose password is the registry that it was asked for.
+/// A fake credential helper. It returns its own name as the user, and the requested registry as the password.
 const HELPER: &str = r#"#!/bin/sh
 [ "$1" = get ] || exit 2
 read -r registry
@@ -31,7 +31,7 @@ fn password(user: &str, password: &str) -> Login {
     }
 }
 
-fn of_file(content: &Value) -> Result<Credentials, CredentialsError> {
+fn load_config(content: &Value) -> Result<Credentials, CredentialsError> {
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(file.path(), content.to_string()).unwrap();
     Credentials::of_docker(file.path())
@@ -39,7 +39,7 @@ fn of_file(content: &Value) -> Result<Credentials, CredentialsError> {
 
 #[tokio::test]
 async fn the_most_specific_login_of_a_file_comes_first() {
-    let credentials = of_file(&json!({"psFormat": "table", "auths": {
+    let credentials = load_config(&json!({"psFormat": "table", "auths": {
         "https://index.docker.io/v1/": {"auth": "aHViOnM6MQ"}, // hub:s:1
         "*.example": {"username": "all", "password": "1"},
         "a.example": {"identitytoken": "2"},
@@ -47,16 +47,16 @@ async fn the_most_specific_login_of_a_file_comes_first() {
         "a.example:5000": {},
     }}));
     let credentials = credentials.unwrap();
-    let of_team = [
+    let team_logins = [
         Login::Token("3".to_owned()),
         Login::Identity("2".to_owned()),
         password("all", "1"),
     ];
     for (registry, repository, expected) in [
         ("docker.io", "library/app", &[password("hub", "s:1")][..]),
-        ("a.example", "team/app", &of_team),
-        ("a.example", "teams/app", &of_team[1..]),
-        ("b.example", "team/app", &of_team[2..]),
+        ("a.example", "team/app", &team_logins),
+        ("a.example", "teams/app", &team_logins[1..]),
+        ("b.example", "team/app", &team_logins[2..]),
         ("a.example:5000", "app", &[]),
         ("a.example.org", "app", &[]),
     ] {
@@ -66,21 +66,21 @@ async fn the_most_specific_login_of_a_file_comes_first() {
 }
 
 #[tokio::test]
-async fn a_missing_file_is_no_error_and_a_broken_one_shows_no_password() {
+async fn a_missing_file_is_accepted_and_errors_do_not_show_passwords() {
     let folder = TempDir::new().unwrap();
-    let none = Credentials::of_docker(&folder.path().join("config.json")).unwrap();
-    assert!(none.logins("a.example", "app").await.is_empty());
+    let anonymous = Credentials::of_docker(&folder.path().join("config.json")).unwrap();
+    assert!(anonymous.logins("a.example", "app").await.is_empty());
     let unreadable = Credentials::of_docker(folder.path());
     assert!(matches!(unreadable, Err(CredentialsError::File { .. })));
     for login in [json!("hunter2"), json!({"auth": "hunter2"})] {
-        let output = of_file(&json!({"auths": {"a.example": login}})).unwrap_err();
-        assert!(!output.to_string().contains("hunter2"), "{output}");
+        let error = load_config(&json!({"auths": {"a.example": login}})).unwrap_err();
+        assert!(!error.to_string().contains("hunter2"), "{error}");
     }
 }
 
-/// Helpers are found by `PATH`, which a test cannot change for its own process.
+/// Helpers are found through `PATH`. A test cannot change its own `PATH`, so the checks run in a child process.
 #[test]
-fn only_the_nodes_own_file_runs_helpers() {
+fn helpers_are_run_for_the_nodes_config_but_not_for_secrets() {
     let folder = TempDir::new().unwrap();
     for name in ["store", "cloud"] {
         let helper = folder.path().join(format!("docker-credential-{name}"));
@@ -94,14 +94,14 @@ fn only_the_nodes_own_file_runs_helpers() {
 }
 
 #[tokio::test]
-#[ignore = "another test starts it"]
+#[ignore = "the test above runs this test in a child process"]
 async fn with_helpers_in_the_path() {
     let file = json!({
         "auths": {"both.example": {"username": "file", "password": "1"}},
         "credsStore": "store",
         "credHelpers": {"cloud.example": "cloud", "missing.example": "missing"},
     });
-    let credentials = of_file(&file).unwrap();
+    let credentials = load_config(&file).unwrap();
     let both = vec![password("file", "1"), password("store", "both.example")];
     let hub = password("store", "https://index.docker.io/v1/");
     for (registry, expected) in [

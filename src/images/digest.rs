@@ -1,4 +1,4 @@
-//! [`Digest`]: the name of any content in a registry and in the store, `sha256:` and its hash.
+//! [`Digest`]: identifies content in a registry and in the store by the content's hash.
 
 use std::fmt;
 use std::str::FromStr;
@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 #[serde(try_from = "String", into = "String")]
 pub struct Digest(String);
 
-/// A text that is not a digest, or one of an unknown algorithm.
+/// The error for a text that is not a digest, or that names an unknown algorithm.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not a digest: expected sha256: and 64 hexadecimal digits")]
 pub struct DigestError(String);
@@ -94,7 +94,7 @@ impl Hasher {
         }
     }
 
-    /// A hasher with the algorithm of this digest, to compare the result with it.
+    /// Creates a hasher that uses the same algorithm as `digest`, so that the result can be compared with `digest`.
     pub fn with_algorithm_of(digest: &Digest) -> Self {
         if digest.as_str().starts_with("sha512") {
             return Self {

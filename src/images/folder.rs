@@ -1,4 +1,4 @@
-//! Packs a folder into one compressed archive and unpacks it again. This moves a volume to another machine.
+//! Packs a folder into one compressed archive and unpacks it again. This is used to move a volume to another machine.
 //!
 //! The archive is a zstd-compressed tar stream. It keeps owners, modes, times, extended attributes, hard and symbolic
 //! links, and the holes of sparse files. Sockets and devices are left out: they hold no data, and programs recreate them.
@@ -24,7 +24,7 @@ const COMPRESSION_LEVEL: i32 = 1;
 /// Linux's limit for the list of extended attribute names, and for one value.
 const ATTRIBUTE_BYTES_MAX: usize = 64 << 10;
 
-/// Writes an archive of everything in a folder. Nothing may change the folder meanwhile.
+/// Writes an archive of everything in a folder. The folder must not change while it is packed.
 pub fn pack_folder(folder: &Path, to: impl Write) -> io::Result<()> {
     let mut packer = Packer {
         folder,
@@ -42,8 +42,9 @@ pub fn pack_folder(folder: &Path, to: impl Write) -> io::Result<()> {
     packer.archive.into_inner()?.finish()?.flush()
 }
 
-/// Unpacks an archive of [`pack_folder`] into an empty folder and syncs it to the disk. Fails if the archive is truncated
-/// or the disk is too small, and the folder is then unusable. Set `may_fill_disk` if the folder has a disk to itself.
+/// Unpacks an archive from [`pack_folder`] into an empty folder, and syncs the folder to the disk. Fails if the archive
+/// is truncated or the disk is too small. After a failure the folder is unusable. Set `may_fill_disk` if nothing else
+/// uses the folder's disk.
 pub fn unpack_folder(from: impl BufRead, to: &Path, may_fill_disk: bool) -> io::Result<()> {
     let to_io_error = |error: crate::layer::LayerError| io::Error::other(error.to_string());
     let mut decoder = zstd::Decoder::with_buffer(from)?;
@@ -67,14 +68,14 @@ struct Packer<'a, W: Write> {
 }
 
 impl<W: Write> Packer<'_, W> {
-    /// Adds one file or directory. Returns the directory's entries.
+    /// Adds one file or directory to the archive. For a directory, returns the paths of its children.
     fn add(&mut self, path: &Path) -> io::Result<Vec<PathBuf>> {
         let full_path = self.folder.join(path);
         let metadata = fs::symlink_metadata(&full_path)?;
         let kind = metadata.file_type();
         if kind.is_dir() {
             self.append_pax_header(&full_path, &metadata, None)?;
-            self.add_empty(path, &metadata, EntryType::Directory)?;
+            self.add_entry_without_content(path, &metadata, EntryType::Directory)?;
             let entries = fs::read_dir(&full_path)?;
             return entries
                 .map(|entry| Ok(path.join(entry?.file_name())))
@@ -85,9 +86,9 @@ impl<W: Write> Packer<'_, W> {
         }
         if metadata.nlink() > 1 {
             let inode = (metadata.dev(), metadata.ino());
-            if let Some(first) = self.hard_links.get(&inode).cloned() {
-                self.append_pax_header(&full_path, &metadata, Some(first.as_os_str()))?;
-                self.add_empty(path, &metadata, EntryType::Link)?;
+            if let Some(first_path) = self.hard_links.get(&inode).cloned() {
+                self.append_pax_header(&full_path, &metadata, Some(first_path.as_os_str()))?;
+                self.add_entry_without_content(path, &metadata, EntryType::Link)?;
                 return Ok(Vec::new());
             }
             self.hard_links.insert(inode, path.to_owned());
@@ -95,10 +96,10 @@ impl<W: Write> Packer<'_, W> {
         if kind.is_symlink() {
             let target = fs::read_link(&full_path)?;
             self.append_pax_header(&full_path, &metadata, Some(target.as_os_str()))?;
-            self.add_empty(path, &metadata, EntryType::Symlink)?;
+            self.add_entry_without_content(path, &metadata, EntryType::Symlink)?;
         } else if kind.is_fifo() {
             self.append_pax_header(&full_path, &metadata, None)?;
-            self.add_empty(path, &metadata, EntryType::Fifo)?;
+            self.add_entry_without_content(path, &metadata, EntryType::Fifo)?;
         } else {
             let no_follow = i32::try_from(OFlags::NOFOLLOW.bits()).unwrap_or_default();
             let mut options = OpenOptions::new();
@@ -112,7 +113,7 @@ impl<W: Write> Packer<'_, W> {
         Ok(Vec::new())
     }
 
-    fn add_empty(&mut self, path: &Path, metadata: &Metadata, kind: EntryType) -> io::Result<()> {
+    fn add_entry_without_content(&mut self, path: &Path, metadata: &Metadata, kind: EntryType) -> io::Result<()> {
         let mut header = Header::new_gnu();
         header.set_metadata(metadata);
         header.set_entry_type(kind);
@@ -150,7 +151,8 @@ impl<W: Write> Packer<'_, W> {
     }
 }
 
-/// The extended attributes of a file. Those of the machine itself, such as SELinux labels, are left out when it is unpacked.
+/// Reads all extended attributes of a file. Machine-specific attributes, such as SELinux labels, are dropped later,
+/// during unpacking.
 fn attributes(full_path: &Path) -> io::Result<Vec<(OsString, Vec<u8>)>> {
     let mut names = vec![0; ATTRIBUTE_BYTES_MAX];
     let length = match llistxattr(full_path, &mut names[..]) {
@@ -285,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn no_name_leads_out_of_the_folder() {
+    fn no_entry_is_unpacked_outside_the_folder() {
         let dir = tempfile::tempdir().unwrap();
         let (to, host) = (dir.path().join("to"), dir.path().join("host"));
         fs::create_dir(&to).unwrap();

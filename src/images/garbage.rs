@@ -1,7 +1,7 @@
 //! Garbage collection: tracks which containers use an image, and removes unused images.
 //!
-//! Several nodes on a machine may share a store. Uses are recorded as files in the store, so that no node removes an
-//! image that another node runs.
+//! Several nodes on a machine may share a store. Each user of an image (a container) is recorded as a file in the store,
+//! so that no node removes an image that another node runs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -40,9 +40,9 @@ impl Default for Limits {
 pub struct Collected {
     /// The names of the removed images, or their ids if they had no name.
     pub removed: Vec<String>,
-    /// How much of the disk is in use now, percent.
+    /// The disk usage after the collection, in percent.
     pub percent: u8,
-    /// The disk is still too full, and nothing more may be removed: the images are all in use, new or imported.
+    /// Whether the disk is still too full, because all remaining images are in use, recently used or imported.
     pub is_stuck: bool,
 }
 
@@ -52,7 +52,7 @@ pub enum RemoveError {
     /// There is no image with this name.
     #[error("no such image: {0}")]
     NotFound(String),
-    /// Containers run from it.
+    /// Containers still use the image.
     #[error("the image {name} is in use by {}; remove them first", users.join(", "))]
     InUse {
         /// The image's name, as the caller gave it.
@@ -66,8 +66,9 @@ pub enum RemoveError {
 }
 
 impl ImageStore {
-    /// Finds an image and protects it from removal until [`release`](Self::release). `user` must be a valid file name,
-    /// ideally a container's id with its node's name. A user may use several images. Uses survive a reboot.
+    /// Finds an image and protects it from removal until [`release`](Self::release) is called for `user`, even across
+    /// reboots. `user` must be a valid file name, ideally a container's id with its node's name. A user may acquire
+    /// several images.
     pub fn acquire(&self, name: &str, user: &str) -> Result<Option<Image>, StoreError> {
         let acquire = || {
             self.catalog_files.change(|catalog| {
@@ -96,7 +97,8 @@ impl ImageStore {
             .map_err(|error| self.failure(error))
     }
 
-    /// Removes a name, and also the image if that was its last name. Given an id, removes the image with all its names.
+    /// Removes an image's name. If the image has no other name, removes the image too. If `name` is an id, removes the
+    /// image with all its names.
     pub fn remove(&self, name: &str) -> Result<(), RemoveError> {
         let remove = || {
             self.catalog_files.change(|catalog| {
@@ -110,7 +112,7 @@ impl ImageStore {
                 let name_count = catalog
                     .names
                     .iter()
-                    .filter(|(_, named)| named.id == id)
+                    .filter(|(_, target)| target.id == id)
                     .count();
                 if name_count > 1 && catalog.names.remove(&full_name).is_some() {
                     return Ok(Ok(()));
@@ -207,7 +209,7 @@ impl ImageStore {
         })
     }
 
-    /// The disk usage in percent. Blocks that are reserved for root count as used.
+    /// The disk usage in percent. Free blocks that are reserved for root are left out of the total, as `df` does.
     fn percent_used(&self) -> io::Result<u8> {
         let disk = statvfs(&self.directory)?;
         let used = disk.f_blocks.saturating_sub(disk.f_bfree);

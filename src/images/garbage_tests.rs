@@ -12,7 +12,7 @@ use crate::testing::registry::{PackedImage, Server};
 use crate::testing::{Mounted, Tar};
 use crate::{Credentials, ImageStore, Limits, Options, Progress, RemoveError};
 
-/// A registry with an image for each letter. Each has one shared layer and one of its own, of 1 MiB.
+/// Starts a registry with the images `a` to `f`. Each image has a layer that all images share, and its own layer of 1 MiB.
 fn registry() -> Server {
     let packed = |letter: &str| {
         let own = Tar::default().file("own", &letter.repeat(1 << 20));
@@ -54,7 +54,7 @@ async fn an_image_is_removed_with_its_last_name_but_shared_layers_stay() {
         .acquire(&name("a:1"), "node-container")
         .unwrap()
         .unwrap();
-    store.remove(&name("a:1")).unwrap(); // the other name is left
+    store.remove(&name("a:1")).unwrap(); // succeeds, because the image still has the name `a:2`
     assert_eq!(store.find(&name("a:1")).unwrap(), None);
     let error = store.remove(&name("a:2")).unwrap_err();
     assert!(
@@ -87,7 +87,7 @@ async fn on_a_full_disk_the_least_recently_used_images_are_removed_first() {
         pull(&store, &name(image)).await;
     }
     store.acquire(&name("a"), "user").unwrap();
-    store.find(&name("b")).unwrap(); // used again
+    store.find(&name("b")).unwrap(); // updates the last use of `b`
     let now = fs::metadata(disk.0.path().join("images.json"))
         .unwrap()
         .modified()
@@ -97,10 +97,10 @@ async fn on_a_full_disk_the_least_recently_used_images_are_removed_first() {
         low_percent: 25,
         unused_min: Duration::from_secs(60),
     };
-    let early = store.collect(limits, now).unwrap();
+    let too_early = store.collect(limits, now).unwrap();
     assert!(
-        early.is_stuck && early.removed.is_empty() && early.percent >= 30,
-        "{early:?}"
+        too_early.is_stuck && too_early.removed.is_empty() && too_early.percent >= 30,
+        "{too_early:?}"
     );
     let later: SystemTime = now + Duration::from_secs(120);
     let collected = store.collect(limits, later).unwrap();
@@ -134,14 +134,14 @@ async fn on_a_full_disk_the_least_recently_used_images_are_removed_first() {
 }
 
 #[tokio::test]
-async fn half_written_layers_of_a_crash_are_removed() {
+async fn layers_left_incomplete_by_a_crash_are_removed() {
     let (registry, directory) = (registry(), TempDir::new().unwrap());
     let store = ImageStore::open(directory.path(), Options::default()).unwrap();
     let name = format!("{}/a", registry.address);
     pull(&store, &name).await;
     let layers_directory = directory.path().join("layers");
     fs::create_dir_all(layers_directory.join("abc.part/fs/half")).unwrap();
-    // The machine stopped before this layer was on the disk.
+    // Simulate a machine that stopped before this layer was synced to the disk.
     let image = store.find(&name).unwrap().unwrap();
     let layer = image.layers[1].parent().unwrap();
     fs::write(layer.join("unsynced"), "an earlier boot").unwrap();
@@ -178,11 +178,11 @@ async fn releasing_an_image_updates_its_last_use() {
         file.metadata().unwrap().modified().unwrap() > long_ago + Duration::from_secs(47 * 3600)
     );
     assert!(store.users().unwrap().is_empty());
-    store.release("long").unwrap(); // again, as after a crash in between
+    store.release("long").unwrap(); // releasing twice is allowed, as may happen after a crash
 }
 
 #[tokio::test]
-async fn a_user_keeps_all_its_images() {
+async fn all_images_of_a_user_are_protected_until_it_is_released() {
     let (registry, directory) = (registry(), TempDir::new().unwrap());
     let store = ImageStore::open(directory.path(), Options::default()).unwrap();
     let names = ["a", "b"].map(|image| format!("{}/{image}", registry.address));

@@ -1,7 +1,9 @@
-//! Images from an archive: what `docker save` and `podman save` write, or an OCI layout in a tar (buildx, skopeo).
+//! Imports images from an archive: the output of `docker save` or `podman save`, or a tar file with an OCI layout
+//! (from buildx or skopeo).
 //!
-//! The archive is read in one pass, so it may come through a pipe. Layers appear in it before the manifests that name
-//! them. So each layer is unpacked and stored by its digest, and at the end the configurations assign layers to images.
+//! The archive is read in one pass, so it may come through a pipe. Layers come before the manifests that refer to them.
+//! So each layer is first unpacked and stored by its digest. At the end, each image's configuration tells which layers
+//! belong to the image.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Read};
@@ -25,13 +27,13 @@ use crate::store::{Image, ImageStore};
 /// Largest manifest, index or configuration.
 const DOCUMENT_BYTES_MAX: u64 = 4 << 20;
 /// The maximum total size of these documents in one archive.
-const DOCUMENTS_BYTES_MAX: u64 = 64 << 20;
+const TOTAL_DOCUMENT_BYTES_MAX: u64 = 64 << 20;
 /// How deep indexes may be nested: an index may name further indexes.
-const INDEXES_MAX: usize = 3;
+const INDEX_DEPTH_MAX: usize = 3;
 /// The annotation with an image's full name, as containerd, Docker and buildx write it in an index.
-const FULL_NAME: &str = "io.containerd.image.name";
+const FULL_NAME_ANNOTATION: &str = "io.containerd.image.name";
 /// The annotation with a tag or a full name, as podman and skopeo write it.
-const REFERENCE: &str = "org.opencontainers.image.ref.name";
+const REFERENCE_ANNOTATION: &str = "org.opencontainers.image.ref.name";
 
 /// The files of an archive other than its layers, by path.
 #[derive(Default)]
@@ -47,8 +49,8 @@ struct DockerManifestEntry {
 }
 
 impl ImageStore {
-    /// Reads an archive to its end and stores its images for this machine's platform, under the names in the archive and
-    /// under `name`. Garbage collection never removes imported images. This function blocks.
+    /// Reads an archive to its end, and stores the images that fit this machine's platform. Each image gets the names in
+    /// the archive, and also `name` if given. Garbage collection never removes imported images. This function blocks.
     pub fn import(&self, archive: impl Read, name: Option<&str>) -> Result<Vec<Image>, ImageError> {
         let given_name = name.map(full_name).transpose()?;
         let mut archive = Archive::new(layer::decode(BufReader::new(archive)).map_err(read_error)?);
@@ -68,7 +70,7 @@ impl ImageStore {
         }
         let mut images = documents.images(&self.options.platform)?;
         if images.is_empty() {
-            return Err(ImageError::Corrupt("the archive holds no image: `docker save` writes one that does, `docker export` none".to_owned()));
+            return Err(ImageError::Corrupt("the archive holds no image: create it with `docker save`, not `docker export`".to_owned()));
         }
         if let Some(given_name) = given_name {
             let [(names, _)] = &mut images[..] else {
@@ -166,10 +168,10 @@ impl Documents {
             .read_to_end(&mut text)
             .map_err(read_error)?;
         if text.len() as u64 > DOCUMENT_BYTES_MAX {
-            return Ok(()); // a list of packages or the like: no manifest is so large
+            return Ok(()); // too large for a manifest; probably a list of packages
         }
         let total_bytes: usize = self.0.values().map(Vec::len).sum();
-        if (total_bytes + text.len()) as u64 > DOCUMENTS_BYTES_MAX {
+        if (total_bytes + text.len()) as u64 > TOTAL_DOCUMENT_BYTES_MAX {
             return Err(ImageError::Corrupt(
                 "the archive holds too many manifests".to_owned(),
             ));
@@ -191,25 +193,25 @@ impl Documents {
             };
             return self.images_of_index(&index.manifests, platform);
         }
-        let Some(saved) = self.0.get(Path::new("manifest.json")) else {
+        let Some(docker_manifest) = self.0.get(Path::new("manifest.json")) else {
             return Ok(Vec::new());
         };
         let malformed = |error| {
             ImageError::Corrupt(format!("the archive's manifest.json is malformed: {error}"))
         };
-        let saved: Vec<DockerManifestEntry> = serde_json::from_slice(saved).map_err(malformed)?;
-        saved
+        let docker_manifest: Vec<DockerManifestEntry> = serde_json::from_slice(docker_manifest).map_err(malformed)?;
+        docker_manifest
             .into_iter()
-            .map(|saved| self.docker_image(saved, platform))
+            .map(|entry| self.docker_image(entry, platform))
             .collect()
     }
 
     fn docker_image(
         &self,
-        saved: DockerManifestEntry,
+        entry: DockerManifestEntry,
         platform: &Platform,
     ) -> Result<(Vec<String>, ImageDescription), ImageError> {
-        let names = saved.repo_tags.unwrap_or_default();
+        let names = entry.repo_tags.unwrap_or_default();
         let names: Vec<String> = names
             .iter()
             .map(|name| full_name(name))
@@ -220,10 +222,10 @@ impl Documents {
                 "the archive lacks the configuration of {display_name}"
             ))
         };
-        let config = self.0.get(&saved.config).ok_or_else(missing)?.clone();
+        let config = self.0.get(&entry.config).ok_or_else(missing)?.clone();
         let id = Digest::of(&config);
         let layers = manifest::layers(display_name, &config, platform)?;
-        // This archive format has no registry manifests.
+        // This archive format has no registry manifests, so the id stands in for the manifest's digest.
         let image = ImageDescription {
             digest: id.clone(),
             manifest: id.clone(),
@@ -270,7 +272,7 @@ impl Documents {
     ) -> Result<ImageDescription, ImageError> {
         let digest = descriptor.digest.clone();
         let mut manifest = digest.clone();
-        for _ in 0..=INDEXES_MAX {
+        for _ in 0..=INDEX_DEPTH_MAX {
             match manifest::read(name, self.blob(name, &manifest)?)? {
                 Document::Index(index) => {
                     manifest = platform.choose_from_index(name, &index)?.digest.clone()
@@ -290,7 +292,7 @@ impl Documents {
             }
         }
         Err(ImageError::Corrupt(format!(
-            "{name} is an index of indexes of indexes"
+            "{name} has indexes that are nested too deeply"
         )))
     }
 
@@ -308,9 +310,9 @@ impl Documents {
 fn name_of(descriptor: &Descriptor) -> Option<String> {
     let annotations = &descriptor.annotations;
     let reference = annotations
-        .get(REFERENCE)
-        .filter(|text| text.contains([':', '/'])); // a tag alone names nothing
-    let name = annotations.get(FULL_NAME).or(reference)?;
+        .get(REFERENCE_ANNOTATION)
+        .filter(|text| text.contains([':', '/'])); // a tag alone is not a full name
+    let name = annotations.get(FULL_NAME_ANNOTATION).or(reference)?;
     name.parse().ok().map(|name: Reference| name.to_string())
 }
 
@@ -320,7 +322,8 @@ fn full_name(name: &str) -> Result<String, ImageError> {
         .map_err(|error| ImageError::Name(error.to_string()))
 }
 
-/// A tar archive may begin with a brace too, if its first file's name does.
+/// Whether a file that begins with `start` is JSON. A tar archive begins with the name of its first file, so it may
+/// begin with a brace too.
 fn is_document(start: &[u8]) -> bool {
     matches!(start.first(), Some(b'{' | b'[')) && !is_tar(start)
 }

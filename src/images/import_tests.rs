@@ -40,7 +40,7 @@ fn output_of_docker_save_is_imported_through_a_pipe() {
     let id = run(Command::new("docker").args(["image", "inspect", "-f", "{{.Id}}", &name]));
     run(Command::new("docker").args(["image", "rm", &name]));
     let [image] = &images.unwrap()[..] else {
-        panic!("more than one image");
+        panic!("the archive should hold exactly one image");
     };
     assert_eq!(image.id.as_str(), id.trim());
     assert_eq!(image.names, [format!("docker.io/library/{name}")]);
@@ -51,14 +51,14 @@ fn output_of_docker_save_is_imported_through_a_pipe() {
     assert_eq!(store.find(&name).unwrap().as_ref(), Some(image));
 }
 
-/// An OCI layout with this image under this name.
+/// Builds an OCI layout with one image. `annotations` give the image its name in the index.
 fn layout(image: &PackedImage, annotations: &serde_json::Value) -> Tar {
     let digest = Digest::of(&image.manifest);
     let index = json!({"schemaVersion": 2, "manifests": [{"mediaType": "application/vnd.oci.image.manifest.v1+json",
         "digest": digest, "size": image.manifest.len(), "annotations": annotations}]});
     let mut tar = Tar::default().file("oci-layout", "{\"imageLayoutVersion\": \"1.0.0\"}");
     for (digest, blob) in image.blobs.iter().chain([(&digest, &image.manifest)]) {
-        // A name of 76 bytes, so it fits the header.
+        // The path has 78 bytes, so it fits in the name field of a tar header.
         tar = tar.entry(&format!("blobs/sha256/{}", digest.hex()), b'0', "", blob);
     }
     tar.file("index.json", &index.to_string())
@@ -91,7 +91,7 @@ fn an_oci_layout_is_imported_by_its_own_or_a_given_name() {
 }
 
 #[test]
-fn image_for_this_machine_is_imported_out_of_several() {
+fn only_the_image_for_this_machines_platform_is_imported() {
     let ours = PackedImage::new(&[Tar::default().file("a", "a")]);
     let foreign = PackedImage::for_platform(&[Tar::default().file("b", "b")], "m68k");
     let mut tar = Tar::default();
@@ -136,11 +136,11 @@ fn an_incomplete_or_invalid_archive_is_refused() {
             matches!(&error, ImageError::Corrupt(text) if text.contains(reason)),
             "{error}"
         );
-        assert_eq!(count(&directory.path().join("layers")), 0);
+        assert_eq!(entry_count(&directory.path().join("layers")), 0);
     }
 }
 
-fn count(directory: &Path) -> usize {
+fn entry_count(directory: &Path) -> usize {
     std::fs::read_dir(directory).unwrap().count()
 }
 

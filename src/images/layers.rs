@@ -1,9 +1,9 @@
-//! Layers on the disk: `layers/<diff id>/fs` is a layer's content, shared by all images that have it and by all nodes of
-//! the machine.
+//! Stores layers on the disk. A layer's content is in `layers/<diff id>/fs`. The diff id is the digest of the layer's
+//! uncompressed archive. All images and all nodes of the machine share these directories.
 //!
-//! A layer is either complete or absent, because it is unpacked as `<diff id>.part` and then renamed. A process that uses
-//! a layer which no image refers to yet holds a shared lock on it. A process that writes or removes a layer holds an
-//! exclusive lock.
+//! A layer is either complete or absent, because it is unpacked into a `.part` directory and then renamed. A process
+//! holds an exclusive lock on a layer while it writes or removes the layer. A process holds a shared lock while it needs
+//! a layer that no image refers to yet.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -17,14 +17,14 @@ use crate::digest::Digest;
 use crate::layer::Unpacked;
 use crate::lock::{Kind, Lock};
 
-/// A layer's content.
+/// The directory with a layer's content.
 const CONTENT: &str = "fs";
-/// The file with a layer's size and its undescribed directories, each ended by a zero byte.
+/// The file with a layer's size and its [`Unpacked::undescribed`] directories, separated by zero bytes.
 const METADATA: &str = "facts";
-/// This file exists until the layer was synced to the disk. It contains the id of the boot in which the layer was
-/// written.
+/// A marker file that exists until the layer has been synced to the disk. It contains the kernel's boot id from the time
+/// when the layer was written.
 const UNSYNCED: &str = "unsynced";
-const PART: &str = ".part";
+const PART_SUFFIX: &str = ".part";
 const BOOT_ID_PATH: &str = "/proc/sys/kernel/random/boot_id";
 
 #[derive(Clone, Debug)]
@@ -66,7 +66,7 @@ impl Layers {
         self.locks.join(name)
     }
 
-    /// Whether the layer exists and is complete. A layer that was not synced before a crash of the machine is not.
+    /// Whether the layer exists and is complete. If the machine crashed before the layer was synced, it is incomplete.
     pub fn has(&self, id: &Digest) -> bool {
         let layer = self.layers.join(id.hex());
         layer.join(CONTENT).is_dir() && !is_lost(&layer)
@@ -129,10 +129,10 @@ impl Layers {
         }))
     }
 
-    /// An empty directory to unpack into; what an interrupted attempt left is removed. The caller holds the lock of that
-    /// name.
+    /// Creates an empty directory to unpack into, and removes any leftovers of an interrupted attempt. The caller must hold
+    /// the lock for `name`.
     pub fn begin(&self, name: &str) -> io::Result<Part> {
-        let part = self.layers.join(format!("{name}{PART}"));
+        let part = self.layers.join(format!("{name}{PART_SUFFIX}"));
         remove_all(&part)?;
         fs::create_dir(&part)?;
         fs::create_dir(part.join(CONTENT))?;
@@ -169,10 +169,10 @@ impl Layers {
         for marker in &unsynced {
             ignore_missing(fs::remove_file(marker))?;
         }
-        Ok(rustix::fs::syncfs(&disk)?) // or a crash could bring back a marker, and a good layer would be discarded
+        Ok(rustix::fs::syncfs(&disk)?) // otherwise a crash could restore a marker and invalidate a good layer
     }
 
-    /// Removes layers that no image needs, and incomplete or lost ones. Skips layers that other processes have locked.
+    /// Removes unneeded layers, unfinished layers, and layers damaged by a crash. Skips layers that are locked.
     pub fn sweep(&self, needed: impl Fn() -> io::Result<BTreeSet<Digest>>) -> io::Result<()> {
         let should_keep = |name: &str, needed: &BTreeSet<Digest>| {
             needed.iter().any(|id| id.hex() == name) && !is_lost(&self.layers.join(name))
@@ -180,7 +180,7 @@ impl Layers {
         let entries = self.entries()?;
         let needed_before = needed()?;
         for name in entries {
-            let id = name.strip_suffix(PART).unwrap_or(&name);
+            let id = name.strip_suffix(PART_SUFFIX).unwrap_or(&name);
             let path = self.layers.join(&name);
             if should_keep(&name, &needed_before) {
                 continue;
@@ -190,8 +190,8 @@ impl Layers {
             if let Some(_guard) = Lock::try_take(&lock, Kind::Exclusive)?
                 && !should_keep(&name, &needed()?)
             {
-                // Renamed first, so that the layer is gone for all readers at once, however long the removal takes.
-                let part = self.layers.join(format!("{id}{PART}"));
+                // Rename the layer first, so that it disappears for all readers at once, even if the removal is slow.
+                let part = self.layers.join(format!("{id}{PART_SUFFIX}"));
                 if path != part {
                     remove_all(&part)?;
                     fs::rename(&path, &part)?;
@@ -212,7 +212,7 @@ impl Layers {
 }
 
 /// Keeps other pulls from downloading the same blob from the same registry. A download does not hold the layer's own
-/// lock, because any registry can name any layer and then stall.
+/// lock. Otherwise a hostile registry could offer any layer, stall, and so block pulls of that layer from elsewhere.
 pub(crate) struct DownloadLock {
     name: String,
     file: PathBuf,
@@ -220,7 +220,7 @@ pub(crate) struct DownloadLock {
 }
 
 impl DownloadLock {
-    /// The name of the part to unpack into.
+    /// The name to pass to [`Layers::begin`].
     pub fn name(&self) -> &str {
         &self.name
     }
@@ -228,12 +228,12 @@ impl DownloadLock {
 
 impl Drop for DownloadLock {
     fn drop(&mut self) {
-        // A file that stays is empty, and the next download of this blob uses it.
+        // A failure is harmless: the lock file is empty, and the next download of this blob reuses it.
         let _ = fs::remove_file(&self.file);
     }
 }
 
-/// A layer being written; removed if it is not committed.
+/// The temporary directory of a layer that is being written. Dropping this value without a commit removes the directory.
 pub(crate) struct Part(PathBuf);
 
 impl Part {
@@ -253,7 +253,7 @@ impl Drop for Part {
 /// Whether the machine went down before the layer was on the disk.
 fn is_lost(layer: &Path) -> bool {
     match fs::read(layer.join(UNSYNCED)) {
-        Ok(boot) => !fs::read(BOOT_ID_PATH).is_ok_and(|now| now == boot),
+        Ok(boot_id) => !fs::read(BOOT_ID_PATH).is_ok_and(|current_id| current_id == boot_id),
         Err(_) => false,
     }
 }

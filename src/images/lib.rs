@@ -1,7 +1,8 @@
-//! Kagero's images: pulled from registries, imported, listed and removed, without an engine.
+//! Pulls, imports, lists and removes container images, without a container engine such as Docker.
 //!
-//! A pull is one pass. Bytes are hashed, decompressed, hashed again and written as they come; no compressed copy is
-//! kept. The result is what overlayfs mounts: one directory per layer, shared by all images and all nodes of a machine.
+//! A pull works in one pass. As bytes arrive, they are hashed, decompressed, hashed again and written. No compressed copy
+//! is kept. The result is one directory per layer, ready for overlayfs. All images and all nodes of a machine share these
+//! directories.
 //!
 //! | modules, lowest first | purpose |
 //! |---|---|
@@ -13,7 +14,7 @@
 //! | `blobs` | the files of images that were pushed to this node |
 //! | `folder` | packs and unpacks a volume's folder |
 //!
-//! Deliberately absent: building, pushing, signatures.
+//! By design, this crate does not build images, push images or check signatures.
 
 mod blobs;
 mod catalog;
@@ -66,7 +67,7 @@ pub enum ImageError {
     /// The registry has no such image.
     #[error("{0}")]
     NotFound(String),
-    /// The registry needs credentials, or refuses the given ones. Docker Hub answers the same for images that do not
+    /// The registry needs credentials, or refuses the given ones. Docker Hub also causes this error for images that do not
     /// exist.
     #[error("{0}")]
     Unauthorized(String),

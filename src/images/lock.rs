@@ -65,7 +65,8 @@ impl Lock {
         }
     }
 
-    /// Downgrades an exclusive lock to a shared one. That is not atomic: returns false if the lock was lost.
+    /// Downgrades an exclusive lock to a shared one. The downgrade is not atomic, so another process may take the lock in
+    /// between. Returns false in that case.
     pub fn downgrade(&self) -> io::Result<bool> {
         match flock(&self.0, FlockOperation::NonBlockingLockShared) {
             Err(Errno::WOULDBLOCK) => Ok(false),

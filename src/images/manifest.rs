@@ -7,13 +7,13 @@ use crate::digest::{Digest, Hasher};
 use crate::platform::Platform;
 use crate::specification::{Configuration, Index, Manifest, Target};
 
-/// The maximum number of layers: as many as overlayfs can stack if the store adds correction layers.
-/// `containers/tests/host.rs` tests this limit.
+/// The maximum number of layers in an image. overlayfs can stack this many even if the store adds correction layers
+/// (see `correction.rs`). `containers/tests/host.rs` tests this limit.
 const LAYERS_MAX: usize = 250;
 
 /// An image as a registry or an archive describes it.
 pub(crate) struct ImageDescription {
-    /// The digest that the image's names resolve to: that of an index, or of its own manifest.
+    /// The digest that the image's names resolve to. It is the digest of an index or of the image's own manifest.
     pub digest: Digest,
     /// The digest of its own manifest.
     pub manifest: Digest,
@@ -29,7 +29,7 @@ pub(crate) enum Document {
     Manifest(Manifest),
 }
 
-/// Parses an index or a manifest. The fields decide which it is, because the media type is optional in both.
+/// Parses an index or a manifest. An index is recognized by its `manifests` field, because the media type is optional.
 pub(crate) fn read(name: &str, text: &[u8]) -> Result<Document, ImageError> {
     #[derive(Deserialize)]
     #[serde(rename_all = "camelCase")]
@@ -46,7 +46,7 @@ pub(crate) fn read(name: &str, text: &[u8]) -> Result<Document, ImageError> {
     if probe.schema_version != 2 {
         let schema = probe.schema_version;
         return Err(ImageError::Corrupt(format!(
-            "{name} has a manifest of schema {schema}, which is long obsolete: push it anew"
+            "{name} has a manifest of schema {schema}, which is long obsolete: push the image again"
         )));
     }
     if probe.manifests.is_some() {
@@ -66,21 +66,21 @@ pub(crate) fn check(name: &str, text: &[u8], expected: &Digest) -> Result<(), Im
     let actual = hasher.finish();
     if actual != *expected {
         return Err(ImageError::Corrupt(format!(
-            "{expected} of {name} came as {actual}; its source is damaged"
+            "{expected} of {name} arrived with the digest {actual}; its source is damaged"
         )));
     }
     Ok(())
 }
 
-/// The digests of an image's unpacked layers, if the image can run here.
+/// Returns the digests of an image's unpacked layers. Fails if the image cannot run on `platform`.
 pub(crate) fn layers(
     name: &str,
     config: &[u8],
     platform: &Platform,
 ) -> Result<Vec<Digest>, ImageError> {
-    let corrupt = |what: String| {
+    let corrupt = |reason: String| {
         ImageError::Corrupt(format!(
-            "{name} is not a container image that can run: {what}"
+            "{name} is not a container image that can run: {reason}"
         ))
     };
     let config: Configuration =

@@ -1,4 +1,4 @@
-//! Names of images, by the grammar that registries, Docker and the kubelet share
+//! Parses image names, with the same grammar as registries, Docker and the kubelet
 //! (<https://github.com/distribution/reference>): `[registry[:port]/]path[:tag][@digest]`.
 //!
 //! A short name refers to Docker Hub: `busybox` means `docker.io/library/busybox:latest`. This module checks only the
@@ -11,9 +11,9 @@ use crate::digest::Digest;
 
 /// The default registry.
 pub(crate) const DOCKER_HUB: &str = "docker.io";
-/// Longest path, bytes (the grammar's own bound).
+/// The longest path that the grammar allows, in bytes.
 const PATH_BYTES_MAX: usize = 255;
-/// Longest tag, bytes (the grammar's own bound).
+/// The longest tag that the grammar allows, in bytes.
 const TAG_BYTES_MAX: usize = 128;
 
 /// An image's full name. The store uses its string form as the key.
@@ -36,7 +36,7 @@ pub enum Version {
     Digest(Digest),
 }
 
-/// Why a text names no image.
+/// Why a text is not a valid image name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NameError {
     /// An upper-case letter in the path.
@@ -45,7 +45,7 @@ pub enum NameError {
     /// A scheme before the registry.
     #[error("invalid reference format: an image's name has no https:// or the like before it")]
     Scheme,
-    /// 64 hexadecimal digits alone are an image's id.
+    /// The text is an image's id (64 hexadecimal digits), not a name.
     #[error("invalid repository name: 64 hexadecimal digits are an id, not a name")]
     Id,
     /// Anything else.
@@ -154,26 +154,27 @@ fn is_host_and_port(text: &str) -> bool {
         });
     }
     let (host, port) = text.split_at(text.find(':').unwrap_or(text.len()));
-    let is_inner = |b: u8| b.is_ascii_alphanumeric() || b == b'-';
+    let is_label_byte = |b: u8| b.is_ascii_alphanumeric() || b == b'-';
     let is_label = |label: &str| {
         !label.is_empty()
-            && label.bytes().all(is_inner)
+            && label.bytes().all(is_label_byte)
             && !label.starts_with('-')
             && !label.ends_with('-')
     };
     host.split('.').all(is_label) && is_port(port)
 }
 
-/// Whether these are lower-case letters and digits, with `.`, `_`, `__` or any number of `-` between them.
+/// Whether `text` is a valid path component: lower-case letters and digits, which may be separated by `.`, `_`, `__` or
+/// any number of `-`.
 fn is_component(text: &str) -> bool {
-    let is_inner = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
+    let is_alphanumeric = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
     let bytes = text.as_bytes();
     let (Some(first), Some(last)) = (bytes.first(), bytes.last()) else {
         return false;
     };
     let is_separator =
         |run: &[u8]| matches!(run, b"" | b"." | b"_" | b"__") || run.iter().all(|b| *b == b'-');
-    is_inner(*first) && is_inner(*last) && bytes.split(|b| is_inner(*b)).all(is_separator)
+    is_alphanumeric(*first) && is_alphanumeric(*last) && bytes.split(|b| is_alphanumeric(*b)).all(is_separator)
 }
 
 fn is_tag(text: &str) -> bool {

@@ -1,6 +1,6 @@
 //! Chooses the image for this machine's processor from a multi-platform index.
 //!
-//! Unlike Docker, it never takes an image for another processor, because the image's programs would not start.
+//! Unlike Docker, this module never chooses an image for another processor, because its programs would not start.
 
 use std::fmt;
 
@@ -12,7 +12,8 @@ use crate::specification::{Descriptor, Index, Target};
 pub struct Platform {
     /// The processor, named as in the image specification and in Go: `amd64`, `arm64`, `arm`, `riscv64`.
     pub architecture: String,
-    /// The newest variant that the processor has: 3 for `v3`. Older ones run too. None where there are no variants.
+    /// The newest variant that the processor supports, e.g. 3 for `v3`. Images for older variants run too. `None` if the
+    /// architecture has no variants.
     pub variant: Option<u8>,
 }
 
@@ -38,20 +39,20 @@ impl Platform {
         }
     }
 
-    /// How well the described image fits: a higher number fits better, none means that it does not run here.
+    /// Rates how well an image's platform fits this one. A higher number is better. `None` means that the image cannot run.
     fn match_score(&self, image: &Target) -> Option<u8> {
         if image.os != "linux" || image.architecture != self.architecture {
             return None;
         }
         if image.variant.is_empty() {
-            return Some(self.baseline());
+            return Some(self.default_variant());
         }
         let required = image.variant.strip_prefix('v')?.parse().ok()?;
         (required <= self.variant?).then_some(required)
     }
 
-    /// The default variant, for images that name none.
-    fn baseline(&self) -> u8 {
+    /// The variant that is assumed for an image that specifies no variant.
+    fn default_variant(&self) -> u8 {
         match self.architecture.as_str() {
             "arm64" => 8,
             "arm" => 7.min(self.variant.unwrap_or(7)),
@@ -63,7 +64,7 @@ impl Platform {
     fn choose<'a>(&self, offered: &'a [Descriptor]) -> Option<&'a Descriptor> {
         let mut best: Option<(u8, &Descriptor)> = None;
         for image in offered {
-            // Some tools write no platform for the only image of an index.
+            // Some tools omit the platform if an index has only one image.
             let score = match &image.platform {
                 Some(platform) => self.match_score(platform),
                 None => (offered.len() == 1).then_some(0),
@@ -107,7 +108,7 @@ impl fmt::Display for Platform {
 /// Lists the platforms of an index for an error message: `linux/arm64, windows/amd64`.
 fn platform_names(offered: &[Descriptor]) -> String {
     const NAMES_MAX: usize = 12;
-    let known = offered.iter().filter_map(|image| image.platform.as_ref());
+    let platforms = offered.iter().filter_map(|image| image.platform.as_ref());
     let name = |platform: &Target| {
         let Target {
             os,
@@ -117,7 +118,7 @@ fn platform_names(offered: &[Descriptor]) -> String {
         let slash = if variant.is_empty() { "" } else { "/" };
         format!("{os}/{architecture}{slash}{variant}")
     };
-    let mut names: Vec<String> = known
+    let mut names: Vec<String> = platforms
         .map(name)
         .filter(|name| name != "unknown/unknown")
         .collect();
@@ -180,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn the_best_variant_that_runs_is_chosen() {
+    fn the_newest_supported_variant_is_chosen() {
         let arm = [
             ("linux", "arm", "v5"),
             ("linux", "arm", "v7"),
@@ -216,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn this_machine_has_a_platform() {
+    fn an_image_for_this_machines_architecture_is_chosen() {
         let local = Platform::of_this_machine();
         assert!(
             local

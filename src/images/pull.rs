@@ -23,7 +23,7 @@ use crate::store::{Image, ImageStore};
 /// Layers of one image that are downloaded and unpacked at the same time.
 const CONCURRENT_LAYERS_MAX: usize = 3;
 /// How deep indexes may be nested: an index may name further indexes.
-const INDEXES_MAX: usize = 3;
+const INDEX_DEPTH_MAX: usize = 3;
 /// The interval for polling a layer that another pull or node is writing.
 const BUSY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -32,13 +32,13 @@ const BUSY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub struct Progress {
     /// Compressed bytes received so far.
     pub received: u64,
-    /// Compressed bytes of the layers that were missing; 0 until the manifest is there.
+    /// The total compressed size of the layers whose download has started; 0 before the first download.
     pub total: u64,
 }
 
 impl ImageStore {
-    /// Pulls an image from its registry or a mirror, and stores it under that name. Layers that are already present are
-    /// not downloaded again. Dropping the future cancels the pull and leaves only complete layers.
+    /// Pulls an image from its registry or a mirror, and stores the image under `name`. Layers that are already present
+    /// are not downloaded again. Dropping the future cancels the pull and leaves only complete layers.
     pub async fn pull(
         &self,
         name: &str,
@@ -57,7 +57,7 @@ impl ImageStore {
             {
                 Err(error @ (ImageError::DiskFull(_) | ImageError::Store(_))) => return Err(error),
                 Err(error) => {
-                    tracing::info!(mirror, name, %error, "a mirror does not give an image; the next one is asked");
+                    tracing::info!(mirror, name, %error, "cannot pull the image from a mirror; trying the next source");
                 }
                 image => return image,
             }
@@ -97,13 +97,13 @@ impl ImageStore {
             .await?;
         let locks = locks
             .into_inner()
-            .expect("nothing panics while it is locked");
+            .expect("no code panics while it holds this mutex");
         let (store, name) = (self.clone(), reference.to_string());
         run_blocking(move || store.record_image(&[name], &image, Origin::Registry, locks)).await
     }
 
-    /// Returns the stored image if the name still resolves to it. The registry is always asked, because it may no longer
-    /// grant access to the image.
+    /// Returns the stored image if the registry still has the same digest for the name. The registry is asked even for a
+    /// name with a digest, because the registry may no longer grant access to the image.
     async fn find_if_unchanged(
         &self,
         registry: &Registry,
@@ -133,21 +133,21 @@ impl ImageStore {
             Version::Digest(digest) => (digest.to_string(), Some(digest.clone())),
         };
         let mut top_digest = None;
-        for _ in 0..=INDEXES_MAX {
+        for _ in 0..=INDEX_DEPTH_MAX {
             let text = registry.manifest(&version).await?;
             let manifest_digest = expected.take().unwrap_or_else(|| Digest::of(&text));
             manifest::check(&name, &text, &manifest_digest)?;
             let top_digest = top_digest.get_or_insert_with(|| manifest_digest.clone());
             match manifest::read(&name, &text)? {
                 Document::Index(index) => {
-                    let image = self
+                    let image_digest = self
                         .options
                         .platform
                         .choose_from_index(&name, &index)?
                         .digest
                         .clone();
-                    version = image.to_string();
-                    expected = Some(image);
+                    version = image_digest.to_string();
+                    expected = Some(image_digest);
                 }
                 Document::Manifest(manifest) => {
                     let id = manifest.config.digest.clone();
@@ -157,7 +157,7 @@ impl ImageStore {
                     if layers.len() != manifest.layers.len() {
                         let (packed, unpacked) = (manifest.layers.len(), layers.len());
                         let reason = format!(
-                            "{name} is not a container image that can run: of {packed} layers it describes {unpacked}"
+                            "{name} is not a container image that can run: its manifest lists {packed} layers, but its configuration lists {unpacked}"
                         );
                         return Err(ImageError::Corrupt(reason));
                     }
@@ -176,11 +176,12 @@ impl ImageStore {
             }
         }
         Err(ImageError::Corrupt(format!(
-            "{name} is an index of indexes of indexes"
+            "{name} has indexes that are nested too deeply"
         )))
     }
 
-    /// Fails before the download if the compressed layers cannot fit on the disk. Unpacked, they may still be too large.
+    /// Fails before the download if even the compressed layers do not fit on the disk. The unpacked layers are larger, so
+    /// the disk may still turn out to be too small.
     fn check_free_space(
         &self,
         reference: &Reference,
@@ -204,7 +205,7 @@ impl ImageStore {
         Ok(())
     }
 
-    /// Makes sure that the store has a layer, and keeps it from being removed.
+    /// Downloads a layer unless the store has it. Adds a lock to `locks` that protects the layer from removal.
     async fn ensure_layer(
         &self,
         registry: &Registry,
@@ -221,7 +222,7 @@ impl ImageStore {
             {
                 LayerLock::Present(lock) => lock,
                 LayerLock::Missing(lock) => {
-                    // Taken under the layer's lock, so that no other download has finished in between.
+                    // Take the download lock while holding the layer's lock, so that no other download can finish first.
                     let download_lock = self
                         .layers
                         .try_lock_download(&registry.url(), &layer.digest);
@@ -249,7 +250,7 @@ impl ImageStore {
             };
             locks
                 .lock()
-                .expect("nothing panics while it is locked")
+                .expect("no code panics while it holds this mutex")
                 .push(lock);
             return Ok(());
         }
@@ -275,7 +276,7 @@ impl ImageStore {
             let downloaded_digest = pieces.digest();
             if downloaded_digest != digest || diff_id != id {
                 let reason = format!(
-                    "layer {digest} came as {downloaded_digest}, unpacked {diff_id} and not {id}; its source is damaged"
+                    "layer {digest} arrived with the digest {downloaded_digest} and the diff id {diff_id} (expected {id}); its source is damaged"
                 );
                 return Err(ImageError::Corrupt(reason));
             }
@@ -295,19 +296,19 @@ impl ImageStore {
             Ok(lock)
         };
         let unpacking = run_blocking(unpack);
-        let received = |bytes| progress.send_modify(|progress| progress.received += bytes);
-        let (downloaded, unpacked) = tokio::join!(registry.download(download, received), unpacking);
+        let on_received = |bytes| progress.send_modify(|progress| progress.received += bytes);
+        let (downloaded, unpacked) = tokio::join!(registry.download(download, on_received), unpacking);
         downloaded.and(unpacked)
     }
 }
 
-/// Runs work that blocks on the processor or the disk on a separate thread.
+/// Runs CPU-heavy or disk-blocking work on a separate thread.
 async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, ImageError> + Send + 'static,
 ) -> Result<T, ImageError> {
     #[expect(
         clippy::disallowed_methods,
-        reason = "unpacking takes processor and disk; a node has nothing to order there"
+        reason = "unpacking blocks on the processor and the disk, and need not be deterministic"
     )]
     let work = tokio::task::spawn_blocking(work);
     work.await

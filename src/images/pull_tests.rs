@@ -1,4 +1,5 @@
-//! Pulls from Debian's `docker-registry`, and from registries that break connections, stall, lie and ask for passwords.
+//! Tests of pulls, from Debian's `docker-registry` and from fake registries. The fake registries break connections,
+//! stall, send wrong data or ask for passwords.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -73,8 +74,8 @@ fn mounted(image: &Image) -> Mounted {
     )
 }
 
-/// Bytes that compression does not make smaller.
-fn noise(length: usize) -> String {
+/// Returns pseudo-random text that compresses poorly.
+fn random_text(length: usize) -> String {
     let mut state = 1_u64;
     let mut next = || {
         state = state
@@ -88,7 +89,7 @@ fn noise(length: usize) -> String {
 #[tokio::test]
 async fn an_image_from_a_real_registry_is_complete_and_found_by_every_name() {
     let registry = DockerRegistry::start();
-    let content = noise(200_000);
+    let content = random_text(200_000);
     let below = Tar::default()
         .directory("tmp/")
         .file("tmp/a", "a")
@@ -142,8 +143,8 @@ async fn an_image_from_a_real_registry_is_complete_and_found_by_every_name() {
 
 #[tokio::test]
 async fn a_download_resumes_after_a_broken_or_stalled_connection() {
-    for (behaviour, ranged) in [("breaks", true), ("breaks", false), ("stalls", true)] {
-        let packed = PackedImage::new(&[Tar::default().file("a", &noise(100_000))]);
+    for (behaviour, supports_ranges) in [("breaks", true), ("breaks", false), ("stalls", true)] {
+        let packed = PackedImage::new(&[Tar::default().file("a", &random_text(100_000))]);
         let (id, layer_length) = (
             packed.id.clone(),
             packed.blobs.values().map(Vec::len).max().unwrap(),
@@ -154,14 +155,14 @@ async fn a_download_resumes_after_a_broken_or_stalled_connection() {
             if !request.path.contains("/blobs/") || request.path.contains(id.as_str()) {
                 return answer;
             }
-            let answer = if ranged {
+            let answer = if supports_ranges {
                 answer.ranged(request.range_start())
             } else {
                 answer
             };
             // Without range requests, each connection must deliver more bytes than the previous one.
             let bytes = 30_000
-                * if ranged {
+                * if supports_ranges {
                     1
                 } else {
                     1 + tries.fetch_add(1, Ordering::Relaxed)
@@ -175,23 +176,23 @@ async fn a_download_resumes_after_a_broken_or_stalled_connection() {
         let store = Store::new();
         let image = store.pull(&format!("{}/a", server.address)).await.unwrap();
         let content = fs::read_to_string(image.layers[0].join("a")).unwrap();
-        assert_eq!(content, noise(100_000), "{behaviour} {ranged}");
+        assert_eq!(content, random_text(100_000), "{behaviour} {supports_ranges}");
         let requests = server.requests();
-        let from: Vec<usize> = requests
+        let offsets: Vec<usize> = requests
             .iter()
             .filter(|request| request.headers.contains_key("range"))
             .map(Request::range_start)
             .collect();
         assert!(
-            from.len() >= 2 && from.iter().all(|from| *from > 0 && *from < layer_length),
-            "{from:?}"
+            offsets.len() >= 2 && offsets.iter().all(|offset| (1..layer_length).contains(offset)),
+            "{offsets:?}"
         );
     }
 }
 
 #[tokio::test]
 async fn a_download_without_progress_fails() {
-    let packed = PackedImage::new(&[Tar::default().file("a", &noise(10_000))]);
+    let packed = PackedImage::new(&[Tar::default().file("a", &random_text(10_000))]);
     let id = packed.id.clone();
     let server = Server::start(move |request| {
         let answer = packed.answer(&request.path);
@@ -212,11 +213,11 @@ async fn a_download_without_progress_fails() {
 }
 
 #[tokio::test]
-async fn wrong_blob_is_refused_and_leaves_nothing() {
+async fn a_corrupt_blob_is_refused_and_leaves_no_files() {
     type Corruption = fn(&mut PackedImage, &Digest);
     let corruptions: [(&str, Corruption); 4] = [
         ("another layer", |packed, layer| {
-            let mut content = noise(10_000).into_bytes();
+            let mut content = random_text(10_000).into_bytes();
             content.reverse(); // keeps the compressed length
             let content = String::from_utf8(content).unwrap();
             let other = PackedImage::new(&[Tar::default().file("a", &content)]);
@@ -239,8 +240,8 @@ async fn wrong_blob_is_refused_and_leaves_nothing() {
             packed.blobs.insert(packed.id.clone(), b"{}".to_vec());
         }),
     ];
-    for (what, corrupt) in corruptions {
-        let mut packed = PackedImage::new(&[Tar::default().file("a", &noise(10_000))]);
+    for (case, corrupt) in corruptions {
+        let mut packed = PackedImage::new(&[Tar::default().file("a", &random_text(10_000))]);
         let layer = packed
             .blobs
             .keys()
@@ -254,14 +255,14 @@ async fn wrong_blob_is_refused_and_leaves_nothing() {
             .pull(&format!("{}/a", server.address))
             .await
             .unwrap_err();
-        assert!(matches!(error, ImageError::Corrupt(_)), "{what}: {error}");
-        assert_eq!(store.layers(), [""; 0], "{what}");
+        assert!(matches!(error, ImageError::Corrupt(_)), "{case}: {error}");
+        assert_eq!(store.layers(), [""; 0], "{case}");
         assert_eq!(store.store.list().unwrap(), []);
     }
 }
 
 #[tokio::test]
-async fn a_pull_that_does_not_fit_on_the_disk_says_so_and_leaves_nothing() {
+async fn a_pull_that_does_not_fit_on_the_disk_fails_and_leaves_no_files() {
     let disk = Mounted::new("tmpfs", "size=256k");
     let store = ImageStore::open(disk.0.path(), Options::default()).unwrap();
     let pull = async |content: &str| {
@@ -273,9 +274,9 @@ async fn a_pull_that_does_not_fit_on_the_disk_says_so_and_leaves_nothing() {
         let received = progress.borrow().received;
         (pulled, received > 0)
     };
-    // The second one is small while it is compressed, so the disk gets full while it is unpacked.
+    // The second layer compresses well, so its download starts, and the disk fills up during unpacking.
     for (content, reason, should_have_received) in [
-        (noise(400_000), "MiB free", false),
+        (random_text(400_000), "MiB free", false),
         ("a".repeat(400_000), "no room for the image", true),
     ] {
         let (pulled, has_received) = pull(&content).await;
@@ -309,7 +310,7 @@ fn registry_with_auth() -> Server {
             let token = json!({"token": if is_valid_login { format!("good{number}") } else { "anonymous".to_owned() }});
             return Answer::new(200, token.to_string().as_bytes());
         }
-        // The token for the manifest has expired when the blobs are asked for.
+        // Treat the first token as expired by the time the client asks for blobs.
         let expired = request.path.contains("/blobs/") && authorization == Some("Bearer good0");
         if !expired && authorization.is_some_and(|text| text.starts_with("Bearer good")) {
             return packed.answer(&request.path);
@@ -414,22 +415,22 @@ async fn an_image_for_another_architecture_is_refused_and_the_error_names_it() {
 }
 
 #[tokio::test]
-async fn two_pulls_at_once_download_once() {
-    let packed = PackedImage::new(&[Tar::default().file("a", &noise(300_000))]);
+async fn concurrent_pulls_download_a_layer_only_once() {
+    let packed = PackedImage::new(&[Tar::default().file("a", &random_text(300_000))]);
     let id = packed.id.clone();
     let server = Server::start(move |request| packed.answer(&request.path));
     let store = Store::new();
     let name = format!("{}/a", server.address);
     let (one, other) = tokio::join!(store.pull(&name), store.pull(&name));
     assert_eq!(one.unwrap(), other.unwrap());
-    let layers =
+    let is_layer =
         |request: &Request| request.path.contains("/blobs/") && !request.path.contains(id.as_str());
-    assert_eq!(server.requests().into_iter().filter(layers).count(), 1);
+    assert_eq!(server.requests().into_iter().filter(is_layer).count(), 1);
 }
 
 #[tokio::test]
-async fn a_registry_that_stalls_does_not_block_the_same_layer_of_another() {
-    let packed = || PackedImage::new(&[Tar::default().file("a", &noise(10_000))]);
+async fn a_stalled_download_does_not_block_pulling_the_layer_from_another_registry() {
+    let packed = || PackedImage::new(&[Tar::default().file("a", &random_text(10_000))]);
     let (slow, quick) = (packed(), packed());
     let stalling = Server::start(move |request| {
         let answer = slow.answer(&request.path);
@@ -443,7 +444,7 @@ async fn a_registry_that_stalls_does_not_block_the_same_layer_of_another() {
     let honest = Server::start(move |request| quick.answer(&request.path));
     let store = Store::new();
     let second = async {
-        // The first pull has begun to unpack.
+        // Wait until the first pull has begun to unpack.
         while store.layers().is_empty() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
@@ -452,7 +453,7 @@ async fn a_registry_that_stalls_does_not_block_the_same_layer_of_another() {
     let name = format!("{}/a", stalling.address);
     tokio::select! {
         biased;
-        first = store.pull(&name) => panic!("the second pull has waited for the first: {first:?}"),
+        first = store.pull(&name) => panic!("the second pull should finish before the stalled one, which returned {first:?}"),
         image = second => assert!(image.unwrap().layers[0].join("a").exists()),
     }
 }

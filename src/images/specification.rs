@@ -1,8 +1,9 @@
-//! The documents of an image (<https://github.com/opencontainers/image-spec>), as far as a store needs them. Docker's own
-//! older format has the same fields.
+//! The JSON documents of an image (<https://github.com/opencontainers/image-spec>), with only the fields that the store
+//! needs. Docker's older format has the same fields.
 //!
-//! The `oci-spec` crate has all of these types, but depends on twenty crates for its builders. Some tools omit required
-//! fields or write `null` for them. Both are read as empty here.
+//! The `oci-spec` crate has all of these types, but depends on twenty crates for its builders.
+//!
+//! Some tools omit required fields or write `null` for them. Such fields are read as empty.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +15,7 @@ use crate::digest::Digest;
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub(crate) struct Descriptor {
     pub digest: Digest,
-    /// Bytes.
+    /// The size in bytes.
     pub size: u64,
     #[serde(default)]
     pub platform: Option<Target>,
@@ -33,21 +34,21 @@ pub(crate) struct Target {
     pub variant: String,
 }
 
-/// One image.
+/// Lists the configuration and the layers of one image.
 #[derive(Clone, Debug, Deserialize)]
 pub(crate) struct Manifest {
     pub config: Descriptor,
-    /// The lowest first.
+    /// The layers, the lowest first.
     pub layers: Vec<Descriptor>,
 }
 
-/// The same image for several platforms.
+/// Lists the manifests of an image that exists for several platforms.
 #[derive(Clone, Debug, Deserialize)]
 pub(crate) struct Index {
     pub manifests: Vec<Descriptor>,
 }
 
-/// What a manifest calls `config`.
+/// The document that a manifest's `config` field refers to.
 #[derive(Clone, Debug, Deserialize)]
 pub(crate) struct Configuration {
     #[serde(flatten)]
@@ -68,22 +69,22 @@ pub(crate) struct RootFs {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ImageConfig {
-    /// `USER`, `UID`, `USER:GROUP`, …, by the image's own `/etc/passwd` and `/etc/group`.
+    /// The user, such as `USER`, `UID` or `USER:GROUP`. Names refer to the image's own `/etc/passwd` and `/etc/group`.
     #[serde(deserialize_with = "or_default")]
     pub user: String,
     /// `NAME=VALUE`.
     #[serde(deserialize_with = "or_default")]
     pub env: Vec<String>,
-    /// A pod's `command` replaces it, and `cmd` too.
+    /// The program to run. A pod's `command` replaces both `entrypoint` and `cmd`.
     #[serde(deserialize_with = "or_default")]
     pub entrypoint: Vec<String>,
-    /// Arguments of the entry point, or the whole command where there is none. A pod's `args` replace them.
+    /// The entry point's arguments, or the whole command if there is no entry point. A pod's `args` replace `cmd`.
     #[serde(deserialize_with = "or_default")]
     pub cmd: Vec<String>,
     /// The working directory.
     #[serde(deserialize_with = "or_default")]
     pub working_dir: String,
-    /// `SIGQUIT` or `3`; SIGTERM where it is empty.
+    /// The signal that stops a container, such as `SIGQUIT` or `3`. Empty means SIGTERM.
     #[serde(deserialize_with = "or_default")]
     pub stop_signal: String,
     /// Directories that the image declares as volumes.

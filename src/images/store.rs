@@ -1,4 +1,4 @@
-//! [`ImageStore`]: a directory with unpacked layers and the images made of them. All nodes on a machine share it.
+//! [`ImageStore`]: a directory that holds images and their unpacked layers. All nodes on a machine share the directory.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -47,9 +47,10 @@ impl Default for Options {
 pub struct Image {
     /// The image's id: the digest of its configuration.
     pub id: ImageId,
-    /// The digest that its registry has for it: that of an index for several platforms, or of the image's own manifest.
+    /// The digest that the registry has for the image. It is the digest of a multi-platform index or of the image's own
+    /// manifest.
     pub digest: Digest,
-    /// Its full names, e.g. `docker.io/library/busybox:1.36`. Empty once all of them stand for newer images.
+    /// The image's full names, e.g. `docker.io/library/busybox:1.36`. Empty if all its names have moved to newer images.
     pub names: Vec<String>,
     /// Directories for overlayfs, the lowest first. They are shared: mount them, never write to them.
     pub layers: Vec<PathBuf>,
@@ -97,7 +98,8 @@ pub struct ImageStore {
 }
 
 impl ImageStore {
-    /// Opens or creates a store. It belongs to root, and its file system must support overlayfs's extended attributes.
+    /// Opens or creates a store. Only root may access the store. Its file system must support the extended attributes that
+    /// overlayfs uses.
     pub fn open(directory: &Path, options: Options) -> Result<Self, StoreError> {
         let open = || {
             let layers = Layers::open(directory)?;
@@ -113,7 +115,7 @@ impl ImageStore {
         })
     }
 
-    /// Returns the image with this name, digest or id, if it is complete. Updates the time of its last use.
+    /// Returns the image with this name, digest or id, if all its layers are present. Updates the image's last use.
     pub fn find(&self, name: &str) -> Result<Option<Image>, StoreError> {
         let found = self.find_in_catalog(name).or_else(absent_if_missing);
         found.map_err(|error| self.failure(error))
@@ -154,7 +156,7 @@ impl ImageStore {
             .catalog_files
             .read()
             .map_err(|error| self.failure(error))?;
-        Ok(catalog.names.get(name).map(|named| named.digest.clone()))
+        Ok(catalog.names.get(name).map(|target| target.digest.clone()))
     }
 
     /// Looks up an image whose layers are all present.
@@ -251,7 +253,7 @@ impl ImageStore {
         record_image().map_err(|error| self.failure(error).into())
     }
 
-    /// The layers to mount for an image: its own, plus correction layers where needed.
+    /// Returns the layers to mount for an image: the image's own layers, and any correction layers (see `correction.rs`).
     fn mount_stack(&self, layers: &[Digest], locks: &mut Vec<Lock>) -> io::Result<Vec<Digest>> {
         let mut stack: Vec<Digest> = Vec::new();
         for (index, id) in layers.iter().enumerate() {
@@ -294,7 +296,8 @@ impl ImageStore {
     }
 }
 
-/// Treats a missing configuration as a missing image. It was just removed, or lost in a crash; the next pull restores it.
+/// Treats a missing configuration file as a missing image. The file was either just removed or lost in a crash. The next
+/// pull restores the file.
 fn absent_if_missing<T>(error: io::Error) -> io::Result<Option<T>> {
     if error.kind() == io::ErrorKind::NotFound {
         Ok(None)

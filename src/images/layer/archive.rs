@@ -1,7 +1,7 @@
 //! A streaming reader for the tar archives of layers. It reads one entry at a time and limits every length.
 //!
-//! The `tar` crate is not used for reading. It loads long names of any size into memory, and it cuts an extended
-//! attribute at the first line feed, although `security.capability` may contain that byte.
+//! The `tar` crate is not used for reading, for two reasons. It loads long names of any size into memory. It also cuts an
+//! extended attribute at the first line feed, but the value of `security.capability` may contain a line feed.
 //!
 //! Supported formats: POSIX ustar and pax, GNU with long names and sparse files, Unix version 7.
 
@@ -39,9 +39,9 @@ pub(crate) struct Entry {
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// Its content follows.
+    /// A regular file. Its content follows the header.
     File,
-    /// Only these segments of its content follow, in order. The rest of the file, up to `size`, is zeros.
+    /// A sparse file. The archive holds only the `segments`, in order. The rest of the file, up to `size`, is zeros.
     Sparse {
         size: u64,
         segments: Vec<Segment>,
@@ -86,17 +86,17 @@ impl<R: Read> Archive<R> {
                 b'L' => overrides.path = Some(until_nul(&self.extended_content()?).to_vec()),
                 b'K' => overrides.link = Some(until_nul(&self.extended_content()?).to_vec()),
                 b'x' => overrides.extended = pax::parse(&self.extended_content()?)?,
-                b'g' => {} // for all entries that follow: in practice a commit's id from `git archive`
+                b'g' => {} // ignore a global header; in practice it holds a commit id from `git archive`
                 _ => return self.parse_entry(&header, overrides).map(Some),
             }
         }
     }
 
-    /// Content is followed by zeros up to a whole block.
-    fn begin_content(&mut self, content: u64) -> io::Result<()> {
-        let blocks = content.checked_next_multiple_of(BLOCK_BYTES as u64);
-        self.padding = blocks.ok_or_else(|| invalid_data("a size beyond 64 bits"))? - content;
-        self.content_left = content;
+    /// Sets the length of the current entry's content. Zeros pad the content to a whole block.
+    fn begin_content(&mut self, content_bytes: u64) -> io::Result<()> {
+        let padded_bytes = content_bytes.checked_next_multiple_of(BLOCK_BYTES as u64);
+        self.padding = padded_bytes.ok_or_else(|| invalid_data("a size does not fit in 64 bits"))? - content_bytes;
+        self.content_left = content_bytes;
         Ok(())
     }
 
@@ -110,15 +110,16 @@ impl<R: Read> Archive<R> {
         Ok(())
     }
 
-    /// Reads the next header; `None` at the end. Two zero blocks mark the end, but one block or end of file is accepted.
+    /// Reads the next header, or returns `None` at the end of the archive. The standard end marker is two zero blocks,
+    /// but one zero block or the end of the file is accepted too.
     fn read_header(&mut self) -> io::Result<Option<[u8; BLOCK_BYTES]>> {
         let mut block = [0; BLOCK_BYTES];
-        let mut read = 0;
-        while read < BLOCK_BYTES {
-            match self.from.read(&mut block[read..])? {
-                0 if read == 0 => return Ok(None),
+        let mut bytes_read = 0;
+        while bytes_read < BLOCK_BYTES {
+            match self.from.read(&mut block[bytes_read..])? {
+                0 if bytes_read == 0 => return Ok(None),
                 0 => return Err(truncated()),
-                more => read += more,
+                length => bytes_read += length,
             }
         }
         if block.iter().all(|byte| *byte == 0) {
@@ -135,7 +136,7 @@ impl<R: Read> Archive<R> {
     fn extended_content(&mut self) -> io::Result<Vec<u8>> {
         if self.content_left > EXTENDED_BYTES_MAX {
             return Err(invalid_data(format!(
-                "a name or attribute of {} bytes",
+                "a name or attribute is too long: {} bytes",
                 self.content_left
             )));
         }
@@ -185,7 +186,7 @@ impl<R: Read> Archive<R> {
             mode: header.number_32(100..108)? & 0o7777,
             uid: extended.uid.map_or_else(|| header.number(108..116), Ok)?,
             gid: extended.gid.map_or_else(|| header.number(116..124), Ok)?,
-            // Before 1970 counts as 1970.
+            // A time before 1970 is treated as 1970.
             modified: extended
                 .modified
                 .unwrap_or_else(|| (header.number(136..148).unwrap_or(0) as i64, 0)),
@@ -261,21 +262,21 @@ impl Header<'_> {
 
     fn number_32(&self, range: std::ops::Range<usize>) -> io::Result<u32> {
         u32::try_from(self.number(range)?)
-            .map_err(|_| invalid_data("a mode or device beyond 32 bits"))
+            .map_err(|_| invalid_data("a mode or device number does not fit in 32 bits"))
     }
 
-    /// Whether the header's checksum is right: the sum of all bytes, those of the checksum counted as spaces. Old programs
-    /// summed signed bytes.
+    /// Whether the header's checksum is correct. The checksum is the sum of the header's bytes, with spaces in place of
+    /// the checksum field. Old programs summed the bytes as signed numbers, which is accepted too.
     fn has_valid_checksum(&self) -> bool {
         let (before, checksum_field, after) = (&self.0[..148], &self.0[148..156], &self.0[156..]);
-        let counted = || before.iter().chain(b"        ").chain(after);
-        let sum: u64 = counted().map(|byte| u64::from(*byte)).sum();
-        let signed = || {
-            counted()
+        let summed_bytes = || before.iter().chain(b"        ").chain(after);
+        let sum: u64 = summed_bytes().map(|byte| u64::from(*byte)).sum();
+        let signed_sum = || {
+            summed_bytes()
                 .map(|byte| i64::from(byte.cast_signed()))
                 .sum::<i64>()
         };
         number(checksum_field)
-            .is_ok_and(|stored| stored == sum || i64::try_from(stored) == Ok(signed()))
+            .is_ok_and(|stored| stored == sum || i64::try_from(stored) == Ok(signed_sum()))
     }
 }

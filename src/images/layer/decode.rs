@@ -1,12 +1,12 @@
-//! Decompresses layers. The first bytes decide about the format, because the media type in a manifest is sometimes
+//! Decompresses layers. The format is detected from the first bytes, because the media type in a manifest is sometimes
 //! wrong.
 
 use std::io::{self, BufRead, Cursor, Read};
 
 const GZIP: &[u8] = &[0x1f, 0x8b];
 const ZSTD: &[u8] = &[0x28, 0xb5, 0x2f, 0xfd];
-/// How far back a zstd stream may refer, as a power of two: 32 MiB, which is also the memory it takes. Image builders
-/// stay below it; only `zstd --ultra` or `--long` go beyond.
+/// The maximum window size of a zstd stream, as a power of two (32 MiB). The decoder needs as much memory as the window.
+/// Image builders use smaller windows. Only `zstd --ultra` and `zstd --long` use larger ones.
 const ZSTD_WINDOW_LOG_MAX: u32 = 25;
 
 /// The content of a gzip, zstd or plain stream.
@@ -16,7 +16,7 @@ pub(crate) fn decode<'a, R: BufRead + 'a>(mut from: R) -> io::Result<Box<dyn Rea
     while read < magic.len() {
         match from.read(&mut magic[read..])? {
             0 => break,
-            more => read += more,
+            length => read += length,
         }
     }
     let stream = Cursor::new(magic).take(read as u64).chain(from);
@@ -42,7 +42,7 @@ mod tests {
 
     fn decoded(bytes: &[u8]) -> io::Result<Vec<u8>> {
         let mut content = Vec::new();
-        // One byte at a time, as a slow network may bring them.
+        // Read one byte at a time, as may happen on a slow network.
         decode(io::BufReader::with_capacity(1, bytes))?.read_to_end(&mut content)?;
         Ok(content)
     }

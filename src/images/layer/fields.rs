@@ -4,8 +4,8 @@ use std::io;
 
 pub(super) const BLOCK_BYTES: usize = 512;
 
-pub(super) fn invalid_data(what: impl Into<String>) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, what.into())
+pub(super) fn invalid_data(message: impl Into<String>) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, message.into())
 }
 
 pub(super) fn until_nul(bytes: &[u8]) -> &[u8] {
@@ -15,7 +15,7 @@ pub(super) fn until_nul(bytes: &[u8]) -> &[u8] {
 /// Parses a numeric field: octal digits padded with spaces or zero bytes, or GNU's binary form for large values. An
 /// empty field is 0.
 pub(super) fn number(field: &[u8]) -> io::Result<u64> {
-    let not_a_number = || invalid_data("a number in a header is none");
+    let not_a_number = || invalid_data("a header has an invalid number");
     if field[0] & 0x80 != 0 {
         let first = u64::from(field[0] & 0x7f);
         let append_byte = |value: u64, byte: &u8| {
@@ -40,5 +40,5 @@ pub(super) fn decimal(text: &[u8]) -> io::Result<u64> {
     let number = std::str::from_utf8(text)
         .ok()
         .and_then(|text| text.parse().ok());
-    number.ok_or_else(|| invalid_data("an extended header has a text where a number belongs"))
+    number.ok_or_else(|| invalid_data("an extended header has an invalid number"))
 }

@@ -1,5 +1,5 @@
-//! [`FreeSpace`]: checks the disk's free space while a layer is written, so that a pull fails before the disk is full
-//! for other programs.
+//! [`FreeSpace`]: checks the disk's free space while a layer is written. A pull fails before it fills the disk, so that
+//! other programs can still write.
 
 use std::fs::File;
 use std::path::Path;
@@ -8,11 +8,11 @@ use rustix::fs::{StatVfs, fstatvfs};
 
 use super::LayerError;
 
-/// A hundredth of the disk's bytes and inodes stays free; this is the divisor.
+/// One in this many of the disk's bytes and inodes must stay free (1 %).
 const RESERVE_DIVISOR: u64 = 100;
 /// How much may be written before the free space is read again.
 const UNCHECKED_BYTES_MAX: u64 = 16 << 20;
-/// What a file costs beside its content: an inode and the last, half empty block.
+/// The space that a file needs in addition to its content: an inode, and the unused part of its last block.
 const FILE_OVERHEAD_BYTES: u64 = 4 << 10;
 
 /// The free space of a disk.
@@ -24,10 +24,10 @@ pub(crate) struct FreeSpace {
 }
 
 impl FreeSpace {
-    /// The free space of the disk on which a directory is.
+    /// Reads the free space of the disk that holds `directory`.
     pub fn of(directory: &Path) -> Result<Self, LayerError> {
-        let open = File::open(directory);
-        let directory = open.map_err(|error| {
+        let opened = File::open(directory);
+        let directory = opened.map_err(|error| {
             LayerError::Disk(format!("cannot open {}: {error}", directory.display()))
         })?;
         let mut space = Self {
@@ -70,7 +70,7 @@ impl FreeSpace {
         let disk = fstatvfs(directory).map_err(|error| {
             LayerError::Disk(format!("cannot ask how much of the disk is free: {error}"))
         })?;
-        self.free = free(&disk);
+        self.free = usable_bytes(&disk);
         // Some file systems create inodes on demand and report a total of 0.
         let has_free_inodes = disk.f_files == 0 || disk.f_favail > disk.f_files / RESERVE_DIVISOR;
         match (self.free, has_free_inodes) {
@@ -85,8 +85,8 @@ impl FreeSpace {
     }
 }
 
-/// The free bytes, less the part that must stay free.
-fn free(disk: &StatVfs) -> u64 {
+/// Returns the disk's free bytes, minus the reserve that must stay free.
+fn usable_bytes(disk: &StatVfs) -> u64 {
     let blocks = disk
         .f_bavail
         .saturating_sub(disk.f_blocks / RESERVE_DIVISOR);

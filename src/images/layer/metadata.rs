@@ -11,8 +11,8 @@ use rustix::io::Errno;
 
 use super::archive::Entry;
 
-/// Sets all metadata of a file or directory but its time. The owner is set first, because changing it later would clear
-/// the setuid bit and the capabilities.
+/// Sets all metadata of a file or directory, except for its time. The owner is set first, because changing the owner
+/// clears the setuid bit and the capabilities.
 pub(super) fn set_metadata(entry: &Entry, file: impl AsFd) -> rustix::io::Result<()> {
     let (uid, gid) = owner(entry)?;
     fchown(&file, Some(uid), Some(gid))?;
@@ -26,7 +26,8 @@ pub(super) fn set_time(file: impl AsFd, modified: (i64, u32)) -> rustix::io::Res
     futimens(file, &times(modified))
 }
 
-/// The kernel's ids have 32 bits, and the largest of them means "unchanged".
+/// Converts an entry's user and group ids to the kernel's 32-bit ids. Refuses `u32::MAX`, which `chown` treats as "do
+/// not change".
 pub(super) fn owner(entry: &Entry) -> rustix::io::Result<(Uid, Gid)> {
     let id = |id: u64| {
         u32::try_from(id)
@@ -37,8 +38,8 @@ pub(super) fn owner(entry: &Entry) -> rustix::io::Result<(Uid, Gid)> {
     Ok((Uid::from_raw(id(entry.uid)?), Gid::from_raw(id(entry.gid)?)))
 }
 
-/// Sets the extended attributes: capabilities, access lists and those of users. Leaves out SELinux labels of the
-/// machine where the image was built, and attributes that control overlayfs.
+/// Sets three kinds of extended attributes: capabilities, access control lists and `user.*`. Skips all others, such as
+/// the build machine's SELinux labels and the attributes that control overlayfs.
 fn set_attributes(
     entry: &Entry,
     set: impl Fn(&OsStr, &[u8]) -> rustix::io::Result<()>,

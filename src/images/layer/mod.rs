@@ -1,5 +1,5 @@
-//! Unpacks a layer into a directory for overlayfs while it is downloaded: the stream is decompressed, hashed and
-//! written in one pass. No compressed copy is kept.
+//! Unpacks a layer into a directory for overlayfs while the layer is still being downloaded. The stream is decompressed,
+//! hashed and written in one pass. No compressed copy is kept.
 //!
 //! All functions block: call them on a thread of their own.
 
@@ -67,8 +67,8 @@ impl From<LayerError> for ImageError {
     }
 }
 
-/// Unpacks an archive, compressed or not, into an empty directory. Returns the layer's diff id, and its size and
-/// undescribed directories. Reads the stream to its end.
+/// Unpacks an archive, compressed or not, into an empty directory. Reads the stream to its end. Returns the layer's diff
+/// id (the digest of the uncompressed archive) and an [`Unpacked`] summary.
 pub(crate) fn unpack(mut from: impl BufRead, to: &Path) -> Result<(Digest, Unpacked), LayerError> {
     let space = FreeSpace::of(to)?;
     let compressed_bytes = Cell::new(0);
@@ -95,8 +95,8 @@ pub(crate) fn unpack(mut from: impl BufRead, to: &Path) -> Result<(Digest, Unpac
     Ok((digest, unpacked))
 }
 
-/// The decompressed stream. Reading fails once it is longer than the disk's free space was at the beginning, because a
-/// few compressed bytes can expand without end.
+/// Reads and hashes the decompressed stream. Reading fails when the stream exceeds the free space that the disk had at
+/// the start. The limit is needed because a few compressed bytes can expand to any size.
 struct HashingReader<'a, R> {
     from: R,
     hasher: Hasher,

@@ -1,4 +1,5 @@
-//! Extended headers of pax archives: `LENGTH KEY=VALUE` and a line feed, where the value may hold any byte.
+//! Parses the extended headers of pax archives. Each record is `LENGTH KEY=VALUE` and a line feed. The value may contain
+//! any byte.
 
 use std::ffi::OsString;
 use std::io;
@@ -7,7 +8,7 @@ use std::os::unix::ffi::OsStringExt;
 use super::fields::{decimal, invalid_data};
 use super::sparse::{self, Segment};
 
-/// The values of an extended header, which override those in the next entry's own header.
+/// The values of an extended header. They override the values in the ordinary header of the next entry.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Extended {
     pub path: Option<Vec<u8>>,
@@ -41,7 +42,7 @@ pub(super) fn parse(mut records: &[u8]) -> io::Result<Extended> {
             record(records).ok_or_else(|| invalid_data("an extended header is malformed"))?;
         records = rest;
         if value.is_empty() && !key.starts_with(b"SCHILY.xattr.") {
-            continue; // an empty value cancels an earlier one, and no earlier ones are kept
+            continue; // an empty value cancels a value of a global header, but global headers are ignored
         }
         match key {
             b"path" => extended.path = Some(value.to_vec()),
@@ -77,7 +78,7 @@ pub(super) fn parse(mut records: &[u8]) -> io::Result<Extended> {
     Ok(extended)
 }
 
-/// Key and value of the first record, and what follows it.
+/// Returns the first record's key and value, and the remaining records.
 fn record(records: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
     let space = records.iter().position(|byte| *byte == b' ')?;
     let length: usize = std::str::from_utf8(&records[..space]).ok()?.parse().ok()?;
@@ -87,7 +88,7 @@ fn record(records: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
     Some((&record[..equals], &record[equals + 1..], rest))
 }
 
-/// `1700000000.123456789`. Before 1970 counts as 1970.
+/// Parses a time like `1700000000.123456789` into seconds and nanoseconds. A time before 1970 is treated as 1970.
 fn time(text: &[u8]) -> io::Result<(i64, u32)> {
     if text.starts_with(b"-") {
         return Ok((0, 0));
@@ -97,7 +98,7 @@ fn time(text: &[u8]) -> io::Result<(i64, u32)> {
         .position(|byte| *byte == b'.')
         .unwrap_or(text.len());
     let seconds = i64::try_from(decimal(&text[..point])?)
-        .map_err(|_| invalid_data("a time beyond 63 bits"))?;
+        .map_err(|_| invalid_data("a time does not fit in 63 bits"))?;
     let mut digits: Vec<u8> = text.iter().skip(point + 1).copied().take(9).collect();
     digits.resize(9, b'0');
     Ok((seconds, decimal(&digits)? as u32))
@@ -122,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn values_hold_any_byte() {
+    fn values_may_contain_any_byte() {
         let capability = b"\x01\0\0\x02\x0a\0\0\0=\n1 x=\0\0\0";
         let extended = parse(&header(&[
             ("SCHILY.xattr.security.capability", capability),
@@ -137,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn times_have_fractions() {
+    fn fractions_of_a_second_are_parsed() {
         let time = |text: &str| {
             parse(&header(&[("mtime", text.as_bytes())]))
                 .unwrap()

@@ -5,9 +5,9 @@ use std::io::{self, Read};
 
 use super::fields::{BLOCK_BYTES, decimal, invalid_data, number};
 
-/// The maximum number of segments in one file. A file with more is better packed without holes.
+/// The maximum number of segments in one file. A file with more segments must be packed as a regular file.
 const SEGMENTS_MAX: usize = 1 << 16;
-/// Digits of the longest number, with its line feed.
+/// The length of the longest line: a 64-bit decimal number and a line feed.
 const LINE_BYTES_MAX: usize = 21;
 
 /// Where a piece of data lies in its file, in bytes.
@@ -25,18 +25,18 @@ pub(super) fn check(size: u64, segments: &[Segment], content: u64) -> io::Result
             .checked_add(*length)
             .filter(|next| *offset >= end && *next <= size);
         end = next
-            .ok_or_else(|| invalid_data("a sparse file's pieces overlap or lie behind its end"))?;
-        total_length += length; // at most `size` in sum, since they do not overlap
+            .ok_or_else(|| invalid_data("a sparse file's segments overlap or extend past its end"))?;
+        total_length += length; // cannot exceed `size`, because the segments do not overlap
     }
     if total_length != content {
         return Err(invalid_data(
-            "a sparse file's pieces are not as long as its content",
+            "a sparse file's segments do not add up to the length of its content",
         ));
     }
     Ok(())
 }
 
-/// Reads GNU's own format: four segments in the header, and 21 in each block that follows.
+/// Reads the segments in GNU's own format. The header holds up to 4 segments, and each following block up to 21.
 pub(super) fn read_gnu(
     header: &[u8; BLOCK_BYTES],
     mut from: impl Read,
@@ -50,7 +50,7 @@ pub(super) fn read_gnu(
             });
         }
         if segments.len() > SEGMENTS_MAX {
-            Err(too_many())
+            Err(segment_count_error())
         } else {
             Ok(())
         }
@@ -66,24 +66,25 @@ pub(super) fn read_gnu(
     Ok(segments)
 }
 
-/// `OFFSET,LENGTH,OFFSET,LENGTH…`.
+/// Parses a list of segments of the form `OFFSET,LENGTH,OFFSET,LENGTH…`.
 pub(super) fn parse_segments(text: &[u8]) -> io::Result<Vec<Segment>> {
     let numbers: Vec<u64> = text
         .split(|byte| *byte == b',')
         .map(decimal)
         .collect::<io::Result<_>>()?;
-    pairs(&numbers)
+    to_segments(&numbers)
 }
 
-/// Reads the list from the start of the content: the count, then offsets and lengths, one per line, then padding.
+/// Reads the list of segments from the start of a file's content. The list has one number per line: first the count, then
+/// each segment's offset and length. Padding follows the list.
 pub(super) fn read_from_content(archive: &mut impl Read) -> io::Result<Vec<Segment>> {
-    let mut read = 0;
-    let mut line = || {
+    let mut bytes_read = 0;
+    let mut read_number = || {
         let mut digits = Vec::new();
         loop {
             let mut byte = [0];
             archive.read_exact(&mut byte)?;
-            read += 1;
+            bytes_read += 1;
             match byte {
                 [b'\n'] => return decimal(&digits),
                 [digit] if digits.len() < LINE_BYTES_MAX => digits.push(digit),
@@ -91,23 +92,23 @@ pub(super) fn read_from_content(archive: &mut impl Read) -> io::Result<Vec<Segme
             }
         }
     };
-    let count = usize::try_from(line()?).unwrap_or(usize::MAX);
+    let count = usize::try_from(read_number()?).unwrap_or(usize::MAX);
     if count > SEGMENTS_MAX {
-        return Err(too_many());
+        return Err(segment_count_error());
     }
-    let numbers: Vec<u64> = (0..count * 2).map(|_| line()).collect::<io::Result<_>>()?;
-    let mut padding = vec![0; padding_after(read)];
+    let numbers: Vec<u64> = (0..count * 2).map(|_| read_number()).collect::<io::Result<_>>()?;
+    let mut padding = vec![0; padding_after(bytes_read)];
     archive.read_exact(&mut padding)?;
-    pairs(&numbers)
+    to_segments(&numbers)
 }
 
-fn padding_after(read: usize) -> usize {
-    read.next_multiple_of(BLOCK_BYTES) - read
+fn padding_after(bytes_read: usize) -> usize {
+    bytes_read.next_multiple_of(BLOCK_BYTES) - bytes_read
 }
 
-fn pairs(numbers: &[u64]) -> io::Result<Vec<Segment>> {
+fn to_segments(numbers: &[u64]) -> io::Result<Vec<Segment>> {
     if !numbers.len().is_multiple_of(2) || numbers.len() / 2 > SEGMENTS_MAX {
-        return Err(too_many());
+        return Err(segment_count_error());
     }
     let segment = |pair: &[u64]| Segment {
         offset: pair[0],
@@ -116,8 +117,8 @@ fn pairs(numbers: &[u64]) -> io::Result<Vec<Segment>> {
     Ok(numbers.chunks_exact(2).map(segment).collect())
 }
 
-fn too_many() -> io::Error {
+fn segment_count_error() -> io::Error {
     invalid_data(format!(
-        "a sparse file of more than {SEGMENTS_MAX} pieces, or of half a piece"
+        "a sparse file has more than {SEGMENTS_MAX} segments, or an offset without a length"
     ))
 }

@@ -1,6 +1,6 @@
-//! Unpacks archives onto the disk: some as real programs write them, and some that only an attacker would make.
+//! Tests that unpack archives onto the disk. Some archives come from real programs, and others are malicious.
 //!
-//! They need root, as the store does, and an overlayfs.
+//! The tests need root and overlayfs.
 
 use std::fs::{self, File};
 use std::io::Read;
@@ -23,7 +23,7 @@ impl Tar {
 }
 
 /// Creates one file of every kind that a root file system may contain.
-fn fill(root: &Path) {
+fn create_sample_files(root: &Path) {
     let long = "long-name-".repeat(20);
     fs::create_dir_all(root.join("usr/bin")).unwrap();
     fs::create_dir_all(root.join(&long).join(&long)).unwrap();
@@ -42,9 +42,9 @@ fn fill(root: &Path) {
 }
 
 #[test]
-fn every_format_of_gnu_tar_is_unpacked_as_it_was() {
+fn files_are_restored_from_every_format_of_gnu_tar() {
     let tree = TempDir::new().unwrap();
-    fill(tree.path());
+    create_sample_files(tree.path());
     let before = describe_tree(tree.path());
     assert!(before.len() > 15, "{before:?}");
     for format in [
@@ -150,7 +150,7 @@ fn no_entry_is_written_outside_the_layer() {
     assert_eq!(
         fs::read_to_string(layer.join("c")).unwrap(),
         "c",
-        "`..` of the root is the root"
+        "`..` at the layer's root should resolve to the root"
     );
     let inside = layer.join(outside_name.trim_start_matches('/'));
     assert_eq!(
@@ -172,7 +172,8 @@ fn no_entry_is_written_outside_the_layer() {
     }
 }
 
-/// Random archives with few names, so that links, files and directories replace each other. Some links lead out.
+/// The random archives use only a few names, so that links, files and directories replace each other. Some links point
+/// outside the layer.
 #[test]
 fn random_archives_write_nothing_outside_the_layer() {
     const ARCHIVES: u64 = 400;
@@ -195,24 +196,24 @@ fn random_archives_write_nothing_outside_the_layer() {
         absolute,
     ];
     let (mut state, mut unpacked_count) = (7_u64, 0);
-    let mut next = |below: usize| {
+    let mut random = |limit: usize| {
         state = state
             .wrapping_mul(6_364_136_223_846_793_005)
             .wrapping_add(1);
-        (state >> 33) as usize % below
+        (state >> 33) as usize % limit
     };
     for index in 0..ARCHIVES {
         let mut archive = Tar::default();
         for _ in 0..8 {
             // Paths that lead out of the layer are refused at once, so most paths start inside it.
-            let path = format!("{}/{}", parts[next(3)], parts[next(parts.len())]);
-            let path = if next(2) == 0 {
-                parts[next(3)].to_owned()
+            let path = format!("{}/{}", parts[random(3)], parts[random(parts.len())]);
+            let path = if random(2) == 0 {
+                parts[random(3)].to_owned()
             } else {
                 path
             };
-            let link = parts[next(parts.len())];
-            archive = match next(5) {
+            let link = parts[random(parts.len())];
+            archive = match random(5) {
                 0 => archive.directory(&path),
                 1 | 2 => archive.symlink(&path, link),
                 3 => archive.hard_link(&path, link),
@@ -240,7 +241,7 @@ fn random_archives_write_nothing_outside_the_layer() {
     assert_eq!(describe_tree(&outside), before);
     assert!(
         unpacked_count > 20,
-        "only {unpacked_count} archives could be unpacked: they test too little"
+        "only {unpacked_count} archives could be unpacked, which is too few for a useful test"
     );
 }
 
@@ -375,9 +376,9 @@ fn a_layer_cannot_fill_the_disk() {
 }
 
 #[test]
-fn no_tree_is_so_deep_that_it_cannot_be_removed() {
+fn a_tree_that_would_be_too_deep_to_remove_is_refused() {
     let to = TempDir::new().unwrap();
-    // Each link leads to the end of the one before, so no single path is long.
+    // Each link points to the deepest directory so far. The tree gets very deep, although no path in the archive is long.
     let steps = "d/".repeat(40);
     let mut archive = Tar::default()
         .directory(&steps)
@@ -394,7 +395,7 @@ fn no_tree_is_so_deep_that_it_cannot_be_removed() {
 }
 
 #[test]
-fn a_link_to_a_directory_of_the_layers_below_is_followed() {
+fn a_link_to_a_directory_in_a_lower_layer_is_followed() {
     let to = TempDir::new().unwrap();
     let unpacked = Tar::default()
         .symlink("lib", "usr/lib")

@@ -25,11 +25,11 @@ use super::free_space::FreeSpace;
 use super::metadata::{owner, set_metadata, set_time, times};
 use super::sparse::Segment;
 
-/// Overlayfs shows nothing of the layers below in a directory that has this attribute with the value `y`.
+/// The attribute that makes a directory opaque. If its value is `y`, overlayfs hides the directory's lower layers.
 pub(crate) const OPAQUE: &str = "trusted.overlay.opaque";
-/// `.wh.name` in an archive deletes `name` of the layers below.
+/// The prefix of a whiteout: the entry `.wh.name` in an archive deletes `name` from the lower layers.
 const WHITEOUT: &[u8] = b".wh.";
-/// An entry with this name makes its directory opaque. Other names that start with `.wh..wh.` are for aufs and ignored.
+/// An entry with this name makes its directory opaque. Other `.wh..wh.` names belong to aufs, and are ignored.
 const WHITEOUT_OPAQUE: &[u8] = b".wh..wh..opq";
 const WHITEOUT_META: &[u8] = b".wh..wh.";
 const BUFFER_BYTES: usize = 128 << 10;
@@ -45,15 +45,15 @@ const PATH_LIST_BYTES_MAX: usize = 8 << 20;
 pub(crate) struct Unpacked {
     /// The total length of all files.
     pub bytes: u64,
-    /// Directories that the archive uses without having an entry for them; the empty path is the root. They get mode
-    /// 0755 and belong to root, but should have the same metadata as in the layers below.
+    /// Directories that contain entries of the archive, but have no entry of their own. The empty path is the root. They
+    /// are created with mode 0755 and owner root. `correction.rs` later restores their metadata from the lower layers.
     pub undescribed: BTreeSet<PathBuf>,
 }
 
 /// An open directory of the layer.
 struct Directory {
     fd: OwnedFd,
-    /// From the layer's root, links resolved.
+    /// The path relative to the layer's root, with links resolved.
     path: PathBuf,
 }
 
@@ -125,35 +125,35 @@ impl Layer {
         let Some(name) = path.file_name() else {
             return self.set_root_metadata(entry);
         };
-        let failed = |error| errno_error(&path, error);
+        let to_error = |error| errno_error(&path, error);
         let directory = self
             .ensure_directory(path.parent().unwrap_or(Path::new("")), 0)
-            .map_err(failed)?;
+            .map_err(to_error)?;
         let parent = &directory.fd;
         if self.has_whiteouts
             && let Some(deleted) = name.as_bytes().strip_prefix(WHITEOUT)
         {
-            return create_whiteout(parent, name, OsStr::from_bytes(deleted)).map_err(failed);
+            return create_whiteout(parent, name, OsStr::from_bytes(deleted)).map_err(to_error);
         }
         match &entry.kind {
             Kind::File => {
-                let file = self.create(parent, name).map_err(failed)?;
+                let file = self.create(parent, name).map_err(to_error)?;
                 let size = self.copy(archive, &file, &path, u64::MAX)?;
                 self.unpacked.bytes += size;
                 set_metadata(entry, &file)
                     .and_then(|()| set_time(&file, entry.modified))
-                    .map_err(failed)
+                    .map_err(to_error)
             }
             Kind::Sparse { size, segments } => {
-                let file = self.create(parent, name).map_err(failed)?;
+                let file = self.create(parent, name).map_err(to_error)?;
                 self.copy_segments(archive, &file, &path, *size, segments)?;
                 set_metadata(entry, &file)
                     .and_then(|()| set_time(&file, entry.modified))
-                    .map_err(failed)
+                    .map_err(to_error)
             }
             Kind::HardLink(to) => self.link(parent, name, &path, to),
-            Kind::Directory => self.make_directory(&directory, name, entry).map_err(failed),
-            _ => self.make_special_file(parent, name, entry).map_err(failed),
+            Kind::Directory => self.make_directory(&directory, name, entry).map_err(to_error),
+            _ => self.make_special_file(parent, name, entry).map_err(to_error),
         }
     }
 
@@ -187,7 +187,7 @@ impl Layer {
                     if links == LINKS_MAX {
                         return Err(Errno::LOOP);
                     }
-                    // It leads to a directory that only the layers below have.
+                    // The link points to a directory that this layer does not have yet, so create the link's target.
                     let target = normalize_in_root(&parent_directory.path.join(target));
                     return self.ensure_directory(&target, links + 1);
                 }
@@ -220,7 +220,7 @@ impl Layer {
             name,
             Mode::from(0o755),
             AtFlags::empty(),
-        )?; // whatever the umask is
+        )?; // `mkdirat` applies the umask, so set the mode again
         let path = parent_directory.path.join(name);
         self.undescribed_bytes += path.as_os_str().len();
         if self.undescribed_bytes > PATH_LIST_BYTES_MAX {
@@ -309,16 +309,16 @@ impl Layer {
         // A sparse file must fit in full size, because a copy of it may have no holes.
         if size > self.space.free() {
             return Err(LayerError::Full(format!(
-                "{} has holes and would have {size} bytes without",
+                "{} is a sparse file with a full size of {size} bytes",
                 quoted(path)
             )));
         }
-        let failed = |error| write_error(path, &error);
+        let to_error = |error| write_error(path, &error);
         for Segment { offset, length } in segments {
-            to.seek(SeekFrom::Start(*offset)).map_err(failed)?;
+            to.seek(SeekFrom::Start(*offset)).map_err(to_error)?;
             self.unpacked.bytes += self.copy(from, to, path, *length)?;
         }
-        to.set_len(size).map_err(failed)
+        to.set_len(size).map_err(to_error)
     }
 
     fn link(
@@ -333,23 +333,23 @@ impl Layer {
             return Ok(());
         }
         // The kernel returns EPERM for a hard link to a directory, even to root.
-        let failed = |error| match error {
+        let to_error = |error| match error {
             Errno::PERM => errno_error(path, Errno::ISDIR),
             error => errno_error(path, error),
         };
         let Some(target_name) = to.file_name() else {
-            return Err(failed(Errno::ISDIR));
+            return Err(to_error(Errno::ISDIR));
         };
-        // The target's directory must be there, or the link is broken.
+        // Do not create the target's directory. If the directory is missing, the archive is broken.
         let directory = self
             .open(to.parent().unwrap_or(Path::new("")))
-            .map_err(failed)?;
+            .map_err(to_error)?;
         let link = || linkat(&directory.fd, target_name, parent, name, AtFlags::empty());
         match link() {
             Err(Errno::EXIST) => self
                 .remove(parent, name)
                 .and_then(|()| link())
-                .map_err(failed),
+                .map_err(to_error),
             Err(Errno::NOENT) => {
                 let reason = format!(
                     "{} is a link to {}, which the layer does not have",
@@ -358,7 +358,7 @@ impl Layer {
                 );
                 Err(LayerError::Broken(reason))
             }
-            other => other.map_err(failed),
+            other => other.map_err(to_error),
         }
     }
 
@@ -474,7 +474,7 @@ fn normalize_in_root(path: &Path) -> PathBuf {
     clean
 }
 
-/// An entry's path from the layer's root, without dots.
+/// Returns an entry's path relative to the layer's root, without `.` and `..`. Fails if the path leaves the layer.
 fn normalize_or_reject(path: &Path) -> Result<PathBuf, LayerError> {
     let mut clean = PathBuf::new();
     for part in path.components() {
@@ -499,7 +499,7 @@ fn path_of(directory: &OwnedFd) -> rustix::io::Result<PathBuf> {
     Ok(PathBuf::from(OsString::from_vec(path.into_bytes())))
 }
 
-/// Where a symbolic link leads; `None` if there is none of that name.
+/// Returns the target of a symbolic link, or `None` if `name` is missing or is not a symbolic link.
 fn link_target(parent: &OwnedFd, name: &OsStr) -> rustix::io::Result<Option<PathBuf>> {
     match readlinkat(parent, name, Vec::new()) {
         Ok(target) => Ok(Some(PathBuf::from(OsString::from_vec(target.into_bytes())))),
@@ -564,7 +564,7 @@ fn errno_error(path: &Path, error: Errno) -> LayerError {
     write_error(Path::new(&display_path), &error.into())
 }
 
-/// Distinguishes errors of the disk from those that only a broken or hostile archive can cause.
+/// Classifies a write error: a full disk, another disk error, or a broken or hostile archive.
 fn write_error(path: &Path, error: &io::Error) -> LayerError {
     use io::ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull};
     let text = format!("{}: {error}", quoted(path));

@@ -18,17 +18,17 @@ use crate::credentials::Login;
 /// Largest answer of a token server. Some clouds' tokens have several kB.
 const TOKEN_BYTES_MAX: usize = 256 << 10;
 
-/// The state of the authentication at a registry: the login in use, and the authorization that it gave.
+/// The state of authentication to a registry: the current login, and the `Authorization` header obtained with it.
 pub(super) struct Access {
-    /// The logins not tried yet, the next one last. `None` means anonymous.
+    /// The logins that were not tried yet, in reverse order. `None` means anonymous access.
     untried_logins: Vec<Option<Login>>,
     current: Option<Login>,
-    /// Sent with every request. `generation` distinguishes a renewed authorization from an old one.
+    /// The header that is sent with every request. `generation` increases each time the header is renewed.
     authorization: Option<HeaderValue>,
     generation: u64,
     /// The registry's last challenge. It is kept because a 403 response does not repeat it.
     challenge: Option<Challenge>,
-    /// Whether the authorization was accepted before. If so, a refusal means that it has expired.
+    /// Whether the registry has accepted `authorization` before. If so, a refusal means that the token has expired.
     was_accepted: bool,
     refusal: Option<ImageError>,
 }
@@ -65,11 +65,12 @@ impl Access {
         (self.authorization.clone(), self.generation)
     }
 
-    pub fn succeeded(&mut self, sent_generation: u64) {
+    pub fn record_success(&mut self, sent_generation: u64) {
         self.was_accepted |= sent_generation == self.generation && self.authorization.is_some();
     }
 
-    /// Handles the refusal of the authorization of `sent_generation`. On success there is a new one to retry with.
+    /// Obtains a new authorization after the registry has refused a request. `sent_generation` is the generation of the
+    /// refused authorization. After `Ok`, the caller should retry the request.
     pub async fn renew(
         &mut self,
         http: &reqwest::Client,
@@ -79,7 +80,7 @@ impl Access {
         timeout: Duration,
     ) -> Result<(), ImageError> {
         if sent_generation != self.generation {
-            return Ok(()); // another request was refused at the same time
+            return Ok(()); // another refused request has already renewed the authorization
         }
         self.challenge = challenge(response).or(self.challenge.take());
         let challenge = self.challenge.clone();
@@ -143,7 +144,7 @@ impl Access {
     }
 }
 
-/// Bearer is preferred where both are offered.
+/// Reads the challenge from a response. If the registry offers both Bearer and Basic, chooses Bearer.
 fn challenge(response: &Response) -> Option<Challenge> {
     let headers = response.headers().get_all(WWW_AUTHENTICATE).iter();
     let texts = headers.filter_map(|header| header.to_str().ok());
@@ -153,11 +154,11 @@ fn challenge(response: &Response) -> Option<Challenge> {
             .map(|parsed| read_challenge(&parsed))
     });
     let mut challenges: Vec<Challenge> = challenges.flatten().collect();
-    let bearer = challenges
+    let index = challenges
         .iter()
         .position(|challenge| *challenge != Challenge::Basic)
         .unwrap_or(0);
-    (bearer < challenges.len()).then(|| challenges.swap_remove(bearer))
+    (index < challenges.len()).then(|| challenges.swap_remove(index))
 }
 
 fn read_challenge(challenge: &ChallengeRef) -> Option<Challenge> {
@@ -196,7 +197,7 @@ fn basic(login: Option<&Login>) -> Result<Option<HeaderValue>, ImageError> {
 fn header(text: &str) -> Result<HeaderValue, ImageError> {
     let header = HeaderValue::from_str(text);
     let mut header = header.map_err(|_| {
-        ImageError::Unauthorized("a token holds bytes that no header may".to_owned())
+        ImageError::Unauthorized("a token contains bytes that are not allowed in a header".to_owned())
     })?;
     header.set_sensitive(true);
     Ok(header)
@@ -235,8 +236,9 @@ impl TokenRequest<'_> {
             ))
         };
         let mut url: Url = self.realm.parse().map_err(|_| malformed())?;
-        // Required even without a password. The registry receives the token, so it could otherwise read from a server on
-        // the node's loopback or from the cloud's metadata service.
+        // An HTTPS registry must name an HTTPS token server, even if no password is sent. The server's answer is sent to
+        // the registry as a token. So a hostile registry could otherwise read from a server on the node's loopback, or
+        // from the cloud's metadata service.
         if url.scheme() != "https" && self.from.scheme() == "https" {
             let reason =
                 format!("the registry names the unencrypted token server {url}; that is refused");
@@ -244,7 +246,7 @@ impl TokenRequest<'_> {
         }
         let service = self.service.iter().map(|service| ("service", *service));
         let request = if let Some(Login::Identity(token)) = login {
-            let mut form = Url::parse("x:").map_err(|_| malformed())?; // only to write a query
+            let mut form = Url::parse("x:").map_err(|_| malformed())?; // a dummy URL, used only to encode the form
             let fields = [
                 ("grant_type", "refresh_token"),
                 ("client_id", "kagero"),
@@ -275,7 +277,7 @@ impl TokenRequest<'_> {
         let token = body(response, TOKEN_BYTES_MAX).await?;
         let token: Token = serde_json::from_slice(&token).map_err(|error| {
             ImageError::Unavailable(format!(
-                "the token server {} answers no token: {error}",
+                "the token server {} did not return a token: {error}",
                 self.realm
             ))
         })?;

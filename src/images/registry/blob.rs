@@ -15,12 +15,12 @@ use crate::digest::{Digest, Hasher};
 
 /// The maximum number of chunks buffered between download and unpacking. More would use memory without saving time.
 const PIECES_MAX: usize = 4;
-/// The number of bytes that must arrive within `Timeouts::stall`.
+/// A download counts as stalled if fewer than this many bytes arrive within `Timeouts::stall`.
 const PROGRESS_BYTES: usize = 16 << 10;
 /// The maximum number of consecutive connections that may break without progress.
 const FAILURES_MAX: u32 = 5;
 
-/// The unpacking side: a reader that hashes what it reads.
+/// The unpacking end of a [`pipe`]: a reader that hashes the bytes that it reads.
 pub(crate) struct Pieces {
     from: mpsc::Receiver<Bytes>,
     piece: Bytes,
@@ -28,7 +28,7 @@ pub(crate) struct Pieces {
     bytes_left: u64,
 }
 
-/// The downloading side.
+/// The downloading end of a [`pipe`].
 pub(crate) struct Download {
     to: mpsc::Sender<Bytes>,
     digest: Digest,
@@ -36,7 +36,7 @@ pub(crate) struct Download {
     received: u64,
 }
 
-/// Both ends for a blob of that digest and size in bytes.
+/// Creates a pipe that carries a blob from the download to the unpacking thread. `size` is the blob's size in bytes.
 pub(crate) fn pipe(digest: &Digest, size: u64) -> (Download, Pieces) {
     let (to, from) = mpsc::channel(PIECES_MAX);
     let download = Download {
@@ -103,20 +103,20 @@ enum Interruption {
 }
 
 impl Registry {
-    /// Downloads a blob into its pipe. Returns `Ok` if the reader has stopped, because the reader reports that error.
+    /// Downloads a blob into its pipe. Also returns `Ok` if the reader stops early, because the reader reports its own error.
     pub async fn download(
         &self,
         mut blob: Download,
         on_received: impl Fn(u64),
     ) -> Result<(), ImageError> {
         let mut failures = 0;
-        let reader = blob.to.clone();
+        let sender = blob.to.clone();
         loop {
             let before = blob.received;
             let result = tokio::select! {
                 biased;
                 result = self.download_once(&mut blob, &on_received) => result,
-                () = reader.closed() => return Ok(()), // also while a registry is silent
+                () = sender.closed() => return Ok(()), // notices a stopped reader even if no data arrives
             };
             let error = match result {
                 Ok(()) | Err(Interruption::ReaderStopped) => return Ok(()),
@@ -131,7 +131,7 @@ impl Registry {
             if failures > FAILURES_MAX {
                 return Err(error);
             }
-            tracing::debug!(digest = %blob.digest, at = blob.received, %error, "a download goes on over a new connection");
+            tracing::debug!(digest = %blob.digest, at = blob.received, %error, "resuming a download on a new connection");
             sleep(RETRY_DELAY * failures).await;
         }
     }
@@ -144,7 +144,7 @@ impl Registry {
     ) -> Result<(), Interruption> {
         let stall_timeout = self.timeouts.stall;
         let stalled =
-            || Interruption::Connection(self.timeout_error("go on with a layer", stall_timeout));
+            || Interruption::Connection(self.timeout_error("send more of a layer", stall_timeout));
         let path = format!("blobs/{}", blob.digest);
         let mut deadline = Instant::now() + stall_timeout.max(self.timeouts.response);
         let response = timeout_at(deadline, self.send(Method::GET, &path, None, blob.received))
@@ -154,7 +154,7 @@ impl Registry {
             ImageError::Unavailable(_) => Interruption::Connection(error),
             other => Interruption::Permanent(other),
         })?;
-        let mut to_skip = blob.bytes_to_skip(&response)?;
+        let mut bytes_to_skip = blob.bytes_to_skip(&response)?;
         deadline = Instant::now() + stall_timeout;
         let mut progress = 0;
         while blob.received < blob.size {
@@ -171,8 +171,8 @@ impl Registry {
                 return Err(Interruption::Connection(ImageError::Unavailable(reason)));
             };
             progress += piece.len();
-            let skipped = to_skip.min(piece.len() as u64);
-            to_skip -= skipped;
+            let skipped = bytes_to_skip.min(piece.len() as u64);
+            bytes_to_skip -= skipped;
             piece.advance(skipped as usize);
             let length = piece.len() as u64;
             if blob.received + length > blob.size {
@@ -232,7 +232,7 @@ impl Download {
 
     fn size_mismatch(&self, bytes: u64) -> ImageError {
         ImageError::Corrupt(format!(
-            "layer {} has {bytes} bytes or more, and not the {} that its manifest says",
+            "layer {} has at least {bytes} bytes, but its manifest says {}",
             self.digest, self.size
         ))
     }

@@ -1,8 +1,8 @@
-//! A registry's client, for pulling only (<https://github.com/opencontainers/distribution-spec/blob/main/spec.md>).
+//! A client that pulls from a registry (<https://github.com/opencontainers/distribution-spec/blob/main/spec.md>).
 //!
 //! The `oci-client` crate (0.18) is not used. It loads manifests and tokens of any size into memory, panics on a token
 //! that is not a valid header value, and drops the reason why a login failed. It also supports neither identity tokens
-//! nor a timeout for slow responses. The rest of its work, building URLs and headers, is done in this module.
+//! nor a timeout for slow responses. Apart from that, the crate only builds URLs and headers, which this module does itself.
 
 mod access;
 mod blob;
@@ -22,7 +22,7 @@ use access::Access;
 pub(crate) use blob::pipe;
 pub(crate) use source::Source;
 
-/// Largest manifest, index or configuration: registries take no larger manifests either.
+/// The maximum size of a manifest, index or configuration. Registries have the same limit for manifests.
 const DOCUMENT_BYTES_MAX: usize = 4 << 20;
 /// The maximum number of bytes read from an error response.
 const FAILURE_BYTES_MAX: usize = 16 << 10;
@@ -36,12 +36,12 @@ const MANIFEST_MEDIA_TYPES: &str = "application/vnd.oci.image.index.v1+json, app
 /// Timeouts for requests to a registry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timeouts {
-    /// To accept a connection.
+    /// The timeout for establishing a connection.
     pub connect: Duration,
-    /// For a whole small answer: a manifest, a configuration, a token.
+    /// The timeout for receiving a whole manifest, configuration or token.
     pub response: Duration,
-    /// For each 16 KiB of a layer. After this timeout the download resumes on a new connection, at most five times in a
-    /// row.
+    /// The timeout for each 16 KiB of a layer. After this timeout the download resumes on a new connection, at most five
+    /// times in a row.
     pub stall: Duration,
 }
 
@@ -55,7 +55,7 @@ impl Default for Timeouts {
     }
 }
 
-/// One repository at one registry, or at a mirror of it.
+/// A client for one repository of a registry or a mirror.
 pub(crate) struct Registry {
     http: reqwest::Client,
     source: Source,
@@ -116,15 +116,16 @@ impl Registry {
         }
     }
 
-    fn timeout_error(&self, what: &str, timeout: Duration) -> ImageError {
+    fn timeout_error(&self, action: &str, timeout: Duration) -> ImageError {
         let seconds = timeout.as_secs_f32();
         ImageError::Unavailable(format!(
-            "{} did not {what} within {seconds} s; it is tried again later",
+            "{} did not {action} within {seconds} s; it is tried again later",
             self.source
         ))
     }
 
-    /// The registry's current digest for a version, if it reports one. Docker Hub does not count this as a pull.
+    /// Asks the registry for the current digest of a tag or digest, with a HEAD request. Returns `None` if the registry
+    /// reports no digest. Docker Hub does not count a HEAD request as a pull.
     pub async fn digest(&self, version: &str) -> Option<Digest> {
         let path = format!("manifests/{version}");
         let result = self.send(Method::HEAD, &path, Some(MANIFEST_MEDIA_TYPES), 0);
@@ -157,7 +158,7 @@ impl Registry {
             }
             let response = request.send().await.map_err(transport_error)?;
             let mut access = self.access.lock().await;
-            // Ignore challenges from a host that the registry redirected to, which could otherwise obtain the password.
+            // Ignore a challenge from a host that the registry redirected to. That host must not obtain the password.
             let is_registry =
                 reqwest::Url::parse(&url).is_ok_and(|url| url.origin() == response.url().origin());
             match response.status() {
@@ -173,7 +174,7 @@ impl Registry {
                         .await?;
                 }
                 status if status.is_success() => {
-                    access.succeeded(generation);
+                    access.record_success(generation);
                     return Ok(response);
                 }
                 _ => return Err(failure(response, &format!("{}/{path}", self.repository)).await),
@@ -189,7 +190,7 @@ async fn body(mut response: Response, bytes_max: usize) -> Result<Vec<u8>, Image
         if body.len() + piece.len() > bytes_max {
             let path = response.url().path();
             let reason = format!(
-                "{path} is larger than {bytes_max} bytes, which no manifest or configuration is"
+                "{path} is larger than {bytes_max} bytes, the limit for such a document"
             );
             return Err(ImageError::Corrupt(reason));
         }
@@ -199,7 +200,7 @@ async fn body(mut response: Response, bytes_max: usize) -> Result<Vec<u8>, Image
 }
 
 /// Converts an error response into an error, with the registry's own message if there is one.
-async fn failure(response: Response, what: &str) -> ImageError {
+async fn failure(response: Response, requested: &str) -> ImageError {
     #[derive(Deserialize)]
     struct Failure {
         #[serde(default)]
@@ -238,19 +239,19 @@ async fn failure(response: Response, what: &str) -> ImageError {
         format!("{detail} ({})", status.as_u16())
     };
     match status {
-        StatusCode::NOT_FOUND => ImageError::NotFound(format!("{host} has no {what}: {detail}")),
+        StatusCode::NOT_FOUND => ImageError::NotFound(format!("{host} has no {requested}: {detail}")),
         StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => ImageError::Unauthorized(format!(
             "{host} refuses the credentials given for it: {detail}"
         )),
         StatusCode::TOO_MANY_REQUESTS => ImageError::Unavailable(format!(
             "{host} limits how much may be pulled: {detail}; give credentials, name a mirror, or wait"
         )),
-        _ => ImageError::Unavailable(format!("{host} failed to give {what}: {detail}")),
+        _ => ImageError::Unavailable(format!("{host} failed to return {requested}: {detail}")),
     }
 }
 
-/// Converts a transport error, adding the causes that reqwest's own message leaves out. Names only the host, because
-/// the rest of a redirect URL may contain a secret.
+/// Converts a transport error, and adds the causes that reqwest's own message leaves out. The message names only the
+/// host, because the rest of a redirect URL may contain a secret.
 fn transport_error(error: reqwest::Error) -> ImageError {
     let host = error.url().and_then(Url::host_str).unwrap_or("a registry");
     let mut text = host.to_owned();

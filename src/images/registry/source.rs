@@ -16,12 +16,13 @@ pub(crate) struct Source {
     base: String,
     /// The prefix of every repository name, such as `dockerhub-proxy/` on a mirror for several registries. May be empty.
     prefix: String,
-    /// For a mirror, the registry that it mirrors.
+    /// The name of the registry that this server mirrors. `None` if this server is the registry itself.
     mirrored: Option<String>,
 }
 
 impl Source {
-    /// The registry itself. It may use plain HTTP on loopback, where other machines cannot read the traffic.
+    /// The registry itself, not a mirror. A registry on loopback is reached with plain HTTP, because other machines cannot
+    /// read that traffic.
     pub fn origin(registry: &str) -> Self {
         let host = if registry == DOCKER_HUB {
             "registry-1.docker.io"
@@ -84,7 +85,8 @@ impl Source {
     }
 
     pub fn url(&self, repository: &str, path: &str) -> String {
-        // As containerd does, pass the registry in `ns`. Mirrors for several registries (Spegel, Dragonfly) need it.
+        // Pass the registry's name in the `ns` parameter, as containerd does. Mirrors that serve several registries
+        // (Spegel, Dragonfly) need the parameter.
         let namespace = self
             .mirrored
             .as_ref()
@@ -94,7 +96,7 @@ impl Source {
     }
 
     pub fn client(&self, connect: Duration) -> Result<reqwest::Client, ImageError> {
-        // An error means that another part of the program has chosen the same provider already.
+        // An error only means that another part of the program has already installed the same crypto provider.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let builder = reqwest::Client::builder()
             .user_agent(concat!("kagero/", env!("CARGO_PKG_VERSION")))

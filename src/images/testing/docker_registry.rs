@@ -5,7 +5,7 @@ use std::process::{Child, Command, Stdio};
 
 use tempfile::TempDir;
 
-/// A registry with an empty storage; both are gone when it is dropped.
+/// A running registry that starts empty. Dropping this value stops the registry and deletes its storage.
 pub(crate) struct DockerRegistry {
     process: Child,
     /// `127.0.0.1:PORT`.
@@ -39,7 +39,7 @@ impl DockerRegistry {
         let address = loop {
             let mut line = String::new();
             let bytes_read = log.read_line(&mut line).expect("the log is UTF-8");
-            assert!(bytes_read > 0, "docker-registry ended");
+            assert!(bytes_read > 0, "docker-registry exited before it listened");
             if let Some((_, rest)) = line.split_once("listening on ") {
                 break rest
                     .split(['"', ' ', '\n'])
@@ -50,7 +50,7 @@ impl DockerRegistry {
         };
         #[expect(
             clippy::disallowed_methods,
-            reason = "somebody must read the log, or the registry stops at a full pipe"
+            reason = "a thread must read the log, or the registry blocks when the pipe is full"
         )]
         std::thread::spawn(move || std::io::copy(&mut log, &mut std::io::sink()));
         Self {

@@ -63,7 +63,7 @@ pub(crate) fn run(command: &mut Command) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// A directory in which something else is mounted until the test ends.
+/// A temporary directory with a file system mounted on it. Dropping this value unmounts the file system.
 pub(crate) struct Mounted(pub TempDir);
 
 impl Mounted {
@@ -113,7 +113,7 @@ pub(crate) fn describe_tree(root: &Path) -> BTreeMap<PathBuf, String> {
         let attributes = run(Command::new("getfattr")
             .args(["-h", "-d", "-m", "-", "--absolute-names", "-e", "hex"])
             .arg(&path));
-        let attributes: Vec<_> = attributes.lines().skip(1).collect(); // the first one is the path
+        let attributes: Vec<_> = attributes.lines().skip(1).collect(); // the first line is the path
         let links = if metadata.is_dir() {
             0
         } else {
