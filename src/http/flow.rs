@@ -152,7 +152,7 @@ impl Class {
             .flows
             .seats
             .borrow_mut()
-            .enter(&self.schema.level, self.flow, waker);
+            .acquire(&self.schema.level, self.flow, waker);
         let ticket = ticket.map_err(|refusal| match refusal {
             Refusal::NoSeat => self.refuse("concurrency-limit"),
             Refusal::QueueFull => self.refuse("queue-full"),
@@ -192,7 +192,7 @@ impl Drop for Seat {
                 .flows
                 .seats
                 .borrow_mut()
-                .leave(&class.schema.level, *ticket),
+                .release(&class.schema.level, *ticket),
         );
     }
 }

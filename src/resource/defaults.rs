@@ -1,5 +1,5 @@
-//! Kubernetes' defaults for Deployments, ReplicaSets, DaemonSets, StatefulSets and Secrets. Those of other kinds are in
-//! `defaults/`.
+//! Kubernetes' defaults for Deployments, ReplicaSets, DaemonSets, StatefulSets and Secrets. The defaults of other kinds
+//! are in `defaults/`.
 
 pub(crate) mod batch;
 pub(crate) mod pod;
@@ -36,7 +36,7 @@ pub(super) fn replica_set(object: &mut Value) {
     template(spec);
 }
 
-/// `v1 ReplicationController`. It takes its selector and labels from the template.
+/// `v1 ReplicationController`. An empty selector and empty labels default to the labels of the pod template.
 pub(super) fn replication_controller(object: &mut Value) {
     replica_set(object);
     let labels = object["spec"]["template"]["metadata"]["labels"].clone();
@@ -81,7 +81,7 @@ pub(super) fn stateful_set(object: &mut Value) {
     set_default(retention, "whenDeleted", "Retain");
     set_default(retention, "whenScaled", "Retain");
     for claim in items(spec, "volumeClaimTemplates") {
-        // As in Kubernetes, a template is a whole object.
+        // As in Kubernetes, a claim template is a complete object, with `apiVersion`, `kind` and `status`.
         set_default(claim, "apiVersion", "v1");
         set_default(claim, "kind", "PersistentVolumeClaim");
         set_default(member(claim, "spec"), "volumeMode", "Filesystem");
@@ -90,14 +90,14 @@ pub(super) fn stateful_set(object: &mut Value) {
     template(spec);
 }
 
-/// The `template` of this object: a `PodTemplate`, or the spec of a workload.
+/// Sets the defaults of the pod template in `spec["template"]`. `spec` is the spec of a workload, or a `PodTemplate`.
 pub(super) fn template(spec: &mut Value) {
     let template = member(spec, "template");
     member(template, "metadata");
     pod::template(member(template, "spec"));
 }
 
-/// `v1 Secret`: its type; also moves `stringData` into `data`.
+/// `v1 Secret`. Sets the default type, and moves `stringData` into `data`.
 pub(super) fn secret(object: &mut Value) {
     set_default(object, "type", "Opaque");
     let members = object.as_object_mut();

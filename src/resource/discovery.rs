@@ -1,8 +1,9 @@
 //! API discovery: lists the resources that the server offers. There is the aggregated form for current kubectl
 //! versions, and the older form that `drain`, `can-i` and most libraries still use.
 //!
-//! The documents are built from the registry and from the definitions of custom resources, which belong to other
-//! groups. They do not contain the server's address, because clients already know it.
+//! The documents are built from the registry (the table of built-in kinds, see `kinds/registry.rs`) and from the
+//! CustomResourceDefinitions. A custom resource never shares an API group with a built-in kind. The documents do not
+//! contain the server's address, because clients already know the address.
 
 pub mod extensions;
 pub mod measured;
@@ -56,12 +57,12 @@ fn aggregated_version(rows: &[Row<'_>], group: &str, version: &str) -> Value {
 }
 
 fn aggregated_resource(kind: &Row<'_>) -> Value {
-    let sub = |sub: &Subresource| {
-        let (group, version, sub_kind) = kind_of(sub, kind);
+    let subresource = |subresource: &Subresource| {
+        let (group, version, sub_kind) = kind_of(subresource, kind);
         json!({
-            "subresource": sub.name,
+            "subresource": subresource.name,
             "responseKind": {"group": group, "version": version, "kind": sub_kind},
-            "verbs": sub.verbs,
+            "verbs": subresource.verbs,
         })
     };
     let mut resource = json!({
@@ -73,7 +74,7 @@ fn aggregated_resource(kind: &Row<'_>) -> Value {
     });
     add_aliases(&mut resource, kind);
     if !kind.subresources.is_empty() {
-        resource["subresources"] = kind.subresources.iter().map(sub).collect();
+        resource["subresources"] = kind.subresources.iter().map(subresource).collect();
     }
     resource
 }
@@ -101,10 +102,10 @@ pub fn api_group_list(custom: &[Resource]) -> Value {
 /// `/apis/<group>`.
 pub fn api_group(name: &str, custom: &[Resource]) -> Option<Value> {
     let rows = rows(custom);
-    let is_measured = name == measured::GROUP;
-    let is_served = !name.is_empty() && (is_measured || rows.iter().any(|row| row.group == name));
+    let is_metrics = name == measured::GROUP;
+    let is_served = !name.is_empty() && (is_metrics || rows.iter().any(|row| row.group == name));
     is_served.then(|| {
-        let group = if is_measured {
+        let group = if is_metrics {
             measured::group()
         } else {
             group(&rows, name)
@@ -147,7 +148,8 @@ pub fn api_resource_list(group: &str, version: &str, custom: &[Resource]) -> Opt
     }))
 }
 
-/// A resource, followed by its subresources. Group and version are included only where they differ from the list's.
+/// The entries for a resource and its subresources. A subresource's entry has a group and a version only if they
+/// differ from the group and version of the resource.
 fn resources<'a>(kind: &'a Row<'_>) -> impl Iterator<Item = Value> + use<'a> {
     let mut main = json!({
         "name": kind.plural,
@@ -157,14 +159,14 @@ fn resources<'a>(kind: &'a Row<'_>) -> impl Iterator<Item = Value> + use<'a> {
         "verbs": kind.verbs,
     });
     add_aliases(&mut main, kind);
-    let sub = |sub: &Subresource| {
-        let (group, version, sub_kind) = kind_of(sub, kind);
+    let subresource = |subresource: &Subresource| {
+        let (group, version, sub_kind) = kind_of(subresource, kind);
         let mut resource = json!({
-            "name": format!("{}/{}", kind.plural, sub.name),
+            "name": format!("{}/{}", kind.plural, subresource.name),
             "singularName": "",
             "namespaced": kind.namespaced,
             "kind": sub_kind,
-            "verbs": sub.verbs,
+            "verbs": subresource.verbs,
         });
         if (group, version) != (kind.group, kind.version) {
             resource["group"] = group.into();
@@ -172,15 +174,16 @@ fn resources<'a>(kind: &'a Row<'_>) -> impl Iterator<Item = Value> + use<'a> {
         }
         resource
     };
-    std::iter::once(main).chain(kind.subresources.iter().map(sub))
+    std::iter::once(main).chain(kind.subresources.iter().map(subresource))
 }
 
-/// Group, version and kind of a subresource. The status of a custom resource has the resource's own.
-fn kind_of<'a>(sub: &'a Subresource, kind: &Row<'a>) -> (&'a str, &'a str, &'a str) {
-    if sub.kind.is_empty() {
+/// The group, version and kind of a subresource. If `subresource.kind` is empty, as for the status of a custom
+/// resource, the values of the parent resource are used.
+fn kind_of<'a>(subresource: &'a Subresource, kind: &Row<'a>) -> (&'a str, &'a str, &'a str) {
+    if subresource.kind.is_empty() {
         return (kind.group, kind.version, kind.kind);
     }
-    (sub.group, sub.version, sub.kind)
+    (subresource.group, subresource.version, subresource.kind)
 }
 
 fn add_aliases(resource: &mut Value, kind: &Row<'_>) {
@@ -198,7 +201,7 @@ fn add_aliases(resource: &mut Value, kind: &Row<'_>) {
     }
 }
 
-/// All resources, those of the registry first.
+/// The rows of all resources: first the built-in resources, then the custom resources.
 fn rows(custom: &[Resource]) -> Vec<Row<'_>> {
     let mut rows: Vec<Row<'_>> = served().copied().collect::<Vec<_>>();
     rows.extend(custom.iter().map(Resource::row));
@@ -278,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn the_older_form_has_the_same_content() {
+    fn the_older_form_lists_groups_resources_and_subresources() {
         assert_eq!(api_versions()["versions"], json!(["v1"]));
         let groups = api_group_list(&[]);
         assert_eq!(

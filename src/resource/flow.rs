@@ -2,8 +2,9 @@
 //! node.
 //! <https://kubernetes.io/docs/concepts/cluster-administration/flow-control/>
 //!
-//! [`Schemas`] gives a request its priority level and its flow. [`Seats`] decides whether it is served now, waits, or is
-//! refused. Waiting itself is in `http/flow.rs`.
+//! [`Schemas`] assigns each request to a priority level and to a flow. A flow is a group of requests, for example all
+//! requests of one user. [`Seats`] decides whether a request is served now, waits, or is refused. The code that
+//! waits is in `http/flow.rs`.
 
 mod seats;
 #[cfg(test)]
@@ -27,7 +28,7 @@ pub const GROUP: &str = "flowcontrol.apiserver.k8s.io";
 /// The name of both the FlowSchema and the priority level for administrators.
 pub(crate) const EXEMPT: &str = "exempt";
 
-/// A FlowSchema whose level exists.
+/// A FlowSchema whose priority level exists.
 #[derive(Debug)]
 pub struct Schema {
     /// Its name.
@@ -39,7 +40,7 @@ pub struct Schema {
     /// The UID of its level.
     pub level_uid: Bytes,
     precedence: u64,
-    /// `ByUser`, `ByNamespace`, or "" if all its requests are one flow.
+    /// How requests are split into flows: `ByUser`, `ByNamespace`, or "" if all matching requests form a single flow.
     distinguisher: String,
     rules: Vec<Rule>,
 }
@@ -101,7 +102,7 @@ fn text(value: &Value) -> String {
 impl Schemas {
     /// Collects the FlowSchemas, except those without rules or without an existing priority level.
     pub fn new(schemas: &Objects, levels: &Objects) -> Self {
-        let read = |(name, object): (&String, &Value)| {
+        let parse_schema = |(name, object): (&String, &Value)| {
             let spec = &object["spec"];
             let level = text(&spec["priorityLevelConfiguration"]["name"]);
             Some(Arc::new(Schema {
@@ -114,10 +115,10 @@ impl Schemas {
                 rules: Vec::deserialize(&spec["rules"]).ok()?,
             }))
         };
-        let mut all: Vec<_> = schemas.iter().filter_map(read).collect();
+        let mut sorted: Vec<_> = schemas.iter().filter_map(parse_schema).collect();
         // Schemas with equal precedence stay ordered by name.
-        all.sort_by_key(|schema| schema.precedence);
-        Self(all)
+        sorted.sort_by_key(|schema| schema.precedence);
+        Self(sorted)
     }
 
     /// The first FlowSchema that matches a request. For an administrator it is always `exempt`.

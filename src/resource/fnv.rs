@@ -1,7 +1,7 @@
-//! FNV-1a (<http://www.isthe.com/chongo/tech/comp/fnv/>): a hash that is the same in all processes and releases, unlike the
-//! standard library's. It detects changes, not manipulation.
+//! FNV-1a (<http://www.isthe.com/chongo/tech/comp/fnv/>). Unlike the standard library's hash, it gives the same result
+//! in every process and release. It is not cryptographic, so it does not protect against deliberate collisions.
 
-/// The hash of no bytes.
+/// The initial state of a hash, which is also the hash of empty input.
 pub(crate) const OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
 const PRIME: u64 = 0x0100_0000_01b3;
 

@@ -3,9 +3,9 @@
 //!
 //! Checks only the format, not whether the image exists.
 
-/// Longest path, bytes (the format's own limit).
+/// The maximum length of the path in bytes, as the reference format defines it.
 const PATH_BYTES_MAX: usize = 255;
-/// Longest tag, bytes (the format's own limit).
+/// The maximum length of the tag in bytes, as the reference format defines it.
 const TAG_BYTES_MAX: usize = 128;
 /// Hexadecimal digits of a SHA-256.
 const SHA256_DIGITS: usize = 64;
@@ -15,13 +15,13 @@ const DIGESTS: [(&str, usize); 3] = [("sha256", SHA256_DIGITS), ("sha384", 96), 
 /// The parts of an image reference.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reference<'a> {
-    /// Host, with its port if there is one. Without it, the container runtime chooses the registry.
+    /// The registry's host and optional port. If `None`, the container runtime chooses the registry.
     pub registry: Option<&'a str>,
     /// `library/busybox`, as written.
     pub path: &'a str,
-    /// `1.36`; without tag and digest it is `latest`.
+    /// For example `1.36`. A reference with neither a tag nor a digest means the tag `latest`.
     pub tag: Option<&'a str>,
-    /// `sha256:…`; if both are given, it is used instead of the tag.
+    /// For example `sha256:…`. If a reference has both a tag and a digest, the tag is ignored.
     pub digest: Option<&'a str>,
 }
 
@@ -193,9 +193,9 @@ mod tests {
         ] {
             assert_eq!(parse(text), Err(reason), "{text}");
         }
-        let long = "a".repeat(PATH_BYTES_MAX + 1);
+        let long_path = "a".repeat(PATH_BYTES_MAX + 1);
         let tag = format!("a:{}", "t".repeat(TAG_BYTES_MAX + 1));
-        let short = format!("a@sha256:{}", &HASH[1..]);
+        let short_digest = format!("a@sha256:{}", &HASH[1..]);
         for text in [
             "",
             " ",
@@ -223,9 +223,9 @@ mod tests {
             "-docker.io/a",
             "docker.io:/a",
             "docker.io:x/a",
-            &long,
+            &long_path,
             &tag,
-            &short,
+            &short_digest,
         ] {
             assert_eq!(parse(text), Err(Format), "{text:?}");
         }

@@ -2,9 +2,9 @@
 
 use std::fmt;
 
-/// A set of numbers from 0, kept as intervals, because a Job may have two billion indexes.
+/// A set of non-negative numbers. They are stored as intervals, because a Job may have two billion indexes.
 ///
-/// Invariant: the intervals (both ends included) are sorted, and between two of them at least one number is missing.
+/// Invariant: the intervals include both ends, are sorted, and neither overlap nor touch each other.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Indexes(Vec<(i32, i32)>);
 
@@ -35,7 +35,7 @@ impl Indexes {
         Ok(indexes)
     }
 
-    /// Adds an interval that begins after all others end.
+    /// Appends an interval. `first` must be greater than every index in the set.
     fn add(&mut self, first: i32, last: i32) {
         match self.0.last_mut() {
             Some(end) if end.1 + 1 == first => end.1 = last,
@@ -45,8 +45,8 @@ impl Indexes {
 
     /// Whether the index is in the set.
     pub fn contains(&self, index: i32) -> bool {
-        let after = self.0.partition_point(|(first, _)| *first <= index);
-        after > 0 && self.0[after - 1].1 >= index
+        let next_interval = self.0.partition_point(|(first, _)| *first <= index);
+        next_interval > 0 && self.0[next_interval - 1].1 >= index
     }
 
     /// Adds an index.
@@ -54,17 +54,17 @@ impl Indexes {
         if self.contains(index) {
             return;
         }
-        let after = self.0.partition_point(|(first, _)| *first <= index);
-        let joins_left = after > 0 && self.0[after - 1].1 + 1 == index;
-        let joins_right = self.0.get(after).is_some_and(|next| index + 1 == next.0);
+        let next_interval = self.0.partition_point(|(first, _)| *first <= index);
+        let joins_left = next_interval > 0 && self.0[next_interval - 1].1 + 1 == index;
+        let joins_right = self.0.get(next_interval).is_some_and(|next| index + 1 == next.0);
         match (joins_left, joins_right) {
             (true, true) => {
-                self.0[after - 1].1 = self.0[after].1;
-                self.0.remove(after);
+                self.0[next_interval - 1].1 = self.0[next_interval].1;
+                self.0.remove(next_interval);
             }
-            (true, false) => self.0[after - 1].1 = index,
-            (false, true) => self.0[after].0 = index,
-            (false, false) => self.0.insert(after, (index, index)),
+            (true, false) => self.0[next_interval - 1].1 = index,
+            (false, true) => self.0[next_interval].0 = index,
+            (false, false) => self.0.insert(next_interval, (index, index)),
         }
     }
 
@@ -114,7 +114,7 @@ impl Indexes {
         )
     }
 
-    /// The numbers from 0 to `end` that are not in the set, in order.
+    /// The numbers in `0..end` that are not in the set, in ascending order.
     pub fn missing(&self, end: i32) -> impl Iterator<Item = i32> {
         let starts = std::iter::once(0).chain(self.0.iter().map(|(_, last)| last + 1));
         let ends = self.0.iter().map(|(first, _)| *first).chain([end]);
@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_and_writes_the_form_of_a_status() {
+    fn the_text_format_of_a_job_status_is_parsed_and_printed() {
         for text in ["", "0", "1,3-5,7", "0-9"] {
             assert_eq!(Indexes::parse(text).unwrap().to_string(), text);
         }
@@ -154,9 +154,9 @@ mod tests {
         }
     }
 
-    /// For any order of insertion, it behaves like an ordinary set of numbers.
+    /// Inserts numbers in a mixed order, and compares the result with a `BTreeSet` after each step.
     #[test]
-    fn behaves_like_a_set_of_numbers() {
+    fn indexes_behave_like_a_set_of_numbers() {
         let order = [5, 3, 4, 9, 0, 1, 8, 4, 12, 10];
         let (mut indexes, mut model) = (Indexes::default(), BTreeSet::new());
         for index in order {

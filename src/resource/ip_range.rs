@@ -24,12 +24,12 @@ impl Range {
         })
     }
 
-    /// The address at this distance from the first.
+    /// The address `first + distance`.
     pub(crate) fn at(&self, distance: u128) -> IpAddr {
         in_family_of(self.first, to_number(self.first).wrapping_add(distance))
     }
 
-    /// The offset of an address from the first one; `None` if it is lower, or of the other family.
+    /// Computes `address - first`. Returns `None` if `address` is below `first`, or belongs to the other IP family.
     pub(crate) fn distance(&self, address: IpAddr) -> Option<u128> {
         let distance = to_number(address).checked_sub(to_number(self.first));
         distance.filter(|_| address.is_ipv4() == self.first.is_ipv4())

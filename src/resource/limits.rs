@@ -26,7 +26,7 @@
 use std::cell::Cell;
 use std::fmt;
 
-/// Longest body, in bytes. The same as in Kubernetes, and twice etcd's limit, so that a patch of a largest object fits.
+/// Longest body, in bytes, as in Kubernetes. It is twice etcd's size limit, so that a patch for the largest object fits.
 pub const BODY_BYTES_MAX: usize = 3 * 1024 * 1024;
 
 /// Maximum nesting of lists and objects, in a body and in a patched object. Reading, copying, comparing or dropping a
@@ -34,9 +34,9 @@ pub const BODY_BYTES_MAX: usize = 3 * 1024 * 1024;
 /// types have 12 levels.
 pub const DEPTH_MAX: usize = 64;
 
-/// Maximum number of values in a body and in a patched object. Each text, number, list and object counts. A value takes
-/// 2 bytes on the wire and up to 700 in memory, and a write holds several copies; this many take at most 35 MB per
-/// copy. A pod has some hundreds.
+/// Maximum number of values in a body and in a patched object. Each string, number, list and object counts. A value can
+/// take only 2 bytes on the wire but up to 700 bytes in memory, and a write holds several copies of the object. With
+/// this limit, one copy takes at most 35 MB. A typical pod has a few hundred values.
 pub const VALUES_MAX: usize = 50_000;
 
 /// The number of parser events that the aliases of a YAML text may expand to, for each byte of the text. A scalar is
@@ -45,7 +45,7 @@ pub const YAML_REPLAYED_PER_BYTE: usize = 8;
 /// The number of events that aliases may always expand to, however short the text is.
 pub const YAML_REPLAYED_MIN: usize = 4_096;
 
-/// Longest field name or map key, in bytes. The longest in Kubernetes, of a label or an annotation, has 317.
+/// Longest field name or map key, in bytes. The longest keys in Kubernetes (of labels and annotations) have 317 bytes.
 pub const KEY_BYTES_MAX: usize = 1_024;
 
 /// Maximum number of anchors (`&name`) in a YAML body. Their values stay in memory until the whole body is read.
@@ -62,26 +62,28 @@ pub const PATCH_COPIED_BYTES_MAX: usize = BODY_BYTES_MAX;
 /// elements, so 10,000 operations on a long list would take minutes. This many moves take about 0.1 s.
 pub const PATCH_SHIFTED_ELEMENTS_MAX: usize = 10_000_000;
 
-/// How many values all operations of one JSON patch may place, because the depth of each is checked first. Without this
-/// limit, 10,000 operations could move one large object to and fro. This many values take about 0.1 s.
+/// How many values all operations of one JSON patch may insert or move. Each of these values is visited to check its
+/// depth. Without this limit, 10,000 operations could move one large object back and forth. Checking this many values
+/// takes about 0.1 s.
 pub const PATCH_PLACED_VALUES_MAX: usize = 1_000_000;
 
-/// How often one strategic merge patch may patch the same list element, for example ports that differ only in their
-/// protocol. Each time may search the whole element.
+/// How often one strategic merge patch may patch the same list element. This happens, for example, with ports that
+/// differ only in their protocol. Each repetition may have to search the whole element.
 pub const PATCH_SAME_ELEMENT_MAX: usize = 16;
 
-/// Maximum number of items in a list or map of an object, because controllers, the scheduler and nodes read them again
-/// and again. Not for the data of a ConfigMap or Secret, nor for annotations, which only people read. The longest list
-/// in Kubernetes, in an EndpointSlice, has 1,000 items.
+/// Maximum number of items in a list or map of an object, because controllers, the scheduler and nodes read the items
+/// repeatedly. The limit does not apply to annotations or to the data of a ConfigMap or Secret. The longest list in
+/// Kubernetes, in an EndpointSlice, has 1,000 items.
 pub const ITEMS_MAX: usize = 1_024;
 
-/// Maximum number of owners in addition to the controller: a controller that adopts an object writes all of them again.
+/// Maximum number of owner references, not counting the controller's. A controller that adopts an object has to write
+/// all owner references again.
 pub const OWNERS_MAX: usize = 64;
 
-/// Maximum number of finalizers: a namespace that is being deleted counts those of all its objects.
+/// Maximum number of finalizers of an object. Deleting a namespace involves counting the finalizers of all its objects.
 pub const FINALIZERS_MAX: usize = 64;
 
-/// Longest message about one field, in bytes. An error may have a hundred of them, each with text from the client.
+/// Longest message about one field, in bytes. One error may have a hundred messages, each quoting text from the client.
 pub const CAUSE_BYTES_MAX: usize = 1_024;
 
 /// Longest URL path, in bytes: twice the length of the longest group, resource, namespace and name together.
@@ -97,30 +99,30 @@ pub const HEAD_BYTES_MAX: usize = PATH_BYTES_MAX + QUERY_BYTES_MAX + 16 * 1024;
 /// Maximum number of query parameters. Kubernetes knows about 20, and each look-up searches from the start.
 pub const QUERY_PARAMETERS_MAX: usize = 100;
 
-/// Maximum number of requirements in one selector. Each object of a collection, or each pod, is compared with all of
-/// them again and again.
+/// Maximum number of requirements in one selector. Every requirement is checked repeatedly against each listed object
+/// or each pod.
 pub const SELECTOR_REQUIREMENTS_MAX: usize = 100;
 
 /// Maximum number of values in all requirements (`app in (a,b,…)`) of an object's selector. Controllers read the
-/// selectors of all objects again for every pod without an owner. Also for the selector of a watch, which stays in
-/// memory. The selector of a list request is limited only by the length of the query.
+/// selectors of all objects again for every pod without an owner. The limit also applies to the selector of a watch,
+/// which stays in memory. The selector of a list request is limited only by the length of the query.
 pub const SELECTOR_VALUES_MAX: usize = 1_000;
 
-/// Maximum number of terms and requirements in a pod's affinity, anti-affinity and topology spread together. All of
-/// them are compared with each pod that is scheduled, whichever user it belongs to.
+/// Maximum total number of terms and requirements in a pod's affinity, anti-affinity and topology spread. The scheduler
+/// checks these terms against every pod that it schedules, including the pods of other users.
 pub const NEIGHBOUR_REQUIREMENTS_MAX: usize = 256;
 
 /// Longest `continue` token, in bytes. It is the base64 of a key, which has at most 400 bytes.
 pub const CONTINUE_BYTES_MAX: usize = 1_024;
 
-/// Longest `Accept` header, in bytes: kubectl sends 200.
+/// Longest `Accept` header, in bytes. kubectl sends about 200 bytes.
 pub const ACCEPT_BYTES_MAX: usize = 4_096;
 
 /// How many characters of a client's text an error message repeats: enough to recognise it.
 pub const SHOWN_CHARS_MAX: usize = 120;
 
-/// Longest error message, in bytes. A full list of errors could be megabytes long; logs and terminals can handle this
-/// much.
+/// Longest error message, in bytes. A full list of errors could be megabytes long, which is too much for logs and
+/// terminals.
 pub const MESSAGE_BYTES_MAX: usize = 16 * 1024;
 
 /// The beginning of a client's text, for an error message.
@@ -131,8 +133,8 @@ pub fn truncated(text: &str) -> String {
     }
 }
 
-/// Shortens a message to [`MESSAGE_BYTES_MAX`]. It begins with the field and ends with the reason, so the middle is
-/// left out.
+/// Shortens a message to [`MESSAGE_BYTES_MAX`] by removing its middle. The start names the field and the end gives the
+/// reason, so both are kept.
 pub fn shorten_message(text: String) -> String {
     without_middle(text, MESSAGE_BYTES_MAX)
 }
@@ -215,7 +217,7 @@ impl Meter {
         Ok(())
     }
 
-    /// Counts a text that is a value.
+    /// Counts the bytes of a string value.
     pub fn count_text(&self, text: &str) -> Result<(), Bound> {
         self.text_bytes.set(self.text_bytes.get() + text.len());
         if self.text_bytes.get() > BODY_BYTES_MAX {

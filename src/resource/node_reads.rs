@@ -1,5 +1,5 @@
 //! The data that a pod needs from cluster-scoped objects: the certificates of ClusterTrustBundles, and the handler of
-//! its RuntimeClass. Each node reads them from its own copy of the state.
+//! its RuntimeClass. Each node reads these objects from its own copy of the cluster state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,11 +22,12 @@ pub const HANDLER: &str = "/handler";
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct NodeReads {
     class: Option<String>,
-    /// Includes the placeholders that carry a `podCertificate` source. Those select no bundle.
+    /// The pod's `clusterTrustBundle` volume sources. The list also has placeholders that stand for `podCertificate`
+    /// sources (see `pod_certificate/carrier.rs`). A placeholder selects no bundle.
     bundles: Vec<ClusterTrustBundleProjection>,
 }
 
-/// The bundles and RuntimeClasses of a cluster.
+/// The ClusterTrustBundles and RuntimeClasses of a cluster.
 #[derive(Debug, Default)]
 pub struct NodeObjects {
     /// The number of objects and their newest revision. This pair changes whenever one of the objects changes.
@@ -49,7 +50,7 @@ impl NodeReads {
 }
 
 impl NodeObjects {
-    /// Takes bundles and classes in the form in which the API shows them.
+    /// Creates the collection from ClusterTrustBundles and RuntimeClasses in their API JSON form.
     pub fn new(bundles: Vec<Value>, classes: Vec<Value>) -> Self {
         Self {
             version: (0, 0),
@@ -102,7 +103,7 @@ impl NodeObjects {
         class.into_iter().chain(bundles).collect()
     }
 
-    /// All certificates that a source selects, each once.
+    /// The certificates of all bundles that a volume source selects, as PEM without duplicates. `None` if no bundle matches.
     fn trusted_pem(&self, source: &ClusterTrustBundleProjection) -> Option<String> {
         let labels = source.label_selector.as_ref().map(Labels::of);
         // As in Kubernetes, an absent selector matches no bundle, and an empty selector matches all.
@@ -136,7 +137,7 @@ pub fn bundle_key(source: &ClusterTrustBundleProjection) -> String {
         "/trust {} {} {}",
         part(&source.name),
         part(&source.signer_name),
-        selector.expect("a selector serialises into memory")
+        selector.expect("a label selector can always be serialised to JSON")
     )
 }
 
@@ -163,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_source_selects_by_name_or_by_signer_and_labels() {
+    fn a_volume_source_selects_bundles_by_name_or_by_signer_and_labels() {
         let objects = NodeObjects::new(
             vec![
                 bundle("one", "", "live", "AAAA"),

@@ -1,4 +1,4 @@
-//! Defaults and rules for CustomResourceDefinitions themselves. Conditions are set in `plan/definitions.rs`.
+//! Defaults and validation for CustomResourceDefinitions ("definitions"). `plan/definitions.rs` sets their conditions.
 
 use std::collections::BTreeSet;
 
@@ -12,9 +12,9 @@ use crate::resource::schema::json::{items, non_empty_str, set_default};
 use crate::resource::validate::webhook::client_config;
 use crate::resource::validate::{Causes, check_name};
 
-/// The annotation that a definition in one of Kubernetes' own groups must have. Its value refers to the approval.
+/// A definition must have this annotation if its API group belongs to Kubernetes (`k8s.io`, `kubernetes.io`).
 const APPROVAL_ANNOTATION: &str = "api-approved.kubernetes.io";
-/// The maximum number of versions in one definition. The largest operators have five.
+/// The maximum number of versions in one definition. The largest known operators define five versions.
 const VERSIONS_MAX: usize = 64;
 /// The maximum number of table columns. Each column's path is evaluated for every object that is shown.
 const COLUMNS_MAX: usize = 64;
@@ -106,11 +106,11 @@ fn validate_group(group: &str, annotations: &Value, causes: &mut Causes) {
         causes.invalid("spec.group", &json!(group), detail);
     }
     let protected_domains = ["k8s.io", "kubernetes.io"];
-    let protected = protected_domains.iter().any(|domain| {
-        let rest = group.strip_suffix(domain);
-        rest.is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
+    let is_protected = protected_domains.iter().any(|domain| {
+        let prefix = group.strip_suffix(domain);
+        prefix.is_some_and(|prefix| prefix.is_empty() || prefix.ends_with('.'))
     });
-    if protected && non_empty_str(&annotations[APPROVAL_ANNOTATION]).is_none() {
+    if is_protected && non_empty_str(&annotations[APPROVAL_ANNOTATION]).is_none() {
         let detail = "protected groups must have approval annotation \"api-approved.kubernetes.io\", see \
                       https://github.com/kubernetes/enhancements/pull/1111";
         causes.required(
@@ -162,13 +162,13 @@ fn validate_versions(versions: &Value, causes: &mut Causes) {
         causes.too_many("spec.versions", versions.len(), VERSIONS_MAX as u64);
         return;
     }
-    let mut seen = BTreeSet::new();
+    let mut seen_names = BTreeSet::new();
     let mut parser = SchemaParser::default();
     for (index, version) in versions.iter().enumerate() {
         let path = format!("spec.versions[{index}]");
         let name = version["name"].as_str().unwrap_or_default();
         check_name(causes, format!("{path}.name"), name, names::dns_1035_label);
-        if !seen.insert(name) {
+        if !seen_names.insert(name) {
             causes.invalid(
                 "spec.versions",
                 &json!(name),
@@ -294,11 +294,11 @@ pub(in crate::resource) fn warn(object: &Value, before: Option<&Value>) -> Vec<S
         parser.parse_root(&version["schema"]["openAPIV3Schema"], &path);
     }
     let unknown = parser
-        .unknown
+        .unknown_fields
         .iter()
         .map(|path| format!("unknown field {path:?}"));
     let mut warnings: Vec<String> = unknown.collect();
-    if let [first, rest @ ..] = parser.unchecked.as_slice() {
+    if let [first, rest @ ..] = parser.unchecked_rules.as_slice() {
         let more = if rest.is_empty() {
             String::new()
         } else {
@@ -313,7 +313,7 @@ pub(in crate::resource) fn warn(object: &Value, before: Option<&Value>) -> Vec<S
 
 /// The name of the version in which objects are stored, if the definition has one.
 pub(in crate::resource) fn storage_version(object: &mut Value) -> Option<String> {
-    let stored =
+    let storage_version =
         items(&mut object["spec"], "versions").find(|version| version["storage"] == true)?;
-    stored["name"].as_str().map(str::to_owned)
+    storage_version["name"].as_str().map(str::to_owned)
 }

@@ -9,20 +9,20 @@ use super::structure::Schema;
 use super::values::type_name;
 use crate::resource::validate::Causes;
 
-/// How many steps all rules may take for one object: about 0.3 s. Kubernetes estimates the cost when the definition is
-/// written; here it is counted when a rule runs.
+/// How many evaluation steps all rules together may take for one object (about 0.3 s). Kubernetes estimates the cost of
+/// a rule when the CustomResourceDefinition is written. Kagero counts the steps while the rule runs.
 const STEPS_MAX: usize = 5_000_000;
 
-/// Adds a cause for each violated rule. Values that are the same in `before` are checked only by transition rules, as
-/// in Kubernetes.
+/// Adds a cause for each violated rule. `before` is the object before the update. As in Kubernetes, an unchanged value
+/// is checked only by transition rules, which are the rules that use `oldSelf`.
 pub(super) fn check(object: &Value, before: Option<&Value>, schema: &Schema, causes: &mut Causes) {
-    let mut check = Checker {
+    let mut checker = Checker {
         causes,
         path: String::new(),
         steps_left: STEPS_MAX,
         is_unchanged: false,
     };
-    check.check_value(object, before, schema);
+    checker.check_value(object, before, schema);
 }
 
 struct Checker<'a> {
@@ -42,12 +42,12 @@ impl Checker<'_> {
         before: Option<&Value>,
         schema: &Schema,
     ) {
-        let (length, is_unchanged) = (self.path.len(), self.is_unchanged);
+        let (parent_len, is_unchanged) = (self.path.len(), self.is_unchanged);
         self.path
             .write_fmt(segment)
             .expect("a string can always be written to");
         self.check_value(value, before, schema);
-        self.path.truncate(length);
+        self.path.truncate(parent_len);
         self.is_unchanged = is_unchanged;
     }
 

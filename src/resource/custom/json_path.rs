@@ -5,8 +5,8 @@
 
 use serde_json::Value;
 
-/// The maximum length of a path in bytes, which also limits its steps. All paths of a table are evaluated for each
-/// object of a list.
+/// The maximum length of a path in bytes. This also limits the number of steps in a path. The limit is needed because
+/// the path of every column is evaluated for every listed object.
 const PATH_BYTES_MAX: usize = 1_024;
 
 /// A parsed path.
@@ -16,7 +16,7 @@ pub(super) struct JsonPath(Vec<Step>);
 #[derive(Clone, Debug, PartialEq)]
 enum Step {
     Field(String),
-    /// The first item, and the one after the last; negative numbers count from the end.
+    /// `[start:end]`, where `end` is exclusive. Negative numbers count from the end of the list.
     Slice(Option<i64>, Option<i64>),
     Element(i64),
     All,
@@ -37,7 +37,7 @@ enum Operator {
     GreaterOrEqual,
 }
 
-/// Longer ones first, because `<` is also the start of `<=`.
+/// The longer symbols come first, because `<` is also the start of `<=`.
 const OPERATORS: [(&str, Operator); 6] = [
     ("==", Operator::Equal),
     ("!=", Operator::NotEqual),
@@ -48,7 +48,7 @@ const OPERATORS: [(&str, Operator); 6] = [
 ];
 
 impl JsonPath {
-    /// Parses a path; `None` if it is not one, or has parts that are not supported.
+    /// Parses a path. Returns `None` if the text is not a valid path, or uses unsupported syntax.
     pub(super) fn parse(text: &str) -> Option<Self> {
         let text = text.trim();
         if text.len() > PATH_BYTES_MAX || !text.starts_with(['.', '[']) {
@@ -64,7 +64,7 @@ impl JsonPath {
                 let inner = rest.strip_prefix('.')?;
                 let (name, after) = parse_field(inner);
                 match name.as_str() {
-                    // `.[0]`, and `.` alone for the whole object.
+                    // The field name may be empty only in `.[0]`, and in the path `.`, which means the whole object.
                     "" if after.starts_with('[') || after.is_empty() && steps.is_empty() => {}
                     "" => return None,
                     "*" => steps.push(Step::All),
@@ -122,20 +122,20 @@ fn parse_bracket(text: &str) -> Option<Step> {
     if let Some(Value::String(name)) = parse_literal(text) {
         return Some(Step::Field(name));
     }
-    let number = |text: &str| match text.trim() {
+    let parse_bound = |text: &str| match text.trim() {
         "" => Some(None),
         text => text.parse().ok().map(Some),
     };
     match text.split_once(':') {
-        Some((first, last)) => Some(Step::Slice(number(first)?, number(last)?)),
+        Some((first, last)) => Some(Step::Slice(parse_bound(first)?, parse_bound(last)?)),
         None => text.parse().ok().map(Step::Element),
     }
 }
 
 fn parse_filter(text: &str) -> Option<Step> {
     let comparison = OPERATORS.iter().find_map(|(symbol, operator)| {
-        let (path, other) = text.split_once(symbol)?;
-        Some((path, Some((*operator, parse_literal(other.trim())?))))
+        let (path, literal) = text.split_once(symbol)?;
+        Some((path, Some((*operator, parse_literal(literal.trim())?))))
     });
     let (path, compare) = comparison.unwrap_or((text, None));
     let path = path.trim().strip_prefix('@')?;
@@ -147,7 +147,7 @@ fn parse_filter(text: &str) -> Option<Step> {
     Some(Step::Filter { path, compare })
 }
 
-/// A quoted text, a number, true or false.
+/// Parses a quoted string, a number, `true`, `false` or `null`.
 fn parse_literal(text: &str) -> Option<Value> {
     for quote in ['\'', '"'] {
         let inner = text
@@ -189,9 +189,9 @@ fn find<'a>(steps: &[Step], value: &'a Value) -> Option<&'a Value> {
     }
 }
 
-fn absolute_index(index: i64, items: usize) -> usize {
+fn absolute_index(index: i64, item_count: usize) -> usize {
     let from_end =
-        || items.saturating_sub(usize::try_from(index.unsigned_abs()).unwrap_or(usize::MAX));
+        || item_count.saturating_sub(usize::try_from(index.unsigned_abs()).unwrap_or(usize::MAX));
     usize::try_from(index).unwrap_or_else(|_| from_end())
 }
 
@@ -199,10 +199,10 @@ fn matches_filter(path: &JsonPath, compare: Option<&(Operator, Value)>, item: &V
     let Some(found) = path.find(item) else {
         return false;
     };
-    let Some((operator, other)) = compare else {
+    let Some((operator, literal)) = compare else {
         return true;
     };
-    let ordering = match (found, other) {
+    let ordering = match (found, literal) {
         (Value::String(a), Value::String(b)) => Some(a.cmp(b)),
         (Value::Number(a), Value::Number(b)) => a
             .as_f64()
@@ -228,7 +228,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_lead_to_their_first_value() {
+    fn a_path_finds_the_first_matching_value() {
         let object = json!({
             "metadata": {"labels": {"app.kubernetes.io/name": "a"}},
             "status": {"conditions": [

@@ -7,12 +7,12 @@ use std::sync::Arc;
 
 use regex_lite::{Regex, RegexBuilder};
 
-/// The size limits that are tried when an expression is compiled, in bytes. The smallest one that suffices counts as
-/// its size, because the crate does not report the real size. Without the last limit, `(.{1000}){1000}` takes
-/// gigabytes.
+/// The size limits, in bytes, that are tried in turn when an expression is compiled. `regex-lite` does not report the
+/// size of a compiled expression, so the smallest limit that succeeds is taken as the size. The largest limit refuses
+/// expressions such as `(.{1000}){1000}`, which would take gigabytes.
 const SIZE_LIMITS: [usize; 4] = [4 << 10, 16 << 10, 64 << 10, 256 << 10];
-/// The memory for all regular expressions of one definition, also those in CEL, in bytes. Most definitions have fewer
-/// than ten different ones.
+/// The memory limit, in bytes, for all regular expressions of one CustomResourceDefinition, including those in CEL
+/// rules. Most definitions have fewer than ten different expressions.
 const TOTAL_BYTES_MAX: usize = 4 << 20;
 /// Estimated memory for one instruction of a compiled expression.
 const INSTRUCTION_BYTES: usize = 32;
@@ -46,8 +46,8 @@ impl Pattern {
     }
 }
 
-/// The regular expressions of one definition. Equal expressions are compiled once, because some definitions repeat the
-/// pattern for quantities a thousand times.
+/// The regular expressions of one definition. Equal expressions are compiled only once, because some definitions
+/// repeat the same expression (the one for resource quantities) a thousand times.
 #[derive(Debug, Default)]
 pub struct Patterns {
     compiled: BTreeMap<String, Arc<Pattern>>,
@@ -56,7 +56,7 @@ pub struct Patterns {
 }
 
 impl Patterns {
-    /// Counts memory that an expression takes.
+    /// Adds the memory of one expression to the total. Fails if the total would exceed `TOTAL_BYTES_MAX`.
     pub(in crate::resource) fn reserve(&mut self, bytes: usize) -> Result<(), String> {
         if self.bytes + bytes > TOTAL_BYTES_MAX {
             return Err("all expressions together would take too much memory".to_owned());
@@ -67,8 +67,8 @@ impl Patterns {
 
     /// Compiles an expression, or says what is wrong with it.
     pub(in crate::resource) fn compile(&mut self, text: &str) -> Result<Arc<Pattern>, String> {
-        if let Some(known) = self.compiled.get(text) {
-            return Ok(known.clone());
+        if let Some(cached) = self.compiled.get(text) {
+            return Ok(cached.clone());
         }
         let translated = translate(text);
         let compile_within = |size: &usize| {
@@ -92,8 +92,8 @@ impl Patterns {
     }
 }
 
-/// Translates Go's syntax to that of `regex-lite`. Inside a character class, Go reads `[`, `&&`, `--` and `~~` as
-/// literals, but here they need a backslash.
+/// Translates Go's syntax to the syntax of `regex-lite`. Inside a character class, Go reads `[`, `&&`, `--` and `~~` as
+/// literals, but `regex-lite` needs a backslash before them.
 fn translate(text: &str) -> String {
     let mut translated = String::with_capacity(text.len());
     let mut chars = text.chars().peekable();
@@ -154,11 +154,11 @@ mod tests {
             (r"^https?://\w+\.\w+", "http://a.b", "ftp://a.b"),
             (r"^\/[a-z\/]*$", "/a/b", "a"),
         ];
-        for (text, good, bad) in cases {
+        for (text, matching, non_matching) in cases {
             let pattern = patterns
                 .compile(text)
                 .unwrap_or_else(|why| panic!("{text}: {why}"));
-            assert!(pattern.matches(good) && !pattern.matches(bad), "{text}");
+            assert!(pattern.matches(matching) && !pattern.matches(non_matching), "{text}");
         }
     }
 

@@ -1,6 +1,7 @@
-//! [`Names`]: the names of a definition. No other definition in its group may use them.
+//! [`Names`]: the names of a CustomResourceDefinition. No other definition in the same API group may use these names.
 
-/// Each name, with the reason that Kubernetes' condition `NamesAccepted` reports if that name is taken.
+/// Pairs of (reason, name). If another definition already uses the name, the condition `NamesAccepted` reports the
+/// reason.
 #[derive(Clone, Debug)]
 pub struct Names<'a>(Vec<(&'static str, &'a str)>);
 
@@ -23,8 +24,8 @@ impl<'a> Names<'a> {
         Self(names)
     }
 
-    /// The first name that another definition also uses, with the reason. A kind does not conflict with a resource
-    /// name.
+    /// Returns the first name that `other` also uses, as (reason, name). Kinds are compared only with kinds, and resource
+    /// names (plural, singular, short) only with resource names.
     pub fn find_conflict(&self, other: &Names<'_>) -> Option<(&'static str, &'a str)> {
         let is_kind = |reason: &str| reason.ends_with("KindConflict");
         let is_taken = |(reason, name): &&(&'static str, &'a str)| {
@@ -42,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_conflicts_however_the_other_definition_uses_it() {
+    fn a_name_conflicts_even_if_the_other_definition_uses_it_in_another_field() {
         let names =
             |names, short_names: &'static [&str]| Names::new(names, short_names.iter().copied());
         let frogs = names(["frogs", "frog", "Frog", "FrogList"], &["fr"]);

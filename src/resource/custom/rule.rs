@@ -16,11 +16,11 @@ pub(super) struct Rule {
     message: Option<String>,
     message_program: Option<Program>,
     pub(super) reason: String,
-    /// The path of the field that an error names, relative to the value.
+    /// The rule's `fieldPath`: the field that an error is reported for, relative to the checked value.
     pub(super) field: String,
     /// Whether the rule compares with the previous value (`oldSelf`). Kubernetes calls this a "transition rule".
     pub(super) is_transition: bool,
-    /// `oldSelf` may be absent.
+    /// Whether the rule also runs when there is no previous value (`optionalOldSelf`).
     is_old_self_optional: bool,
 }
 
@@ -66,19 +66,19 @@ impl Rule {
         &self,
         value: &Value,
         before: Option<&Value>,
-        steps: &mut usize,
+        steps_left: &mut usize,
     ) -> Option<String> {
         if self.is_transition && !self.is_old_self_optional && before.is_none() {
             return None;
         }
-        match self.program.run(self.variables(value, before), steps) {
+        match self.program.run(self.variables(value, before), steps_left) {
             Ok(Val::Bool(true)) => return None,
             Ok(Val::Bool(false)) => {}
             Ok(_) => return Some(format!("{}: the rule is neither true nor false", self.text)),
             Err(why) => return Some(format!("{}: {why}", self.text)),
         }
-        let computed = self.message_program.as_ref().and_then(|program| {
-            match program.run(self.variables(value, before), steps) {
+        let computed_message = self.message_program.as_ref().and_then(|program| {
+            match program.run(self.variables(value, before), steps_left) {
                 Ok(Val::Text(text)) if !text.trim().is_empty() => Some(text.to_string()),
                 _ => None,
             }
@@ -88,6 +88,6 @@ impl Rule {
                 .clone()
                 .unwrap_or_else(|| format!("failed rule: {}", self.text))
         };
-        Some(computed.unwrap_or_else(static_message))
+        Some(computed_message.unwrap_or_else(static_message))
     }
 }

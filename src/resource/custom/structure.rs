@@ -1,8 +1,8 @@
 //! [`Schema`]: the structural schema of a custom resource. This file parses and validates it from `openAPIV3Schema`.
 //!
-//! A structural schema declares each field with its type once, outside of `allOf`, `anyOf`, `oneOf` and `not`. That is
-//! what makes it possible to recognise unknown fields. The messages are those of Kubernetes. Titles, descriptions and
-//! examples are not kept here; `discovery` takes them from the definition's JSON.
+//! A structural schema declares each field and its type once, outside of `allOf`, `anyOf`, `oneOf` and `not`. This
+//! makes it possible to recognise unknown fields. Error messages are the same as in Kubernetes. Titles, descriptions
+//! and examples are not kept here; `discovery` takes them from the JSON of the CustomResourceDefinition.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,11 +16,11 @@ use crate::resource::schema::json::min_encoded_bytes;
 use crate::resource::schema::json::without_zero_fraction;
 use crate::resource::validate::Causes;
 
-/// The maximum number of key fields of a list. They are all compared many times.
+/// The maximum number of fields in `x-kubernetes-list-map-keys`. Each of these fields is compared many times.
 const LIST_KEYS_MAX: usize = 16;
-/// The maximum size of the defaults of those key fields, in bytes.
+/// The maximum total size, in bytes, of the default values of a list's key fields.
 const LIST_KEYS_DEFAULTS_BYTES_MAX: usize = 1_024;
-/// The maximum number of unknown fields, and of unchecked rules, that warnings name.
+/// Warnings mention at most this many unknown fields, and at most this many unchecked CEL rules.
 const WARNINGS_MAX: usize = 100;
 
 /// The schema of a value, including the schemas of its fields and items.
@@ -39,7 +39,7 @@ pub struct Schema {
     pub(super) embedded: bool,
     /// Sorted by name.
     pub(super) properties: Box<[(Box<str>, Schema)]>,
-    /// For the values of an object with any keys.
+    /// `additionalProperties`: the schema of the values in a map.
     pub(super) additional: Option<Box<Schema>>,
     pub(in crate::resource) items: Option<Box<Schema>>,
     pub(in crate::resource) default: Option<Box<Value>>,
@@ -83,13 +83,13 @@ impl Type {
     }
 }
 
-/// How the parts of a list or map can be owned (`x-kubernetes-list-type`, `x-kubernetes-map-type`).
+/// How server-side apply tracks the owners of a list or map (`x-kubernetes-list-type`, `x-kubernetes-map-type`).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::resource) enum Ownership {
     /// A list is owned as a whole; each entry of a map is owned separately.
     #[default]
     Default,
-    /// One owner for the whole.
+    /// The whole list or map has one owner.
     Atomic,
     /// Each scalar is in the list once.
     Set,
@@ -110,7 +110,7 @@ impl Ownership {
         }
     }
 
-    /// Pairs each item of a list with its previous value in `before`. Only items with an identity can be found there.
+    /// Pairs each item with its previous value in the old list `before`. An item without a key is paired with `None`.
     pub(super) fn zip_with_old<'a>(
         &'a self,
         items: &'a [Value],
@@ -208,9 +208,9 @@ pub(super) struct SchemaParser {
     /// The validation errors in the schemas.
     pub causes: Causes,
     /// Unknown fields; they are ignored.
-    pub unknown: Vec<String>,
-    /// Rules in CEL that are not checked, and why.
-    pub unchecked: Vec<String>,
+    pub unknown_fields: Vec<String>,
+    /// CEL rules that are not checked because they call an unknown function, each with the function's name.
+    pub unchecked_rules: Vec<String>,
 }
 
 impl SchemaParser {
@@ -224,12 +224,12 @@ impl SchemaParser {
             self.causes.invalid(path, value, "must be a schema");
             return Schema::default();
         };
-        let flag = |name: &str| members.get(name) == Some(&Value::Bool(true));
+        let is_true = |name: &str| members.get(name) == Some(&Value::Bool(true));
         let mut schema = Schema {
-            nullable: flag("nullable"),
-            int_or_string: flag("x-kubernetes-int-or-string"),
-            preserves_unknown: flag("x-kubernetes-preserve-unknown-fields"),
-            embedded: flag("x-kubernetes-embedded-resource"),
+            nullable: is_true("nullable"),
+            int_or_string: is_true("x-kubernetes-int-or-string"),
+            preserves_unknown: is_true("x-kubernetes-preserve-unknown-fields"),
+            embedded: is_true("x-kubernetes-embedded-resource"),
             ownership: self.parse_ownership(members, path),
             ..Schema::default()
         };
@@ -251,7 +251,7 @@ impl SchemaParser {
                         child_position(pos, SchemaPosition::Items),
                     )));
                 }
-                "additionalProperties" => schema.additional = self.additional(value, &at(), pos),
+                "additionalProperties" => schema.additional = self.parse_additional(value, &at(), pos),
                 "default" => schema.default = Some(Box::new(without_zero_fraction(value))),
                 "x-kubernetes-validations" => schema.expressions = self.parse_cel(value, &at()),
                 "uniqueItems" if *value == json!(true) => {
@@ -296,9 +296,9 @@ impl SchemaParser {
             match Rule::read(rule, &mut self.patterns) {
                 Ok(rule) => rules.push(rule),
                 Err(CompileError::UnknownFunction(name)) => {
-                    if self.unchecked.len() < WARNINGS_MAX {
+                    if self.unchecked_rules.len() < WARNINGS_MAX {
                         let warning = format!("{path}[{index}]: function {name:?}");
-                        self.unchecked.push(warning);
+                        self.unchecked_rules.push(warning);
                     }
                 }
                 Err(error) => {
@@ -407,8 +407,8 @@ impl SchemaParser {
         properties.collect()
     }
 
-    /// `true` allows any values, and `false` is the same as absent.
-    fn additional(
+    /// Parses `additionalProperties`. `true` allows any values; `false` is the same as omitting the keyword.
+    fn parse_additional(
         &mut self,
         value: &Value,
         path: &str,
@@ -508,8 +508,8 @@ impl SchemaParser {
             "oneOf" => rules.one_of = self.parse_subschemas(value, path),
             "not" => rules.not = Some(self.read(value, path, SchemaPosition::Rule)),
             _ => {
-                if self.unknown.len() < WARNINGS_MAX {
-                    self.unknown.push(path.to_owned());
+                if self.unknown_fields.len() < WARNINGS_MAX {
+                    self.unknown_fields.push(path.to_owned());
                 }
                 return false;
             }
@@ -538,20 +538,20 @@ fn is_zero(value: &Value) -> bool {
     matches!(value, Value::Null | Value::Bool(false)) || value == ""
 }
 
-/// Whether this is `anyOf: [{type: integer}, {type: string}]`, which may stand beside `x-kubernetes-int-or-string`.
+/// Whether this is an item of `anyOf: [{type: integer}, {type: string}]`, which is allowed for int-or-string values.
 fn is_int_or_string_rule(members: &Map<String, Value>, path: &str) -> bool {
-    let last = path.rsplit('.').next().unwrap_or_default();
+    let last_segment = path.rsplit('.').next().unwrap_or_default();
     let ty = members.get("type").and_then(Value::as_str);
-    last.starts_with("anyOf[") && members.len() == 1 && matches!(ty, Some("integer" | "string"))
+    last_segment.starts_with("anyOf[") && members.len() == 1 && matches!(ty, Some("integer" | "string"))
 }
 
 impl Schema {
     /// Whether the predicate holds for any direct child of this schema.
     fn any_child(&self, predicate: impl Fn(&Self) -> bool) -> bool {
         let properties = self.properties.iter().map(|(_, schema)| schema);
-        let others = [&self.items, &self.additional];
-        let others = others.into_iter().filter_map(|schema| schema.as_deref());
-        properties.chain(others).any(predicate)
+        let other_children = [&self.items, &self.additional];
+        let other_children = other_children.into_iter().filter_map(|schema| schema.as_deref());
+        properties.chain(other_children).any(predicate)
     }
 
     /// The schema of a field.

@@ -1,10 +1,10 @@
-//! Tests which changes a schema allows to an object that an older, looser schema had allowed ("ratcheting"), and nulls.
+//! Tests null values and "ratcheting": after a schema becomes stricter, unchanged values of an object stay valid.
 
 use serde_json::json;
 
 use super::*;
 
-/// The fields that have errors if `spec` changes from `before` (null: the object is new) to `after`.
+/// The fields that have errors when `spec` changes from `before` to `after`. If `before` is null, the object is new.
 fn invalid_fields(schema: &Value, before: Value, after: Value) -> Vec<String> {
     let schema = json!({"type": "object", "properties": {"spec": schema}});
     let version = json!({"name": "v1", "served": true, "storage": true, "schema": {"openAPIV3Schema": schema}});
@@ -34,9 +34,9 @@ fn legs_schema(list_type: &str, length: Value) -> Value {
 }
 
 #[test]
-fn an_unchanged_item_of_a_list_with_keys_need_not_fit_a_stricter_schema() {
-    let by_rule = json!({"type": "integer", "x-kubernetes-validations": [{"rule": "self <= 5"}]});
-    for length in [json!({"type": "integer", "maximum": 5}), by_rule] {
+fn an_unchanged_item_of_a_keyed_list_is_not_checked_against_a_stricter_schema() {
+    let cel_limit = json!({"type": "integer", "x-kubernetes-validations": [{"rule": "self <= 5"}]});
+    for length in [json!({"type": "integer", "maximum": 5}), cel_limit] {
         let leg = |name, length| json!({"name": name, "length": length});
         let before = json!([leg("left", 9), leg("right", 1)]);
         let errors_after = |list_type, after| {
@@ -46,14 +46,14 @@ fn an_unchanged_item_of_a_list_with_keys_need_not_fit_a_stricter_schema() {
                 after,
             )
         };
-        let moved = json!([leg("right", 2), leg("left", 9)]);
-        assert_eq!(errors_after("map", moved.clone()), [""; 0]);
+        let reordered = json!([leg("right", 2), leg("left", 9)]);
+        assert_eq!(errors_after("map", reordered.clone()), [""; 0]);
         assert_eq!(
             errors_after("map", json!([leg("left", 8)])),
             ["spec[0].length"]
         );
         assert_eq!(
-            errors_after("atomic", moved),
+            errors_after("atomic", reordered),
             ["spec[1].length"],
             "the items of an atomic list have no keys, so a moved item is checked again"
         );
@@ -62,7 +62,7 @@ fn an_unchanged_item_of_a_list_with_keys_need_not_fit_a_stricter_schema() {
 }
 
 #[test]
-fn a_transition_rule_holds_for_unchanged_values_too() {
+fn a_transition_rule_also_checks_unchanged_values() {
     let must_grow =
         json!({"type": "integer", "x-kubernetes-validations": [{"rule": "self > oldSelf"}]});
     assert_eq!(invalid_fields(&must_grow, Value::Null, json!(1)), [""; 0]);
@@ -71,7 +71,7 @@ fn a_transition_rule_holds_for_unchanged_values_too() {
 }
 
 #[test]
-fn a_rule_with_an_optional_old_value_also_holds_for_new_objects() {
+fn a_rule_with_an_optional_old_value_also_checks_new_objects() {
     let rule = json!({"rule": "oldSelf.hasValue() || self == 0", "optionalOldSelf": true});
     let starts_at_zero = json!({"type": "integer", "x-kubernetes-validations": [rule]});
     assert_eq!(

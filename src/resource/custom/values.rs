@@ -1,4 +1,4 @@
-//! Validates objects of custom resources against their schema, with the messages that Kubernetes' users know.
+//! Validates objects of custom resources against their schema. Error messages are the same as in Kubernetes.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -15,18 +15,18 @@ use crate::resource::validate::Causes;
 /// The maximum number of steps in one validation, which is about 0.2 s. A step compares a value with a schema, or one
 /// character with one part of a regular expression. Nested schemas could otherwise keep a node busy for minutes.
 const STEPS_MAX: usize = 20_000_000;
-/// How many steps it costs to name an allowed value in a message.
+/// The number of steps that are counted for each `enum` value that an error message lists.
 const STEPS_PER_ENUM_VALUE: usize = 100;
 
-/// Adds a cause for each schema violation. Values that are the same in `before` are not checked.
+/// Adds a cause for each schema violation. `before` is the object before the update; unchanged values are not checked.
 pub(super) fn check(object: &Value, before: Option<&Value>, schema: &Schema, causes: &mut Causes) {
-    let mut check = Checker {
+    let mut checker = Checker {
         causes,
         path: String::new(),
         steps: 0,
     };
-    check.check_value(object, before, schema);
-    if check.steps > STEPS_MAX {
+    checker.check_value(object, before, schema);
+    if checker.steps > STEPS_MAX {
         let detail = "takes too long to compare with the schema of its kind; make it smaller, or the schema simpler";
         causes.forbidden("", detail);
     }
@@ -39,13 +39,13 @@ struct Checker<'a> {
 }
 
 impl Checker<'_> {
-    /// Runs `then` with one more step appended to the path.
-    fn with_path(&mut self, segment: std::fmt::Arguments<'_>, then: impl FnOnce(&mut Self)) {
+    /// Calls `run` while `segment` is appended to the path.
+    fn with_path(&mut self, segment: std::fmt::Arguments<'_>, run: impl FnOnce(&mut Self)) {
         let parent_len = self.path.len();
         self.path
             .write_fmt(segment)
             .expect("a string can always be written to");
-        then(self);
+        run(self);
         self.path.truncate(parent_len);
     }
 
@@ -75,15 +75,15 @@ impl Checker<'_> {
         match value {
             Value::Object(members) => {
                 for (name, value) in members {
-                    // The metadata of every object has rules of its own.
+                    // The object's own metadata is validated elsewhere, in the same way for all kinds.
                     let is_root_metadata = self.path.is_empty() && name == "metadata";
                     let Some(schema) = schema.member(name).filter(|_| !is_root_metadata) else {
                         continue;
                     };
                     let dot = if self.path.is_empty() { "" } else { "." };
                     let before = before.and_then(|before| before.get(name));
-                    self.with_path(format_args!("{dot}{name}"), |check| {
-                        check.check_value(value, before, schema);
+                    self.with_path(format_args!("{dot}{name}"), |checker| {
+                        checker.check_value(value, before, schema);
                     });
                 }
             }
@@ -94,8 +94,8 @@ impl Checker<'_> {
                 for (index, (item, before)) in
                     schema.ownership.zip_with_old(items, before).enumerate()
                 {
-                    self.with_path(format_args!("[{index}]"), |check| {
-                        check.check_value(item, before, item_schema);
+                    self.with_path(format_args!("[{index}]"), |checker| {
+                        checker.check_value(item, before, item_schema);
                     });
                 }
             }
@@ -257,14 +257,14 @@ impl Checker<'_> {
 
     fn is_valid(&mut self, value: &Value, schema: &Schema) -> bool {
         let mut causes = Causes::default();
-        let mut check = Checker {
+        let mut checker = Checker {
             causes: &mut causes,
-            // A path that is not empty, so that the value is not taken for the root, whose metadata is skipped.
+            // An empty path would mean the root of the object, where `metadata` is skipped. So use a non-empty path.
             path: ".".to_owned(),
             steps: self.steps,
         };
-        check.check_value(value, None, schema);
-        self.steps = check.steps;
+        checker.check_value(value, None, schema);
+        self.steps = checker.steps;
         causes.is_empty()
     }
 
@@ -332,7 +332,7 @@ pub(super) fn type_name(value: &Value) -> &'static str {
     }
 }
 
-/// A text without its quotes, any other value as JSON.
+/// Formats a string without quotes, and any other value as JSON.
 fn unquoted(value: &Value) -> String {
     value
         .as_str()

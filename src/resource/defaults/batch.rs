@@ -7,10 +7,10 @@ use crate::resource::schema::json::{items, member, set_default};
 
 /// The default number of retries of a Job.
 const BACKOFF_LIMIT: i32 = 6;
-/// The labels by which a Job selects its pods; the second of each pair is the old name.
+/// The labels that hold the UID of a pod's Job: the current label, then the legacy label. Jobs select their pods by UID.
 pub(crate) const CONTROLLER_UID: [&str; 2] =
     ["batch.kubernetes.io/controller-uid", "controller-uid"];
-/// The labels with the name of a pod's Job.
+/// The labels that hold the name of a pod's Job: the current label, then the legacy label.
 pub(crate) const JOB_NAME: [&str; 2] = ["batch.kubernetes.io/job-name", "job-name"];
 
 /// `batch/v1 Job`.
@@ -55,14 +55,14 @@ fn job_spec(spec: &mut Value) {
     set_default(spec, "completionMode", "NonIndexed");
     set_default(spec, "suspend", false);
     set_default(spec, "manualSelector", false);
-    let has_policy = !spec["podFailurePolicy"].is_null();
-    let replacement_policy = if has_policy {
+    let has_failure_policy = !spec["podFailurePolicy"].is_null();
+    let replacement_policy = if has_failure_policy {
         "Failed"
     } else {
         "TerminatingOrFailed"
     };
     set_default(spec, "podReplacementPolicy", replacement_policy);
-    if has_policy {
+    if has_failure_policy {
         for rule in items(&mut spec["podFailurePolicy"], "rules") {
             for pattern in items(rule, "onPodConditions") {
                 set_default(pattern, "status", "True");
@@ -72,8 +72,8 @@ fn job_spec(spec: &mut Value) {
     template(spec);
 }
 
-/// Gives a new Job a selector for its own UID, unless the client manages the selector. Labels that the client has set
-/// are kept, so that validation can refuse them.
+/// Gives a new Job a selector for its own UID, unless `manualSelector` is true. Label values that the client has set
+/// are not overwritten, so that validation can refuse wrong values.
 pub(crate) fn generate_selector(object: &mut Value) {
     if object["spec"]["manualSelector"] == true {
         return;
@@ -84,8 +84,8 @@ pub(crate) fn generate_selector(object: &mut Value) {
     );
     let spec = &mut object["spec"];
     let labels = member(&mut spec["template"]["metadata"], "labels");
-    for (label, value) in [(CONTROLLER_UID, &uid), (JOB_NAME, &name)] {
-        for label in label {
+    for (keys, value) in [(CONTROLLER_UID, &uid), (JOB_NAME, &name)] {
+        for label in keys {
             if labels[label].is_null() {
                 labels[label] = value.clone();
             }
@@ -93,8 +93,8 @@ pub(crate) fn generate_selector(object: &mut Value) {
     }
     let selector = member(member(spec, "selector"), "matchLabels");
     set_default(selector, CONTROLLER_UID[0], uid);
-    // The template may have got its first labels just now, so copy them now. Otherwise later defaulting would copy
-    // them, and writing the unchanged Job back would change it.
+    // If the template had no labels before, the Job has not inherited any labels yet. Copy them now. Otherwise the next
+    // update would copy them, so an update that changes nothing would still modify the Job.
     inherit_labels(object);
 }
 
@@ -109,7 +109,7 @@ mod tests {
         job(&mut object);
         let mut defaulted_twice = object.clone();
         job(&mut defaulted_twice);
-        assert_eq!(defaulted_twice, object, "defaulting twice changes nothing");
+        assert_eq!(defaulted_twice, object, "defaulting twice should change nothing");
         assert_eq!(object["metadata"]["labels"], json!({"a": "b"}));
         generate_selector(&mut object);
         let mut spec = object["spec"].clone();
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_job_may_select_its_pods_itself() {
+    fn a_job_with_manual_selector_gets_no_generated_selector() {
         let mut object =
             json!({"metadata": {"name": "j", "uid": "u"}, "spec": {"manualSelector": true}});
         job(&mut object);

@@ -1,7 +1,7 @@
 //! Kubernetes' defaults for pods and pod templates.
 //!
-//! Does not add Kubernetes' default tolerations (not-ready, unreachable), because here a pod does not choose when it is
-//! replaced after its node becomes unreachable.
+//! Kubernetes' default tolerations (not-ready, unreachable) are not added. In Kagero, a pod's tolerations do not
+//! decide how soon the pod is replaced after its node becomes unreachable.
 
 use serde_json::{Value, json};
 
@@ -12,14 +12,14 @@ use crate::resource::schema::quantity::Quantity;
 /// Mode of files from ConfigMaps, Secrets and the downward API: 0644.
 const FILE_MODE: i32 = 0o644;
 
-/// Defaults for `Pod.spec`: those of a template, and those that admission adds only to pods.
+/// Sets the defaults of `Pod.spec`: all defaults of a pod template, and some more that only pods get.
 pub(crate) fn spec(spec: &mut Value) {
     template(spec);
     set_default(spec, "enableServiceLinks", true);
-    let old_name = spec["serviceAccount"]
+    let deprecated_account = spec["serviceAccount"]
         .as_str()
         .filter(|name| !name.is_empty());
-    let account = old_name.unwrap_or("default").to_owned();
+    let account = deprecated_account.unwrap_or("default").to_owned();
     set_default(spec, "serviceAccountName", account);
     // Old clients read this deprecated field.
     spec["serviceAccount"] = spec["serviceAccountName"].clone();
@@ -104,8 +104,8 @@ fn volume(volume: &mut Value) {
     if let Some(template) = volume.pointer_mut("/ephemeral/volumeClaimTemplate") {
         super::storage::claim(template);
     }
-    let sources = volume.as_object().map_or(0, serde_json::Map::len);
-    if sources <= 1 {
+    let field_count = volume.as_object().map_or(0, serde_json::Map::len);
+    if field_count <= 1 {
         member(volume, "emptyDir");
     }
     for source in ["configMap", "secret", "downwardAPI", "projected"] {
@@ -143,7 +143,7 @@ fn default_field_refs(downward: &mut Value) {
     }
 }
 
-/// Sets the request of each resource that has only a limit to that limit.
+/// If a resource has a limit but no request, sets the request to the limit.
 fn requests_from_limits(resources: &mut Value) {
     let Some(limits) = resources["limits"].as_object().cloned() else {
         return;
@@ -153,7 +153,8 @@ fn requests_from_limits(resources: &mut Value) {
     }
 }
 
-/// `Always` for the tag `latest`, given or implied, because its image may change. An invalid image is never pulled.
+/// The default pull policy. It is `Always` for the tag `latest` (explicit or implied), because that tag may point to
+/// a new image at any time. The policy of an invalid image name does not matter, because nothing can be pulled.
 pub(crate) fn pull_policy(image: &str) -> &'static str {
     match image::parse(image) {
         Ok(
@@ -172,17 +173,17 @@ pub(crate) fn pull_policy(image: &str) -> &'static str {
 }
 
 /// The pod's quality-of-service class: `Guaranteed` if every container's CPU and memory limits equal its requests,
-/// `BestEffort` if no container has any of them, else `Burstable`. If the pod has pod-level resources, only these
-/// count.
+/// `BestEffort` if no container has a CPU or memory request or limit, and `Burstable` otherwise. If the pod has
+/// pod-level resources, the resources of its containers are ignored.
 pub(crate) fn quality_of_service(spec: &Value) -> &'static str {
     let (mut has_any, mut is_guaranteed) = (false, true);
     let lists = ["initContainers", "containers"].map(|list| spec[list].as_array());
     let containers = lists.into_iter().flatten().flatten();
-    let is_filled = |part: &str| {
+    let has_pod_level = |part: &str| {
         let amounts = spec["resources"][part].as_object();
         amounts.is_some_and(|amounts| !amounts.is_empty())
     };
-    let all_resources: Vec<&Value> = if is_filled("requests") || is_filled("limits") {
+    let all_resources: Vec<&Value> = if has_pod_level("requests") || has_pod_level("limits") {
         vec![&spec["resources"]]
     } else {
         containers
@@ -216,7 +217,7 @@ mod tests {
     #[test]
     fn the_pull_policy_depends_on_the_image_tag() {
         let digest = format!("sha256:{}", "0".repeat(64));
-        let (by_digest, by_both) = (format!("nginx@{digest}"), format!("nginx:latest@{digest}"));
+        let (by_digest, by_tag_and_digest) = (format!("nginx@{digest}"), format!("nginx:latest@{digest}"));
         let cases = [
             ("nginx", "Always"),
             ("nginx:latest", "Always"),
@@ -224,7 +225,7 @@ mod tests {
             ("host:5000/nginx", "Always"),
             ("host:5000/nginx:1", "IfNotPresent"),
             (&by_digest, "IfNotPresent"),
-            (&by_both, "Always"),
+            (&by_tag_and_digest, "Always"),
             ("https://example.com/nginx", "IfNotPresent"),
         ];
         for (image, policy) in cases {
@@ -269,7 +270,7 @@ mod tests {
         assert_eq!(pod, expected);
         let mut defaulted_twice = pod.clone();
         spec(&mut defaulted_twice);
-        assert_eq!(defaulted_twice, pod, "defaulting twice changes nothing");
+        assert_eq!(defaulted_twice, pod, "defaulting twice should change nothing");
     }
 
     #[test]
@@ -283,13 +284,13 @@ mod tests {
     #[test]
     fn quality_of_service_follows_requests_and_limits() {
         let pod = |resources: Value| json!({"containers": [{"resources": resources}]});
-        let both = json!({"cpu": "1", "memory": "1Gi"});
-        let same = json!({"cpu": "1000m", "memory": "1024Mi"});
+        let limits = json!({"cpu": "1", "memory": "1Gi"});
+        let equal_requests = json!({"cpu": "1000m", "memory": "1024Mi"});
         let cases = [
             (json!({}), "BestEffort"),
             (json!({"requests": {"cpu": "0"}}), "BestEffort"),
             (json!({"requests": {"cpu": "1"}}), "Burstable"),
-            (json!({"limits": both, "requests": same}), "Guaranteed"),
+            (json!({"limits": limits, "requests": equal_requests}), "Guaranteed"),
             (
                 json!({"limits": {"cpu": "1"}, "requests": {"cpu": "1"}}),
                 "Burstable",

@@ -1,4 +1,5 @@
-//! Kubernetes' defaults for Services, Endpoints and EndpointSlices, and what an update of a Service keeps.
+//! Kubernetes' defaults for Services, Endpoints and EndpointSlices. Also keeps a Service's allocated addresses and
+//! ports when the Service is updated.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -85,14 +86,16 @@ pub(crate) fn has_node_ports(spec: &Value) -> bool {
     matches!(spec["type"].as_str(), Some("NodePort" | "LoadBalancer"))
 }
 
-/// Whether load balancers ask each node whether it has endpoints.
+/// Whether the Service needs a `healthCheckNodePort`, on which load balancers ask each node if it has local endpoints.
 pub(crate) fn has_health_check(spec: &Value) -> bool {
     spec["type"] == "LoadBalancer" && spec["externalTrafficPolicy"] == "Local"
 }
 
-/// Keeps the addresses and ports that the server allocated for a Service if an update omits them, so that the same
-/// manifest can be sent again. If the type has changed, removes the fields that the new type does not use. A field
-/// that the client has also changed is kept, and validation then refuses it.
+/// If an update omits the addresses and ports that the server allocated, copies them from `current`. This lets a
+/// client send the same manifest again.
+///
+/// If the Service's type has changed, removes the fields that the new type does not use. But if the client has changed
+/// one of these fields too, the field is kept, and validation then refuses the update.
 pub(crate) fn keep_allocated(new: &mut Value, current: &Value) {
     service(new);
     let before = &current["spec"];
@@ -105,10 +108,10 @@ pub(crate) fn keep_allocated(new: &mut Value, current: &Value) {
 }
 
 fn keep_addresses(spec: &mut Value, before: &Value) {
-    const ALLOCATED: [&str; 4] = ["clusterIP", "clusterIPs", "ipFamilies", "ipFamilyPolicy"];
+    const ALLOCATED_FIELDS: [&str; 4] = ["clusterIP", "clusterIPs", "ipFamilies", "ipFamilyPolicy"];
     let needs_address = |spec: &Value| spec["type"] != "ExternalName";
     if needs_address(spec) && needs_address(before) {
-        for field in ALLOCATED.iter().filter(|field| !before[**field].is_null()) {
+        for field in ALLOCATED_FIELDS.iter().filter(|field| !before[**field].is_null()) {
             set_default(spec, field, before[*field].clone());
         }
     }
@@ -123,12 +126,12 @@ fn keep_addresses(spec: &mut Value, before: &Value) {
 
 fn keep_ports(spec: &mut Value, before: &Value) {
     if has_node_ports(spec) && has_node_ports(before) {
-        let used = node_ports(spec);
+        let requested_ports = node_ports(spec);
         let ports = before["ports"].as_array().into_iter().flatten();
         let name = |port: &Value| port["name"].as_str().unwrap_or_default().to_owned();
         let old_node_ports: BTreeMap<String, i64> = ports
             .filter_map(|port| Some((name(port), port["nodePort"].as_i64()?)))
-            .filter(|(_, node_port)| !used.contains(node_port))
+            .filter(|(_, node_port)| !requested_ports.contains(node_port))
             .collect();
         for port in items(spec, "ports") {
             if let Some(node_port) = old_node_ports.get(&name(port)) {
@@ -150,11 +153,11 @@ fn node_ports(spec: &Value) -> BTreeSet<i64> {
     ports.filter_map(|port| port["nodePort"].as_i64()).collect()
 }
 
-/// A rule of [`drop_unused_fields`]: a test for whether a spec needs certain fields, and those fields.
+/// A rule of [`drop_unused_fields`]: (predicate, fields). A spec needs the fields only if the predicate is true.
 type FieldRule = (fn(&Value) -> bool, &'static [&'static str]);
 
 fn drop_unused_fields(spec: &mut Value, before: &Value) {
-    let needs: [FieldRule; 4] = [
+    let rules: [FieldRule; 4] = [
         (
             |spec| spec["type"] != "ExternalName",
             &["clusterIP", "clusterIPs", "ipFamilies", "ipFamilyPolicy"],
@@ -166,8 +169,8 @@ fn drop_unused_fields(spec: &mut Value, before: &Value) {
         ),
         (is_externally_accessible, &["externalTrafficPolicy"]),
     ];
-    for (needs, fields) in needs {
-        if !needs(before) || needs(spec) {
+    for (needs_fields, fields) in rules {
+        if !needs_fields(before) || needs_fields(spec) {
             continue;
         }
         for field in fields.iter().filter(|field| !before[**field].is_null()) {
@@ -193,7 +196,7 @@ mod tests {
         service(&mut object);
         let once = object.clone();
         service(&mut object);
-        assert_eq!(once, object, "defaulting twice changes nothing");
+        assert_eq!(once, object, "defaulting twice should change nothing");
         object["spec"].clone()
     }
 
@@ -219,7 +222,7 @@ mod tests {
         assert_eq!(spec["clusterIPs"], json!(["None"]));
     }
 
-    /// The spec after a client sent `new` for a Service that has `current`.
+    /// The resulting spec when a client updates a Service's spec from `current` to `new`.
     fn updated(current: &Value, new: Value) -> Value {
         let mut object = json!({ "spec": new });
         keep_allocated(&mut object, &json!({ "spec": current }));
@@ -270,7 +273,7 @@ mod tests {
         let spec = updated(&stored, new);
         assert_eq!(
             spec["clusterIP"], "10.43.0.8",
-            "a changed address is kept, so that validation refuses it"
+            "a changed address should be kept, so that validation refuses it"
         );
     }
 }

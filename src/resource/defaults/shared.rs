@@ -25,7 +25,8 @@ pub(crate) fn container_totals(spec: &Value, part: Part) -> BTreeMap<String, Qua
         .collect()
 }
 
-/// Sets the default requests of a pod with pod-level limits: the total that its containers request, or else the limit.
+/// Sets the missing pod-level requests of a pod that has pod-level limits. A request defaults to the sum of the
+/// containers' requests. If no container requests the resource, the request defaults to the pod-level limit.
 pub(super) fn default_requests(spec: &mut Value) {
     let limits = spec.pointer("/resources/limits").and_then(Value::as_object);
     let Some(limits) = limits.filter(|limits| !limits.is_empty()).cloned() else {
@@ -47,16 +48,16 @@ mod tests {
 
     #[test]
     fn pod_level_requests_default_to_container_totals_or_to_limits() {
-        let both = json!({"cpu": "100m", "memory": "100Mi"});
+        let limits = json!({"cpu": "100m", "memory": "100Mi"});
         let cases = [
-            (json!({ "limits": both }), json!({}), both.clone()),
+            (json!({ "limits": limits }), json!({}), limits.clone()),
             (
-                json!({ "limits": both }),
+                json!({ "limits": limits }),
                 json!({"requests": {"cpu": "30m"}}),
                 json!({"cpu": "60m", "memory": "100Mi"}),
             ),
             (
-                json!({"limits": both, "requests": {"cpu": "80m"}}),
+                json!({"limits": limits, "requests": {"cpu": "80m"}}),
                 json!({"requests": {"cpu": "30m", "memory": "20Mi"}}),
                 json!({"cpu": "80m", "memory": "40Mi"}),
             ),

@@ -22,7 +22,7 @@ pub(crate) fn new_volume(object: &mut Value) {
     object["status"] = json!({"phase": "Pending"});
 }
 
-/// `v1 PersistentVolumeClaim`, also as a template.
+/// `v1 PersistentVolumeClaim`. Also used for the claim template of an ephemeral volume.
 pub(crate) fn claim(object: &mut Value) {
     set_default(member(object, "spec"), "volumeMode", "Filesystem");
 }

@@ -1,4 +1,5 @@
-//! [`Extension`]: a group and version that an APIService assigns to another API server, and its entries in discovery.
+//! [`Extension`]: an API group and version that an APIService delegates to another API server. This file also builds
+//! the discovery entries of extensions.
 //!
 //! `http/extension.rs` forwards requests to that server, and fetches its list of resources.
 
@@ -18,7 +19,7 @@ const PREFIX: &str = "apiservices.apiregistration.k8s.io//";
 /// The default port of an APIService's Service.
 pub const PORT: u16 = 443;
 
-/// Whether Kagero serves this group itself. No other server can then serve it.
+/// Whether Kagero serves this group itself. An APIService cannot delegate a built-in group to another server.
 pub fn is_built_in(group: &str) -> bool {
     group == measured::GROUP || served().any(|kind| kind.group == group)
 }
@@ -38,8 +39,8 @@ pub struct Extension {
     pub service: (String, String),
     /// The Service's port.
     pub port: u16,
-    /// The certificate authorities that may sign the server's certificate, in PEM. If it is empty, the machine's own
-    /// authorities are used. `None` means that the certificate is not verified.
+    /// The certificate authorities that may sign the server's certificate, in PEM. If the PEM text is empty, the
+    /// operating system's authorities are used. `None` means that the certificate is not verified.
     pub authorities: Option<Vec<u8>>,
     group_priority: i64,
     priority: i64,
@@ -102,13 +103,13 @@ fn by_group(extensions: &[Extension]) -> Vec<(&str, Vec<&Extension>)> {
         versions.sort_by_key(|extension| (Reverse(extension.priority), rank(&extension.version)));
     }
     let mut groups: Vec<_> = groups.into_iter().collect();
-    let highest = |versions: &[&Extension]| {
+    let highest_priority = |versions: &[&Extension]| {
         versions
             .iter()
             .map(|extension| extension.group_priority)
             .max()
     };
-    groups.sort_by_key(|(_, versions)| Reverse(highest(versions)));
+    groups.sort_by_key(|(_, versions)| Reverse(highest_priority(versions)));
     groups
 }
 
@@ -130,7 +131,7 @@ pub fn aggregated(
 ) -> Vec<Value> {
     let version = |extension: &&Extension| {
         let (resources, is_current) = last_response(extension);
-        // Clients then know that something is missing, and look up everything else.
+        // `Stale` tells clients that this version may be incomplete. Clients still use the other groups and versions.
         let freshness = if is_current { "Current" } else { "Stale" };
         json!({"version": extension.version, "freshness": freshness, "resources": resources})
     };
@@ -141,20 +142,20 @@ pub fn aggregated(
     by_group(extensions).into_iter().map(group).collect()
 }
 
-/// Adds the groups of other servers to a list of groups, in either form. A version of another server replaces the one of a
-/// custom resource.
-pub fn merge(groups: &mut Vec<Value>, others: Vec<Value>) {
+/// Adds the groups of other servers to a list of groups, in the aggregated or the older form of discovery. If another
+/// server and a custom resource have the same group and version, the entry of the other server wins.
+pub fn merge(groups: &mut Vec<Value>, extension_groups: Vec<Value>) {
     let name = |group: &Value| {
         let name = group.get("name").unwrap_or(&group["metadata"]["name"]);
         name.as_str().unwrap_or_default().to_owned()
     };
-    for other in others {
-        let other_name = name(&other);
-        let Some(existing) = groups.iter_mut().find(|group| name(group) == other_name) else {
-            groups.push(other);
+    for extension_group in extension_groups {
+        let group_name = name(&extension_group);
+        let Some(existing) = groups.iter_mut().find(|group| name(group) == group_name) else {
+            groups.push(extension_group);
             continue;
         };
-        let added = other["versions"].as_array().cloned().unwrap_or_default();
+        let added_versions = extension_group["versions"].as_array().cloned().unwrap_or_default();
         if let Some(versions) = existing["versions"].as_array_mut() {
             versions.retain(|old| !added.iter().any(|new| new["version"] == old["version"]));
             versions.extend(added);
@@ -165,9 +166,9 @@ pub fn merge(groups: &mut Vec<Value>, others: Vec<Value>) {
 /// Converts a server's resource list to the aggregated form, where subresources are nested in their resource.
 pub fn resources(extension: &Extension, entries: &[APIResource]) -> Vec<Value> {
     let kind = |entry: &APIResource| {
-        let or_default = |own: &Option<String>, default: &str| match own.as_deref() {
+        let or_default = |value: &Option<String>, default: &str| match value.as_deref() {
             None | Some("") => default.to_owned(),
-            Some(own) => own.to_owned(),
+            Some(value) => value.to_owned(),
         };
         let (group, version) = (&extension.group, &extension.version);
         json!({"group": or_default(&entry.group, group), "version": or_default(&entry.version, version), "kind": entry.kind})
@@ -228,7 +229,7 @@ mod tests {
             extension("v1", "b.example.com", 10, 5),
             extension("v2alpha1", "b.example.com", 10, 6),
         ];
-        let seen: Vec<_> = by_group(&all)
+        let order: Vec<_> = by_group(&all)
             .into_iter()
             .map(|(group, versions)| {
                 let versions: Vec<_> = versions
@@ -239,7 +240,7 @@ mod tests {
             })
             .collect();
         assert_eq!(
-            seen,
+            order,
             ["b.example.com v2alpha1 v1 v1beta1", "a.example.com v1"]
         );
         assert_eq!(groups(&all)[0]["preferredVersion"]["version"], "v2alpha1");

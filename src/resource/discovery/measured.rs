@@ -1,5 +1,5 @@
-//! The discovery documents of `metrics.k8s.io`. Its objects are measured and not stored, so they are not in the
-//! registry.
+//! The discovery documents of `metrics.k8s.io`. The objects of this API are measurements and are never stored, so
+//! their kinds are not in the registry of built-in kinds.
 
 use serde_json::{Value, json};
 

@@ -1,7 +1,8 @@
-//! OpenAPI v3 documents, one for each API group and version, made from the schema table on request. [`v2`] has all of them in one.
+//! OpenAPI v3 documents, one for each API group and version. They are built on request from the built-in types in
+//! `resource::schema`. The module [`v2`] combines all groups and versions into one document.
 //!
 //! This file makes the schemas, which `kubectl explain` reads; `paths` makes the operations. `http/descriptions.rs` adds the
-//! descriptions. Documents are not cached, because they are large and each client needs one only once.
+//! descriptions. The server does not cache documents, because they are large and a client fetches each document only once.
 
 pub mod custom;
 mod paths;
@@ -29,9 +30,9 @@ pub struct Served<'a> {
     pub kind: &'a str,
     /// Whether its objects live in namespaces.
     pub namespaced: bool,
-    /// The reason why objects of this kind have no effect in Kagero, if that is so.
+    /// If Kagero stores objects of this kind but does not act on them: the explanation for users.
     pub no_effect_reason: Option<&'a str>,
-    /// What clients may do, as discovery names it, e.g. `deletecollection`.
+    /// The allowed verbs, spelled as in discovery, e.g. `deletecollection`.
     pub verbs: &'a [&'a str],
     /// The paths below an object, e.g. `scale`.
     pub subresources: &'a [Subresource],
@@ -96,21 +97,22 @@ impl<'a> Served<'a> {
         json!({"group": self.group, "version": self.version, "kind": self.kind})
     }
 
-    /// The component name of a kind without a type: the group reversed, as Kubernetes names custom resources.
+    /// The schema name of a kind that has no built-in type, e.g. `com.example.v1.Frog`. The parts of the group are
+    /// reversed, as Kubernetes does for custom resources.
     fn custom_name(&self) -> String {
         let group: Vec<&str> = self.group.rsplit('.').collect();
         format!("{}.{}.{}", group.join("."), self.version, self.kind)
     }
 
-    /// The name of its schema. That of its lists has `List` added.
+    /// The name of the kind's schema. The schema of a list of this kind has the same name with the suffix `List`.
     fn schema_name(&self) -> String {
         let built_in = self.ty().map(|ty| component_name(ty.name));
         built_in.unwrap_or_else(|| self.custom_name())
     }
 }
 
-/// Increase this whenever the documents change for the same kinds, because clients cache them until their hash
-/// changes.
+/// A part of every document's hash. Increase this number whenever a code change alters the generated documents,
+/// because clients cache a document until its hash changes.
 const FORMAT_VERSION: u8 = 3;
 
 /// The body of `GET /openapi/v3`: the URLs of the documents.
@@ -120,10 +122,10 @@ pub fn index(served: &[Served<'_>]) -> Value {
     let paths: BTreeSet<String> = served.iter().map(Served::root_path).collect();
     let entry = |path: String| {
         let kinds = served.iter().filter(|kind| kind.root_path() == path);
-        let format = fnv::hash(fnv::OFFSET, &[FORMAT_VERSION]);
+        let format_hash = fnv::hash(fnv::OFFSET, &[FORMAT_VERSION]);
         let hash = kinds.fold(
-            fnv::hash(format, schema::text().as_bytes()),
-            |so_far, kind| fnv::hash(so_far, format!("{kind:?}").as_bytes()),
+            fnv::hash(format_hash, schema::text().as_bytes()),
+            |hash, kind| fnv::hash(hash, format_hash!("{kind:?}").as_bytes()),
         );
         let url = format!("/openapi/v3/{path}?hash={hash:016X}");
         (path, json!({ "serverRelativeURL": url }))
@@ -324,7 +326,7 @@ fn leaf_schema(leaf: Leaf) -> Value {
     }
 }
 
-/// The component name and the schema of a value type that has a component of its own.
+/// The name and the schema of a scalar type that has its own entry in `components.schemas`, such as `Quantity`.
 fn scalar_component(leaf: Leaf) -> Option<(&'static str, Value)> {
     match leaf {
         Leaf::Quantity => Some((

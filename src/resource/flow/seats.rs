@@ -1,7 +1,10 @@
-//! [`Seats`]: how many requests of each priority level a node serves at once, and the queues of those that wait.
+//! [`Seats`]: limits how many requests of each priority level a node serves at once, and queues the other requests.
+//! A "seat" is the permission to run one request. A level may lend its unused seats to other levels.
 //!
-//! This is simpler than Kubernetes in three ways. Each request takes one seat, even a long list. Queues take turns by
-//! number of requests, not by the time that the requests took. Free seats are lent at once, not every ten seconds.
+//! This is simpler than Kubernetes in three ways:
+//! - Each request takes one seat, even a request that lists many objects.
+//! - Queues take turns, one request each, no matter how long the requests run.
+//! - Free seats are lent immediately, not every ten seconds.
 
 use std::collections::BTreeMap;
 
@@ -9,10 +12,11 @@ use serde_json::Value;
 
 use super::Objects;
 
-/// The seats that all levels of a node share. A third of Kubernetes' number, because one thread serves them.
+/// The number of seats that all levels of a node share. Kubernetes has three times as many, but Kagero serves requests
+/// on a single thread.
 const TOTAL_SEATS: u64 = 200;
-/// The maximum number of queues for one flow (`handSize`). Validation allows no more, but older versions stored
-/// objects without that check.
+/// The maximum number of queues for one flow (`handSize`). Validation refuses larger values, but older Kagero versions
+/// may have stored objects with larger values.
 const HAND_SIZE_MAX: u64 = 16;
 
 /// The seats and queues of all levels. `W` is the handle that wakes a waiting request.
@@ -21,10 +25,10 @@ const HAND_SIZE_MAX: u64 = 16;
 #[derive(Debug)]
 pub struct Seats<W> {
     levels: BTreeMap<String, Level<W>>,
-    last_number: u64,
+    last_ticket_number: u64,
 }
 
-/// A request that has a seat, or waits for one. Give it back by [`Seats::leave`].
+/// Identifies a request that has a seat or waits for a seat. Pass the ticket to [`Seats::release`] when the request ends.
 #[derive(Clone, Copy, Debug)]
 pub struct Ticket {
     number: u64,
@@ -37,7 +41,7 @@ pub struct Ticket {
 pub enum Refusal {
     /// All seats are taken, and the level has no queues.
     NoSeat,
-    /// All queues of its flow are full.
+    /// All queues of the request's flow are full.
     QueueFull,
 }
 
@@ -51,14 +55,14 @@ struct Level<W> {
     next_queue: u64,
 }
 
-/// The default value has no limits. It is used for a level that was deleted.
+/// The limits of a level. `Limits::default()` means unlimited, and is used for a level that was deleted.
 #[derive(Debug, Default)]
 struct Limits {
     is_limited: bool,
-    nominal: u64,
-    lendable: u64,
+    nominal_seats: u64,
+    lendable_seats: u64,
     borrowed_max: u64,
-    /// 0 if requests do not wait.
+    /// The number of queues. 0 means that a request without a seat is refused immediately.
     queues: u64,
     hand_size: u64,
     queue_length_max: u64,
@@ -68,7 +72,7 @@ impl<W> Default for Seats<W> {
     fn default() -> Self {
         Self {
             levels: BTreeMap::new(),
-            last_number: 0,
+            last_ticket_number: 0,
         }
     }
 }
@@ -93,8 +97,9 @@ impl<W> Seats<W> {
         self.dispatch()
     }
 
-    /// Gives a request a seat, or else calls `waker` and puts it into a queue. `None` if there is no such level.
-    pub fn enter(
+    /// Gives a request a seat in the level `name`. If no seat is free, queues the request with the handle that `waker`
+    /// returns. Returns `Ok(None)` if the level does not exist.
+    pub fn acquire(
         &mut self,
         name: &str,
         flow: u64,
@@ -107,8 +112,8 @@ impl<W> Seats<W> {
         let Some(level) = self.levels.get_mut(name) else {
             return Ok(None);
         };
-        self.last_number += 1;
-        let number = self.last_number;
+        self.last_ticket_number += 1;
+        let number = self.last_ticket_number;
         let queue = if has_seat {
             level.in_use += 1;
             None
@@ -125,11 +130,11 @@ impl<W> Seats<W> {
     }
 
     /// Frees a seat, or a place in a queue. Returns the waiting requests that got a seat as a result.
-    pub fn leave(&mut self, name: &str, ticket: Ticket) -> Vec<W> {
+    pub fn release(&mut self, name: &str, ticket: Ticket) -> Vec<W> {
         let level = self
             .levels
             .get_mut(name)
-            .expect("a level with requests is kept");
+            .expect("a level is not removed while it has requests");
         let waker = ticket
             .queue
             .and_then(|queue| level.remove(queue, ticket.number));
@@ -139,26 +144,27 @@ impl<W> Seats<W> {
         self.dispatch()
     }
 
-    /// Whether more seats are offered than borrowed. A level always gets its own seats, also those that it has lent.
+    /// Whether the levels offer more unused seats than are currently borrowed. Lending never blocks the lender: a level can
+    /// always use all its own seats, even while other levels have borrowed them.
     fn can_lend(&self) -> bool {
         let (mut offered, mut borrowed) = (0, 0);
         for Level { limits, in_use, .. } in self.levels.values() {
-            offered += limits.nominal.saturating_sub(*in_use).min(limits.lendable);
+            offered += limits.nominal_seats.saturating_sub(*in_use).min(limits.lendable_seats);
             if limits.is_limited {
-                borrowed += in_use.saturating_sub(limits.nominal);
+                borrowed += in_use.saturating_sub(limits.nominal_seats);
             }
         }
         offered > borrowed
     }
 
-    /// Gives free seats to requests that wait; first to the level that has borrowed least.
+    /// Gives free seats to waiting requests. The level that has borrowed the fewest seats is served first.
     fn dispatch(&mut self) -> Vec<W> {
         let next = || {
             let can_lend = self.can_lend();
             self.levels
                 .values_mut()
                 .filter(|level| !level.queues.is_empty() && level.has_seat(|| can_lend))
-                .min_by_key(|level| level.in_use as i64 - level.limits.nominal as i64)?
+                .min_by_key(|level| level.in_use as i64 - level.limits.nominal_seats as i64)?
                 .dispatch_next()
         };
         std::iter::from_fn(next).collect()
@@ -169,19 +175,19 @@ impl<W> Level<W> {
     fn has_seat(&self, can_lend: impl FnOnce() -> bool) -> bool {
         let limits = &self.limits;
         !limits.is_limited
-            || self.in_use < limits.nominal
-            || self.in_use - limits.nominal < limits.borrowed_max && can_lend()
+            || self.in_use < limits.nominal_seats
+            || self.in_use - limits.nominal_seats < limits.borrowed_max && can_lend()
     }
 
-    /// Chooses the shortest of the few queues that belong to a flow ("shuffle sharding"). A flow that fills all its
-    /// queues then rarely fills all queues of another flow.
+    /// Chooses the shortest queue in the flow's "hand": the few queues that the flow's hash selects ("shuffle sharding").
+    /// Two flows rarely have the same hand, so a busy flow rarely fills all queues of another flow.
     fn shortest_queue(&self, mut flow: u64) -> Result<u64, Refusal> {
         let limits = &self.limits;
         let mut hand: Vec<u64> = Vec::new();
         for remaining in (1..=limits.queues).rev().take(limits.hand_size as usize) {
-            // Counts only the queues that are not in the hand yet.
-            let skip = |queue, held: &u64| queue + u64::from(*held <= queue);
-            hand.push(hand.iter().fold(flow % remaining, skip));
+            // `flow % remaining` is an index among the queues that are not in the hand yet. Convert it to a queue number.
+            let skip_chosen = |queue, chosen: &u64| queue + u64::from(*chosen <= queue);
+            hand.push(hand.iter().fold(flow % remaining, skip_chosen));
             hand.sort_unstable();
             flow /= remaining;
         }
@@ -219,11 +225,11 @@ impl<W> Level<W> {
 impl Limits {
     fn of(level: &Value, total_shares: u64) -> Self {
         let settings = settings(level);
-        let nominal = (TOTAL_SEATS * shares(level)).div_ceil(total_shares.max(1));
+        let nominal_seats = (TOTAL_SEATS * shares(level)).div_ceil(total_shares.max(1));
         let percent_of = |field: &str| {
             settings[field]
                 .as_u64()
-                .map(|percent| (nominal * percent + 50) / 100)
+                .map(|percent| (nominal_seats * percent + 50) / 100)
         };
         let queuing = |field: &str| {
             settings["limitResponse"]["queuing"][field]
@@ -232,8 +238,8 @@ impl Limits {
         };
         Self {
             is_limited: level["spec"]["type"] == "Limited",
-            nominal,
-            lendable: percent_of("lendablePercent").unwrap_or(0),
+            nominal_seats,
+            lendable_seats: percent_of("lendablePercent").unwrap_or(0),
             borrowed_max: percent_of("borrowingLimitPercent").unwrap_or(u64::MAX),
             queues: queuing("queues"),
             hand_size: queuing("handSize").min(HAND_SIZE_MAX),

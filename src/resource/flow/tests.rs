@@ -7,8 +7,8 @@ use crate::resource::kinds::flow_control::default_objects;
 use crate::resource::rbac::{ADMINS, AUTHENTICATED, UNAUTHENTICATED};
 
 fn standard_objects() -> [Objects; 2] {
-    ["flowschemas", "prioritylevelconfigurations"].map(|wanted| {
-        let objects = default_objects().filter(|(plural, _)| *plural == wanted);
+    ["flowschemas", "prioritylevelconfigurations"].map(|kind_plural| {
+        let objects = default_objects().filter(|(plural, _)| *plural == kind_plural);
         objects
             .map(|(_, object)| (text(&object["metadata"]["name"]), object))
             .collect()
@@ -80,7 +80,7 @@ fn a_schema_matches_only_with_its_subject_its_rule_and_an_existing_level() {
     }
 }
 
-/// The level `small` with one seat and these settings, and `large` with 199, of which it lends some.
+/// Creates two levels. `small` has one seat and the given settings. `large` has 199 seats, and lends `lendable_percent`.
 fn seats(mut small: Value, lendable_percent: u64) -> Seats<u64> {
     small["nominalConcurrencyShares"] = json!(1);
     let large = json!({"nominalConcurrencyShares": 199, "lendablePercent": lendable_percent});
@@ -98,36 +98,36 @@ fn queuing_settings() -> Value {
     json!({"limitResponse": {"queuing": {"queues": 8, "handSize": 2, "queueLengthLimit": 3}}})
 }
 
-/// Sends requests of one flow until one is refused. Each is woken by its index.
+/// Sends requests of one flow until a request is refused. The wake handle of each request is its index.
 fn flood(seats: &mut Seats<u64>, level: &str) -> Vec<Ticket> {
     (0..1_000)
-        .map_while(|index| seats.enter(level, 0, || index).ok()?)
+        .map_while(|index| seats.acquire(level, 0, || index).ok()?)
         .collect()
 }
 
 #[test]
-fn a_quiet_flow_overtakes_a_flow_with_full_queues() {
+fn a_new_flow_does_not_wait_for_the_full_queues_of_another_flow() {
     let mut seats = seats(queuing_settings(), 0);
     let busy = flood(&mut seats, "small");
     assert_eq!(busy.len(), 1 + 2 * 3);
     assert_eq!(
-        seats.enter("small", 0, || 0).err(),
+        seats.acquire("small", 0, || 0).err(),
         Some(Refusal::QueueFull)
     );
-    let quiet = seats.enter("small", 5, || 99).unwrap().unwrap();
+    let quiet = seats.acquire("small", 5, || 99).unwrap().unwrap();
     for (finished, next) in [(busy[0], 1), (busy[1], 2), (busy[2], 99), (quiet, 3)] {
-        assert_eq!(seats.leave("small", finished), [next]);
+        assert_eq!(seats.release("small", finished), [next]);
     }
 }
 
 #[test]
-fn leaving_a_queue_frees_no_seat_and_deleting_a_level_wakes_all() {
+fn leaving_a_queue_frees_no_seat_and_deleting_a_level_wakes_all_its_requests() {
     let mut seats = seats(queuing_settings(), 0);
     let tickets = flood(&mut seats, "small");
-    assert!(seats.leave("small", tickets[6]).is_empty());
+    assert!(seats.release("small", tickets[6]).is_empty());
     assert_eq!(seats.configure(&Objects::new()), [1, 2, 3, 4, 5]);
     for ticket in &tickets[..6] {
-        assert!(seats.leave("small", *ticket).is_empty());
+        assert!(seats.release("small", *ticket).is_empty());
     }
 }
 
@@ -143,7 +143,7 @@ fn a_level_borrows_only_what_is_offered_and_never_takes_seats_away() {
         assert_eq!(tickets.len(), expected);
         assert_eq!(flood(&mut seats, "large").len(), 199);
         for ticket in tickets {
-            seats.leave("small", ticket);
+            seats.release("small", ticket);
         }
         assert_eq!(flood(&mut seats, "small").len(), 1);
     }

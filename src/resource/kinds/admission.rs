@@ -35,8 +35,8 @@ pub(super) const LIMIT_RANGE: Kind = Kind {
     },
 };
 
-/// Fills in a LimitRange's defaults. The maximum is the fallback for the default limit, and the default limit for the
-/// default request. If neither is set, the minimum is the default request.
+/// Fills in a LimitRange's defaults. A missing `default` (the default limit) is copied from `max`. A missing
+/// `defaultRequest` is copied from `default`, or from `min` if there is no `default`.
 fn apply_defaults(object: &mut Value) {
     for item in items(member(object, "spec"), "limits") {
         if item["type"] != "Container" {
@@ -68,8 +68,8 @@ pub(super) const QUOTA: Kind = Kind {
     subresources: &[status("", "ResourceQuota")],
     columns: &[
         NAME,
-        text("Request", "Used / allowed, of what is requested or counted"),
-        text("Limit", "Used / allowed, of what is limited"),
+        text("Request", "Used / allowed amounts of requests and object counts"),
+        text("Limit", "Used / allowed amounts of limits"),
         AGE,
     ],
     cells,
@@ -84,7 +84,7 @@ pub(super) const QUOTA: Kind = Kind {
 
 fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
     let hard = object["status"]["hard"].as_object();
-    let column = |is_limits: bool| {
+    let usage_cell = |is_limits: bool| {
         let amounts = hard.into_iter().flatten();
         let amounts = amounts.filter(|(name, _)| name.starts_with("limits") == is_limits);
         let entries = amounts.map(|(name, hard)| {
@@ -93,7 +93,7 @@ fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
         });
         json!(entries.collect::<Vec<_>>().join(", "))
     };
-    vec![name(object), column(false), column(true), age(object, now)]
+    vec![name(object), usage_cell(false), usage_cell(true), age(object, now)]
 }
 
 #[cfg(test)]

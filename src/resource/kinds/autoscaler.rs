@@ -1,4 +1,5 @@
-//! The registry rows of HorizontalPodAutoscalers. They are stored as version 2; clients of version 1 get them translated.
+//! The registry rows of HorizontalPodAutoscalers. Objects are stored as `autoscaling/v2`, and are translated for clients
+//! that use `autoscaling/v1`.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -30,10 +31,10 @@ pub(super) const V2: Kind = Kind {
     columns: &[
         NAME,
         text("Reference", "What it scales"),
-        text("Targets", "Current / wanted use"),
-        text("MinPods", "The fewest replicas"),
-        text("MaxPods", "The most replicas"),
-        count("Replicas", "Replicas now"),
+        text("Targets", "Current / target usage"),
+        text("MinPods", "Minimum number of replicas"),
+        text("MaxPods", "Maximum number of replicas"),
+        count("Replicas", "Current number of replicas"),
         AGE,
     ],
     cells,
@@ -75,7 +76,7 @@ fn cpu_metric(percent: &Value) -> Value {
 }
 
 const CPU_TARGET_FIELD: &str = "targetCPUUtilizationPercentage";
-/// Version 1 keeps these fields of version 2 in annotations, as in Kubernetes.
+/// The fields that exist only in version 2. As in Kubernetes, version 1 shows each field in the paired annotation.
 const ANNOTATED_FIELDS: [(&str, &str); 2] = [
     ("metrics", "autoscaling.alpha.kubernetes.io/metrics"),
     ("behavior", "autoscaling.alpha.kubernetes.io/behavior"),
@@ -95,9 +96,9 @@ fn from_v1(object: &mut Value) {
         }
     }
     if !percent.is_null() {
-        let others = object["spec"]["metrics"].as_array().cloned();
+        let other_metrics = object["spec"]["metrics"].as_array().cloned();
         let mut metrics = vec![cpu_metric(&percent)];
-        metrics.extend(others.unwrap_or_default());
+        metrics.extend(other_metrics.unwrap_or_default());
         object["spec"]["metrics"] = metrics.into();
     }
 }
@@ -113,8 +114,8 @@ fn to_v1(object: &mut Value) {
         .as_array()
         .cloned()
         .unwrap_or_default();
-    if let Some(at) = metrics.iter().position(is_cpu) {
-        let cpu = metrics.remove(at);
+    if let Some(index) = metrics.iter().position(is_cpu) {
+        let cpu = metrics.remove(index);
         object["spec"][CPU_TARGET_FIELD] = cpu["resource"]["target"]["averageUtilization"].clone();
     }
     object["spec"]["metrics"] = metrics.into();
@@ -143,7 +144,7 @@ fn to_v1(object: &mut Value) {
     }
 }
 
-/// How many metrics `get` shows.
+/// The maximum number of metrics that `kubectl get` shows.
 const METRICS_SHOWN: usize = 2;
 
 fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
@@ -161,7 +162,7 @@ fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
     ]
 }
 
-/// `cpu: 12%/80%`.
+/// The cell of the column `Targets`, for example `cpu: 12%/80%`.
 fn targets(object: &Value) -> String {
     let metrics = object["spec"]["metrics"].as_array();
     let metrics = metrics.map(Vec::as_slice).unwrap_or_default();
@@ -237,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn targets_are_shown_as_kubectl_does() {
+    fn targets_are_shown_in_kubectls_format() {
         let mut object = json!({"spec": {"metrics": [cpu_metric(&json!(80))]}});
         assert_eq!(targets(&object), "cpu: <unknown>/80%");
         object["status"]["currentMetrics"] = json!([{"type": "Resource", "resource": {"name": "cpu", "current": {"averageUtilization": 7}}}]);

@@ -29,13 +29,13 @@ pub(super) const SIGNING_REQUEST: Kind = Kind {
     columns: &[
         NAME,
         AGE,
-        text("SignerName", "Who shall sign it"),
+        text("SignerName", "The signer that is asked to sign it"),
         text("Requestor", "Who created it"),
         text(
             "RequestedDuration",
-            "How long the certificate shall be valid",
+            "Requested validity of the certificate",
         ),
-        text("Condition", "What became of it"),
+        text("Condition", "The outcome of the request"),
     ],
     cells: |object, now| {
         let spec = &object["spec"];
@@ -66,7 +66,7 @@ pub(super) const TRUST_BUNDLE: Kind = Kind {
     kind: "ClusterTrustBundle",
     plural: "clustertrustbundles",
     singular: "clustertrustbundle",
-    columns: &[NAME, text("SignerName", "Whose certificates it is for")],
+    columns: &[NAME, text("SignerName", "The signer that the bundle belongs to")],
     cells: |object, _| vec![name(object), text_or(&object["spec"]["signerName"], "")],
     fields: &[field("spec.signerName", &["/spec/signerName"])],
     rules: Rules {
@@ -89,11 +89,11 @@ pub(super) const POD_REQUEST: Kind = Kind {
     subresources: &[status(GROUP, "PodCertificateRequest")],
     columns: &[
         NAME,
-        text("PodName", "The pod that gets it"),
+        text("PodName", "The pod that gets the certificate"),
         text("ServiceAccountName", "The pod's account"),
         text("NodeName", "Where the pod runs"),
-        text("SignerName", "Who shall sign it"),
-        text("State", "What became of it"),
+        text("SignerName", "The signer that is asked to sign it"),
+        text("State", "The outcome of the request"),
     ],
     cells: |object, _| {
         let spec = &object["spec"];
@@ -134,7 +134,7 @@ pub(super) const POD_REQUEST: Kind = Kind {
     ..BASE_ROW
 };
 
-/// The conditions, and whether there is a certificate: `Approved,Issued`.
+/// Lists the request's conditions, followed by `Issued` if it has a certificate. Example: `Approved,Issued`.
 fn state(status: &Value) -> String {
     let conditions = status["conditions"].as_array().into_iter().flatten();
     let types: Vec<&str> = conditions

@@ -91,7 +91,8 @@ pub(super) const SERVICE_ACCOUNT: Kind = Kind {
     },
 };
 
-/// Keeps only the names of a ServiceAccount's Secrets, because they are always in its namespace.
+/// Removes all fields except `name` from a ServiceAccount's Secret references. The name is enough, because the Secrets
+/// are always in the ServiceAccount's namespace.
 fn keep_only_secret_names(account: &mut Value) {
     for secret in items(account, "secrets") {
         if let Some(members) = secret.as_object_mut() {

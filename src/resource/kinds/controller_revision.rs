@@ -22,7 +22,7 @@ pub(super) const KIND: Kind = Kind {
     subresources: &[],
     columns: &[
         NAME,
-        text("Controller", "The object whose template it was"),
+        text("Controller", "The object that owns this revision"),
         count("Revision", "Its number; the highest is the newest"),
         AGE,
     ],
@@ -30,12 +30,12 @@ pub(super) const KIND: Kind = Kind {
     fields: &[],
     rules: Rules {
         validate: |object, causes| non_negative(object, "", "revision", causes),
-        validate_update: data_is_immutable,
+        validate_update: check_data_is_unchanged,
         ..Rules::NONE
     },
 };
 
-fn data_is_immutable(new: &Value, current: &Value, causes: &mut Causes) {
+fn check_data_is_unchanged(new: &Value, current: &Value, causes: &mut Causes) {
     if new["data"] != current["data"] {
         causes.invalid("data", &new["data"], "field is immutable");
     }

@@ -25,7 +25,7 @@ pub(super) const KIND: Kind = Kind {
         NAME,
         text("Schedule", "When it starts a Job, as a cron expression"),
         text("Timezone", "Time zone of the schedule"),
-        text("Suspend", "Whether it starts no more Jobs"),
+        text("Suspend", "Whether starting new Jobs is paused"),
         count("Active", "Jobs that have not finished"),
         text("Last Schedule", "Time since a Job was last due"),
         AGE,
@@ -46,11 +46,11 @@ pub(super) const KIND: Kind = Kind {
 
 fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
     let (spec, status) = (&object["spec"], &object["status"]);
-    let last = &status["lastScheduleTime"];
-    let last = if last.is_null() {
+    let last_schedule = &status["lastScheduleTime"];
+    let last_schedule = if last_schedule.is_null() {
         NONE.to_owned()
     } else {
-        since(last, now)
+        since(last_schedule, now)
     };
     let suspended = match spec["suspend"].as_bool() {
         None => "<unset>",
@@ -64,7 +64,7 @@ fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
         text_or(&spec["timeZone"], NONE),
         json!(suspended),
         json!(status["active"].as_array().map_or(0, Vec::len)),
-        json!(last),
+        json!(last_schedule),
         age(object, now),
         json!(containers(job, "name")),
         json!(containers(job, "image")),

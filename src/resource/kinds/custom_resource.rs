@@ -5,7 +5,7 @@ use crate::resource::custom::Resource;
 use crate::resource::request::names;
 
 const SUBRESOURCE_VERBS: &[&str] = &["get", "patch", "update"];
-/// Group, version and kind are empty, because they are the same as the resource's.
+/// Group, version and kind are left empty, which means that they are the same as in the parent resource.
 const STATUS: Subresource = Subresource {
     name: "status",
     group: "",

@@ -23,13 +23,13 @@ pub(super) const KIND: Kind = Kind {
     subresources: &[status("apps", "DaemonSet")],
     columns: &[
         NAME,
-        count("Desired", "Nodes that shall run a pod"),
-        count("Current", "Those that have one"),
-        count("Ready", "Those whose pod is ready"),
-        count("Up-to-date", "Those whose pod has the newest template"),
+        count("Desired", "Nodes that should run a pod"),
+        count("Current", "Nodes that have a pod"),
+        count("Ready", "Nodes whose pod is ready"),
+        count("Up-to-date", "Nodes whose pod has the newest template"),
         count(
             "Available",
-            "Those whose pod has been ready for long enough",
+            "Nodes whose pod has been ready for long enough",
         ),
         text("Node Selector", "Labels that a node must have"),
         AGE,

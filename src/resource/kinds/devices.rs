@@ -1,5 +1,5 @@
-//! The registry rows of `resource.k8s.io`, with which drivers offer devices and pods claim them. Nothing in Kagero allocates
-//! devices yet, and a pod that claims one is refused.
+//! The registry rows of `resource.k8s.io`. Drivers use this API to offer devices, and pods use it to claim devices.
+//! Kagero does not allocate devices yet, so a pod that claims a device is refused.
 
 use serde_json::{Value, json};
 
@@ -88,9 +88,9 @@ pub(super) const SLICE: Kind = Kind {
     singular: "resourceslice",
     columns: &[
         NAME,
-        text("Node", "Where its devices are"),
-        text("Driver", "Who offers them"),
-        text("Pool", "To which they belong"),
+        text("Node", "The node that has the devices"),
+        text("Driver", "The driver that offers the devices"),
+        text("Pool", "The pool that the devices belong to"),
         AGE,
     ],
     cells: |object, now| {

@@ -1,6 +1,7 @@
 //! The registry rows of Endpoints and EndpointSlices: the addresses behind a Service.
 //!
-//! An Endpoints object has all addresses. A slice has at most a hundred, so that a change of one pod is a small write.
+//! An Endpoints object has all addresses of its Service. An EndpointSlice has at most a hundred addresses, so a change
+//! to one pod needs only a small write.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -69,17 +70,17 @@ pub(super) const ENDPOINT_SLICE: Kind = Kind {
 
 /// `address:port` for each ready address and port; only the address if there are no ports.
 fn ready_addresses(object: &Value) -> Vec<String> {
-    let mut all = Vec::new();
+    let mut entries = Vec::new();
     for subset in object["subsets"].as_array().into_iter().flatten() {
         let addresses = subset["addresses"].as_array().into_iter().flatten();
         let addresses: Vec<&str> = addresses.filter_map(|a| a["ip"].as_str()).collect();
         let ports = subset["ports"].as_array().map_or(&[][..], Vec::as_slice);
         if ports.is_empty() {
-            all.extend(addresses.iter().map(|address| (*address).to_owned()));
+            entries.extend(addresses.iter().map(|address| (*address).to_owned()));
         }
         for port in ports {
             let port = &port["port"];
-            all.extend(addresses.iter().map(|address| {
+            entries.extend(addresses.iter().map(|address| {
                 if address.contains(':') {
                     format!("[{address}]:{port}")
                 } else {
@@ -88,7 +89,7 @@ fn ready_addresses(object: &Value) -> Vec<String> {
             }));
         }
     }
-    all
+    entries
 }
 
 fn slice_cells(object: &Value, now: Timestamp) -> Vec<Value> {
@@ -114,7 +115,7 @@ fn slice_cells(object: &Value, now: Timestamp) -> Vec<Value> {
     ]
 }
 
-/// The first items, and how many more there are.
+/// Joins the first few items and counts the others: `a,b,c + 2 more...`. Returns `placeholder` if there are no items.
 fn summary(items: &[String], placeholder: &str) -> String {
     if items.is_empty() {
         return placeholder.to_owned();
@@ -131,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_few_addresses_are_shown_and_the_rest_counted() {
+    fn the_first_three_addresses_are_shown_and_the_others_are_counted() {
         let address = |n: usize| json!({"ip": format!("10.42.0.{n}")});
         let addresses: Vec<Value> = (1..=3).map(address).collect();
         let ports = json!([{"name": "a", "port": 80}, {"name": "b", "port": 443}]);

@@ -28,7 +28,7 @@ pub(super) const KIND: Kind = Kind {
         text("Object", "Object that the event is about"),
         wide("Subobject", "Which part of the object"),
         wide("Source", "Component that reported the event"),
-        text("Message", "For people"),
+        text("Message", "Human-readable description"),
         wide("First Seen", "Time since it first happened"),
         wide("Count", "How often it happened"),
         Column { wide: true, ..NAME },

@@ -21,7 +21,7 @@ pub(super) const KIND: Kind = Kind {
     subresources: &[status(GROUP, "APIService")],
     columns: &[
         NAME,
-        text("Service", "Who serves it"),
+        text("Service", "The Service that serves this API"),
         text("Available", "Whether requests reach it"),
         AGE,
     ],

@@ -1,5 +1,5 @@
-//! The registry rows of FlowSchemas and PriorityLevelConfigurations, and the default objects of every cluster. They are
-//! applied in `resource/flow.rs`.
+//! The registry rows of FlowSchemas and PriorityLevelConfigurations, and the default objects of these two kinds.
+//! `resource/flow.rs` applies the objects to requests.
 
 use serde_json::{Value, json};
 
@@ -27,11 +27,11 @@ pub(super) const FLOW_SCHEMA: Kind = Kind {
         text("PriorityLevel", "The level of its requests"),
         count(
             "MatchingPrecedence",
-            "The lowest of those that match a request counts",
+            "If several schemas match a request, the lowest value wins",
         ),
-        text("DistinguisherMethod", "What makes requests one flow"),
+        text("DistinguisherMethod", "How requests are grouped into flows"),
         AGE,
-        text("MissingPL", "Whether its level does not exist"),
+        text("MissingPL", "Whether its priority level is missing"),
     ],
     cells: |object, now| {
         let spec = &object["spec"];
@@ -69,7 +69,7 @@ pub(super) const PRIORITY_LEVEL: Kind = Kind {
         text("Type", "Whether its requests are limited"),
         text("NominalConcurrencyShares", "Its share of the server"),
         text("Queues", "How many queues it has"),
-        text("HandSize", "Among how many queues a flow is spread"),
+        text("HandSize", "Number of queues that one flow may use"),
         text("QueueLengthLimit", "Requests that a queue holds"),
         AGE,
     ],
@@ -120,9 +120,9 @@ fn default_level(object: &mut Value) {
     }
 }
 
-/// The objects that every cluster has, with the plural names of their kinds. Names and shares are the same as in
-/// Kubernetes, so that third-party FlowSchemas find their levels. There are no levels for nodes, because nodes and
-/// controllers do not use HTTP here.
+/// The default objects of every cluster, each with the plural name of its kind. The levels have the same names and
+/// shares as in Kubernetes, so that third-party FlowSchemas can refer to them. Kubernetes' levels for nodes are
+/// omitted, because Kagero's nodes and controllers do not use the HTTP API.
 pub(crate) fn default_objects() -> impl Iterator<Item = (&'static str, Value)> {
     let limited = |shares: u32, lendable: u32, response: &str| {
         let limited = json!({"nominalConcurrencyShares": shares, "lendablePercent": lendable, "limitResponse": {"type": response}});
@@ -136,18 +136,18 @@ pub(crate) fn default_objects() -> impl Iterator<Item = (&'static str, Value)> {
         ("global-default", limited(20, 50, "Queue")),
         ("catch-all", limited(5, 0, "Reject")),
     ];
-    let system = ["system:serviceaccounts:kube-system"];
-    let mut leases = match_all_schema(&system, 200, "leader-election");
-    let rule = &mut leases["rules"][0];
+    let system_groups = ["system:serviceaccounts:kube-system"];
+    let mut leader_election = match_all_schema(&system_groups, 200, "leader-election");
+    let rule = &mut leader_election["rules"][0];
     rule["nonResourceRules"] = json!([]);
     rule["resourceRules"] = json!([{"verbs": ["get", "create", "update"], "apiGroups": ["coordination.k8s.io"],
         "resources": ["leases"], "namespaces": ["*"]}]);
     let schemas = [
         (EXEMPT, match_all_schema(&[MASTERS, ADMINS], 1, EXEMPT)),
-        ("workload-leader-election", leases),
+        ("workload-leader-election", leader_election),
         (
             "kube-system-service-accounts",
-            match_all_schema(&system, 900, "workload-high"),
+            match_all_schema(&system_groups, 900, "workload-high"),
         ),
         (
             "service-accounts",

@@ -28,10 +28,10 @@ pub(super) const INGRESS: Kind = Kind {
     subresources: &[status("networking.k8s.io", "Ingress")],
     columns: &[
         NAME,
-        text("Class", "The IngressClass that says who serves it"),
-        text("Hosts", "Names that its rules are for"),
+        text("Class", "The IngressClass that names its controller"),
+        text("Hosts", "Host names in its rules"),
         text("Address", "Where it is served"),
-        text("Ports", "Where it is served: 443 if it has certificates"),
+        text("Ports", "Port 80, and also 443 if it has certificates"),
         AGE,
     ],
     cells: |object, now| {

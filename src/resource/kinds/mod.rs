@@ -1,6 +1,7 @@
-//! The rows of the registry: each file has one kind, or a few similar ones.
+//! The registry: the table of all built-in kinds, with one row per kind. Each file defines one row or a few related rows.
 //!
-//! A row defines what is served and shown, and which rules apply. Longer rules are in `defaults` and `validate`.
+//! A row defines a kind's names, verbs, table columns, defaults and validation. Longer functions for defaults and
+//! validation are in the modules `defaults` and `validate`.
 
 mod admission;
 mod admission_policy;
@@ -180,7 +181,7 @@ const fn status(group: &'static str, kind: &'static str) -> Subresource {
 const NAME: Column = text("Name", "Unique within its namespace");
 const AGE: Column = text("Age", "Time since the object was created");
 
-/// A text column that `get` shows.
+/// A text column that `kubectl get` always shows.
 const fn text(name: &'static str, description: &'static str) -> Column {
     Column {
         name,

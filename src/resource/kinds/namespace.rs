@@ -1,5 +1,5 @@
-//! The registry row of Namespaces. A namespace is deleted in two steps: it becomes `Terminating`, and when it is empty,
-//! the controller that emptied it calls `/finalize`.
+//! The registry row of Namespaces. A namespace is deleted in two steps. First it becomes `Terminating`, and a controller
+//! deletes the objects in it. When the namespace is empty, the controller calls `/finalize`.
 
 use serde_json::{Value, json};
 

@@ -117,7 +117,7 @@ pub(super) const KIND: Kind = Kind {
         pod_spec: Some("/spec"),
         default: |object| defaults::pod::spec(&mut object["spec"]),
         prepare,
-        // Admission set these fields, so a client that sends its manifest again does not have them.
+        // Admission added these fields when the pod was created, so they are missing if a client resends its manifest.
         restore_fields: |new, current| {
             for field in ["priority", "preemptionPolicy", "priorityClassName"] {
                 if new["spec"][field].is_null() {

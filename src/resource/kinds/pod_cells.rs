@@ -96,7 +96,8 @@ fn summarize(object: &Value) -> Summary {
     summary
 }
 
-/// Summarises the init containers up to the first that has not finished its work; true if there is one.
+/// Summarises the init containers, and stops at the first one that the pod still waits for. Returns true if the pod
+/// still waits for an init container.
 fn summarize_init(
     summary: &mut Summary,
     object: &Value,
@@ -130,7 +131,7 @@ fn summarize_init(
 
 fn summarize_containers(summary: &mut Summary, status: &Value) {
     let mut is_any_running = false;
-    // In reverse order, so that the first container decides.
+    // Iterate in reverse, so that the reason of the first container overwrites the other reasons.
     for container in array(&status["containerStatuses"]).iter().rev() {
         summary.count_restarts(container);
         let state = &container["state"];
@@ -263,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn init_containers_come_first() {
+    fn an_unfinished_init_container_decides_the_status() {
         let pod = |state: Value| {
             json!({
                 "spec": {"containers": [{"name": "c"}], "initContainers": [{"name": "i"}, {"name": "j"}]},
@@ -310,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn restarts_say_when_the_last_one_was() {
+    fn the_restarts_cell_shows_the_time_since_the_last_restart() {
         let mut pod = pod_with_state(json!({"running": {}}));
         pod["status"]["containerStatuses"][0]["restartCount"] = json!(4);
         let now = "2026-01-01T00:10:00Z".parse().unwrap();
@@ -321,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bare_pod_has_every_cell() {
+    fn a_minimal_pod_has_every_cell() {
         let pod = json!({"metadata": {"name": "p"}, "spec": {"containers": [{}, {}]}, "status": {"phase": "Pending"}});
         let row = cells(&pod, Timestamp::UNIX_EPOCH);
         assert_eq!(

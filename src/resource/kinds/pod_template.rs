@@ -1,4 +1,4 @@
-//! The registry row of PodTemplates. As in Kubernetes, only controllers that users install read them.
+//! The registry row of PodTemplates. As in Kubernetes, no built-in controller reads them; third-party controllers may.
 
 use serde_json::json;
 

@@ -27,12 +27,12 @@ pub(super) const KIND: Kind = Kind {
         },
         text(
             "Global-Default",
-            "Whether pods that name no class are in it",
+            "Whether pods without a class get this class",
         ),
         AGE,
         text(
             "PreemptionPolicy",
-            "Whether its pods may take the place of others",
+            "Whether its pods may preempt other pods",
         ),
     ],
     cells: |object, now| {

@@ -13,11 +13,11 @@ const GROUP: &str = "rbac.authorization.k8s.io";
 const ROLE_COLUMNS: &[Column] = &[NAME, text("Created At", "When it was created")];
 const BINDING_COLUMNS: &[Column] = &[
     NAME,
-    text("Role", "The role that it gives"),
+    text("Role", "The role that it grants"),
     AGE,
-    wide("Users", "Users who get it"),
-    wide("Groups", "Groups that get it"),
-    wide("ServiceAccounts", "ServiceAccounts that get it"),
+    wide("Users", "Users who get the role"),
+    wide("Groups", "Groups that get the role"),
+    wide("ServiceAccounts", "ServiceAccounts that get the role"),
 ];
 const ROLE_RULES: Rules = Rules {
     name: names::path_segment,
@@ -93,9 +93,9 @@ fn binding_cells(object: &Value, now: Timestamp) -> Vec<Value> {
     let role = &object["roleRef"];
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let subjects = |kind: &str| {
-        let all = object["subjects"].as_array().into_iter().flatten();
-        let of_kind = all.filter(|subject| subject["kind"] == kind);
-        let names = of_kind.map(|subject| match subject["namespace"].as_str() {
+        let all_subjects = object["subjects"].as_array().into_iter().flatten();
+        let matching = all_subjects.filter(|subject| subject["kind"] == kind);
+        let names = matching.map(|subject| match subject["namespace"].as_str() {
             Some(namespace) if !namespace.is_empty() => {
                 format!("{namespace}/{}", text(&subject["name"]))
             }

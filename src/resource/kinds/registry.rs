@@ -1,4 +1,5 @@
-//! The registry: one row per resource ([`Kind`]). Routes, both forms of discovery, and tables are made from it.
+//! The registry: one row ([`Kind`]) per built-in resource. HTTP routes, API discovery and the tables of `kubectl get`
+//! are all built from these rows.
 //!
 //! This file has only the look-ups. The types are in `row.rs`, and the rows are in the other files of `kinds/`.
 
@@ -53,7 +54,7 @@ pub fn kinds() -> &'static [Kind] {
     kinds::ALL
 }
 
-/// All resources of the registry, followed by those that are served but never stored.
+/// All resources of the registry, followed by the resources that are served but never stored.
 pub fn served() -> impl Iterator<Item = &'static Kind> {
     kinds().iter().chain(UNSTORED)
 }
@@ -68,7 +69,7 @@ pub fn find(group: &str, version: &str, plural: &str) -> Option<&'static Kind> {
     find_served(group, version, plural).filter(|kind| !is_unstored(kind))
 }
 
-/// Like [`find`], also among those that are never stored.
+/// Like [`find`], but also finds resources that are never stored.
 pub fn find_served(group: &str, version: &str, plural: &str) -> Option<&'static Kind> {
     let is_match =
         |kind: &&Kind| kind.plural == plural && kind.group == group && kind.version == version;
@@ -90,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_as_the_store_expects() {
+    fn store_keys_consist_of_resource_namespace_and_name() {
         let key = |group, plural, namespace, name| {
             find(group, "v1", plural).unwrap().key(namespace, name)
         };
@@ -106,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn no_two_rows_share_a_name_a_user_may_type() {
+    fn plural_singular_and_short_names_are_unique_across_rows() {
         let mut names = std::collections::BTreeSet::new();
         for kind in kinds()
             .iter()
@@ -115,7 +116,7 @@ mod tests {
             let mut row_names = std::collections::BTreeSet::from([kind.plural, kind.singular]);
             row_names.extend(kind.short_names);
             for name in row_names {
-                assert!(names.insert(name), "{name} is taken twice");
+                assert!(names.insert(name), "{name} is used by two rows");
             }
         }
     }

@@ -80,7 +80,7 @@ pub(crate) struct SelectableField {
     pub label: &'static str,
     /// JSON pointers to its value; the first that exists is used.
     pub pointers: &'static [&'static str],
-    /// Its value if it is absent, e.g. `false`.
+    /// The value that selectors see if the object does not have the field, e.g. `false`.
     pub absent: &'static str,
 }
 
@@ -91,9 +91,10 @@ pub(crate) struct SelectableField {
     reason = "the flags are independent of each other"
 )]
 pub(crate) struct Rules<'a> {
-    /// For a custom resource, the contents of its definition. Its objects have no type in the schema table.
+    /// The definition, if this is a custom resource. A custom resource has no built-in type in the `schema` module.
     pub custom: Option<&'a custom::Resource>,
-    /// The prefix of its store keys, if it shares its objects with another row.
+    /// The prefix of the store keys, if this row shares its objects with another row. For example, the Events of
+    /// `events.k8s.io` are stored as core `events`.
     pub stored_as: Option<&'static str>,
     /// If Kagero does not act on these objects: the explanation, shown by `kubectl explain` and as a warning on
     /// creation.
@@ -106,8 +107,8 @@ pub(crate) struct Rules<'a> {
     pub status_on_create: bool,
     /// Whether a deletion returns the deleted object, and not a `Status`.
     pub returns_deleted: bool,
-    /// Whether a deletion without a policy orphans the dependents. Kubernetes keeps this default for its oldest
-    /// controllers.
+    /// Whether a deletion without a `propagationPolicy` orphans the dependents. As in Kubernetes, this is true for Jobs
+    /// and ReplicationControllers.
     pub orphans_by_default: bool,
     /// JSON pointer to the `PodSpec` in its objects.
     pub pod_spec: Option<&'static str>,
@@ -115,16 +116,16 @@ pub(crate) struct Rules<'a> {
     pub default: fn(&mut Value),
     /// Sets the initial values of a new object, even if the client sent others.
     pub prepare: fn(&mut Value),
-    /// Restores fields that a client may not change in an update (new, current).
+    /// Restores fields that a client may not change in an update. The arguments are the new and the current object.
     pub restore_fields: fn(&mut Value, &Value),
     /// Translates a stored object to this row's version, if it is stored in another version.
     pub translate_stored: Option<fn(&mut Value)>,
     /// Validates an object.
     pub validate: Check,
-    /// Validates a change (new, current).
+    /// Validates an update. The arguments are the new and the current object.
     pub validate_update: fn(&Value, &Value, &mut Causes),
-    /// Returns warnings for the client that writes an object (new, current if there is one), in addition to those of
-    /// `plan/unsupported_fields.rs`.
+    /// Returns warnings for the client that writes an object. The arguments are the new object and, for an update, the
+    /// current object. `plan/unsupported_fields.rs` adds more warnings.
     pub warn: fn(&Value, Option<&Value>) -> Vec<String>,
 }
 
@@ -162,8 +163,8 @@ impl Row<'_> {
 
     /// The prefix of its store keys.
     fn store_prefix(&self) -> String {
-        let other = self.rules.stored_as;
-        other.map_or_else(|| self.prefix(), str::to_owned)
+        let shared_prefix = self.rules.stored_as;
+        shared_prefix.map_or_else(|| self.prefix(), str::to_owned)
     }
 
     /// The store key of one object.
@@ -172,7 +173,7 @@ impl Row<'_> {
         format!("{prefix}/{}/{name}", namespace.unwrap_or_default())
     }
 
-    /// The prefix of the store keys of a list in one namespace, or in all if `namespace` is `None`.
+    /// The common prefix of the store keys in one namespace, or in all namespaces if `namespace` is `None`.
     pub fn key_prefix(&self, namespace: Option<&str>) -> String {
         let prefix = self.store_prefix();
         match namespace {
@@ -203,12 +204,12 @@ impl Row<'_> {
         ResourceName::new(self.group, self.version, self.plural)
     }
 
-    /// Why nothing in Kagero acts on its objects; `None` if something does.
+    /// Explains why Kagero does not act on objects of this kind. `None` if Kagero does act on them.
     pub fn no_effect_reason(&self) -> Option<&'static str> {
         self.rules.no_effect_reason
     }
 
-    /// Translates a stored object for clients of this version; `None` if it is stored in this version.
+    /// The function that translates a stored object to this row's version. `None` if no translation is needed.
     pub fn translation(&self) -> Option<fn(&mut Value)> {
         self.rules.translate_stored
     }

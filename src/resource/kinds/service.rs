@@ -62,7 +62,8 @@ fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
     ]
 }
 
-/// The external addresses: those of the load balancer and those that the user set. For an ExternalName, its target.
+/// The external addresses: the load balancer's addresses and `spec.externalIPs`. For a Service of type ExternalName,
+/// returns the external name.
 fn external_ips(object: &Value) -> String {
     let spec = &object["spec"];
     if spec["type"] == "ExternalName" {
@@ -84,7 +85,7 @@ fn external_ips(object: &Value) -> String {
     }
 }
 
-/// `80/TCP,443:30443/TCP`.
+/// Formats the ports, for example `80/TCP,443:30443/TCP`.
 fn ports(spec: &Value) -> String {
     let ports = spec["ports"].as_array().into_iter().flatten();
     let port = |port: &Value| {
@@ -124,9 +125,9 @@ mod tests {
     }
 
     #[test]
-    fn each_type_shows_where_it_is_reached() {
+    fn each_service_type_shows_its_addresses_and_ports() {
         let port = json!({"port": 80, "protocol": "TCP"});
-        let on_nodes = json!({"port": 53, "nodePort": 30053, "protocol": "UDP"});
+        let node_port = json!({"port": 53, "nodePort": 30053, "protocol": "UDP"});
         let row = cell_texts(
             json!({"type": "ClusterIP", "clusterIPs": ["10.43.0.7"], "ports": [port], "selector": {"a": "b", "c": "d"}}),
             json!({}),
@@ -135,7 +136,7 @@ mod tests {
         assert_eq!(row[6], "a=b,c=d");
         let row = cell_texts(
             json!({"type": "NodePort", "clusterIP": "10.43.0.7", "externalIPs": ["192.0.2.1", "192.0.2.2"],
-                "ports": [port, on_nodes]}),
+                "ports": [port, node_port]}),
             json!({}),
         );
         assert_eq!(row[3..5], ["192.0.2.1,192.0.2.2", "80/TCP,53:30053/UDP"]);

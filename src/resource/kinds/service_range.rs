@@ -1,5 +1,5 @@
-//! The registry rows of ServiceCIDRs, from which Services get their addresses, and of IPAddresses, the addresses that
-//! are taken.
+//! The registry rows of ServiceCIDRs and IPAddresses. A ServiceCIDR is a range from which Services get their addresses.
+//! An IPAddress records that one address is taken.
 
 use serde_json::{Value, json};
 
@@ -46,7 +46,7 @@ pub(super) const IP_ADDRESS: Kind = Kind {
     namespaced: false,
     verbs: VERBS,
     subresources: &[],
-    columns: &[NAME, text("ParentRef", "The object that has it"), AGE],
+    columns: &[NAME, text("ParentRef", "The object that uses the address"), AGE],
     cells: |object, now| vec![name(object), json!(parent(object)), age(object, now)],
     fields: &[field("spec.parentRef.name", &["/spec/parentRef/name"])],
     rules: Rules {
@@ -58,7 +58,7 @@ pub(super) const IP_ADDRESS: Kind = Kind {
     },
 };
 
-/// `services/default/web`.
+/// Formats `spec.parentRef`, for example `services/default/web`.
 fn parent(object: &Value) -> String {
     let parent = &object["spec"]["parentRef"];
     let text = |field: &str| parent[field].as_str().filter(|text| !text.is_empty());

@@ -32,7 +32,7 @@ pub(super) const PERSISTENT_VOLUME: Kind = Kind {
         NAME,
         text("Capacity", "Its size"),
         ACCESS_MODES,
-        text("Reclaim Policy", "What happens to it without its claim"),
+        text("Reclaim Policy", "What happens after its claim is deleted"),
         text("Status", "Available, Bound, Released or Failed"),
         text("Claim", "The claim that it belongs to"),
         CLASS,
@@ -103,7 +103,7 @@ pub(super) const STORAGE_CLASS: Kind = Kind {
         text("Provisioner", "Who makes its volumes"),
         text(
             "ReclaimPolicy",
-            "What happens to a volume without its claim",
+            "What happens to a volume after its claim is deleted",
         ),
         text("VolumeBindingMode", "When a claim gets its volume"),
         Column {
@@ -139,7 +139,7 @@ pub(super) const STORAGE_CLASS: Kind = Kind {
     },
 };
 
-/// Whether this is the default class, for claims that name none.
+/// Whether this is the default StorageClass, which is used for claims that do not name a class.
 fn is_default_class(class: &Value) -> bool {
     let annotations = &class["metadata"]["annotations"];
     [IS_DEFAULT_CLASS, IS_DEFAULT_CLASS_BETA]
@@ -191,7 +191,7 @@ fn phase(object: &Value) -> Value {
     text_or(&object["status"]["phase"], "")
 }
 
-/// `RWO,ROX`: the modes in kubectl's short form, each once, in its order.
+/// Abbreviates the access modes as kubectl does, for example `RWO,ROX`: in a fixed order and without duplicates.
 fn access_modes(modes: &Value) -> String {
     const ABBREVIATIONS: [(&str, &str); 4] = [
         ("ReadWriteOnce", "RWO"),

@@ -37,11 +37,11 @@ pub(super) const CSI_DRIVER: Kind = Kind {
             "AttachRequired",
             "Whether its volumes are attached to nodes",
         ),
-        bool_column("PodInfoOnMount", "Whether it wants to know the pod"),
-        bool_column("StorageCapacity", "Whether it says how much room it has"),
-        text("TokenRequests", "For whom it wants the pods' tokens"),
-        bool_column("RequiresRepublish", "Whether it is called again and again"),
-        text("Modes", "Which volumes it makes"),
+        bool_column("PodInfoOnMount", "Whether it gets pod details on mount"),
+        bool_column("StorageCapacity", "Whether it reports its capacity"),
+        text("TokenRequests", "Audiences of the pod tokens that it needs"),
+        bool_column("RequiresRepublish", "Whether mounts are repeated periodically"),
+        text("Modes", "Volume lifecycle modes that it supports"),
         AGE,
     ],
     cells: |object, now| {
@@ -115,8 +115,8 @@ pub(super) const CSI_STORAGE_CAPACITY: Kind = Kind {
     namespaced: true,
     columns: &[
         NAME,
-        text("StorageClassName", "The class that has this much room"),
-        text("Capacity", "How much room there is"),
+        text("StorageClassName", "The class that has this capacity"),
+        text("Capacity", "The available capacity"),
     ],
     cells: |object, _| {
         let class = text_or(&object["storageClassName"], "");
@@ -145,8 +145,8 @@ pub(super) const VOLUME_ATTACHMENT: Kind = Kind {
         NAME,
         text("Attacher", "The driver that attaches it"),
         text("PV", "The volume"),
-        text("Node", "Where it shall be attached"),
-        bool_column("Attached", "Whether it is"),
+        text("Node", "The node to attach the volume to"),
+        bool_column("Attached", "Whether the volume is attached"),
         AGE,
     ],
     cells: |object, now| {
@@ -178,7 +178,7 @@ pub(super) const VOLUME_ATTRIBUTES_CLASS: Kind = Kind {
     plural: "volumeattributesclasses",
     singular: "volumeattributesclass",
     short_names: &["vac"],
-    columns: &[NAME, text("DriverName", "The driver that knows it"), AGE],
+    columns: &[NAME, text("DriverName", "The driver that the class is for"), AGE],
     cells: |object, now| {
         let driver = text_or(&object["driverName"], "");
         vec![name(object), driver, age(object, now)]

@@ -53,8 +53,8 @@ pub fn column_definitions(kind: &Row<'_>) -> Value {
     }
 }
 
-/// Makes the row of an object. `object` must be as clients see it, with its resourceVersion, because clients start
-/// watches from it.
+/// Makes the table row of an object. `object` must include its resourceVersion, as in an API response, because clients
+/// start watches from that resourceVersion.
 pub fn row(kind: &Row<'_>, object: &Value, now: Timestamp, include: IncludeObject) -> Value {
     let mut row = Map::new();
     let cells = match kind.rules.custom {
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn durations_read_as_in_kubectl() {
+    fn durations_are_formatted_as_in_kubectl() {
         let cases = [
             (-2, "<invalid>"),
             (-1, "0s"),
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn events_show_when_what_and_why() {
+    fn events_show_time_object_and_reason() {
         let event = json!({"metadata": meta(), "type": "Warning", "reason": "BackOff", "message": "again\n", "count": 4,
             "involvedObject": {"kind": "Pod", "name": "p", "fieldPath": "spec.containers{c}"},
             "firstTimestamp": "2026-01-01T23:00:00Z", "lastTimestamp": "2026-01-01T23:59:50Z",
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn small_kinds_show_their_contents() {
+    fn simple_kinds_show_a_summary_of_their_contents() {
         let table = [
             (
                 "",

@@ -59,8 +59,8 @@ pub(super) static UNSTORED: &[Kind] = &[
         verbs: &["get", "list"],
         columns: &[
             NAME,
-            text("Status", "Whether it works"),
-            text("Message", "Why not"),
+            text("Status", "Whether the component is healthy"),
+            text("Message", "Why the component is unhealthy"),
         ],
         cells: |object, _| {
             let condition = &object["conditions"][0];

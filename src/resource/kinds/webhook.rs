@@ -1,4 +1,5 @@
-//! The registry rows of admission webhooks. What they do is in `webhook` and `plan/webhooks.rs`.
+//! The registry rows of admission webhook configurations. The code that runs webhooks is in `webhook` and
+//! `plan/webhooks.rs`.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};

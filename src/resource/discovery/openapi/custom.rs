@@ -1,4 +1,4 @@
-//! The OpenAPI documents of custom resources. Their schemas are those of the definitions, with all descriptions.
+//! The OpenAPI documents of custom resources. The schemas and descriptions come from the CustomResourceDefinitions.
 
 use std::collections::BTreeMap;
 
@@ -48,7 +48,7 @@ fn served(resource: &Resource) -> Served<'_> {
     Served::of(&resource.row())
 }
 
-/// The schema as in the definition, with the fields that every object has.
+/// The schema from the CustomResourceDefinition, with `apiVersion`, `kind` and `metadata` added.
 fn full_schema(resource: &Resource, kind: &Served<'_>) -> Value {
     let mut full = resource.schema_text();
     let metadata = component_name(schema::metadata().name);

@@ -1,7 +1,7 @@
 //! The paths and operations of a kind in an OpenAPI v3 document, with the names (`operationId`) that Kubernetes gives them.
 //!
-//! Client generators read all of it. `kubectl apply` and `create` look for a PATCH operation with the kind's group,
-//! version and kind, and with the parameter `fieldValidation`.
+//! Client generators read every operation. `kubectl apply` and `kubectl create` only look for a PATCH operation that
+//! has the right group, version and kind, and the parameter `fieldValidation`.
 
 use serde_json::{Map, Value, json};
 
@@ -37,7 +37,7 @@ const LOG_PARAMS: &[&str] = &[
 ];
 const TERMINAL_PARAMS: &[&str] = &["container", "stderr", "stdin", "stdout", "tty"];
 
-/// The OpenAPI operation for one verb of discovery.
+/// Describes the OpenAPI operation for one API verb, such as `list`.
 struct Verb {
     name: &'static str,
     method: &'static str,
@@ -87,26 +87,26 @@ const OBJECT_VERBS: [Verb; 4] = [
 pub(super) fn paths_of(kind: &Served<'_>) -> Vec<(String, Value)> {
     let collection = kind.collection_path();
     let scope = if kind.namespaced { "Namespaced" } else { "" };
-    let noun = format!("{scope}{}", kind.kind);
-    let operations = |verbs: &[Verb], noun: &str| -> Map<String, Value> {
+    let id_suffix = format!("{scope}{}", kind.kind);
+    let operations = |verbs: &[Verb], id_suffix: &str| -> Map<String, Value> {
         let verbs = verbs.iter().filter(|verb| kind.verbs.contains(&verb.name));
-        let operations = verbs.map(|verb| (verb.method.into(), operation(kind, kind, verb, noun)));
+        let operations = verbs.map(|verb| (verb.method.into(), operation(kind, kind, verb, id_suffix)));
         operations.collect()
     };
     let object = format!("{collection}/{{name}}");
     let mut paths = vec![
-        (collection, operations(&COLLECTION_VERBS, &noun)),
-        (object.clone(), operations(&OBJECT_VERBS, &noun)),
+        (collection, operations(&COLLECTION_VERBS, &id_suffix)),
+        (object.clone(), operations(&OBJECT_VERBS, &id_suffix)),
     ];
     if kind.namespaced {
-        let noun = format!("{}ForAllNamespaces", kind.kind);
+        let id_suffix = format!("{}ForAllNamespaces", kind.kind);
         let path = format!("/{}/{}", kind.root_path(), kind.plural);
-        paths.push((path, operations(&COLLECTION_VERBS[..1], &noun)));
+        paths.push((path, operations(&COLLECTION_VERBS[..1], &id_suffix)));
     }
     for subresource in kind.subresources {
-        let noun = format!("{noun}{}", capitalize(subresource.name));
+        let id_suffix = format!("{id_suffix}{}", capitalize(subresource.name));
         let path = format!("{object}/{}", subresource.name);
-        paths.push((path, subresource_operations(kind, subresource, &noun)));
+        paths.push((path, subresource_operations(kind, subresource, &id_suffix)));
     }
     paths.retain(|(_, operations)| !operations.is_empty());
     let item = |(path, mut item): (String, Map<String, Value>)| {
@@ -121,7 +121,7 @@ pub(super) fn paths_of(kind: &Served<'_>) -> Vec<(String, Value)> {
 fn subresource_operations(
     kind: &Served<'_>,
     subresource: &Subresource,
-    noun: &str,
+    id_suffix: &str,
 ) -> Map<String, Value> {
     let body_kind = kind.kind_of(subresource);
     // These subresources return text or a stream, not an object.
@@ -135,15 +135,15 @@ fn subresource_operations(
     };
     let verbs = OBJECT_VERBS.iter().chain([&CREATE]);
     let verbs = verbs.filter(|verb| subresource.verbs.contains(&verb.name));
-    let describe = |verb: &Verb| {
+    let build_operation = |verb: &Verb| {
         let Some(query) = stream_params else {
-            return operation(kind, &body_kind, verb, noun);
+            return operation(kind, &body_kind, verb, id_suffix);
         };
         let (action, id) = if subresource.name == "log" {
-            (verb.action, operation_id(verb.id_prefix, kind, noun))
+            (verb.action, operation_id(verb.id_prefix, kind, id_suffix))
         } else {
-            let noun = format!("{}{noun}", capitalize(verb.method));
-            ("connect", operation_id("connect", kind, &noun))
+            let id_suffix = format!("{}{id_suffix}", capitalize(verb.method));
+            ("connect", operation_id("connect", kind, &id_suffix))
         };
         let content = json!({"*/*": {"schema": {"type": "string"}}});
         json!({
@@ -155,18 +155,19 @@ fn subresource_operations(
         })
     };
     verbs
-        .map(|verb| (verb.method.into(), describe(verb)))
+        .map(|verb| (verb.method.into(), build_operation(verb)))
         .collect()
 }
 
-/// An operation at a path of `owner` that accepts and returns objects of `kind`. The two differ for some subresources.
-fn operation(owner: &Served<'_>, kind: &Served<'_>, verb: &Verb, noun: &str) -> Value {
+/// Builds an operation on a path of `owner`. The operation accepts and returns objects of `kind`. `owner` and `kind`
+/// differ for some subresources: for `deployments/scale`, they are Deployment and Scale.
+fn operation(owner: &Served<'_>, kind: &Served<'_>, verb: &Verb, id_suffix: &str) -> Value {
     let object = reference(&kind.schema_name());
     let status = || reference(&component_name(STATUS));
     let response_schema = match verb.name {
         "list" => reference(&format!("{}List", kind.schema_name())),
         "deletecollection" => status(),
-        // Returns the object while it is being deleted, and a Status when it is gone.
+        // DELETE returns the object if its deletion is still in progress, and a Status if the object is gone.
         "delete" => json!({"type": "object", "anyOf": [object, status()]}),
         "create" if matches!(kind.kind, "Binding" | "Eviction") => status(),
         _ => object.clone(),
@@ -177,12 +178,12 @@ fn operation(owner: &Served<'_>, kind: &Served<'_>, verb: &Verb, noun: &str) -> 
     if matches!(verb.name, "create" | "update" | "patch") {
         responses["201"] = json!({"description": "Created", "content": content});
     }
-    let noun = match verb.name {
-        "deletecollection" => format!("Collection{noun}"),
-        _ => noun.to_owned(),
+    let id_suffix = match verb.name {
+        "deletecollection" => format!("Collection{id_suffix}"),
+        _ => id_suffix.to_owned(),
     };
     let mut operation = json!({
-        "operationId": operation_id(verb.id_prefix, owner, &noun),
+        "operationId": operation_id(verb.id_prefix, owner, &id_suffix),
         "parameters": query_parameters(verb.query),
         "responses": responses,
         "x-kubernetes-action": verb.action,
@@ -205,7 +206,7 @@ fn patch_content_types(kind: &Served<'_>) -> Value {
         "application/merge-patch+json": object,
         "application/apply-patch+yaml": object,
     });
-    // kubectl sends a strategic merge patch whenever this list allows it.
+    // kubectl sends a strategic merge patch whenever that content type is listed. Only built-in types support it.
     if kind.ty().is_some() {
         content["application/strategic-merge-patch+json"] = object;
     }
@@ -218,13 +219,13 @@ fn error_response() -> Value {
 }
 
 /// For example `readAppsV1NamespacedDeployment`.
-fn operation_id(id_prefix: &str, kind: &Served<'_>, noun: &str) -> String {
+fn operation_id(id_prefix: &str, kind: &Served<'_>, id_suffix: &str) -> String {
     let group = match kind.group {
         "" => "core",
         group => group.strip_suffix(".k8s.io").unwrap_or(group),
     };
     let group: String = group.split(['.', '-']).map(capitalize).collect();
-    format!("{id_prefix}{group}{}{noun}", capitalize(kind.version))
+    format!("{id_prefix}{group}{}{id_suffix}", capitalize(kind.version))
 }
 
 fn capitalize(word: &str) -> String {

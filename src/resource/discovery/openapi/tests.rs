@@ -39,12 +39,12 @@ fn the_index_names_each_group_and_version_once() {
     );
     let url = paths["api/v1"]["serverRelativeURL"].as_str().unwrap();
     assert!(url.starts_with("/openapi/v3/api/v1?hash="), "{url}");
-    let fewer = super::index(&SERVED[1..]);
+    let index_without_pods = super::index(&SERVED[1..]);
     assert_ne!(
-        fewer["paths"]["api/v1"], paths["api/v1"],
+        index_without_pods["paths"]["api/v1"], paths["api/v1"],
         "the URL must change when the served kinds change"
     );
-    assert_eq!(fewer["paths"]["apis/apps/v1"], paths["apis/apps/v1"]);
+    assert_eq!(index_without_pods["paths"]["apis/apps/v1"], paths["apis/apps/v1"]);
 }
 
 #[test]
@@ -127,7 +127,7 @@ fn schemas_say_how_lists_merge() {
 }
 
 #[test]
-fn kinds_without_a_type_may_hold_anything() {
+fn a_kind_without_a_built_in_schema_allows_unknown_fields() {
     let document = document(&SERVED, "stable.example.com", "v1").unwrap();
     let schema = &document["components"]["schemas"]["com.example.stable.v1.CronTab"];
     assert_eq!(schema["x-kubernetes-preserve-unknown-fields"], true);
@@ -195,15 +195,15 @@ fn operations_describe_their_requests_and_responses() {
         let operation = &paths[path][method];
         assert_eq!(operation["operationId"], id);
         let schema = |body: &Value| body["content"]["application/json"]["schema"].clone();
-        let named = |name| reference(&component_name(name));
+        let reference_to = |name| reference(&component_name(name));
         assert_eq!(
             schema(&operation["requestBody"]),
-            request.map_or(Value::Null, named),
+            request.map_or(Value::Null, reference_to),
             "{id}"
         );
         assert_eq!(
             schema(&operation["responses"]["200"]),
-            named(response),
+            reference_to(response),
             "{id}"
         );
     }

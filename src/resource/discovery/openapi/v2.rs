@@ -1,7 +1,7 @@
 //! The OpenAPI v2 document, which describes all kinds at once. Older clients, Argo CD, Terraform and Pulumi use it.
 //!
-//! It is translated from the v3 documents, as far as v2 can express them. kubectl before 1.27 checks manifests against
-//! it, so where v2 cannot be exact, it must allow more and not less.
+//! The document is translated from the v3 documents. kubectl before 1.27 validates manifests against the v2 document.
+//! So if v2 cannot express a schema exactly, the translated schema must accept more values, never fewer.
 
 mod protobuf;
 
@@ -73,22 +73,22 @@ fn path_item(item: Value) -> Value {
     Value::Object(members(item).into_iter().map(translate).collect())
 }
 
-/// In v2, the body is a parameter, and its content types are a list.
+/// Translates an operation to v2, where the request body is a parameter and its content types are listed in `consumes`.
 fn operation(mut operation: Value) -> Value {
     let mut all_parameters = parameters(operation["parameters"].take());
-    let mut body = members(operation);
-    if let Some(mut request) = body.remove("requestBody") {
-        let types = members(request["content"].take());
-        body.insert("consumes".into(), types.keys().cloned().collect());
+    let mut translated = members(operation);
+    if let Some(mut request) = translated.remove("requestBody") {
+        let content_types = members(request["content"].take());
+        translated.insert("consumes".into(), content_types.keys().cloned().collect());
         if let Some(parameters) = all_parameters.as_array_mut() {
-            let schema = single_schema(types).unwrap_or_else(|| json!({"type": "object"}));
+            let schema = single_schema(content_types).unwrap_or_else(|| json!({"type": "object"}));
             let required = request["required"].take();
             parameters.push(
                 json!({"name": "body", "in": "body", "required": required, "schema": schema}),
             );
         }
     }
-    let responses = body.get_mut("responses").and_then(Value::as_object_mut);
+    let responses = translated.get_mut("responses").and_then(Value::as_object_mut);
     for response in responses.into_iter().flat_map(Map::values_mut) {
         let content = response
             .as_object_mut()
@@ -97,19 +97,19 @@ fn operation(mut operation: Value) -> Value {
             response["schema"] = schema;
         }
     }
-    body.insert("produces".into(), json!(["application/json"]));
-    body.insert("parameters".into(), all_parameters);
-    Value::Object(body)
+    translated.insert("produces".into(), json!(["application/json"]));
+    translated.insert("parameters".into(), all_parameters);
+    Value::Object(translated)
 }
 
-/// The schema of a body that has only one content type. v2 cannot express several.
+/// The schema of a body that has only one content type. Otherwise `None`, because v2 allows only one schema per body.
 fn single_schema(content: Map<String, Value>) -> Option<Value> {
     let mut types = content.into_values();
-    let mut only = types.next().filter(|_| types.len() == 0)?;
-    Some(to_v2_schema(only["schema"].take()))
+    let mut only_type = types.next().filter(|_| types.len() == 0)?;
+    Some(to_v2_schema(only_type["schema"].take()))
 }
 
-/// In v2, the type of a parameter is beside its name.
+/// Translates parameters to v2, where `type` is a field of the parameter itself and not of a nested `schema`.
 fn parameters(parameters: Value) -> Value {
     let Value::Array(parameters) = parameters else {
         return json!([]);
@@ -124,20 +124,20 @@ fn parameters(parameters: Value) -> Value {
     flat.collect()
 }
 
-/// Translates a schema to v2, which has no alternatives and no null.
+/// Translates a schema to v2, which has no `oneOf`, `anyOf` or `nullable`.
 fn to_v2_schema(schema: Value) -> Value {
     let Value::Object(mut schema) = schema else {
         return schema;
     };
     if let Some(reference) = reference(&schema) {
-        let mut short = Map::from_iter([("$ref".to_owned(), reference.into())]);
+        let mut translated = Map::from_iter([("$ref".to_owned(), reference.into())]);
         schema.retain(|name, _| name == "description" || name.starts_with("x-kubernetes-"));
-        short.extend(schema);
-        return Value::Object(short);
+        translated.extend(schema);
+        return Value::Object(translated);
     }
     let is_set = |keyword: &str| schema.get(keyword) == Some(&Value::Bool(true));
     let is_nullable = is_set("nullable");
-    // kubectl would refuse fields that are not in `properties`, also those that every embedded object has.
+    // kubectl refuses any field that is missing from `properties`, even the `kind` and `metadata` of an embedded object.
     let allows_unknown =
         is_set("x-kubernetes-preserve-unknown-fields") || is_set("x-kubernetes-embedded-resource");
     let has_alternatives = schema.contains_key("oneOf") || schema.contains_key("anyOf");
@@ -145,7 +145,7 @@ fn to_v2_schema(schema: Value) -> Value {
         schema.insert("type".into(), "string".into());
         schema.insert("format".into(), "int-or-string".into());
     } else if has_alternatives && !allows_unknown && !schema.contains_key("type") {
-        // Quantities and ports. Clients of v2 also accept a number where a string is expected.
+        // This case covers quantities and ports. Clients of v2 also accept a number where a string is expected.
         schema.insert("type".into(), "string".into());
     }
     if allows_unknown || is_nullable {
@@ -167,7 +167,7 @@ fn to_v2_schema(schema: Value) -> Value {
     }
     let mut properties = members(schema.remove("properties").unwrap_or_default());
     if let Some(Value::Array(required)) = schema.get_mut("required") {
-        // A null counts as missing.
+        // In v2, a null value counts as missing. So a nullable field must not be required.
         required.retain(|name| {
             let property = name.as_str().and_then(|name| properties.get(name));
             property.is_none_or(|property| property["nullable"] != true)

@@ -1,4 +1,5 @@
-//! The v2 document in protobuf, the only form that Go clients ask for: `openapi.v2.Document` of `google/gnostic-models`.
+//! Encodes the OpenAPI v2 document as protobuf, the only format that Go clients ask for. The message type is
+//! `openapi.v2.Document` from `google/gnostic-models`.
 
 use serde_json::Value;
 
@@ -7,7 +8,7 @@ use serde_json::Value;
 enum Encoding {
     /// A string.
     String,
-    /// A list of strings, or one string as such a list.
+    /// A list of strings. A single string is encoded as a list with one item.
     Strings,
     /// A number.
     Number,
@@ -15,9 +16,9 @@ enum Encoding {
     Integer,
     /// true or false.
     Bool,
-    /// Any JSON, which the message has as YAML.
+    /// Any JSON value. The protobuf message stores the value as YAML text.
     Any,
-    /// A list of any JSON.
+    /// A list of JSON values of any type.
     AnyList,
     /// A nested message that contains the strings.
     WrappedStrings,
@@ -33,7 +34,7 @@ enum Encoding {
     Responses,
 }
 
-/// Looks up the field number and form of a member; `None` if the message has no such field.
+/// Looks up the field number and encoding of a JSON member; `None` if the protobuf message has no such field.
 type FieldLookup = fn(&str) -> Option<(u32, Encoding)>;
 
 /// Encodes the v2 document.
@@ -153,12 +154,12 @@ fn schema_field(name: &str) -> Option<(u32, Encoding)> {
 /// Encodes the members in the order of their field numbers, as Google's encoders do.
 fn encode_object(value: &Value, fields: FieldLookup) -> Vec<u8> {
     let members = value.as_object().into_iter().flatten();
-    let mut known: Vec<_> = members
+    let mut known_members: Vec<_> = members
         .filter_map(|(name, value)| Some((fields(name)?, name, value)))
         .collect();
-    known.sort_by_key(|((number, _), ..)| *number);
+    known_members.sort_by_key(|((number, _), ..)| *number);
     let mut out = Vec::new();
-    for ((number, encoding), name, value) in known {
+    for ((number, encoding), name, value) in known_members {
         put_field(&mut out, number, encoding, name, value);
     }
     out
@@ -222,14 +223,15 @@ fn put_field(out: &mut Vec<u8>, number: u32, encoding: Encoding, name: &str, val
     }
 }
 
-/// Encodes a parameter. It is one of several messages, wrapped in outer messages that select the variant.
+/// Encodes a parameter. Body, path and query parameters have different message types. The message is wrapped in outer
+/// messages, whose field numbers tell which type it has.
 fn encode_parameter(parameter: &Value) -> Vec<u8> {
-    let (path, fields): (&[u32], FieldLookup) = match parameter["in"].as_str() {
+    let (wrapper_numbers, fields): (&[u32], FieldLookup) = match parameter["in"].as_str() {
         Some("body") => (&[1, 1], body_parameter_field),
         Some("path") => (&[1, 2, 4], path_parameter_field),
         _ => (&[1, 2, 3], query_parameter_field),
     };
-    path.iter()
+    wrapper_numbers.iter()
         .rev()
         .fold(encode_object(parameter, fields), |message, number| {
             let mut outer = Vec::new();
@@ -238,7 +240,7 @@ fn encode_parameter(parameter: &Value) -> Vec<u8> {
         })
 }
 
-/// Any JSON is also YAML.
+/// Encodes a value as YAML text. Writing JSON is enough, because JSON is valid YAML.
 fn encode_any(value: &Value) -> Vec<u8> {
     let mut out = Vec::new();
     put_bytes(&mut out, 2, value.to_string().as_bytes());

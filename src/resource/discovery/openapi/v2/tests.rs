@@ -42,9 +42,9 @@ fn a_body_is_a_parameter_and_a_parameter_has_a_type() {
     );
     let patch = &item["patch"];
     let parameters = patch["parameters"].as_array().unwrap();
-    let named = |name: &str| parameters.iter().find(|one| one["name"] == name).unwrap();
-    assert_eq!(named("dryRun")["type"], "string");
-    assert_eq!(named("body")["in"], "body");
+    let find_parameter = |name: &str| parameters.iter().find(|parameter| parameter["name"] == name).unwrap();
+    assert_eq!(find_parameter("dryRun")["type"], "string");
+    assert_eq!(find_parameter("body")["in"], "body");
     assert!(patch["requestBody"].is_null());
     let response_schema = |method: &str| item[method]["responses"]["200"]["schema"].clone();
     let deployment = "#/definitions/io.k8s.api.apps.v1.Deployment";
@@ -80,7 +80,7 @@ fn schemas_that_v2_cannot_express_become_more_permissive() {
     );
 }
 
-/// The bytes are those of Google's own encoder for `openapi.v2.Document`.
+/// The expected bytes in `document.hex` come from Google's own encoder for `openapi.v2.Document`.
 #[test]
 fn the_protobuf_encoding_matches_googles_encoder() {
     let document = json!({"swagger": "2.0", "definitions": {
