@@ -12,14 +12,15 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use crate::resource::cache::pods::{condition, is_bound, is_ready, phase};
 
-/// Since when the pod is ready: `None` if it is not, the Unix epoch if the time is missing.
+/// The time at which the pod became ready. `None` if the pod is not ready; the Unix epoch if the time is missing.
 fn ready_since(pod: &Pod) -> Option<Timestamp> {
     let condition = condition(pod, "Ready").filter(|c| c.status == "True")?;
     let since = condition.last_transition_time.as_ref();
     Some(since.map_or(Timestamp::UNIX_EPOCH, |t| t.0))
 }
 
-/// How long until the pod has been ready for `min_ready`: zero if it has, `None` if it is not ready.
+/// The time left until the pod has been ready for `min_ready`. Zero if the pod is already available, and `None` if
+/// the pod is not ready.
 pub(crate) fn available_in(pod: &Pod, min_ready: Duration, now: Timestamp) -> Option<Duration> {
     let since = ready_since(pod)?;
     let elapsed = Duration::try_from(now.duration_since(since)).unwrap_or_default();
@@ -60,9 +61,20 @@ fn phase_rank(pod: &Pod) -> u8 {
     }
 }
 
-/// Which of two replicas is deleted first (`Less`), as Kubernetes' `ActivePodsWithRanks` has it: unassigned, pending,
-/// not ready, cheaper to delete, on the fuller node (`colocated` counts replicas on the same node), ready for less long,
-/// restarted more often, younger. Ends with the name, so that the order is total.
+/// Orders two replicas for deletion, like Kubernetes' `ActivePodsWithRanks`. `Less` means that `a` is deleted first.
+/// Each pod comes with the number of replicas on its node.
+///
+/// The first criterion that differs decides. The pod to delete first is the one that:
+///
+/// 1. has no node,
+/// 2. is pending,
+/// 3. is not ready,
+/// 4. has the lower deletion cost,
+/// 5. shares its node with more replicas,
+/// 6. became ready later,
+/// 7. has restarted more often,
+/// 8. is younger,
+/// 9. has the smaller name (this makes the order total).
 pub(crate) fn deletion_order(a: (&Pod, usize), b: (&Pod, usize)) -> Ordering {
     let ((a, a_colocated), (b, b_colocated)) = (a, b);
     is_bound(a)

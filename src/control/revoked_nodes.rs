@@ -1,5 +1,7 @@
-//! Deletes the Nodes of workers that were revoked, by their names or with their token. Their sessions end with them, and their pods
-//! are replaced elsewhere. Such a worker cannot join again (`actors/membership/workers.rs`).
+//! Deletes the Nodes of revoked workers. A worker is revoked if its name or its join token is on the revocation list.
+//!
+//! Deleting the Node ends the worker's session with the leader, and the worker's pods are replaced on other nodes. A
+//! revoked worker cannot join again (`actors/membership/workers.rs`).
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ConfigMap, Node};
@@ -67,7 +69,7 @@ impl Controller for RevokedNodes {
         if node.metadata.deletion_timestamp.is_none() {
             outcome.write(WRITER.delete::<Node>(key, &node.metadata));
         } else {
-            // No finalizer may keep the Node, because its session would go on sending Secrets.
+            // Remove all finalizers: while the Node exists, the leader keeps sending Secrets to the worker.
             let patch = json!({ "metadata": { "uid": node.metadata.uid, "finalizers": null } });
             outcome.write(WRITER.patch::<Node>(key, patch));
         }

@@ -1,8 +1,8 @@
 //! [`Roles`]: maintains the roles and bindings that every Kubernetes cluster has, and fills in the rules of aggregated
 //! ClusterRoles.
 //!
-//! `common` lists the default objects. Additions by users stay. Anything that a user removes is restored, unless the
-//! annotation `rbac.authorization.kubernetes.io/autoupdate` is `false`.
+//! The module `common` lists the default objects. Rules that a user adds to a default role are kept. Anything that a
+//! user removes is restored, unless the annotation `rbac.authorization.kubernetes.io/autoupdate` is `false`.
 
 mod common;
 
@@ -26,7 +26,8 @@ const WRITER: Writer = Writer {
 };
 const AUTO_UPDATE: &str = "rbac.authorization.kubernetes.io/autoupdate";
 
-/// The controller of these objects. A key is the name of a ClusterRole, of a ClusterRoleBinding or of both.
+/// The controller of the default roles and bindings. A key is the name of a ClusterRole, of a ClusterRoleBinding or of
+/// both.
 #[derive(Debug, Default)]
 pub struct Roles;
 
@@ -90,7 +91,7 @@ impl Controller for Roles {
                     if is_complete {
                         outcome.write(patch);
                     } else {
-                        outcome.write_with_event(patch, too_many_rules(role, now, entropy));
+                        outcome.write_with_event(patch, too_many_rules_event(role, now, entropy));
                     }
                 }
             }
@@ -129,7 +130,7 @@ fn rules(role: &ClusterRole) -> Vec<Rule> {
     role.rules.iter().flatten().map(convert).collect()
 }
 
-/// These rules, and those of `required` that are missing.
+/// Returns `rules`, followed by each rule of `required` that `rules` does not contain yet.
 fn with_missing_rules(mut rules: Vec<Rule>, required: Option<Vec<Rule>>) -> Vec<Rule> {
     for rule in required.into_iter().flatten() {
         if !rules.contains(&rule) {
@@ -139,7 +140,7 @@ fn with_missing_rules(mut rules: Vec<Rule>, required: Option<Vec<Rule>>) -> Vec<
     rules
 }
 
-fn too_many_rules(role: &ClusterRole, now: Timestamp, entropy: &mut dyn RngCore) -> Request {
+fn too_many_rules_event(role: &ClusterRole, now: Timestamp, entropy: &mut dyn RngCore) -> Request {
     let source = EventSource {
         component: "role-controller",
         api_version: "rbac.authorization.k8s.io/v1",
@@ -159,8 +160,8 @@ fn too_many_rules(role: &ClusterRole, now: Timestamp, entropy: &mut dyn RngCore)
     )
 }
 
-/// The rules of all ClusterRoles that the role's selectors match, in the order of their names. The result is cut at
-/// [`ITEMS_MAX`] plus one, because thousands of roles that aggregate each other would fill the memory.
+/// The rules of all ClusterRoles that the role's selectors match, ordered by role name. At most [`ITEMS_MAX`] + 1 rules
+/// are returned, because thousands of roles that aggregate each other would otherwise use up the memory.
 fn aggregated_rules(cache: &Cache, key: &ObjectKey, role: &ClusterRole) -> Vec<Rule> {
     let selectors = role.aggregation_rule.as_ref();
     let selectors = selectors.and_then(|rule| rule.cluster_role_selectors.as_ref());
@@ -187,7 +188,7 @@ fn aggregated_rules(cache: &Cache, key: &ObjectKey, role: &ClusterRole) -> Vec<R
 }
 
 /// An RBAC object with the labels and annotations of the default objects.
-fn object(kind: &str, name: &str, labels: &[&str]) -> Value {
+fn object(kind: &str, name: &str, aggregate_into: &[&str]) -> Value {
     let mut object = json!({
         "apiVersion": "rbac.authorization.k8s.io/v1",
         "kind": kind,
@@ -197,8 +198,8 @@ fn object(kind: &str, name: &str, labels: &[&str]) -> Value {
             "annotations": {AUTO_UPDATE: "true"},
         },
     });
-    for label in labels {
-        object["metadata"]["labels"][aggregate_to(label)] = "true".into();
+    for role in aggregate_into {
+        object["metadata"]["labels"][aggregate_to(role)] = "true".into();
     }
     object
 }
@@ -236,8 +237,8 @@ mod tests {
         for key in admins {
             assert!(world.get(key).is_some(), "{key}");
         }
-        let view = "clusterroles.rbac.authorization.k8s.io//system:basic-user";
-        world.merge(view, json!({"rules": []}));
+        let basic_user = "clusterroles.rbac.authorization.k8s.io//system:basic-user";
+        world.merge(basic_user, json!({"rules": []}));
         let review = Access::to(
             "create",
             "authorization.k8s.io",
@@ -250,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn view_edit_and_admin_gather_rules() {
+    fn view_edit_and_admin_get_the_rules_of_labelled_roles() {
         let mut world = World::new();
         for role in ["view", "edit", "admin"] {
             world.create(
@@ -295,12 +296,12 @@ mod tests {
         let frogs = Access::to("get", "pond", "frogs", "default");
         assert!(
             !is_allowed(&world, "admin", &frogs),
-            "a rule is removed with its role"
+            "deleting a role should remove its aggregated rules"
         );
     }
 
     #[test]
-    fn a_role_gathers_no_more_rules_than_it_may_have() {
+    fn aggregated_rules_are_truncated_at_the_limit() {
         let mut world = World::new();
         let kind = "clusterroles.rbac.authorization.k8s.io";
         let labels = json!({"gathered": "yes"});

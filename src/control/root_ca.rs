@@ -1,6 +1,7 @@
-//! [`RootCa`]: maintains a ConfigMap `kube-root-ca.crt` in each namespace, with which clients in pods verify the API's
-//! certificate. Only clusters with a secret have it. Another ConfigMap in `kube-system` lets extension API servers
-//! authenticate this API.
+//! [`RootCa`]: maintains a ConfigMap `kube-root-ca.crt` in each namespace. Clients in pods use this ConfigMap to verify
+//! the API's certificate. A cluster without a cluster secret has no certificate authority, and gets no such ConfigMap.
+//!
+//! A second ConfigMap in `kube-system` lets extension API servers authenticate requests from Kagero's API.
 
 use std::fmt;
 use std::sync::Arc;
@@ -22,20 +23,21 @@ use crate::resource::{Cache, ObjectKey, ResourceName, Writer};
 const WRITER: Writer = Writer {
     user: "system:kagero:root-ca-publisher",
 };
-/// The namespace that gets a new authority first when the secret changes. All others follow it.
+/// When the cluster secret changes, this namespace gets the new authority first. That write triggers the update of
+/// all other namespaces.
 const SYSTEM_NAMESPACE: &str = "kube-system";
-/// The ConfigMap from which API servers behind APIServices learn how to recognise this API. Kubernetes' library for such
-/// servers reads it.
+/// The ConfigMap that tells extension API servers (the servers behind APIServices) how to authenticate Kagero's API.
+/// Kubernetes' library for extension API servers reads this ConfigMap.
 const EXTENSION_AUTH_CONFIG_MAP: &str = "extension-apiserver-authentication";
-/// How often the stored authority is compared with the secret.
+/// How often the authority in the ConfigMap is compared with the authority of the current cluster secret.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The controller of these ConfigMaps. Its keys are namespaces.
+/// The controller of the `kube-root-ca.crt` ConfigMaps. Its keys are namespaces.
 #[derive(Clone)]
 pub struct RootCa(Arc<dyn Fn() -> Option<String> + Send + Sync>);
 
 impl RootCa {
-    /// `authorities` returns the present ones in PEM, if the cluster has any.
+    /// Creates the controller. `authorities` returns the current CA certificates in PEM, if the cluster has any.
     pub fn new(authorities: impl Fn() -> Option<String> + Send + Sync + 'static) -> Self {
         Self(Arc::new(authorities))
     }
@@ -117,7 +119,7 @@ impl Controller for RootCa {
     }
 }
 
-/// Creates a ConfigMap with just this data, or restores it.
+/// Creates a ConfigMap with `data`. If the ConfigMap exists with other data, replaces that data.
 fn ensure_config_map(
     cache: &Cache,
     map_key: &ObjectKey,
@@ -155,8 +157,8 @@ fn ensure_config_map(
     }
 }
 
-/// Writes the ConfigMap for servers behind APIServices: the certificate by which they authenticate this API, and the
-/// headers that carry the user's name. Also creates a role that lets their accounts read it.
+/// Writes the ConfigMap for extension API servers. It holds the CA certificate that verifies Kagero's API, and the
+/// names of the headers that identify the user. Also creates a Role that allows reading this ConfigMap.
 fn sync_extension_authentication(cache: &Cache, authorities: &str, outcome: &mut Outcome) {
     let map_key = ObjectKey::new(SYSTEM_NAMESPACE, EXTENSION_AUTH_CONFIG_MAP);
     let description = "How API servers behind APIServices recognise users";
@@ -189,7 +191,8 @@ fn sync_extension_authentication(cache: &Cache, authorities: &str, outcome: &mut
     }
 }
 
-/// Marks a cluster that had no secret before, so that its new pods get tokens.
+/// Sets [`TOKENS_ANNOTATION`] on the default ServiceCIDR, so that new pods get service account tokens. The annotation
+/// is missing if the cluster was started without a secret.
 fn enable_tokens(cache: &Cache, outcome: &mut Outcome) {
     let key = ObjectKey::new("", "kubernetes");
     let Some(range) = cache.get::<ServiceCIDR>(&key) else {
@@ -209,7 +212,7 @@ mod tests {
     use crate::control::world::World;
 
     #[test]
-    fn root_ca_configmap() {
+    fn the_root_ca_config_map_is_created_and_restored() {
         let mut world = World::new();
         let root_ca = RootCa::new(|| Some("PEM".to_owned()));
         let bootstrap = Bootstrap::default();
@@ -218,7 +221,7 @@ mod tests {
         let key = "configmaps/mine/kube-root-ca.crt";
         assert!(
             world.get(key).is_none(),
-            "without a secret there is no ConfigMap"
+            "a cluster without a secret should have no ConfigMap"
         );
         world.settle(&[&bootstrap, &root_ca]);
         let wanted = json!({"ca.crt": "PEM"});

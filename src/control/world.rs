@@ -1,7 +1,7 @@
 //! [`World`] runs controllers in tests, over the real write path, store and cache. Writes are applied at once, and the
 //! test sets the time.
 //!
-//! There are no scheduler and no agents: a test binds pods and makes them ready itself.
+//! There is no scheduler and there are no node agents: a test binds pods and makes them ready itself.
 
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
@@ -31,7 +31,7 @@ use crate::store::{Command, Operation, ProposalId, Store, Transaction, View};
 const ROUNDS_MAX: usize = 300;
 
 /// The keys that a controller reconciles when a leader starts.
-fn first_keys(controller: &dyn Controller, cache: &Cache) -> BTreeSet<ObjectKey> {
+fn keys_at_leader_start(controller: &dyn Controller, cache: &Cache) -> BTreeSet<ObjectKey> {
     let mut keys: BTreeSet<_> = controller.initial_keys().into_iter().collect();
     each_kind!(T => if T::PREFIX == controller.prefix() {
         keys.extend(cache.list::<T>().map(|(key, _)| key.clone()));
@@ -44,7 +44,7 @@ pub struct World {
     pub cache: Cache,
     pub now: Timestamp,
     pub entropy: StdRng,
-    /// `reason message` of every event so far.
+    /// Every Event so far, formatted as `<reason> <message>`.
     pub events: Vec<String>,
 }
 
@@ -92,7 +92,7 @@ impl World {
         self.submit(&request(prefix, &key.namespace, Some(&key.name), verb));
     }
 
-    /// Deletes an object as a client would, with this policy.
+    /// Deletes an object as a client would, with this propagation policy.
     pub fn delete(&mut self, key: &str, policy: &str) {
         let (prefix, key) = split_key(key).unwrap();
         let verb = Verb::Delete(Deletion {
@@ -109,7 +109,8 @@ impl World {
             .map(|r| serde_json::from_slice(&r.value).unwrap())
     }
 
-    /// Changes what only a node or the scheduler may change: a status, a binding.
+    /// Merges `patch` directly into the stored object, without validation. Use this for changes that only a node or the
+    /// scheduler may make, such as a status or a binding.
     pub fn merge(&mut self, key: &str, patch: Value) {
         let mut object = self.get(key).unwrap_or_else(|| panic!("{key} is absent"));
         json_patch::merge(&mut object, &patch);
@@ -183,7 +184,7 @@ impl World {
         for _ in 0..ROUNDS_MAX {
             let mut has_written = false;
             for controller in controllers {
-                for key in first_keys(*controller, &self.cache) {
+                for key in keys_at_leader_start(*controller, &self.cache) {
                     has_written |= self.reconcile(*controller, &key);
                 }
             }
@@ -191,9 +192,10 @@ impl World {
                 return;
             }
         }
-        panic!("the controllers never come to rest; {:?}", self.events);
+        panic!("the controllers never stop writing; events: {:?}", self.events);
     }
 
+    /// Advances the clock by `time`.
     pub fn pass(&mut self, time: Duration) {
         self.now = self.now.checked_add(time).unwrap();
     }
@@ -270,7 +272,7 @@ fn request(prefix: &str, namespace: &str, name: Option<&str>, verb: Verb) -> Req
         subresource: None,
         verb,
         options: Options::default(),
-        // This user may also write which process a Node belongs to.
+        // `REGISTRAR` is also allowed to record which process a Node belongs to.
         user: REGISTRAR.into(),
         groups: Vec::new(),
     }

@@ -2,7 +2,7 @@
 //! scheduler and the lifecycle of a node's pods. All of it is pure: deterministic functions of (state, input, now).
 //!
 //! The source folders of these modules are directly in `src`, and `kagero` re-exports the modules under the same names.
-//! They are a separate crate so that a change elsewhere does not recompile them.
+//! The modules form a separate crate, so that a change in other code does not recompile them.
 
 #[path = "../raft/mod.rs"]
 pub mod raft;

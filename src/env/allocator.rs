@@ -1,19 +1,20 @@
 //! Returns unused memory to the operating system after a peak.
 //!
-//! mimalloc returns free pages only while memory is allocated: once in 10,000 allocations that its fast path cannot
-//! serve. An idle node allocates too rarely for that: after 120,000 objects had been created and deleted, a store and
-//! its cache still held 42 MB, of which 18 were in use. A direct call into mimalloc would need `unsafe`, so [`release_memory`]
-//! allocates until mimalloc returns its pages.
+//! mimalloc returns free pages only during an allocation, and only once in 10,000 allocations that miss its fast path.
+//! An idle node allocates too rarely to reach that count. For example, after 120,000 objects had been created and
+//! deleted, a store and its cache still held 42 MB, although only 18 MB were in use.
+//!
+//! A direct call into mimalloc would need `unsafe`, so [`release_memory`] allocates until mimalloc returns its pages.
 
 use std::hint::black_box;
 use std::time::Duration;
 
 use tokio::time::sleep;
 
-/// This many allocations always make mimalloc return pages: its option `generic_collect` is 10,000, and it is checked
-/// every 1,000. They take 0.3 ms.
+/// The number of allocations that always makes mimalloc return pages. mimalloc's threshold (`generic_collect`) is
+/// 10,000, and mimalloc checks the threshold every 1,000 allocations. All these allocations together take 0.3 ms.
 const ALLOCATIONS: usize = 11_000;
-/// More than mimalloc's fast path serves (`MI_SMALL_SIZE_MAX`, 1 KiB).
+/// The size of each allocation. It is too large for mimalloc's fast path (`MI_SMALL_SIZE_MAX`, 1 KiB).
 const ALLOCATION_BYTES: usize = 2 << 10;
 
 /// How often a node returns memory.

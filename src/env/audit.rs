@@ -12,16 +12,16 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-/// The most lines in the queue: a few seconds of a busy node, about 1 MiB.
+/// The maximum number of queued lines. A busy node writes this many lines (about 1 MiB) in a few seconds.
 const QUEUE_LINES_MAX: usize = 4_096;
-/// The most bytes in the queue. Annotations of admission policies may make lines long.
+/// The maximum number of queued bytes. Annotations of admission policies may make lines long.
 const QUEUE_BYTES_MAX: usize = 8 << 20;
-/// The most lines about unauthenticated clients in each period. journald drops all lines of a service after 10,000 in
-/// 30 s, so an attacker could otherwise suppress the records of other requests.
+/// The maximum number of lines about unauthenticated clients in each period. Once a service has logged 10,000 lines in
+/// 30 s, journald drops its further lines. Without this limit, an attacker could suppress the records of other requests.
 const ANONYMOUS_LINES_MAX: u64 = 100;
 const ANONYMOUS_PERIOD: Duration = Duration::from_secs(10);
 
-/// Which requests get a line.
+/// Which requests are recorded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum AuditLevel {
     /// Requests that change something, read Secrets, connect to containers, or are refused.
@@ -47,7 +47,7 @@ impl AuditLog {
     /// Creates a log that writes to `out`.
     #[expect(
         clippy::disallowed_methods,
-        reason = "it only writes what it is given, and the simulation has no such log"
+        reason = "the thread only writes queued lines, and the simulation has no audit log"
     )]
     pub fn new(level: AuditLevel, mut out: impl Write + Send + 'static) -> Self {
         let (lines, receiver) = sync_channel::<String>(QUEUE_LINES_MAX);
@@ -95,10 +95,10 @@ impl AuditLog {
         }
         let line = format!("{line}\n");
         let bytes = line.len();
-        // Counted before it is sent, because the other thread may be faster.
+        // Add the bytes before sending the line, because the writer thread may subtract them immediately.
         let queued_bytes = self.queued_bytes.fetch_add(bytes, Ordering::Relaxed);
-        let has_room = queued_bytes + bytes <= QUEUE_BYTES_MAX;
-        let is_sent = has_room && self.lines.try_send(line).is_ok();
+        let fits_in_queue = queued_bytes + bytes <= QUEUE_BYTES_MAX;
+        let is_sent = fits_in_queue && self.lines.try_send(line).is_ok();
         if !is_sent {
             self.queued_bytes.fetch_sub(bytes, Ordering::Relaxed);
         }
@@ -136,10 +136,10 @@ mod tests {
     }
 
     #[test]
-    fn slow_reader_is_told_how_many_lines_are_missing() {
+    fn the_log_reports_how_many_lines_were_dropped_for_a_slow_reader() {
         let ((permit_sender, permits), (sender, written)) = (channel(), channel());
         let log = AuditLog::new(AuditLevel::All, SlowWriter(permits, sender));
-        // One line is being written, at most.
+        // The writer thread takes at most one line from the queue, so 9 or 10 lines are dropped.
         let total = QUEUE_LINES_MAX + 10;
         (0..total).for_each(|number| log.write(json!({ "number": number })));
         drop(permit_sender);

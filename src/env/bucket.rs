@@ -24,12 +24,13 @@ use super::objects::{LISTED_MAX, Objects, ObjectsError, Pieces};
 
 /// Timeout for connecting.
 const CONNECT_TIMEOUT: &str = "5s";
-/// Timeout for one request. The largest snapshot must fit into it; for small objects the caller has a shorter timeout.
+/// Timeout for one request. It must be long enough to transfer the largest snapshot. For small objects the caller sets
+/// a shorter timeout.
 const REQUEST_TIMEOUT: &str = "240s";
-/// Size of the parts in which a large object is sent and fetched. S3 takes 10,000 of them, so at most 80 GB.
+/// Size of the parts in which a large object is transferred. S3 allows 10,000 parts, so an object has at most 80 GB.
 const PART_BYTES: usize = 8 << 20;
-/// The most parts that are transferred at the same time. One connection to a store carries 50 to 100 MB/s.
-const PARTS_MAX: usize = 4;
+/// The maximum number of parts that are transferred at the same time. One connection carries 50 to 100 MB/s.
+const CONCURRENT_PARTS_MAX: usize = 4;
 /// Prefixes of the environment variables for credentials, regions and endpoints.
 const VARIABLE_PREFIXES: [&str; 3] = ["AWS_", "AZURE_", "GOOGLE_"];
 /// The supported URL schemes.
@@ -38,12 +39,13 @@ const SCHEMES: [&str; 4] = ["file", "s3", "az", "gs"];
 /// Why a URL cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum BucketError {
-    /// It is not a URL of a supported form.
+    /// The text is not a URL of a supported form.
     #[error(
         "`{0}` is not a supported URL: expected file:///FOLDER, s3://BUCKET/PATH, az://CONTAINER/PATH or gs://BUCKET/PATH"
     )]
     Url(String),
-    /// Its folder does not exist. It is not created, because the reason may be a file system that is not mounted.
+    /// The folder of a `file://` URL does not exist. Kagero does not create the folder, because its file system may
+    /// just not be mounted.
     #[error("no such folder: {0}")]
     NoFolder(String),
     /// The client could not be created.
@@ -51,7 +53,7 @@ pub enum BucketError {
     Client(#[from] Error),
 }
 
-/// Parses the URL of an object store. Only checks its form.
+/// Parses the URL of an object store. Checks only the syntax, and not whether the store exists.
 pub fn parse(text: &str) -> Result<Url, BucketError> {
     let invalid_url = || BucketError::Url(text.to_owned());
     let url = Url::parse(text).map_err(|_| invalid_url())?;
@@ -64,7 +66,7 @@ pub fn parse(text: &str) -> Result<Url, BucketError> {
     is_valid.then_some(url).ok_or_else(invalid_url)
 }
 
-/// An object store of the crate `object_store`, below a path.
+/// A client of the crate `object_store`. All object names are relative to the path in the URL.
 pub struct Bucket {
     url: String,
     store: Arc<dyn ObjectStore>,
@@ -144,7 +146,7 @@ impl Bucket {
 
 /// Selects the TLS provider, which rustls requires once per process.
 fn install_tls() {
-    // An error means that it was selected before, which is fine: the program uses no other.
+    // An error means that a provider is already installed. That is fine, because this program only uses `ring`.
     let _ = rustls::crypto::ring::default_provider().install_default();
 }
 
@@ -195,7 +197,7 @@ impl Objects for Bucket {
                 None => break Ok(()),
                 Some(Err(error)) => break Err(error.to_string()),
                 Some(Ok(piece)) => {
-                    if let Err(error) = parts.wait_for_capacity(PARTS_MAX).await {
+                    if let Err(error) = parts.wait_for_capacity(CONCURRENT_PARTS_MAX).await {
                         break Err(error.to_string());
                     }
                     bytes += piece.len() as u64;
@@ -204,8 +206,8 @@ impl Objects for Bucket {
             }
         };
         if let Err(reason) = sent {
-            // Leftover parts are not visible as an object. The store's lifecycle rules remove them, if any are
-            // configured.
+            // If the abort fails, the uploaded parts remain, but they are not visible as an object. The store's
+            // lifecycle rules remove the parts, if such rules are configured.
             if let Err(error) = parts.abort().await {
                 tracing::warn!(name, %error, "cannot remove the parts of an object that was not finished");
             }
@@ -230,7 +232,7 @@ impl Objects for Bucket {
             let end = size.min(begin + PART_BYTES as u64);
             async move { store.get_range(&path, begin..end).await }
         });
-        let parts = parts.buffered(PARTS_MAX).map_err(io::Error::other);
+        let parts = parts.buffered(CONCURRENT_PARTS_MAX).map_err(io::Error::other);
         Ok(Some(parts.boxed_local()))
     }
 
@@ -328,8 +330,8 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let bucket = Bucket::open(&format!("file://{}", folder.path().display())).unwrap();
         let piece = |byte: u8| Ok(Bytes::from(vec![byte; PART_BYTES / 2 + 1]));
-        let cut_off = Err(io::Error::other("the disk is gone"));
-        let pieces = stream::iter([piece(1), piece(2), piece(3), cut_off]);
+        let read_error = Err(io::Error::other("the disk is gone"));
+        let pieces = stream::iter([piece(1), piece(2), piece(3), read_error]);
         let error = bucket
             .upload("v/1", pieces.boxed_local())
             .await
@@ -340,14 +342,14 @@ mod tests {
         let bytes = bucket.upload("v/1", pieces.boxed_local()).await.unwrap();
         let downloaded = bucket.download("v/1").await.unwrap().unwrap();
         let downloaded: Vec<Bytes> = downloaded.try_collect().await.unwrap();
-        let (downloaded, third) = (downloaded.concat(), PART_BYTES / 2 + 1);
-        assert_eq!((downloaded.len(), bytes), (3 * third, 3 * third as u64));
-        let ends = [0, third - 1, third, 2 * third, 3 * third - 1];
-        assert_eq!(ends.map(|index| downloaded[index]), [1, 1, 2, 3, 3]);
+        let (downloaded, piece_bytes) = (downloaded.concat(), PART_BYTES / 2 + 1);
+        assert_eq!((downloaded.len(), bytes), (3 * piece_bytes, 3 * piece_bytes as u64));
+        let boundaries = [0, piece_bytes - 1, piece_bytes, 2 * piece_bytes, 3 * piece_bytes - 1];
+        assert_eq!(boundaries.map(|index| downloaded[index]), [1, 1, 2, 3, 3]);
     }
 
-    /// Checks the guarantees that the archive relies on. Most importantly, an object is never overwritten; claims
-    /// depend on that.
+    /// Checks the guarantees that the archive (the cluster's backup) relies on. Most importantly, an object is never
+    /// overwritten. That is how only one node can claim the right to restore the cluster.
     async fn assert_never_overwrites(bucket: &Bucket) {
         let pieces = |text: &'static str| vec![Bytes::from_static(b"> "), text.into()];
         assert!(bucket.create("a/2", pieces("two")).await.unwrap());
@@ -365,13 +367,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_folder_keeps_what_was_written_first() {
+    async fn an_object_in_a_folder_is_never_overwritten() {
         let folder = tempfile::tempdir().unwrap();
         let url = format!("file://{}", folder.path().display());
         assert_never_overwrites(&Bucket::open(&url).unwrap()).await;
     }
 
-    /// A client for the test server, with this key.
+    /// A client for the test server, with this access key.
     fn client(server: &Server, key: &str) -> Bucket {
         let endpoint = format!("http://{}", server.address());
         let variables = [
@@ -380,26 +382,26 @@ mod tests {
             ("AWS_REGION", "nowhere-1"),
             ("AWS_ACCESS_KEY_ID", key),
             ("AWS_SECRET_ACCESS_KEY", "secret"),
-            ("OTHERS", "are not looked at"),
+            ("UNRELATED_VARIABLE", "ignored"),
         ];
         let variables = variables.map(|(name, value)| (name.to_owned(), value.to_owned()));
         Bucket::open_with("s3://kept/one/", variables.into_iter()).unwrap()
     }
 
     #[actix::test]
-    async fn a_bucket_keeps_what_was_written_first() {
+    async fn an_object_in_a_bucket_is_never_overwritten() {
         let server = Server::start("kept", "me");
         let bucket = client(&server, "me");
         assert_never_overwrites(&bucket).await;
         assert_eq!(
             server.keys(),
             ["one/a/b/1"],
-            "keys are below the URL's path"
+            "keys should be below the URL's path"
         );
     }
 
     #[actix::test]
-    async fn a_bucket_that_refuses_is_an_error_that_names_it() {
+    async fn an_access_denied_error_names_the_bucket() {
         let server = Server::start("kept", "me");
         let unauthorized = client(&server, "somebody");
         let results = [

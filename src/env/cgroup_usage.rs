@@ -25,11 +25,11 @@ pub(super) fn read_v2(group: &Path) -> Option<Usage> {
 }
 
 /// The working set: memory in use without inactive file cache, as the kubelet calculates it.
-fn working_set(dir: &Path, total: &str, inactive: &str) -> Option<u64> {
-    let used = fs::read_to_string(dir.join(total)).ok()?;
+fn working_set(dir: &Path, usage_file: &str, inactive_field: &str) -> Option<u64> {
+    let used = fs::read_to_string(dir.join(usage_file)).ok()?;
     let used: u64 = used.trim().parse().ok()?;
     let stat = fs::read_to_string(dir.join("memory.stat")).ok()?;
-    Some(used.saturating_sub(field(&stat, inactive).unwrap_or(0)))
+    Some(used.saturating_sub(field(&stat, inactive_field).unwrap_or(0)))
 }
 
 /// The number after `name` in a file with lines of the form `name number`.

@@ -1,7 +1,7 @@
-//! [`Checkpoint`]: stores a few bytes for the node's next process, until the machine reboots.
+//! [`Checkpoint`]: stores a few bytes that the node can read again after its process restarts.
 //!
-//! They need not survive a reboot. [`FileCheckpoint`] writes them to the run directory, which should be a tmpfs, so
-//! that nothing is written to a disk.
+//! The bytes need not survive a reboot. [`FileCheckpoint`] writes them to the run directory, which should be a tmpfs,
+//! so that nothing is written to a disk.
 
 use std::fs;
 use std::io;

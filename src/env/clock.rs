@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-/// Reads the time. Implementations may skew or stop it.
+/// Reads the time. In tests, a clock may drift or stand still.
 pub trait Clock {
     /// Monotonic time since an arbitrary origin.
     fn now(&self) -> Duration;
@@ -28,7 +28,7 @@ impl SystemClock {
     pub fn new() -> Self {
         Self {
             origin: tokio::time::Instant::now(),
-            uptime_at_origin: boot_time(),
+            uptime_at_origin: read_uptime(),
         }
     }
 }
@@ -46,22 +46,22 @@ impl Clock for SystemClock {
 
     #[expect(
         clippy::disallowed_methods,
-        reason = "the one place where the wall clock is real"
+        reason = "this is the only place that reads the real wall clock"
     )]
     fn wall(&self) -> jiff::Timestamp {
         jiff::Timestamp::now()
     }
 
-    /// Tests may move tokio's clock forward; the result must not fall behind it.
+    /// Tests may move tokio's clock forward. The result then follows tokio's clock instead of the kernel's clock.
     fn since_boot(&self) -> Duration {
-        boot_time().max(self.uptime_at_origin + self.now())
+        read_uptime().max(self.uptime_at_origin + self.now())
     }
 }
 
 /// `CLOCK_BOOTTIME`, which includes time in suspend (clock_gettime(2)).
-fn boot_time() -> Duration {
+fn read_uptime() -> Duration {
     let now = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
-    // Never negative, and the nanoseconds are below 10^9.
+    // Neither conversion can fail: the time is never negative, and the nanoseconds are below 10^9.
     let seconds = u64::try_from(now.tv_sec).unwrap_or_default();
     Duration::new(seconds, u32::try_from(now.tv_nsec).unwrap_or_default())
 }

@@ -1,8 +1,8 @@
-//! [`Cloud`]: the interface for asking the cloud about this machine and others, and for starting and stopping them.
+//! [`Cloud`]: the interface to the cloud provider. It reports the state of machines, and starts and stops machines.
 //!
 //! Azure, AWS and Google Cloud are supported, and are selected by `detect.rs` or `--cloud`. With all other providers
-//! ([`NoCloud`]) a node only notices that its own operating system is shutting down. An operator reports other events
-//! with `kagero evict` and `kagero recover --dead`.
+//! ([`NoCloud`]) a node only notices that its own operating system is shutting down. An operator must then announce a
+//! termination with `kagero evict`, and report a dead machine with `kagero recover --dead`.
 
 pub mod aws;
 pub mod azure;
@@ -21,11 +21,11 @@ use std::time::Duration;
 use async_trait::async_trait;
 
 pub use registries::RegistryLogin;
-pub use web::{Answerer, Web};
+pub use web::{RequestHandler, Web};
 
 pub use crate::control::machines::{Machine, Power, Started};
 
-/// The tag (Google: label) of a machine that names its pool.
+/// The machine tag whose value is the name of the machine's pool. Google calls tags "labels".
 pub const POOL_TAG: &str = "kagero-pool";
 
 /// A notice from the cloud about this machine.
@@ -43,13 +43,13 @@ pub enum Notice {
 /// The status of another machine, according to the cloud.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InstanceStatus {
-    /// The cloud does not know. This proves nothing.
+    /// The cloud does not know the machine's status. The machine may still be running.
     Unknown,
-    /// The machine exists, or may come back in the same state.
+    /// The machine is running, or its processes may resume (for example after hibernation).
     Exists,
     /// The machine was stopped, so none of its processes will ever send a message again.
     Gone,
-    /// The machine no longer exists. This proves the same, and it will never come back.
+    /// The machine no longer exists. As with `Gone`, its processes have ended. The machine can never be started again.
     Deleted,
 }
 
@@ -74,16 +74,16 @@ impl InstanceStatus {
 #[error("the cloud does not answer: {0}")]
 pub struct CloudError(pub String);
 
-/// Asks the cloud that this machine belongs to. Implementations must have their own timeouts.
+/// A client for the cloud that this machine runs in. Implementations must have their own timeouts.
 #[async_trait(?Send)]
 pub trait Cloud {
     /// The current notice about this machine, if there is one. Called every second.
     async fn notice(&self) -> Result<Option<Notice>, CloudError>;
-    /// The status of one boot of a machine, identified by the ids that its node was started with. No supported cloud
-    /// distinguishes boots, so a machine that was stopped and started again counts as `Exists`.
+    /// The status of a machine. `machine_id` and `boot_id` are the ids that the machine's node was started with. No
+    /// supported cloud uses `boot_id`, so a machine that was stopped and started again counts as `Exists`.
     ///
-    /// This is only called for members that do not respond. A voter that is gone is replaced at once, and recovery
-    /// after the loss of a majority counts it as dead.
+    /// This method is only called for members that do not respond. If a voter's machine is gone, the voter is replaced
+    /// at once. Recovery after the loss of a majority also counts that voter as dead.
     async fn instance_status(
         &self,
         machine_id: &str,
@@ -102,19 +102,19 @@ pub trait Cloud {
     async fn machines(&self) -> Result<Option<Vec<Machine>>, CloudError> {
         Ok(None)
     }
-    /// Starts a stopped machine, or grows its scale set by one. If the scale set should already have created the
-    /// machine, reports why it has not. May take a minute, until the cloud knows whether it has capacity.
+    /// Starts a stopped machine, or grows the machine's scale set by one. If the scale set was already grown but has not
+    /// created the machine, reports the reason. May take a minute, until the cloud knows whether it has capacity.
     async fn start(&self, _: &Machine) -> Result<Started, CloudError> {
-        Err(CloudError("it starts no machines".to_owned()))
+        Err(CloudError("starting machines is not supported".to_owned()))
     }
-    /// Stops a machine, so that only its disk costs money. If its scale set would replace it, removes it from the set
-    /// instead.
+    /// Stops a machine, so that only its disk costs money. If the machine's scale set would replace a stopped machine,
+    /// deletes the machine and shrinks the set instead.
     async fn stop(&self, _: &Machine) -> Result<(), CloudError> {
-        Err(CloudError("it stops no machines".to_owned()))
+        Err(CloudError("stopping machines is not supported".to_owned()))
     }
 }
 
-/// No cloud, or one that is not supported.
+/// Used outside a cloud, and in clouds that are not supported.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NoCloud;
 

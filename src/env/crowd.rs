@@ -1,8 +1,9 @@
 //! [`ConnectionLimiter`]: limits how many unauthenticated connections are served at once.
 //!
-//! A new connection is never refused, because early clients could then lock out all others. Instead, the address with
-//! the most connections loses its oldest one. This does not help against an attacker who has as many addresses as the
-//! limit allows connections.
+//! A new connection is never refused, because early clients could then lock out all other clients. At the limit, the
+//! limiter finds the address with the most connections, and closes the oldest connection of that address.
+//!
+//! This does not help against an attacker who opens every connection from a different address.
 
 use std::cell::RefCell;
 use std::cmp::Reverse;
@@ -12,7 +13,7 @@ use std::rc::Rc;
 
 use futures::future::{AbortHandle, Abortable};
 
-/// The connections of one port.
+/// Limits the unauthenticated connections of one port.
 pub struct ConnectionLimiter(Rc<RefCell<Connections>>);
 
 /// Invariants: `count` is the number of connections in `addresses`, and each address has at least one.
@@ -20,11 +21,11 @@ struct Connections {
     limit: usize,
     count: usize,
     last_number: u64,
-    /// Each address' connections, in the order of their arrival.
+    /// The connections of each address, by their sequence number.
     addresses: BTreeMap<IpAddr, BTreeMap<u64, AbortHandle>>,
 }
 
-/// Counts one connection until it is dropped.
+/// The limiter counts a connection until the connection's guard is dropped.
 pub struct ConnectionGuard {
     connections: Rc<RefCell<Connections>>,
     from: IpAddr,
@@ -32,7 +33,7 @@ pub struct ConnectionGuard {
 }
 
 impl ConnectionLimiter {
-    /// Creates an empty set that holds at most `limit` connections.
+    /// Creates a limiter that allows at most `limit` connections.
     pub fn new(limit: usize) -> Self {
         Self(Rc::new(RefCell::new(Connections {
             limit,
@@ -51,8 +52,8 @@ impl ConnectionLimiter {
         connections.count += 1;
         connections.last_number += 1;
         let number = connections.last_number;
-        let of_address = connections.addresses.entry(from).or_default();
-        of_address.insert(number, abort_handle);
+        let abort_handles = connections.addresses.entry(from).or_default();
+        abort_handles.insert(number, abort_handle);
         ConnectionGuard {
             connections: self.0.clone(),
             from,
@@ -60,7 +61,8 @@ impl ConnectionLimiter {
         }
     }
 
-    /// Counts a connection from now on and wraps its work. The result is `None` if it was closed in favour of another.
+    /// Adds a connection, and returns a future that runs `work`. The future returns `None` if the limiter has closed
+    /// this connection to make room for a newer connection.
     pub fn admit<F: Future>(
         &self,
         from: IpAddr,
@@ -82,15 +84,15 @@ impl ConnectionLimiter {
             || connections
                 .addresses
                 .values()
-                .any(|of_address| of_address.len() > per_address)
+                .any(|abort_handles| abort_handles.len() > per_address)
     }
 }
 
 impl Connections {
     fn close_one(&mut self) {
-        let oldest = self.addresses.iter().filter_map(|(from, of_address)| {
-            let number = *of_address.keys().next()?;
-            Some((Reverse(of_address.len()), number, *from))
+        let oldest = self.addresses.iter().filter_map(|(from, abort_handles)| {
+            let number = *abort_handles.keys().next()?;
+            Some((Reverse(abort_handles.len()), number, *from))
         });
         let Some((_, number, from)) = oldest.min() else {
             return;
@@ -101,9 +103,9 @@ impl Connections {
     }
 
     fn remove(&mut self, from: IpAddr, number: u64) -> Option<AbortHandle> {
-        let of_address = self.addresses.get_mut(&from)?;
-        let abort_handle = of_address.remove(&number)?;
-        if of_address.is_empty() {
+        let abort_handles = self.addresses.get_mut(&from)?;
+        let abort_handle = abort_handles.remove(&number)?;
+        if abort_handles.is_empty() {
             self.addresses.remove(&from);
         }
         self.count -= 1;

@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 
 use super::{Archive, ArchiveError};
-use crate::control::volumes::local_path::saved_volumes;
+use crate::control::volumes::local_path::saved_volumes_folder;
 use crate::resource::cache::storage::{LEAVING, RESTORE, parse_move_id};
 use crate::store::View;
 
@@ -78,7 +78,7 @@ impl VolumeMoves {
 impl Archive {
     /// Removes the volumes that no claim needs any more. Returns how many.
     pub async fn prune_volumes(&self, view: &View, now: Timestamp) -> Result<usize, ArchiveError> {
-        let Some(folder) = saved_volumes(view) else {
+        let Some(folder) = saved_volumes_folder(view) else {
             return Ok(0);
         };
         let mut obsolete = self.list(&folder).await?;

@@ -146,7 +146,7 @@ impl Provisioner {
             return;
         };
         let (Some(recreate), Some(folder)) = (
-            local_path::has_folder_here(&volume, &self.deps.node),
+            local_path::may_recreate_local_folder(&volume, &self.deps.node),
             folder_of(&volume),
         ) else {
             return;

@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep};
 use super::volume_support::{Dependencies, folder_of};
 use crate::control::Level;
 use crate::control::volumes::local_path::{
-    self, pending_move_mark, saved_object, saved_volumes, should_provision,
+    self, pending_move_id, saved_object_name, saved_volumes_folder, should_provision,
 };
 use crate::env::objects::Objects;
 use crate::env::volumes::VolumeStore;
@@ -109,7 +109,7 @@ impl Moves {
     /// Starts this node's part of a volume's move, if it has one.
     pub(super) fn reconcile(&self, volume: &PersistentVolume) {
         let name = volume.metadata.name.clone().unwrap_or_default();
-        if let Some(mark) = pending_move_mark(volume, &self.deps.node) {
+        if let Some(mark) = pending_move_id(volume, &self.deps.node) {
             let moves = self.clone();
             let job = format!("save {name} {mark}");
             self.spawn_once(job, async move { moves.save(&name, mark).await });
@@ -190,7 +190,7 @@ impl Moves {
     async fn volume_to_save(&self, name: &str, mark: u64) -> Option<(View, PersistentVolume)> {
         let view = self.deps.view().await?;
         let volume = read_volume(&view, name)?;
-        (pending_move_mark(&volume, &self.deps.node) == Some(mark)).then_some((view, volume))
+        (pending_move_id(&volume, &self.deps.node) == Some(mark)).then_some((view, volume))
     }
 
     /// Whether the claim is no longer used by any pod. If it is still used, waits briefly before it returns.
@@ -404,9 +404,9 @@ impl Moves {
 
 /// The object that holds a claim's data during a move.
 fn object_name(view: &View, claim: &ObjectMeta, mark: u64) -> Result<String, String> {
-    let folder = saved_volumes(view).ok_or("the cluster has no namespace kube-system yet")?;
+    let folder = saved_volumes_folder(view).ok_or("the cluster has no namespace kube-system yet")?;
     let uid = claim.uid.as_deref().unwrap_or_default();
-    Ok(saved_object(&folder, uid, mark))
+    Ok(saved_object_name(&folder, uid, mark))
 }
 
 /// The claim that a volume belongs to.

@@ -1,5 +1,7 @@
-//! The roles and bindings that every cluster has. `cluster-admin`, `admin`, `edit`, `view` and `system:…` are
-//! Kubernetes' own, without rules for what is not served and without roles of its separate components.
+//! The roles and bindings that every cluster has.
+//!
+//! `cluster-admin`, `admin`, `edit`, `view` and `system:…` are copied from Kubernetes. Rules for resources that Kagero
+//! does not serve are omitted. The roles of Kubernetes' components, such as kube-scheduler, are omitted too.
 
 use serde_json::{Value, json};
 
@@ -13,11 +15,11 @@ const ALL: &str = "create delete deletecollection get list patch update watch";
 /// A ClusterRole.
 pub(super) struct Role {
     pub(super) name: &'static str,
-    /// Which of `admin`, `edit` and `view` have its rules, too.
+    /// The aggregated roles (`admin`, `edit` or `view`) that include this role's rules.
     aggregate_to: &'static [&'static str],
-    /// Whether it has the rules of the ClusterRoles that are labelled with its name.
+    /// Whether this role collects the rules of all ClusterRoles with the label `aggregate-to-<name>`.
     is_aggregated: bool,
-    /// Verbs, API group and resources; or verbs, `/` and paths.
+    /// Each rule is `(verbs, API group, resources)`, or `(verbs, "/", URL paths)`. Lists are separated by spaces.
     rules: &'static [(&'static str, &'static str, &'static str)],
 }
 

@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use serde_json::{Value, json};
 
-use super::{StatefulPods, WORKLOAD, WRITER, claim_name, other_volumes};
+use super::{StatefulPods, WORKLOAD, WRITER, claim_name, unclaimed_volumes};
 use crate::control::Outcome;
 use crate::control::patches::{controller_reference, set_owners};
 use crate::resource::{ObjectKey, ResourceName};
@@ -50,7 +50,7 @@ impl StatefulPods<'_> {
         if templates.is_empty() {
             return;
         }
-        let mut volumes = other_volumes(&spec["volumes"], templates);
+        let mut volumes = unclaimed_volumes(&spec["volumes"], templates);
         volumes.extend(templates.iter().map(|template| {
             let claim = json!({"claimName": claim_name(template, &self.key.name, ordinal)});
             json!({"name": template.metadata.name, "persistentVolumeClaim": claim})
@@ -58,7 +58,8 @@ impl StatefulPods<'_> {
         spec["volumes"] = volumes.into();
     }
 
-    /// Sets the owner of claims that must be deleted with the StatefulSet, or with a pod when the set shrinks.
+    /// Sets the owner of each claim according to the retention policy, so that the garbage collector deletes the claim
+    /// with its owner. The owner is the StatefulSet, or the pod if scaling down removes that pod.
     pub(super) fn sync_claim_owners(&self, outcome: &mut Outcome) {
         let policy = self.spec.persistent_volume_claim_retention_policy.as_ref();
         let is_delete = |when: Option<&String>| when.is_some_and(|when| when == "Delete");

@@ -1,8 +1,11 @@
-//! [`StatefulSets`] keeps pods that each have a name of their own, `db-0`, `db-1`, …, and their volumes.
+//! [`StatefulSets`] maintains pods with stable names (`db-0`, `db-1`, …), and the volume claims of these pods.
 //!
-//! They start in order and end in reverse, one at a time, unless the set says `Parallel`. Each is a *unique* pod: its name
-//! is free again only when no machine can run the old one any more (`actors/leader/dispatcher/unique.rs`). So this
-//! controller only has to wait until a name is free.
+//! Pods are created in ascending order and deleted in descending order, one at a time, unless `podManagementPolicy` is
+//! `Parallel`.
+//!
+//! Each pod is a *unique* pod, which may run on only one machine at a time. The pod's name becomes free only when no
+//! machine can run the old pod any more (`actors/leader/dispatcher/unique.rs`). So this controller only has to wait
+//! until a name is free.
 
 mod claims;
 mod status;
@@ -56,7 +59,7 @@ impl Controller for StatefulSets {
             StatefulSet::PREFIX => vec![change.key.clone()],
             Pod::PREFIX | ControllerRevision::PREFIX => {
                 let mut keys = managers::<StatefulSet>(change);
-                // A pod that the set does not own may have held the name that the set waits for.
+                // The set may be waiting for this pod's name to become free, even if the set does not own the pod.
                 let set = parse_pod_name(&change.key.name).map(|(set, _)| set);
                 let set = set.map(|set| ObjectKey::new(&change.key.namespace, set));
                 keys.extend(set.filter(|set| cache.get::<StatefulSet>(set).is_some()));
@@ -99,7 +102,7 @@ impl Controller for StatefulSets {
         };
         let pods = owner.claim::<Pod>(cache, is_member, &mut outcome);
         if !outcome.writes.is_empty() || set.metadata.deletion_timestamp.is_some() {
-            // Adopting and releasing pods comes first: a second write to the same version would conflict.
+            // Finish adopting and releasing pods first: a second write to the same pod version would conflict.
             return Ok(outcome);
         }
         let collisions = set.status.as_ref().and_then(|s| s.collision_count);
@@ -119,21 +122,21 @@ impl Controller for StatefulSets {
             let (_, ordinal) = parse_pod_name(&key.name)?;
             Some((ordinal, (key, pod)))
         });
-        let managed = StatefulPods::new(cache, key, set, spec, history, members.collect(), now);
+        let stateful_pods = StatefulPods::new(cache, key, set, spec, history, members.collect(), now);
         let mut control = PodControl::new(WORKLOAD, key, &set.metadata, now, entropy);
         if !is_namespace_terminating(cache, &key.namespace) {
-            managed.sync_claim_owners(&mut outcome);
-            managed.advance(&mut control, &mut outcome);
+            stateful_pods.sync_claim_owners(&mut outcome);
+            stateful_pods.advance(&mut control, &mut outcome);
         }
-        managed.update_status(&mut outcome);
-        let mut in_use: BTreeSet<&str> = managed
+        stateful_pods.update_status(&mut outcome);
+        let mut in_use: BTreeSet<&str> = stateful_pods
             .pods
             .values()
             .map(|(_, pod)| revision(pod))
             .collect();
-        in_use.insert(managed.current_name());
+        in_use.insert(stateful_pods.current_revision_name());
         let limit = spec.revision_history_limit;
-        managed
+        stateful_pods
             .history
             .clean_up(WORKLOAD, limit, &in_use, &mut outcome);
         Ok(outcome)
@@ -144,7 +147,7 @@ impl Controller for StatefulSets {
 fn parse_pod_name(pod: &str) -> Option<(&str, i32)> {
     let (set, ordinal) = pod.rsplit_once('-')?;
     let number: i32 = ordinal.parse().ok()?;
-    // `db-01` and `db-+1` are other names.
+    // Reject `db-01` and `db-+1`: only `db-1` is the pod with ordinal 1.
     (number.to_string() == ordinal).then_some((set, number))
 }
 
@@ -198,16 +201,16 @@ impl<'a> StatefulPods<'a> {
     }
 
     /// The name of the revision from which an update began.
-    fn current_name(&self) -> &'a str {
+    fn current_revision_name(&self) -> &'a str {
         revision_name(self.current)
     }
 
     /// The name of the revision that all pods shall have.
-    fn update_name(&self) -> &'a str {
+    fn update_revision_name(&self) -> &'a str {
         revision_name(self.history.current())
     }
 
-    /// The ordinals that the set wants.
+    /// The ordinals of the pods that should exist.
     fn ordinals(&self) -> std::ops::Range<i32> {
         let start = self
             .spec
@@ -231,8 +234,8 @@ impl<'a> StatefulPods<'a> {
         strategy.and_then(|strategy| strategy.type_.as_deref()) != Some("OnDelete")
     }
 
-    /// Whether the pod has been ready for long enough. If only time is missing, asks for another reconciliation at that
-    /// moment.
+    /// Whether the pod has been ready for `minReadySeconds`. If the pod is ready but not yet for long enough, schedules
+    /// another reconciliation for the moment when the pod becomes available.
     fn is_available(&self, pod: &Pod, outcome: &mut Outcome) -> bool {
         let seconds = self.spec.min_ready_seconds.unwrap_or_default();
         let min_ready = Duration::from_secs(u64::try_from(seconds).unwrap_or_default());
@@ -243,7 +246,8 @@ impl<'a> StatefulPods<'a> {
         wait == Some(Duration::ZERO)
     }
 
-    /// One step: missing pods first, then those that are too many, then those with an old template.
+    /// Takes the next step. Creates missing pods first, then deletes surplus pods, then replaces pods that have an old
+    /// template.
     fn advance(&self, control: &mut PodControl<'_>, outcome: &mut Outcome) {
         let is_ordered = self.spec.pod_management_policy.as_deref() != Some("Parallel");
         for ordinal in self.ordinals() {
@@ -268,7 +272,7 @@ impl<'a> StatefulPods<'a> {
         }
     }
 
-    /// Deletes pods that are too many, the highest first. Returns whether there are none.
+    /// Deletes surplus pods, starting with the highest ordinal. Returns whether no surplus pod is left.
     fn scale_down(
         &self,
         is_ordered: bool,
@@ -276,15 +280,15 @@ impl<'a> StatefulPods<'a> {
         outcome: &mut Outcome,
     ) -> bool {
         let desired_ordinals = self.ordinals();
-        let extra = || {
+        let surplus_pods = || {
             self.pods
                 .iter()
                 .filter(|(ordinal, _)| !desired_ordinals.contains(ordinal))
         };
         let mut unready =
-            extra().filter(|(_, (_, pod))| !self.is_available(pod, &mut Outcome::default()));
+            surplus_pods().filter(|(_, (_, pod))| !self.is_available(pod, &mut Outcome::default()));
         let first_unready = unready.next().map(|(ordinal, _)| *ordinal);
-        for (ordinal, (key, pod)) in extra().rev() {
+        for (ordinal, (key, pod)) in surplus_pods().rev() {
             // If two pods are not ready, deleting one more could break the application, so an operator must intervene.
             let is_second_unready =
                 !self.is_available(pod, outcome) && first_unready != Some(*ordinal);
@@ -298,16 +302,16 @@ impl<'a> StatefulPods<'a> {
                 return false;
             }
         }
-        extra().next().is_none()
+        surplus_pods().next().is_none()
     }
 
-    /// Deletes the highest pod with an old template, if all above it serve.
+    /// Deletes the outdated pod with the highest ordinal, but only if all pods with higher ordinals are available.
     fn roll_next_pod(&self, control: &mut PodControl<'_>, outcome: &mut Outcome) {
         for ordinal in (self.partition()..self.ordinals().end).rev() {
             let Some((key, pod)) = self.pods.get(&ordinal) else {
                 return;
             };
-            if revision(pod) != self.update_name() && !is_terminating(pod) {
+            if revision(pod) != self.update_revision_name() && !is_terminating(pod) {
                 return control.delete(key, pod, Deletion::default(), outcome);
             }
             if !self.is_available(pod, outcome) {
@@ -316,17 +320,17 @@ impl<'a> StatefulPods<'a> {
         }
     }
 
-    /// Creates the pod with this ordinal, and its claims. Below the partition it gets the template from before the
-    /// update.
+    /// Creates the pod with this ordinal, and its claims. A pod whose ordinal is below the partition gets the template
+    /// from before the update.
     fn create(&self, ordinal: i32, control: &mut PodControl<'_>, outcome: &mut Outcome) {
-        let keeps_old = self.is_rolling_update() && ordinal < self.partition();
-        let old = keeps_old.then(|| history::template(self.current)).flatten();
-        let revision = if old.is_some() {
-            self.current_name()
+        let keeps_old_template = self.is_rolling_update() && ordinal < self.partition();
+        let old_template = keeps_old_template.then(|| history::template(self.current)).flatten();
+        let revision = if old_template.is_some() {
+            self.current_revision_name()
         } else {
-            self.update_name()
+            self.update_revision_name()
         };
-        let template = old.as_ref().unwrap_or(&self.spec.template);
+        let template = old_template.as_ref().unwrap_or(&self.spec.template);
         let name = format!("{}-{ordinal}", self.key.name);
         let mut pod = control.pod(Some(template), &name);
         let labels = member(&mut pod["metadata"], "labels");
@@ -341,14 +345,14 @@ impl<'a> StatefulPods<'a> {
     }
 }
 
-/// The name of a claim: its template's, the set's and the ordinal.
+/// The name of a claim: `<template name>-<set name>-<ordinal>`, for example `data-db-0`.
 fn claim_name(template: &PersistentVolumeClaim, set: &str, ordinal: i32) -> String {
     let template = template.metadata.name.as_deref().unwrap_or_default();
     format!("{template}-{set}-{ordinal}")
 }
 
-/// The volumes of a pod whose names a claim template does not have.
-fn other_volumes(volumes: &Value, templates: &[PersistentVolumeClaim]) -> Vec<Value> {
+/// The pod's volumes, except those that have the same name as a claim template.
+fn unclaimed_volumes(volumes: &Value, templates: &[PersistentVolumeClaim]) -> Vec<Value> {
     let is_claimed = |volume: &Value| {
         let mut names = templates.iter().map(|template| &template.metadata.name);
         names.any(|name| volume["name"] == json!(name))

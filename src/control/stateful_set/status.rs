@@ -1,4 +1,4 @@
-//! The status of a StatefulSet: counts, and the revisions between which it updates.
+//! The status of a StatefulSet: the numbers of replicas, and the names of the old and the new revision.
 
 use k8s_openapi::api::apps::v1::{StatefulSet, StatefulSetStatus};
 use serde_json::json;
@@ -12,7 +12,7 @@ impl StatefulPods<'_> {
     /// Writes the status if it changed.
     pub(super) fn update_status(&self, outcome: &mut Outcome) {
         let pods = || self.pods.values().map(|(_, pod)| pod);
-        let (mut current, update) = (self.current_name(), self.update_name());
+        let (mut current, update) = (self.current_revision_name(), self.update_revision_name());
         let serving = || pods().filter(|pod| is_ready(pod) && !is_terminating(pod));
         let count = |revision_name: &str| {
             let alive = pods().filter(|pod| !is_terminating(pod));

@@ -1,4 +1,5 @@
-//! The order in which pods come and go. Tests of Kubernetes' conformance suite have their id in the name.
+//! Tests the order in which pods are created and deleted. A test named `statefulset_…` mirrors a test of Kubernetes'
+//! conformance suite, and is named after that test's id.
 
 use super::*;
 use crate::control::GarbageCollector;
@@ -20,7 +21,7 @@ fn world(spec: Value) -> World {
     world
 }
 
-/// Lets the nodes start and end pods, and the controller go on, until nothing is left to do.
+/// Runs enough rounds to finish any rollout. Each round removes deleted pods, starts new pods and reconciles.
 fn run_to_completion(world: &mut World) {
     for _ in 0..20 {
         world.end_pods();
@@ -76,7 +77,7 @@ fn statefulset_ordered() {
         assert_eq!(
             live_pods(&world).len(),
             pods,
-            "each pod waits for the one before it"
+            "each pod should wait until the previous pod is ready"
         );
         world.run_pods();
         world.settle(&[&StatefulSets]);
@@ -91,12 +92,12 @@ fn statefulset_ordered() {
     assert_eq!(pod["metadata"]["labels"][POD_INDEX_LABEL], "1");
     set_unready(&mut world, "db-0");
     scale(&mut world, 4);
-    assert_eq!(live_pods(&world).len(), 3, "scaling up halts");
+    assert_eq!(live_pods(&world).len(), 3, "an unready pod should block scaling up");
     scale(&mut world, 0);
     assert_eq!(
         live_pods(&world).len(),
         2,
-        "with no replicas, an unready pod does not halt scaling down"
+        "an unready pod should not block scaling down to zero"
     );
     for left in [2, 1, 0] {
         world.end_pods();
@@ -161,7 +162,7 @@ fn statefulset_rolling() {
         assert_eq!(
             live_pods(&world),
             expected,
-            "the highest first, one at a time"
+            "pods should be replaced one at a time, highest ordinal first"
         );
         world.end_pods();
         world.settle(&[&StatefulSets]);
@@ -176,7 +177,7 @@ fn statefulset_rolling() {
     let third = world.get(SET).unwrap()["status"].clone();
     assert_eq!(
         third["currentRevision"], first["currentRevision"],
-        "the first revision is reused"
+        "the first revision should be reused"
     );
 }
 
@@ -196,7 +197,7 @@ fn statefulset_partition() {
     assert_eq!(
         images(&world),
         ["db:1", "db:1", "db:2"],
-        "each pod is recreated with its previous image"
+        "each pod should be recreated with its previous image"
     );
     world.patch(
         SET,
@@ -207,7 +208,7 @@ fn statefulset_partition() {
 }
 
 #[test]
-fn ordinals_may_begin_anywhere() {
+fn pod_ordinals_start_at_the_configured_number() {
     let mut world = world(json!({"replicas": 2, "ordinals": {"start": 5}}));
     run_to_completion(&mut world);
     assert_eq!(live_pods(&world), ["db-5", "db-6"]);
@@ -237,5 +238,5 @@ fn each_pod_gets_its_claims_and_keeps_them() {
     world.settle(&[&GarbageCollector::<PersistentVolumeClaim>::default()]);
     let left = world.cache.list::<PersistentVolumeClaim>();
     let left = left.filter(|(_, claim)| claim.metadata.deletion_timestamp.is_none());
-    assert_eq!(left.count(), 1, "the surplus pod's claim is deleted");
+    assert_eq!(left.count(), 1, "the surplus pod's claim should be deleted");
 }

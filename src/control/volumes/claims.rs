@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::super::kinds::has_finalizer;
 use super::super::patches::{at_this_version, without_finalizers};
 use super::super::{Controller, Level, Outcome, ReconcileError};
-use super::{EventMaker, WRITER, local_path, lost};
+use super::{EventBuilder, WRITER, local_path, lost};
 use crate::resource::cache::nodes::{eviction, is_ready};
 use crate::resource::cache::storage::{
     CLAIM_PROTECTION, FORMER_NODE, LEAVING, LOCAL_PATH, RECREATED_AT, RESTORE, SAVED,
@@ -22,8 +22,8 @@ use crate::resource::cache::{Cached, Change};
 use crate::resource::request::time;
 use crate::resource::{Cache, ObjectKey, Request};
 
-/// The condition that says why a claim has no volume, or cannot use it. Kubernetes only writes an Event, again and
-/// again.
+/// The condition that says why a claim has no volume, or cannot use its volume. Kubernetes has no such condition; it
+/// repeats an Event instead.
 const BOUND_CONDITION: &str = "kagero.dev/Bound";
 /// The provisioner of classes whose volumes are all created by hand.
 const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
@@ -57,7 +57,7 @@ impl Controller for VolumeClaims {
                 }
             }
             StorageClass::PREFIX => keys_where(&|claim| phase(claim) != "Bound"),
-            // A claim whose volume is on the node, or will be.
+            // The claims whose volume is on this node, or will be created there.
             Node::PREFIX => {
                 keys_where(&|claim| annotation(&claim.metadata, SELECTED_NODE) == Some(name))
             }
@@ -90,7 +90,7 @@ impl Controller for VolumeClaims {
             cache,
             key,
             claim,
-            events: EventMaker { now, entropy },
+            events: EventBuilder { now, entropy },
             outcome: Outcome::default(),
         };
         match volume_name(claim) {
@@ -102,7 +102,7 @@ impl Controller for VolumeClaims {
     }
 }
 
-/// Whether the claim's node has a termination notice, so that the end of a pod may free its volume.
+/// Whether the claim's node has a termination notice. On such a node, the volume may move once its last pod has ended.
 fn is_on_draining_node(cache: &Cache, claim: &PersistentVolumeClaim) -> bool {
     let node = annotation(&claim.metadata, SELECTED_NODE);
     let node = node.and_then(|name| cache.get::<Node>(&ObjectKey::new("", name)));
@@ -114,7 +114,7 @@ pub(super) struct ClaimSync<'a> {
     pub(super) cache: &'a Cache,
     pub(super) key: &'a ObjectKey,
     pub(super) claim: &'a PersistentVolumeClaim,
-    pub(super) events: EventMaker<'a>,
+    pub(super) events: EventBuilder<'a>,
     pub(super) outcome: Outcome,
 }
 
@@ -165,7 +165,7 @@ impl ClaimSync<'_> {
             && phase(self.claim) == "Pending"
             && class.is_some_and(|class| class.provisioner == LOCAL_PATH)
         {
-            // `lost` has removed the volume, so that an empty one is made.
+            // The volume was removed because its node was lost (see `lost.rs`). Provision an empty volume.
             return self.provision();
         }
         if phase(self.claim) == "Bound" {
@@ -186,8 +186,8 @@ impl ClaimSync<'_> {
         }
     }
 
-    /// Handles a claim and a volume that name each other. Updates the claim's status, expands it if that is allowed,
-    /// and reports if the volume's node is gone.
+    /// Handles a claim and a volume that refer to each other. Updates the claim's status, expands the volume if that is
+    /// allowed, and reports if the volume's node is gone.
     fn sync_bound(&mut self, volume: &PersistentVolume) {
         let Some(spec) = &volume.spec else { return };
         let volume_key = ObjectKey::new("", volume.metadata.name.as_deref().unwrap_or_default());
@@ -215,10 +215,10 @@ impl ClaimSync<'_> {
             return self.outcome.write_with_event(bound, event);
         }
         let requested_bytes = requested_bytes(self.claim);
-        let has_no_size =
+        let has_no_size_limit =
             folder_node(volume).is_some() && local_path::enforced_size(volume).is_none();
-        if has_no_size && requested_bytes > bytes(spec.capacity.as_ref()) {
-            // The folder has no size of its own, so only the capacity in the volume's object grows.
+        if has_no_size_limit && requested_bytes > bytes(spec.capacity.as_ref()) {
+            // The folder has no size limit, so only the capacity in the PersistentVolume has to grow.
             let requests = self
                 .claim
                 .spec
@@ -230,7 +230,7 @@ impl ClaimSync<'_> {
             return self.outcome.write(expand);
         }
         match lost::check_node(self.cache, self.claim, volume, self.events.now) {
-            lost::Verdict::Available if self.sync_departure(volume, &volume_key) => {}
+            lost::Verdict::Available if self.begin_or_cancel_move(volume, &volume_key) => {}
             lost::Verdict::Available => {
                 let mut status = json!({});
                 self.clear_waiting(&mut status);
@@ -247,7 +247,7 @@ impl ClaimSync<'_> {
         }
     }
 
-    /// Removes the volume of a node that is gone, so that the next pod gets an empty one.
+    /// Removes the volume of a node that is gone, so that the next pod gets an empty volume.
     fn recreate(&mut self, volume: &PersistentVolume, volume_key: &ObjectKey, message: &str) {
         let event = self
             .events
@@ -319,7 +319,7 @@ impl ClaimSync<'_> {
         self.provision();
     }
 
-    /// Takes a free volume, or has one made.
+    /// Reserves an available volume for the claim, or asks a provisioner to create a volume.
     fn provision(&mut self) {
         let class = class_of(self.cache, self.claim);
         let selected = annotation(&self.claim.metadata, SELECTED_NODE);
@@ -328,7 +328,7 @@ impl ClaimSync<'_> {
             return self.report_waiting(Level::Normal, "WaitForFirstConsumer", message);
         }
         let node = selected.and_then(|name| self.cache.get::<Node>(&ObjectKey::new("", name)));
-        // A claim that names a volume cannot get another one any more.
+        // `spec.volumeName` is immutable, so a claim that already names a volume cannot take a different volume.
         if volume_name(self.claim).is_none()
             && let Some(volume) =
                 best_available_volume(self.cache, self.claim, node.map(|node| &**node))
@@ -348,7 +348,7 @@ impl ClaimSync<'_> {
         let provisioner = class.provisioner.as_str();
         if provisioner == NO_PROVISIONER {
             let message =
-                "no persistent volume of its class is free for this claim, and nobody makes one";
+                "no persistent volume of its class is free for this claim, and the class has no provisioner";
             return self.report_waiting(Level::Normal, "FailedBinding", message);
         }
         if annotation(&self.claim.metadata, STORAGE_PROVISIONER) != Some(provisioner) {
@@ -363,7 +363,7 @@ impl ClaimSync<'_> {
             return self.report_waiting(Level::Normal, "ExternalProvisioning", &message);
         }
         match (selected, node) {
-            // The node makes the folder, and then the volume.
+            // Nothing to do here: the selected node creates the folder, and then the PersistentVolume.
             (Some(_), Some(node)) if is_ready(node) && eviction(node).is_none() => {}
             (Some(_), _) => self.annotate(SELECTED_NODE, &Value::Null),
             (None, _) => match local_path::choose_node(self.cache) {
@@ -385,12 +385,13 @@ impl ClaimSync<'_> {
             .write(WRITER.patch::<PersistentVolumeClaim>(self.key, patch));
     }
 
-    /// Makes a free volume this claim's. The claim follows once the cache shows that it succeeded.
+    /// Sets the `claimRef` of an available volume to this claim. A later reconciliation updates the claim, once the cache
+    /// shows that this write has succeeded.
     fn reserve(&mut self, volume: &PersistentVolume) {
         let mut metadata = at_this_version(&volume.metadata);
         metadata.insert(
             "annotations".into(),
-            // Annotations that an earlier claim left on the volume do not apply to this one.
+            // Remove the move annotations that an earlier claim left on the volume.
             json!({
                 "pv.kubernetes.io/bound-by-controller": "yes",
                 LEAVING: null,

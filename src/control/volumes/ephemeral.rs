@@ -1,4 +1,4 @@
-//! [`EphemeralVolumes`]: creates the claims of pods that have a template for one (`ephemeral.volumeClaimTemplate`).
+//! [`EphemeralVolumes`]: creates a claim for each pod volume that has an `ephemeral.volumeClaimTemplate`.
 //! Each claim belongs to its pod, so the garbage collector deletes it with the pod.
 
 use jiff::Timestamp;
@@ -16,7 +16,7 @@ use crate::resource::cache::storage::claimed;
 use crate::resource::cache::{Cached, Change};
 use crate::resource::{Cache, ObjectKey, ResourceName};
 
-/// The controller of pods with such volumes.
+/// The controller of pods that have ephemeral volumes.
 #[derive(Debug, Default)]
 pub struct EphemeralVolumes;
 
@@ -34,7 +34,7 @@ impl Controller for EphemeralVolumes {
             {
                 vec![change.key.clone()]
             }
-            // A claim that was deleted by hand comes back.
+            // A claim that was deleted by hand is created again.
             PersistentVolumeClaim::PREFIX if change.is_deleted_or_deleting => owners::<Pod>(change),
             _ => Vec::new(),
         }

@@ -1,19 +1,20 @@
-//! Moves a volume to another node when its machine will be taken away (`kagero.dev/follow`).
+//! Moves a volume to another node when the cloud is about to terminate the volume's machine. A claim or its class opts
+//! in with `kagero.dev/follow`.
 //!
-//! At most one copy of a volume is ever in use, because each step waits until the state shows the one before. The words in the
-//! last column are annotations (`kagero.dev/…`):
+//! At most one copy of a volume is ever in use, because each step waits until the result of the previous step is
+//! stored. The names in the last column are annotations (`kagero.dev/…`):
 //!
 //! | step | done by | resulting state |
 //! |---|---|---|
 //! | the last pod that uses the volume has ended | `node_lifecycle/notice.rs` | |
-//! | no pod may use the volume | this file | `leaving` at the volume |
-//! | its folder is in the object store | the old node (`actors/worker/moves.rs`) | `saved` at the volume |
-//! | only that copy counts | this file | `restore` at the claim |
-//! | the volume is gone, and the claim waits for a node | this file | |
-//! | the claim has a new volume with the same data | the new node | `restore` at the new volume |
-//! | the move is over | this file | no `restore` at the claim |
+//! | no pod may use the volume | this file | `leaving` on the volume |
+//! | the volume's folder is in the object store | the old node (`actors/worker/moves.rs`) | `saved` on the volume |
+//! | the saved copy is the only valid copy | this file | `restore` on the claim |
+//! | the volume is deleted, and the claim waits for a node | this file | |
+//! | the claim has a new volume with the same data | the new node | `restore` on the new volume |
+//! | the move is complete | this file | no `restore` on the claim |
 //!
-//! If the folder is not saved in time, the volume stays on its node, as if it did not follow.
+//! If the folder is not saved in time, the volume stays on its node, like a volume without `kagero.dev/follow`.
 
 use std::time::Duration;
 
@@ -33,11 +34,13 @@ use crate::resource::cache::storage::{
     folder_node, follows_pods, parse_move_id, phase, users,
 };
 
-/// Delay between two checks whether a pod that was not deleted has ended.
+/// How often to check whether the pods that use a volume have ended. A pod can end without being deleted, and only a
+/// deletion triggers a reconciliation of the claim.
 const IN_USE_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 impl ClaimSync<'_> {
-    /// Advances the move if the claim's volume was saved or has just arrived. Returns whether it did.
+    /// Takes the next step of a move if the claim's volume was saved, or was just restored on the new node. Returns
+    /// whether a step was taken.
     pub(super) fn advance_move(
         &mut self,
         volume: &PersistentVolume,
@@ -47,10 +50,10 @@ impl ClaimSync<'_> {
         if volume_key.name != local_path::volume_name(claim_meta) {
             return false;
         }
-        let restored = parse_move_id(claim_meta, RESTORE);
-        if let Some(saved) = parse_move_id(volume_meta, SAVED) {
-            if restored == Some(saved) {
-                // A claim that is bound to a missing volume would count as lost.
+        let restore_id = parse_move_id(claim_meta, RESTORE);
+        if let Some(saved_id) = parse_move_id(volume_meta, SAVED) {
+            if restore_id == Some(saved_id) {
+                // Set the claim to `Pending` first: a `Bound` claim without a volume would count as lost.
                 if phase(self.claim) == "Pending" {
                     self.force_delete_volume(volume, volume_key);
                 } else {
@@ -60,7 +63,7 @@ impl ClaimSync<'_> {
             } else {
                 let spec = volume.spec.as_ref();
                 self.annotate_claim(json!({
-                    RESTORE: saved.to_string(),
+                    RESTORE: saved_id.to_string(),
                     FORMER_NODE: folder_node(volume),
                     RECLAIM: spec.and_then(|spec| spec.persistent_volume_reclaim_policy.as_ref()),
                     SELECTED_NODE: null,
@@ -74,16 +77,16 @@ impl ClaimSync<'_> {
         let node = folder_node(volume).map(|name| ObjectKey::new("", name));
         let node = node.and_then(|key| self.cache.get::<Node>(&key));
         let node_stays = node.is_some_and(|node| eviction(node).is_none());
-        if restored.is_none()
-            || !is_bound && node_stays && parse_move_id(volume_meta, RESTORE) == restored
+        if restore_id.is_none()
+            || !is_bound && node_stays && parse_move_id(volume_meta, RESTORE) == restore_id
         {
             return false;
         }
         if is_bound {
             self.annotate_claim(json!({RESTORE: null, FORMER_NODE: null, RECLAIM: null}));
         } else {
-            // The new machine will be terminated too, or a long-silent node has created this volume for an earlier
-            // order.
+            // Either the new machine will be terminated too, or the volume is stale: a node that was unreachable for a
+            // long time has created the volume from an outdated version of the claim.
             self.force_delete_volume(volume, volume_key);
         }
         true
@@ -97,9 +100,9 @@ impl ClaimSync<'_> {
             .write(WRITER.patch::<PersistentVolumeClaim>(self.key, patch));
     }
 
-    /// Begins the volume's move once its machine has a termination notice and no pod uses it, and ends the move if the
-    /// notice is withdrawn. Returns whether the volume is on the move.
-    pub(super) fn sync_departure(
+    /// Begins a move once the volume's machine has a termination notice and no pod uses the volume. Cancels the move if
+    /// the notice is withdrawn. Returns whether a move has begun, is in progress or was just cancelled.
+    pub(super) fn begin_or_cancel_move(
         &mut self,
         volume: &PersistentVolume,
         volume_key: &ObjectKey,
@@ -128,12 +131,12 @@ impl ClaimSync<'_> {
             return false;
         }
         let now = u64::try_from(self.events.now.as_second()).unwrap_or_default();
-        // A clock may go back, but each move has a greater mark than the one before.
-        let next =
+        // The id of a move is the current time. The id must grow with each move, even if the clock goes back.
+        let min_move_id =
             parse_move_id(&volume.metadata, RESTORE).map_or(0, |last| last.saturating_add(1));
-        let mark = (!is_leaving).then(|| now.max(next).to_string());
+        let move_id = (!is_leaving).then(|| now.max(min_move_id).to_string());
         let mut metadata = at_this_version(&volume.metadata);
-        metadata.insert("annotations".into(), json!({ LEAVING: mark }));
+        metadata.insert("annotations".into(), json!({ LEAVING: move_id }));
         let patch = WRITER.patch::<PersistentVolume>(volume_key, json!({ "metadata": metadata }));
         if is_leaving {
             let message = format!("Node {name} stays, and the volume stays on it");

@@ -1,11 +1,11 @@
-//! A volume follows its pod from a machine with a termination notice, and exists once at any time.
+//! Tests that a volume moves away from a machine with a termination notice, and that only one copy is in use at a time.
 
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use serde_json::{Value, json};
 
-use super::local_path::{self, pending_move_mark, saved_request};
+use super::local_path::{self, pending_move_id, saved_request};
 use super::tests::{CLAIM, phase, run_pod_with_claim, select_node, settle, world_with_bound_claim};
 use crate::control::world::{World, key};
 use crate::resource::cache::nodes::{EVICTION, INCARNATION, TerminationNotice};
@@ -14,7 +14,7 @@ use crate::resource::cache::storage::{
     FOLLOW, LEAVING, LOCAL_PATH, RESTORE, SELECTED_NODE, bound_volume, class_of, folder_node,
 };
 
-/// A claim that follows, and whose folder and pod are on `n1`.
+/// A world with a claim that has `kagero.dev/follow`. The claim's folder and pod are on `n1`.
 fn world_with_following_claim() -> (World, String) {
     let (mut world, volume) = world_with_bound_claim(None);
     let follow = json!({"metadata": {"annotations": {FOLLOW: "true"}}});
@@ -52,23 +52,23 @@ fn folder(world: &World, volume: &str) -> String {
     path.rsplit('/').next().unwrap().to_owned()
 }
 
-fn restore_mark(world: &World) -> Value {
+fn restore_annotation(world: &World) -> Value {
     world.get(CLAIM).unwrap()["metadata"]["annotations"][RESTORE].clone()
 }
 
 #[test]
-fn a_volume_is_saved_after_its_pod_and_goes_to_the_next_node() {
+fn a_volume_is_saved_after_its_pod_ends_and_is_restored_on_the_next_node() {
     let (mut world, volume) = world_with_following_claim();
     add_notice(&mut world);
     assert_eq!(
-        pending_move_mark(&read_volume(&world, &volume), "n1"),
+        pending_move_id(&read_volume(&world, &volume), "n1"),
         None,
-        "a pod still uses the volume"
+        "the move should not begin while a pod uses the volume"
     );
     let before = folder(&world, &volume);
     world.remove("pods/default/db");
     settle(&mut world);
-    let mark = pending_move_mark(&read_volume(&world, &volume), "n1").unwrap();
+    let move_id = pending_move_id(&read_volume(&world, &volume), "n1").unwrap();
     assert!(
         bound_volume(&world.cache, &key("data")).is_none(),
         "no pod may begin to use the volume"
@@ -76,38 +76,38 @@ fn a_volume_is_saved_after_its_pod_and_goes_to_the_next_node() {
     assert_eq!(
         phase(&world, CLAIM),
         "Bound",
-        "nothing is lost if the volume cannot be saved"
+        "the claim should stay bound until the volume is saved"
     );
 
-    world.submit(&saved_request(&read_volume(&world, &volume), mark));
+    world.submit(&saved_request(&read_volume(&world, &volume), move_id));
     assert!(
         settle(&mut world).is_empty(),
-        "no node was told to remove its folder"
+        "no node should remove a folder"
     );
     assert_eq!(phase(&world, CLAIM), "Pending");
     assert!(world.get(&volume).is_none());
-    assert_eq!(restore_mark(&world), mark.to_string());
+    assert_eq!(restore_annotation(&world), move_id.to_string());
 
     select_node(&mut world, "n2");
     settle(&mut world);
     assert_eq!(phase(&world, CLAIM), "Bound");
     assert_eq!(node_of(&world, &volume), "n2");
     assert_eq!(
-        restore_mark(&world),
+        restore_annotation(&world),
         Value::Null,
-        "the saved object is not needed any more"
+        "the restore annotation should be removed after the move"
     );
     assert!(bound_volume(&world.cache, &key("data")).is_some());
     let after = folder(&world, &volume);
-    assert_ne!(before, after, "a moved volume gets a new folder name");
+    assert_ne!(before, after, "a moved volume should get a new folder name");
 }
 
 #[test]
-fn a_volume_stays_if_its_machine_does() {
+fn a_volume_stays_if_the_termination_notice_is_withdrawn() {
     let (mut world, volume) = world_with_following_claim();
     world.remove("pods/default/db");
     add_notice(&mut world);
-    assert!(pending_move_mark(&read_volume(&world, &volume), "n1").is_some());
+    assert!(pending_move_id(&read_volume(&world, &volume), "n1").is_some());
     world.patch(
         "nodes//n1",
         json!({"metadata": {"annotations": {EVICTION: null}}}),
@@ -130,10 +130,10 @@ fn a_volume_stays_if_its_machine_does() {
 }
 
 #[test]
-fn only_a_claim_that_opts_in_follows() {
+fn a_volume_moves_only_if_its_claim_or_class_opts_in() {
     let (mut world, volume) = world_with_bound_claim(None);
     add_notice(&mut world);
-    assert_eq!(pending_move_mark(&read_volume(&world, &volume), "n1"), None);
+    assert_eq!(pending_move_id(&read_volume(&world, &volume), "n1"), None);
     let class = json!({
         "provisioner": LOCAL_PATH,
         "volumeBindingMode": "WaitForFirstConsumer",
@@ -141,7 +141,7 @@ fn only_a_claim_that_opts_in_follows() {
     });
     let (mut world, volume) = world_with_bound_claim(Some(class));
     add_notice(&mut world);
-    assert!(pending_move_mark(&read_volume(&world, &volume), "n1").is_some());
+    assert!(pending_move_id(&read_volume(&world, &volume), "n1").is_some());
     world.patch(
         "nodes//n1",
         json!({"metadata": {"annotations": {EVICTION: null}}}),
@@ -153,14 +153,14 @@ fn only_a_claim_that_opts_in_follows() {
     );
     add_notice(&mut world);
     assert_eq!(
-        pending_move_mark(&read_volume(&world, &volume), "n1"),
+        pending_move_id(&read_volume(&world, &volume), "n1"),
         None,
-        "the claim's annotation overrides its class"
+        "the claim's annotation should override the class's parameter"
     );
 }
 
 #[test]
-fn a_volume_without_the_saved_data_is_not_taken() {
+fn a_new_volume_without_the_saved_data_is_deleted() {
     let (mut world, volume) = world_with_following_claim();
     let old = world
         .cache
@@ -170,16 +170,16 @@ fn a_volume_without_the_saved_data_is_not_taken() {
     let class = class_of(&world.cache, &old).unwrap().clone();
     world.remove("pods/default/db");
     add_notice(&mut world);
-    let mark = pending_move_mark(&read_volume(&world, &volume), "n1").unwrap();
-    world.submit(&saved_request(&read_volume(&world, &volume), mark));
+    let move_id = pending_move_id(&read_volume(&world, &volume), "n1").unwrap();
+    world.submit(&saved_request(&read_volume(&world, &volume), move_id));
     settle(&mut world);
-    // A node acts on an order that it received before.
+    // A node creates a volume from an outdated version of the claim, which has no `restore` annotation.
     world.submit(&local_path::create_volume_request(
         &old, &class, "n1", "/old",
     ));
     settle(&mut world);
     assert!(world.get(&volume).is_none());
-    assert_eq!(restore_mark(&world), mark.to_string());
+    assert_eq!(restore_annotation(&world), move_id.to_string());
 }
 
 #[test]
@@ -187,8 +187,8 @@ fn a_volume_that_arrives_on_a_terminating_machine_is_restored_again_from_the_obj
     let (mut world, volume) = world_with_following_claim();
     world.remove("pods/default/db");
     add_notice(&mut world);
-    let mark = pending_move_mark(&read_volume(&world, &volume), "n1").unwrap();
-    world.submit(&saved_request(&read_volume(&world, &volume), mark));
+    let move_id = pending_move_id(&read_volume(&world, &volume), "n1").unwrap();
+    world.submit(&saved_request(&read_volume(&world, &volume), move_id));
     settle(&mut world);
     let notice = world.get("nodes//n1").unwrap()["metadata"]["annotations"].clone();
     select_node(&mut world, "n2");
@@ -196,13 +196,13 @@ fn a_volume_that_arrives_on_a_terminating_machine_is_restored_again_from_the_obj
     settle(&mut world);
     assert!(world.get(&volume).is_none());
     assert_eq!(
-        restore_mark(&world),
-        mark.to_string(),
-        "the saved data is kept"
+        restore_annotation(&world),
+        move_id.to_string(),
+        "the claim should still refer to the saved data"
     );
     assert_eq!(
         world.get(CLAIM).unwrap()["metadata"]["annotations"][SELECTED_NODE],
         Value::Null,
-        "another node is chosen"
+        "the terminating node should be deselected"
     );
 }

@@ -1,5 +1,6 @@
-//! The class `local-path`: a folder on the node whose pod uses it first. This describes its objects; the node makes and
-//! removes the folder itself.
+//! The StorageClass `local-path`. Each volume is a folder on the node that runs the first pod of the claim.
+//!
+//! This module builds and reads the API objects. The node creates and removes the folder itself.
 
 use std::cmp::Reverse;
 
@@ -25,7 +26,7 @@ const WRITER: Writer = Writer {
     user: "system:kagero:local-path-provisioner",
 };
 
-/// The default class. It may grow, because a folder has no size of its own.
+/// The default StorageClass. It allows volume expansion, because a folder has no size limit.
 pub(crate) fn default_class() -> Value {
     json!({
         "apiVersion": "storage.k8s.io/v1",
@@ -43,31 +44,32 @@ pub fn volume_name(claim: &ObjectMeta) -> String {
     format!("pvc-{}", claim.uid.as_deref().unwrap_or_default())
 }
 
-/// The name of a volume's folder. It contains the claim's name, so that users can find their data. A volume that was
-/// moved or recreated gets a new folder name each time, so that an outdated copy is never mistaken for it.
+/// The name of a volume's folder. It contains the claim's name, so that users can find their data. A volume gets a new
+/// folder name each time it is moved or recreated, so that an outdated folder is never used by mistake.
 pub fn folder_name(volume: &str, claim: &ObjectMeta) -> String {
     let text = |text: &Option<String>| text.clone().unwrap_or_default();
-    let mark = parse_move_id(claim, RESTORE).max(parse_move_id(claim, RECREATED_AT));
-    let mark = mark.map(|mark| format!("_{mark}")).unwrap_or_default();
+    let move_id = parse_move_id(claim, RESTORE).max(parse_move_id(claim, RECREATED_AT));
+    let move_id = move_id.map(|move_id| format!("_{move_id}")).unwrap_or_default();
     let (namespace, name) = (text(&claim.namespace), text(&claim.name));
-    format!("{volume}_{namespace}_{name}{mark}")
+    format!("{volume}_{namespace}_{name}{move_id}")
 }
 
-/// The folder of the object store with the volumes of this cluster that are between two nodes. Another cluster that uses the
-/// same store by mistake must not remove them. `None` until the cluster has its first objects.
-pub fn saved_volumes(view: &View) -> Option<String> {
+/// The folder in the object store that holds this cluster's volumes while they move between nodes. The name contains
+/// the UID of `kube-system`, so that another cluster that shares the store by mistake does not remove these volumes.
+/// `None` until the namespace `kube-system` exists.
+pub fn saved_volumes_folder(view: &View) -> Option<String> {
     let record = view.get("namespaces//kube-system")?;
     let namespace: Namespace = serde_json::from_slice(&record.value).ok()?;
     Some(format!("volumes/{}/", namespace.metadata.uid?))
 }
 
-/// The object in that folder that holds a claim's data during a move. Its name contains the claim's UID, so that a user
-/// cannot get another claim's data by setting an annotation.
-pub fn saved_object(folder: &str, claim_uid: &str, mark: u64) -> String {
-    format!("{folder}{claim_uid}/{mark}")
+/// The name of the object in `folder` that holds a claim's data during a move. The name contains the claim's UID, so
+/// that a user cannot get another claim's data by setting an annotation.
+pub fn saved_object_name(folder: &str, claim_uid: &str, move_id: u64) -> String {
+    format!("{folder}{claim_uid}/{move_id}")
 }
 
-/// Lets the scheduler choose another node for a claim, because this one cannot make its volume.
+/// The request that lets the scheduler choose another node for a claim. A node sends it if it cannot create the volume.
 pub fn deselect_node_request(claim: &PersistentVolumeClaim) -> Request {
     let mut metadata = at_this_version(&claim.metadata);
     metadata.insert("annotations".into(), json!({SELECTED_NODE: null}));
@@ -76,17 +78,17 @@ pub fn deselect_node_request(claim: &PersistentVolumeClaim) -> Request {
     WRITER.patch::<PersistentVolumeClaim>(&key, json!({"metadata": metadata}))
 }
 
-/// The mark of the move for which this node shall save the volume now.
-pub fn pending_move_mark(volume: &PersistentVolume, node: &str) -> Option<u64> {
+/// The id of the move for which `node` must save the volume now; `None` if there is nothing to save.
+pub fn pending_move_id(volume: &PersistentVolume, node: &str) -> Option<u64> {
     let meta = &volume.metadata;
     let is_unsaved = annotation(meta, SAVED).is_none() && meta.deletion_timestamp.is_none();
     parse_move_id(meta, LEAVING).filter(|_| is_unsaved && folder_node(volume) == Some(node))
 }
 
-/// Notes that this node has saved the volume, unless the volume has changed meanwhile.
-pub fn saved_request(volume: &PersistentVolume, mark: u64) -> Request {
+/// The request that marks the volume as saved. The request fails if the volume has changed in the meantime.
+pub fn saved_request(volume: &PersistentVolume, move_id: u64) -> Request {
     let mut metadata = at_this_version(&volume.metadata);
-    metadata.insert("annotations".into(), json!({SAVED: mark.to_string()}));
+    metadata.insert("annotations".into(), json!({SAVED: move_id.to_string()}));
     let name = volume.metadata.name.as_deref().unwrap_or_default();
     WRITER.patch::<PersistentVolume>(&ObjectKey::new("", name), json!({"metadata": metadata}))
 }
@@ -111,10 +113,10 @@ pub fn should_provision(claim: &PersistentVolumeClaim, node: &str) -> bool {
         && meta.deletion_timestamp.is_none()
 }
 
-/// The size in bytes that the claim's folder may not exceed; `None` if its class does not enforce it.
+/// The size limit of the claim's folder, in bytes; `None` if the class does not enforce sizes.
 pub fn claimed_size(claim: &PersistentVolumeClaim, class: &StorageClass) -> Option<u64> {
-    let choice = class.parameters.as_ref()?.get(SIZE)?;
-    (choice == ENFORCED).then(|| requested_bytes(claim))
+    let value = class.parameters.as_ref()?.get(SIZE)?;
+    (value == ENFORCED).then(|| requested_bytes(claim))
 }
 
 /// The size in bytes that a volume's folder may not exceed; `None` if it has no limit.
@@ -136,9 +138,9 @@ pub fn create_volume_request(
     let parameters = class.parameters.as_ref();
     let mut annotations = json!({PROVISIONED_BY: LOCAL_PATH});
     for name in [NODE_LOST, SIZE] {
-        if let Some(choice) = parameters.and_then(|parameters| parameters.get(name)) {
+        if let Some(value) = parameters.and_then(|parameters| parameters.get(name)) {
             // Copy these parameters to the volume, because they are needed later, when the class may be gone.
-            annotations[name] = json!(choice);
+            annotations[name] = json!(value);
         }
     }
     for name in [RESTORE, FORMER_NODE] {
@@ -171,9 +173,9 @@ pub fn create_volume_request(
     WRITER.create(ResourceName::of::<PersistentVolume>(), "", object)
 }
 
-/// `Some` if a volume's folder must be on this node's disk. It is `Some(true)` if a missing folder is to be replaced by
-/// an empty one, for the case that the machine came back with another disk.
-pub fn has_folder_here(volume: &PersistentVolume, node: &str) -> Option<bool> {
+/// Whether `node` may replace the volume's folder with an empty folder if the folder is missing, for example after the
+/// machine restarted with another disk. `None` if the volume is not on `node`, or is being deleted.
+pub fn may_recreate_local_folder(volume: &PersistentVolume, node: &str) -> Option<bool> {
     let is_live = volume.metadata.deletion_timestamp.is_none();
     (is_live && folder_node(volume) == Some(node))
         .then(|| annotation(&volume.metadata, NODE_LOST) == Some(RECREATE_EMPTY))
@@ -182,9 +184,9 @@ pub fn has_folder_here(volume: &PersistentVolume, node: &str) -> Option<bool> {
 /// What a node must do with the folder of a volume that is being deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FolderAction {
-    /// Remove it.
+    /// Remove the folder.
     Remove,
-    /// Leave it to its owner.
+    /// Keep the folder on the disk, so that the user can still get the data.
     Keep,
 }
 
@@ -197,7 +199,7 @@ pub fn folder_action(volume: &PersistentVolume, node: &str) -> Option<FolderActi
             .flatten()
             .any(|finalizer| finalizer == name)
     };
-    let is_due = meta.deletion_timestamp.is_some()
+    let is_cleanup_due = meta.deletion_timestamp.is_some()
         && has_finalizer(FOLDER)
         && !has_finalizer(VOLUME_PROTECTION);
     let policy = volume
@@ -205,7 +207,7 @@ pub fn folder_action(volume: &PersistentVolume, node: &str) -> Option<FolderActi
         .as_ref()?
         .persistent_volume_reclaim_policy
         .as_deref();
-    (is_due && folder_node(volume) == Some(node)).then_some(match policy {
+    (is_cleanup_due && folder_node(volume) == Some(node)).then_some(match policy {
         Some("Delete") => FolderAction::Remove,
         _ => FolderAction::Keep,
     })
@@ -218,7 +220,7 @@ pub fn remove_finalizer_request(volume: &PersistentVolume) -> Request {
     WRITER.patch::<PersistentVolume>(&ObjectKey::new("", name), patch)
 }
 
-/// The node for a claim that does not wait for a pod: the ready one with the fewest volumes.
+/// Chooses a node for a claim that does not wait for a pod: the ready node with the fewest volumes.
 pub(super) fn choose_node(cache: &Cache) -> Option<String> {
     let volume_count = |node: &str| {
         let volumes = cache.list::<PersistentVolume>();

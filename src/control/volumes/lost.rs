@@ -1,5 +1,5 @@
-//! What happens to a claim whose volume is on a node that does not come back. Its owner decides, by the parameter
-//! `kagero.dev/node-lost` of the StorageClass: `wait`, or `recreate-empty`.
+//! Decides what happens to a claim whose volume is on a lost node. The user chooses with the StorageClass parameter
+//! `kagero.dev/node-lost`, which is `wait` or `recreate-empty`.
 
 use std::time::Duration;
 
@@ -10,19 +10,19 @@ use crate::resource::cache::nodes::{condition, is_ready};
 use crate::resource::cache::storage::{NODE_LOST, RECREATE_EMPTY, class_of, folder_node};
 use crate::resource::{Cache, ObjectKey};
 
-/// With `recreate-empty`, a silent node counts as lost after this time. A machine needs a few minutes to reboot, and
-/// after this time the data on its disk is given up.
+/// With `recreate-empty`, a node counts as lost once it has not been ready for this long. The data on its disk is then
+/// abandoned. The timeout is long enough for a reboot, which takes a few minutes.
 const NODE_LOST_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The decision about a claim's volume.
 pub(super) enum Verdict {
     /// The volume's node exists, so nothing needs to be done.
     Available,
-    /// Its node is silent. Check again after this time.
+    /// The node is not ready. Check again after this time.
     RecheckAfter(Duration),
-    /// Its node is gone, and the claim waits for it.
+    /// The node is gone, and the claim waits until the node returns. Holds the message for the Event.
     WaitForNode(String),
-    /// Its node is gone, and the claim gets an empty volume.
+    /// The node is gone, and the claim gets an empty volume. Holds the message for the Event.
     Recreate(String),
 }
 

@@ -1,8 +1,10 @@
 //! Storage that outlives its pods: gives claims their volumes, and reclaims volumes without a claim.
 //!
-//! [`VolumeClaims`] does what Kubernetes' volume binder and claim protection do, [`Volumes`] what its volume controller
-//! and volume protection do. The folders of the class `local-path` are made and removed by the node that has them
-//! (`actors/worker/folders.rs`), with the objects that [`local_path`] describes.
+//! [`VolumeClaims`] corresponds to Kubernetes' volume binder and claim protection. [`Volumes`] corresponds to
+//! Kubernetes' volume controller and volume protection.
+//!
+//! Each node creates and removes its own folders for the class `local-path` (`actors/worker/folders.rs`). The module
+//! [`local_path`] builds the API requests that the node sends.
 
 mod claims;
 mod ephemeral;
@@ -32,13 +34,13 @@ const WRITER: Writer = Writer {
     user: "system:kagero:persistentvolume-controller",
 };
 
-/// Makes the Events of one reconciliation.
-struct EventMaker<'a> {
+/// Builds the Events of one reconciliation.
+struct EventBuilder<'a> {
     now: Timestamp,
     entropy: &'a mut dyn RngCore,
 }
 
-impl EventMaker<'_> {
+impl EventBuilder<'_> {
     fn claim_event(
         &mut self,
         claim: &PersistentVolumeClaim,

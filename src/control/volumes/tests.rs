@@ -1,4 +1,5 @@
-//! Claims and volumes from their creation to their end. A test makes and removes folders as a node does.
+//! Tests claims and volumes from creation to deletion. The helper `settle` simulates the nodes, which create and remove
+//! the folders.
 
 use std::time::Duration;
 
@@ -56,7 +57,8 @@ fn host_volume(name: &str, size: &str, overrides: Value) -> Value {
     json!({"metadata": {"name": name}, "spec": spec})
 }
 
-/// Reconciles everything, with nodes that make and remove folders. Returns the folders that were removed.
+/// Reconciles everything, and sends the requests that the nodes would send. Returns the names of the volumes whose
+/// folders were removed.
 pub(super) fn settle(world: &mut World) -> Vec<String> {
     let mut removed = Vec::new();
     loop {
@@ -152,7 +154,7 @@ fn a_claim_waits_for_its_first_pod_and_then_gets_a_folder_on_its_node() {
     settle(&mut world);
     assert_eq!(phase(&world, CLAIM), "Pending");
     let why = "WaitForFirstConsumer waiting for first consumer to be created before binding";
-    assert_eq!(world.events, [why], "the Event is written once");
+    assert_eq!(world.events, [why], "the Event should be written once");
     select_node(&mut world, "n2");
     settle(&mut world);
     let claim = world.get(CLAIM).unwrap();
@@ -161,7 +163,7 @@ fn a_claim_waits_for_its_first_pod_and_then_gets_a_folder_on_its_node() {
     assert_eq!(
         claim["status"]["conditions"],
         Value::Null,
-        "the waiting condition is removed"
+        "the waiting condition should be removed"
     );
     assert_eq!(claim["spec"]["volumeName"], format!("pvc-{uid}"));
     let volume = world.get(&format!("persistentvolumes//pvc-{uid}")).unwrap();
@@ -171,7 +173,7 @@ fn a_claim_waits_for_its_first_pod_and_then_gets_a_folder_on_its_node() {
 }
 
 #[test]
-fn a_claim_in_use_stays_and_its_folder_is_removed_after_it() {
+fn a_deleted_claim_and_its_folder_stay_until_no_pod_uses_the_claim() {
     let (mut world, volume) = world_with_bound_claim(None);
     run_pod_with_claim(&mut world, "db", "n1");
     world.delete(CLAIM, "Background");
@@ -179,7 +181,7 @@ fn a_claim_in_use_stays_and_its_folder_is_removed_after_it() {
     assert!(settle(&mut world).is_empty());
     assert!(
         world.get(CLAIM).is_some() && world.get(&volume).is_some(),
-        "a pod still uses the claim"
+        "the claim and the volume should stay while a pod uses them"
     );
     world.remove("pods/default/db");
     assert_eq!(settle(&mut world).len(), 1);
@@ -194,12 +196,12 @@ fn a_retained_volume_stays_with_its_data() {
     assert!(settle(&mut world).is_empty());
     assert_eq!(phase(&world, &volume), "Released");
     world.delete(&volume, "Background");
-    assert!(settle(&mut world).is_empty(), "its folder is kept");
+    assert!(settle(&mut world).is_empty(), "the folder should be kept");
     assert!(world.get(&volume).is_none());
 }
 
 #[test]
-fn a_claim_grows_with_its_folder() {
+fn a_larger_storage_request_expands_the_volume_and_the_claim() {
     let (mut world, volume) = world_with_bound_claim(None);
     world.patch(
         CLAIM,
@@ -232,12 +234,12 @@ fn a_claim_whose_node_is_gone_waits_for_it() {
     assert_eq!(
         world.get(CLAIM).unwrap()["status"]["conditions"],
         Value::Null,
-        "the node is back"
+        "the condition should be removed when the node is back"
     );
     world.remove("nodes//n1");
     world.delete(CLAIM, "Background");
     settle(&mut world);
-    assert!(world.get(&volume).is_none(), "the owner gave the data up");
+    assert!(world.get(&volume).is_none(), "deleting the claim should delete the volume");
     assert!(
         world.events.last().unwrap().starts_with("FolderLeft"),
         "{:?}",
@@ -246,7 +248,7 @@ fn a_claim_whose_node_is_gone_waits_for_it() {
 }
 
 #[test]
-fn a_claim_gets_an_empty_volume_if_its_class_asks_for_that() {
+fn a_claim_on_a_lost_node_gets_an_empty_volume_with_recreate_empty() {
     let class = json!({
         "provisioner": "rancher.io/local-path",
         "volumeBindingMode": "WaitForFirstConsumer",
@@ -259,7 +261,7 @@ fn a_claim_gets_an_empty_volume_if_its_class_asks_for_that() {
     assert_eq!(
         phase(&world, CLAIM),
         "Bound",
-        "the node may only be rebooting"
+        "the claim should stay bound before the timeout"
     );
     world.pass(Duration::from_secs(301));
     settle(&mut world);
@@ -329,7 +331,7 @@ fn a_claim_takes_the_smallest_free_volume_that_fits() {
     assert_eq!(
         phase(&world, "persistentvolumes//fits"),
         "Released",
-        "Retain is its default"
+        "the default reclaim policy should be Retain"
     );
 }
 

@@ -1,4 +1,5 @@
-//! [`Volumes`]: keeps a volume's phase up to date, protects a volume that has a claim, and reclaims it afterwards.
+//! [`Volumes`]: keeps a volume's phase up to date, protects a bound volume from deletion, and reclaims a volume after
+//! its claim is deleted.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
@@ -8,7 +9,7 @@ use serde_json::json;
 use super::super::kinds::has_finalizer;
 use super::super::patches::without_finalizers;
 use super::super::{Controller, Level, Outcome, ReconcileError};
-use super::{EventMaker, WRITER, local_path};
+use super::{EventBuilder, WRITER, local_path};
 use crate::resource::cache::storage::{
     FOLDER, PROVISIONED_BY, VOLUME_PROTECTION, annotation, folder_node, refers_to_claim,
     volume_name, volume_phase,
@@ -75,7 +76,7 @@ impl Controller for Volumes {
         let Some(volume) = cache.get::<PersistentVolume>(key) else {
             return Ok(outcome);
         };
-        let mut events = EventMaker { now, entropy };
+        let mut events = EventBuilder { now, entropy };
         let phase = phase(cache, key, volume);
         if volume.metadata.deletion_timestamp.is_some() {
             finalize(cache, key, volume, phase, &mut events, &mut outcome);
@@ -112,13 +113,14 @@ fn phase(cache: &Cache, key: &ObjectKey, volume: &PersistentVolume) -> &'static 
     }
 }
 
-/// Removes the finalizer of a deleted volume, once it has no claim and its node has removed or released its folder.
+/// Removes the finalizers of a deleted volume. The protection finalizer is removed once the volume is not bound. The
+/// folder finalizer is removed here only if the node is gone; otherwise the node removes that finalizer.
 fn finalize(
     cache: &Cache,
     key: &ObjectKey,
     volume: &PersistentVolume,
     phase: &str,
-    events: &mut EventMaker<'_>,
+    events: &mut EventBuilder<'_>,
     outcome: &mut Outcome,
 ) {
     let meta = &volume.metadata;
@@ -127,8 +129,8 @@ fn finalize(
         return outcome.write(WRITER.patch::<PersistentVolume>(key, patch));
     }
     let node = folder_node(volume).unwrap_or_default();
-    let is_gone = cache.get::<Node>(&ObjectKey::new("", node)).is_none();
-    if is_gone && has_finalizer(meta, FOLDER) && !has_finalizer(meta, VOLUME_PROTECTION) {
+    let is_node_gone = cache.get::<Node>(&ObjectKey::new("", node)).is_none();
+    if is_node_gone && has_finalizer(meta, FOLDER) && !has_finalizer(meta, VOLUME_PROTECTION) {
         let message = format!("Node {node} is gone; the volume's folder may still be on its disk");
         let event = events.volume_event(volume, Level::Warning, "FolderLeft", &message);
         outcome.write_with_event(local_path::remove_finalizer_request(volume), event);
@@ -139,7 +141,7 @@ fn finalize(
 fn reclaim(
     key: &ObjectKey,
     volume: &PersistentVolume,
-    events: &mut EventMaker<'_>,
+    events: &mut EventBuilder<'_>,
     outcome: &mut Outcome,
 ) -> bool {
     let spec = volume.spec.as_ref();
@@ -148,16 +150,16 @@ fn reclaim(
         outcome.write(WRITER.delete::<PersistentVolume>(key, &volume.metadata));
         return true;
     }
-    // The program that made a volume also deletes it.
+    // If an external provisioner created the volume, that provisioner also deletes the volume.
     let has_provisioner = annotation(&volume.metadata, PROVISIONED_BY).is_some();
     let (reason, message) = match policy {
         Some("Delete") if !has_provisioner => (
             "VolumeFailedDelete",
-            "nobody can delete the data of a volume that was made by hand; delete it and then the PersistentVolume",
+            "the volume was created by hand, so no provisioner deletes its data; delete the data and then the PersistentVolume",
         ),
         Some("Recycle") => (
             "VolumeFailedRecycle",
-            "no volume is recycled; delete its data and the PersistentVolume",
+            "the policy Recycle is not supported; delete the volume's data and the PersistentVolume",
         ),
         _ => return false,
     };

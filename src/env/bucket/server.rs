@@ -1,7 +1,7 @@
 //! A small S3 server for tests, with the requests that [`super::Bucket`] sends: conditional PUT, GET, LIST, bulk
 //! DELETE.
 //!
-//! It checks whose key signed a request, but not the signature itself.
+//! The server checks the access key id of a request, but does not verify the signature.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -13,7 +13,7 @@ use actix_web::http::{Method, header};
 use actix_web::{App, HttpRequest, HttpResponse, HttpServer, web};
 use bytes::Bytes;
 
-/// The server's bucket, with its owner's key and its objects.
+/// The server's only bucket: its name, the access key id of its owner, and its objects.
 #[derive(Debug, Default)]
 struct State {
     bucket: &'static str,
@@ -29,7 +29,7 @@ pub(super) struct Server {
 }
 
 impl Server {
-    /// Serves a bucket on loopback. Only requests with the key `owner` are allowed.
+    /// Serves a bucket on loopback. Only requests with the access key id `owner` are allowed.
     pub(super) fn start(bucket: &'static str, owner: &'static str) -> Self {
         let state = Arc::new(State {
             bucket,
@@ -42,7 +42,7 @@ impl Server {
             App::new().app_data(data.clone()).default_service(route)
         };
         let server = HttpServer::new(app).workers(1).disable_signals();
-        let server = server.bind("127.0.0.1:0").expect("a free port");
+        let server = server.bind("127.0.0.1:0").expect("loopback has a free port");
         let address = server.addrs()[0];
         let running = server.run();
         let handle = running.handle();
@@ -130,7 +130,7 @@ async fn handle_request(
 /// Lists the objects with a prefix.
 fn list_objects(objects: &BTreeMap<String, Bytes>, query: &str) -> String {
     let parameters = web::Query::<BTreeMap<String, String>>::from_query(query);
-    let parameters = parameters.expect("a query that can be read");
+    let parameters = parameters.expect("the client sends a valid query");
     let prefix = parameters.get("prefix").map_or("", String::as_str);
     let mut answer = String::from("<ListBucketResult><IsTruncated>false</IsTruncated>");
     for (key, object) in objects.iter().filter(|(key, _)| key.starts_with(prefix)) {

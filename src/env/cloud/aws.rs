@@ -1,8 +1,10 @@
 //! [`Aws`]: reads Spot interruptions and rebalance recommendations from the instance metadata service (IMDSv2). Manages
 //! instances through the Query APIs of EC2 and Auto Scaling, using the machine's role.
 //!
-//! Sources: docs.aws.amazon.com, "Spot Instance interruption notices", "Use IMDSv2", "StartInstances", "SetDesiredCapacity". EC2
-//! itself starts an interrupted Spot instance again if its request is persistent.
+//! EC2 itself restarts an interrupted Spot instance if the instance's Spot request is persistent.
+//!
+//! Sources: docs.aws.amazon.com, "Spot Instance interruption notices", "Use IMDSv2", "StartInstances",
+//! "SetDesiredCapacity".
 
 mod scale_sets;
 
@@ -34,19 +36,19 @@ use crate::env::clock::Clock;
 const SCHEME: &str = "aws:///";
 /// The lifetime of a session with the metadata service: six hours, the maximum.
 const SESSION_SECONDS: &str = "21600";
-/// Credentials are renewed this long before they expire. AWS provides new ones five minutes ahead.
+/// Credentials are renewed this long before they expire. AWS provides new credentials five minutes before the expiry.
 const CREDENTIALS_RENEWAL_MARGIN: Duration = Duration::from_secs(240);
 /// EC2's API: its name and version.
 const EC2: (&str, &str) = ("ec2", "2016-11-15");
 /// The tag with which EC2 marks the machines of a scale set.
 const SET_TAG: &str = "aws:autoscaling:groupName";
-/// The most pages of a list that are read; each has up to 1,000 machines.
+/// The maximum number of pages that are read from a list. Each page has up to 1,000 machines.
 const PAGES_MAX: usize = 10;
 
 /// The URLs of the metadata service and the API.
 #[derive(Clone, Debug)]
 pub struct Urls {
-    /// The metadata service, by IPv4 and by IPv6. The first that answers is used.
+    /// The IPv4 and IPv6 URLs of the metadata service. The first URL that answers is used.
     pub metadata: Vec<String>,
     /// The URL of the APIs. If it is empty, the endpoints of the machine's region are used.
     pub api: String,
@@ -71,13 +73,13 @@ struct Identity {
 }
 
 #[derive(Debug, Deserialize)]
-struct Action {
+struct SpotInterruption {
     time: Timestamp,
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Role {
+struct RoleCredentials {
     access_key_id: String,
     secret_access_key: String,
     token: String,
@@ -112,7 +114,7 @@ struct Reservation {
     instances_set: Items<Instance>,
 }
 
-#[expect(clippy::struct_field_names, reason = "they are the cloud's names")]
+#[expect(clippy::struct_field_names, reason = "AWS defines these names")]
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Instance {
@@ -196,10 +198,10 @@ pub struct Aws {
     api: String,
     identity: Identity,
     clock: Rc<dyn Clock>,
-    /// The session with the metadata service.
+    /// The session token for the metadata service.
     session: RefCell<String>,
-    role: RefCell<Option<Rc<Role>>>,
-    /// Serializes the growth of scale sets, so that concurrent increases are not lost.
+    role: RefCell<Option<Rc<RoleCredentials>>>,
+    /// Held while a scale set is resized, so that two concurrent increases do not overwrite each other.
     resize_lock: Mutex<()>,
 }
 
@@ -267,7 +269,7 @@ impl Aws {
         if answer.status == StatusCode::NOT_FOUND {
             return Ok(None);
         }
-        answer.accepted().map(Some)
+        answer.ok_or_error().map(Some)
     }
 
     async fn read_with_session(&self, url: &str, session: &str) -> Result<web::Answer, CloudError> {
@@ -279,11 +281,11 @@ impl Aws {
     }
 
     /// The credentials of the machine's role.
-    async fn role(&self) -> Result<Rc<Role>, CloudError> {
+    async fn role(&self) -> Result<Rc<RoleCredentials>, CloudError> {
         const ROLES: &str = "meta-data/iam/security-credentials/";
         let now = self.clock.wall();
         let cached = self.role.borrow().clone();
-        let is_fresh = |role: &Rc<Role>| {
+        let is_fresh = |role: &Rc<RoleCredentials>| {
             let left = role.expiration.duration_since(now);
             Duration::try_from(left).is_ok_and(|left| left > CREDENTIALS_RENEWAL_MARGIN)
         };
@@ -294,7 +296,7 @@ impl Aws {
         let names = self.read_metadata(ROLES).await?.ok_or_else(no_role)?;
         let name = names.body.lines().next().ok_or_else(no_role)?;
         let role = self.read_metadata(&format!("{ROLES}{name}")).await?;
-        let role: Rc<Role> = Rc::new(role.ok_or_else(no_role)?.json()?);
+        let role: Rc<RoleCredentials> = Rc::new(role.ok_or_else(no_role)?.json()?);
         *self.role.borrow_mut() = Some(role.clone());
         Ok(role)
     }
@@ -317,7 +319,8 @@ impl Aws {
             .await
     }
 
-    /// Sends a request to a service, signed with the role's credentials. `service` is the first part of its host name.
+    /// Sends a request to an AWS service, signed with the role's credentials. `service` is the first part of the
+    /// service's host name, for example `ec2`.
     pub(super) async fn post(
         &self,
         service: &str,
@@ -328,8 +331,8 @@ impl Aws {
         let role = self.role().await?;
         let invalid = |error: &dyn std::fmt::Display| CloudError(error.to_string());
         let url = if self.api.is_empty() {
-            let china = if region.starts_with("cn-") { ".cn" } else { "" };
-            format!("https://{service}.{region}.amazonaws.com{china}/")
+            let china_suffix = if region.starts_with("cn-") { ".cn" } else { "" };
+            format!("https://{service}.{region}.amazonaws.com{china_suffix}/")
         } else {
             format!("{}/", self.api)
         };
@@ -353,7 +356,7 @@ impl Aws {
     }
 
     /// The instances that match a query.
-    async fn describe(&self, query: &[(&str, &str)]) -> Result<Vec<Instance>, CloudError> {
+    async fn describe_instances(&self, query: &[(&str, &str)]) -> Result<Vec<Instance>, CloudError> {
         let mut instances = Vec::new();
         let mut next: Option<String> = None;
         for _ in 0..PAGES_MAX {
@@ -366,9 +369,9 @@ impl Aws {
                 if error.code == "InvalidInstanceID.NotFound" {
                     return Ok(Vec::new());
                 }
-                return Err(answer.refusal());
+                return Err(answer.to_error());
             }
-            let described: InstancesPage = xml(&answer.body)?;
+            let described: InstancesPage = parse_xml(&answer.body)?;
             let reservations = described.reservation_set.item.into_iter();
             instances.extend(reservations.flat_map(|reservation| reservation.instances_set.item));
             next = described.next_token.filter(|token| !token.is_empty());
@@ -385,22 +388,22 @@ async fn open_session(web: &Web, metadata: &str) -> Result<String, CloudError> {
     let request = web
         .put(&format!("{metadata}/latest/api/token"))
         .header("X-aws-ec2-metadata-token-ttl-seconds", SESSION_SECONDS);
-    Ok(web.send(request, METADATA_TIMEOUT).await?.accepted()?.body)
+    Ok(web.send(request, METADATA_TIMEOUT).await?.ok_or_error()?.body)
 }
 
-fn xml<T: DeserializeOwned>(text: &str) -> Result<T, CloudError> {
+fn parse_xml<T: DeserializeOwned>(text: &str) -> Result<T, CloudError> {
     quick_xml::de::from_str(text)
         .map_err(|error| CloudError(format!("an answer cannot be read: {error}")))
 }
 
 /// Parses the error in a failed EC2 response; an empty error if there is none.
 fn parse_error(answer: &web::Answer) -> ApiError {
-    xml::<ErrorResponse>(&answer.body)
-        .map(|refusal| refusal.errors.error)
+    parse_xml::<ErrorResponse>(&answer.body)
+        .map(|response| response.errors.error)
         .unwrap_or_default()
 }
 
-/// The instance in a machine's id; `None` for a machine of another cloud.
+/// Extracts the EC2 instance id from a machine id; `None` for a machine of another cloud.
 fn instance_id(machine: &str) -> Option<&str> {
     let (_, instance) = machine.strip_prefix(SCHEME)?.split_once('/')?;
     Some(instance)
@@ -418,7 +421,7 @@ impl Cloud for Aws {
             ("x-amz-target", ACTION),
         ];
         let answer = self.post("api.ecr", region, &headers, "{}".to_owned());
-        let answer: serde_json::Value = answer.await?.accepted()?.json()?;
+        let answer: serde_json::Value = answer.await?.ok_or_error()?.json()?;
         let token = answer["authorizationData"][0]["authorizationToken"].as_str();
         let text = token.and_then(|token| String::from_utf8(STANDARD.decode(token).ok()?).ok());
         let login = text.as_ref().and_then(|text| text.split_once(':'));
@@ -429,7 +432,7 @@ impl Cloud for Aws {
 
     async fn notice(&self) -> Result<Option<Notice>, CloudError> {
         if let Some(action) = self.read_metadata("meta-data/spot/instance-action").await? {
-            let Action { time } = action.json()?;
+            let SpotInterruption { time } = action.json()?;
             let left = time.duration_since(self.clock.wall());
             let within = Duration::try_from(left).unwrap_or_default();
             return Ok(Some(Notice::Ends { within }));
@@ -445,21 +448,21 @@ impl Cloud for Aws {
         machine_id: &str,
         _: &str,
     ) -> Result<InstanceStatus, CloudError> {
-        // The API only knows its own region. It would report a machine in another region as missing, which proves
-        // nothing.
+        // The API only knows its own region. It would report a running machine in another region as missing, so do not
+        // ask about such a machine.
         let region_prefix = format!("{SCHEME}{}", self.identity.region);
         let id = instance_id(machine_id).filter(|_| machine_id.starts_with(&region_prefix));
         let Some(id) = id else {
             return Ok(InstanceStatus::Unknown);
         };
-        let instances = self.describe(&[("InstanceId.1", id)]).await?;
+        let instances = self.describe_instances(&[("InstanceId.1", id)]).await?;
         let power = instances.first().and_then(Instance::power);
         Ok(InstanceStatus::of(power))
     }
 
     async fn machines(&self) -> Result<Option<Vec<Machine>>, CloudError> {
         let filter = [("Filter.1.Name", "tag-key"), ("Filter.1.Value.1", POOL_TAG)];
-        let machines = self.describe(&filter).await?.into_iter();
+        let machines = self.describe_instances(&filter).await?.into_iter();
         let machines = machines.filter_map(|instance| {
             let name = instance.tag("Name").unwrap_or(&instance.instance_id);
             let zone = &instance.placement.availability_zone;
@@ -500,7 +503,7 @@ impl Cloud for Aws {
             }
             // Only EC2 itself can restart an instance that it has interrupted.
             "IncorrectSpotRequestState" => Ok(Started::ByCloud(text)),
-            _ => Err(answer.refusal()),
+            _ => Err(answer.to_error()),
         }
     }
 
@@ -512,6 +515,6 @@ impl Cloud for Aws {
         let answer = self
             .call_api(EC2, "StopInstances", &[("InstanceId.1", id)])
             .await?;
-        answer.accepted().map(drop)
+        answer.ok_or_error().map(drop)
     }
 }

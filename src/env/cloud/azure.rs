@@ -1,8 +1,8 @@
 //! [`Azure`]: reads Scheduled Events, and manages virtual machines with the machine's managed identity.
 //!
 //! Sources: learn.microsoft.com, "Scheduled Events for Linux VMs", "Instance Metadata Service", "Virtual Machines -
-//! Start", "Virtual Machine Scale Sets - Update". Machines of a scale set are started and stopped like other machines,
-//! and a set grows once all its machines are running.
+//! Start", "Virtual Machine Scale Sets - Update". Machines of a scale set are started and stopped like other machines.
+//! A scale set is only grown when all its machines are already running.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -35,10 +35,10 @@ const API_VERSION: &str = "api-version=2022-03-01";
 const FIRST_EVENTS_TIMEOUT: Duration = Duration::from_secs(130);
 /// A token is renewed this long before it expires.
 const TOKEN_RENEWAL_MARGIN: Duration = Duration::from_secs(300);
-/// The timeout for the outcome of a start, and the polling interval. Azure reports a lack of capacity within seconds.
+/// How long to wait for the result of a start. Azure reports a lack of capacity within seconds.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 const START_POLL_INTERVAL: Duration = Duration::from_secs(3);
-/// The most pages of a list that are read; each has several hundred machines.
+/// The maximum number of pages that are read from a list. Each page has several hundred machines.
 const PAGES_MAX: usize = 20;
 /// Error codes with which Azure refuses a start for lack of capacity.
 const NO_CAPACITY: [&str; 5] = [
@@ -86,7 +86,7 @@ struct Events {
     events: Vec<Event>,
 }
 
-#[expect(clippy::struct_field_names, reason = "they are the cloud's names")]
+#[expect(clippy::struct_field_names, reason = "Azure defines these names")]
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Event {
@@ -102,7 +102,7 @@ struct Event {
 }
 
 impl Event {
-    /// The notice that this event means for this machine, if any.
+    /// Converts this event to a notice; `None` if the event's type is not relevant.
     fn notice(&self, now: Timestamp) -> Option<Notice> {
         match self.event_type.as_str() {
             "Preempt" | "Terminate" | "Reboot" | "Redeploy" => Some(Notice::Ends {
@@ -113,7 +113,7 @@ impl Event {
         }
     }
 
-    /// The time left. An unreadable time counts as none left.
+    /// The time until the event starts. Zero if `not_before` cannot be parsed.
     fn time_left(&self, now: Timestamp) -> Duration {
         let at = jiff::fmt::rfc2822::parse(&self.not_before);
         let left = at.map(|at| at.timestamp().duration_since(now));
@@ -185,13 +185,13 @@ pub struct Azure {
     urls: Urls,
     identity: Compute,
     clock: Rc<dyn Clock>,
-    /// Whether Scheduled Events have answered once.
-    has_events_answered: Cell<bool>,
-    /// The events that announce this machine's end and have not started.
+    /// Whether a request for Scheduled Events has succeeded at least once.
+    has_read_events: Cell<bool>,
+    /// The ids of the events that will terminate this machine and have not started yet.
     termination_events: RefCell<Vec<String>>,
-    /// The API's token, and until when it is used.
+    /// The cached API token, and the time at which it must be renewed.
     token: RefCell<Option<(String, Timestamp)>>,
-    /// Serializes the growth of scale sets, so that concurrent increases are not lost.
+    /// Held while a scale set is resized, so that two concurrent increases do not overwrite each other.
     resize_lock: Mutex<()>,
 }
 
@@ -206,7 +206,7 @@ impl Azure {
         let identity: Compute = web
             .send(request, METADATA_TIMEOUT)
             .await?
-            .accepted()?
+            .ok_or_error()?
             .json()?;
         if urls.api.is_empty() {
             let api = match identity.az_environment.as_str() {
@@ -221,7 +221,7 @@ impl Azure {
             urls,
             identity,
             clock,
-            has_events_answered: Cell::new(false),
+            has_read_events: Cell::new(false),
             termination_events: RefCell::default(),
             token: RefCell::default(),
             resize_lock: Mutex::default(),
@@ -255,7 +255,7 @@ impl Azure {
             .web
             .send(metadata(self.web.get(&url)), METADATA_TIMEOUT)
             .await?;
-        let answer = answer.accepted().map_err(|CloudError(why)| {
+        let answer = answer.ok_or_error().map_err(|CloudError(why)| {
             CloudError(format!(
                 "this machine has no managed identity that may ask Azure: {why}"
             ))
@@ -293,20 +293,20 @@ impl Azure {
         format!("{}{resource}/{part}?{API_VERSION}", self.urls.api)
     }
 
-    /// The codes of a machine's state; `None` if it is deleted.
+    /// A machine's status codes, such as `PowerState/running`; `None` if the machine is deleted.
     async fn states(&self, machine: &str) -> Result<Option<Vec<String>>, CloudError> {
         let view = self.resource_url(machine, "instanceView");
         let answer = self.call_api(self.web.get(&view)).await?;
         if answer.status == StatusCode::NOT_FOUND {
             return Ok(None);
         }
-        let view: Value = answer.accepted()?.json()?;
+        let view: Value = answer.ok_or_error()?.json()?;
         let statuses = view["statuses"].as_array().cloned().unwrap_or_default();
         let codes = statuses.iter().filter_map(|status| status["code"].as_str());
         Ok(Some(codes.map(str::to_owned).collect()))
     }
 
-    /// All items of a list; `None` if this machine may not ask for them.
+    /// Reads all pages of a list; `None` if this machine has no permission to read the list.
     async fn list(&self, url: String) -> Result<Option<Vec<Resource>>, CloudError> {
         let api = &self.urls.api;
         let mut next = Some(url);
@@ -317,7 +317,7 @@ impl Azure {
             if answer.status == StatusCode::FORBIDDEN {
                 return Ok(None);
             }
-            let page: Page = answer.accepted()?.json()?;
+            let page: Page = answer.ok_or_error()?.json()?;
             listed.extend(page.value);
             next = page.next_link.filter(|next| next.starts_with(api));
         }
@@ -331,7 +331,7 @@ impl Azure {
         let current: Resource = self
             .call_api(self.web.get(&url))
             .await?
-            .accepted()?
+            .ok_or_error()?
             .json()?;
         let mut sku = current.sku;
         sku["capacity"] = json!(sku["capacity"].as_u64().unwrap_or_default() + increase);
@@ -343,7 +343,7 @@ impl Azure {
         self.call_api(change).await
     }
 
-    /// Waits for the outcome of a start, which Azure accepts before it has checked for capacity.
+    /// Waits for the result of a start. Azure accepts the request first, and checks for capacity later.
     async fn wait_for_start(&self, answer: &web::Answer) -> Result<Started, CloudError> {
         let operation = answer.headers.get("azure-asyncoperation");
         let operation = operation.and_then(|operation| operation.to_str().ok());
@@ -355,7 +355,7 @@ impl Azure {
         let started_at = Instant::now();
         while started_at.elapsed() < START_TIMEOUT {
             let response = self.call_api(self.web.get(operation)).await?;
-            let state: Value = response.accepted()?.json()?;
+            let state: Value = response.ok_or_error()?.json()?;
             match state["status"].as_str() {
                 Some("InProgress") => sleep(START_POLL_INTERVAL).await,
                 Some("Failed" | "Canceled") => return start_error(&state["error"]),
@@ -382,7 +382,7 @@ fn metadata(request: RequestBuilder) -> RequestBuilder {
     request.header("Metadata", "true")
 }
 
-/// Whether a machine runs.
+/// Converts a machine's status codes to its power state.
 fn power(states: &[String]) -> Power {
     let has = |code: &str| states.iter().any(|state| state == code);
     if has("HibernationState/Hibernated") {
@@ -398,7 +398,7 @@ fn power(states: &[String]) -> Power {
 }
 
 /// Whether Azure failed to provision a machine, for example for lack of capacity. The machine stays in its scale set,
-/// and can be started like a stopped one. This does not prove that nothing runs on it.
+/// and can be started like a stopped machine. Processes may still be running on the machine.
 fn has_failed_provisioning(states: &[String]) -> bool {
     let any = |start: &str| states.iter().any(|state| state.starts_with(start));
     any("ProvisioningState/failed") && !any("PowerState/")
@@ -410,7 +410,7 @@ fn start_result(answer: &web::Answer) -> Result<Started, CloudError> {
         return Ok(Started::Yes);
     }
     let error: Value = answer.json().unwrap_or_default();
-    start_error(&error["error"]).map_err(|_| answer.refusal())
+    start_error(&error["error"]).map_err(|_| answer.to_error())
 }
 
 /// Interprets an API error in response to a start.
@@ -420,7 +420,7 @@ fn start_error(error: &Value) -> Result<Started, CloudError> {
     let text = format!("{code}: {message}");
     match code {
         _ if NO_CAPACITY.contains(&code) => Ok(Started::NoCapacity(text)),
-        // A later change of the same scale set includes this one.
+        // A later update of the same scale set has replaced this request, and includes its change.
         "OperationPreempted" => Ok(Started::Yes),
         _ => Err(CloudError(text)),
     }
@@ -432,7 +432,7 @@ impl Cloud for Azure {
         // Source: github.com/Azure/acr, docs/AAD-OAuth.md.
         const USER: &str = "00000000-0000-0000-0000-000000000000";
         #[derive(Deserialize)]
-        struct Exchanged {
+        struct TokenExchange {
             refresh_token: String,
         }
         if !registries::is_azure_registry(host) {
@@ -445,25 +445,26 @@ impl Cloud for Azure {
             .web
             .send(metadata(self.web.get(&url)), METADATA_TIMEOUT)
             .await?;
-        let Token { access_token, .. } = answer.accepted()?.json()?;
+        let Token { access_token, .. } = answer.ok_or_error()?.json()?;
         let form = format!("grant_type=access_token&service={host}&access_token={access_token}");
         let request = self.web.post(&format!("https://{host}/oauth2/exchange"));
         let request = request.header("Content-Type", "application/x-www-form-urlencoded");
         let answer = self.web.send(request.body(form), API_TIMEOUT).await?;
-        let Exchanged { refresh_token } = answer.accepted()?.json()?;
+        let TokenExchange { refresh_token } = answer.ok_or_error()?.json()?;
         Ok(Some((USER.to_owned(), refresh_token)))
     }
 
     async fn notice(&self) -> Result<Option<Notice>, CloudError> {
-        let timeout = if self.has_events_answered.get() {
+        let timeout = if self.has_read_events.get() {
             METADATA_TIMEOUT
         } else {
             FIRST_EVENTS_TIMEOUT
         };
         let url = format!("{}{EVENTS_PATH}", self.urls.metadata);
         let request = metadata(self.web.get(&url));
-        let events: Events = self.web.send(request, timeout).await?.accepted()?.json()?;
-        self.has_events_answered.set(true);
+        let answer = self.web.send(request, timeout).await?;
+        let events: Events = answer.ok_or_error()?.json()?;
+        self.has_read_events.set(true);
         let now = self.clock.wall();
         // All machines of a placement group receive each other's events.
         let is_own = |name: &String| name.eq_ignore_ascii_case(&self.identity.name);
@@ -496,7 +497,7 @@ impl Cloud for Azure {
         let url = format!("{}{EVENTS_PATH}", self.urls.metadata);
         let request = metadata(self.web.post(&url)).body(body.to_string());
         let answer = self.web.send(request, METADATA_TIMEOUT).await?;
-        answer.accepted().map(drop)
+        answer.ok_or_error().map(drop)
     }
 
     async fn instance_status(
@@ -504,7 +505,7 @@ impl Cloud for Azure {
         machine_id: &str,
         _: &str,
     ) -> Result<InstanceStatus, CloudError> {
-        // Nodes report their own machine id. With `azure://.example.com/` our token would be sent to another host.
+        // A node can report any machine id. The id `azure://.example.com/` would send our token to another host.
         let resource = machine_id.strip_prefix(SCHEME);
         if !resource.is_some_and(|resource| resource.starts_with('/')) {
             return Ok(InstanceStatus::Unknown);
@@ -537,9 +538,9 @@ impl Cloud for Azure {
         for machine in machines.await?.ok_or_else(forbidden)? {
             // A machine does not inherit its scale set's tag, so the set's tag is used as a fallback.
             let set = set_of(&machine).map(str::to_owned);
-            let is_its_set =
+            let is_same_set =
                 |other: &&Resource| set.as_ref().is_some_and(|set| id(set) == id(&other.id));
-            let set = sets.iter().find(is_its_set);
+            let set = sets.iter().find(is_same_set);
             let pool = machine.pool().or_else(|| set?.pool()).map(str::to_owned);
             members.extend(pool.map(|pool| (pool, set.map(|set| set.id.clone()), machine)));
         }
@@ -548,7 +549,7 @@ impl Cloud for Azure {
             if set.properties["orchestrationMode"] != "Flexible" {
                 let url = format!("{}{}/virtualMachines?{API_VERSION}", self.urls.api, set.id);
                 let machines = self.list(url).await?.into_iter().flatten();
-                members.extend(machines.map(|one| (pool.to_owned(), Some(set.id.clone()), one)));
+                members.extend(machines.map(|vm| (pool.to_owned(), Some(set.id.clone()), vm)));
             }
         }
         let machines = members.into_iter().map(async |(pool, set, machine)| {
@@ -593,6 +594,6 @@ impl Cloud for Azure {
         // A machine that is only powered off, and not deallocated, still costs money.
         let stop = self.resource_url(&machine.id, "deallocate");
         let answer = self.call_api(self.web.post(&stop).body("")).await?;
-        answer.accepted().map(drop)
+        answer.ok_or_error().map(drop)
     }
 }

@@ -1,7 +1,7 @@
-//! Finds out in which cloud this machine is, and connects to it.
+//! Detects which cloud this machine runs in, and connects to that cloud.
 //!
-//! The cloud is detected from the firmware's DMI tables. No request is sent before that, because outside a cloud any
-//! host may answer at 169.254.169.254.
+//! The cloud is detected from the firmware's DMI tables. No request is sent before the cloud is known, because outside
+//! a cloud any host could answer at the metadata address 169.254.169.254.
 
 use std::fs;
 use std::path::Path;
@@ -18,7 +18,7 @@ use crate::env::clock::Clock;
 
 /// Where the kernel shows the firmware's tables.
 pub const DMI_PATH: &str = "/sys/class/dmi/id";
-/// How long the metadata service may be unavailable after the machine's start, and the delay between two attempts.
+/// How long to retry the metadata service, which may be unavailable just after the machine has started.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The chassis asset tag of every Azure machine. The vendor name alone would also match Hyper-V outside Azure.
@@ -38,7 +38,7 @@ pub enum Provider {
 /// The connected cloud, and this machine's id in it.
 pub type Connected = (Rc<dyn Cloud>, String);
 
-/// The cloud of this machine, by the firmware's tables in this folder.
+/// Detects this machine's cloud from the firmware's tables in the folder `dmi`.
 pub fn provider(dmi: &Path) -> Option<Provider> {
     let read = |name: &str| fs::read_to_string(dmi.join(name)).unwrap_or_default();
     if read("chassis_asset_tag").trim() == AZURE_CHASSIS {

@@ -24,17 +24,17 @@ use super::{
 
 /// The prefix of a machine's id in Kubernetes' `spec.providerID`; `PROJECT/ZONE/NAME` follows.
 const SCHEME: &str = "gce://";
-/// The least time that a preempted machine has left. Machines with a `preemptionNoticeDuration` get 120 s, but the
-/// metadata server does not report that setting.
+/// The minimum time between a preemption notice and the termination. Machines with a `preemptionNoticeDuration` get
+/// 120 s, but the metadata server does not report that setting.
 const PREEMPTION_NOTICE: Duration = Duration::from_secs(30);
-/// A token is renewed this long before it expires, as the metadata server itself does.
+/// A token is renewed this long before it expires. The metadata server renews its own cached token just as early.
 const TOKEN_RENEWAL_MARGIN: Duration = Duration::from_secs(240);
-/// The timeout for the outcome of a start, and the polling interval.
+/// How long to wait for the result of a start.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 const START_POLL_INTERVAL: Duration = Duration::from_secs(3);
-/// The most pages of a list that are read; each has up to 500 machines.
+/// The maximum number of pages that are read from a list. Each page has up to 500 machines.
 const PAGES_MAX: usize = 20;
-/// Google's scale sets, as its API calls them.
+/// The name of the collection of scale sets in Google's API.
 const GROUPS: &str = "instanceGroupManagers";
 /// Error codes with which Google refuses a start for lack of capacity.
 const NO_CAPACITY: [&str; 3] = [
@@ -101,7 +101,7 @@ struct Group {
     #[serde(default)]
     zone: String,
     target_size: usize,
-    /// The settings that apply to all machines of the set. Their template may add other labels.
+    /// The settings that apply to all machines of the set. The set's instance template may add other labels.
     #[serde(default)]
     all_instances_config: Value,
 }
@@ -116,7 +116,8 @@ impl Instance {
         }
     }
 
-    /// The scale set that created the instance, as `ZONE/instanceGroupManagers/NAME`. Regional sets also give `None`.
+    /// The scale set that created the instance, as `ZONE/instanceGroupManagers/NAME`. `None` if the instance belongs to
+    /// no set, or to a regional set.
     fn set(&self) -> Option<String> {
         let mut items = self.metadata.items.iter();
         let created_by = items.find(|item| item.key == "created-by")?;
@@ -153,9 +154,9 @@ pub struct Gcp {
     name: String,
     /// When the preemption was first seen.
     preempted_at: Cell<Option<Instant>>,
-    /// The API's token, and until when it is used.
+    /// The cached API token, and the time at which it must be renewed.
     token: RefCell<Option<(String, Instant)>>,
-    /// Serializes the growth of scale sets, so that concurrent increases are not lost.
+    /// Held while a scale set is resized, so that two concurrent increases do not overwrite each other.
     resize_lock: Mutex<()>,
 }
 
@@ -239,7 +240,7 @@ impl Gcp {
             if answer.status == StatusCode::FORBIDDEN && collection == GROUPS {
                 break; // the account may only manage single machines
             }
-            let page: Page = answer.accepted()?.json()?;
+            let page: Page = answer.ok_or_error()?.json()?;
             zones.extend(page.items.into_values());
             next = page.next_page_token;
             if next.is_none() {
@@ -249,7 +250,8 @@ impl Gcp {
         Ok(zones)
     }
 
-    /// Placeholders for the machines that the pools' scale sets do not have yet. `machines` are the existing machines.
+    /// Returns a placeholder for each machine that a scale set is about to create or could still add. `machines` are
+    /// the existing machines.
     async fn placeholders(&self, machines: &[Machine]) -> Result<Vec<Machine>, CloudError> {
         let zones = self.list(GROUPS, "").await?;
         let groups = zones
@@ -266,7 +268,7 @@ impl Gcp {
                 .iter()
                 .filter(|machine| machine.set.as_ref() == Some(&id));
             let first = members.clone().next();
-            // The pool of a set without machines is only known from the labels that it applies to all its machines.
+            // Take the pool from the set's first machine. For an empty set, take the pool from `allInstancesConfig`.
             let label = group.all_instances_config["properties"]["labels"][POOL_TAG].as_str();
             let pool = first.map(|machine| &*machine.pool).or(label)?;
             Some(ScaleSet {
@@ -295,13 +297,13 @@ impl Gcp {
         let group: Group = self
             .call_api(self.web.get(&url))
             .await?
-            .accepted()?
+            .ok_or_error()?
             .json()?;
         let size = group.target_size + 1;
         let resize = self.web.post(&format!("{url}/resize?size={size}")).body("");
         self.call_api(resize)
             .await?
-            .accepted()
+            .ok_or_error()
             .map(|_| Started::Yes)
     }
 
@@ -309,7 +311,7 @@ impl Gcp {
     async fn last_launch_result(&self, set: &str) -> Result<Started, CloudError> {
         let list = format!("{}/listManagedInstances", self.group_url(set));
         let answer = self.call_api(self.web.post(&list).body("")).await?;
-        let list: Value = answer.accepted()?.json()?;
+        let list: Value = answer.ok_or_error()?.json()?;
         let machines = list["managedInstances"].as_array().into_iter().flatten();
         let creating = machines.filter(|machine| {
             let action = machine["currentAction"].as_str();
@@ -333,13 +335,13 @@ impl Gcp {
     }
 }
 
-/// Reads from the metadata server. The request needs the header `Metadata-Flavor`, and the same header in the response
-/// shows that no other server has answered.
+/// Reads from the metadata server. The request needs the header `Metadata-Flavor`. The response must have the same
+/// header, which shows that the response really comes from Google's metadata server.
 async fn metadata(web: &Web, urls: &Urls, path: &str) -> Result<String, CloudError> {
     const FLAVOR: &str = "Metadata-Flavor";
     let url = format!("{}/computeMetadata/v1/{path}", urls.metadata);
     let request = web.get(&url).header(FLAVOR, "Google");
-    let answer = web.send(request, METADATA_TIMEOUT).await?.accepted()?;
+    let answer = web.send(request, METADATA_TIMEOUT).await?.ok_or_error()?;
     if answer
         .headers
         .get(FLAVOR)
@@ -390,7 +392,7 @@ impl Cloud for Gcp {
         self.preempted_at.set(None);
         let maintenance = metadata(&self.web, &self.urls, "instance/maintenance-event").await?;
         Ok(match maintenance.as_str() {
-            // An hour ahead for most machines; Google gives no time here.
+            // Most machines get this warning an hour before the maintenance, but the response contains no time.
             "TERMINATE_ON_HOST_MAINTENANCE" | "MIGRATE_ON_HOST_MAINTENANCE" => Some(Notice::AtRisk),
             _ => None,
         })
@@ -408,7 +410,7 @@ impl Cloud for Gcp {
         if answer.status == StatusCode::NOT_FOUND {
             return Ok(InstanceStatus::of(None));
         }
-        let instance: Instance = answer.accepted()?.json()?;
+        let instance: Instance = answer.ok_or_error()?.json()?;
         Ok(InstanceStatus::of(Some(instance.power())))
     }
 
@@ -444,7 +446,7 @@ impl Cloud for Gcp {
         let answer = self.instance_action(machine, "start").await?;
         if !answer.status.is_success() {
             let error: Value = answer.json().unwrap_or_default();
-            return start_error(&error["error"]).map_err(|_| answer.refusal());
+            return start_error(&error["error"]).map_err(|_| answer.to_error());
         }
         let mut operation: Value = answer.json()?;
         let started_at = Instant::now();
@@ -453,14 +455,14 @@ impl Cloud for Gcp {
             sleep(delay).await;
             delay = START_POLL_INTERVAL;
             let link = operation["selfLink"].as_str().unwrap_or_default();
-            // Google uses two host names in its links; the path is the same.
+            // Google's links use either of two host names, so take only the path from the link.
             let path = link.split_once("/compute/v1/").map(|(_, path)| path);
             let Some(path) = path else { break };
             let url = format!("{}/compute/v1/{path}", self.urls.api);
             operation = self
                 .call_api(self.web.get(&url))
                 .await?
-                .accepted()?
+                .ok_or_error()?
                 .json()?;
         }
         match operation.get("error") {
@@ -479,11 +481,11 @@ impl Cloud for Gcp {
                 .web
                 .post(&url)
                 .header("Content-Type", "application/json");
-            return self.call_api(delete.body(body)).await?.accepted().map(drop);
+            return self.call_api(delete.body(body)).await?.ok_or_error().map(drop);
         }
         self.instance_action(machine, "stop")
             .await?
-            .accepted()
+            .ok_or_error()
             .map(drop)
     }
 }

@@ -11,7 +11,8 @@ use crate::env::runtime::credentials_of;
 /// A user's name and password at a registry.
 pub type RegistryLogin = (String, String);
 
-/// A pull secret for an image, if it is in a registry of this cloud and the pod's own `secrets` have no password for it.
+/// Builds a pull secret for an image. `None` if the image is not in a registry of this cloud, or if the pod's own
+/// `secrets` already have a password for the image.
 pub async fn pull_secret(
     cloud: &dyn Cloud,
     image: &str,
@@ -39,10 +40,10 @@ pub(super) fn ecr_region(host: &str) -> Option<&str> {
         .unwrap_or(host)
         .strip_suffix(".amazonaws.com")?
         .split_once(".dkr.ecr.")?;
-    // Under other names in this domain, such as `s3-eu-west-1`, any customer can create a host.
+    // Accept only region names such as `eu-west-1`. Any AWS customer can create hosts under names like `s3-eu-west-1`.
     let (area, _) = region.split_once('-')?;
     let is_area = area.len() == 2 && area.bytes().all(|letter| letter.is_ascii_lowercase());
-    // Other companies run the Chinese domain, so credentials must not cross between it and the global one.
+    // Other companies operate `amazonaws.com.cn`, so that domain is accepted only together with a Chinese region.
     let is_own_domain = china_host.is_some() == (area == "cn");
     (is_area && is_own_domain && !region.contains('.')).then_some(region)
 }

@@ -1,26 +1,26 @@
 //! [`ScaleSet`]: a group of identical machines that the cloud creates and deletes itself. This is Azure's term; AWS
 //! calls it an Auto Scaling group, and Google a managed instance group.
 //!
-//! Kagero only sets the group's size. Machines that a set does not have yet are listed as placeholders, so that the
-//! same code grows pools of single machines and pools of scale sets.
+//! Kagero only sets the group's size. A machine that the set could still create is listed as a placeholder, and
+//! "starting" a placeholder grows the set. So the same code can grow a pool of single machines or a pool of scale sets.
 
 use super::{Machine, Power};
 
-/// The most machines that are added to a set before the cloud is queried again.
+/// The maximum number of placeholders beyond the desired size. This limits how much a set grows between two listings.
 const PLACEHOLDERS_MAX: usize = 20;
 
 /// A scale set of a pool.
 #[derive(Clone, Debug)]
 pub(super) struct ScaleSet {
-    /// The cloud's own name for it.
+    /// The id of the set in the cloud's API.
     pub(super) id: String,
     /// The display name.
     pub(super) name: String,
-    /// Its pool.
+    /// The name of the pool that the set belongs to.
     pub(super) pool: String,
-    /// The size of its machines.
+    /// The machine type (VM size) of the set's machines.
     pub(super) size: String,
-    /// How many machines it has, whether they run or not.
+    /// The number of existing machines, including stopped machines.
     pub(super) current: usize,
     /// The desired number of machines.
     pub(super) desired: usize,
@@ -29,7 +29,7 @@ pub(super) struct ScaleSet {
 }
 
 impl ScaleSet {
-    /// Placeholders for the machines that the set is about to create, and for those that it could add.
+    /// Returns a placeholder for each machine that the set is about to create or could still add.
     pub(super) fn placeholders(self) -> impl Iterator<Item = Machine> {
         let last = self.max.min(self.desired.saturating_add(PLACEHOLDERS_MAX));
         (self.current + 1..=last).map(move |number| Machine {

@@ -1,7 +1,7 @@
-//! Detects a shutdown of this machine's operating system: a scheduled one (`shutdown +5`), or one that is in progress.
+//! Detects that this machine's operating system is shutting down, or that a shutdown is scheduled (`shutdown +5`).
 //!
-//! Providers without termination notices press the machine's power button (ACPI). systemd then stops all services, and
-//! gives each the time that its unit file sets.
+//! Providers without termination notices press the machine's virtual power button (ACPI). systemd then stops all
+//! services. Each service gets the stop timeout from its unit file.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -18,7 +18,7 @@ use crate::env::clock::Clock;
 
 /// Where systemd writes a shutdown that is planned for later.
 pub const SCHEDULE_PATH: &str = "/run/systemd/shutdown/scheduled";
-/// Timeout for systemd's answer. A service that is being stopped has little time.
+/// Timeout for systemd's answer. The timeout is short, because this process may have little time left to stop.
 const SYSTEMCTL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Whether this machine is shutting down now.

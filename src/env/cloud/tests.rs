@@ -1,4 +1,4 @@
-//! Tests all three clouds against one strict fake: notices, instance status, starts, and failures.
+//! Tests the clients of all three clouds against one fake server: notices, instance status, starts, and failures.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -47,11 +47,11 @@ async fn gcp(fake: &Server) -> Gcp {
     Gcp::connect(Web::new().unwrap(), urls).await.unwrap()
 }
 
-/// The seconds until the machine's end.
+/// The seconds until the machine is terminated.
 fn seconds_left(notice: Option<Notice>) -> u64 {
     match notice {
         Some(Notice::Ends { within }) => within.as_secs(),
-        other => panic!("no end is announced: {other:?}"),
+        other => panic!("expected a termination notice, got {other:?}"),
     }
 }
 
@@ -77,7 +77,7 @@ async fn azure_reports_only_this_machines_events_and_acknowledges_them() {
     assert_eq!(
         cloud.notice().await,
         Ok(None),
-        "the event is for another machine"
+        "an event for another machine should be ignored"
     );
     fake.state().events.push(event(
         "b",
@@ -101,14 +101,14 @@ async fn azure_reports_only_this_machines_events_and_acknowledges_them() {
     assert_eq!(
         fake.state().acknowledged,
         ["c"],
-        "only this machine's events are acknowledged"
+        "only this machine's events should be acknowledged"
     );
     fake.state().events = vec![event("c", "Preempt", "n1", "Started", None)];
     assert_eq!(seconds_left(cloud.notice().await.unwrap()), 0);
 }
 
 #[actix::test]
-async fn aws_announces_interruptions_and_risks_also_after_its_session_has_ended() {
+async fn aws_reports_notices_even_after_its_metadata_session_has_expired() {
     let fake = Server::start();
     let cloud = aws(&fake).await;
     assert_eq!(cloud.machine_id(), "aws:///eu-west-1a/i-n1");
@@ -122,7 +122,7 @@ async fn aws_announces_interruptions_and_risks_also_after_its_session_has_ended(
 }
 
 #[actix::test]
-async fn google_gives_thirty_seconds_from_the_first_notice() {
+async fn a_google_preemption_counts_down_thirty_seconds_from_the_first_notice() {
     let fake = Server::start();
     let cloud = gcp(&fake).await;
     assert_eq!(cloud.machine_id(), "gce://p/europe-west1-b/n1");
@@ -135,7 +135,7 @@ async fn google_gives_thirty_seconds_from_the_first_notice() {
     let second = cloud.notice().await.unwrap();
     let left = |notice| match notice {
         Some(Notice::Ends { within }) => within,
-        other => panic!("no end is announced: {other:?}"),
+        other => panic!("expected a termination notice, got {other:?}"),
     };
     assert!(left(second) < left(first) && left(first) <= Duration::from_secs(30));
 }
@@ -158,7 +158,7 @@ async fn a_failing_metadata_service_is_an_error_and_not_a_notice() {
     }
 }
 
-/// The three clouds, with the id that each gives to a machine.
+/// The clients of the three clouds. Each comes with a function that converts a machine's name to the machine's id.
 async fn clouds(fake: &Server) -> Vec<(Rc<dyn Cloud>, fn(&str) -> String)> {
     vec![
         (Rc::new(azure(fake).await), |name| {
@@ -188,18 +188,18 @@ async fn only_a_machine_that_is_off_or_deleted_is_proven_dead() {
         }
         let deleted = cloud.instance_status(&id("n3"), "boot").await;
         assert_eq!(deleted, Ok(InstanceStatus::Deleted));
-        // The API's token was revoked. The error proves nothing, and the next request uses a new token.
+        // Revoke the API token. The first request may fail, and the next request uses a new token.
         fake.state().token += 1;
         let _ = cloud.instance_status(&id("n2"), "boot").await;
         let again = cloud.instance_status(&id("n2"), "boot").await;
         assert_eq!(again, Ok(InstanceStatus::Gone));
-        for elsewhere in [
+        for foreign_id in [
             "4c4c4544",
             "aws:///us-east-1a/i-n3",
             "azure://.example.com/n3",
         ] {
-            let result = cloud.instance_status(elsewhere, "boot").await;
-            assert_eq!(result, Ok(InstanceStatus::Unknown), "{elsewhere}");
+            let result = cloud.instance_status(foreign_id, "boot").await;
+            assert_eq!(result, Ok(InstanceStatus::Unknown), "{foreign_id}");
         }
     }
 }
@@ -237,7 +237,7 @@ async fn machines_of_pools_are_started_and_stopped() {
 }
 
 #[actix::test]
-async fn machine_that_only_ec2_may_start_is_left_to_it() {
+async fn starting_an_interrupted_spot_instance_is_left_to_ec2() {
     let fake = Server::start();
     let cloud = aws(&fake).await;
     fake.state().machines = [("n2".to_owned(), (Some("main"), FakePower::Off))].into();
@@ -253,34 +253,34 @@ async fn a_scale_set_grows_with_each_start_and_shrinks_with_a_stop() {
     for (cloud, _) in clouds(&fake).await {
         let list = async || {
             let machines = cloud.machines().await.unwrap().unwrap();
-            let in_set = machines.into_iter().filter(|one| one.pool == "batch");
+            let in_set = machines.into_iter().filter(|machine| machine.pool == "batch");
             in_set.collect::<Vec<_>>()
         };
         let count = |machines: &[Machine], power| {
-            let matching = machines.iter().filter(|one| one.power == power);
+            let matching = machines.iter().filter(|machine| machine.power == power);
             matching.count()
         };
         fake.state().machines = [("n1".to_owned(), (Some("main"), FakePower::On))].into();
         fake.state().scale_set_size = Some(0);
         let empty = list().await;
-        assert!(empty.iter().all(|one| one.power == Power::Placeholder));
+        assert!(empty.iter().all(|machine| machine.power == Power::Placeholder));
         assert!(empty.len() >= 5, "{empty:?}");
-        let (one, other) = tokio::join!(cloud.start(&empty[0]), cloud.start(&empty[1]));
-        assert_eq!((one, other), (Ok(Started::Yes), Ok(Started::Yes)));
+        let (first, second) = tokio::join!(cloud.start(&empty[0]), cloud.start(&empty[1]));
+        assert_eq!((first, second), (Ok(Started::Yes), Ok(Started::Yes)));
         assert_eq!(fake.state().scale_set_size, Some(2));
         assert_eq!(count(&list().await, Power::Awaited), 2);
         for name in ["batch-0", "batch-1"] {
-            let made = (Some("batch"), FakePower::On);
-            fake.state().machines.insert(name.to_owned(), made);
+            let running = (Some("batch"), FakePower::On);
+            fake.state().machines.insert(name.to_owned(), running);
         }
         let full = list().await;
         let counts = [Power::On, Power::Awaited].map(|power| count(&full, power));
         assert_eq!(counts, [2, 0], "{full:?}");
         assert!(!full[0].size.is_empty(), "{full:?}");
         cloud.stop(&full[0]).await.unwrap();
-        let rest = list().await;
-        let counts = [Power::On, Power::Awaited].map(|power| count(&rest, power));
-        assert_eq!(counts, [1, 0], "the machine is not replaced: {rest:?}");
+        let remaining = list().await;
+        let counts = [Power::On, Power::Awaited].map(|power| count(&remaining, power));
+        assert_eq!(counts, [1, 0], "the machine should not be replaced: {remaining:?}");
     }
 }
 
@@ -292,7 +292,7 @@ async fn a_scale_set_that_cannot_grow_says_why() {
         (fake.state().scale_set_size, fake.state().is_full) = (Some(0), true);
         let next = async || {
             let machines = cloud.machines().await.unwrap().unwrap();
-            let mut in_set = machines.into_iter().filter(|one| one.pool == "batch");
+            let mut in_set = machines.into_iter().filter(|machine| machine.pool == "batch");
             in_set.next().unwrap()
         };
         assert_eq!(cloud.start(&next().await).await, Ok(Started::Yes));
@@ -305,13 +305,13 @@ async fn a_scale_set_that_cannot_grow_says_why() {
         assert_eq!(
             fake.state().scale_set_size,
             Some(1),
-            "a retry does not grow the set"
+            "a retry should not grow the set"
         );
     }
 }
 
 #[actix::test]
-async fn a_machine_that_azure_could_not_make_is_started_like_one_that_is_off() {
+async fn a_machine_that_azure_failed_to_provision_is_started_like_a_stopped_machine() {
     let fake = Server::start();
     let cloud = azure(&fake).await;
     fake.state().machines = [("batch-0".to_owned(), (Some("batch"), FakePower::Off))].into();
@@ -323,7 +323,7 @@ async fn a_machine_that_azure_could_not_make_is_started_like_one_that_is_off() {
     assert_eq!(
         status,
         Ok(InstanceStatus::Exists),
-        "a failed provisioning does not prove that it is dead"
+        "a failed provisioning should not count as a dead machine"
     );
     let result = cloud.start(&machine).await;
     assert!(matches!(result, Ok(Started::NoCapacity(_))), "{result:?}");
@@ -342,7 +342,7 @@ async fn azure_machine_ids_ignore_the_case_of_the_resource_group() {
 
 /// Checks that requests go to the clouds' real addresses, which the tests over loopback cannot see.
 #[actix::test]
-async fn each_cloud_is_asked_at_its_own_addresses() {
+async fn requests_go_to_the_real_urls_of_each_cloud() {
     for provider in [Provider::Azure, Provider::Aws, Provider::Gcp] {
         let state = Rc::new(RefCell::new(State::default()));
         state.borrow_mut().machines = [
@@ -364,7 +364,7 @@ async fn each_cloud_is_asked_at_its_own_addresses() {
         let machines = cloud.machines().await.unwrap().unwrap();
         assert_eq!(cloud.start(&machines[1]).await, Ok(Started::Yes));
         assert!(state.borrow().started.contains("n2"), "{provider:?}");
-        // Notices need no identity.
+        // Without a cloud identity, API calls fail, but notices can still be read.
         state.borrow_mut().has_no_identity = true;
         state.borrow_mut().token += 1;
         let _ = cloud.instance_status(&own_id, "boot").await;

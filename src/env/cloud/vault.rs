@@ -25,7 +25,8 @@ use crate::env::entropy::Entropy;
 
 /// The address of a secret in a vault: `azure://VAULT/NAME`, `aws://REGION/NAME` or `gcp://PROJECT/NAME`.
 ///
-/// Invariant: no part contains characters that could redirect a request, and so the machine's token, to another domain.
+/// Invariant: no part contains characters that could redirect a request to another domain. A redirected request would
+/// leak the machine's token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VaultAddress {
     provider: Provider,
@@ -39,7 +40,7 @@ pub struct VaultAddress {
 pub enum VaultError {
     /// The metadata service or the vault was not reached, or the machine has no identity.
     #[error(
-        "cannot ask the vault: {}. Check its name. It works only on a machine of that cloud that has an identity; \
+        "cannot ask the vault: {}. Check the vault's name. This machine must be in the vault's cloud and have an identity; \
          elsewhere use a file with the secret", (.0).0
     )]
     Unreachable(CloudError),
@@ -66,7 +67,7 @@ pub struct Vault {
     pub web: Web,
     /// Used to check when credentials expire.
     pub clock: Rc<dyn Clock>,
-    /// Generates the new id that AWS requires for each version.
+    /// Generates the unique id that AWS requires for each new version of the secret.
     pub entropy: Entropy,
 }
 
@@ -155,7 +156,7 @@ impl Vault {
             Provider::Aws => self.send_aws(new_text).await,
             Provider::Gcp => self.send_gcp(new_text).await,
         };
-        let answer = answer.map_err(VaultError::Unreachable)?.accepted();
+        let answer = answer.map_err(VaultError::Unreachable)?.ok_or_error();
         answer.map_err(|CloudError(answer)| VaultError::Refused { answer, permission })
     }
 
@@ -224,7 +225,7 @@ pub(crate) mod tests {
     use super::*;
     use crate::env::clock::SystemClock;
 
-    /// A client of a fake vault that has this text.
+    /// Creates a fake vault that stores `text`. Returns a client for the vault, and the fake's state.
     pub(crate) fn fake(address: &str, text: &str) -> (Vault, Rc<RefCell<State>>) {
         let state = Rc::new(RefCell::new(State::default()));
         state.borrow_mut().vault.versions.push(text.to_owned());
@@ -259,7 +260,7 @@ pub(crate) mod tests {
     }
 
     #[tokio::test]
-    async fn a_refusal_names_what_the_machine_needs() {
+    async fn an_error_names_the_missing_permission_identity_or_secret() {
         let rights = [
             ("Secrets User", "Secrets Officer"),
             ("GetSecretValue", "PutSecretValue"),
@@ -281,7 +282,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn an_address_cannot_lead_elsewhere() {
+    fn an_address_that_could_redirect_the_request_is_rejected() {
         for wrong in [
             "azure://example.com#/s",
             "azure://v/../keys/k",

@@ -1,6 +1,7 @@
 //! [`Web`] sends the HTTP requests of all clouds, with bounds on time and size.
 //!
-//! It uses no proxy: metadata services answer only to the machine itself, and a proxy would see its credentials.
+//! It uses no proxy: metadata services answer only to the machine itself, and a proxy would see the machine's
+//! credentials.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -22,7 +23,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) const METADATA_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for an answer of the cloud's API, which takes tenths of a second.
 pub(super) const API_TIMEOUT: Duration = Duration::from_secs(20);
-/// The largest answer that is read. A list of a hundred machines has some 300 KiB.
+/// The maximum size of a response. A list of a hundred machines has about 300 KiB.
 const BYTES_MAX: usize = 16 << 20;
 /// The maximum length of an error response that is shown in a message.
 const ERROR_TEXT_MAX: usize = 300;
@@ -37,15 +38,15 @@ pub(super) struct Answer {
 
 impl Answer {
     /// Returns a successful response, or converts a failed one to an error.
-    pub(super) fn accepted(self) -> Result<Self, CloudError> {
+    pub(super) fn ok_or_error(self) -> Result<Self, CloudError> {
         if self.status.is_success() {
             return Ok(self);
         }
-        Err(self.refusal())
+        Err(self.to_error())
     }
 
     /// Converts the response to an error that quotes its body.
-    pub(super) fn refusal(&self) -> CloudError {
+    pub(super) fn to_error(&self) -> CloudError {
         let text: String = self.body.chars().take(ERROR_TEXT_MAX).collect();
         let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
         CloudError(format!("{}: {text}", self.status))
@@ -59,29 +60,29 @@ impl Answer {
 }
 
 /// Answers requests in place of the network, for the simulation.
-pub type Answerer = Rc<dyn Fn(Request<Bytes>) -> LocalBoxFuture<'static, Response<Bytes>>>;
+pub type RequestHandler = Rc<dyn Fn(Request<Bytes>) -> LocalBoxFuture<'static, Response<Bytes>>>;
 
-/// The client.
+/// The HTTP client for cloud APIs and metadata services.
 #[derive(Clone)]
 pub struct Web {
     client: Client,
-    answerer: Option<Answerer>,
+    handler: Option<RequestHandler>,
 }
 
 impl Web {
     /// A client that uses the network.
     pub fn new() -> Result<Self, CloudError> {
-        Self::of(Client::builder(), None)
+        Self::from_builder(Client::builder(), None)
     }
 
-    /// Creates a client that sends all requests to `answerer`.
-    pub fn without_network(answerer: Answerer) -> Result<Self, CloudError> {
-        // Loading certificates takes milliseconds, and an answerer needs none.
-        Self::of(Client::builder().tls_certs_only([]), Some(answerer))
+    /// Creates a client that sends all requests to `handler`.
+    pub fn without_network(handler: RequestHandler) -> Result<Self, CloudError> {
+        // Loading CA certificates takes milliseconds, and a handler does not need them.
+        Self::from_builder(Client::builder().tls_certs_only([]), Some(handler))
     }
 
-    fn of(client: ClientBuilder, answerer: Option<Answerer>) -> Result<Self, CloudError> {
-        // An error means that another part of the program has chosen the same provider already.
+    fn from_builder(client: ClientBuilder, handler: Option<RequestHandler>) -> Result<Self, CloudError> {
+        // An error means that another part of the program has already installed the same TLS provider.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let client = client
             .http1_only()
@@ -90,7 +91,7 @@ impl Web {
             .redirect(Policy::none())
             .build();
         let client = client.map_err(|error| CloudError(error.to_string()))?;
-        Ok(Self { client, answerer })
+        Ok(Self { client, handler })
     }
 
     pub(super) fn get(&self, url: &str) -> RequestBuilder {
@@ -115,19 +116,19 @@ impl Web {
         request: RequestBuilder,
         time_limit: Duration,
     ) -> Result<Answer, CloudError> {
-        let mut response = match &self.answerer {
+        let mut response = match &self.handler {
             None => request
                 .timeout(time_limit)
                 .send()
                 .await
                 .map_err(to_cloud_error)?,
-            Some(answerer) => {
+            Some(handler) => {
                 let request = request.build().and_then(Request::try_from);
                 let request = request.map_err(to_cloud_error)?.map(|body| {
                     let body = body.as_bytes().unwrap_or_default();
                     Bytes::copy_from_slice(body)
                 });
-                let answer = timeout(time_limit, answerer(request)).await;
+                let answer = timeout(time_limit, handler(request)).await;
                 answer
                     .map_err(|_| CloudError("no answer in time".to_owned()))?
                     .into()

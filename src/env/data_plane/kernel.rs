@@ -1,9 +1,9 @@
-//! [`KernelDataPlane`]: implements Services with nftables, names with a DNS server at the pods' gateway, and traffic to
-//! other machines with routes.
+//! [`KernelDataPlane`]: implements Services with nftables, serves DNS at the pods' gateway address, and sets up routes
+//! to other machines.
 //!
-//! If several nodes share a machine, each answers its own pods' DNS queries, but only the node that holds the [`WriterLock`]
-//! writes the rules. When it dies, another node takes over within [`LOCK_RETRY_INTERVAL`]; until then the old rules stay in
-//! force.
+//! If several nodes share a machine, each node answers the DNS queries of its own pods, but only the node that holds
+//! the [`WriterLock`] writes the rules. When that node dies, another node takes over within [`LOCK_RETRY_INTERVAL`].
+//! Until then the old rules stay in force.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -38,8 +38,8 @@ const REPAIR_INTERVAL: Duration = Duration::from_secs(2);
 /// Delay before the DNS server tries again to listen.
 const LISTEN_RETRY_DELAY: Duration = Duration::from_secs(5);
 const DNS_PORT: u16 = 53;
-/// Many programs expect the cluster's DNS server at the address with this index in the Service range. Other
-/// distributions give it to the Service `kube-system/kube-dns`. Here each machine answers at that address itself.
+/// Many programs expect the cluster's DNS server at this index of the Service range (`x.x.x.10`). Other distributions
+/// give that address to the Service `kube-system/kube-dns`. In Kagero, each machine answers at that address itself.
 const DNS_ADDRESS_INDEX: u128 = 10;
 
 /// How a node's data plane works.
@@ -53,7 +53,7 @@ pub struct KernelOptions {
     pub mode: PodNetworkMode,
     /// This machine's settings for the routes to other machines.
     pub routes: RouteOptions,
-    /// Answers for names outside the cluster.
+    /// The upstream DNS servers, which resolve names outside the cluster.
     pub upstream: Upstream,
 }
 
@@ -79,14 +79,14 @@ enum Command {
 }
 
 impl KernelDataPlane {
-    /// Whether a node on this machine currently writes the rules for Services. If so, a second cluster's Services would
-    /// not work here.
+    /// Whether a node on this machine currently writes the rules for Services. In that case, the Services of a second
+    /// cluster would not work on this machine.
     pub fn is_in_use() -> bool {
         matches!(WriterLock::try_acquire(LOCK_NAME), Ok(None))
     }
 
-    /// Starts two threads: one writes rules, the other answers DNS queries. `records` has only the cluster domain so
-    /// far.
+    /// Starts two threads: one writes rules, and the other answers DNS queries. `records` starts with only the cluster
+    /// domain; [`DataPlane::update_names`] adds the Services later.
     pub fn start(
         options: KernelOptions,
         gateway: watch::Receiver<Option<Gateway>>,
@@ -100,7 +100,7 @@ impl KernelDataPlane {
         let records = Arc::new(RwLock::new(records));
         let names_loaded = watch::Sender::new(false);
         let dns_task = DnsTask {
-            complete: names_loaded.subscribe(),
+            names_loaded: names_loaded.subscribe(),
             gateway: gateway.clone(),
             records: records.clone(),
             upstream: options.upstream.clone(),
@@ -117,7 +117,7 @@ impl KernelDataPlane {
             machines: None,
             policies: None,
             rules: None,
-            is_lock_taken: false,
+            is_locked_by_other: false,
             problems: problems.clone(),
         };
         let thread = |name: &str| thread::Builder::new().name(name.to_owned());
@@ -188,7 +188,7 @@ fn dns_address(services: Ranges) -> IpAddr {
     services.first().at(DNS_ADDRESS_INDEX)
 }
 
-/// The name of the node's DNS server.
+/// The Service name and the DNS record of the node's own DNS server.
 fn dns_service(services: Ranges) -> (ServiceName, DnsService) {
     let port = |name: &str, protocol| DnsPort {
         name: name.to_owned(),
@@ -202,7 +202,7 @@ fn dns_service(services: Ranges) -> (ServiceName, DnsService) {
     (ServiceName::new("kube-system", "kube-dns"), service)
 }
 
-/// Adds a binding for the node's DNS server, unless a Service has its address.
+/// Adds a binding for the node's DNS server, unless a Service already uses the DNS address and port.
 fn with_dns(wanted: &ServiceChanges, services: Ranges, gateway: Gateway) -> ServiceChanges {
     let mut all = wanted.clone();
     for protocol in [Protocol::Udp, Protocol::Tcp] {
@@ -241,9 +241,9 @@ fn set_problem(problems: &watch::Sender<Problems>, part: &'static str, problem: 
 
 /// Answers the DNS queries of pods.
 struct DnsTask {
-    /// The server does not listen before the names are complete, because pods would get "no such name" instead of
-    /// trying again.
-    complete: watch::Receiver<bool>,
+    /// Whether the DNS records are complete. The server does not listen before that, because pods would get "no such
+    /// name" instead of trying again.
+    names_loaded: watch::Receiver<bool>,
     gateway: watch::Receiver<Option<Gateway>>,
     records: Arc<RwLock<DnsRecords>>,
     upstream: Upstream,
@@ -253,7 +253,7 @@ struct DnsTask {
 impl DnsTask {
     /// Serves at the pods' gateway until the runtime ends.
     async fn run(mut self) {
-        if self.complete.wait_for(|complete| *complete).await.is_err() {
+        if self.names_loaded.wait_for(|is_loaded| *is_loaded).await.is_err() {
             return;
         }
         loop {
@@ -300,7 +300,7 @@ struct Writer {
     /// None while another node of this machine has the lock, or if the kernel refused something.
     rules: Option<Rules>,
     /// Whether another process has the lock. This is logged once, when it becomes true.
-    is_lock_taken: bool,
+    is_locked_by_other: bool,
     problems: watch::Sender<Problems>,
 }
 
@@ -395,13 +395,13 @@ impl Writer {
         self.sync();
     }
 
-    /// Brings the kernel up to date, and lets pods start once that includes the policies.
+    /// Updates the kernel's rules. Lets pods start once the NetworkPolicies are in force.
     fn sync(&mut self) {
         let gateway = *self.gateway.borrow();
         self.sync_rules(gateway);
         let has_no_pod_network = self.gateway.has_changed().is_err();
         // If nodes share a machine, only one writes rules, and the others cannot see its progress.
-        let is_written = self.is_lock_taken
+        let is_written = self.is_locked_by_other
             || self
                 .rules
                 .as_ref()
@@ -415,8 +415,8 @@ impl Writer {
         }
     }
 
-    /// Takes the lock if it is free, opens the parts that are not open yet, and restores rules that another program has
-    /// removed.
+    /// Takes the lock if it is free. Then sets up the Services, routes and policies that are not in the kernel yet, and
+    /// restores rules that another program has removed.
     fn sync_rules(&mut self, gateway: Option<Gateway>) {
         if self.rules.as_ref().map(|rules| rules.gateway) != gateway {
             self.rules = None;
@@ -430,7 +430,7 @@ impl Writer {
         if self.rules.is_none() {
             match WriterLock::try_acquire(LOCK_NAME) {
                 Ok(Some(lock)) => {
-                    self.is_lock_taken = false;
+                    self.is_locked_by_other = false;
                     info!("this node writes the rules of Services for its machine");
                     self.rules = Some(Rules {
                         gateway,
@@ -442,9 +442,9 @@ impl Writer {
                     });
                 }
                 Ok(None) => {
-                    if !std::mem::replace(&mut self.is_lock_taken, true) {
+                    if !std::mem::replace(&mut self.is_locked_by_other, true) {
                         info!(
-                            "another node of this machine writes the rules of Services; if it is one of another cluster, this cluster's Services do not work here"
+                            "another node of this machine writes the rules of Services; if that node belongs to another cluster, this cluster's Services do not work here"
                         );
                     }
                     return;
@@ -501,7 +501,7 @@ impl Writer {
         let families = gateway.addresses().map(IpFamily::of);
         if !families.eq(self.options.services.families()) {
             warn!(
-                "this node's pods have other families than --pod-cidr says: a Node keeps the ranges that it got when it joined"
+                "this node's pods have different IP families than --pod-cidr: a Node keeps the ranges that it got when it joined"
             );
         }
         let mut wanted = with_dns(wanted, self.options.services, gateway);
@@ -561,8 +561,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Records a part that the kernel refused. That part is opened again later, because its state in the kernel is
-    /// unknown.
+    /// Records the result of updating `part` (`services`, `machines` or `policies`). After an error the part's state in
+    /// the kernel is unknown, so the next sync sets the part up again.
     fn record_result(&mut self, part: &'static str, result: Result<(), String>) {
         if result.is_err()
             && let Some(rules) = &mut self.rules

@@ -21,7 +21,7 @@ pub use kagero_pod_network::{Allowed, Backends, Binding, Peers, PodPolicy, Ports
 pub use kernel::{KernelDataPlane, KernelOptions};
 use mode::PodNetworkInfo;
 
-/// The UDP port on which machines pass on pods' packets.
+/// The UDP port of the VXLAN overlay, which carries pods' packets between machines.
 pub const OVERLAY_PORT: u16 = 7443;
 /// The UDP port for encrypted packets. WireGuard's usual port is left free for the machine's owner.
 pub const WIREGUARD_PORT: u16 = 7444;
@@ -32,8 +32,8 @@ pub type ServiceChanges = BTreeMap<Binding, Backends>;
 pub type NameChanges = BTreeMap<ServiceName, Option<DnsService>>;
 /// The pod ranges of other machines, each with that machine's address and the kind of route to it.
 pub type Machines = PeerRanges;
-/// The allowed incoming and outgoing connections of each pod on this machine. A pod that is not listed has no
-/// connections.
+/// The allowed incoming and outgoing connections of each pod on this machine. A pod that is not listed may not open
+/// or accept any connection.
 pub type PodPolicies = BTreeMap<IpAddr, PodPolicy>;
 /// The current problems, by the affected part: `services`, `ports`, `names`, `machines`, `policies` or `firewall`. Each
 /// message tells the operator what to do.

@@ -1,5 +1,5 @@
-//! `--pod-network`: how pods' packets travel between machines. Each node publishes its mode, and each pair of machines
-//! derives its transport from both modes. So a node that asks for encryption always gets it.
+//! `--pod-network`: how pods' packets travel between machines. Each node publishes its mode. The transport between two
+//! machines is derived from the modes of both. If either node asks for encryption, the transport is encrypted.
 
 use std::net::IpAddr;
 use std::str::FromStr;
@@ -13,13 +13,13 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum PodNetworkMode {
-    /// WireGuard if one of two machines has a public address, otherwise the overlay.
+    /// WireGuard if either of the two machines has a public address, otherwise the overlay.
     Auto,
     /// Always WireGuard.
     WireGuard,
-    /// Plain routes, to machines that have this mode too.
+    /// Plain routes without a tunnel. Only used if the other machine has this mode too.
     Direct,
-    /// VXLAN. Also used for nodes that publish no mode, or one that this version does not know.
+    /// VXLAN. Also used for a node that publishes no mode, or a mode that this version does not know.
     #[default]
     #[serde(other)]
     Overlay,
@@ -43,9 +43,9 @@ impl FromStr for PodNetworkMode {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct PodNetworkInfo {
-    /// Its `--pod-network`.
+    /// The node's `--pod-network`.
     pub mode: PodNetworkMode,
-    /// Its machine's public key for WireGuard, in Base64 as `wg` shows it.
+    /// The machine's public key for WireGuard, in Base64 as `wg` shows it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub public_key: Option<String>,
 }
@@ -73,11 +73,11 @@ impl PodNetworkInfo {
 }
 
 /// The transport between two machines, each given by its mode and address. `key` is the destination's public key.
-pub fn transport(ends: [(PodNetworkMode, IpAddr); 2], key: Option<PublicKey>) -> Way {
-    let modes = ends.map(|(mode, _)| mode);
-    let is_exposed = ends.iter().any(|(_, address)| is_public(*address));
+pub fn transport(machines: [(PodNetworkMode, IpAddr); 2], key: Option<PublicKey>) -> Way {
+    let modes = machines.map(|(mode, _)| mode);
+    let has_public_address = machines.iter().any(|(_, address)| is_public(*address));
     if modes.contains(&PodNetworkMode::WireGuard)
-        || is_exposed && modes.contains(&PodNetworkMode::Auto)
+        || has_public_address && modes.contains(&PodNetworkMode::Auto)
     {
         Way::WireGuard(key)
     } else if modes == [PodNetworkMode::Direct; 2] {
@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn two_machines_agree_and_neither_can_switch_the_others_encryption_off() {
+    fn both_machines_choose_the_same_transport_and_encrypt_if_either_asks_for_it() {
         let encrypted = Way::WireGuard(None);
         for (one, other, expected) in [
             ("auto 10.0.0.1", "auto 192.168.0.1", Way::Overlay),

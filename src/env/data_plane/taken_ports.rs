@@ -1,4 +1,4 @@
-//! [`TakenPorts`]: the ports of Services at which a program of the machine listens already.
+//! [`TakenPorts`]: the Service ports on which another program on this machine is already listening.
 //!
 //! nftables sees a packet before any program does. So without this check, a `LoadBalancer` or a node port would
 //! silently take over that program's connections.
@@ -9,10 +9,10 @@ use kagero_pod_network::{Binding, Ranges, is_port_taken};
 
 use super::ServiceChanges;
 
-/// The most ports that are listed in a message.
+/// The maximum number of ports that a message lists.
 const LISTED_MAX: usize = 5;
 
-/// The ports that Services do not get on this machine.
+/// The ports that Services cannot use on this machine.
 #[derive(Debug)]
 pub(super) struct TakenPorts {
     /// The range of ClusterIPs. Programs of the machine never listen on these addresses.
@@ -27,8 +27,8 @@ impl TakenPorts {
         Self { services, taken }
     }
 
-    /// Removes the changes that concern taken ports. Ports that are in `served` are checked again only when all rules
-    /// are reloaded.
+    /// Removes the entries for taken ports from `changes`, and remembers these ports. `served` holds the ports that are
+    /// already in use by Services. They are not checked here, but only when all rules are reloaded.
     pub(super) fn withhold(&mut self, changes: &mut ServiceChanges, served: &ServiceChanges) {
         changes.retain(|binding, backends| {
             if backends.endpoints.is_empty() {
@@ -40,15 +40,15 @@ impl TakenPorts {
         });
     }
 
-    /// The Services among `wanted` whose ports have become free.
+    /// Forgets the ports that have become free. Returns the entries of `wanted` for these ports.
     pub(super) fn release(&mut self, wanted: &ServiceChanges) -> ServiceChanges {
-        let (still_taken, free) = self
+        let (still_taken, freed) = self
             .taken
             .iter()
             .partition(|binding| self.is_taken(**binding));
         self.taken = still_taken;
         let wanted = |binding| Some((binding, wanted.get(&binding)?.clone()));
-        BTreeSet::into_iter(free).filter_map(wanted).collect()
+        BTreeSet::into_iter(freed).filter_map(wanted).collect()
     }
 
     /// A message that lists the taken ports, if there are any.
@@ -56,7 +56,7 @@ impl TakenPorts {
         let listed = self.taken.iter().take(LISTED_MAX).map(Binding::to_string);
         let listed = listed.collect::<Vec<_>>().join(", ");
         (!listed.is_empty()).then(|| {
-            format!("another program of this machine listens at {listed}, so a Service does not get it here: stop that program, or give the Service another port")
+            format!("another program of this machine listens at {listed}, so a Service cannot use that port here: stop that program, or give the Service another port")
         })
     }
 

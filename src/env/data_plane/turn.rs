@@ -4,10 +4,10 @@ use std::io;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixListener};
 
-/// The lock for writing a machine's rules. It is released when this is dropped, or when the process ends in any way.
+/// The lock for writing a machine's rules. The lock is released on drop, or when the process ends in any way.
 ///
-/// The lock is a socket with an abstract name. Such a name is unique in a network namespace, which is also the scope of
-/// the rules. It leaves no file that would need to be removed.
+/// The lock is a Unix socket with an abstract name. An abstract name is unique within a network namespace, and the
+/// rules also apply to one network namespace. An abstract socket leaves no file that would need to be removed.
 #[derive(Debug)]
 pub(super) struct WriterLock(
     #[expect(dead_code, reason = "it only has to stay open")] UnixListener,

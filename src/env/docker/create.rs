@@ -1,4 +1,4 @@
-//! Converts specs into the body of the engine's `POST /containers/create`.
+//! Converts sandbox and container specs into the body of the Docker engine's `POST /containers/create`.
 
 use std::path::{Path, PathBuf};
 
@@ -10,7 +10,7 @@ use bollard::models::{
 use super::labels::Identity;
 use crate::agent::{CPU_PERIOD_US, ContainerSpec, Mount, MountSource, SandboxSpec};
 
-/// The maximum size of a log file. The engine keeps two, so a container's log takes at most twice this.
+/// The maximum size of a log file. The engine keeps two files, so a container's log takes at most twice this size.
 const LOG_SIZE_MAX: &str = "10m";
 
 /// The pause container of a sandbox. It holds the pod's network namespace and its published ports.
@@ -98,7 +98,7 @@ pub(super) fn container(
         cpu_period: spec.limits.cpu_quota_us.map(|_| CPU_PERIOD_US as i64),
         cpu_quota: spec.limits.cpu_quota_us.map(|quota| quota as i64),
         memory,
-        // A rootless engine can only raise the score.
+        // A rootless engine cannot set a negative OOM score.
         oom_score_adj: Some(i64::from(spec.oom_score.max(0))),
         // The same as the memory limit, which means no swap.
         memory_swap: memory,
@@ -113,12 +113,12 @@ pub(super) fn container(
         log_config: Some(log_config()),
         ..HostConfig::default()
     };
-    let words = |words: &[String]| (!words.is_empty()).then(|| words.to_vec());
+    let non_empty = |words: &[String]| (!words.is_empty()).then(|| words.to_vec());
     let env = spec.env.iter();
     ContainerCreateBody {
         image: Some(spec.image.clone()),
-        entrypoint: words(&spec.command),
-        cmd: words(&spec.args),
+        entrypoint: non_empty(&spec.command),
+        cmd: non_empty(&spec.args),
         env: Some(env.map(|(name, value)| format!("{name}={value}")).collect()),
         working_dir: spec.working_dir.clone(),
         open_stdin: Some(spec.stdin),
@@ -156,8 +156,9 @@ fn image_mount(mount: &Mount, name: &str) -> EngineMount {
     }
 }
 
-/// Whether the engine may create the mount's missing directory on the host. It does that only for the older form of
-/// mounts (`binds`), and can write where this process may not. That form cannot contain a colon.
+/// Whether the engine should create the mount's directory on the host if the directory is missing. The engine can
+/// write in places where this process cannot. The engine only creates directories for the older mount syntax (`binds`),
+/// and paths in that syntax cannot contain a colon.
 fn is_created_by_engine(mount: &Mount, source: &Path) -> bool {
     let has_colon = source.display().to_string().contains(':') || mount.target.contains(':');
     let may_create = matches!(&mount.source, MountSource::HostPath { create: true, .. });
@@ -188,7 +189,7 @@ fn security_options(spec: &ContainerSpec) -> Vec<String> {
     chosen.map(|(option, _)| option.to_owned()).collect()
 }
 
-/// Checks that Docker can give a sandbox what it asks for. Returns its host name.
+/// Checks that Docker supports everything that the sandbox's spec asks for. Returns the sandbox's host name.
 pub(super) fn check_sandbox(spec: &SandboxSpec) -> Result<String, String> {
     spec.users.allow_host("that needs --runtime kagero")?;
     spec.kernel_hostname()
@@ -200,7 +201,7 @@ mod tests {
     use crate::agent::{PodRef, PortMapping};
 
     #[test]
-    fn one_port_has_all_of_its_host_ports() {
+    fn a_container_port_can_be_published_on_several_host_ports() {
         let port = |host_port, protocol: &str| PortMapping {
             container_port: 80,
             host_port,

@@ -1,7 +1,7 @@
 //! [`Creations`]: counts the containers that the engine is creating, and refuses new ones when the runtime closes.
 //!
-//! The engine finishes a creation even if its client is gone, and lists the container only then. There is no timeout
-//! here; the caller of `close` has one.
+//! The Docker engine finishes creating a container even if the client has disconnected, and lists the container only
+//! afterwards. So `close` waits for all creations. `close` has no timeout; its caller must set one.
 
 use std::cell::Cell;
 
@@ -65,7 +65,7 @@ mod tests {
         let mut closing = Box::pin(creations.close());
         assert!(
             (&mut closing).now_or_never().is_none(),
-            "a creation is in progress"
+            "closing should wait while a creation is in progress"
         );
         assert!(creations.begin().is_none());
         drop(first);

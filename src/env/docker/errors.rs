@@ -37,7 +37,7 @@ pub(super) fn text(error: &Error) -> String {
 }
 
 /// Translates an error of `create` or `start` for a container.
-pub(super) fn of_start(error: &Error, sandbox_id: &str) -> StartError {
+pub(super) fn to_start_error(error: &Error, sandbox_id: &str) -> StartError {
     let message = text(error);
     match code(error) {
         Some(404) if message.contains("No such image") => StartError::NoImage(message),
@@ -48,7 +48,7 @@ pub(super) fn of_start(error: &Error, sandbox_id: &str) -> StartError {
     }
 }
 
-/// Whether the sandbox that a container joins does not exist or has ended. The engine uses various codes for that.
+/// Whether the container's sandbox is missing or has ended. The status code varies, so only the message is checked.
 fn is_sandbox_gone(message: &str, sandbox_id: &str) -> bool {
     let phrases = ["No such container", "is not running", "non running"];
     message.contains(sandbox_id) && phrases.iter().any(|phrase| message.contains(phrase))
@@ -67,7 +67,7 @@ fn is_command_error(message: &str) -> bool {
 }
 
 /// Translates an error for a sandbox.
-pub(super) fn of_sandbox(error: &Error) -> SandboxError {
+pub(super) fn to_sandbox_error(error: &Error) -> SandboxError {
     let message = text(error);
     if message.contains("port is already allocated") || message.contains("address already in use") {
         return SandboxError::PortInUse(message);
@@ -76,7 +76,7 @@ pub(super) fn of_sandbox(error: &Error) -> SandboxError {
 }
 
 /// Translates an error for a pull.
-pub(super) fn of_pull(error: &Error) -> PullError {
+pub(super) fn to_pull_error(error: &Error) -> PullError {
     let message = text(error);
     if message.contains("invalid reference format") {
         return PullError::Name(message);

@@ -15,13 +15,14 @@ use super::{errors, labels};
 
 /// Delay before the engine's event stream is opened again.
 const RECONNECT_DELAY: Duration = Duration::from_secs(1);
-/// How long to wait after an event until the engine lists the change. Limited, so that one container that hangs does
-/// not delay the events of others.
+/// How long to wait after an event until the engine lists the change. The wait is limited, so that a hanging container
+/// does not block the events of other containers.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The events after which the agent lists containers.
 const EVENTS: [&str; 4] = ["start", "die", "destroy", "oom"];
 
-/// The engine's time from its `/info` (RFC 3339). If there is none, the event stream begins when it is opened.
+/// Parses the engine's time from `/info` (RFC 3339). Without this time, events from before the event stream is opened
+/// are not replayed.
 pub(super) fn engine_time(system_time: Option<&str>) -> Option<Timestamp> {
     match system_time?.parse() {
         Ok(time) => Some(time),
@@ -88,9 +89,10 @@ pub(super) async fn watch_events(
     }
 }
 
-/// Waits until a listing shows what an event reported. The engine reports a container's death before it has released
-/// the container's resources, and lists it as dead only afterwards (moby 20.10, `handleContainerExit`). An `inspect` of
-/// that container is not answered before that.
+/// Waits until the engine's container list shows the change that an event reported.
+///
+/// The engine first reports a container's death, then releases the container's resources, and only then lists the
+/// container as dead (moby 20.10, `handleContainerExit`). An `inspect` of the container blocks until that last step.
 async fn wait_until_listed(docker: &Docker, id: &str) {
     let inspection = docker.inspect_container(id, None);
     // The result is not needed, only the wait.

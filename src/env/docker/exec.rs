@@ -1,5 +1,5 @@
-//! Runs commands in containers through the engine's exec API. The engine cannot kill such a command: after its client
-//! has disconnected, it keeps running until it writes or reads.
+//! Runs commands in containers through the Docker engine's exec API. The engine cannot kill such a command. After the
+//! client has disconnected, the command keeps running until it next writes output or reads input.
 
 use std::fs::File;
 use std::path::PathBuf;
@@ -25,10 +25,10 @@ use crate::env::network::Network;
 use crate::env::tcp::Tcp;
 use crate::env::volumes::run_blocking;
 
-/// How often the engine is asked for a command's exit code. It closes the command's output a moment before it knows the
-/// code.
+/// How many times the engine is asked for a command's exit code. The engine closes the command's output a moment before
+/// the exit code is available.
 const EXIT_CODE_TRIES: u32 = 50;
-/// The delay between two of these attempts.
+/// The delay between two requests for the exit code.
 const EXIT_CODE_DELAY: Duration = Duration::from_millis(20);
 
 fn to_exec_error(error: &Error, id: &str) -> ExecError {
@@ -97,7 +97,8 @@ pub(super) async fn attach(
     ))
 }
 
-/// Connects to a pod's port from inside of its network if this process may enter it, otherwise at the pod's address.
+/// Connects to a pod's port. Connects from inside the pod's network namespace if this process may enter the namespace.
+/// Otherwise connects to the pod's IP address.
 pub(super) async fn connect(docker: &Docker, id: &str, port: u16) -> Result<Exec, ExecError> {
     let inspected = docker.inspect_container(id, None).await;
     let inspected = inspected.map_err(|error| to_exec_error(&error, id))?;
@@ -127,15 +128,15 @@ fn bridge_streams(
     size: Option<watch::Sender<TerminalSize>>,
     exit_status: impl Future<Output = Result<i32, ExecError>> + 'static,
 ) -> Exec {
-    // This half must stay open even without an input, because the engine ends a command whose client has disconnected.
-    let (stdin, unused) = if has_stdin {
+    // Keep `input` open even without stdin. The engine would treat a closed `input` as a disconnected client.
+    let (stdin, unused_input) = if has_stdin {
         (Some(feed(input)), None)
     } else {
         (None, Some(input))
     };
     let (sender, receiver) = mpsc::channel(EXEC_PIECES_MAX);
     actix_rt::spawn(async move {
-        let _unused = unused;
+        let _unused = unused_input;
         loop {
             let piece = tokio::select! {
                 biased;
@@ -169,9 +170,9 @@ fn bridge_streams(
 
 /// The command or container whose terminal is resized.
 enum Terminal {
-    /// By the id of the command.
+    /// The terminal of the command with this exec id.
     Command(String),
-    /// By the id of the container.
+    /// The terminal of the container with this id.
     Container(String),
 }
 

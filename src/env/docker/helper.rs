@@ -9,7 +9,8 @@ use crate::env::runtime::SandboxError;
 
 impl DockerRuntime {
     /// Runs this program as root, with these arguments and with the capabilities that the pods' network needs. Returns
-    /// when it has ended; the engine then removes the container. The container keeps running if this call is cancelled.
+    /// when the program has ended; the engine then removes the container. The container keeps running if this call is
+    /// cancelled.
     pub async fn run_helper(&self, arguments: Vec<String>) -> Result<(), SandboxError> {
         let host = || Some("host".to_owned());
         let capabilities = NETWORK_CAPABILITIES
@@ -34,12 +35,12 @@ impl DockerRuntime {
             }),
             ..ContainerCreateBody::default()
         };
-        let to_sandbox_error = |error| errors::of_sandbox(&error);
+        let to_sandbox_error = |error| errors::to_sandbox_error(&error);
         let created = self.docker.create_container(None, body).await;
         let id = created.map_err(to_sandbox_error)?.id;
         let started = self.docker.start_container(&id, None).await;
         started.map_err(to_sandbox_error)?;
-        // Any answer means that it has ended: its exit code, or that the engine has removed it already.
+        // Any response means that the container has ended. The response is an exit code, or "no such container".
         self.docker.wait_container(&id, None).next().await;
         Ok(())
     }

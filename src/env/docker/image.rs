@@ -1,7 +1,7 @@
 //! [`Program`]: builds images from this program's own executable, so that pause containers and the demo need no
 //! registry.
 //!
-//! An image has the executable and, if that is linked dynamically, its libraries and its loader.
+//! An image contains the executable. For a dynamically linked executable, it also contains the libraries and the loader.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -49,21 +49,21 @@ impl Program {
         }
     }
 
-    /// Its path in the image: the file's name, in the root directory.
+    /// The executable's path in the image, for example `/kagero`.
     pub fn path_inside(&self) -> String {
         let name = self.executable.file_name().unwrap_or_default();
         format!("/{}", name.to_string_lossy())
     }
 
-    /// A tag that changes whenever the file changes.
+    /// An image tag that changes whenever the executable file changes.
     pub(super) fn tag(&self, entrypoint: &[String]) -> io::Result<String> {
         let meta = fs::metadata(&self.executable)?;
         let file = (meta.len(), meta.mtime(), meta.mtime_nsec(), meta.ino());
         Ok(format!("{:016x}", fingerprint(&(file, entrypoint))))
     }
 
-    /// A hash that only depends on the image's content: a file that was built again from the same sources has the same
-    /// hash.
+    /// A hash that depends only on the image's content. An executable that was rebuilt from the same sources has the
+    /// same hash.
     pub(in crate::env) fn content_hash(&self, entrypoint: &[String]) -> io::Result<String> {
         let mut entries = Vec::new();
         for (file, image_path) in self.files() {
@@ -84,7 +84,7 @@ impl Program {
         let mut files = vec![(self.executable.clone(), executable_path)];
         let mut packed = BTreeSet::new();
         for library in self.libraries.iter().chain(&self.interpreter) {
-            for path in names_of(library) {
+            for path in path_and_symlinks(library) {
                 let image_path = path.strip_prefix("/").unwrap_or(&path).to_path_buf();
                 if packed.insert(image_path.clone()) {
                     files.push((library.clone(), image_path));
@@ -95,8 +95,8 @@ impl Program {
     }
 }
 
-/// FNV-1a over words of eight bytes. Hashing a program of a hundred megabytes byte by byte would take long. It detects
-/// changes, not manipulation.
+/// Hashes a file with FNV-1a, eight bytes at a time, because hashing 100 MB byte by byte would be slow. The hash is not
+/// cryptographic: it detects accidental changes, but not tampering.
 fn file_hash(path: &Path) -> io::Result<u64> {
     const WORD: usize = size_of::<u64>();
     const READ_BYTES: usize = 1 << 20;
@@ -122,7 +122,7 @@ fn file_hash(path: &Path) -> io::Result<u64> {
 }
 
 /// A library's own path, and the symbolic links to it in the same directory (`libx.so.1` → `libx.so.1.2`).
-fn names_of(library: &Path) -> Vec<PathBuf> {
+fn path_and_symlinks(library: &Path) -> Vec<PathBuf> {
     let mut names = vec![library.to_path_buf()];
     let (Some(dir), Some(name)) = (library.parent(), library.file_name()) else {
         return names;
@@ -201,7 +201,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn finds_its_own_libraries_and_loader() {
+    fn the_image_contains_the_executable_its_libraries_and_its_loader() {
         let program = Program::current().unwrap();
         let tar: Vec<u8> = program
             .tar()
@@ -240,7 +240,7 @@ mod tests {
         };
         let content = vec![7; (1 << 20) + 3];
         let (first, again) = (write(&content), write(&content));
-        assert_ne!(first.0, again.0, "a rewritten file has a new tag");
+        assert_ne!(first.0, again.0, "a rewritten file should have a new tag");
         assert_eq!(first.1, again.1);
         for at in [0, 9, content.len() - 1] {
             let mut other = content.clone();
@@ -252,14 +252,14 @@ mod tests {
         fs::set_permissions(&path, not_executable).unwrap();
         let program = Program::static_file(&path);
         let after = program.content_hash(&["/program".to_owned()]).unwrap();
-        assert_ne!(before, after, "the file mode is part of the hash");
+        assert_ne!(before, after, "the file mode should be part of the hash");
         let mut longer = content;
         longer.push(0);
         assert_ne!(write(&longer).1, first.1);
     }
 
     #[test]
-    fn reads_maps_and_refuses_files_that_are_not_elf() {
+    fn libraries_are_read_from_maps_and_a_non_elf_file_has_no_loader() {
         let maps = "7f00-7f01 r-xp 0 08:01 12   /usr/lib/libc.so.6\n7f02-7f03 rw-p 0 0 0 [heap]\n\
                     7f04-7f05 r--p 0 08:01 13   /usr/bin/kagero\n";
         let found = mapped_libraries(maps);

@@ -6,9 +6,9 @@ use crate::agent::{ContainerSpec, GRACE_DEFAULT, PodRef, SandboxSpec};
 
 /// The cluster and the node that a container belongs to.
 pub(super) const SCOPE: &str = "kagero.dev/scope";
-/// For an image of this program: the name and the entry point that it was created with.
+/// A label of images that are built from this program: the image's name and entry point.
 pub(super) const SELF: &str = "kagero.dev/self-image";
-/// For an image of this program: the hash of its content.
+/// A label of images that are built from this program: the hash of the image's content.
 pub(super) const CONTENT: &str = "kagero.dev/content";
 const KIND: &str = "kagero.dev/kind";
 const ATTEMPT: &str = "kagero.dev/attempt";
@@ -18,7 +18,7 @@ const GRACE: &str = "kagero.dev/grace-seconds";
 const IMAGE: &str = "kagero.dev/image";
 /// Only set if the end of the log replaces a missing termination message.
 const MESSAGE_FROM_LOG: &str = "kagero.dev/message-from-log";
-/// Only set for unique pods.
+/// Only set for unique pods, which may run on only one machine at a time (the pods of a StatefulSet).
 const UNIQUE: &str = "kagero.dev/unique";
 // The same names as the kubelet's runtimes use, so that other tools understand them.
 pub(super) const POD_UID: &str = "io.kubernetes.pod.uid";
@@ -140,8 +140,8 @@ impl Identity {
         })
     }
 
-    /// The container's name in the engine. It is the same for each start of an attempt, so that a second start fails
-    /// instead of running twice.
+    /// The container's name in the engine. The name depends only on the scope and the identity. So starting the same
+    /// attempt twice causes a name conflict, instead of creating two containers.
     pub(super) fn name(&self, scope: &str) -> String {
         let scope: String = scope
             .chars()
@@ -169,7 +169,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn labels_read_back_as_written() {
+    fn an_identity_is_parsed_back_from_its_labels() {
         let pod = PodRef {
             namespace: "ns".to_owned(),
             name: "web-1".to_owned(),

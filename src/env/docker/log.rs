@@ -1,4 +1,5 @@
-//! Streams containers' logs: from the engine's files if this process may read them, otherwise through the engine.
+//! Streams containers' logs. Reads the Docker engine's log files if this process has permission, and otherwise uses the
+//! engine's API.
 
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
@@ -15,10 +16,10 @@ use super::errors;
 use crate::env::log_files::{self, Format, Reader};
 use crate::env::runtime::{LOG_PIECES_MAX, LogError, LogPieces, LogQuery};
 
-/// The most lines of a log that are used as a termination message (the kubelet's
+/// The maximum number of log lines that are used as a termination message (the kubelet's
 /// `MaxContainerTerminationMessageLogLines`).
 const MESSAGE_LINES_MAX: usize = 80;
-/// The most bytes of them (the kubelet's `MaxContainerTerminationMessageLogLength`).
+/// The maximum number of log bytes in a termination message (the kubelet's `MaxContainerTerminationMessageLogLength`).
 const MESSAGE_BYTES_MAX: usize = 2_048;
 
 /// Delay before an engine that does not answer is asked again.
@@ -57,7 +58,8 @@ pub(super) async fn open(
         }
     }
     if has_terminal && query.follow {
-        // Its log has no frames, so bollard returns nothing before a line ends, and a terminal's line may never end.
+        // The engine sends a terminal's log without framing, so bollard returns only complete lines. Output without a
+        // newline, such as a prompt, would never arrive.
         return Err(LogError::Engine(
             "the log of a container with a terminal (`tty: true`) can be followed only where Kagero may read \
              Docker's files: ask without `--follow`, or run Kagero as root beside the engine"
@@ -69,7 +71,7 @@ pub(super) async fn open(
 
 #[expect(
     clippy::disallowed_methods,
-    reason = "no simulation has an engine's files; counting lines from their end is another thread's work"
+    reason = "the simulation never reads Docker's log files, and finding the last lines blocks"
 )]
 async fn open_files(path: PathBuf, query: LogQuery) -> io::Result<Reader> {
     let opened =

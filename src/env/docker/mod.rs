@@ -1,5 +1,5 @@
-//! [`DockerRuntime`]: runs pods on a Docker engine, through the crate bollard. A pod is a pause container, and other
-//! containers in its network namespace.
+//! [`DockerRuntime`]: runs pods on a Docker engine, through the crate bollard. Each pod has a pause container, and the
+//! pod's other containers join the network namespace of the pause container.
 //!
 //! The pause container's image is built from this program ([`image`]), so it needs no registry. Containers outlive the
 //! agent; their labels say which pod they belong to. The engine's restart policies, health checks and statistics are
@@ -63,10 +63,10 @@ use crate::resource::image as reference;
 
 /// The image of pause containers, without its tag.
 const PAUSE_IMAGE: &str = "kagero.dev/pause";
-/// How many containers are inspected at once. More would not be faster, and one that hangs delays only few others.
+/// How many containers are inspected at once. More would not be faster; with fewer, a hanging one would delay the rest.
 const INSPECTIONS_MAX: usize = 8;
-/// Timeout for the start of any response. It is long because a stop waits for the grace period; callers set shorter
-/// ones.
+/// Timeout for the start of any response. The timeout is long, because stopping a container waits for the grace period.
+/// Callers set shorter timeouts.
 const RESPONSE_TIMEOUT_SECONDS: u64 = 3_600;
 
 /// Settings of a [`DockerRuntime`].
@@ -81,7 +81,7 @@ pub struct DockerOptions {
     pub data_dir: PathBuf,
     /// The program that pause containers run.
     pub program: Program,
-    /// Its arguments.
+    /// The arguments of `program`.
     pub pause_args: Vec<String>,
     /// Whether pods get addresses from the node's range instead of the engine's bridge.
     pub own_network: bool,
@@ -174,8 +174,8 @@ impl DockerRuntime {
         command
     }
 
-    /// Imports the pause image, unless the engine has it. If several nodes share an engine, call this once beforehand
-    /// so that they do not all import it.
+    /// Imports the pause image, unless the engine already has the image. If several nodes share an engine, call this
+    /// method once before starting the nodes, so that the image is imported only once.
     pub async fn ensure_pause_image(&self) -> Result<String, PullError> {
         self.ensure_self_image(PAUSE_IMAGE, &self.pause_command())
             .await
@@ -195,7 +195,7 @@ impl DockerRuntime {
         let scope = &self.options.scope;
         let name = Identity::of_sandbox(spec).name(scope);
         let hostname = create::check_sandbox(spec).map_err(SandboxError::Engine)?;
-        for is_last in [false, true] {
+        for is_last_try in [false, true] {
             let image = self.pause_image().await?;
             let command = self.pause_command();
             let mut body = create::sandbox(spec, &hostname, scope, &image, command);
@@ -204,17 +204,17 @@ impl DockerRuntime {
             }
             match self.create(&name, body).await {
                 // Another build of this program, using the same engine, has removed the image.
-                Err(error) if errors::is_missing(&error) && !is_last => {
+                Err(error) if errors::is_missing(&error) && !is_last_try => {
                     self.pause_image.replace(Rc::default());
                 }
-                created => return created.map_err(|error| errors::of_sandbox(&error)),
+                created => return created.map_err(|error| errors::to_sandbox_error(&error)),
             }
         }
         unreachable!("the last try returns")
     }
 
-    /// Creates a container. If an interrupted start has left one with the same name, that is removed first. The engine
-    /// continues when the caller gives up, so this continues too, and [`ContainerRuntime::close`] waits for it.
+    /// Creates a container, and first removes any leftover container with the same name. The creation runs in its own
+    /// task, because the engine continues even if the caller gives up. [`ContainerRuntime::close`] waits for that task.
     async fn create(
         &self,
         name: &str,
@@ -229,7 +229,7 @@ impl DockerRuntime {
             drop(guard);
             created
         });
-        // The task is only cancelled when the arbiter ends, and this future ends with it.
+        // The task is only cancelled when the actix arbiter stops, and then this future is dropped too.
         creation.await.unwrap_or_else(|_| Err(errors::closed()))
     }
 
@@ -244,8 +244,8 @@ impl DockerRuntime {
         list.map_err(|error| ListError::Unavailable(errors::text(&error)))
     }
 
-    /// Converts a listed container; none if it is gone or does not belong to the agent. After `deadline` the engine is not
-    /// asked any more.
+    /// Converts a listed container to a record; `None` if the container is gone or does not belong to the agent. After
+    /// `deadline`, no more requests are sent to the engine.
     async fn to_record(
         &self,
         summary: &ContainerSummary,
@@ -277,7 +277,7 @@ impl DockerRuntime {
         let uid = &identity.pod.uid;
         if listed == ContainerSummaryStateEnum::PAUSED {
             let resumed = self.starts.resume(&self.docker, uid, &id);
-            // If this takes longer, the next listing tries again.
+            // If resuming the container times out, the next listing tries again.
             let resumed_by = deadline.min(Instant::now() + states::INSPECT_TIMEOUT);
             let _ = tokio::time::timeout_at(resumed_by, resumed).await;
         }
@@ -371,7 +371,7 @@ async fn force_remove(docker: &Docker, id: &str) -> Result<(), bollard::errors::
 }
 
 fn state_of(state: &bollard::models::ContainerState) -> ContainerState {
-    // The engine writes year 1 for "not yet".
+    // For an event that has not happened yet, the engine reports a time in the year 1.
     let time = |text: &Option<String>| {
         let time: Option<Timestamp> = text.as_deref().and_then(|text| text.parse().ok());
         time.filter(|time| time.as_second() > 0)
@@ -479,7 +479,7 @@ impl ContainerRuntime for DockerRuntime {
         match self.start_pause(&id, spec).await {
             Ok(ips) => Ok(StartedSandbox { id, ips }),
             Err(error) => {
-                // If this fails too, the agent finds the sandbox at its next listing.
+                // If the removal fails too, the agent finds the sandbox at its next listing.
                 let _ = self.remove_sandbox(&id).await;
                 Err(error)
             }
@@ -563,7 +563,7 @@ impl ContainerRuntime for DockerRuntime {
         });
         let mut progress = self.docker.create_image(Some(options), None, login);
         while let Some(step) = progress.next().await {
-            step.map_err(|error| errors::of_pull(&error))?;
+            step.map_err(|error| errors::to_pull_error(&error))?;
         }
         let image_id = self.find_image(image).await;
         let image_id = image_id.map_err(|error| PullError::Unavailable(error.to_string()))?;

@@ -71,7 +71,7 @@ impl DockerRuntime {
         id: &str,
         spec: &SandboxSpec,
     ) -> Result<Vec<IpAddr>, SandboxError> {
-        let to_sandbox_error = |error| errors::of_sandbox(&error);
+        let to_sandbox_error = |error| errors::to_sandbox_error(&error);
         let started = self.docker.start_container(id, None).await;
         started.map_err(to_sandbox_error)?;
         let Some(network) = self.network_of(spec) else {

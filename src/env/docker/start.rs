@@ -93,7 +93,7 @@ impl DockerRuntime {
         let mut configured_user = None;
         if image_user::is_needed(spec) {
             let image = self.docker.inspect_image(&spec.image).await;
-            let image = image.map_err(|error| errors::of_start(&error, &spec.sandbox_id))?;
+            let image = image.map_err(|error| errors::to_start_error(&error, &spec.sandbox_id))?;
             configured_user = image.config.and_then(|config| config.user);
         }
         image_user::user(spec, &configured_user.unwrap_or_default())
@@ -101,7 +101,7 @@ impl DockerRuntime {
 
     pub(super) async fn start(&self, spec: &ContainerSpec) -> Result<StartedContainer, StartError> {
         let config_error = |error: io::Error| StartError::Config(error.to_string());
-        let start_error = |error: Error| errors::of_start(&error, &spec.sandbox_id);
+        let start_error = |error: Error| errors::to_start_error(&error, &spec.sandbox_id);
         self.check_image_mounts_supported(spec)?;
         let pod_permit = self
             .starts

@@ -6,11 +6,11 @@ use jiff::Timestamp;
 use reqwest::StatusCode;
 use serde::Deserialize;
 
-use super::{Aws, PAGES_MAX, xml};
+use super::{Aws, PAGES_MAX, parse_xml};
 use crate::env::cloud::scale_set::ScaleSet;
 use crate::env::cloud::{CloudError, Machine, POOL_TAG, Started};
 
-/// The API: its name and version.
+/// The name and version of the Auto Scaling API.
 const SCALING: (&str, &str) = ("autoscaling", "2011-01-01");
 /// How many of a scale set's last activities are read.
 const ACTIVITIES_MAX: &str = "20";
@@ -99,7 +99,7 @@ impl Aws {
             if answer.status == StatusCode::FORBIDDEN {
                 break; // the role may only manage single machines
             }
-            let described: DescribedGroups = xml(&answer.accepted()?.body)?;
+            let described: DescribedGroups = parse_xml(&answer.ok_or_error()?.body)?;
             let page = described.describe_auto_scaling_groups_result;
             groups.extend(page.auto_scaling_groups.member);
             next = page.next_token.filter(|token| !token.is_empty());
@@ -110,7 +110,8 @@ impl Aws {
         Ok(groups)
     }
 
-    /// Placeholders for the machines that the pools' scale sets do not have yet. `machines` are the existing machines.
+    /// Returns a placeholder for each machine that a scale set is about to create or could still add. `machines` are
+    /// the existing machines.
     pub(super) async fn placeholders(
         &self,
         machines: &[Machine],
@@ -151,7 +152,7 @@ impl Aws {
         let capacity = (group.desired_capacity + 1).to_string();
         let query = [name, ("DesiredCapacity", &capacity)];
         let answer = self.call_api(SCALING, "SetDesiredCapacity", &query).await?;
-        answer.accepted().map(|_| Started::Yes)
+        answer.ok_or_error().map(|_| Started::Yes)
     }
 
     /// The result of a scale set's last attempt to create a machine. The set retries automatically.
@@ -170,7 +171,7 @@ impl Aws {
             );
             return Ok(Started::Yes);
         }
-        let described: DescribedActivities = xml(&answer.accepted()?.body)?;
+        let described: DescribedActivities = parse_xml(&answer.ok_or_error()?.body)?;
         let activities = described.describe_scaling_activities_result.activities;
         let attempts = activities.member.into_iter();
         let attempts = attempts.filter(|activity| activity.description.starts_with("Launching"));
@@ -195,6 +196,6 @@ impl Aws {
         ];
         let action = "TerminateInstanceInAutoScalingGroup";
         let answer = self.call_api(SCALING, action, &query).await?;
-        answer.accepted().map(drop)
+        answer.ok_or_error().map(drop)
     }
 }

@@ -57,7 +57,7 @@ async fn each_cloud_gives_a_login_to_its_own_registry_and_to_no_other() {
         assert_eq!(
             pull_secret(cloud, &image, &secrets).await,
             Ok(None),
-            "the pod has its own password"
+            "the pod's own password should take precedence"
         );
         for other in [
             &format!("{host}.example/app"),
