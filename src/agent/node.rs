@@ -23,7 +23,7 @@ use super::render::{self, NodeInfo};
 use super::status;
 use super::supplies::Resource;
 use super::types::{ContainerRecord, Inventory, PodRef, SandboxRecord, Uid};
-use crate::resource::cache::pods::{Requests, has_left_nothing, is_unique};
+use crate::resource::cache::pods::{Requests, has_left_nothing_on_node, is_unique};
 
 /// A node's agent.
 ///
@@ -294,7 +294,7 @@ impl Agent {
                 continue;
             };
             let existing = self.pods.get(&pod.uid);
-            if has_left_nothing(&wanted.pod) && existing.is_none_or(PodMachine::is_empty_on_node) {
+            if has_left_nothing_on_node(&wanted.pod) && existing.is_none_or(PodMachine::is_empty_on_node) {
                 // Forget the pod at once: this node may have refused thousands of pods.
                 self.pods.remove(&pod.uid);
                 continue;

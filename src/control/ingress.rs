@@ -109,7 +109,7 @@ mod tests {
 
     use super::*;
     use crate::control::world::World;
-    use crate::resource::cache::ingresses::SERVES;
+    use crate::resource::cache::ingresses::SERVES_INGRESS;
     use crate::resource::cache::nodes::INCARNATION;
 
     fn addresses(world: &World, name: &str) -> Value {
@@ -156,7 +156,7 @@ mod tests {
                 "addresses": [{"type": "InternalIP", "address": ip}],
             });
             let serves = if name == "n3" { "00" } else { incarnation };
-            let annotations = json!({INCARNATION: incarnation, SERVES: serves});
+            let annotations = json!({INCARNATION: incarnation, SERVES_INGRESS: serves});
             let node = json!({"metadata": {"annotations": annotations}, "status": status});
             world.merge(&format!("nodes//{name}"), node);
         }

@@ -1,7 +1,8 @@
 //! ServiceAccount tokens: builds their claims, and checks that a token is still valid.
 //!
-//! The claims are the same as in Kubernetes, because programs in pods read them. A token is bound to its account, and
-//! often to a pod. It becomes invalid when one of them is deleted. The module `trust` signs the tokens.
+//! The claims (the token's JSON payload) are the same as in Kubernetes, because programs in pods read them. A token is
+//! bound to its ServiceAccount, and often also to a pod. The token becomes invalid when the account or the pod is
+//! deleted. The module `trust` signs the tokens.
 
 use std::collections::BTreeSet;
 
@@ -24,12 +25,12 @@ pub const SECONDS_MIN: i64 = 600;
 pub const SECONDS_MAX: i64 = 1 << 32;
 /// The type of a Secret that holds a token.
 pub const TOKEN_SECRET: &str = "kubernetes.io/service-account-token";
-/// The annotation that names the account of a Secret of the type [`TOKEN_SECRET`].
+/// The annotation of a token Secret (type [`TOKEN_SECRET`]) that names the token's ServiceAccount.
 pub const ACCOUNT_NAME: &str = "kubernetes.io/service-account.name";
 /// The default lifetime of a token, in seconds.
 pub const SECONDS_DEFAULT: i64 = 3_600;
-/// The lifetime in the definition of the token volume that every pod gets, in seconds.
-pub const MOUNTED_SECONDS: i64 = 3_607;
+/// The `expirationSeconds` of the token volume that is mounted into every pod.
+pub const MOUNTED_TOKEN_SECONDS: i64 = 3_607;
 const DAY_SECONDS: i64 = 24 * 3_600;
 /// How much the clocks of two nodes may differ.
 const LEEWAY_SECONDS: i64 = 60;
@@ -44,27 +45,27 @@ pub struct Claims {
     iss: String,
     jti: String,
     #[serde(rename = "kubernetes.io")]
-    bound: Bound,
+    bound: BoundObjects,
     nbf: i64,
     sub: String,
 }
 
 /// The objects that a token is bound to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Bound {
+struct BoundObjects {
     namespace: String,
     #[serde(skip_serializing_if = "Option::is_none")]
-    node: Option<Named>,
+    node: Option<ObjectRef>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pod: Option<Named>,
+    pod: Option<ObjectRef>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    secret: Option<Named>,
-    serviceaccount: Named,
+    secret: Option<ObjectRef>,
+    serviceaccount: ObjectRef,
 }
 
-/// A reference to an object by name and UID. A new object with the same name does not match it.
+/// A reference to an object by name and UID. A recreated object has another UID, so the reference does not match it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Named {
+struct ObjectRef {
     name: String,
     #[serde(default)]
     uid: String,
@@ -77,7 +78,7 @@ pub struct TokenParams {
     pub audiences: Vec<String>,
     /// The lifetime of the token, in seconds.
     pub seconds: i64,
-    /// The kind, name and UID (or "") of the object to which it is bound.
+    /// The kind, name and UID of the object to which the token is bound. The UID may be empty.
     pub bound: Option<(String, String, String)>,
 }
 
@@ -91,8 +92,8 @@ fn text<'a>(object: &'a Value, pointer: &str) -> &'a str {
     text.unwrap_or_default()
 }
 
-fn named(object: &Value) -> Named {
-    Named {
+fn object_ref(object: &Value) -> ObjectRef {
+    ObjectRef {
         name: text(object, "/metadata/name").to_owned(),
         uid: text(object, "/metadata/uid").to_owned(),
     }
@@ -123,12 +124,12 @@ impl Claims {
                 params.seconds
             )));
         }
-        let mut bound = Bound {
+        let mut bound = BoundObjects {
             namespace: namespace.to_owned(),
             node: None,
             pod: None,
             secret: None,
-            serviceaccount: named(&service_account),
+            serviceaccount: object_ref(&service_account),
         };
         if let Some((kind, name, uid)) = params.bound {
             let plural = match kind.as_str() {
@@ -142,7 +143,7 @@ impl Claims {
             };
             let object = find(view, plural, namespace, &name);
             let object = object.ok_or_else(|| not_found(plural, &name))?;
-            let reference = named(&object);
+            let reference = object_ref(&object);
             if !uid.is_empty() && uid != reference.uid {
                 let message = format!(
                     "spec.boundObjectRef.uid: {kind} {name:?} has the UID {}",
@@ -163,7 +164,7 @@ impl Claims {
                 bound.pod = Some(reference);
             }
         }
-        Ok(Self::of(
+        Ok(Self::from_parts(
             bound,
             params.audiences,
             params.seconds,
@@ -172,8 +173,8 @@ impl Claims {
         ))
     }
 
-    fn of(
-        bound: Bound,
+    fn from_parts(
+        bound: BoundObjects,
         mut audiences: Vec<String>,
         seconds: i64,
         now: Timestamp,
@@ -201,30 +202,30 @@ impl Claims {
         &self.aud
     }
 
-    /// Returns those of the `requested` audiences that the token is for. An empty `requested` means the API itself.
+    /// Returns the `requested` audiences for which the token is valid. An empty `requested` means the API's audience.
     pub fn audiences(&self, requested: &[String]) -> Vec<String> {
         common_audiences(&self.aud, requested)
     }
 
-    /// The user of a token that is still valid.
+    /// Checks that the token is still valid, and returns the user that the token identifies.
     ///
     /// # Errors
     /// Why the token is not valid any more, as a sentence without a full stop.
-    pub fn user(&self, view: &View, wall: Timestamp) -> Result<User, String> {
-        let now = wall.as_second();
+    pub fn user(&self, view: &View, wall_time: Timestamp) -> Result<User, String> {
+        let now = wall_time.as_second();
         if self.iss != ISSUER {
-            return Err("this token was made for something else".to_owned());
+            return Err("this token has another issuer".to_owned());
         }
         if now > self.exp.saturating_add(LEEWAY_SECONDS) {
-            let end = Timestamp::from_second(self.exp)
-                .map_or_else(|_| String::new(), |end| end.to_string());
-            return Err(format!("this token ended at {end}"));
+            let expiry = Timestamp::from_second(self.exp)
+                .map_or_else(|_| String::new(), |expiry| expiry.to_string());
+            return Err(format!("this token ended at {expiry}"));
         }
         if now < self.nbf.saturating_sub(LEEWAY_SECONDS) {
             return Err("this token begins in the future: compare the clocks".to_owned());
         }
-        self.check_bound(view, wall)?;
-        let Bound {
+        self.check_bound(view, wall_time)?;
+        let BoundObjects {
             namespace,
             node,
             pod,
@@ -248,8 +249,10 @@ impl Claims {
         Ok(user)
     }
 
-    /// Checks that the objects that the token is bound to still exist. As in Kubernetes, a deleted object that only a
-    /// finalizer keeps counts as gone, because the holder of the token may have added that finalizer.
+    /// Checks that the token's bound objects (account, pod, Secret) still exist.
+    ///
+    /// As in Kubernetes, an object counts as gone shortly after its `deletionTimestamp`, even if a finalizer still
+    /// keeps it. Otherwise the holder of the token could add a finalizer to keep the token valid.
     ///
     /// # Errors
     /// A sentence without a full stop that names the object that is gone.
@@ -265,8 +268,8 @@ impl Claims {
             ("secrets", "Secret", binding.secret.as_ref()),
         ];
         let is_deleted = |object: &Value| {
-            let end = text(object, "/metadata/deletionTimestamp").parse::<Timestamp>();
-            end.is_ok_and(|end| now.as_second() > end.as_second() + LEEWAY_SECONDS)
+            let deleted_at = text(object, "/metadata/deletionTimestamp").parse::<Timestamp>();
+            deleted_at.is_ok_and(|deleted_at| now.as_second() > deleted_at.as_second() + LEEWAY_SECONDS)
         };
         for (plural, kind, reference) in bound {
             let Some(reference) = reference else { continue };
@@ -286,8 +289,8 @@ impl Claims {
 /// The tokens that the volumes of a pod ask for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PodTokens {
-    /// The UID of the account is missing here, because the pod does not contain it.
-    bound: Bound,
+    /// The bound objects. The account's UID is empty here, because a pod names its account without a UID.
+    bound: BoundObjects,
     /// The audience of each token (`None`: the API), and its lifetime in seconds.
     tokens: BTreeSet<(Option<String>, i64)>,
 }
@@ -299,7 +302,7 @@ pub fn token_key(audience: Option<&str>, seconds: Option<i64>) -> String {
 }
 
 impl PodTokens {
-    /// The tokens of a pod that is bound to a node; `None` if it has none.
+    /// Collects the tokens that a scheduled pod asks for; `None` if the pod asks for no token.
     pub fn of(pod: &Pod) -> Option<Self> {
         let spec = pod.spec.as_ref()?;
         let projected = spec.volumes.iter().flatten();
@@ -321,18 +324,18 @@ impl PodTokens {
         if tokens.is_empty() {
             return None;
         }
-        let named = |name: &Option<String>, uid: Option<&String>| {
-            Some(Named {
+        let object_ref = |name: &Option<String>, uid: Option<&String>| {
+            Some(ObjectRef {
                 name: name.clone()?,
                 uid: uid.cloned().unwrap_or_default(),
             })
         };
-        let bound = Bound {
+        let bound = BoundObjects {
             namespace: pod.metadata.namespace.clone()?,
-            node: named(&spec.node_name, None),
-            pod: Some(named(&pod.metadata.name, pod.metadata.uid.as_ref())?),
+            node: object_ref(&spec.node_name, None),
+            pod: Some(object_ref(&pod.metadata.name, pod.metadata.uid.as_ref())?),
             secret: None,
-            serviceaccount: named(&spec.service_account_name, None)?,
+            serviceaccount: object_ref(&spec.service_account_name, None)?,
         };
         Some(Self { bound, tokens })
     }
@@ -357,14 +360,14 @@ impl PodTokens {
     ) -> Option<Vec<(String, Claims)>> {
         let mut bound = self.bound.clone();
         let account = &bound.serviceaccount.name;
-        bound.serviceaccount = named(&find(view, "serviceaccounts", &bound.namespace, account)?);
+        bound.serviceaccount = object_ref(&find(view, "serviceaccounts", &bound.namespace, account)?);
         let tokens = self.tokens.iter().map(|(audience, seconds)| {
             let key = token_key(audience.as_deref(), Some(*seconds));
             let audiences = audience.iter().cloned().collect();
             let lifetime = lifetime(audience.as_ref(), *seconds);
             (
                 key,
-                Claims::of(bound.clone(), audiences, lifetime, now, entropy),
+                Claims::from_parts(bound.clone(), audiences, lifetime, now, entropy),
             )
         });
         Some(tokens.collect())
@@ -374,13 +377,13 @@ impl PodTokens {
 /// The real lifetime of a pod's token, in seconds. Many programs read the default token file only once, so that token
 /// is valid for a year, as in Kubernetes. It still becomes invalid when its pod is deleted.
 fn lifetime(audience: Option<&String>, seconds: i64) -> i64 {
-    if audience.is_none() && seconds == MOUNTED_SECONDS {
+    if audience.is_none() && seconds == MOUNTED_TOKEN_SECONDS {
         return 365 * DAY_SECONDS;
     }
     seconds.max(SECONDS_MIN)
 }
 
-/// Returns the `requested` audiences that are also in `token_audiences`. An empty `requested` means the API itself.
+/// Returns the `requested` audiences that are also in `token_audiences`. An empty `requested` means the API's audience.
 pub fn common_audiences(token_audiences: &[String], requested: &[String]) -> Vec<String> {
     let api = [ISSUER.to_owned()];
     let requested = if requested.is_empty() {
@@ -458,7 +461,7 @@ mod tests {
         world.create("serviceaccounts", json!({ "metadata": meta }));
         assert!(
             error_after(&world, 0).contains("ServiceAccount"),
-            "a recreated account has another UID"
+            "the token should stay invalid, because the recreated account has another UID"
         );
     }
 
@@ -512,7 +515,7 @@ mod tests {
         assert_eq!(vault.audiences(&["vault".to_owned()]), ["vault"]);
         assert!(
             vault.audiences(&[]).is_empty(),
-            "the vault token is not for the API"
+            "the vault token should not be valid for the API"
         );
         for (_, claims) in &claims {
             assert!(claims.user(&world.view(), world.now).is_ok());

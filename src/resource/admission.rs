@@ -1,7 +1,11 @@
-//! The admission rules of a namespace: the resources that one container may use (LimitRange), the resources that all
-//! objects may use together (ResourceQuota), and what a pod may do to its node (PodSecurity).
+//! The admission rules of a namespace:
 //!
-//! This module has only the rules. `plan/admission.rs` finds the ones for the request's namespace, and applies them.
+//! - LimitRange limits the resources of a single container, pod or claim.
+//! - ResourceQuota limits the total resources of all objects in the namespace.
+//! - PodSecurity limits what a pod may do to its node.
+//!
+//! This module only evaluates rules. For each request, `plan/admission.rs` looks up the rules of the request's
+//! namespace and applies them.
 
 pub(crate) mod limit_range;
 pub(crate) mod pod_security;

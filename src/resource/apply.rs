@@ -1,12 +1,13 @@
 //! Server-side apply: tracks which field manager owns which fields of an object (`metadata.managedFields`), and merges
 //! applied configurations. <https://kubernetes.io/docs/reference/using-api/server-side-apply/>
 //!
-//! A configuration lists the fields that its manager cares about. They are merged into the object. Fields that the
-//! manager listed last time and has now left out are removed, unless another manager owns them too. Changing the value
-//! of a field that another manager owns is a conflict.
+//! A configuration lists the fields that its manager wants to set. These fields are merged into the object. If the
+//! manager's previous configuration had a field that the new one omits, the field is removed, unless another manager
+//! also owns it. Changing the value of a field that another manager owns is a conflict.
 //!
-//! Kubernetes records managers for every object. Kagero keeps all objects in memory, so an object has no managers
-//! until the first configuration is applied to it. All fields that it has then belong to [`BEFORE_FIRST_APPLY`].
+//! Kubernetes records managers for every object. Kagero keeps all objects in memory, so it saves space by recording
+//! managers only after the first apply to an object. The fields that exist before that apply are assigned to the
+//! manager [`BEFORE_FIRST_APPLY`].
 
 mod compare;
 mod form;

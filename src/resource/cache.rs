@@ -1,8 +1,11 @@
-//! [`Cache`], a typed and indexed copy of the store for controllers, scheduler and dispatcher (an informer's store).
+//! [`Cache`]: a typed and indexed copy of the store, like the store of a Kubernetes informer. The controllers, the
+//! scheduler and the dispatcher (which sends pods to their nodes) read it.
 //!
-//! It receives the store's events in order. Each object is decoded once and shared, except that unused pods are
-//! released and decoded again when needed (`entry.rs`). Cloning is cheap, and a clone never changes. The cache has no
-//! work queue: its users decide how to react to changes.
+//! The cache receives the store's events in order. Each object is decoded once and then shared. Pods are an exception:
+//! the decoded form of an unused pod is dropped, and the pod is decoded again when needed (`entry.rs`).
+//!
+//! Cloning is cheap, and later changes do not affect a clone. The cache has no work queue: its users decide how to
+//! react to changes.
 
 mod custom;
 mod entry;
@@ -69,32 +72,32 @@ pub trait Cached: Decode + k8s_openapi::Resource + Send + Sync + 'static {
     const PREFIX: &'static str;
     /// The object's metadata.
     fn meta(&self) -> &ObjectMeta;
-    /// The object's metadata, to set the resourceVersion.
+    /// Mutable access to the object's metadata, used to set the resourceVersion.
     fn meta_mut(&mut self) -> &mut ObjectMeta;
     /// The table of this kind in a cache.
     fn table(cache: &Cache) -> &Table<Self>;
-    /// The table of this kind in a cache, to fill it.
+    /// Mutable access to the table of this kind in a cache.
     fn table_mut(cache: &mut Cache) -> &mut Table<Self>;
 }
 
 /// One change of one object, from which controllers compute the keys to reconcile.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
-    /// The prefix of its kind in the store, e.g. `pods`.
+    /// The store prefix of the object's kind, e.g. `pods`.
     pub prefix: String,
-    /// Its key.
+    /// The object's key.
     pub key: ObjectKey,
-    /// Its UID, even after it was deleted.
+    /// The object's UID. It is also set if the object was deleted.
     pub uid: String,
-    /// Its owners before and after the change, without duplicates.
+    /// The object's owners before and after the change, without duplicates.
     pub owners: Vec<Owner>,
-    /// Whether it was deleted or is being deleted.
+    /// Whether the object was deleted or is being deleted.
     pub is_deleted_or_deleting: bool,
-    /// Whether the deletion has made progress that dependents may have to react to: the object is gone, its deletion
-    /// began, or its finalizers changed during the deletion.
+    /// Whether the object's deletion has advanced: the deletion began, the finalizers changed during the deletion, or
+    /// the object is gone. The object's dependents may have to react.
     pub deletion_progressed: bool,
-    /// Its labels before the change, if they changed or the object is gone. Objects that selected it may have to
-    /// react.
+    /// The object's labels before the change. Set only if the labels changed or the object is gone. Objects whose
+    /// selector matched the old labels may have to react.
     pub labels_before: Option<BTreeMap<String, String>>,
 }
 
@@ -115,8 +118,8 @@ macro_rules! tables {
     ($($field:ident: $kind:ty = $prefix:literal),+ $(,)?) => {
         /// The tables of all kinds at one revision. Cheap to clone; a clone never changes.
         ///
-        /// Invariant: equal to a cache newly filled from the view of that revision. The exception is an object whose
-        /// newest value cannot be decoded: its last readable value stays.
+        /// Invariant: the cache equals a new cache filled from the store at the same revision. There is one exception:
+        /// if the newest value of an object cannot be decoded, the cache keeps the object's last readable value.
         #[derive(Clone, Debug, Default)]
         pub struct Cache {
             revision: Revision,
@@ -241,7 +244,7 @@ impl Cache {
         for event in events {
             assert!(
                 event.revision >= self.revision,
-                "events come in order of revision"
+                "events should arrive in order of revision"
             );
             self.revision = event.revision;
         }
@@ -296,7 +299,7 @@ impl Cache {
         self.list_after(None)
     }
 
-    /// All objects of a kind whose keys are after this one.
+    /// The objects of a kind whose keys come after `last`; all objects if `last` is `None`.
     pub fn list_after<'a, T: Cached>(
         &'a self,
         last: Option<&ObjectKey>,
@@ -325,7 +328,7 @@ impl Cache {
             .map(|(key, pod)| (key, pod.object()))
     }
 
-    /// The summaries of all pods after this key. No pod is decoded.
+    /// The summaries of the pods whose keys come after `last`. No pod is decoded.
     pub fn pod_summaries_after<'a>(
         &'a self,
         last: Option<&ObjectKey>,
@@ -334,7 +337,7 @@ impl Cache {
         pods.filter_map(|(key, pod)| Some((key, pod.summary()?)))
     }
 
-    /// The summaries of the pods that are bound to a node, after this key. No pod is decoded.
+    /// The summaries of the pods on `node` whose keys come after `last`. No pod is decoded.
     pub fn pod_summaries_on<'a>(
         &'a self,
         node: &str,
@@ -344,15 +347,15 @@ impl Cache {
         keys.filter_map(|key| Some((key, self.pods.objects.get(key)?.summary()?)))
     }
 
-    /// How many pods are in memory in their decoded form. Looks at all pods.
-    pub fn decoded_pods(&self) -> usize {
+    /// The number of pods that are in memory in decoded form. This call iterates over all pods.
+    pub fn decoded_pod_count(&self) -> usize {
         let pods = self.pods.objects.values();
         pods.filter(|pod| pod.is_decoded()).count()
     }
 
-    /// The objects of a kind in the owner's namespace that have its UID among their owners, ordered by name.
+    /// The objects of a kind in `namespace` that have an owner with this UID, ordered by name.
     ///
-    /// Objects in other namespaces are left out, because any client can write this UID into its own objects.
+    /// Objects in other namespaces are left out, because any client can name this owner in the client's own objects.
     pub fn owned_by<'a, T: Cached>(
         &'a self,
         namespace: &str,
@@ -372,13 +375,13 @@ impl Cache {
         keys.filter_map(|key| T::table(self).get(key))
     }
 
-    /// The keys of the objects of [`Self::dependents_of`], starting after `last`. No pod is decoded.
+    /// Like [`Self::dependents_of`], but returns only the keys that come after `last`. No pod is decoded.
     pub fn owned_keys<'a, T: Cached>(
         &'a self,
         uid: &str,
         last: Option<&ObjectKey>,
     ) -> impl Iterator<Item = &'a ObjectKey> + use<'a, T> {
-        T::table(self).owned.keys_after(uid, last)
+        T::table(self).by_owner.keys_after(uid, last)
     }
 
     /// The objects of a kind in one namespace without a managing controller, by name. Controllers may adopt them.
@@ -512,7 +515,7 @@ trait Indexed {
         None
     }
 
-    /// The template of the pods that it creates.
+    /// The pod template, if the object is a Deployment or a ReplicaSet.
     fn template(&self) -> Option<&PodTemplateSpec> {
         None
     }

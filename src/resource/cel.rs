@@ -4,9 +4,10 @@
 //! functions for strings, lists, sets, quantities, addresses and URLs. Types are not checked before an expression
 //! runs, so a wrong type is a run-time error.
 //!
-//! Kagero does not use the crate `cel`, because untrusted clients may send expressions, so their steps must be counted
-//! and limited. That crate has no such limit: five nested `all` over ten items each keep it busy for a quarter of a
-//! second. A time limit would not help, because a thread cannot be stopped, and the simulation must repeat exactly.
+//! Untrusted clients may send expressions, so the interpreter counts evaluation steps and stops at a limit. Kagero does
+//! not use the crate `cel`, because that crate has no such limit. For example, five nested `all` macros over ten items
+//! each keep that crate busy for a quarter of a second. A time limit would not help: a thread cannot be stopped, and
+//! Kagero's simulation tests need deterministic results.
 
 mod authorizer;
 mod duration;
@@ -44,16 +45,17 @@ pub enum CompileError {
     /// The text is not a valid expression.
     #[error("Syntax error: {0}")]
     Syntax(String),
-    /// It calls a function that this interpreter does not have.
+    /// The expression calls a function that this interpreter does not have.
     #[error("function {0:?} is not served by Kagero")]
     UnknownFunction(String),
-    /// It reads a variable that does not exist.
+    /// The expression reads a variable that does not exist.
     #[error("undeclared reference to '{0}'")]
     Undeclared(String),
 }
 
 impl Program {
-    /// Parses an expression. All expressions of one definition share one memory limit, which `memory` tracks.
+    /// Parses an expression. All expressions of one CustomResourceDefinition share a memory limit, which `memory`
+    /// tracks.
     pub fn parse(text: &str, memory: &mut Patterns) -> Result<Self, CompileError> {
         if text.len() > TEXT_BYTES_MAX {
             let message = format!("an expression may have at most {TEXT_BYTES_MAX} bytes");
@@ -67,12 +69,12 @@ impl Program {
         Self::parse(text, &mut Patterns::default())
     }
 
-    /// Whether it reads this variable.
+    /// Whether the expression reads this variable.
     pub fn uses(&self, variable: &str) -> bool {
         self.variables().contains(variable)
     }
 
-    /// The variables that it reads, without those that it binds itself.
+    /// The variables that the expression reads, except variables that it declares itself, like `x` in `l.all(x, x > 0)`.
     fn variables(&self) -> BTreeSet<&str> {
         let mut found = BTreeSet::new();
         self.0.collect_variables(&mut Vec::new(), &mut found);
@@ -90,7 +92,7 @@ impl Program {
         }
     }
 
-    /// Evaluates the expression. Each step is subtracted from `steps`; running out of steps is an error.
+    /// Evaluates the expression. `steps` is the budget: evaluation decreases it, and fails when it is used up.
     pub fn run<'a>(
         &'a self,
         variables: BTreeMap<&'a str, Val<'a>>,
@@ -100,7 +102,7 @@ impl Program {
     }
 }
 
-/// Converts a JSON object to a value for a variable.
+/// Wraps a JSON object so that it can be the value of a CEL variable.
 pub fn object(value: &Value) -> Val<'_> {
     Val::from(value)
 }

@@ -1,13 +1,13 @@
-//! [`Schedule`]: Kubernetes' cron expressions (those of Go's `robfig/cron`), and when they are due in a time zone.
+//! [`Schedule`]: parses Kubernetes' cron expressions (the syntax of Go's `robfig/cron`), and computes their due times.
 //!
-//! Kagero has its own parser, because the published cron crates differ in what they accept and in how they treat a
-//! change to summer time. The time zone data is compiled into the program, because a container may have no
-//! `/usr/share/zoneinfo`, and all nodes must agree.
+//! Kagero has its own parser, because the published cron crates accept different syntax and handle daylight saving time
+//! differently. The time zone data is compiled into the program, because a container may have no
+//! `/usr/share/zoneinfo`, and all nodes must compute the same times.
 
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp, Zoned};
 
-/// How far the search for a due time goes. 29 February comes at least every eight years.
+/// How far to search for a due time. The rarest date, 29 February, occurs at least once in eight years.
 const SEARCH_HORIZON: SignedDuration = SignedDuration::from_hours(24 * 366 * 8);
 const MINUTE: SignedDuration = SignedDuration::from_mins(1);
 
@@ -20,7 +20,7 @@ pub enum Schedule {
     At(Fields),
 }
 
-/// The allowed numbers of each field, as bits.
+/// The allowed numbers of each cron field, as a bit set: bit `n` is set if the number `n` is allowed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fields {
     minutes: u64,
@@ -28,8 +28,9 @@ pub struct Fields {
     days: u64,
     months: u64,
     weekdays: u64,
-    /// Whether the day-of-month or the day-of-week field is `*`. If neither is, a day needs to match only one of them.
-    any_day: bool,
+    /// Whether the day-of-month or the day-of-week field is `*`. If both fields are restricted, a day is due when it
+    /// matches either field.
+    has_day_wildcard: bool,
 }
 
 /// Why a text is not a schedule.
@@ -97,11 +98,11 @@ impl Schedule {
             days,
             months: parse_field(months, &RANGES[3])?.0,
             weekdays,
-            any_day: any_day || any_weekday,
+            has_day_wildcard: any_day || any_weekday,
         }))
     }
 
-    /// The first due time after `after`. `None` if there is none within years, as for 30 February.
+    /// The first due time after `after`. Returns `None` if there is none within eight years, as for 30 February.
     pub fn next(&self, after: Timestamp, zone: &TimeZone) -> Option<Timestamp> {
         let fields = match self {
             Self::Every(interval) => return Some(after + *interval),
@@ -161,7 +162,7 @@ impl Fields {
         let has = |bits: u64, number: i8| bits >> number & 1 == 1;
         let day = has(self.days, local.day());
         let weekday = has(self.weekdays, local.weekday().to_sunday_zero_offset());
-        let matches_day = if self.any_day {
+        let matches_day = if self.has_day_wildcard {
             day && weekday
         } else {
             day || weekday
@@ -176,7 +177,7 @@ impl Fields {
     }
 }
 
-/// The numbers that a field allows, and whether it is `*`.
+/// Parses one cron field. Returns the allowed numbers as a bit set, and whether the field is `*`.
 fn parse_field(text: &str, range: &Range) -> Result<(u64, bool), ScheduleError> {
     let (mut bits, mut is_wildcard) = (0, false);
     for part in text.split(',') {
@@ -184,13 +185,13 @@ fn parse_field(text: &str, range: &Range) -> Result<(u64, bool), ScheduleError> 
             None => (part, None),
             Some((numbers, step)) => (numbers, Some(number(step, &[])?)),
         };
-        let star = matches!(numbers, "*" | "?");
+        let is_star = matches!(numbers, "*" | "?");
         let (first, last) = match numbers.split_once('-') {
-            _ if star => (range.min, range.max),
+            _ if is_star => (range.min, range.max),
             Some((first, last)) => (number(first, range.names)?, number(last, range.names)?),
             None => {
                 let only = number(numbers, range.names)?;
-                // `5/10` begins at 5 and has no end.
+                // `5/10` means every tenth number from 5 up to the field's maximum.
                 (only, if step.is_some() { range.max } else { only })
             }
         };
@@ -217,7 +218,7 @@ fn parse_field(text: &str, range: &Range) -> Result<(u64, bool), ScheduleError> 
             return Err(ScheduleError(format!("{error}: {part}")));
         }
         let step = step.unwrap_or(1);
-        is_wildcard |= star && step == 1;
+        is_wildcard |= is_star && step == 1;
         bits |= (first..=last)
             .step_by(step as usize)
             .fold(0, |bits, number| bits | 1 << number);
@@ -234,12 +235,12 @@ fn number(text: &str, names: &[&str]) -> Result<u32, ScheduleError> {
         let first = u32::from(names.len() == MONTHS.len());
         return Ok(at as u32 + first);
     }
-    let digits = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    let number = text.parse().ok().filter(|_| digits);
+    let is_all_digits = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
+    let number = text.parse().ok().filter(|_| is_all_digits);
     number.ok_or_else(|| ScheduleError(format!("failed to parse int from {text}")))
 }
 
-/// `@every` with a duration of Go's form: `1h30m`, `90s`. Fractions of a second do not count.
+/// Parses the duration after `@every`, such as `1h30m` or `90s`. Milliseconds are ignored.
 fn parse_every(text: &str) -> Result<Schedule, ScheduleError> {
     let error = || ScheduleError(format!("failed to parse duration @every {text}"));
     let mut rest = text;
@@ -277,15 +278,15 @@ mod tests {
         text.parse().unwrap()
     }
 
-    /// The next due times, in the zone's own time.
-    fn due(schedule: &str, zone: &str, after: &str, times: usize) -> Vec<String> {
+    /// The next due times, formatted as local times of the zone.
+    fn due_times(schedule: &str, zone: &str, after: &str, times: usize) -> Vec<String> {
         let (schedule, zone) = (Schedule::parse(schedule).unwrap(), time_zone(zone).unwrap());
         let mut now = at(after);
         let mut found = Vec::new();
         for _ in 0..times {
             let next = schedule.next(now, &zone).unwrap();
-            let back = schedule.last(now, next, &zone);
-            assert_eq!(back, Some(next), "backwards it is the same time");
+            let previous = schedule.last(now, next, &zone);
+            assert_eq!(previous, Some(next), "searching backwards should find the same time");
             assert_eq!(schedule.last(next, next, &zone), None);
             now = next;
             found.push(
@@ -309,7 +310,7 @@ mod tests {
                 "0 0 * * mon-fri",
                 ["Fri 01-02 00:00 +00:00", "Mon 01-05 00:00 +00:00"],
             ),
-            // One of the two fields for days is enough if both are set.
+            // If both day-of-month and day-of-week are set, a day needs to match only one of the two.
             (
                 "5 4 13 * FRI",
                 ["Fri 01-02 04:05 +00:00", "Fri 01-09 04:05 +00:00"],
@@ -331,7 +332,7 @@ mod tests {
                 ["Thu 01-01 01:30 +00:00", "Thu 01-01 03:00 +00:00"],
             ),
         ] {
-            assert_eq!(due(schedule, "UTC", new_year, 2), times, "{schedule}");
+            assert_eq!(due_times(schedule, "UTC", new_year, 2), times, "{schedule}");
         }
         let never = Schedule::parse("0 0 30 2 *").unwrap();
         assert_eq!(never.next(at(new_year), &TimeZone::UTC), None);
@@ -339,13 +340,13 @@ mod tests {
 
     #[test]
     fn a_change_of_the_clock_skips_or_repeats_an_hour() {
-        let spring = due("30 2 * * *", "Europe/Berlin", "2026-03-28T12:00:00Z", 1);
+        let spring = due_times("30 2 * * *", "Europe/Berlin", "2026-03-28T12:00:00Z", 1);
         assert_eq!(
             spring,
             ["Mon 03-30 02:30 +02:00"],
-            "there is no 02:30 on the 29th"
+            "29 March should be skipped, because it has no 02:30"
         );
-        let autumn = due("30 * * * *", "Europe/Berlin", "2026-10-24T23:45:00Z", 3);
+        let autumn = due_times("30 * * * *", "Europe/Berlin", "2026-10-24T23:45:00Z", 3);
         assert_eq!(
             autumn,
             [

@@ -1,8 +1,8 @@
 //! Custom resources: kinds that a CustomResourceDefinition (CRD) adds while the cluster runs.
 //!
-//! A CRD is an object like any other, so its kinds are part of the state at a revision. Every node serves the same
-//! kinds from the same revision on, and stops when the CRD is gone. There is no separate list to keep up to date:
-//! [`find`] looks up the CRD by its name, `<plural>.<group>`, and caches the parsed CRD for the next request.
+//! A CRD is stored like any other object. So all nodes start to serve a custom kind at the same store revision, and
+//! stop serving it when the CRD is deleted. There is no separate list of kinds to keep up to date. [`find`] looks up
+//! the CRD by its name, `<plural>.<group>`, and caches the parsed CRD for the next request.
 //!
 //! Custom objects are JSON that a schema describes ([`structure`]). A conversion between versions either changes only
 //! `apiVersion`, or calls a webhook ([`conversion`]).
@@ -44,13 +44,13 @@ use structure::Schema;
 /// The start of the store keys of all CRDs.
 pub const DEFINITIONS: &str = "customresourcedefinitions.apiextensions.k8s.io/";
 
-/// The size limit of the cache of parsed CRDs. It counts the bytes of their JSON, regular expressions and rules; the
-/// parsed form takes up to five times as much memory. The CRDs of the largest operators have 0.5 MB each, and most
-/// have 20 KB.
+/// The size limit of the cache of parsed CRDs. The size of a CRD is counted as the bytes of its JSON, regular
+/// expressions and CEL rules. The real memory use is up to five times as large. Most CRDs have about 20 KB, and those
+/// of the largest operators have 0.5 MB.
 const CACHE_BYTES_MAX: usize = 16 << 20;
 
-/// The most recently used CRDs in parsed form, by name. This cache only saves work: an entry is used only for exactly
-/// the JSON that it was parsed from.
+/// The most recently used CRDs in parsed form, by name. The cache cannot return stale data, because an entry is used
+/// only if the stored JSON is still the JSON that the entry was parsed from.
 static CACHE: Mutex<DefinitionCache> = Mutex::new(DefinitionCache {
     clock: 0,
     definitions: BTreeMap::new(),
@@ -68,10 +68,10 @@ pub fn read(name: &str, source: &Bytes) -> Option<Arc<Definition>> {
     let mut cache = CACHE.lock().unwrap_or_else(PoisonError::into_inner);
     cache.clock += 1;
     let now = cache.clock;
-    if let Some((used, existing)) = cache.definitions.get_mut(name)
+    if let Some((last_used, existing)) = cache.definitions.get_mut(name)
         && existing.is_from(source)
     {
-        *used = now;
+        *last_used = now;
         let definition = existing.clone();
         // Schemas are parsed lazily, after their definition was cached, so the cache may have grown since.
         if expressions_bytes() > CACHE_BYTES_MAX {
@@ -90,7 +90,7 @@ pub fn read(name: &str, source: &Bytes) -> Option<Arc<Definition>> {
 fn evict_oldest(definitions: &mut BTreeMap<String, (u64, Arc<Definition>)>) {
     let mut bytes: usize = definitions.values().map(|(_, d)| d.bytes()).sum();
     while bytes > CACHE_BYTES_MAX {
-        let oldest = definitions.iter().min_by_key(|(_, (used, _))| *used);
+        let oldest = definitions.iter().min_by_key(|(_, (last_used, _))| *last_used);
         let Some(name) = oldest.map(|(name, _)| name.clone()) else {
             break;
         };
@@ -133,8 +133,8 @@ fn stored_definitions<'a>(
     })
 }
 
-/// The number of bytes that [`all`] parses for this `group`. Above some tens of kilobytes, call [`all`] on another
-/// thread.
+/// The number of bytes of JSON that [`all`] parses for this `group`. If the result is more than some tens of kilobytes,
+/// the caller should run [`all`] on another thread.
 pub fn work_bytes(view: &View, group: Option<&str>) -> usize {
     stored_definitions(view, group)
         .map(|(_, text)| text.len())
@@ -151,8 +151,8 @@ pub fn definitions_version(view: &View) -> (usize, Revision) {
     })
 }
 
-/// The definitions of a group, by their names.
-pub fn of_group<'a>(
+/// The definitions in an API group, each with its name.
+pub fn definitions_in_group<'a>(
     view: &'a View,
     group: &'a str,
 ) -> impl Iterator<Item = (&'a str, Arc<Definition>)> {
@@ -198,7 +198,7 @@ impl Resource {
         &self.definition.versions[self.version_index]
     }
 
-    /// The schema of its objects.
+    /// The schema of this version's objects.
     pub fn schema(&self) -> &Schema {
         &self.definition.schemas()[self.version_index]
     }
@@ -208,7 +208,7 @@ impl Resource {
         self.definition.has_schemas()
     }
 
-    /// The schema as the definition has it, with descriptions.
+    /// The schema as the original JSON from the definition, including descriptions.
     pub fn schema_text(&self) -> Value {
         let definition: Value =
             serde_json::from_slice(self.definition.source()).unwrap_or_default();
@@ -240,7 +240,7 @@ impl Resource {
         object["apiVersion"] = self.api_version(self.version_index).into();
     }
 
-    /// Removes unknown fields. Returns messages about them.
+    /// Removes unknown fields. Returns a message for each removed field.
     pub fn prune(&self, object: &mut Value) -> Vec<String> {
         coerce::prune_root(object, self.schema())
     }
@@ -258,8 +258,8 @@ impl Resource {
         Ok(unknown)
     }
 
-    /// Validates an object. Values that are the same in `before` are not checked again, so that an object which an
-    /// older schema allowed can still be changed in other fields.
+    /// Validates an object. Values that have not changed since `before` are not checked again. So a client can still
+    /// update an object that has a value which only an older schema allowed.
     pub fn validate(&self, object: &Value, before: Option<&Value>, causes: &mut Causes) {
         let mut new_causes = Causes::default();
         values::check(object, before, self.schema(), &mut new_causes);
@@ -269,8 +269,8 @@ impl Resource {
         causes.append(new_causes);
     }
 
-    /// Whether a change of the object increases its generation. Changes of the metadata do not count, and neither do
-    /// changes of the status if that is a subresource.
+    /// Whether a change of the object increases its generation. Changes of the metadata are ignored. Changes of the
+    /// status are also ignored if the status is a subresource.
     pub fn is_new_generation(&self, object: &Value, before: &Value) -> bool {
         let without_ignored = |object: &Value| {
             let mut copy = object.clone();
@@ -302,7 +302,7 @@ impl Resource {
         )
     }
 
-    /// Sets the wanted number of replicas.
+    /// Sets the desired number of replicas.
     pub fn set_replicas(&self, object: &mut Value, replicas: Value) {
         let Some(scale) = &self.version().scale else {
             return;

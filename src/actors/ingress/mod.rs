@@ -43,7 +43,7 @@ use crate::env::entropy::Entropy;
 use crate::env::timers;
 use crate::env::workers::contain_future;
 use crate::raft::PeerId;
-use crate::resource::cache::ingresses::{SERVES, is_ours, serves};
+use crate::resource::cache::ingresses::{SERVES_INGRESS, is_ours, serves};
 use crate::resource::cache::nodes::INCARNATION;
 use crate::resource::{ObjectKey, Request, Writer};
 use crate::store::{Revision, View};
@@ -400,7 +400,7 @@ impl IngressServer {
             return;
         }
         let value = self.proxy.as_ref().map(|_| id);
-        let patch = json!({"metadata": {"annotations": {SERVES: value}}});
+        let patch = json!({"metadata": {"annotations": {SERVES_INGRESS: value}}});
         let key = ObjectKey::new("", &self.deps.node.1);
         self.write(WRITER.patch::<Node>(&key, patch));
     }

@@ -162,7 +162,7 @@ async fn a_node_serves_the_ingresses_in_its_replica() {
         match write.verb {
             Verb::Create(event) => has_event |= event["reason"] == "BadCertificate",
             Verb::Patch(_, patch) => {
-                let serves = &patch["metadata"]["annotations"][SERVES];
+                let serves = &patch["metadata"]["annotations"][SERVES_INGRESS];
                 announced |= *serves == PeerId(10).to_string();
             }
             other => panic!("{other:?}"),

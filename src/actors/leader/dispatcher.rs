@@ -31,7 +31,7 @@ use crate::env::network::Network;
 use crate::raft::{ClusterId, PeerId, Term};
 use crate::resource::cache::Change;
 use crate::resource::cache::nodes::is_ready;
-use crate::resource::cache::pods::{has_left_nothing, is_unique, node_name};
+use crate::resource::cache::pods::{has_left_nothing_on_node, is_unique, node_name};
 use crate::resource::cache::reads::{Read, reads};
 use crate::resource::request::time;
 use crate::resource::{Cache, ObjectKey};
@@ -313,7 +313,7 @@ impl LeaderState {
         let mut update = NodeUpdate::default();
         let pods = self.cache.pods_on(node);
         // Skip pods that the node rejected. There may be thousands, and the node has nothing to clean up for them.
-        for (key, pod) in pods.filter(|(_, pod)| !has_left_nothing(pod)) {
+        for (key, pod) in pods.filter(|(_, pod)| !has_left_nothing_on_node(pod)) {
             update.upsert.push(self.assignment(pod));
             let placed_pod = self.placed.get(key);
             update.reads.extend(

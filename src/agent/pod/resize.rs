@@ -8,7 +8,7 @@ use super::super::operation::Operation;
 use super::super::render::{self, NodeInfo};
 use super::super::types::{Assignment, Limits};
 use super::{InFlight, Instance, PodMachine, StepContext};
-use crate::resource::cache::pods::{Requests, requests, shared};
+use crate::resource::cache::pods::{Requests, requests, pod_level_resources};
 
 /// Why a resize is deferred or infeasible.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,7 +53,7 @@ impl PodMachine {
     pub(super) fn update_requests(&mut self, assignment: &Assignment) {
         self.requested = requests(&assignment.pod).ok();
         let spec = assignment.pod.spec.as_ref();
-        self.pod_level_resources = spec.and_then(shared).cloned();
+        self.pod_level_resources = spec.and_then(pod_level_resources).cloned();
         let status = assignment.pod.status.as_ref();
         let mut conditions = status
             .into_iter()

@@ -14,7 +14,7 @@ use super::super::types::{
 use super::{ConfigError, Context, env, score, volumes};
 use crate::agent::hash::spec_hash;
 use crate::agent::resolver::{CLUSTER_DOMAIN, Resolver};
-use crate::resource::cache::pods::shared;
+use crate::resource::cache::pods::pod_level_resources;
 use crate::resource::schema::quantity::Quantity;
 
 /// The lowest `cpu.shares` that the kernel accepts.
@@ -221,7 +221,7 @@ fn render_with_budget(
         working_dir: container.working_dir.clone().filter(|dir| !dir.is_empty()),
         mounts: volumes::mounts(context, container, &environment.values, budget)?,
         env: environment.into_pairs(),
-        limits: limits(container.resources.as_ref(), shared(context.spec()))?,
+        limits: limits(container.resources.as_ref(), pod_level_resources(context.spec()))?,
         oom_score: score::oom_score(context, container),
         user: user(context, &security)?,
         non_root: must_run_as_non_root(context, &security),

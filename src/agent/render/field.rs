@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::{Container, ResourceFieldSelector};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as ApiQuantity;
 
 use super::{ConfigError, Context};
-use crate::resource::cache::pods::shared;
+use crate::resource::cache::pods::pod_level_resources;
 use crate::resource::schema::quantity::Quantity;
 
 /// The value of a `fieldRef`. Unset fields such as `spec.serviceAccountName` are "", as in Kubernetes.
@@ -67,7 +67,7 @@ pub(super) fn resource(
     let container = container.ok_or_else(|| ConfigError::Field(selector.resource.clone()))?;
     let resources = container.resources.as_ref();
     let limit = |name: &str| resources.and_then(|r| r.limits.as_ref()?.get(name).cloned());
-    let limit_of_pod = |name: &str| shared(context.spec())?.limits.as_ref()?.get(name).cloned();
+    let limit_of_pod = |name: &str| pod_level_resources(context.spec())?.limits.as_ref()?.get(name).cloned();
     let request = |name: &str| resources.and_then(|r| r.requests.as_ref()?.get(name).cloned());
     let (kind, name) = selector
         .resource

@@ -20,7 +20,7 @@ use super::env::Budget;
 use super::expand::expand;
 use super::{ConfigError, Context, field, server};
 use crate::resource::account_token::token_key;
-use crate::resource::cache::pods::shared;
+use crate::resource::cache::pods::pod_level_resources;
 use crate::resource::cache::storage::{self, Claimed};
 use crate::resource::limits::truncated;
 use crate::resource::node_reads::bundle_key;
@@ -140,7 +140,7 @@ fn memory_bytes(context: &Context<'_>, limit: Option<&ApiQuantity>) -> Result<u6
             .map(|container| memory_limit(container.resources.as_ref()))
             .sum()
     };
-    let pod_limit = memory_limit(shared(context.spec())).or_else(containers_total);
+    let pod_limit = memory_limit(pod_level_resources(context.spec())).or_else(containers_total);
     let pod_limit = pod_limit.filter(|bytes| *bytes > 0);
     let limits = [limit, pod_limit].into_iter().flatten();
     Ok(limits.fold(context.node.memory_bytes, u64::min))

@@ -14,7 +14,7 @@ use crate::control::Outcome;
 use crate::control::pod_control::{BURST_PODS_MAX, PodControl};
 use crate::control::replicas::deletion_order;
 use crate::resource::Deletion;
-use crate::resource::cache::pods::{has_left_nothing, is_terminated, phase};
+use crate::resource::cache::pods::{has_left_nothing_on_node, is_terminated, phase};
 use crate::resource::schema::json::{items, member};
 
 /// The back-off after the first failure. It doubles with each failure, up to [`BACKOFF_MAX`], as in Kubernetes.
@@ -199,7 +199,7 @@ impl JobSync<'_> {
             .iter()
             .take_while(|(_, pod)| phase(pod) != "Succeeded");
         let mut failed =
-            since_success.filter(|(_, pod)| !was_disrupted(pod) || has_left_nothing(pod));
+            since_success.filter(|(_, pod)| !was_disrupted(pod) || has_left_nothing_on_node(pod));
         let Some((_, last)) = failed.next() else {
             return Duration::ZERO;
         };

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::control::patches::{at_this_version, without_finalizers};
 use crate::resource::cache::nodes::{eviction, is_ready};
 use crate::resource::cache::storage::{
-    ENFORCED, FOLDER, FORMER_NODE, IS_DEFAULT_CLASS, LEAVING, LOCAL_PATH, NODE_LOST,
+    ENFORCED, FOLDER_FINALIZER, FORMER_NODE, IS_DEFAULT_CLASS, LEAVING, LOCAL_PATH, NODE_LOST,
     PROVISIONED_BY, RECLAIM, RECREATE_EMPTY, RECREATED_AT, RESTORE, SAVED, SELECTED_NODE, SIZE,
     STORAGE_PROVISIONER, VOLUME_PROTECTION, annotation, bytes, folder_node, parse_move_id, phase,
     requested_bytes,
@@ -155,7 +155,7 @@ pub fn create_volume_request(
         "metadata": {
             "name": volume_name(&claim.metadata),
             "annotations": annotations,
-            "finalizers": [VOLUME_PROTECTION, FOLDER],
+            "finalizers": [VOLUME_PROTECTION, FOLDER_FINALIZER],
         },
         "spec": {
             "accessModes": spec.and_then(|spec| spec.access_modes.as_ref()),
@@ -198,7 +198,7 @@ pub fn folder_action(volume: &PersistentVolume, node: &str) -> Option<FolderActi
             .any(|finalizer| finalizer == name)
     };
     let is_due = meta.deletion_timestamp.is_some()
-        && has_finalizer(FOLDER)
+        && has_finalizer(FOLDER_FINALIZER)
         && !has_finalizer(VOLUME_PROTECTION);
     let policy = volume
         .spec
@@ -214,7 +214,7 @@ pub fn folder_action(volume: &PersistentVolume, node: &str) -> Option<FolderActi
 /// Removes the finalizer of a volume after its node has carried out the [`FolderAction`].
 pub fn remove_finalizer_request(volume: &PersistentVolume) -> Request {
     let name = volume.metadata.name.as_deref().unwrap_or_default();
-    let patch = without_finalizers(&volume.metadata, &[FOLDER]);
+    let patch = without_finalizers(&volume.metadata, &[FOLDER_FINALIZER]);
     WRITER.patch::<PersistentVolume>(&ObjectKey::new("", name), patch)
 }
 

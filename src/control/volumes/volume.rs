@@ -10,7 +10,7 @@ use super::super::patches::without_finalizers;
 use super::super::{Controller, Level, Outcome, ReconcileError};
 use super::{EventMaker, WRITER, local_path};
 use crate::resource::cache::storage::{
-    FOLDER, PROVISIONED_BY, VOLUME_PROTECTION, annotation, folder_node, refers_to_claim,
+    FOLDER_FINALIZER, PROVISIONED_BY, VOLUME_PROTECTION, annotation, folder_node, refers_to_claim,
     volume_name, volume_phase,
 };
 use crate::resource::cache::{Cached, Change};
@@ -128,7 +128,7 @@ fn finalize(
     }
     let node = folder_node(volume).unwrap_or_default();
     let is_gone = cache.get::<Node>(&ObjectKey::new("", node)).is_none();
-    if is_gone && has_finalizer(meta, FOLDER) && !has_finalizer(meta, VOLUME_PROTECTION) {
+    if is_gone && has_finalizer(meta, FOLDER_FINALIZER) && !has_finalizer(meta, VOLUME_PROTECTION) {
         let message = format!("Node {node} is gone; the volume's folder may still be on its disk");
         let event = events.volume_event(volume, Level::Warning, "FolderLeft", &message);
         outcome.write_with_event(local_path::remove_finalizer_request(volume), event);

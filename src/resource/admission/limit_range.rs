@@ -23,7 +23,7 @@ const CLAIM: &str = "PersistentVolumeClaim";
 /// Requests or limits by resource name: the parsed amount and its original text.
 type Amounts = BTreeMap<String, (Quantity, String)>;
 
-/// Adds the default requests and limits to the containers of a new pod that do not set their own.
+/// Adds the range's default requests and limits to the containers of a new pod. Values that are already set stay.
 pub(crate) fn set_defaults(range: &LimitRange, pod: &mut Value) {
     let (mut requests, mut limits) = (BTreeMap::new(), BTreeMap::new());
     for item in items_of(range, CONTAINER) {
@@ -38,7 +38,7 @@ pub(crate) fn set_defaults(range: &LimitRange, pod: &mut Value) {
         for container in items(&mut pod["spec"], list) {
             let name = container["name"].as_str().unwrap_or_default().to_owned();
             let resources = member(container, "resources");
-            for (part, word, defaults) in [
+            for (part, noun, defaults) in [
                 ("requests", "request", &requests),
                 ("limits", "limit", &limits),
             ] {
@@ -51,7 +51,7 @@ pub(crate) fn set_defaults(range: &LimitRange, pod: &mut Value) {
                 }
                 if !defaulted.is_empty() {
                     applied.push(format!(
-                        "{} {word} for {container_kind} {name}",
+                        "{} {noun} for {container_kind} {name}",
                         defaulted.join(", ")
                     ));
                 }
@@ -123,7 +123,8 @@ fn amounts(list: Option<&BTreeMap<String, Text>>) -> Amounts {
     list.filter_map(parse).collect()
 }
 
-/// Kubernetes' `minConstraint`, `maxConstraint` and `limitRequestRatioConstraint`.
+/// Returns a message for each minimum, maximum or ratio of `item` that is violated. Corresponds to Kubernetes'
+/// `minConstraint`, `maxConstraint` and `limitRequestRatioConstraint`.
 fn check(item: &LimitRangeItem, requests: &Amounts, limits: &Amounts) -> Vec<String> {
     let (mut violations, limit_type) = (Vec::new(), &item.type_);
     for (name, (min, text)) in amounts(item.min.as_ref()) {
@@ -217,7 +218,7 @@ mod tests {
     }
 
     /// Test cases: a rule, its amount, the container's request, its limit, and the expected message.
-    const RULES: [(&str, &str, &str, &str, &str); 12] = [
+    const CASES: [(&str, &str, &str, &str, &str); 12] = [
         (
             "min",
             "200m",
@@ -295,7 +296,7 @@ mod tests {
                 json!({"cpu": text})
             }
         };
-        for (rule, bound, request, limit, expected) in RULES {
+        for (rule, bound, request, limit, expected) in CASES {
             let item = json!({"type": "Container", rule: amount(bound)});
             let resources = json!({"requests": amount(request), "limits": amount(limit)});
             let containers = json!([{"name": "c", "resources": resources}]);
@@ -305,10 +306,10 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_counts_as_a_whole_and_a_claim_by_what_it_requests() {
+    fn ranges_limit_the_sum_of_a_pod_and_the_request_of_a_claim() {
         let pod_range = range(json!({"type": "Pod", "max": {"memory": "1Gi"}}));
-        let half = json!({"name": "c", "resources": {"limits": {"memory": "600Mi"}}});
-        let pod = pod(&json!([half, half]))["spec"].clone();
+        let container = json!({"name": "c", "resources": {"limits": {"memory": "600Mi"}}});
+        let pod = pod(&json!([container, container]))["spec"].clone();
         assert_eq!(
             pod_violations(&pod_range, &serde_json::from_value(pod).unwrap()),
             ["maximum memory usage per Pod is 1Gi, but limit is 1200Mi"]

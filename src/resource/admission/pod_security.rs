@@ -17,12 +17,12 @@ use crate::resource::version::KUBERNETES_MINOR;
 /// What a pod may do. The levels are ordered from the most permissive to the strictest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
-    /// Everything, even taking over its node.
+    /// The pod may do everything, even take over its node.
     #[default]
     Privileged,
-    /// What ordinary pods need. The known ways to take over a node are closed.
+    /// The pod may do what ordinary pods need. The known ways to take over a node are forbidden.
     Baseline,
-    /// Only what a hardened pod needs.
+    /// The pod must also be hardened: for example, it must not run as root.
     Restricted,
 }
 
@@ -86,11 +86,12 @@ impl fmt::Display for Rule {
     }
 }
 
-/// The namespace label with the level that a pod must meet to be accepted. Workloads are never refused.
+/// The namespace label that sets the level that a pod must meet to be accepted. Only pods are refused; workloads such
+/// as Deployments are not.
 pub(crate) const ENFORCE: &str = "pod-security.kubernetes.io/enforce";
-/// The namespace label with the level that a pod must meet to cause no warning.
+/// The namespace label that sets the level for warnings. A pod that violates this level causes a warning.
 const WARN: &str = "pod-security.kubernetes.io/warn";
-/// The namespace label with the level that a pod must meet to cause no entry in the audit log.
+/// The namespace label that sets the level for audits. In Kubernetes, a violation is recorded in the audit log.
 const AUDIT: &str = "pod-security.kubernetes.io/audit";
 
 /// The levels that the labels of a namespace set.
@@ -104,38 +105,39 @@ impl Policy {
     /// Reads the labels of a namespace. An invalid `enforce` label counts as the strictest level. Each invalid label
     /// is added to `causes`.
     ///
-    /// `default` applies to a namespace without labels, but not to `kube-system`. Network plug-ins and other parts of
-    /// the cluster run there, and a user who may create pods there can become an administrator anyway.
+    /// `default` is the level of a namespace without labels. The exception is `kube-system`, whose default is
+    /// `Privileged`. Network plug-ins and other parts of the cluster run in `kube-system`, and a user who may create
+    /// pods there can become an administrator anyway.
     pub(crate) fn of(namespace: &Value, default: Level, causes: &mut Causes) -> Self {
         let labels = &namespace["metadata"]["labels"];
         let default = match namespace["metadata"]["name"].as_str() {
             Some("kube-system") => Level::Privileged,
             _ => default,
         };
-        let level = |level: Level| Rule {
+        let rule_at = |level: Level| Rule {
             level,
             version: Version::default(),
         };
-        let enforce = read_rule(labels, ENFORCE, level(default), Level::Restricted, causes);
-        // The level for audits has no effect yet, but a mistake in its label is an error.
-        read_rule(labels, AUDIT, level(default), Level::Privileged, causes);
-        // A client that writes a workload should be warned at once that its pods would be refused.
+        let enforce = read_rule(labels, ENFORCE, rule_at(default), Level::Restricted, causes);
+        // The audit level has no effect yet. The label is read only to report an invalid value.
+        read_rule(labels, AUDIT, rule_at(default), Level::Privileged, causes);
+        // `warn` defaults to `enforce`, so a client that writes a workload learns at once that the pods will be refused.
         let default_warn = if labels[WARN].is_null() {
             enforce
         } else {
-            level(default)
+            rule_at(default)
         };
         let warn = read_rule(labels, WARN, default_warn, Level::Privileged, causes);
         Self { enforce, warn }
     }
 }
 
-/// Reads one of the three labels and its version.
+/// Reads one label ([`ENFORCE`], [`WARN`] or [`AUDIT`]) and the matching `<label>-version` label.
 fn read_rule(
     labels: &Value,
     label: &str,
     default: Rule,
-    invalid: Level,
+    level_if_invalid: Level,
     causes: &mut Causes,
 ) -> Rule {
     let mut rule = default;
@@ -145,7 +147,7 @@ fn read_rule(
     if let Some(text) = labels[label].as_str() {
         rule.level = text.parse().unwrap_or_else(|detail: String| {
             report_invalid(label, &detail);
-            invalid
+            level_if_invalid
         });
     }
     let version = format!("{label}-version");
@@ -210,7 +212,7 @@ pub(crate) fn required_level(spec: &Value, annotations: &Value) -> Level {
     }
 }
 
-/// Warnings for a client that makes a namespace stricter than its pods are. `pods` are those of the namespace.
+/// Returns warnings about the existing `pods` of a namespace that violate the namespace's new `enforce` level.
 pub(crate) fn existing_pod_warnings<'a>(
     namespace: &str,
     enforce: Rule,

@@ -1,5 +1,7 @@
-//! ResourceQuotas: computes what an object uses, and which quotas it counts against. The rules and messages are those
-//! of Kubernetes' quota evaluators.
+//! ResourceQuotas: computes the resource usage of an object, and finds the quotas that apply to the object. The rules
+//! and messages are the same as in Kubernetes.
+//!
+//! A kind is identified by its store prefix, `<plural>[.<group>]`, for example `pods` or `jobs.batch`.
 //!
 //! `plan/admission.rs` adds the usage of a write; `control/quotas.rs` subtracts the usage of objects that are gone.
 
@@ -14,22 +16,22 @@ use k8s_openapi::api::core::v1::{
 };
 
 use crate::resource::cache;
-use crate::resource::cache::pods::{Part, is_extended, is_terminated, shared, totals};
+use crate::resource::cache::pods::{Part, is_extended, is_terminated, pod_level_resources, totals};
 use crate::resource::kinds::registry::{Kind, kinds};
 use crate::resource::schema::quantity::Quantity;
 
 /// Amounts by their names in a quota: `pods`, `requests.cpu`, `count/jobs.batch`.
 pub(crate) type Amounts = BTreeMap<String, Quantity>;
 
-/// Kinds that a quota can also count by their plural name alone.
+/// Kinds that a quota can name by their plural alone: `secrets` means the same as `count/secrets`.
 pub(crate) const COUNTED_BY_PLURAL: [&str; 4] = [
     "configmaps",
     "replicationcontrollers",
     "resourcequotas",
     "secrets",
 ];
-/// The names under which a quota counts a pod until it has ended. If a quota has one of the first six, every container
-/// must set it.
+/// The resource names under which a quota counts a pod that has not finished. The first [`REQUIRED_RESOURCE_COUNT`]
+/// names are special: if a quota limits one of these resources, every container must specify that resource.
 pub(crate) const POD_RESOURCES: [&str; 10] = [
     "cpu",
     "limits.cpu",
@@ -46,8 +48,8 @@ const REQUIRED_RESOURCE_COUNT: usize = 6;
 /// The names under which a quota counts a Service.
 pub(crate) const SERVICE_RESOURCES: [&str; 3] =
     ["services", "services.loadbalancers", "services.nodeports"];
-/// The names under which a quota counts claims of all storage classes. For one class, the name has the class name and
-/// [`STORAGE_CLASS_SUFFIX`] as a prefix.
+/// The resource names under which a quota counts claims of all storage classes. The name for a single class is
+/// `<class>.storageclass.storage.k8s.io/<name>`.
 pub(crate) const CLAIM_RESOURCES: [&str; 2] = ["persistentvolumeclaims", "requests.storage"];
 const STORAGE_CLASS_SUFFIX: &str = ".storageclass.storage.k8s.io/";
 
@@ -57,7 +59,7 @@ pub(crate) enum Object<'a> {
     Pod(&'a Pod),
     Service(&'a Service),
     Claim(&'a PersistentVolumeClaim),
-    /// An object of any other kind. Quotas only count such objects.
+    /// An object of any other kind. Quotas limit only the number of these objects.
     Other,
 }
 
@@ -72,17 +74,19 @@ pub(crate) fn amount(name: &str, sum: u64) -> Quantity {
 
 /// An amount as Kubernetes writes it.
 pub(crate) fn text(name: &str, amount: Quantity) -> String {
-    let last = name.rsplit('/').next().unwrap_or(name);
-    let bytes = ["memory", "storage"].iter().any(|end| last.ends_with(end));
-    if (bytes || last.contains("hugepages-")) && !name.starts_with("count/") {
+    let resource = name.rsplit('/').next().unwrap_or(name);
+    let is_in_bytes = ["memory", "storage"].iter().any(|suffix| resource.ends_with(suffix));
+    if (is_in_bytes || resource.contains("hugepages-")) && !name.starts_with("count/") {
         amount.bytes()
     } else {
         amount.decimal()
     }
 }
 
-/// The usage of an object of the kind with this store prefix, at the given time. If the usage will change without a
-/// write, the second value says when.
+/// Returns the usage of an object at the time `now`. `prefix` is the store prefix of the object's kind.
+///
+/// The second result is the time until the usage changes without a write, which happens when the grace period of a
+/// deleted pod ends.
 pub(crate) fn usage(
     prefix: &str,
     object: Object<'_>,
@@ -109,8 +113,8 @@ pub(crate) fn usage(
     (used, changes_in)
 }
 
-/// How much longer a pod counts against quotas; `None` means as long as it exists. The limit ensures that a deleted
-/// pod on an unreachable node does not use up the quota for ever.
+/// How much longer a pod counts against quotas; `None` means as long as the pod exists. A deleted pod counts only until
+/// its grace period ends. Otherwise a deleted pod on an unreachable node would use up the quota for ever.
 fn remaining_quota_time(pod: &Pod, now: Timestamp) -> Option<Duration> {
     if is_terminated(pod) {
         return Some(Duration::ZERO);
@@ -176,7 +180,7 @@ fn claim_usage(claim: &PersistentVolumeClaim) -> Amounts {
     used
 }
 
-/// Whether objects of a kind can count for this name in a quota.
+/// Whether objects of the kind `prefix` can add to the usage of the quota resource `name`.
 pub(crate) fn counts_for(prefix: &str, name: &str) -> bool {
     if name.strip_prefix("count/") == Some(prefix) {
         return true;
@@ -197,8 +201,8 @@ pub(crate) fn counts_for(prefix: &str, name: &str) -> bool {
     }
 }
 
-/// The store prefixes of the kinds that the quota controller can count. It must subtract their objects when they are
-/// gone.
+/// The store prefixes of the kinds that the quota controller can count. Quotas support only these kinds, because the
+/// controller must subtract the usage of deleted objects.
 static COUNTABLE_PREFIXES: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
     let is_cached =
         |kind: &&Kind| kind.kind != "Event" && cache::untyped_kinds(kind.kind).next().is_none();
@@ -209,8 +213,8 @@ static COUNTABLE_PREFIXES: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
     counted.map(Kind::prefix).collect()
 });
 
-/// Whether the quota controller can count the objects for this name. Each write in a namespace calls this for all
-/// names in the namespace's quotas.
+/// Whether the quota controller can compute the usage of the quota resource `name`. This function should be fast: each
+/// write calls it for every resource name in the quotas of the namespace.
 pub(crate) fn is_counted(name: &str) -> bool {
     match name.strip_prefix("count/") {
         Some(prefix) => COUNTABLE_PREFIXES.contains(prefix),
@@ -244,7 +248,7 @@ fn has_scope(scope: &ScopedResourceSelectorRequirement, object: Object<'_>) -> b
         Object::Claim(claim) if scope.scope_name == "VolumeAttributesClass" => {
             let spec = claim.spec.as_ref();
             let class = spec.and_then(|spec| spec.volume_attributes_class_name.as_deref());
-            return selects(scope, class);
+            return scope_matches_value(scope, class);
         }
         _ => return false,
     };
@@ -259,7 +263,7 @@ fn has_scope(scope: &ScopedResourceSelectorRequirement, object: Object<'_>) -> b
         "NotTerminating" => !has_deadline,
         "BestEffort" => class == Some("BestEffort"),
         "NotBestEffort" => class != Some("BestEffort"),
-        "PriorityClass" => selects(
+        "PriorityClass" => scope_matches_value(
             scope,
             spec.and_then(|spec| spec.priority_class_name.as_deref()),
         ),
@@ -268,7 +272,7 @@ fn has_scope(scope: &ScopedResourceSelectorRequirement, object: Object<'_>) -> b
     }
 }
 
-fn selects(scope: &ScopedResourceSelectorRequirement, value: Option<&str>) -> bool {
+fn scope_matches_value(scope: &ScopedResourceSelectorRequirement, value: Option<&str>) -> bool {
     let value = value.filter(|value| !value.is_empty());
     let mut values = scope.values.iter().flatten();
     let is_listed = value.is_some_and(|value| values.any(|other| other == value));
@@ -318,21 +322,21 @@ fn has_cross_namespace_affinity(pod: &Pod) -> bool {
     terms.iter().any(is_cross_namespace)
 }
 
-/// The limits of a quota, without the names that cannot be counted.
+/// The limits of a quota (`spec.hard`), without the resources whose usage cannot be computed.
 pub(crate) fn hard(quota: &ResourceQuota) -> Amounts {
     let hard = quota.spec.as_ref().and_then(|spec| spec.hard.as_ref());
     let hard = hard
         .into_iter()
         .flatten()
         .filter(|(name, _)| is_counted(name));
-    let read = hard.filter_map(|(name, text)| Some((name.clone(), Quantity::parse(&text.0).ok()?)));
-    read.collect()
+    let parsed = hard.filter_map(|(name, text)| Some((name.clone(), Quantity::parse(&text.0).ok()?)));
+    parsed.collect()
 }
 
 /// Returns the message "must specify …" if a container of a new pod does not set a resource that the quota counts. A
 /// pod with pod-level resources (`spec.resources`) is exempt.
 pub(crate) fn missing_resources_error(hard: &Amounts, pod: &Pod) -> Option<String> {
-    let spec = pod.spec.as_ref().filter(|spec| shared(spec).is_none())?;
+    let spec = pod.spec.as_ref().filter(|spec| pod_level_resources(spec).is_none())?;
     let init = spec.init_containers.iter().flatten();
     let containers: Vec<_> = spec.containers.iter().chain(init).collect();
     let mut missing = Vec::new();
@@ -391,7 +395,7 @@ pub(crate) fn exceeded_error(
     ))
 }
 
-/// An object of which only the parts that quotas need are decoded.
+/// The owned form of [`Object`]. Only pods, Services and claims are decoded.
 #[derive(Debug)]
 pub(crate) enum Decoded {
     Pod(Box<Pod>),
@@ -411,7 +415,7 @@ impl Decoded {
         })
     }
 
-    /// The object.
+    /// Borrows the decoded object.
     pub(crate) fn get(&self) -> Object<'_> {
         match self {
             Self::Pod(pod) => Object::Pod(pod),

@@ -27,7 +27,7 @@ pub(super) fn compare(before: &Value, after: &Value, form: Form<'_>) -> Comparis
     comparison
 }
 
-/// Compares two values, of which one may be absent.
+/// Compares the old and the new value of a field. `None` means that the field is absent.
 fn compare_values(before: Option<&Value>, after: Option<&Value>, form: Form<'_>) -> Comparison {
     let mut comparison = Comparison::default();
     if before == after {
@@ -44,27 +44,27 @@ fn compare_values(before: Option<&Value>, after: Option<&Value>, form: Form<'_>)
         before.and_then(Value::as_object),
         after.and_then(Value::as_object),
     );
-    for name in names(old, new) {
+    for name in member_names(old, new) {
         let (old, new) = (
             old.and_then(|old| old.get(name)),
             new.and_then(|new| new.get(name)),
         );
-        comparison.put(
+        comparison.insert_child(
             &format!("f:{name}"),
             compare_values(old, new, form.member(name)),
         );
     }
-    let (old, new) = (items(before, form), items(after, form));
+    let (old, new) = (items_by_key(before, form), items_by_key(after, form));
     for step in old
         .keys()
         .chain(new.keys().filter(|step| !old.contains_key(*step)))
     {
-        let none = Vec::new();
+        let no_items = Vec::new();
         let (old, new) = (
-            old.get(step).unwrap_or(&none),
-            new.get(step).unwrap_or(&none),
+            old.get(step).unwrap_or(&no_items),
+            new.get(step).unwrap_or(&no_items),
         );
-        comparison.put(step, compare_items(old, new, form.item()));
+        comparison.insert_child(step, compare_items(old, new, form.item()));
     }
     comparison.removed.includes_self |= after.is_none();
     comparison.written.includes_self |= before.is_none();
@@ -72,14 +72,14 @@ fn compare_values(before: Option<&Value>, after: Option<&Value>, form: Form<'_>)
 }
 
 impl Comparison {
-    fn put(&mut self, step: &str, comparison: Self) {
-        self.removed.put(step.to_owned(), comparison.removed);
-        self.written.put(step.to_owned(), comparison.written);
+    fn insert_child(&mut self, step: &str, comparison: Self) {
+        self.removed.insert_child(step.to_owned(), comparison.removed);
+        self.written.insert_child(step.to_owned(), comparison.written);
     }
 }
 
-/// Compares the list items that have one key. There is normally one such item, but an update may write duplicates.
-/// Duplicates are owned together, as a single field.
+/// Compares the old and the new list items that have the same key. A key normally has one item, but an update may
+/// write duplicates. All duplicates of a key count as a single field.
 fn compare_items(old: &[&Value], new: &[&Value], form: Form<'_>) -> Comparison {
     let mut comparison = Comparison::default();
     match (old.len() > 1, new.len() > 1) {
@@ -101,7 +101,8 @@ fn compare_items(old: &[&Value], new: &[&Value], form: Form<'_>) -> Comparison {
     comparison
 }
 
-/// Whether a value is owned as a whole, because both before and after it is a scalar, atomic or empty.
+/// Whether the field has no parts that can be owned separately. This is the case if both the old and the new value are
+/// absent, scalar, atomic or empty.
 fn is_leaf(before: Option<&Value>, after: Option<&Value>, form: Form<'_>) -> bool {
     let has_parts = |value: &Value| match value {
         Value::Object(members) => !form.is_atomic() && !members.is_empty(),
@@ -111,8 +112,8 @@ fn is_leaf(before: Option<&Value>, after: Option<&Value>, form: Form<'_>) -> boo
     !before.is_some_and(has_parts) && !after.is_some_and(has_parts)
 }
 
-/// The names of the members of both objects, each once.
-fn names<'a>(
+/// The member names that occur in either object, without duplicates.
+fn member_names<'a>(
     old: Option<&'a Map<String, Value>>,
     new: Option<&'a Map<String, Value>>,
 ) -> impl Iterator<Item = &'a String> {
@@ -122,7 +123,7 @@ fn names<'a>(
 }
 
 /// Groups the items of a list by their keys.
-fn items<'a>(list: Option<&'a Value>, form: Form<'_>) -> BTreeMap<String, Vec<&'a Value>> {
+fn items_by_key<'a>(list: Option<&'a Value>, form: Form<'_>) -> BTreeMap<String, Vec<&'a Value>> {
     let mut items: BTreeMap<String, Vec<&Value>> = BTreeMap::new();
     for item in list.and_then(Value::as_array).into_iter().flatten() {
         if let Some(step) = form.step(item) {

@@ -1,4 +1,5 @@
-//! [`Form`]: how the parts of a value can be owned, according to its type. Covers built-in kinds and custom resources.
+//! [`Form`]: the type information that server-side apply needs, for built-in kinds and custom resources. The form of a
+//! value says whether managers own the value as a whole (it is atomic), or own its fields or items separately.
 
 use serde_json::{Map, Value, json};
 
@@ -12,7 +13,7 @@ use crate::resource::schema::{self, Leaf, Ownership, Presence, Shape, Type};
 pub enum Form<'a> {
     /// An object with these fields.
     Object(&'static Type),
-    /// Any other value of the schema table.
+    /// Any other value of a built-in kind: a scalar, a list, a map or an atomic object.
     Value(Shape, Ownership),
     /// A value of a custom resource.
     Custom(&'a Schema),
@@ -25,12 +26,13 @@ pub enum Form<'a> {
 pub(super) enum List<'a> {
     /// Items are not identified; the list is owned as a whole.
     Atomic,
-    /// By their values.
+    /// Each item is identified by its value.
     Set,
-    /// By these fields.
+    /// Each item is identified by these key fields.
     Map(Keys<'a>),
 }
 
+/// The names of the key fields of a list: joined by commas for built-in kinds, or as a slice for custom resources.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Keys<'a> {
     Joined(&'static str),
@@ -83,8 +85,8 @@ impl<'a> Form<'a> {
         }
     }
 
-    /// The form of the member or item at a step of `FieldsV1`.
-    pub(super) fn below(self, step: &str) -> Self {
+    /// The form of the member or item that `step` selects. A step is one key in `FieldsV1`, such as `f:spec`.
+    pub(super) fn at_step(self, step: &str) -> Self {
         step.strip_prefix("f:")
             .map_or_else(|| self.item(), |name| self.member(name))
     }
@@ -99,8 +101,8 @@ impl<'a> Form<'a> {
     }
 
     /// Adds the fields that Kubernetes' Go types always have: `{}` for an object that is not a pointer, and null for a
-    /// required list or map. Then no manager is recorded as having added them.
-    pub(super) fn complete(self, value: &mut Value) {
+    /// required list or map. With these fields present before and after a write, no manager becomes their owner.
+    pub(super) fn add_zero_values(self, value: &mut Value) {
         match value {
             Value::Object(members) => {
                 if let Self::Object(ty) = self {
@@ -118,10 +120,10 @@ impl<'a> Form<'a> {
                     }
                 }
                 for (name, value) in members {
-                    self.member(name).complete(value);
+                    self.member(name).add_zero_values(value);
                 }
             }
-            Value::Array(items) => items.iter_mut().for_each(|item| self.item().complete(item)),
+            Value::Array(items) => items.iter_mut().for_each(|item| self.item().add_zero_values(item)),
             _ => {}
         }
     }
@@ -149,7 +151,7 @@ impl<'a> Form<'a> {
         }
     }
 
-    /// The step of `FieldsV1` to an item of a list; `None` if the list is atomic.
+    /// The `FieldsV1` step that selects a list item, such as `k:{"name":"web"}`; `None` if the list is atomic.
     pub(super) fn step(self, item: &Value) -> Option<String> {
         match self.list() {
             List::Atomic => None,
@@ -159,7 +161,7 @@ impl<'a> Form<'a> {
                     let value = item
                         .get(name)
                         .map(without_zero_fraction)
-                        .or_else(|| self.item().default(name));
+                        .or_else(|| self.item().default_key_value(name));
                     Some((name.to_owned(), value?))
                 };
                 let keys: Map<String, Value> = match keys {
@@ -172,10 +174,10 @@ impl<'a> Form<'a> {
     }
 
     /// The default for a key field that a list item does not set.
-    fn default(self, name: &str) -> Option<Value> {
+    fn default_key_value(self, name: &str) -> Option<Value> {
         match self {
             Self::Custom(schema) => schema.property(name)?.default.as_deref().cloned(),
-            // In Kubernetes' own types only ports have a protocol, and an image pull secret may lack its name.
+            // In built-in kinds, two key fields are optional: the protocol of a port, and the name of an image pull secret.
             _ => match name {
                 "protocol" => Some("TCP".into()),
                 "name" => Some("".into()),

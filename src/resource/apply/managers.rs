@@ -9,13 +9,13 @@ use super::merge::{fields_of, merge, prune};
 use super::set::Set;
 use crate::resource::request::time;
 
-/// The maximum number of managers that only updated an object, as in Kubernetes. Above it, the oldest are merged into
-/// one.
+/// The maximum number of updaters of an object, as in Kubernetes. An updater is a manager that wrote without
+/// server-side apply. If there are more updaters, the oldest are merged into one.
 const UPDATERS_MAX: usize = 10;
 /// The name of the manager into which the oldest updaters are merged.
 const ANCIENT_CHANGES_MANAGER: &str = "ancient-changes";
-/// The maximum number of entries that are read from an object. Any client that may write the object can also write
-/// them.
+/// The maximum number of `managedFields` entries that are read. A limit is needed because any client that may write the
+/// object can also write these entries.
 const ENTRIES_MAX: usize = 100;
 
 /// The manager that makes a write, and the time of the write.
@@ -23,20 +23,20 @@ const ENTRIES_MAX: usize = 100;
 pub struct Writer<'a> {
     /// The field manager.
     pub manager: &'a str,
-    /// The version of the object that it sent.
+    /// The `apiVersion` of the object that the manager sent.
     pub api_version: &'a str,
     /// The subresource, "" for the object itself.
     pub subresource: &'a str,
-    /// The time.
+    /// The time of the write.
     pub now: Timestamp,
 }
 
-/// One owner.
+/// One entry of `managedFields`: a manager and the fields that it owns.
 #[derive(Clone, Debug, PartialEq)]
 struct Entry {
     manager: String,
-    /// Whether it applied a configuration. Otherwise it changed single fields.
-    applied: bool,
+    /// Whether the operation was `Apply`, and not `Update`.
+    is_apply: bool,
     api_version: String,
     subresource: String,
     time: String,
@@ -65,7 +65,7 @@ impl Managers {
             let is_valid = !text("operation").is_empty() && entry["fieldsV1"].is_object();
             is_valid.then(|| Entry {
                 manager: text("manager"),
-                applied: entry["operation"] == "Apply",
+                is_apply: entry["operation"] == "Apply",
                 api_version: text("apiVersion"),
                 subresource: text("subresource"),
                 time: text("time"),
@@ -80,8 +80,8 @@ impl Managers {
         self.0.is_empty()
     }
 
-    /// The managers of an object to which a configuration is applied for the first time. They own all its fields
-    /// except those in `except`.
+    /// Creates the initial managers of an object just before its first apply. The manager `before-first-apply` gets
+    /// all fields of the object that are not in `except`.
     ///
     /// If the status is a subresource, `created` is the object with its initial status. Status fields that still have
     /// their initial value get no owner.
@@ -95,18 +95,18 @@ impl Managers {
         let time = object["metadata"]["creationTimestamp"].as_str();
         let entry = |subresource: &str, fields: &Set| Entry {
             manager: super::BEFORE_FIRST_APPLY.to_owned(),
-            applied: false,
+            is_apply: false,
             api_version: api_version.to_owned(),
             subresource: subresource.to_owned(),
             time: time.unwrap_or_default().to_owned(),
             fields: fields.without(except),
         };
         let mut fields =
-            without_server_fields(compare_completed(&Value::Null, object, form).written);
+            without_server_fields(compare_with_zero_values(&Value::Null, object, form).written);
         let mut entries = Vec::new();
         if let Some(created) = created {
             fields.children.remove("f:status");
-            let mut status = compare_completed(created, object, form).written;
+            let mut status = compare_with_zero_values(created, object, form).written;
             status.children.retain(|step, _| step == "f:status");
             entries.push(entry("status", &status));
         }
@@ -119,7 +119,7 @@ impl Managers {
         let entry = |entry: &Entry| {
             let mut json = json!({
                 "manager": entry.manager,
-                "operation": if entry.applied { "Apply" } else { "Update" },
+                "operation": if entry.is_apply { "Apply" } else { "Update" },
                 "apiVersion": entry.api_version,
                 "time": entry.time,
                 "fieldsType": "FieldsV1",
@@ -136,8 +136,8 @@ impl Managers {
     /// Applies a configuration. Returns the new object.
     ///
     /// # Errors
-    /// The conflicts: fields that other managers own and that would change. With `force`, the writer takes them over
-    /// instead.
+    /// Returns the conflicts: the fields that would change but belong to other managers. With `force` there is no
+    /// error, and the writer becomes the owner of these fields.
     pub fn apply(
         &mut self,
         object: &Value,
@@ -147,7 +147,7 @@ impl Managers {
         force: bool,
     ) -> Result<Value, Vec<Conflict>> {
         self.adapt_to_schema(form);
-        let before = complete(object, form);
+        let before = with_zero_values(object, form);
         let config_fields = fields_of(config, form);
         let mut previously_applied = Set::default();
         let mut owned = config_fields.clone();
@@ -158,13 +158,13 @@ impl Managers {
                 owned.add(&entry.fields);
             }
         }
-        // The fields that `complete` adds are used only for comparing. If they were stored, a Deployment's template
-        // would seem to have changed.
+        // Zero values are added only to the copies that are compared. If zero values were stored, the template of a
+        // Deployment would seem to have changed.
         let mut merged = merge(object, config, form);
         if !previously_applied.is_empty() {
             merged = prune(&merged, &previously_applied, &owned, form);
         }
-        let after = complete(&merged, form);
+        let after = with_zero_values(&merged, form);
         let changes = compare(&before, &after, form);
         let others = || {
             self.0
@@ -197,10 +197,10 @@ impl Managers {
         Ok(merged)
     }
 
-    /// Records the manager of the fields that were changed by a write other than apply.
+    /// Records a write that is not an apply: the writer becomes the owner of the fields that it changed.
     pub fn update(&mut self, before: &Value, object: &Value, form: Form<'_>, writer: Writer<'_>) {
         self.adapt_to_schema(form);
-        let changes = compare_completed(before, object, form);
+        let changes = compare_with_zero_values(before, object, form);
         let written = without_server_fields(changes.written);
         for entry in &mut self.0 {
             entry.fields = entry.fields.without(&changes.removed);
@@ -212,8 +212,8 @@ impl Managers {
             *self = std::mem::take(self).normalized();
             return;
         }
-        let own = self.0.iter().find(|entry| entry.belongs_to(writer, false));
-        let mut fields = own.map(|entry| entry.fields.clone()).unwrap_or_default();
+        let own_entry = self.0.iter().find(|entry| entry.belongs_to(writer, false));
+        let mut fields = own_entry.map(|entry| entry.fields.clone()).unwrap_or_default();
         fields.add(&written);
         self.set_owned_fields(writer, false, fields, true);
     }
@@ -231,14 +231,14 @@ impl Managers {
     fn set_owned_fields(
         &mut self,
         writer: Writer<'_>,
-        applied: bool,
+        is_apply: bool,
         fields: Set,
         has_changed: bool,
     ) {
         let existing = self
             .0
             .iter()
-            .position(|entry| entry.belongs_to(writer, applied));
+            .position(|entry| entry.belongs_to(writer, is_apply));
         let existing = existing.map(|at| self.0.remove(at));
         let time = match existing {
             Some(existing) if !has_changed => existing.time,
@@ -246,7 +246,7 @@ impl Managers {
         };
         self.0.push(Entry {
             manager: writer.manager.to_owned(),
-            applied,
+            is_apply,
             api_version: writer.api_version.to_owned(),
             subresource: writer.subresource.to_owned(),
             time,
@@ -255,21 +255,21 @@ impl Managers {
         *self = std::mem::take(self).normalized();
     }
 
-    /// Removes managers without fields, sorts the others as Kubernetes does, and merges the oldest if there are too
-    /// many.
+    /// Removes managers without fields, and sorts the remaining managers as Kubernetes does. Merges the oldest updaters
+    /// if there are more than [`UPDATERS_MAX`].
     fn normalized(mut self) -> Self {
         self.0.retain(|entry| !entry.fields.is_empty());
         let order = |entry: &Entry| {
             (
-                !entry.applied,
+                !entry.is_apply,
                 entry.time.clone(),
                 entry.manager.clone(),
                 entry.subresource.clone(),
             )
         };
         self.0.sort_by_key(order);
-        while self.0.iter().filter(|entry| !entry.applied).count() > UPDATERS_MAX {
-            let Some(first) = self.0.iter().position(|entry| !entry.applied) else {
+        while self.0.iter().filter(|entry| !entry.is_apply).count() > UPDATERS_MAX {
+            let Some(first) = self.0.iter().position(|entry| !entry.is_apply) else {
                 break;
             };
             let oldest = self.0.remove(first);
@@ -282,11 +282,11 @@ impl Managers {
 }
 
 impl Entry {
-    fn belongs_to(&self, writer: Writer<'_>, applied: bool) -> bool {
+    fn belongs_to(&self, writer: Writer<'_>, is_apply: bool) -> bool {
         self.manager == writer.manager
-            && self.applied == applied
+            && self.is_apply == is_apply
             && self.subresource == writer.subresource
-            && (applied || self.api_version == writer.api_version)
+            && (is_apply || self.api_version == writer.api_version)
     }
 
     fn description(&self) -> String {
@@ -296,7 +296,7 @@ impl Entry {
         } else {
             format!(" with subresource {:?}", self.subresource)
         };
-        if self.applied {
+        if self.is_apply {
             return format!("{manager:?}{subresource}");
         }
         format!("{manager:?}{subresource} using {version}")
@@ -304,18 +304,18 @@ impl Entry {
 }
 
 /// The fields that an update has changed.
-fn compare_completed(before: &Value, now: &Value, form: Form<'_>) -> Comparison {
-    compare(&complete(before, form), &complete(now, form), form)
+fn compare_with_zero_values(before: &Value, after: &Value, form: Form<'_>) -> Comparison {
+    compare(&with_zero_values(before, form), &with_zero_values(after, form), form)
 }
 
-/// A copy of an object with the fields that its type always has. Null stands for an object that does not exist yet.
-fn complete(object: &Value, form: Form<'_>) -> Value {
+/// Copies an object and adds the fields that its type always has. A null `object` means that it does not exist yet.
+fn with_zero_values(object: &Value, form: Form<'_>) -> Value {
     let mut object = if object.is_null() {
         Map::new().into()
     } else {
         object.clone()
     };
-    form.complete(&mut object);
+    form.add_zero_values(&mut object);
     object
 }
 

@@ -1,6 +1,6 @@
 //! Merges an applied configuration into an object, and removes the fields that its manager no longer lists.
 //!
-//! The results are those of Kubernetes' library structured-merge-diff; `tests/oracle` compares them.
+//! The results are the same as those of Kubernetes' library structured-merge-diff. `tests/oracle` compares the two.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,14 +40,14 @@ pub fn merge(object: &Value, config: &Value, form: Form<'_>) -> Value {
     }
 }
 
-/// Merges two lists. The items of the configuration keep its order. The items of other managers keep their positions
-/// between the items that both lists have.
+/// Merges the configuration's list `items` into the object's list `before`. The items of the configuration stay in
+/// their order. An item that only `before` has keeps its position relative to the items that both lists have.
 fn merge_lists(before: &[Value], items: &[Value], form: Form<'_>) -> Vec<Value> {
     let steps = |list: &[Value]| -> Vec<_> { list.iter().map(|item| form.step(item)).collect() };
     let (old, new) = (steps(before), steps(items));
     let mut old_items = BTreeMap::new();
     for (step, item) in old.iter().zip(before) {
-        // An item that is there twice is replaced, not merged.
+        // If the old list has a key twice, the configuration's item replaces the duplicates without merging.
         let is_duplicate = old_items.contains_key(step);
         old_items.insert(step, (!is_duplicate).then_some(item));
     }
@@ -60,44 +60,44 @@ fn merge_lists(before: &[Value], items: &[Value], form: Form<'_>) -> Vec<Value> 
         Some(Some(before)) => merge(before, &items[at], form.item()),
         _ => items[at].clone(),
     };
-    let (mut old_at, mut new_at) = (0, 0);
-    while old_at < old.len() || new_at < new.len() {
-        if old_at < old.len() {
-            let step = &old[old_at];
-            if new_at < new.len() && *step == new[new_at] {
+    let (mut old_index, mut new_index) = (0, 0);
+    while old_index < old.len() || new_index < new.len() {
+        if old_index < old.len() {
+            let step = &old[old_index];
+            if new_index < new.len() && *step == new[new_index] {
                 emitted.insert(step);
-                merged.push(merged_item(new_at));
-                (old_at, new_at) = (old_at + 1, new_at + 1);
+                merged.push(merged_item(new_index));
+                (old_index, new_index) = (old_index + 1, new_index + 1);
                 next_common = common.next();
                 continue;
             }
             if !new_steps.contains(step) {
-                merged.push(before[old_at].clone());
-                old_at += 1;
+                merged.push(before[old_index].clone());
+                old_index += 1;
                 continue;
             }
             let is_next = next_common.is_none_or(|next| next == step);
-            if new_at < new.len() && !is_next {
-                old_at += 1;
+            if new_index < new.len() && !is_next {
+                old_index += 1;
                 continue;
             }
             if emitted.contains(step) {
-                old_at += 1;
+                old_index += 1;
             }
         }
-        if new_at < new.len() {
-            emitted.insert(&new[new_at]);
-            merged.push(merged_item(new_at));
-            if next_common == Some(&new[new_at]) {
+        if new_index < new.len() {
+            emitted.insert(&new[new_index]);
+            merged.push(merged_item(new_index));
+            if next_common == Some(&new[new_index]) {
                 next_common = common.next();
             }
-            new_at += 1;
+            new_index += 1;
         }
     }
     merged
 }
 
-/// The fields that a configuration sets. Its manager will own them.
+/// The fields that a configuration sets. The manager that applies the configuration will own these fields.
 pub(super) fn fields_of(value: &Value, form: Form<'_>) -> Set {
     let mut set = Set::default();
     match value {
@@ -106,7 +106,7 @@ pub(super) fn fields_of(value: &Value, form: Form<'_>) -> Set {
                 let mut fields = fields_of(value, form.member(name));
                 let is_empty = value.as_object().is_some_and(Map::is_empty);
                 fields.includes_self |= value.is_null() || is_empty || !form.declares(name);
-                set.put(format!("f:{name}"), fields);
+                set.insert_child(format!("f:{name}"), fields);
             }
         }
         Value::Array(items) if !matches!(form.list(), List::Atomic) => {
@@ -117,7 +117,7 @@ pub(super) fn fields_of(value: &Value, form: Form<'_>) -> Set {
                     fields = fields_of(item, form.item());
                 }
                 fields.includes_self = true;
-                set.put(step, fields);
+                set.insert_child(step, fields);
             }
         }
         _ => set.includes_self = true,
@@ -125,7 +125,7 @@ pub(super) fn fields_of(value: &Value, form: Form<'_>) -> Set {
     set
 }
 
-/// Finds the first list in a configuration that has two items with the same key. Returns its path and the key.
+/// Finds the first list in a configuration that has two items with the same key. Returns the list's path and the key.
 pub fn find_duplicate_key(config: &Value, form: Form<'_>) -> Option<(String, String)> {
     let search_child = |step: &str, value, form| {
         let (path, key) = find_duplicate_key(value, form)?;
@@ -151,8 +151,8 @@ pub fn find_duplicate_key(config: &Value, form: Form<'_>) -> Option<(String, Str
     }
 }
 
-/// Removes the fields that a manager listed in `last_applied`, unless they are still `owned`. Everything below such a
-/// field is removed with it.
+/// Removes the fields that are in `last_applied` (the manager's previous configuration) but not in `owned` (the fields
+/// that still have an owner). The children of a removed field are removed too.
 pub(super) fn prune(merged: &Value, last_applied: &Set, owned: &Set, form: Form<'_>) -> Value {
     let (last_applied, owned) = (
         last_applied.with_declared_parents(form),

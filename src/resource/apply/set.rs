@@ -1,4 +1,4 @@
-//! [`Set`]: fields of an object, as a tree. Its JSON is Kubernetes' `FieldsV1`.
+//! [`Set`]: a set of an object's fields, stored as a tree. Its JSON form is Kubernetes' `FieldsV1`.
 
 use std::collections::BTreeMap;
 
@@ -8,19 +8,19 @@ use super::Form;
 use super::form::List;
 use crate::resource::limits::KEY_BYTES_MAX;
 
-/// A set of fields below one position in an object.
+/// A node in a tree of fields.
 ///
-/// The steps are those of `FieldsV1`: `f:<name>` for a field, `k:<keys as JSON>` for an object in a list, `v:<JSON>` for a
-/// value in a list.
+/// Each child is stored under a *step*, written as in `FieldsV1`: `f:<name>` selects a field, `k:<keys as JSON>` selects
+/// an object in a list, and `v:<JSON>` selects a value in a list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Set {
-    /// Whether the position itself is in the set.
+    /// Whether the field at this node is in the set, regardless of its children.
     pub(super) includes_self: bool,
     pub(super) children: BTreeMap<String, Set>,
 }
 
 impl Set {
-    /// Whether it has no field.
+    /// Whether the set has no fields.
     pub fn is_empty(&self) -> bool {
         !self.includes_self && self.children.is_empty()
     }
@@ -41,8 +41,8 @@ impl Set {
         }
     }
 
-    /// The set as `fieldsV1`. It leaves out items whose key is longer than a member's name may be, because otherwise a client
-    /// could not write the object back.
+    /// Converts the set to `fieldsV1`. Steps longer than the limit for JSON keys are left out. Otherwise the server
+    /// would refuse the object when a client writes it back.
     pub fn to_json(&self) -> Value {
         let children = self
             .children
@@ -56,8 +56,8 @@ impl Set {
         fields.into()
     }
 
-    /// Adds a set at a step, if it is not empty.
-    pub(super) fn put(&mut self, step: String, set: Self) {
+    /// Inserts `set` as the child at `step`, unless `set` is empty.
+    pub(super) fn insert_child(&mut self, step: String, set: Self) {
         if !set.is_empty() {
             self.children.insert(step, set);
         }
@@ -80,8 +80,8 @@ impl Set {
         };
         for (step, set) in &self.children {
             match other.children.get(step) {
-                Some(other) => rest.put(step.clone(), set.without(other)),
-                None => rest.put(step.clone(), set.clone()),
+                Some(other) => rest.insert_child(step.clone(), set.without(other)),
+                None => rest.insert_child(step.clone(), set.clone()),
             }
         }
         rest
@@ -96,13 +96,14 @@ impl Set {
         };
         for (step, set) in &self.children {
             if let Some(other) = other.children.get(step) {
-                both.put(step.clone(), set.intersection(other));
+                both.insert_child(step.clone(), set.intersection(other));
             }
         }
         both
     }
 
-    /// Adds the declared fields above each field of the set. For example, a set with `spec.replicas` also gets `spec`.
+    /// Returns a copy that also has the parents of each field, if the type declares those parents. For example, a set
+    /// with `spec.replicas` also gets `spec`.
     pub(super) fn with_declared_parents(&self, form: Form<'_>) -> Self {
         let mut set = Self {
             includes_self: self.includes_self,
@@ -110,15 +111,15 @@ impl Set {
         };
         for (step, child) in &self.children {
             let name = step.strip_prefix("f:");
-            let mut child = child.with_declared_parents(form.below(step));
+            let mut child = child.with_declared_parents(form.at_step(step));
             child.includes_self |= name.is_some_and(|name| form.declares(name));
             set.children.insert(step.clone(), child);
         }
         set
     }
 
-    /// If a map or list has become atomic, the owner of a part of it now owns all of it. This happens when a
-    /// CustomResourceDefinition changes.
+    /// Handles maps and lists that have become atomic because a CustomResourceDefinition changed. A manager that owned
+    /// a part of such a value now owns the whole value.
     pub(super) fn adapt_to_schema(&mut self, form: Form<'_>) {
         let has_items = || self.children.keys().any(|step| !step.starts_with("f:"));
         if form.is_atomic() || matches!(form.list(), List::Atomic) && has_items() {
@@ -126,7 +127,7 @@ impl Set {
             self.children.clear();
         }
         for (step, child) in &mut self.children {
-            child.adapt_to_schema(form.below(step));
+            child.adapt_to_schema(form.at_step(step));
         }
     }
 

@@ -1,4 +1,4 @@
-//! Tests of ownership with the objects of a built-in kind: the cases of Kubernetes' documentation.
+//! Tests field ownership on Deployments, with the cases from Kubernetes' documentation.
 
 use proptest::prelude::*;
 use serde_json::{Value, json};
@@ -28,8 +28,8 @@ fn containers(containers: Value) -> Value {
     deployment(json!({"template": {"spec": {"containers": containers}}}))
 }
 
-/// Applies these configurations one after the other, each by its manager.
-fn applied(steps: &[(&str, Value)]) -> (Value, Managers) {
+/// Applies each `(manager, configuration)` in order. Returns the resulting object and its managers.
+fn apply_all(steps: &[(&str, Value)]) -> (Value, Managers) {
     let (mut object, mut managers) = (Value::Null, Managers::default());
     for (manager, config) in steps {
         let result = managers.apply(&object, config, form(), writer(manager), false);
@@ -44,7 +44,7 @@ fn apply_adds_nothing_that_its_configuration_does_not_have() {
     let label = json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "web", "labels": {"a": "b"}}});
     let mut managers = Managers::default();
     let after = managers.apply(&before, &label, form(), writer("m"), false);
-    // Otherwise it would be another template, and all pods would be replaced.
+    // Any change of the template would make the Deployment replace all its pods.
     assert_eq!(after.unwrap()["spec"], before["spec"]);
 }
 
@@ -53,7 +53,7 @@ fn fields_are_named_as_in_kubernetes() {
     let port = json!({"containerPort": 80});
     let config =
         containers(json!([{"name": "a", "image": "i", "command": ["x", "y"], "ports": [port]}]));
-    let (_, managers) = applied(&[("m", config)]);
+    let (_, managers) = apply_all(&[("m", config)]);
     let fields = json!({"f:spec": {"f:template": {"f:spec": {"f:containers": {r#"k:{"name":"a"}"#: {
         ".": {}, "f:name": {}, "f:image": {}, "f:command": {},
         "f:ports": {r#"k:{"containerPort":80,"protocol":"TCP"}"#: {".": {}, "f:containerPort": {}}},
@@ -67,19 +67,19 @@ fn fields_are_named_as_in_kubernetes() {
 #[test]
 fn omitted_field_is_removed_unless_others_own_it() {
     let both = json!([{"name": "a", "image": "i", "workingDir": "/"}, {"name": "b", "image": "i"}]);
-    let (object, _) = applied(&[
+    let (object, _) = apply_all(&[
         ("one", containers(both)),
         ("two", containers(json!([{"name": "a", "workingDir": "/"}]))),
         ("one", containers(json!([{"name": "a", "image": "i"}]))),
     ]);
-    let left = json!([{"name": "a", "image": "i", "workingDir": "/"}]);
-    assert_eq!(object["spec"]["template"]["spec"]["containers"], left);
+    let expected = json!([{"name": "a", "image": "i", "workingDir": "/"}]);
+    assert_eq!(object["spec"]["template"]["spec"]["containers"], expected);
 }
 
 #[test]
 fn fields_of_other_managers_conflict_until_forced() {
     let replicas = |count: i32| deployment(json!({ "replicas": count }));
-    let (object, mut managers) = applied(&[("one", replicas(1)), ("two", replicas(1))]);
+    let (object, mut managers) = apply_all(&[("one", replicas(1)), ("two", replicas(1))]);
     let mut refused = managers.clone();
     let conflicts = refused.apply(&object, &replicas(2), form(), writer("two"), false);
     let conflict = Conflict {
@@ -94,14 +94,14 @@ fn fields_of_other_managers_conflict_until_forced() {
     assert_eq!(
         managers.to_json().as_array().unwrap().len(),
         1,
-        "the first manager owns nothing now"
+        "the first manager should own nothing now"
     );
 }
 
 #[test]
-fn an_update_takes_what_it_changes_and_a_removed_field_has_no_owner() {
+fn an_update_owns_the_fields_it_changes_and_a_removed_field_has_no_owner() {
     let config = deployment(json!({"replicas": 1, "paused": true}));
-    let (object, mut managers) = applied(&[("one", config.clone())]);
+    let (object, mut managers) = apply_all(&[("one", config.clone())]);
     let mut scaled = object.clone();
     scaled["spec"] = json!({"replicas": 3});
     managers.update(&object, &scaled, form(), writer("hpa"));
@@ -118,12 +118,12 @@ fn an_update_takes_what_it_changes_and_a_removed_field_has_no_owner() {
     assert_eq!(conflicts[0].owner, r#""hpa" using apps/v1"#);
     let before = managers.clone();
     managers.update(&scaled, &scaled, form(), writer("other"));
-    assert_eq!(managers, before, "no change, no owner");
+    assert_eq!(managers, before, "an update without changes should add no manager");
 }
 
 #[test]
-fn lists_keep_the_order_of_the_configuration_and_the_items_of_others() {
-    let (object, _) = applied(&[
+fn a_merged_list_has_the_order_of_the_configuration_and_keeps_items_of_other_managers() {
+    let (object, _) = apply_all(&[
         ("one", containers(json!([{"name": "a"}, {"name": "b"}]))),
         ("two", containers(json!([{"name": "c"}, {"name": "b"}]))),
         ("one", containers(json!([{"name": "b"}, {"name": "a"}]))),
@@ -140,7 +140,7 @@ fn lists_keep_the_order_of_the_configuration_and_the_items_of_others() {
 
 #[test]
 fn the_oldest_updaters_are_merged_above_the_limit() {
-    let (mut object, mut managers) = applied(&[("one", deployment(json!({"replicas": 0})))]);
+    let (mut object, mut managers) = apply_all(&[("one", deployment(json!({"replicas": 0})))]);
     for at in 0..30 {
         let mut next = object.clone();
         next["metadata"]["labels"][format!("l{at}")] = json!("x");
@@ -152,12 +152,12 @@ fn the_oldest_updaters_are_merged_above_the_limit() {
     assert!(list.to_string().contains("ancient-changes"));
 }
 
-/// Cases that `tests/oracle` found to differ from Kubernetes.
+/// A regression test: `tests/oracle` found that Kagero differed from Kubernetes in these cases.
 #[test]
 fn a_manager_owns_only_the_fields_that_it_wrote() {
     let config =
         containers(json!([{"name": "a", "env": [{"name": "e", "value": ""}], "command": []}]));
-    let (_, managers) = applied(&[("m", config)]);
+    let (_, managers) = apply_all(&[("m", config)]);
     let container = json!({".": {}, "f:name": {}, "f:command": {}, "f:env": {
         r#"k:{"name":"e"}"#: {".": {}, "f:name": {}, "f:value": {}}}});
     let owned = managers.to_json();
@@ -166,10 +166,10 @@ fn a_manager_owns_only_the_fields_that_it_wrote() {
 }
 
 #[test]
-fn an_item_without_a_name_has_an_empty_one_as_its_key() {
+fn the_key_of_an_item_without_a_name_is_the_empty_name() {
     let secrets = json!([{"name": "a"}, {}]);
     let spec = json!({"template": {"spec": {"imagePullSecrets": secrets}}});
-    let (_, managers) = applied(&[("m", deployment(spec))]);
+    let (_, managers) = apply_all(&[("m", deployment(spec))]);
     let owned = managers.to_json();
     let owned = &owned[0]["fieldsV1"]["f:spec"]["f:template"]["f:spec"]["f:imagePullSecrets"];
     assert_eq!(owned[r#"k:{"name":""}"#], json!({}));
@@ -177,7 +177,7 @@ fn an_item_without_a_name_has_an_empty_one_as_its_key() {
 
 #[test]
 fn an_update_owns_the_maps_that_it_adds() {
-    let (object, mut managers) = applied(&[("one", deployment(json!({"replicas": 1})))]);
+    let (object, mut managers) = apply_all(&[("one", deployment(json!({"replicas": 1})))]);
     let mut labelled = object.clone();
     labelled["metadata"]["labels"] = json!({"a": "x"});
     managers.update(&object, &labelled, form(), writer("two"));
@@ -208,12 +208,12 @@ fn a_status_written_before_the_first_apply_has_an_owner() {
     };
     let owner = r#""before-first-apply" with subresource "status" using apps/v1"#;
     assert_eq!(apply(&created).unwrap_err()[0].owner, owner);
-    // A status that is still as the server made it has no owner.
+    // A status that still has its initial value has no owner, so there is no conflict.
     assert_eq!(apply(&object).unwrap()["status"], config["status"]);
 }
 
 #[test]
-fn items_of_others_stay_between_the_items_that_both_have() {
+fn items_of_other_managers_keep_their_position_between_common_items() {
     let names = |names: &str| containers(names.chars().map(|name| json!({"name": name})).collect());
     for (before, config, expected) in [
         ("abc", "cb", "acb"),
@@ -221,7 +221,7 @@ fn items_of_others_stay_between_the_items_that_both_have() {
         ("ab", "xa", "xab"),
         ("", "ba", "ba"),
     ] {
-        let (object, _) = applied(&[("one", names(before)), ("two", names(config))]);
+        let (object, _) = apply_all(&[("one", names(before)), ("two", names(config))]);
         let containers = object["spec"]["template"]["spec"]["containers"]
             .as_array()
             .unwrap();
@@ -267,7 +267,7 @@ fn spec() -> impl Strategy<Value = Value> {
     })
 }
 
-/// A copy without null and `{}`, which are the same as nothing in these types.
+/// Copies a value without the fields that are null or `{}`. In built-in kinds, such a field equals an absent field.
 fn without_empty(value: &Value) -> Value {
     match value {
         Value::Object(members) => {
@@ -284,8 +284,8 @@ fn without_empty(value: &Value) -> Value {
 }
 
 proptest! {
-    /// After any sequence of applies, the object contains the whole last configuration, its manager owns exactly those
-    /// fields, and no manager owns a field that does not exist.
+    /// After any sequence of applies, the object contains the whole last configuration, and no manager owns a field
+    /// that does not exist. Applying the last configuration again changes nothing.
     #[test]
     fn the_object_contains_the_last_applied_configuration(configs in prop::collection::vec((0..3_usize, spec()), 1..8)) {
         let (mut object, mut managers) = (Value::Null, Managers::default());
@@ -293,7 +293,7 @@ proptest! {
             let manager = ["one", "two", "three"][manager];
             let mut applied = managers.apply(&object, &config, form(), writer(manager), true).unwrap();
             object = without_empty(&applied);
-            form().complete(&mut applied);
+            form().add_zero_values(&mut applied);
             let all = fields_of(&applied, form()).with_declared_parents(form());
             let merged = merge(&object, &config, form());
             prop_assert_eq!(&without_empty(&merged), &object);
@@ -301,10 +301,10 @@ proptest! {
             for entry in managers.to_json().as_array().unwrap() {
                 prop_assert_eq!(Set::read(&entry["fieldsV1"]).without(&all), none.clone());
             }
-            let again = managers.clone();
-            let same = managers.apply(&object, &config, form(), writer(manager), false).unwrap();
-            prop_assert_eq!(&without_empty(&same), &object);
-            prop_assert_eq!(&managers, &again);
+            let managers_before = managers.clone();
+            let reapplied = managers.apply(&object, &config, form(), writer(manager), false).unwrap();
+            prop_assert_eq!(&without_empty(&reapplied), &object);
+            prop_assert_eq!(&managers, &managers_before);
         }
     }
 }

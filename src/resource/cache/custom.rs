@@ -1,5 +1,5 @@
 //! Caches custom objects and their definitions for controllers. The objects of all custom kinds share one table, which
-//! has only their metadata. Built-in kinds without a controller are in that table, too ([`untyped_kinds`]).
+//! stores only metadata. That table also holds the built-in kinds that have no table of their own ([`untyped_kinds`]).
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use super::{Cache, ObjectKey, has_table};
 use crate::resource::kinds::registry::{Kind, find, kinds};
 use crate::resource::{ResourceName, custom};
 
-/// The names of a CustomResourceDefinition.
+/// The parts of a CustomResourceDefinition that controllers need: metadata, names, scope and conditions.
 #[derive(Clone, Debug, Deserialize)]
 pub struct CustomDefinition {
     /// Its metadata.
@@ -71,7 +71,7 @@ impl Resource for CustomDefinition {
 }
 
 impl CustomDefinition {
-    /// Whether its kind is served.
+    /// Whether the API serves the defined kind.
     pub fn is_established(&self) -> bool {
         let mut conditions = self.status.conditions.iter();
         conditions.any(|c| c.type_ == "Established" && c.status == "True")
@@ -89,12 +89,13 @@ impl CustomDefinition {
         })
     }
 
-    /// Whether the objects of its kind live in namespaces.
+    /// Whether the objects of the defined kind live in namespaces.
     pub fn is_namespaced(&self) -> bool {
         self.spec.scope == "Namespaced"
     }
 
-    /// The key of an object of its kind in [`CustomObject`]'s table. `namespace` is that of an object that refers to it.
+    /// The key in [`CustomObject`]'s table for an object of the defined kind. `namespace` is ignored if the kind is
+    /// cluster-scoped.
     pub fn key(&self, namespace: &str, name: &str) -> ObjectKey {
         let namespace = if self.is_namespaced() { namespace } else { "" };
         let prefix = self.metadata.name.as_deref().unwrap_or_default();
@@ -102,7 +103,7 @@ impl CustomDefinition {
     }
 }
 
-/// An object of a custom resource. In its table, its name begins with that of its definition:
+/// An object of a custom resource. In the table, the name in its key is `<definition name>/<object name>`, for example
 /// `certificates.cert-manager.io/web`.
 #[derive(Clone, Debug, Deserialize)]
 pub struct CustomObject {
@@ -136,14 +137,14 @@ impl CustomObject {
         (ResourceName::new(group, version, plural), name)
     }
 
-    /// The key of an object of a built-in kind. `namespace` is that of an object that refers to it.
+    /// The table key for an object of a built-in kind. `namespace` is ignored if the kind is cluster-scoped.
     pub fn key_of(kind: &Kind, namespace: &str, name: &str) -> ObjectKey {
         let namespace = if kind.namespaced { namespace } else { "" };
         ObjectKey::new(namespace, format!("{}/{name}", kind.prefix()))
     }
 }
 
-/// Kinds that are not cached. They may have very many objects, which neither own other objects nor have owners.
+/// Kinds that are not cached. They may have very many objects, and these objects are neither owners nor dependents.
 const NOT_CACHED: [&str; 2] = ["events", "ipaddresses.networking.k8s.io"];
 
 /// The key of an object in [`CustomObject`]'s table; `None` if its kind does not belong in that table.
@@ -169,7 +170,7 @@ impl Cache {
         let is_match = |definition: &&Arc<CustomDefinition>| {
             definition.spec.names.kind == kind && definition.spec.group == group
         };
-        // The groups of custom resources have a dot, those of most other objects have none.
+        // The group of a custom resource always contains a dot, so groups such as `apps` need no search.
         let mut all = self
             .list::<CustomDefinition>()
             .map(|(_, definition)| definition);
@@ -180,7 +181,7 @@ impl Cache {
         }
     }
 
-    /// The definitions of all custom kinds with this name. Each group may have one.
+    /// The definitions of all custom kinds named `kind`. There may be several, in different API groups.
     pub fn definitions_of(&self, kind: &str) -> impl Iterator<Item = &Arc<CustomDefinition>> {
         let all = self
             .list::<CustomDefinition>()

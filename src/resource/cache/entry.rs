@@ -1,7 +1,8 @@
 //! [`Entry`]: one object in a table of the cache. A pod is decoded only while controllers use it.
 //!
-//! A decoded pod takes about 10 KB. Its JSON takes 2 KB, and the store has that anyway. So the cache keeps the JSON and a
-//! [`PodSummary`] of each pod. `release.rs` drops the decoded pod, and the next reader decodes it again.
+//! A decoded pod takes about 10 KB. The pod's JSON takes 2 KB, and is shared with the store. So the cache always keeps
+//! only the JSON and a [`PodSummary`] of each pod. `release.rs` *releases* an unused pod, which means that it drops the
+//! decoded form. The next reader decodes the pod again.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,24 +21,24 @@ type Labels = BTreeMap<String, String>;
 #[derive(Clone, Debug)]
 #[expect(
     clippy::struct_excessive_bools,
-    reason = "they do not depend on each other"
+    reason = "the flags do not depend on each other"
 )]
 pub struct PodSummary {
-    /// Shared with the previous or next pod by name if their labels are equal, as is usual for pods of one workload.
+    /// Pods of one workload usually have equal labels and adjacent names. Such neighbours share one `Arc`.
     labels: Option<Arc<Labels>>,
     node: Option<Box<str>>,
     phase: Box<str>,
-    /// The kind and the name of the controller that manages it.
+    /// The kind and the name of the pod's controller.
     controller: Option<(Box<str>, Box<str>)>,
     is_active: bool,
     is_unique: bool,
     has_claims: bool,
-    /// The scheduler has found no node for it, and tries again.
+    /// Whether the scheduler has found no node for the pod and will try again.
     is_unschedulable: bool,
 }
 
 impl PodSummary {
-    /// Summarises a pod. It shares the labels of one of the `others` if they are equal.
+    /// Summarises a pod. If one of the `others` has equal labels, the new summary reuses those labels to save memory.
     pub(super) fn of<'a>(pod: &Pod, others: impl Iterator<Item = &'a Self>) -> Self {
         let labels = pod.metadata.labels.as_ref().map(|labels| {
             let mut other_labels = others.filter_map(|other| other.labels.as_ref());
@@ -45,11 +46,11 @@ impl PodSummary {
             same.cloned().unwrap_or_else(|| Arc::new(labels.clone()))
         });
         let node = node_name(pod).map(Box::from);
-        let is_refused =
+        let has_scheduling_failed =
             condition(pod, "PodScheduled").is_some_and(|scheduled| scheduled.status == "False");
         Self {
             labels,
-            is_unschedulable: node.is_none() && is_refused,
+            is_unschedulable: node.is_none() && has_scheduling_failed,
             node,
             phase: phase(pod).into(),
             controller: controller_of(&pod.metadata)
@@ -75,12 +76,12 @@ impl PodSummary {
         &self.phase
     }
 
-    /// Whether the pod has neither finished nor is being deleted.
+    /// Whether the pod has not finished and is not being deleted.
     pub fn is_active(&self) -> bool {
         self.is_active
     }
 
-    /// Whether at most one pod with its name may run.
+    /// Whether two pods with this name must never run at the same time, as for the pods of a StatefulSet.
     pub fn is_unique(&self) -> bool {
         self.is_unique
     }
@@ -92,17 +93,17 @@ impl PodSummary {
 
     /// The name of the pod's controller, if the controller has this kind.
     pub fn controller(&self, kind: &str) -> Option<&str> {
-        let (own, name) = self.controller.as_ref()?;
-        (**own == *kind).then_some(name)
+        let (controller_kind, name) = self.controller.as_ref()?;
+        (**controller_kind == *kind).then_some(name)
     }
 }
 
-/// One object. Clones share it.
+/// One cached object. Clones of an entry share the object.
 #[derive(Debug)]
 pub(super) enum Entry<T> {
     /// An object that stays decoded.
     Decoded(Arc<T>),
-    /// A pod.
+    /// A pod, which is decoded on demand.
     Lazy(Arc<Lazy<T>>),
 }
 
@@ -112,8 +113,8 @@ pub(super) struct Lazy<T> {
     record: Record,
     summary: PodSummary,
     object: OnceLock<Arc<T>>,
-    /// Whether `object` was read since the last call of [`Entry::take_read`].
-    is_read: AtomicBool,
+    /// Whether `object` was read since the last call of [`Entry::take_was_read`].
+    was_read: AtomicBool,
 }
 
 impl<T> Clone for Entry<T> {
@@ -132,7 +133,7 @@ impl<T: Cached> Entry<T> {
             record,
             summary,
             object: OnceLock::from(object),
-            is_read: AtomicBool::new(true),
+            was_read: AtomicBool::new(true),
         }))
     }
 
@@ -141,7 +142,7 @@ impl<T: Cached> Entry<T> {
         match self {
             Self::Decoded(object) => object,
             Self::Lazy(lazy) => {
-                lazy.is_read.store(true, Ordering::Relaxed);
+                lazy.was_read.store(true, Ordering::Relaxed);
                 let decode_record =
                     || decode(&lazy.record).expect("this record was decoded before");
                 lazy.object.get_or_init(|| Arc::new(decode_record()))
@@ -167,15 +168,17 @@ impl<T: Cached> Entry<T> {
         lazy.is_none_or(|lazy| lazy.object.get().is_some())
     }
 
-    /// Whether the pod was read since the last call.
-    pub(super) fn take_read(&self) -> bool {
+    /// Returns whether the pod was read since the previous call, and resets that flag.
+    pub(super) fn take_was_read(&self) -> bool {
         let lazy = self.as_lazy();
-        lazy.is_some_and(|lazy| lazy.is_read.swap(false, Ordering::Relaxed))
+        lazy.is_some_and(|lazy| lazy.was_read.swap(false, Ordering::Relaxed))
     }
 
-    /// Returns the entry without its decoded pod. `None` if the pod is already released, has changed after this
-    /// revision, or is unschedulable. Raft's thread reads all unschedulable pods at once, and has no time to decode
-    /// them.
+    /// Returns a copy of the entry without the decoded pod. Returns `None` if the pod is already released, has changed
+    /// after `unchanged_since`, or is unschedulable.
+    ///
+    /// Unschedulable pods stay decoded because they are all read at once on the thread that runs Raft. Decoding them
+    /// would block that thread for too long.
     pub(super) fn released(&self, unchanged_since: Revision) -> Option<Self> {
         let lazy = self.as_lazy().filter(|_| self.is_decoded())?;
         let should_keep =
@@ -185,7 +188,7 @@ impl<T: Cached> Entry<T> {
                 record: lazy.record.clone(),
                 summary: lazy.summary.clone(),
                 object: OnceLock::new(),
-                is_read: AtomicBool::new(false),
+                was_read: AtomicBool::new(false),
             }))
         })
     }

@@ -1,28 +1,30 @@
 //! [`Filling`]: fills a cache in pieces while the store keeps changing.
 //!
-//! All actors of a node share one thread, so hundreds of megabytes must not be read at once. Each piece is read from
-//! the newest state, in key order. A change of a key that was already read is applied at once. Any other change needs
-//! no work, because its key will be read from a newer state. So no list of missed changes is needed.
+//! All actors of a node share one thread, so reading hundreds of megabytes at once would block them. Instead, the store
+//! is read in key order, one small piece at a time, and each piece comes from the newest state.
+//!
+//! If a key changes after it was read, the change is applied to the cache at once. If a key changes before it was read,
+//! the change is ignored, because a later piece will contain the new value. So no list of missed changes is needed.
 
 use std::sync::Arc;
 
 use super::{Cache, Change};
 use crate::store::{Event, Record, View};
 
-/// Maximum number of objects in one piece. A piece then takes a few milliseconds, including the work that it causes.
+/// Maximum number of objects in one piece. Reading a piece and reacting to its changes then takes a few milliseconds.
 const PIECE_OBJECTS_MAX: usize = 100;
-/// A piece ends when it has this many bytes of values, which is about a millisecond of decoding. The last object may
-/// exceed it by at most 1.5 MB.
+/// A piece ends when its values reach this many bytes, which take about a millisecond to decode. The last object of a
+/// piece may exceed this limit by up to 1.5 MB.
 const PIECE_BYTES: usize = 256 << 10;
 
 /// A cache that is being filled.
 ///
-/// Invariant: for keys before `unread` (for all keys, if that is `None`), the cache equals the newest state.
+/// Invariant: for all keys before `next_key`, the cache equals the newest state of the store.
 #[derive(Debug)]
 pub struct Filling {
     cache: Cache,
-    /// The first key of the next piece.
-    unread: Option<String>,
+    /// The first key of the next piece; `None` when all keys have been read.
+    next_key: Option<String>,
 }
 
 /// The changes that one step has applied to the cache.
@@ -41,7 +43,7 @@ impl Default for Filling {
     fn default() -> Self {
         Self {
             cache: Cache::default(),
-            unread: Some(String::new()),
+            next_key: Some(String::new()),
         }
     }
 }
@@ -54,18 +56,18 @@ impl Filling {
 
     /// The cache, once it is complete.
     pub fn complete_cache(&self) -> Option<Cache> {
-        self.unread.is_none().then(|| self.cache.clone())
+        self.next_key.is_none().then(|| self.cache.clone())
     }
 
     /// Reads the next piece from the newest state.
     pub fn read_piece(&mut self, view: &View) -> AppliedChanges {
-        let Some(start) = self.unread.take() else {
+        let Some(start) = self.next_key.take() else {
             return AppliedChanges::default();
         };
         let (mut events, mut bytes) = (Vec::new(), 0);
         for (key, record) in view.range_from("", &start) {
             if events.len() >= PIECE_OBJECTS_MAX || bytes >= PIECE_BYTES {
-                self.unread = Some(key.to_owned());
+                self.next_key = Some(key.to_owned());
                 break;
             }
             bytes += record.value.len();
@@ -77,12 +79,12 @@ impl Filling {
 
     /// Applies changes committed since the last call. `view` is the state after them.
     pub fn apply_events(&mut self, view: &View, events: &[Event]) -> AppliedChanges {
-        let is_read = |event: &&Event| {
-            self.unread
+        let is_already_read = |event: &&Event| {
+            self.next_key
                 .as_deref()
                 .is_none_or(|start| *event.key < *start)
         };
-        let events = events.iter().filter(is_read).cloned().collect();
+        let events = events.iter().filter(is_already_read).cloned().collect();
         self.cache.revision = view.revision();
         self.apply_to_cache(events)
     }
@@ -97,7 +99,7 @@ impl Filling {
     }
 }
 
-/// An event as if the record had just been created.
+/// Builds the event that the store would emit if the record had just been created.
 fn creation_event(key: &str, record: &Record) -> Event {
     Event {
         revision: record.mod_revision,

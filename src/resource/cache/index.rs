@@ -1,7 +1,7 @@
 //! [`Index`]: finds objects by a value that they share, such as an owner's UID or a node's name.
 //!
-//! It is one flat set and not a map of sets. Most values have only a few objects, and a persistent set for each value
-//! would allocate a tree node with sixteen slots.
+//! The index is one flat set of pairs, and not a map from each value to a set of keys. Most values belong to only a few
+//! objects. A separate set for each value would waste memory, because each set allocates a tree node with 16 slots.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ impl Index {
     /// Records that an object has this value.
     pub(super) fn link(&mut self, value: &str, key: &Arc<ObjectKey>) {
         let existing = self.range(value, None).next();
-        // All entries with the same value share its text.
+        // All entries with the same value share one allocation of the string.
         let value = existing.map_or_else(|| Arc::from(value), |(value, _)| value.clone());
         self.0.insert((value, key.clone()));
     }
@@ -43,7 +43,7 @@ impl Index {
         last: Option<&ObjectKey>,
     ) -> impl Iterator<Item = &'a (Arc<str>, Arc<ObjectKey>)> + use<'a> {
         let value: Arc<str> = value.into();
-        // No object has an empty name.
+        // No object has an empty name, so the empty key sorts before all real keys.
         let last = last.cloned().unwrap_or_else(|| ObjectKey::new("", ""));
         let start = Bound::Excluded((value.clone(), Arc::new(last)));
         self.0
@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_do_not_mix_and_clones_keep_what_they_had() {
+    fn each_value_finds_only_its_own_keys_and_clones_do_not_change() {
         let key = |name: &str| Arc::new(ObjectKey::new("default", name));
         let names = |index: &Index, value| {
             let keys = index.keys_after(value, None);

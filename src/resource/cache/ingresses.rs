@@ -1,4 +1,4 @@
-//! Reads typed Ingresses: whether Kagero serves one, and which nodes serve them.
+//! Decides whether Kagero serves an Ingress, and finds the nodes that serve Ingresses.
 
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::networking::v1::{Ingress, IngressClass};
@@ -9,11 +9,11 @@ use crate::resource::validate::ingress::CLASS_ANNOTATION;
 
 /// The IngressClass that every cluster has.
 pub const CLASS: &str = "kagero";
-/// The controller name in this class. It stands for the Ingress controller that is built into the nodes.
+/// The `spec.controller` of the class [`CLASS`]. It names the Ingress controller that is built into the nodes.
 pub const CONTROLLER: &str = "kagero.dev/ingress";
-/// Annotation of a Node that serves Ingresses. Its value is the incarnation that serves them; it does not apply to
-/// later incarnations.
-pub const SERVES: &str = "kagero.dev/serves-ingress";
+/// Annotation of a Node that serves Ingresses. The value is the incarnation (the ID of the node's process) that serves
+/// them. After the node restarts with a new incarnation, the old value has no effect.
+pub const SERVES_INGRESS: &str = "kagero.dev/serves-ingress";
 
 /// The class that an Ingress names, if any.
 pub fn class_of(ingress: &Ingress) -> Option<&str> {
@@ -23,8 +23,8 @@ pub fn class_of(ingress: &Ingress) -> Option<&str> {
     class.or_else(from_annotation)
 }
 
-/// Whether Kagero's nodes serve an Ingress. They ignore it only if its class exists and names another controller. So
-/// an Ingress that was written for a cluster with another controller works here, until that controller is installed.
+/// Whether Kagero's nodes serve an Ingress. The nodes ignore an Ingress only if its IngressClass exists and names
+/// another controller. For example, Kagero serves an Ingress of the class `nginx` until that class is installed.
 pub fn is_ours<'a>(
     ingress: &Ingress,
     find_class: impl FnOnce(&str) -> Option<&'a IngressClass>,
@@ -34,11 +34,11 @@ pub fn is_ours<'a>(
     controller.is_none_or(|controller| controller == CONTROLLER)
 }
 
-/// The addresses at which a node serves Ingresses; `None` if it does not, or is not ready.
+/// The addresses at which a node serves Ingresses; `None` if the node serves no Ingresses or is not ready.
 pub fn addresses(node: &Node) -> Option<impl Iterator<Item = &str>> {
     let annotations = node.metadata.annotations.as_ref()?;
-    let serves = annotations.get(SERVES)?;
-    if annotations.get(INCARNATION) != Some(serves) || !is_ready(node) {
+    let serving_incarnation = annotations.get(SERVES_INGRESS)?;
+    if annotations.get(INCARNATION) != Some(serving_incarnation) || !is_ready(node) {
         return None;
     }
     Some(outside_addresses(node))
@@ -47,5 +47,5 @@ pub fn addresses(node: &Node) -> Option<impl Iterator<Item = &str>> {
 /// Whether a Node's annotations say that its current process serves Ingresses.
 pub fn serves(meta: &ObjectMeta) -> bool {
     let get = |name: &str| meta.annotations.as_ref()?.get(name);
-    get(SERVES).is_some() && get(SERVES) == get(INCARNATION)
+    get(SERVES_INGRESS).is_some() && get(SERVES_INGRESS) == get(INCARNATION)
 }

@@ -1,4 +1,5 @@
-//! Reads a typed Node: whether it is ready, and whether its machine has a termination notice.
+//! Helpers for reading a Node: its readiness, its addresses, and its termination notice (the cloud's warning that the
+//! machine will soon be shut down).
 //!
 //! The scheduler, the controllers and the dispatcher act on these facts. Taints are in `taints.rs`.
 
@@ -10,17 +11,18 @@ use serde::{Deserialize, Serialize};
 
 use crate::resource::ip_range::Range;
 
-/// Annotation: the incarnation of the node's process, 16 hex digits.
+/// Annotation: the node's incarnation, 16 hex digits. An incarnation identifies one run of the node's process.
 pub const INCARNATION: &str = "kagero.dev/incarnation";
 /// Annotation: how to reach the node's process, as JSON.
 pub const CONTACT: &str = "kagero.dev/contact";
-/// The user that registers nodes. Only this user may write [`INCARNATION`] and [`CONTACT`]. Otherwise a client could
-/// make all nodes believe that they have been replaced, and they would stop.
+/// The user that registers nodes. Only this user may write [`INCARNATION`] and [`CONTACT`]. A node stops when it sees
+/// that another incarnation has replaced it, so a client that could write these annotations could stop all nodes.
 pub const REGISTRAR: &str = "system:kagero:node-link";
 /// Annotation: the termination notice of the node's machine, a [`TerminationNotice`] as JSON. Absent if there is none.
 pub const EVICTION: &str = "kagero.dev/eviction";
 
-/// Longest [`EVICTION`] that is read, in bytes. Nodes write 130 bytes. It is read again for each pod of a node.
+/// The maximum length of an [`EVICTION`] value, in bytes; longer values are ignored. Nodes write 130 bytes. The limit
+/// is small because the value is parsed again for each pod of the node.
 const EVICTION_BYTES_MAX: usize = 512;
 /// Plausible times, in seconds since the Unix epoch: until the year 3000.
 const PLAUSIBLE_SECONDS: std::ops::Range<i64> = 0..32_503_680_000;
@@ -29,23 +31,24 @@ const PLAUSIBLE_SECONDS: std::ops::Range<i64> = 0..32_503_680_000;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct TerminationNotice {
-    /// The incarnation that received it. It does not apply to later incarnations.
+    /// The incarnation that received the notice. The notice does not apply to later incarnations.
     pub incarnation: String,
     /// When the notice was given.
     pub since: Timestamp,
-    /// When the machine may be taken away.
+    /// When the cloud may shut down the machine.
     pub deadline: Timestamp,
 }
 
 impl TerminationNotice {
-    /// The notice as the annotation's value.
+    /// Encodes the notice as the value of the annotation [`EVICTION`].
     pub fn encode(&self) -> String {
-        serde_json::to_string(self).expect("text and times are JSON")
+        serde_json::to_string(self).expect("strings and timestamps always serialize")
     }
 }
 
-/// The termination notice of the node's current incarnation. Unreadable notices and implausible times are ignored,
-/// because any client that may write Nodes can write them, and leaders calculate with these times.
+/// The termination notice of the node's current incarnation. A notice is ignored if it is unreadable or has implausible
+/// times. This check is needed because any client that may write Nodes can forge a notice, and the leader does
+/// arithmetic with the times.
 pub fn eviction(node: &Node) -> Option<TerminationNotice> {
     let annotations = node.metadata.annotations.as_ref()?;
     let text = annotations.get(EVICTION)?;
@@ -65,17 +68,17 @@ pub fn condition<'a>(node: &'a Node, kind: &str) -> Option<&'a NodeCondition> {
     conditions.iter().find(|condition| condition.type_ == kind)
 }
 
-/// Whether its condition `Ready` is true. A node without this condition is not ready.
+/// Whether the node's condition `Ready` is true. A node without this condition is not ready.
 pub fn is_ready(node: &Node) -> bool {
     condition(node, "Ready").is_some_and(|condition| condition.status == "True")
 }
 
-/// Its first address of this type, e.g. `InternalIP`.
+/// The node's first address of this type, e.g. `InternalIP`.
 pub fn address_of<'a>(node: &'a Node, kind: &str) -> Option<&'a str> {
     addresses_of(node, kind).next()
 }
 
-/// All its addresses of this type. A node may have one in each family.
+/// All addresses of this type. A node may have both an IPv4 and an IPv6 address.
 pub fn addresses_of<'a>(node: &'a Node, kind: &str) -> impl Iterator<Item = &'a str> {
     let all = node
         .status
@@ -85,7 +88,7 @@ pub fn addresses_of<'a>(node: &'a Node, kind: &str) -> impl Iterator<Item = &'a 
         .map(|address| &*address.address)
 }
 
-/// Its addresses for clients outside of the cluster.
+/// The node's addresses for clients outside of the cluster: its external IPs if it has any, else its internal IPs.
 pub fn outside_addresses(node: &Node) -> impl Iterator<Item = &str> {
     let has_external = address_of(node, "ExternalIP").is_some();
     addresses_of(
@@ -114,13 +117,14 @@ fn contact(node: &Node) -> Option<Contact> {
     serde_json::from_str(contact).ok()
 }
 
-/// The name of the token with which a node joined; `None` if it has the cluster's secret. A node without the secret writes nothing
-/// to the state, and so makes no volumes.
+/// The name of the token with which a node joined; `None` if the node joined with the cluster's secret. A node without
+/// the secret does not write to the cluster's state, so it cannot provision volumes.
 pub fn join_token(node: &Node) -> Option<String> {
     contact(node)?.token
 }
 
-/// The address at which other machines, or at least pods, reach the node's API; `None` if it listens only on loopback.
+/// The address of the node's API; `None` if the API is reachable only on loopback. If the address is the gateway of the
+/// node's pod network, only pods may be able to reach it.
 pub fn api_address(node: &Node) -> Option<SocketAddr> {
     let contact = contact(node)?;
     let (host, port) = contact.api.rsplit_once(':')?;
@@ -133,7 +137,7 @@ pub fn api_address(node: &Node) -> Option<SocketAddr> {
     if host.is_some_and(|host| host.is_loopback()) {
         return None;
     }
-    // The API listens at all addresses, or was given by name.
+    // If the API listens on all addresses, or its host is a DNS name, use the node's internal IP.
     let host = host
         .filter(|host| !host.is_unspecified())
         .or_else(|| address_of(node, "InternalIP")?.parse().ok());
@@ -147,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_api_on_loopback_is_at_the_pods_gateway_if_the_node_says_so() {
+    fn a_loopback_api_has_the_gateway_address_if_api_at_gateway_is_set() {
         let address = |contact: serde_json::Value| {
             let annotations = json!({ CONTACT: contact.to_string() });
             let node = json!({"metadata": {"annotations": annotations}, "spec": {"podCIDR": "10.42.3.0/24"}});
@@ -172,7 +176,7 @@ mod tests {
             eviction(&serde_json::from_value(node).unwrap())
         };
         assert_eq!(read("0a", &notice.encode()), Some(notice.clone()));
-        assert_eq!(read("0b", &notice.encode()), None, "another incarnation");
+        assert_eq!(read("0b", &notice.encode()), None, "the notice of another incarnation should be ignored");
         assert_eq!(read("0a", "soon"), None);
         for time in [Timestamp::MIN, Timestamp::MAX] {
             let (mut since, mut deadline) = (notice.clone(), notice.clone());

@@ -1,7 +1,7 @@
 //! [`Partial`], an object of which only the metadata is decoded, like Kubernetes' `PartialObjectMetadata`.
 //!
-//! Controllers need only the metadata of ConfigMaps and Secrets, and nodes receive their JSON unchanged. So a leader
-//! holds their data only once, in the store, and need not decode all of it when it starts to lead.
+//! Controllers need only the metadata of ConfigMaps and Secrets, and nodes receive the JSON of these objects unchanged.
+//! So a leader holds the data only once, in the store. A newly elected leader also saves the time to decode the data.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -68,8 +68,8 @@ impl<T: DeserializeOwned + Clone> Decode for T {
             Some(packed) => serde_json::from_value(packed)?,
             None => serde_json::from_slice(json)?,
         };
-        // A decoded `Vec` has capacity for at least four items, and one container takes more than 1 KB. The lists of a
-        // clone have no spare capacity, which saves about 3 KB for each pod.
+        // Cloning saves about 3 KB for each pod. Decoding allocates room for at least four items in each `Vec`, and one
+        // `Container` takes more than 1 KB. The vectors of a clone have no spare capacity.
         Ok(decoded.clone())
     }
 }

@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::core::v1::{Pod, Volume};
 
-/// A pod's volume that refers to a PersistentVolumeClaim.
+/// The reference from a pod's volume to a PersistentVolumeClaim.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claimed {
     /// The claim's name.
@@ -13,7 +13,7 @@ pub struct Claimed {
     pub read_only: bool,
 }
 
-/// The claim behind a pod's volume; `None` if the volume is something else.
+/// The claim that a volume of the pod named `pod` refers to; `None` if the volume does not use a claim.
 pub fn claimed(pod: &str, volume: &Volume) -> Option<Claimed> {
     if let Some(source) = &volume.persistent_volume_claim {
         return Some(Claimed {

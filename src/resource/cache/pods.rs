@@ -21,49 +21,49 @@ pub struct Requests {
     pub memory_bytes: u64,
 }
 
-/// Whether it has finished, successfully or not.
+/// Whether the pod has finished, successfully or not.
 pub fn is_terminated(pod: &Pod) -> bool {
     matches!(phase(pod), "Succeeded" | "Failed")
 }
 
-/// Whether it is being deleted.
+/// Whether the pod is being deleted.
 pub fn is_terminating(pod: &Pod) -> bool {
     pod.metadata.deletion_timestamp.is_some()
 }
 
-/// Whether it counts for its owner: neither finished nor being deleted.
+/// Whether the pod has not finished and is not being deleted. Controllers count only active pods as replicas.
 pub fn is_active(pod: &Pod) -> bool {
     !is_terminated(pod) && !is_terminating(pod)
 }
 
-/// Whether its condition `Ready` is true.
+/// Whether the pod's condition `Ready` is true.
 pub fn is_ready(pod: &Pod) -> bool {
     condition(pod, "Ready").is_some_and(|condition| condition.status == "True")
 }
 
-/// Whether it is bound to a node.
+/// Whether the pod is bound to a node.
 pub fn is_bound(pod: &Pod) -> bool {
     node_name(pod).is_some()
 }
 
-/// The annotation that lets a pod reach the cloud's metadata service, which gives the pod the identity of its machine.
-/// Its value is `allow`.
+/// With the value `allow`, this annotation lets a pod reach the cloud's metadata service. The pod can then use the
+/// cloud identity of its machine.
 pub const METADATA_SERVICE: &str = "kagero.dev/metadata-service";
 
-/// The node to which it is bound.
+/// The node to which the pod is bound.
 pub fn node_name(pod: &Pod) -> Option<&str> {
     let name = pod.spec.as_ref()?.node_name.as_deref()?;
     (!name.is_empty()).then_some(name)
 }
 
-/// Whether at most one pod with its name may run at any time, because a StatefulSet manages it.
+/// Whether the pod is unique: two pods with its name must never run at the same time. Pods of StatefulSets are unique.
 pub fn is_unique(pod: &Pod) -> bool {
     let manager = controller_of(&pod.metadata);
-    manager.is_some_and(|owner| makes_unique(&owner.api_version, &owner.kind))
+    manager.is_some_and(|owner| manages_unique_pods(&owner.api_version, &owner.kind))
 }
 
 /// Whether pods managed by this kind of object are unique.
-pub fn makes_unique(api_version: &str, kind: &str) -> bool {
+pub fn manages_unique_pods(api_version: &str, kind: &str) -> bool {
     (api_version, kind) == ("apps/v1", "StatefulSet")
 }
 
@@ -83,7 +83,8 @@ pub fn condition<'a>(
     conditions.iter().find(|condition| condition.type_ == kind)
 }
 
-/// Whether the conditions in the pod's status satisfy all its readiness gates. Both lists may be long.
+/// Whether the conditions in the pod's status satisfy all its readiness gates. Uses a set for the look-up, because a
+/// pod may have many gates and many conditions.
 pub fn are_readiness_gates_met(pod: &Pod) -> bool {
     let spec = pod.spec.as_ref();
     let Some(gates) = spec.and_then(|spec| spec.readiness_gates.as_ref()) else {
@@ -101,7 +102,7 @@ pub fn are_readiness_gates_met(pod: &Pod) -> bool {
 
 /// Whether the pod has finished and left nothing on its node, not even a log, because none of its containers was ever
 /// created. Such a pod can be removed without an answer from its node.
-pub fn has_left_nothing(pod: &Pod) -> bool {
+pub fn has_left_nothing_on_node(pod: &Pod) -> bool {
     let status = status(pod);
     let containers = status.into_iter().flat_map(|status| {
         let init = status.init_container_statuses.iter().flatten();
@@ -146,9 +147,12 @@ pub fn ephemeral_containers(pod: &Pod) -> Vec<Container> {
     containers.into_iter().flatten().map(to_container).collect()
 }
 
-/// The resources that the pod requests, by Kubernetes' rule. Containers and sidecars run together. An init container
-/// runs together with the sidecars started before it, so the larger of the two sums counts. Pod-level requests
-/// (`spec.resources`) replace that sum. Then `overhead` is added. Sums are capped at `u64::MAX`.
+/// The resources that the pod requests, computed as in Kubernetes. Sums are capped at `u64::MAX`.
+///
+/// 1. Sum the requests of all main containers and sidecars, because they run together.
+/// 2. For each init container, sum its request and the requests of the sidecars that start before it.
+/// 3. Take the largest of these sums, or the pod-level request (`spec.resources`) if the pod has one.
+/// 4. Add `overhead`.
 pub fn requests(pod: &Pod) -> Result<Requests, QuantityError> {
     let Some(spec) = &pod.spec else {
         return Ok(Requests::default());
@@ -188,16 +192,16 @@ pub enum Part {
 }
 
 /// Whether this resource can be set at pod level (`spec.resources`).
-pub fn is_shared(name: &str) -> bool {
+pub fn is_pod_level(name: &str) -> bool {
     ["cpu", "memory"].contains(&name) || name.starts_with("hugepages-")
 }
 
 /// The pod-level resources (`spec.resources`), if the pod sets any.
-pub fn shared(spec: &PodSpec) -> Option<&ResourceRequirements> {
+pub fn pod_level_resources(spec: &PodSpec) -> Option<&ResourceRequirements> {
     let resources = spec.resources.as_ref()?;
     let parts = [&resources.requests, &resources.limits];
     let mut names = parts.into_iter().flatten().flat_map(BTreeMap::keys);
-    names.any(|name| is_shared(name)).then_some(resources)
+    names.any(|name| is_pod_level(name)).then_some(resources)
 }
 
 /// The sum of each resource, by the same rule as [`requests`]. CPU in thousandths, all other resources in whole units. A
@@ -206,7 +210,7 @@ pub fn totals(spec: &PodSpec, part: Part) -> Result<BTreeMap<&str, u64>, Quantit
     sums(spec, part, |_| true)
 }
 
-/// Whether it is a huge page resource, or a name with a domain that is not Kubernetes' own.
+/// Whether a resource name stands for huge pages, or has a domain other than `kubernetes.io`, like `nvidia.com/gpu`.
 pub fn is_extended(name: &str) -> bool {
     let is_third_party =
         |domain: &str| domain != "kubernetes.io" && !domain.ends_with(".kubernetes.io");
@@ -224,10 +228,10 @@ struct Sum {
     /// The maximum at any time while init containers run.
     peak: u64,
     /// Requested by the main containers, without sidecars.
-    mains: u64,
+    main_containers: u64,
 }
 
-/// The pod's total request, or limit, of each wanted resource, by name.
+/// The pod's total request or limit for each resource that `is_wanted` selects, by resource name.
 fn sums<'a>(
     spec: &'a PodSpec,
     part: Part,
@@ -250,21 +254,21 @@ fn sums<'a>(
     for container in &spec.containers {
         for (name, text) in container_amounts(container).filter(|(name, _)| is_wanted(name)) {
             let (amount, sum) = (amount(name, text)?, sums.entry(name).or_default());
-            sum.mains = sum.mains.saturating_add(amount);
+            sum.main_containers = sum.main_containers.saturating_add(amount);
         }
     }
     let effective = |(name, sum): (_, Sum)| {
-        let together = sum.sidecars.saturating_add(sum.mains);
+        let together = sum.sidecars.saturating_add(sum.main_containers);
         (name, together.max(sum.peak))
     };
     let mut sums: BTreeMap<&str, u64> = sums.into_iter().map(effective).collect();
     let pod_level = amounts_of(spec.resources.as_ref(), part);
-    for (name, text) in pod_level.filter(|(name, _)| is_shared(name) && is_wanted(name)) {
+    for (name, text) in pod_level.filter(|(name, _)| is_pod_level(name) && is_wanted(name)) {
         sums.insert(name, amount(name, text)?);
     }
     let overhead = spec.overhead.iter().flatten();
     for (name, text) in overhead.filter(|(name, _)| is_wanted(name)) {
-        // A pod without a limit does not get one from its overhead.
+        // Overhead is added only to limits that exist. It does not create a limit.
         let sum = match part {
             Part::Requests => Some(sums.entry(name).or_default()),
             Part::Limits => sums.get_mut(name.as_str()),
@@ -314,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn sums_containers() {
+    fn the_requests_of_containers_are_summed() {
         let spec =
             json!({"containers": [container("100m", "1Mi"), container("1", "1k"), {"name": "d"}]});
         let expected = Requests {
@@ -325,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn takes_the_largest_init_container_if_that_is_more() {
+    fn the_largest_init_container_counts_if_it_exceeds_the_sum() {
         let spec = json!({
             "containers": [container("100m", "10")],
             "initContainers": [container("300m", "5"), container("200m", "7")],
@@ -338,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn adds_sidecars_and_overhead() {
+    fn sidecars_and_overhead_are_added() {
         let mut sidecar = container("50m", "1");
         sidecar["restartPolicy"] = json!("Always");
         let spec = json!({
@@ -381,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn an_invalid_quantity_is_named_in_the_error() {
+    fn an_invalid_quantity_is_a_syntax_error() {
         let spec = json!({"containers": [container("much", "1")]});
         assert_eq!(requests(&pod(spec, json!({}))), Err(QuantityError::Syntax));
     }
@@ -390,18 +394,18 @@ mod tests {
     fn readiness_gates_follow_the_pod_conditions() {
         let gates = json!({"containers": [], "readinessGates": [{"conditionType": "a/b"}, {"conditionType": "c"}]});
         let condition = |kind: &str, status: &str| json!({"type": kind, "status": status});
-        let holds = |conditions: Vec<Value>| {
+        let gates_met = |conditions: Vec<Value>| {
             are_readiness_gates_met(&pod(gates.clone(), json!({"conditions": conditions})))
         };
-        assert!(holds(vec![
+        assert!(gates_met(vec![
             condition("c", "True"),
             condition("a/b", "True")
         ]));
-        assert!(!holds(vec![
+        assert!(!gates_met(vec![
             condition("c", "True"),
             condition("a/b", "False")
         ]));
-        assert!(!holds(vec![condition("c", "True")]));
+        assert!(!gates_met(vec![condition("c", "True")]));
         assert!(are_readiness_gates_met(&pod(
             json!({"containers": []}),
             json!({})
@@ -409,33 +413,33 @@ mod tests {
     }
 
     #[test]
-    fn pod_that_never_ran_has_left_nothing() {
-        let ended = |container: Value| {
+    fn a_pod_that_never_ran_has_left_nothing_on_its_node() {
+        let failed_pod = |container: Value| {
             pod(
                 json!({"containers": []}),
                 json!({"phase": "Failed", "containerStatuses": [container]}),
             )
         };
-        let status = |more: Value| {
+        let status = |extra_fields: Value| {
             let mut status = json!({"name": "c", "image": "i", "imageID": "", "ready": false, "restartCount": 0});
-            for (key, value) in more.as_object().unwrap() {
+            for (key, value) in extra_fields.as_object().unwrap() {
                 status[key] = value.clone();
             }
             status
         };
-        let refused = ended(status(json!({"state": {"waiting": {}}})));
-        assert!(has_left_nothing(&refused));
-        let ran = ended(status(json!({"containerID": "docker://1"})));
-        assert!(!has_left_nothing(&ran), "its log can be read");
-        let mut terminating = refused.clone();
+        let never_started = failed_pod(status(json!({"state": {"waiting": {}}})));
+        assert!(has_left_nothing_on_node(&never_started));
+        let ran = failed_pod(status(json!({"containerID": "docker://1"})));
+        assert!(!has_left_nothing_on_node(&ran), "a pod that ran should have left a log");
+        let mut terminating = never_started.clone();
         terminating.metadata.deletion_timestamp =
             Some(serde_json::from_value(json!("2026-01-01T00:00:00Z")).unwrap());
         assert!(
-            !has_left_nothing(&terminating),
-            "its node must say that it is gone"
+            !has_left_nothing_on_node(&terminating),
+            "a terminating pod should wait for confirmation from its node"
         );
         let pending = pod(json!({"containers": []}), json!({"phase": "Pending"}));
-        assert!(!has_left_nothing(&pending));
+        assert!(!has_left_nothing_on_node(&pending));
     }
 
     #[test]

@@ -1,7 +1,7 @@
-//! Finds the ConfigMaps, Secrets and claims that a pod uses. The leader sends them to the pod's node, once for all pods
-//! there.
+//! Finds the ConfigMaps, Secrets and claims that a pod uses. The leader sends these objects to the pod's node. An object
+//! is sent only once, even if several pods on the node use it.
 //!
-//! Returns only names, because an object may not exist yet; then the pod waits for it.
+//! The result has only the keys of the objects, because an object may not exist yet. The pod waits for a missing object.
 
 use std::collections::BTreeSet;
 
@@ -13,17 +13,17 @@ use super::storage::claims_of;
 use crate::resource::ObjectKey;
 use crate::resource::node_reads::NodeReads;
 
-/// An object that pods use.
+/// A reference to an object that a pod reads.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Read {
     /// A ConfigMap.
     ConfigMap(ObjectKey),
     /// A Secret.
     Secret(ObjectKey),
-    /// A PersistentVolumeClaim. The leader sends the volume that is bound to it.
+    /// A PersistentVolumeClaim. The leader sends the PersistentVolume that is bound to the claim.
     Claim(ObjectKey),
-    /// The tokens and certificates of the pod with this key, and the data that it needs from cluster-scoped objects
-    /// (`node_reads`). The pod's own node produces these.
+    /// The tokens and certificates of the pod with this key, and the data that the pod needs from cluster-scoped
+    /// objects (see `node_reads`). The pod's node produces all of this data itself.
     Tokens(ObjectKey),
 }
 
@@ -125,7 +125,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_pod_reads_what_its_environment_and_volumes_name() {
+    fn a_pod_uses_the_objects_named_in_its_environment_and_volumes() {
         let pod: Pod = serde_json::from_value(json!({
             "metadata": { "name": "p", "namespace": "n" },
             "spec": {

@@ -1,7 +1,8 @@
 //! [`PodRelease`] drops the decoded form of pods that are not in use, which saves a leader most of its memory.
 //!
-//! It changes no result of the cache, only how long a read takes. A changed pod stays decoded while the controllers
-//! react to the change. If they read it later, it is decoded again and stays decoded as long as they keep reading it.
+//! Releasing a pod does not change any query result; it only makes the next read of the pod slower. A changed pod stays
+//! decoded while the controllers react to the change. A pod that is read later is decoded again. A periodic sweep over
+//! all pods releases the pods that were not read since the previous sweep.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -11,8 +12,8 @@ use k8s_openapi::api::core::v1::Pod;
 use super::{Cache, Cached, Change, ObjectKey};
 use crate::store::Revision;
 
-/// The number of most recently changed pods that stay decoded (about 5 MB). A cluster with no more pods than this is
-/// not swept.
+/// The number of most recently changed pods that stay decoded (about 5 MB). Sweeps do nothing in a cluster that has at
+/// most this many pods.
 const RECENT_CHANGES_MAX: usize = 500;
 /// The maximum number of pods that one call of [`PodRelease::sweep`] visits. Freeing them takes a few milliseconds.
 const PODS_PER_SWEEP_MAX: usize = 500;
@@ -20,7 +21,7 @@ const PODS_PER_SWEEP_MAX: usize = 500;
 /// Decides which pods are released.
 #[derive(Debug, Default)]
 pub struct PodRelease {
-    /// The pods that changed last, the oldest first, each with the cache's revision after that change.
+    /// The most recently changed pods, oldest change first. Each key comes with the cache's revision after the change.
     recent: VecDeque<(ObjectKey, Revision)>,
     /// The last pod that the current sweep has visited.
     last_visited: Option<ObjectKey>,
@@ -29,17 +30,18 @@ pub struct PodRelease {
 /// The result of one call of [`PodRelease::sweep`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SweepResult {
-    /// How many pods were released. Their memory is free when all earlier clones of the cache are gone.
+    /// How many pods were released. Their memory is freed only when all older clones of the cache have been dropped.
     pub released: usize,
     /// Whether the sweep has reached the last pod.
     pub is_finished: bool,
 }
 
 impl PodRelease {
-    /// The pause between two sweeps. Autoscalers read their pods every 15 s, so these stay decoded.
+    /// The pause between two sweeps. Autoscalers read their pods every 15 s, so those pods stay decoded.
     pub const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
 
-    /// Records the changes that the cache has just applied, and releases the pods of older changes.
+    /// Records the changes that the cache has just applied. Releases the pods that are no longer among the most
+    /// recently changed.
     pub fn on_changes(&mut self, cache: &mut Cache, changes: &[Change]) {
         let excess = self.recent.len().saturating_sub(RECENT_CHANGES_MAX);
         for (key, revision) in self.recent.drain(..excess) {
@@ -58,7 +60,7 @@ impl PodRelease {
         let next = next.filter(|_| pods.objects.len() > RECENT_CHANGES_MAX);
         let mut released = 0;
         for (at, (key, entry)) in next.take(PODS_PER_SWEEP_MAX).enumerate() {
-            released += usize::from(!entry.take_read() && release(cache, key, Revision::MAX));
+            released += usize::from(!entry.take_was_read() && release(cache, key, Revision::MAX));
             if at + 1 == PODS_PER_SWEEP_MAX {
                 self.last_visited = Some(key.clone());
             }
@@ -70,7 +72,7 @@ impl PodRelease {
     }
 }
 
-/// Releases a pod unless it has changed after this revision. Returns whether it did.
+/// Releases a pod unless the pod has changed after `unchanged_since`. Returns whether the pod was released.
 fn release(cache: &mut Cache, key: &ObjectKey, unchanged_since: Revision) -> bool {
     let pods = &mut cache.pods.objects;
     let found = pods.get_key_value(key);

@@ -2,6 +2,9 @@
 //! volume can be used.
 //!
 //! The scheduler, the controllers, the dispatcher and the nodes act on these facts.
+//!
+//! A local volume can *move* to another node. The old node saves the volume to the object store, and the new node
+//! restores it from there. The annotations [`LEAVING`], [`SAVED`] and [`RESTORE`] track the steps of a move.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -24,21 +27,21 @@ use crate::resource::{ObjectKey, selector};
 /// The provisioner that is built into every node: it makes a folder on the node's disk. The provisioner of k3s has the
 /// same name, so manifests written for k3s work.
 pub const LOCAL_PATH: &str = "rancher.io/local-path";
-/// Annotation of a claim: the node on which its volume is made, chosen for the first pod that uses it.
+/// Annotation of a claim: the node on which to create the volume. It is the node chosen for the claim's first pod.
 pub const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
 /// Annotation of a claim: the provisioner that is to create its volume.
 pub const STORAGE_PROVISIONER: &str = "volume.kubernetes.io/storage-provisioner";
 /// Annotation of a volume: the provisioner that created it.
 pub const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
-/// The finalizer that keeps a volume until its node has decided about its folder.
-pub const FOLDER: &str = "kagero.dev/folder";
+/// The finalizer that keeps a volume until its node has decided whether to delete or keep the volume's folder.
+pub const FOLDER_FINALIZER: &str = "kagero.dev/folder";
 /// The finalizer that keeps a claim while a pod uses it.
 pub const CLAIM_PROTECTION: &str = "kubernetes.io/pvc-protection";
 /// The finalizer that keeps a volume while a claim is bound to it.
 pub const VOLUME_PROTECTION: &str = "kubernetes.io/pv-protection";
 /// The annotation that makes a StorageClass the default one.
 pub const IS_DEFAULT_CLASS: &str = "storageclass.kubernetes.io/is-default-class";
-/// The same, as it was named before Kubernetes 1.6. Published manifests still use it.
+/// The name of [`IS_DEFAULT_CLASS`] before Kubernetes 1.6. Published manifests still use it.
 pub const IS_DEFAULT_CLASS_BETA: &str = "storageclass.beta.kubernetes.io/is-default-class";
 /// Parameter of a StorageClass of [`LOCAL_PATH`]: what happens to a claim whose node does not come back.
 pub const NODE_LOST: &str = "kagero.dev/node-lost";
@@ -46,35 +49,36 @@ pub const NODE_LOST: &str = "kagero.dev/node-lost";
 pub const WAIT: &str = "wait";
 /// Value of [`NODE_LOST`]: the claim gets a new, empty volume on another node.
 pub const RECREATE_EMPTY: &str = "recreate-empty";
-/// Annotation of a claim, or parameter of a StorageClass of [`LOCAL_PATH`]: with the value `true` the volume follows its pods
-/// from a machine that will be terminated to another one.
+/// Annotation of a claim, or parameter of a StorageClass of [`LOCAL_PATH`]. If the value is `true` and the volume's
+/// machine is about to be terminated, the volume moves to another machine together with its pods.
 pub const FOLLOW: &str = "kagero.dev/follow";
-/// Annotation of a volume: its node shall save it to the object store, and no pod may use it any more. The value is the
-/// id of this move (see [`parse_move_id`]).
+/// Annotation of a volume: the volume's node must save the volume to the object store, and pods may no longer use the
+/// volume. The value is the id of this move (see [`parse_move_id`]).
 pub const LEAVING: &str = "kagero.dev/leaving";
-/// Annotation of a volume: its node has saved it. The value is that of [`LEAVING`].
+/// Annotation of a volume: the volume's node has saved the volume. The value is the id of the move.
 pub const SAVED: &str = "kagero.dev/saved";
-/// Annotation of a claim: its next volume must be restored from the saved copy. The value is that of [`SAVED`]. The
-/// new volume has the annotation, too.
+/// Annotation of a claim: the claim's next volume must be restored from the saved copy. The value is the id of the
+/// move. The new volume gets this annotation too.
 pub const RESTORE: &str = "kagero.dev/restore";
 /// Annotation of a claim: when its volume was abandoned and replaced by an empty one, in seconds since 1970.
 pub const RECREATED_AT: &str = "kagero.dev/anew";
-/// Annotation beside [`RESTORE`]: the reclaim policy of the old volume, which a user may have changed.
+/// Annotation set together with [`RESTORE`]: the reclaim policy of the old volume, which a user may have changed.
 pub const RECLAIM: &str = "kagero.dev/reclaim-policy";
-/// Annotation beside [`RESTORE`]: the node that saved the volume. It removes its own copy.
+/// Annotation set together with [`RESTORE`]: the node that saved the volume. That node deletes its local copy.
 pub const FORMER_NODE: &str = "kagero.dev/former-node";
 
-/// Parameter of a StorageClass of [`LOCAL_PATH`]: what a claim's size means.
+/// Parameter of a StorageClass of [`LOCAL_PATH`]: whether the size that a claim requests is enforced.
 pub const SIZE: &str = "kagero.dev/size";
-/// Value of [`SIZE`]: the size is a hard limit for the volume. Without it, the size only helps to choose among
-/// volumes.
+/// Value of [`SIZE`]: the requested size is a hard limit for the volume. By default, the size is used only to match
+/// claims with volumes.
 pub const ENFORCED: &str = "enforced";
 
 /// The CSI driver name of volumes on NFS servers. Nodes mount them themselves; the driver need not be installed.
 pub const NFS_DRIVER: &str = "nfs.csi.k8s.io";
 /// The CSI driver name of volumes on SMB servers. Nodes mount them themselves; the driver need not be installed.
 pub const SMB_DRIVER: &str = "smb.csi.k8s.io";
-/// The prefix of the volume attributes in which the leader sends the entries of a volume's Secret to a node.
+/// A prefix for volume attributes. The leader sends each entry of a volume's login Secret to the node as an attribute
+/// with this prefix.
 pub const LOGIN: &str = "/login/";
 
 /// The Secret with which nodes log in to a volume's SMB server.
@@ -89,7 +93,7 @@ pub fn login_secret(volume: &PersistentVolume) -> Option<ObjectKey> {
 pub fn users<'a>(cache: &'a Cache, claim: &'a ObjectKey) -> impl Iterator<Item = &'a Arc<Pod>> {
     let pods = cache.pods_matching(&claim.namespace, super::PodSummary::has_claims);
     let pods = pods.map(|(_, pod)| pod);
-    pods.filter(|pod| node_name(pod).is_some() && claims_of(pod).any(|of| of.claim == claim.name))
+    pods.filter(|pod| node_name(pod).is_some() && claims_of(pod).any(|used| used.claim == claim.name))
 }
 
 /// The claim's phase, "" if it has none.
@@ -145,12 +149,12 @@ pub fn default_class<'a>(classes: impl Iterator<Item = &'a StorageClass>) -> Opt
     newest?.metadata.name.as_deref()
 }
 
-/// Whether a class gives a claim its volume only once a pod uses the claim.
+/// Whether a class delays binding a claim to a volume until a pod uses the claim.
 pub fn waits_for_pod(class: &StorageClass) -> bool {
     class.volume_binding_mode.as_deref() == Some("WaitForFirstConsumer")
 }
 
-/// A claim's volume, if both are bound to each other and no move to another node has begun.
+/// The volume of a claim, if the claim and the volume are bound to each other and the volume is not being moved.
 pub fn bound_volume<'a>(cache: &'a Cache, key: &ObjectKey) -> Option<&'a Arc<PersistentVolume>> {
     let claim = cache.get::<PersistentVolumeClaim>(key)?;
     let name = volume_name(claim).filter(|_| phase(claim) == "Bound")?;
@@ -174,15 +178,15 @@ pub fn annotation<'a>(meta: &'a ObjectMeta, name: &str) -> Option<&'a str> {
     meta.annotations.as_ref()?.get(name).map(String::as_str)
 }
 
-/// The id of a move in one of the annotations [`LEAVING`], [`SAVED`] and [`RESTORE`]. It is the time at which the move
-/// was requested, in seconds since 1970.
+/// Reads the id of a move from the annotation `name`, which is [`LEAVING`], [`SAVED`] or [`RESTORE`]. The id is the
+/// time at which the move was requested, in seconds since 1970.
 pub fn parse_move_id(meta: &ObjectMeta, name: &str) -> Option<u64> {
     annotation(meta, name)?.parse().ok()
 }
 
-/// Whether the claim's volume follows its pods to other nodes. The claim's annotation overrides the parameter of its
-/// class. The volume must be a folder that was created for this claim, and that the class can create again on another
-/// node.
+/// Whether the claim's volume moves with its pods to other nodes ([`FOLLOW`]). The claim's annotation overrides the
+/// parameter of the class. Only a folder that was created for this claim can move. The class must also use
+/// [`LOCAL_PATH`], so that the folder can be created again on another node.
 pub fn follows_pods(
     claim: &PersistentVolumeClaim,
     class: Option<&StorageClass>,
@@ -190,8 +194,8 @@ pub fn follows_pods(
 ) -> bool {
     let uid = claim.metadata.uid.as_deref().unwrap_or_default();
     let name = volume.metadata.name.as_deref().unwrap_or_default();
-    let is_own = folder_node(volume).is_some() && name.strip_prefix("pvc-") == Some(uid);
-    if !is_own || class.is_none_or(|class| class.provisioner != LOCAL_PATH) {
+    let is_made_for_claim = folder_node(volume).is_some() && name.strip_prefix("pvc-") == Some(uid);
+    if !is_made_for_claim || class.is_none_or(|class| class.provisioner != LOCAL_PATH) {
         return false;
     }
     let parameters = class.and_then(|class| class.parameters.as_ref());
@@ -199,7 +203,7 @@ pub fn follows_pods(
     annotation(&claim.metadata, FOLLOW).or_else(by_class) == Some("true")
 }
 
-/// The node that has the volume on its own disk, if the volume was made by Kagero.
+/// The node whose disk holds the volume's folder; `None` if the provisioner [`LOCAL_PATH`] did not create the volume.
 pub fn folder_node(volume: &PersistentVolume) -> Option<&str> {
     let is_local_path = annotation(&volume.metadata, PROVISIONED_BY) == Some(LOCAL_PATH);
     let terms = &required_affinity(volume.spec.as_ref()?)?.node_selector_terms;
@@ -226,7 +230,7 @@ pub fn selects(selector: &NodeSelector, node: &Node) -> bool {
         .any(|term| matches_term(term, node))
 }
 
-/// Whether the node meets all requirements of a term. A term without any matches no node (core/v1 `NodeSelectorTerm`).
+/// Whether the node meets all requirements of a term. As in Kubernetes, a term without requirements matches no node.
 pub fn matches_term(term: &NodeSelectorTerm, node: &Node) -> bool {
     let expressions = term.match_expressions.as_deref().unwrap_or_default();
     let fields = term.match_fields.as_deref().unwrap_or_default();
@@ -269,9 +273,9 @@ pub fn best_available_volume<'a>(
     let volumes = cache.list::<PersistentVolume>().map(|(_, volume)| volume);
     let available = volumes.filter(|volume| {
         let spec = volume.spec.as_ref();
-        let claimed = spec.is_none_or(|spec| spec.claim_ref.is_some());
+        let is_claimed = spec.is_none_or(|spec| spec.claim_ref.is_some());
         let is_available = matches!(volume_phase(volume), "Available" | "Pending");
-        !claimed
+        !is_claimed
             && is_available
             && volume.metadata.deletion_timestamp.is_none()
             && node.is_none_or(|node| is_usable_on(volume, node))

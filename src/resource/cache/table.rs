@@ -12,9 +12,9 @@ use super::{Cached, ObjectKey, Owner, owners};
 /// All objects of one kind, indexed by key and owner. Cheap to clone, because clones share all unchanged parts.
 #[derive(Clone, Debug)]
 pub struct Table<T> {
-    /// The indexes share these keys, so that copying a part of an index copies only pointers.
+    /// The indexes share these keys through the `Arc`, so copying a part of an index copies only pointers.
     pub(super) objects: OrdMap<Arc<ObjectKey>, Entry<T>>,
-    pub(super) owned: Index,
+    pub(super) by_owner: Index,
     /// Objects without a managing controller.
     pub(super) unmanaged: OrdSet<Arc<ObjectKey>>,
 }
@@ -23,7 +23,7 @@ impl<T> Default for Table<T> {
     fn default() -> Self {
         Self {
             objects: OrdMap::new(),
-            owned: Index::default(),
+            by_owner: Index::default(),
             unmanaged: OrdSet::new(),
         }
     }
@@ -35,7 +35,7 @@ impl<T: Cached> Table<T> {
         Some((key, entry.object()))
     }
 
-    /// The entries after the key `last`; all entries if it is `None`.
+    /// The entries after the key `last`; all entries if `last` is `None`.
     pub(super) fn after<'a>(
         &'a self,
         last: Option<&ObjectKey>,
@@ -57,15 +57,16 @@ impl<T: Cached> Table<T> {
         entries.take_while(move |(key, _)| key.namespace == namespace)
     }
 
-    /// The summaries of the pod with this key or the one before it, and of the pod after it.
+    /// The summaries of the pods next to `key` in key order. If a pod has exactly this key, it is returned instead of
+    /// its neighbours.
     pub(super) fn summaries_near(&self, key: &ObjectKey) -> impl Iterator<Item = &PodSummary> {
         let neighbours = [self.objects.get_prev(key), self.objects.get_next(key)];
         let neighbours = neighbours.into_iter().flatten();
         neighbours.filter_map(|(_, entry)| entry.summary())
     }
 
-    /// Sets or removes an object and updates the indexes. Returns its key as the indexes share it, and the previous
-    /// object. Indexes that do not change stay shared with clones.
+    /// Sets or removes an object and updates the indexes. Returns the shared `Arc` of the key, and the previous object.
+    /// An index is written only if it changes, so that it stays shared with clones of the table.
     pub(super) fn replace(
         &mut self,
         key: ObjectKey,
@@ -82,10 +83,10 @@ impl<T: Cached> Table<T> {
         let (before, after) = (owners(old.as_deref()), owners(new.as_deref()));
         if before != after {
             for owner in &before {
-                self.owned.unlink(&owner.uid, &key);
+                self.by_owner.unlink(&owner.uid, &key);
             }
             for owner in &after {
-                self.owned.link(&owner.uid, &key);
+                self.by_owner.link(&owner.uid, &key);
             }
         }
         let unmanaged = |object: Option<&Arc<T>>, owners: &[Owner]| {

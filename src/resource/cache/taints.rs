@@ -1,7 +1,7 @@
 //! Taints of nodes, and which pods tolerate them.
 //!
-//! The scheduler and the node life cycle controller each interpret a taint's effect, because they treat it
-//! differently.
+//! This module does not interpret the effect of a taint (`NoSchedule`, `NoExecute`). The scheduler and the node life
+//! cycle controller each have their own rules for effects.
 
 use k8s_openapi::api::core::v1::{Node, Pod, Taint, Toleration};
 
@@ -38,8 +38,11 @@ pub fn taints(node: &Node) -> &[Taint] {
     spec.and_then(|s| s.taints.as_deref()).unwrap_or_default()
 }
 
-/// The pod's tolerations that match a taint, by the rules of core/v1 `Toleration`: the same effect or none; the same
-/// key, or none with `Exists`; the same value, or `Exists`.
+/// The pod's tolerations that match a taint. As in Kubernetes, a toleration matches if all of these are true:
+///
+/// - Its effect is empty or equals the taint's effect.
+/// - Its key equals the taint's key, or its key is empty and its operator is `Exists`.
+/// - Its value equals the taint's value, or its operator is `Exists`.
 pub fn tolerations<'a>(pod: &'a Pod, taint: &'a Taint) -> impl Iterator<Item = &'a Toleration> {
     let tolerations = pod.spec.as_ref().and_then(|s| s.tolerations.as_deref());
     let tolerations = tolerations.unwrap_or_default().iter();

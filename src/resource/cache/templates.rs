@@ -1,7 +1,7 @@
 //! Compares pod templates, ignoring the label that distinguishes the ReplicaSets of one Deployment.
 //!
-//! Comparing two templates of some hundred kilobytes takes a millisecond, and a Deployment has a template for each
-//! revision. So the cache stores a fingerprint of each template, which is enough for most comparisons.
+//! Comparing two templates of a few hundred kilobytes takes a millisecond, and a Deployment has a template for each
+//! revision. So the cache stores a fingerprint (a hash) of each template. Most comparisons need only the fingerprints.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -10,11 +10,10 @@ use k8s_openapi::api::core::v1::PodTemplateSpec;
 
 use crate::resource::schema::json;
 
-/// The label that a Deployment's controller adds to each of its ReplicaSets and their pods, with a value per
-/// ReplicaSet.
+/// The label that the Deployment controller adds to ReplicaSets and their pods. Each ReplicaSet has its own value.
 pub const HASH_LABEL: &str = "pod-template-hash";
 
-/// Whether two templates make equal pods. Ignores metadata that is not copied to pods.
+/// Whether two templates produce equal pods. Ignores metadata that is not copied to pods.
 pub fn are_equivalent(one: &PodTemplateSpec, other: &PodTemplateSpec) -> bool {
     one.spec == other.spec
         && labels(one).eq(labels(other))
@@ -22,7 +21,7 @@ pub fn are_equivalent(one: &PodTemplateSpec, other: &PodTemplateSpec) -> bool {
         && finalizers(one).eq(finalizers(other))
 }
 
-/// A hash that is equal for templates that make equal pods. Valid only within this process.
+/// A hash that is equal for templates that produce equal pods. Another process may compute a different hash.
 pub fn fingerprint(template: &PodTemplateSpec) -> u64 {
     let mut hasher = DefaultHasher::new();
     labels(template).for_each(|label| label.hash(&mut hasher));

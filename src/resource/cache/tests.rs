@@ -1,4 +1,4 @@
-//! Tests that the cache always equals a newly filled one, and that its clones never change.
+//! Tests that an updated cache always equals a cache newly filled from the store, and that clones never change.
 
 use bytes::Bytes;
 use rand::rngs::StdRng;
@@ -33,7 +33,8 @@ fn write(store: &mut Store, key: &str, object: Option<Value>) -> Vec<Event> {
     store.apply(&command).events
 }
 
-/// A random pod: on one of three nodes or none, with one of three owners or none; some owners are controllers.
+/// A random pod. It is bound to one of three nodes, or unbound. It has one of three owners, or no owner. The owner is
+/// the pod's controller in half of the cases.
 fn pod(random: &mut StdRng, name: &str) -> Value {
     let mut pod = json!({ "metadata": { "name": name }, "spec": { "containers": [] } });
     match random.random_range(0..4) {
@@ -55,12 +56,12 @@ fn pod(random: &mut StdRng, name: &str) -> Value {
 /// The results of all queries, as text.
 fn query_all(cache: &Cache) -> Vec<String> {
     fn names<'a>(
-        what: &str,
+        query_name: &str,
         objects: impl Iterator<Item = (&'a ObjectKey, &'a Arc<Pod>)>,
     ) -> String {
         let version = |pod: &Pod| pod.metadata.resource_version.clone().unwrap();
         let objects = objects.map(|(key, pod)| format!(" {key}@{}", version(pod)));
-        format!("{what}:{}", objects.collect::<String>())
+        format!("{query_name}:{}", objects.collect::<String>())
     }
     let mut lines = vec![
         format!("revision {}", cache.revision()),
@@ -99,7 +100,7 @@ fn the_cache_equals_a_fresh_fill_and_clones_never_change() {
     assert_eq!(before, query_all(&Cache::fill(&store.view()).0));
     assert!(
         cache.list::<Pod>().count() > 60,
-        "the test has something to compare"
+        "the test should leave more than 60 pods to compare"
     );
 }
 
@@ -178,7 +179,7 @@ fn unreadable_objects_are_left_out_and_returned() {
 }
 
 #[test]
-fn a_cache_filled_in_pieces_of_a_changing_state_equals_a_fresh_fill() {
+fn a_cache_filled_while_the_store_changes_equals_a_fresh_fill() {
     let mut random = StdRng::seed_from_u64(2);
     let mut store = Store::new();
     let mut change = |store: &mut Store| {
@@ -202,12 +203,12 @@ fn a_cache_filled_in_pieces_of_a_changing_state_equals_a_fresh_fill() {
             break cache;
         }
     };
-    assert!(pieces > 5, "{pieces} pieces");
+    assert!(pieces > 5, "filling should take more than 5 pieces, but took {pieces}");
     assert_eq!(query_all(&cache), query_all(&Cache::fill(&store.view()).0));
 }
 
 #[test]
-fn a_large_value_is_a_piece_of_its_own() {
+fn filling_reads_each_large_value_in_a_separate_piece() {
     let mut store = Store::new();
     for name in ["a", "b", "c"] {
         let data = json!({ "k": "x".repeat(1_000_000) });
@@ -229,7 +230,8 @@ fn a_large_value_is_a_piece_of_its_own() {
     );
 }
 
-/// Creates pods `p0000` and so on, each in a transaction of its own. Even ones have the label `even`.
+/// Creates the pods `p0000`, `p0001` and so on, each in its own transaction. The label `even` says whether the pod's
+/// number is even.
 fn create_pods(count: usize, store: &mut Store, cache: &mut Cache, release: &mut PodRelease) {
     for at in 0..count {
         let labels = json!({ "even": (at % 2 == 0).to_string() });
@@ -245,23 +247,23 @@ fn sweep_all(cache: &mut Cache, release: &mut PodRelease) {
 }
 
 #[test]
-fn only_pods_in_use_stay_decoded_and_no_answer_changes() {
+fn only_pods_in_use_stay_decoded_and_query_results_do_not_change() {
     let (mut store, mut cache, mut release) =
         (Store::new(), Cache::default(), PodRelease::default());
     create_pods(2_000, &mut store, &mut cache, &mut release);
     assert_eq!(
-        cache.decoded_pods(),
+        cache.decoded_pod_count(),
         501,
-        "the last changed pods stay decoded"
+        "the most recently changed pods should stay decoded"
     );
     sweep_all(&mut cache, &mut release);
     assert_eq!(
-        cache.decoded_pods(),
+        cache.decoded_pod_count(),
         501,
-        "recently used pods survive one sweep"
+        "recently used pods should stay decoded after one sweep"
     );
     sweep_all(&mut cache, &mut release);
-    assert_eq!(cache.decoded_pods(), 0);
+    assert_eq!(cache.decoded_pod_count(), 0);
 
     assert_eq!(cache.pod_summaries_after(None).count(), 2_000);
     assert_eq!(
@@ -271,15 +273,15 @@ fn only_pods_in_use_stay_decoded_and_no_answer_changes() {
             .count(),
         2_000
     );
-    assert_eq!(cache.decoded_pods(), 0, "summaries need no decoding");
+    assert_eq!(cache.decoded_pod_count(), 0, "reading summaries should decode no pod");
     let is_even = |pod: &PodSummary| pod.labels().unwrap()["even"] == "true";
     for _ in 0..3 {
         assert_eq!(cache.pods_matching("ns0", is_even).count(), 1_000);
         sweep_all(&mut cache, &mut release);
         assert_eq!(
-            cache.decoded_pods(),
+            cache.decoded_pod_count(),
             1_000,
-            "pods that are read stay decoded"
+            "pods that are read should stay decoded"
         );
     }
 
@@ -308,5 +310,5 @@ fn unschedulable_pods_stay_decoded() {
     create_pods(600, &mut store, &mut cache, &mut release);
     sweep_all(&mut cache, &mut release);
     sweep_all(&mut cache, &mut release);
-    assert_eq!(cache.decoded_pods(), 1);
+    assert_eq!(cache.decoded_pod_count(), 1);
 }

@@ -1,5 +1,5 @@
-//! The current resource usage of pods and nodes, as last reported to the leader. It changes all the time, so it is
-//! never stored.
+//! The current resource usage of pods and nodes, as last reported to the leader. Usage changes all the time, so it is
+//! kept only in memory and never written to the store.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,16 +10,16 @@ use serde::{Deserialize, Serialize};
 /// The resource usage of a container or a machine.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Used {
-    /// CPU time per second, in nanoseconds. A billion is one whole CPU.
+    /// The CPU time used per second, in nanoseconds. A value of 1,000,000,000 means one fully used CPU.
     pub cpu_nanos: u64,
-    /// Memory, bytes.
+    /// The memory in use, in bytes.
     pub memory_bytes: u64,
 }
 
 /// The resource usage of a node and its pods.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeUsage {
-    /// When it was measured, milliseconds since the Unix epoch.
+    /// The time of the measurement, in milliseconds since the Unix epoch.
     pub at_ms: i64,
     /// The length of the interval over which the CPU time was measured, in milliseconds.
     pub window_ms: u64,

@@ -1,8 +1,8 @@
-//! [`Rights`]: the variable `authorizer` of admission rules, with which a rule can ask what a user may do. It works like
+//! Implements the CEL variable `authorizer`, which admission rules use to check the permissions of a user. It works like
 //! Kubernetes' library `authz` (`k8s.io/apiserver/pkg/cel/library/authz.go`).
 //!
-//! `fieldSelector` and `labelSelector` are accepted but change nothing, because RBAC does not know them. `errored()` is always
-//! false, because the roles are in this node's memory.
+//! `fieldSelector` and `labelSelector` are accepted but have no effect, because RBAC does not support selectors.
+//! `errored()` is always false: a check reads only roles in this node's memory, so it cannot fail.
 
 use std::rc::Rc;
 
@@ -13,12 +13,13 @@ use super::value::{Text, Val};
 use crate::resource::rbac::{Access, Authorizer, Target, User};
 use crate::resource::request::names;
 
-/// The cost of one check, which takes up to a millisecond if hundreds of bindings apply to the user.
+/// The cost in evaluation steps of one permission check. A check takes up to a millisecond if hundreds of role bindings
+/// apply to the user.
 const CHECK_STEPS: usize = 20_000;
 /// The cost of creating one [`Rights`] value, based on its size in memory.
 const VALUE_STEPS: usize = 32;
 
-/// The functions of the library. All are methods.
+/// The names of the library's functions. All of them are called as methods.
 pub(super) const NAMES: [&str; 14] = [
     "allowed",
     "check",
@@ -53,10 +54,10 @@ pub struct Resource<'a> {
     name: Text<'a>,
 }
 
-/// A value of the library.
+/// The value of `authorizer`, or the result of one of the methods in a chain such as `authorizer.path('/').check('get')`.
 #[derive(Clone, Debug)]
 pub enum Rights<'a> {
-    /// `authorizer`. It has the request if the checked user is the request's sender.
+    /// `authorizer`. The second field is the admission request; it is set only if the principal sent that request.
     Authorizer(Principal<'a>, Option<&'a Value>),
     /// `authorizer.path('/healthz')`.
     Path(Principal<'a>, Text<'a>),
@@ -114,7 +115,7 @@ impl<'a> Rights<'a> {
         (name == "requestResource").then(|| Val::Rights(Rc::new(found)))
     }
 
-    /// Calls a method; `None` if there is none for these types.
+    /// Calls the method `name`; `None` if no such method exists for this value and these argument types.
     pub(super) fn call(
         &self,
         name: &str,

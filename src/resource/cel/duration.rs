@@ -2,7 +2,7 @@
 
 use jiff::SignedDuration;
 
-/// Go's durations: `1h30m`, `-1.5s`, `300ms`.
+/// Parses a duration such as `1h30m`, `-1.5s` or `300ms`; `None` if the text is invalid.
 pub(in crate::resource) fn duration(text: &str) -> Option<SignedDuration> {
     const UNITS: [(&str, f64); 8] = [
         ("ns", 1.0),
@@ -14,7 +14,7 @@ pub(in crate::resource) fn duration(text: &str) -> Option<SignedDuration> {
         ("m", 6e10),
         ("h", 3.6e12),
     ];
-    let negative = text.starts_with('-');
+    let is_negative = text.starts_with('-');
     let mut rest = text.strip_prefix(['-', '+']).unwrap_or(text);
     if rest == "0" {
         return Some(SignedDuration::ZERO);
@@ -36,6 +36,6 @@ pub(in crate::resource) fn duration(text: &str) -> Option<SignedDuration> {
         nanos += number * factor;
         rest = &unit[name.len()..];
     }
-    let nanos = if negative { -nanos } else { nanos };
+    let nanos = if is_negative { -nanos } else { nanos };
     (nanos.abs() < 9.2e18).then(|| SignedDuration::from_nanos(nanos as i64))
 }

@@ -9,7 +9,7 @@ use super::parse::{Expression, Loop, LoopKind, Operator};
 use super::steps::Steps;
 use super::value::{Text, Val, no_overload};
 
-type Computed<'a> = Result<Val<'a>, String>;
+type EvalResult<'a> = Result<Val<'a>, String>;
 
 /// The names of types, which may be used like variables.
 pub(super) const TYPES: [&str; 12] = [
@@ -27,7 +27,7 @@ pub(super) const TYPES: [&str; 12] = [
     "timestamp",
 ];
 
-/// The variables of an expression, and the steps that it may still take.
+/// The variables of an expression, and the remaining budget of evaluation steps.
 pub(super) struct Scope<'a, 's> {
     variables: BTreeMap<&'a str, Val<'a>>,
     steps: Steps<'s>,
@@ -41,7 +41,7 @@ impl<'a, 's> Scope<'a, 's> {
         }
     }
 
-    pub(super) fn eval(&mut self, expression: &'a Expression) -> Computed<'a> {
+    pub(super) fn eval(&mut self, expression: &'a Expression) -> EvalResult<'a> {
         self.steps.spend(1)?;
         match expression {
             Expression::Variable(name) => self.variable(name),
@@ -52,34 +52,26 @@ impl<'a, 's> Scope<'a, 's> {
             }
             Expression::Map(entries) => self.map(entries),
             Expression::Field {
-                of,
+                target,
                 field,
                 optional,
             } => {
-                let of = self.eval(of)?;
-                self.charge_lookup(&of)?;
-                field_of(&of, field, *optional)
+                let target = self.eval(target)?;
+                self.charge_lookup(&target)?;
+                field_of(&target, field, *optional)
             }
-            Expression::Has { of, field } => {
-                let of = self.eval(of)?;
-                self.charge_lookup(&of)?;
-                Ok(Val::Bool(of.field(field).is_some()))
+            Expression::Has { target, field } => {
+                let target = self.eval(target)?;
+                self.charge_lookup(&target)?;
+                Ok(Val::Bool(target.field(field).is_some()))
             }
-            Expression::Item { of, at, optional } => {
-                let (of, at) = (self.eval(of)?, self.eval(at)?);
-                self.charge_lookup(&of)?;
-                item_of(&of, &at, *optional)
+            Expression::Item { target, index, optional } => {
+                let (target, index) = (self.eval(target)?, self.eval(index)?);
+                self.charge_lookup(&target)?;
+                item_of(&target, &index, *optional)
             }
             Expression::Not(inner) => Ok(Val::Bool(!self.eval_bool(inner)?)),
-            Expression::Negative(inner) => match self.eval(inner)? {
-                Val::Int(number) => number.checked_neg().map(Val::Int).ok_or_else(overflow),
-                Val::Double(number) => Ok(Val::Double(-number)),
-                Val::Duration(duration) => duration
-                    .checked_neg()
-                    .map(Val::Duration)
-                    .ok_or_else(overflow),
-                other => Err(no_overload("-_", &[&other])),
-            },
+            Expression::Negative(inner) => negate(&self.eval(inner)?),
             Expression::And(a, b) => self.eval_logical(a, b, false),
             Expression::Or(a, b) => self.eval_logical(a, b, true),
             Expression::Conditional(all) => {
@@ -91,7 +83,7 @@ impl<'a, 's> Scope<'a, 's> {
                 let (a, b) = (self.eval(a)?, self.eval(b)?);
                 self.binary(*operator, &a, &b)
             }
-            Expression::Matches(of, pattern) => match self.eval(of)? {
+            Expression::Matches(target, pattern) => match self.eval(target)? {
                 Val::Text(text) => {
                     self.steps.spend(pattern.max_steps(&text) / 16)?;
                     Ok(Val::Bool(pattern.matches(&text)))
@@ -112,7 +104,7 @@ impl<'a, 's> Scope<'a, 's> {
         }
     }
 
-    fn map(&mut self, entries: &'a [(Expression, Expression)]) -> Computed<'a> {
+    fn map(&mut self, entries: &'a [(Expression, Expression)]) -> EvalResult<'a> {
         self.steps.spend_on_items(entries.len())?;
         let mut evaluated: Vec<(Val<'a>, Val<'a>)> = Vec::with_capacity(entries.len());
         for (key, value) in entries {
@@ -128,7 +120,7 @@ impl<'a, 's> Scope<'a, 's> {
         Ok(Val::Entries(Rc::new(evaluated)))
     }
 
-    fn call(&mut self, name: &str, arguments: &'a [Expression]) -> Computed<'a> {
+    fn call(&mut self, name: &str, arguments: &'a [Expression]) -> EvalResult<'a> {
         let arguments = arguments.iter().map(|item| self.eval(item));
         let arguments = arguments.collect::<Result<Vec<_>, _>>()?;
         for argument in &arguments {
@@ -138,16 +130,16 @@ impl<'a, 's> Scope<'a, 's> {
         functions::call(name, &arguments, &mut self.steps)
     }
 
-    /// Charges for a look-up in a map that an expression built. Such a map is searched linearly.
-    fn charge_lookup(&mut self, of: &Val<'a>) -> Result<(), String> {
-        match of {
+    /// Spends steps for a look-up in a map that the expression built, because such a map is searched linearly.
+    fn charge_lookup(&mut self, target: &Val<'a>) -> Result<(), String> {
+        match target {
             Val::Entries(entries) => self.steps.spend(entries.len() / 8),
             _ => Ok(()),
         }
     }
 
     /// The value of a literal.
-    fn literal(expression: &'a Expression) -> Computed<'a> {
+    fn literal(expression: &'a Expression) -> EvalResult<'a> {
         match expression {
             Expression::Null => Ok(Val::Null),
             Expression::Bool(value) => Ok(Val::Bool(*value)),
@@ -160,11 +152,11 @@ impl<'a, 's> Scope<'a, 's> {
         }
     }
 
-    fn variable(&self, name: &str) -> Computed<'a> {
+    fn variable(&self, name: &str) -> EvalResult<'a> {
         let known = self.variables.get(name).cloned();
-        let ty = || TYPES.into_iter().find(|ty| *ty == name).map(Val::Type);
+        let as_type = || TYPES.into_iter().find(|known| *known == name).map(Val::Type);
         known
-            .or_else(ty)
+            .or_else(as_type)
             .ok_or_else(|| format!("undeclared reference to '{name}'"))
     }
 
@@ -175,13 +167,14 @@ impl<'a, 's> Scope<'a, 's> {
         }
     }
 
-    /// Evaluates `&&` and `||`. If one side has the value `short_circuit`, an error on the other side is ignored.
+    /// Evaluates `&&` or `||`. `short_circuit` is the value that decides the result: false for `&&`, true for `||`. If
+    /// one operand has that value, an error in the other operand is ignored.
     fn eval_logical(
         &mut self,
         a: &'a Expression,
         b: &'a Expression,
         short_circuit: bool,
-    ) -> Computed<'a> {
+    ) -> EvalResult<'a> {
         let first = self.eval_bool(a);
         if first == Ok(short_circuit) {
             return Ok(Val::Bool(short_circuit));
@@ -197,8 +190,8 @@ impl<'a, 's> Scope<'a, 's> {
         &mut self,
         name: &'a str,
         value: Val<'a>,
-        then: impl FnOnce(&mut Self) -> Computed<'a>,
-    ) -> Computed<'a> {
+        then: impl FnOnce(&mut Self) -> EvalResult<'a>,
+    ) -> EvalResult<'a> {
         let before = self.variables.insert(name, value);
         let result = then(self);
         match before {
@@ -208,7 +201,7 @@ impl<'a, 's> Scope<'a, 's> {
         result
     }
 
-    fn binary(&mut self, operator: Operator, a: &Val<'a>, b: &Val<'a>) -> Computed<'a> {
+    fn binary(&mut self, operator: Operator, a: &Val<'a>, b: &Val<'a>) -> EvalResult<'a> {
         use Operator::{Equal, Greater, GreaterOrEqual, In, Less, LessOrEqual, NotEqual};
         let weights = (self.steps.weight(a), self.steps.weight(b));
         self.steps.spend(weights.0.min(weights.1))?;
@@ -234,7 +227,7 @@ impl<'a, 's> Scope<'a, 's> {
                 Ok(Val::Bool(entries.iter().any(|(key, _)| key.equals(a))))
             }
             _ => {
-                // The result is as long as both together.
+                // The result of a concatenation is as long as both operands together.
                 if let (Val::Text(a), Val::Text(b)) = (a, b) {
                     self.steps.spend_on_text(a.len() + b.len())?;
                 } else {
@@ -246,39 +239,39 @@ impl<'a, 's> Scope<'a, 's> {
         }
     }
 
-    fn eval_loop(&mut self, inner: &'a Loop) -> Computed<'a> {
-        let over = self.eval(&inner.over)?;
-        if inner.kind == LoopKind::OptMap {
-            let Val::Optional(value) = over else {
-                return Err(no_overload("optMap", &[&over]));
+    fn eval_loop(&mut self, loop_macro: &'a Loop) -> EvalResult<'a> {
+        let collection = self.eval(&loop_macro.collection)?;
+        if loop_macro.kind == LoopKind::OptMap {
+            let Val::Optional(value) = collection else {
+                return Err(no_overload("optMap", &[&collection]));
             };
             let Some(value) = value else {
                 return Ok(Val::Optional(None));
             };
-            let mapped = self.with_variable(&inner.item, (*value).clone(), |scope| {
-                scope.eval(&inner.body)
+            let mapped = self.with_variable(&loop_macro.item, (*value).clone(), |scope| {
+                scope.eval(&loop_macro.body)
             })?;
             return Ok(Val::Optional(Some(Rc::new(mapped))));
         }
-        let pairs: Vec<(Val<'a>, Val<'a>)> = match (over.items(), over.entries()) {
+        let pairs: Vec<(Val<'a>, Val<'a>)> = match (collection.items(), collection.entries()) {
             (Some(items), _) => items
                 .into_iter()
                 .enumerate()
                 .map(|(at, item)| (Val::Int(at as i64), item))
                 .collect(),
-            (None, Some(entries)) if inner.key.is_some() => entries,
-            // A loop over a map with one variable iterates over the keys.
+            (None, Some(entries)) if loop_macro.key.is_some() => entries,
+            // With only one loop variable, a loop over a map iterates over the keys.
             (None, Some(entries)) => entries
                 .into_iter()
                 .map(|(key, _)| (Val::Null, key))
                 .collect(),
-            _ => return Err(no_overload("a macro", &[&over])),
+            _ => return Err(no_overload("a macro", &[&collection])),
         };
         self.steps.spend_on_items(pairs.len())?;
         let (mut results, mut count, mut last_error) = (Vec::new(), 0, None);
         for (key, item) in pairs {
-            let outcome = self.eval_body(inner, key, &item);
-            match (inner.kind, outcome) {
+            let outcome = self.eval_body(loop_macro, key, &item);
+            match (loop_macro.kind, outcome) {
                 (LoopKind::Map, mapped) => results.extend(mapped?),
                 (LoopKind::Filter, Ok(Some(Val::Bool(true)))) => results.push(item),
                 (LoopKind::All, Ok(Some(Val::Bool(false)))) => return Ok(Val::Bool(false)),
@@ -296,7 +289,7 @@ impl<'a, 's> Scope<'a, 's> {
         if let Some(why) = last_error {
             return Err(why);
         }
-        Ok(match inner.kind {
+        Ok(match loop_macro.kind {
             LoopKind::All => Val::Bool(true),
             LoopKind::Exists => Val::Bool(false),
             LoopKind::ExistsOne => Val::Bool(count == 1),
@@ -307,56 +300,56 @@ impl<'a, 's> Scope<'a, 's> {
     /// Evaluates the loop body for one item; `None` if the condition of `map` filters the item out.
     fn eval_body(
         &mut self,
-        inner: &'a Loop,
+        loop_macro: &'a Loop,
         key: Val<'a>,
         item: &Val<'a>,
     ) -> Result<Option<Val<'a>>, String> {
         let mut skipped = false;
         let body = |scope: &mut Self| {
-            if let Some(condition) = &inner.condition
+            if let Some(condition) = &loop_macro.condition
                 && !scope.eval_bool(condition)?
             {
                 skipped = true;
                 return Ok(Val::Null);
             }
-            scope.eval(&inner.body)
+            scope.eval(&loop_macro.body)
         };
-        let value = match &inner.key {
+        let value = match &loop_macro.key {
             Some(name) => self.with_variable(name, key, |scope| {
-                scope.with_variable(&inner.item, item.clone(), body)
+                scope.with_variable(&loop_macro.item, item.clone(), body)
             }),
-            None => self.with_variable(&inner.item, item.clone(), body),
+            None => self.with_variable(&loop_macro.item, item.clone(), body),
         };
         value.map(|value| (!skipped).then_some(value))
     }
 }
 
-fn field_of<'a>(of: &Val<'a>, field: &str, optional: bool) -> Computed<'a> {
-    if let Val::Optional(None) = of {
+fn field_of<'a>(target: &Val<'a>, field: &str, optional: bool) -> EvalResult<'a> {
+    if let Val::Optional(None) = target {
         return Ok(Val::Optional(None));
     }
-    let is_chained = matches!(of, Val::Optional(_));
-    let found = of.field(field);
+    let is_chained = matches!(target, Val::Optional(_));
+    let found = target.field(field);
     if optional || is_chained {
         return Ok(Val::Optional(found.map(Rc::new)));
     }
     found.ok_or_else(|| format!("no such key: {field}"))
 }
 
-fn item_of<'a>(of: &Val<'a>, at: &Val<'a>, optional: bool) -> Computed<'a> {
-    if let Val::Optional(inner) = of {
+fn item_of<'a>(target: &Val<'a>, index: &Val<'a>, optional: bool) -> EvalResult<'a> {
+    if let Val::Optional(inner) = target {
         return match inner {
-            Some(inner) => item_of(inner, at, true),
+            Some(inner) => item_of(inner, index, true),
             None => Ok(Val::Optional(None)),
         };
     }
-    let found = match at {
-        Val::Text(name) => of.field(name),
-        Val::Int(at) => {
-            let index = usize::try_from(*at).ok();
-            match of {
-                Val::Array(items) => index.and_then(|at| items.get(at)).map(Val::from),
-                Val::List(items) => index.and_then(|at| items.get(at)).cloned(),
+    let found = match index {
+        Val::Text(name) => target.field(name),
+        Val::Int(index) => {
+            let position = usize::try_from(*index).ok();
+            match target {
+                Val::Array(items) => position.and_then(|index| items.get(index)).map(Val::from),
+                Val::List(items) => position.and_then(|index| items.get(index)).cloned(),
                 _ => None,
             }
         }
@@ -365,13 +358,13 @@ fn item_of<'a>(of: &Val<'a>, at: &Val<'a>, optional: bool) -> Computed<'a> {
     if optional {
         return Ok(Val::Optional(found.map(Rc::new)));
     }
-    found.ok_or_else(|| match at {
+    found.ok_or_else(|| match index {
         Val::Text(name) => format!("no such key: {name}"),
         _ => "index out of bounds".to_owned(),
     })
 }
 
-fn arithmetic<'a>(operator: Operator, a: &Val<'a>, b: &Val<'a>) -> Computed<'a> {
+fn arithmetic<'a>(operator: Operator, a: &Val<'a>, b: &Val<'a>) -> EvalResult<'a> {
     use Operator::{Add, Divide, Multiply, Remainder, Subtract};
     let type_error = || no_overload("an operator", &[a, b]);
     match (a, b) {
@@ -433,6 +426,18 @@ fn arithmetic<'a>(operator: Operator, a: &Val<'a>, b: &Val<'a>) -> Computed<'a> 
                 _ => return Err(type_error()),
             }))
         }
+    }
+}
+
+fn negate<'a>(value: &Val<'a>) -> EvalResult<'a> {
+    match value {
+        Val::Int(number) => number.checked_neg().map(Val::Int).ok_or_else(overflow),
+        Val::Double(number) => Ok(Val::Double(-*number)),
+        Val::Duration(duration) => duration
+            .checked_neg()
+            .map(Val::Duration)
+            .ok_or_else(overflow),
+        other => Err(no_overload("-_", &[other])),
     }
 }
 

@@ -20,14 +20,14 @@ use crate::resource::limits::truncated;
 use crate::resource::schema::quantity::Quantity;
 use net::{call_on_url, cidr_contains, masked, parse_cidr};
 
-/// Longest text that may be searched with a pattern that an expression has computed, in bytes.
+/// The maximum length in bytes of a text that is searched with a regular expression compiled at run time.
 const SEARCHED_BYTES_MAX: usize = 16 * 1024;
-/// The cost in steps of compiling such a pattern, which takes up to a millisecond.
+/// The cost in steps of compiling a regular expression at run time, which takes up to a millisecond.
 const PATTERN_STEPS: usize = 10_000;
 
-type Computed<'a> = Result<Val<'a>, String>;
+type EvalResult<'a> = Result<Val<'a>, String>;
 
-/// All functions except those of `authorizer`. A method is called with its object as the first argument.
+/// The names of all functions except those of `authorizer`. A method call `a.f(b)` is treated as `f(a, b)`.
 const NAMES: &[&str] = &[
     "asInteger",
     "charAt",
@@ -115,8 +115,8 @@ pub(super) fn exists(name: &str) -> bool {
     NAMES.contains(&name) || authorizer::NAMES.contains(&name)
 }
 
-/// Calls a function. The steps for its arguments are already charged, but not those for its result.
-pub(super) fn call<'a>(name: &str, arguments: &[Val<'a>], steps: &mut Steps<'_>) -> Computed<'a> {
+/// Calls a function. The caller has already spent the steps for the arguments, but not the steps for the result.
+pub(super) fn call<'a>(name: &str, arguments: &[Val<'a>], steps: &mut Steps<'_>) -> EvalResult<'a> {
     charge_in_advance(name, arguments, steps)?;
     let result = match arguments {
         [] => (name == "optional.none").then_some(Ok(Val::Optional(None))),
@@ -124,21 +124,21 @@ pub(super) fn call<'a>(name: &str, arguments: &[Val<'a>], steps: &mut Steps<'_>)
             call_on_text(name, text, rest, steps).or_else(|| call_on_time_string(name, text, rest))
         }
         [Val::Rights(rights), rest @ ..] => rights.call(name, rest, steps),
-        [of, rest @ ..] => call_on_list(name, of, rest).or_else(|| call_on_object(name, of, rest)),
+        [target, rest @ ..] => call_on_list(name, target, rest).or_else(|| call_on_object(name, target, rest)),
     };
     let result = result.or_else(|| call_on_any(name, arguments));
     result.unwrap_or_else(|| Err(no_overload(name, &arguments.iter().collect::<Vec<_>>())))
 }
 
-/// Functions of a field with the format `date-time` or `duration`. The object has such a field as a string.
-fn call_on_time_string<'a>(name: &str, text: &str, rest: &[Val<'a>]) -> Option<Computed<'a>> {
+/// Calls a time function on a string, because objects store `date-time` and `duration` fields as strings.
+fn call_on_time_string<'a>(name: &str, text: &str, rest: &[Val<'a>]) -> Option<EvalResult<'a>> {
     let time = text.parse().ok().map(Val::Time);
     let time = time.or_else(|| duration(text).map(Val::Duration))?;
     call_on_object(name, &time, rest)
 }
 
-/// Charges in advance for results that are larger than the arguments, and for work that grows faster than the
-/// arguments.
+/// Spends extra steps before an expensive call. A call is expensive if its result is larger than its arguments, or if
+/// its running time is more than linear.
 fn charge_in_advance(
     name: &str,
     arguments: &[Val<'_>],
@@ -157,7 +157,7 @@ fn charge_in_advance(
             steps.spend_on_text(items.saturating_mul(separator.len()))
         }
         ("format", [Val::Text(text), values]) => {
-            // Each unit of weight becomes at most 32 characters.
+            // Each unit of `Val::weight` produces at most 32 characters of output.
             steps.spend_on_text(steps.weight(values).saturating_mul(32) + text.len())
         }
         ("sets.contains" | "sets.intersects" | "sets.equivalent", [a, b]) => {
@@ -173,7 +173,7 @@ fn index_value<'a>(index: Option<usize>) -> Val<'a> {
 }
 
 /// Functions for all types.
-fn call_on_any<'a>(name: &str, arguments: &[Val<'a>]) -> Option<Computed<'a>> {
+fn call_on_any<'a>(name: &str, arguments: &[Val<'a>]) -> Option<EvalResult<'a>> {
     let first = arguments.first()?;
     let type_error = || Err(no_overload(name, &arguments.iter().collect::<Vec<_>>()));
     Some(match name {
@@ -194,7 +194,7 @@ fn call_on_any<'a>(name: &str, arguments: &[Val<'a>]) -> Option<Computed<'a>> {
                 [only] => only.items().unwrap_or_else(|| vec![only.clone()]),
                 values => values.to_vec(),
             };
-            extreme(&all, name.ends_with("greatest") || name == "max").map_or_else(type_error, Ok)
+            min_or_max(&all, name.ends_with("greatest") || name == "max").map_or_else(type_error, Ok)
         }
         "string" => text_of(first).map_or_else(type_error, |text| Ok(Val::text(text))),
         "int" => match first {
@@ -223,7 +223,7 @@ fn call_on_any<'a>(name: &str, arguments: &[Val<'a>]) -> Option<Computed<'a>> {
     })
 }
 
-fn extreme<'a>(all: &[Val<'a>], greatest: bool) -> Option<Val<'a>> {
+fn min_or_max<'a>(all: &[Val<'a>], greatest: bool) -> Option<Val<'a>> {
     let mut best = all.first()?.clone();
     for value in &all[1..] {
         let order = value.order(&best)?;
@@ -261,7 +261,7 @@ fn call_on_text<'a>(
     text: &str,
     rest: &[Val<'a>],
     steps: &mut Steps<'_>,
-) -> Option<Computed<'a>> {
+) -> Option<EvalResult<'a>> {
     let other = match rest.first() {
         Some(Val::Text(other)) => Some(&**other),
         _ => None,
@@ -325,7 +325,7 @@ fn call_on_text<'a>(
 }
 
 /// Functions that parse a value from a string.
-fn parse_from_text<'a>(name: &str, text: &str) -> Option<Computed<'a>> {
+fn parse_from_text<'a>(name: &str, text: &str) -> Option<EvalResult<'a>> {
     Some(Ok(match name {
         "string" => Val::text(text),
         "int" => {
@@ -374,22 +374,23 @@ fn parse_from_text<'a>(name: &str, text: &str) -> Option<Computed<'a>> {
     }))
 }
 
-fn parsed<'a>(what: &str, text: &str, value: Option<Val<'a>>) -> Computed<'a> {
-    value.ok_or_else(|| format!("{:?} is not a {what}", truncated(text)))
+fn parsed<'a>(type_name: &str, text: &str, value: Option<Val<'a>>) -> EvalResult<'a> {
+    value.ok_or_else(|| format!("{:?} is not a {type_name}", truncated(text)))
 }
 
 fn url<'a>(text: &str) -> Option<Val<'a>> {
     url::Url::parse(text).ok().map(|url| Val::Url(Rc::new(url)))
 }
 
-/// Searches a text with a pattern that an expression has computed. Literal patterns are compiled with the expression.
+/// Compiles a regular expression at run time and searches a text with it. `matches` with a literal pattern does not
+/// come here, because the parser compiles that pattern.
 fn search<'a>(
     name: &str,
     text: &str,
     pattern: &str,
     limit: Option<usize>,
     steps: &mut Steps<'_>,
-) -> Computed<'a> {
+) -> EvalResult<'a> {
     if text.len() > SEARCHED_BYTES_MAX || pattern.len() > SEARCHED_BYTES_MAX {
         return Err("the text is too long to be searched".to_owned());
     }
@@ -408,8 +409,8 @@ fn search<'a>(
     })
 }
 
-fn call_on_list<'a>(name: &str, of: &Val<'a>, rest: &[Val<'a>]) -> Option<Computed<'a>> {
-    let items = of.items()?;
+fn call_on_list<'a>(name: &str, target: &Val<'a>, rest: &[Val<'a>]) -> Option<EvalResult<'a>> {
+    let items = target.items()?;
     let other = || rest.first()?.items();
     let in_items = |value: &Val<'a>, items: &[Val<'a>]| items.iter().any(|item| item.equals(value));
     let is_subset =
@@ -477,9 +478,9 @@ fn call_on_list<'a>(name: &str, of: &Val<'a>, rest: &[Val<'a>]) -> Option<Comput
 }
 
 /// Functions of quantities, addresses, URLs, times and optional values.
-fn call_on_object<'a>(name: &str, of: &Val<'a>, rest: &[Val<'a>]) -> Option<Computed<'a>> {
-    let order = || of.order(rest.first()?);
-    Some(Ok(match (of, name) {
+fn call_on_object<'a>(name: &str, target: &Val<'a>, rest: &[Val<'a>]) -> Option<EvalResult<'a>> {
+    let order = || target.order(rest.first()?);
+    Some(Ok(match (target, name) {
         (Val::Quantity(_), "compareTo") => Val::Int(order()? as i64),
         (Val::Quantity(_), "isGreaterThan") => Val::Bool(order()?.is_gt()),
         (Val::Quantity(_), "isLessThan") => Val::Bool(order()?.is_lt()),
@@ -539,7 +540,7 @@ fn call_on_object<'a>(name: &str, of: &Val<'a>, rest: &[Val<'a>]) -> Option<Comp
         (Val::Optional(value), "orValue") => value.as_deref().or(rest.first())?.clone(),
         (Val::Optional(value), "or") => {
             if value.is_some() {
-                of.clone()
+                target.clone()
             } else {
                 rest.first()?.clone()
             }

@@ -1,11 +1,13 @@
-//! Finds the variables that an expression reads, except those that it binds itself.
+//! Finds the variables that an expression reads. Variables that a macro declares, like `x` in `l.all(x, x > 0)`, are
+//! left out.
 
 use std::collections::BTreeSet;
 
 use super::parse::Expression;
 
 impl Expression {
-    /// Adds the variables that this expression reads to `found`. `bound` has the variables of the enclosing macros.
+    /// Adds the variables that this expression reads to `found`. Skips the variables in `bound`, which the enclosing
+    /// macros have declared.
     pub(super) fn collect_variables<'a>(
         &'a self,
         bound: &mut Vec<&'a str>,
@@ -31,14 +33,14 @@ impl Expression {
                     value.collect_variables(bound, found);
                 }
             }
-            Self::Field { of, .. }
-            | Self::Has { of, .. }
-            | Self::Not(of)
-            | Self::Negative(of)
-            | Self::Matches(of, _) => of.collect_variables(bound, found),
-            Self::Item { of, at, .. } => {
-                of.collect_variables(bound, found);
-                at.collect_variables(bound, found);
+            Self::Field { target, .. }
+            | Self::Has { target, .. }
+            | Self::Not(target)
+            | Self::Negative(target)
+            | Self::Matches(target, _) => target.collect_variables(bound, found),
+            Self::Item { target, index, .. } => {
+                target.collect_variables(bound, found);
+                index.collect_variables(bound, found);
             }
             Self::And(a, b) | Self::Or(a, b) | Self::Binary(_, a, b) => {
                 a.collect_variables(bound, found);
@@ -48,7 +50,7 @@ impl Expression {
                 .iter()
                 .for_each(|inner| inner.collect_variables(bound, found)),
             Self::Loop(inner) => {
-                inner.over.collect_variables(bound, found);
+                inner.collection.collect_variables(bound, found);
                 let outer_len = bound.len();
                 bound.push(&inner.item);
                 bound.extend(inner.key.as_deref());

@@ -6,18 +6,19 @@ use std::vec::IntoIter;
 
 use super::CompileError;
 use super::functions;
-use super::tokens::{Token, syntax, tokens};
+use super::tokens::{Token, syntax_error, tokens};
 use crate::resource::custom::pattern::{Pattern, Patterns};
 use crate::resource::limits::truncated;
 
 /// The maximum nesting depth, so that a hostile expression cannot overflow the stack.
 const DEPTH_MAX: usize = 64;
 
-/// The maximum number of nested operators and accesses, for the same reason: `a + b + c` is a sum inside a sum.
+/// The maximum number of nested operators and field accesses. This limit also protects the stack, because `a + b + c`
+/// is parsed as the nested `(a + b) + c`.
 const OPERATORS_MAX: usize = 250;
 
-/// The maximum number of lists, maps and optional values that one expression may construct. Each may contain the
-/// previous one, and comparing or dropping nested values needs stack for each level.
+/// The maximum number of lists, maps and optional values that one expression may construct. These values can be nested
+/// in each other, and comparing or dropping a nested value uses one stack frame for each level.
 const CONSTRUCTORS_MAX: usize = 500;
 
 /// The estimated memory that a parsed expression needs for each token, in bytes.
@@ -36,21 +37,21 @@ pub(super) enum Expression {
     Variable(String),
     List(Vec<Expression>),
     Map(Vec<(Expression, Expression)>),
-    /// `of.field`, `of.?field`.
+    /// `target.field` or `target.?field`.
     Field {
-        of: Box<Expression>,
+        target: Box<Expression>,
         field: String,
         optional: bool,
     },
-    /// `has(of.field)`.
+    /// `has(target.field)`.
     Has {
-        of: Box<Expression>,
+        target: Box<Expression>,
         field: String,
     },
-    /// `of[at]`, `of[?at]`.
+    /// `target[index]` or `target[?index]`.
     Item {
-        of: Box<Expression>,
-        at: Box<Expression>,
+        target: Box<Expression>,
+        index: Box<Expression>,
         optional: bool,
     },
     Not(Box<Expression>),
@@ -90,13 +91,13 @@ pub(super) enum Operator {
     In,
 }
 
-/// A looping macro, such as `over.all(item, body)`.
+/// A looping macro, such as `collection.all(item, body)`.
 #[derive(Debug)]
 pub(super) struct Loop {
     pub kind: LoopKind,
-    pub over: Expression,
+    pub collection: Expression,
     pub item: String,
-    /// The index or key, if there are two variables; `item` is then the value.
+    /// The name of the variable for the index or map key, if the macro declares two variables.
     pub key: Option<String>,
     /// For `map` with three arguments: the condition that selects the items.
     pub condition: Option<Expression>,
@@ -126,7 +127,7 @@ const LOOPS: [(&str, LoopKind); 7] = [
 
 pub(super) fn parse(text: &str, memory: &mut Patterns) -> Result<Expression, CompileError> {
     let tokens = tokens(text)?;
-    memory.reserve(tokens.len() * TOKEN_BYTES).map_err(syntax)?;
+    memory.reserve(tokens.len() * TOKEN_BYTES).map_err(syntax_error)?;
     let mut parser = Parser {
         tokens: tokens.into_iter().peekable(),
         depth: 0,
@@ -137,7 +138,7 @@ pub(super) fn parse(text: &str, memory: &mut Patterns) -> Result<Expression, Com
     let expression = parser.conditional()?;
     match parser.tokens.next() {
         None => Ok(expression),
-        Some(token) => Err(syntax(format!("unexpected {token:?}"))),
+        Some(token) => Err(syntax_error(format!("unexpected {token:?}"))),
     }
 }
 
@@ -151,26 +152,26 @@ struct Parser<'p> {
     patterns: &'p mut Patterns,
 }
 
-type Parsed = Result<Expression, CompileError>;
+type ParseResult = Result<Expression, CompileError>;
 
 impl Parser<'_> {
-    fn consume(&mut self, sign: &'static str) -> bool {
-        self.tokens.next_if_eq(&Token::Sign(sign)).is_some()
+    fn consume(&mut self, symbol: &'static str) -> bool {
+        self.tokens.next_if_eq(&Token::Symbol(symbol)).is_some()
     }
 
-    fn expect(&mut self, sign: &'static str) -> Result<(), CompileError> {
-        if self.consume(sign) {
+    fn expect(&mut self, symbol: &'static str) -> Result<(), CompileError> {
+        if self.consume(symbol) {
             return Ok(());
         }
         let found = self.tokens.peek();
-        Err(syntax(format!("expected {sign:?}, found {found:?}")))
+        Err(syntax_error(format!("expected {symbol:?}, found {found:?}")))
     }
 
     /// Counts an operator.
     fn count_operator(&mut self) -> Result<(), CompileError> {
         self.operators += 1;
         if self.operators > OPERATORS_MAX {
-            return Err(syntax(format!(
+            return Err(syntax_error(format!(
                 "may have at most {OPERATORS_MAX} nested operators"
             )));
         }
@@ -183,17 +184,17 @@ impl Parser<'_> {
         if self.constructors > CONSTRUCTORS_MAX {
             let why =
                 format!("may make at most {CONSTRUCTORS_MAX} lists, maps and optional values");
-            return Err(syntax(why));
+            return Err(syntax_error(why));
         }
         Ok(())
     }
 
     /// Parses `a ? b : c`, or any expression with a higher precedence.
-    fn conditional(&mut self) -> Parsed {
+    fn conditional(&mut self) -> ParseResult {
         let operators = self.operators;
         self.depth += 1;
         if self.depth > DEPTH_MAX {
-            return Err(syntax(format!("may be nested at most {DEPTH_MAX} times")));
+            return Err(syntax_error(format!("may be nested at most {DEPTH_MAX} times")));
         }
         let mut expression = self.disjunction()?;
         if self.consume("?") {
@@ -207,7 +208,7 @@ impl Parser<'_> {
         Ok(expression)
     }
 
-    fn disjunction(&mut self) -> Parsed {
+    fn disjunction(&mut self) -> ParseResult {
         let mut left = self.conjunction()?;
         while self.consume("||") {
             self.count_operator()?;
@@ -216,7 +217,7 @@ impl Parser<'_> {
         Ok(left)
     }
 
-    fn conjunction(&mut self) -> Parsed {
+    fn conjunction(&mut self) -> ParseResult {
         let mut left = self.relation()?;
         while self.consume("&&") {
             self.count_operator()?;
@@ -225,10 +226,10 @@ impl Parser<'_> {
         Ok(left)
     }
 
-    fn relation(&mut self) -> Parsed {
+    fn relation(&mut self) -> ParseResult {
         use Operator::{Equal, Greater, GreaterOrEqual, In, Less, LessOrEqual, NotEqual};
         let mut left = self.sum()?;
-        let signs = [
+        let symbols = [
             ("==", Equal),
             ("!=", NotEqual),
             ("<=", LessOrEqual),
@@ -237,11 +238,11 @@ impl Parser<'_> {
             (">", Greater),
         ];
         loop {
-            let found = signs.into_iter().find(|(sign, _)| self.consume(sign));
-            let in_list = || Token::Name("in".to_owned());
+            let found = symbols.into_iter().find(|(symbol, _)| self.consume(symbol));
+            let in_keyword = || Token::Name("in".to_owned());
             let operator = match found {
                 Some((_, operator)) => operator,
-                None if self.tokens.next_if_eq(&in_list()).is_some() => In,
+                None if self.tokens.next_if_eq(&in_keyword()).is_some() => In,
                 None => return Ok(left),
             };
             self.count_operator()?;
@@ -249,7 +250,7 @@ impl Parser<'_> {
         }
     }
 
-    fn sum(&mut self) -> Parsed {
+    fn sum(&mut self) -> ParseResult {
         let mut left = self.product()?;
         loop {
             let operator = match () {
@@ -262,7 +263,7 @@ impl Parser<'_> {
         }
     }
 
-    fn product(&mut self) -> Parsed {
+    fn product(&mut self) -> ParseResult {
         let mut left = self.unary()?;
         loop {
             let operator = match () {
@@ -276,7 +277,7 @@ impl Parser<'_> {
         }
     }
 
-    fn unary(&mut self) -> Parsed {
+    fn unary(&mut self) -> ParseResult {
         let (mut not_count, mut minus_count) = (0_usize, 0_usize);
         while self.consume("!") {
             not_count += 1;
@@ -300,55 +301,55 @@ impl Parser<'_> {
         Ok(inner)
     }
 
-    /// A value with all fields, indexes and calls that follow it.
-    fn member(&mut self) -> Parsed {
-        let mut of = self.primary()?;
+    /// Parses a value and all field accesses, indexes and method calls that follow it.
+    fn member(&mut self) -> ParseResult {
+        let mut target = self.primary()?;
         loop {
             self.count_operator()?;
             if self.consume(".") {
                 let name = self.name()?;
-                of = if self.consume("(") {
-                    self.method_call(of, name)?
+                target = if self.consume("(") {
+                    self.method_call(target, name)?
                 } else {
                     Expression::Field {
-                        of: Box::new(of),
+                        target: Box::new(target),
                         field: unescaped(&name),
                         optional: false,
                     }
                 };
             } else if self.consume(".?") {
                 let field = unescaped(&self.name()?);
-                of = Expression::Field {
-                    of: Box::new(of),
+                target = Expression::Field {
+                    target: Box::new(target),
                     field,
                     optional: true,
                 };
-            } else if is_type(&of) && self.consume("{") {
-                of = self.object_literal()?;
+            } else if is_type(&target) && self.consume("{") {
+                target = self.object_literal()?;
             } else if self.consume("[?") {
-                let at = Box::new(self.conditional()?);
+                let index = Box::new(self.conditional()?);
                 self.expect("]")?;
-                of = Expression::Item {
-                    of: Box::new(of),
-                    at,
+                target = Expression::Item {
+                    target: Box::new(target),
+                    index,
                     optional: true,
                 };
             } else if self.consume("[") {
-                let at = Box::new(self.conditional()?);
+                let index = Box::new(self.conditional()?);
                 self.expect("]")?;
-                of = Expression::Item {
-                    of: Box::new(of),
-                    at,
+                target = Expression::Item {
+                    target: Box::new(target),
+                    index,
                     optional: false,
                 };
             } else {
-                return Ok(of);
+                return Ok(target);
             }
         }
     }
 
-    /// The fields of `Object.spec{replicas: 1}`. An object is a map, so its type does not matter.
-    fn object_literal(&mut self) -> Parsed {
+    /// Parses the fields of a literal such as `Object.spec{replicas: 1}`. The result is a map; the type name is ignored.
+    fn object_literal(&mut self) -> ParseResult {
         let mut entries = Vec::new();
         while !self.consume("}") {
             let name = Expression::Text(unescaped(&self.name()?));
@@ -365,11 +366,11 @@ impl Parser<'_> {
     fn name(&mut self) -> Result<String, CompileError> {
         match self.tokens.next() {
             Some(Token::Name(name)) => Ok(name),
-            other => Err(syntax(format!("expected a name, found {other:?}"))),
+            other => Err(syntax_error(format!("expected a name, found {other:?}"))),
         }
     }
 
-    /// The arguments up to the closing parenthesis.
+    /// Parses comma-separated expressions up to the closing bracket `end`.
     fn arguments(&mut self, end: &'static str) -> Result<Vec<Expression>, CompileError> {
         let mut arguments = Vec::new();
         while !self.consume(end) {
@@ -382,23 +383,23 @@ impl Parser<'_> {
         Ok(arguments)
     }
 
-    fn primary(&mut self) -> Parsed {
+    fn primary(&mut self) -> ParseResult {
         match self.tokens.next() {
             Some(Token::Int(value)) => Ok(Expression::Int(value)),
             Some(Token::Uint(value)) => Ok(Expression::Uint(value)),
             Some(Token::Double(value)) => Ok(Expression::Double(value)),
             Some(Token::Text(text)) => Ok(Expression::Text(text)),
             Some(Token::Bytes(bytes)) => Ok(Expression::Bytes(bytes)),
-            Some(Token::Sign("(")) => {
+            Some(Token::Symbol("(")) => {
                 let inner = self.conditional()?;
                 self.expect(")")?;
                 Ok(inner)
             }
-            Some(Token::Sign("[")) => {
+            Some(Token::Symbol("[")) => {
                 self.count_constructor()?;
                 self.arguments("]").map(Expression::List)
             }
-            Some(Token::Sign("{")) => self.map(),
+            Some(Token::Symbol("{")) => self.map(),
             Some(Token::Name(name)) => match name.as_str() {
                 "true" => Ok(Expression::Bool(true)),
                 "false" => Ok(Expression::Bool(false)),
@@ -406,11 +407,11 @@ impl Parser<'_> {
                 _ if self.consume("(") => self.call(name),
                 _ => Ok(Expression::Variable(name)),
             },
-            other => Err(syntax(format!("unexpected {other:?}"))),
+            other => Err(syntax_error(format!("unexpected {other:?}"))),
         }
     }
 
-    fn map(&mut self) -> Parsed {
+    fn map(&mut self) -> ParseResult {
         self.count_constructor()?;
         let mut entries = Vec::new();
         while !self.consume("}") {
@@ -426,22 +427,22 @@ impl Parser<'_> {
     }
 
     /// `name(…)`.
-    fn call(&mut self, name: String) -> Parsed {
+    fn call(&mut self, name: String) -> ParseResult {
         let mut arguments = self.arguments(")")?;
         if name == "has" && arguments.len() == 1 {
             return match arguments.pop() {
-                Some(Expression::Field { of, field, .. }) => Ok(Expression::Has { of, field }),
-                _ => Err(syntax("has() needs a field")),
+                Some(Expression::Field { target, field, .. }) => Ok(Expression::Has { target, field }),
+                _ => Err(syntax_error("has() needs a field")),
             };
         }
         checked_call(name, arguments)
     }
 
-    /// `of.name(…)`.
-    fn method_call(&mut self, of: Expression, name: String) -> Parsed {
+    /// Parses a method call, `target.name(…)`.
+    fn method_call(&mut self, target: Expression, name: String) -> ParseResult {
         self.count_constructor()?;
         let mut arguments = self.arguments(")")?;
-        if let Expression::Variable(namespace) = &of {
+        if let Expression::Variable(namespace) = &target {
             let full_name = format!("{namespace}.{name}");
             if full_name == "cel.bind" && arguments.len() == 3 {
                 let mut arguments = arguments.into_iter();
@@ -449,7 +450,7 @@ impl Parser<'_> {
                 let (Some(Expression::Variable(name)), Some(value), Some(body)) =
                     (name, value, body)
                 else {
-                    return Err(syntax("cel.bind() needs a name first"));
+                    return Err(syntax_error("cel.bind() needs a name first"));
                 };
                 let (value, body) = (Box::new(value), Box::new(body));
                 return Ok(Expression::Bind { name, value, body });
@@ -462,41 +463,42 @@ impl Parser<'_> {
         if let Some((_, kind)) = found
             && arguments.len() >= 2
         {
-            return loop_macro(*kind, of, arguments);
+            return loop_macro(*kind, target, arguments);
         }
         if name == "matches"
             && let [Expression::Text(pattern)] = arguments.as_slice()
         {
-            let pattern = self.patterns.compile(pattern).map_err(syntax)?;
-            return Ok(Expression::Matches(Box::new(of), pattern));
+            let pattern = self.patterns.compile(pattern).map_err(syntax_error)?;
+            return Ok(Expression::Matches(Box::new(target), pattern));
         }
-        arguments.insert(0, of);
+        arguments.insert(0, target);
         checked_call(name, arguments)
     }
 }
 
-/// Whether the expression names a type that mutations may construct: `Object`, `Object.spec`, `JSONPatch`.
+/// Whether the expression names a type that mutating admission policies may construct: `Object`, `Object.spec`,
+/// `JSONPatch`.
 fn is_type(expression: &Expression) -> bool {
     match expression {
         Expression::Variable(name) => name == "Object" || name == "JSONPatch",
-        Expression::Field { of, .. } => is_type(of),
+        Expression::Field { target, .. } => is_type(target),
         _ => false,
     }
 }
 
-fn checked_call(name: String, arguments: Vec<Expression>) -> Parsed {
+fn checked_call(name: String, arguments: Vec<Expression>) -> ParseResult {
     if functions::exists(&name) {
         return Ok(Expression::Call { name, arguments });
     }
     Err(CompileError::UnknownFunction(truncated(&name)))
 }
 
-fn loop_macro(kind: LoopKind, over: Expression, mut arguments: Vec<Expression>) -> Parsed {
+fn loop_macro(kind: LoopKind, collection: Expression, mut arguments: Vec<Expression>) -> ParseResult {
     let body = arguments.pop();
     let mut variables = arguments.into_iter();
     let first = variables.next();
     let (Some(Expression::Variable(item)), Some(body)) = (first, body) else {
-        return Err(syntax("a macro needs the name of a variable first"));
+        return Err(syntax_error("a macro needs the name of a variable first"));
     };
     let (item, key, condition) = match variables.next() {
         None => (item, None, None),
@@ -505,7 +507,7 @@ fn loop_macro(kind: LoopKind, over: Expression, mut arguments: Vec<Expression>) 
     };
     Ok(Expression::Loop(Box::new(Loop {
         kind,
-        over,
+        collection,
         item,
         key,
         condition,

@@ -1,9 +1,9 @@
 //! [`Steps`]: the budget that limits the time and memory that an expression may use.
 
-/// The cost in steps of each item of a list that an expression builds. With it, all values that one expression builds
-/// fit into about 50 MB.
+/// The cost in steps of each item of a list that an expression builds. This cost limits the memory of all values that
+/// one expression builds to about 50 MB.
 const ITEM_STEPS: usize = 8;
-/// The number of bytes of a new string that cost one step.
+/// Building a string costs one step for this many bytes.
 const STEP_BYTES: usize = 4;
 
 /// The steps that an expression may still take.
@@ -30,12 +30,12 @@ impl<'s> Steps<'s> {
         }
     }
 
-    /// Charges for a string of this length before it is built.
+    /// Spends the steps for building a string of this length. Call this before building the string.
     pub(super) fn spend_on_text(&mut self, bytes: usize) -> Result<(), String> {
         self.spend(bytes / STEP_BYTES)
     }
 
-    /// Charges for a list of this length before it is built.
+    /// Spends the steps for building a list of this length. Call this before building the list.
     pub(super) fn spend_on_items(&mut self, items: usize) -> Result<(), String> {
         self.spend(items.saturating_mul(ITEM_STEPS))
     }

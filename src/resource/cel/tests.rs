@@ -1,4 +1,4 @@
-//! Tests of expressions: those of the specification, and rules from definitions that people publish.
+//! Tests CEL with expressions from its specification, and with rules from published CustomResourceDefinitions.
 
 use std::collections::BTreeMap;
 
@@ -104,7 +104,7 @@ fn object_literals_are_built() {
 }
 
 #[test]
-fn endless_expression_is_refused() {
+fn too_expensive_or_too_deep_expressions_are_refused() {
     let object = json!((0..40).collect::<Vec<_>>());
     let nested =
         "self.all(a, self.all(b, self.all(c, self.all(d, self.all(e, a + b + c + d + e >= 0)))))";
@@ -117,14 +117,14 @@ fn endless_expression_is_refused() {
     assert!(parse(&format!("1{}", " + 1".repeat(20_000))).is_err());
 }
 
-/// Expressions that look short, but would take all memory, or centuries.
+/// These expressions are short, but without the step limit they would use all memory or run for centuries.
 #[test]
-fn growing_values_cost_steps() {
+fn building_huge_values_exceeds_the_step_limit() {
     let object = json!((0..400).map(|n| n.to_string()).collect::<Vec<_>>());
     let long = "x".repeat(16_000);
     let doubled = ".map(x, [x, x])".repeat(60);
     for hostile in [
-        // Lists that have the same list twice, sixty times.
+        // Each of the 60 `map` calls doubles the size of the value.
         format!("[1]{doubled} == [1]{doubled}"),
         format!("[1]{doubled}.size() == [1]{doubled}.sum()"),
         format!("cel.bind(a, '{long}', a.replace('', a).size() > 0)"),
@@ -144,7 +144,7 @@ fn growing_values_cost_steps() {
     }
     let all = "[1],".repeat(2_000);
     assert!(Program::parse(&format!("[{all}]"), &mut Patterns::default()).is_err());
-    // The smallest duration has no positive one.
+    // Negating the most negative duration overflows.
     let smallest = format!(
         "[duration('-1s')]{}.map(x, -x)",
         ".map(x, x + x)".repeat(63)
@@ -153,7 +153,7 @@ fn growing_values_cost_steps() {
 }
 
 #[test]
-fn all_expressions_of_a_definition_share_their_memory() {
+fn all_expressions_of_a_definition_share_one_memory_limit() {
     let mut memory = Patterns::default();
     let mut parse = |text: &str| Program::parse(text, &mut memory).is_ok();
     assert!(parse("self == 1"));

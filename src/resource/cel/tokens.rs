@@ -11,16 +11,16 @@ pub(super) enum Token {
     Double(f64),
     Text(String),
     Bytes(Vec<u8>),
-    Sign(&'static str),
+    Symbol(&'static str),
 }
 
 /// Operators and punctuation. Longer ones come first, so that the longest match wins.
-const SIGNS: [&str; 26] = [
+const SYMBOLS: [&str; 26] = [
     "&&", "||", "==", "!=", "<=", ">=", ".?", "[?", "(", ")", "[", "]", "{", "}", ".", ",", ":",
     "?", "<", ">", "!", "+", "-", "*", "/", "%",
 ];
 
-pub(super) fn syntax(why: impl Into<String>) -> CompileError {
+pub(super) fn syntax_error(why: impl Into<String>) -> CompileError {
     CompileError::Syntax(why.into())
 }
 
@@ -42,7 +42,7 @@ pub(super) fn tokens(text: &str) -> Result<Vec<Token>, CompileError> {
         if let Some(prefix) =
             prefix.filter(|prefix| ["", "r", "b", "rb", "br"].contains(&prefix.as_str()))
         {
-            let (bytes, after) = quoted(
+            let (bytes, after) = parse_quoted(
                 &rest[prefix.len()..],
                 prefix.contains('r'),
                 prefix.contains('b'),
@@ -50,11 +50,11 @@ pub(super) fn tokens(text: &str) -> Result<Vec<Token>, CompileError> {
             tokens.push(if prefix.contains('b') {
                 Token::Bytes(bytes)
             } else {
-                Token::Text(String::from_utf8(bytes).map_err(|_| syntax("a text is not UTF-8"))?)
+                Token::Text(String::from_utf8(bytes).map_err(|_| syntax_error("a string is not UTF-8"))?)
             });
             rest = after;
         } else if first.is_ascii_digit() {
-            let (token, after) = number(rest)?;
+            let (token, after) = parse_number(rest)?;
             tokens.push(token);
             rest = after;
         } else if first.is_ascii_alphabetic() || first == '_' {
@@ -63,19 +63,19 @@ pub(super) fn tokens(text: &str) -> Result<Vec<Token>, CompileError> {
                 .unwrap_or(rest.len());
             tokens.push(Token::Name(rest[..end].to_owned()));
             rest = &rest[end..];
-        } else if let Some(sign) = SIGNS.into_iter().find(|sign| rest.starts_with(sign)) {
-            tokens.push(Token::Sign(sign));
-            rest = &rest[sign.len()..];
+        } else if let Some(symbol) = SYMBOLS.into_iter().find(|symbol| rest.starts_with(symbol)) {
+            tokens.push(Token::Symbol(symbol));
+            rest = &rest[symbol.len()..];
         } else {
-            return Err(syntax(format!("unexpected {first:?}")));
+            return Err(syntax_error(format!("unexpected {first:?}")));
         }
         rest = rest.trim_start();
     }
     Ok(tokens)
 }
 
-fn number(text: &str) -> Result<(Token, &str), CompileError> {
-    let invalid = || syntax(format!("{:?} is not a number", truncated(text)));
+fn parse_number(text: &str) -> Result<(Token, &str), CompileError> {
+    let invalid = || syntax_error(format!("{:?} is not a number", truncated(text)));
     if let Some(hex) = text.strip_prefix("0x") {
         let end = hex
             .find(|c: char| !c.is_ascii_hexdigit())
@@ -88,7 +88,7 @@ fn number(text: &str) -> Result<(Token, &str), CompileError> {
     while end < bytes.len() {
         let is_part_of_number = match bytes[end] {
             b'0'..=b'9' | b'e' | b'E' => true,
-            // `1.size()` has no fraction.
+            // A dot belongs to the number only if a digit follows. In `1.size()`, the dot starts a method call.
             b'.' => bytes.get(end + 1).is_some_and(u8::is_ascii_digit),
             b'+' | b'-' => matches!(bytes[end - 1], b'e' | b'E'),
             _ => false,
@@ -114,7 +114,7 @@ fn number(text: &str) -> Result<(Token, &str), CompileError> {
 }
 
 /// Parses a quoted string, and returns it with the rest of the input. A triple-quoted string may contain line breaks.
-fn quoted(text: &str, raw: bool, bytes: bool) -> Result<(Vec<u8>, &str), CompileError> {
+fn parse_quoted(text: &str, raw: bool, bytes: bool) -> Result<(Vec<u8>, &str), CompileError> {
     let triple = text.starts_with("\"\"\"") || text.starts_with("'''");
     let quote = &text[..if triple { 3 } else { 1 }];
     let (mut out, mut rest) = (Vec::new(), &text[quote.len()..]);
@@ -123,9 +123,9 @@ fn quoted(text: &str, raw: bool, bytes: bool) -> Result<(Vec<u8>, &str), Compile
             return Ok((out, after));
         }
         let mut chars = rest.chars();
-        let c = chars.next().ok_or_else(|| syntax("a text has no end"))?;
+        let c = chars.next().ok_or_else(|| syntax_error("a string has no closing quote"))?;
         if c == '\\' && !raw {
-            let after = escape(chars.as_str(), bytes, &mut out)?;
+            let after = parse_escape(chars.as_str(), bytes, &mut out)?;
             rest = after;
             continue;
         }
@@ -135,9 +135,9 @@ fn quoted(text: &str, raw: bool, bytes: bool) -> Result<(Vec<u8>, &str), Compile
     }
 }
 
-/// Reads what follows a backslash.
-fn escape<'a>(text: &'a str, bytes: bool, out: &mut Vec<u8>) -> Result<&'a str, CompileError> {
-    let invalid = || syntax("a backslash before something that cannot be escaped");
+/// Decodes the escape sequence after a backslash into `out`. Returns the rest of the input.
+fn parse_escape<'a>(text: &'a str, bytes: bool, out: &mut Vec<u8>) -> Result<&'a str, CompileError> {
+    let invalid = || syntax_error("a backslash before something that cannot be escaped");
     let kind = text.chars().next().ok_or_else(invalid)?;
     let simple = match kind {
         'n' => Some('\n'),

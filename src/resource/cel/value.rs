@@ -17,7 +17,7 @@ use crate::resource::schema::quantity::Quantity;
 /// A string that is cheap to clone, however long it is.
 #[derive(Clone, Debug)]
 pub enum Text<'a> {
-    /// A part of the object or of the expression.
+    /// A string borrowed from the Kubernetes object or from the expression's source.
     Borrowed(&'a str),
     /// A string that an expression built.
     Owned(Rc<str>),
@@ -40,7 +40,7 @@ impl fmt::Display for Text<'_> {
     }
 }
 
-/// The maximum weight of a value that is converted to JSON. It is about the weight of the largest object.
+/// The maximum [`Val::weight`] of a value that is converted to JSON. The largest Kubernetes object weighs about as much.
 const JSON_WEIGHT_MAX: usize = 200_000;
 
 /// A value.
@@ -56,17 +56,17 @@ pub enum Val<'a> {
     Uint(u64),
     /// A number with a fraction.
     Double(f64),
-    /// A text.
+    /// A string.
     Text(Text<'a>),
     /// Bytes.
     Bytes(Rc<Vec<u8>>),
-    /// A list borrowed from an object.
+    /// A list borrowed from the JSON input.
     Array(&'a [Value]),
-    /// A list that an expression made.
+    /// A list that the expression built.
     List(Rc<Vec<Val<'a>>>),
-    /// An object or map borrowed from an object.
+    /// An object or map borrowed from the JSON input.
     Object(&'a Map<String, Value>),
-    /// A map that an expression made.
+    /// A map that the expression built.
     Entries(Rc<Vec<(Val<'a>, Val<'a>)>>),
     /// A length of time.
     Duration(SignedDuration),
@@ -108,13 +108,13 @@ impl<'a> Val<'a> {
         integer.unwrap_or_else(|| Self::Double(number.as_f64().unwrap_or_default()))
     }
 
-    /// A text that an expression made.
+    /// Creates an owned string value.
     pub(super) fn text(text: impl Into<String>) -> Self {
         let text: String = text.into();
         Self::Text(Text::Owned(text.into()))
     }
 
-    /// A list that an expression made.
+    /// Creates an owned list value.
     pub(super) fn list(items: Vec<Self>) -> Self {
         Self::List(Rc::new(items))
     }
@@ -198,8 +198,8 @@ impl<'a> Val<'a> {
         }
     }
 
-    /// Estimates the work of comparing the value, and stops counting at `limit`. A list may contain another list many
-    /// times, and that list a third one, so a complete count might never end.
+    /// The weight of the value: an estimate of the work needed to compare it. Counting stops at `limit`, because nested
+    /// lists can share their items, so a value that is small in memory can have an exponentially large weight.
     pub(super) fn weight(&self, limit: usize) -> usize {
         let mut left = limit;
         self.weigh(&mut left);
@@ -243,7 +243,7 @@ impl<'a> Val<'a> {
     /// Converts the value to JSON. Fails if it has no JSON form or is too large.
     pub fn to_json(&self) -> Result<Value, String> {
         if self.weight(JSON_WEIGHT_MAX) >= JSON_WEIGHT_MAX {
-            return Err("the expression makes too large a value".to_owned());
+            return Err("the result of the expression is too large".to_owned());
         }
         self.json()
     }
@@ -263,7 +263,7 @@ impl<'a> Val<'a> {
             Self::Entries(entries) => {
                 let entry = |(key, value): &(Self, Self)| match key {
                     Self::Text(key) => Ok((key.to_string(), value.json()?)),
-                    other => Err(format!("a key is of type {}", other.type_name())),
+                    other => Err(format!("a map key must be a string, not {}", other.type_name())),
                 };
                 Value::Object(entries.iter().map(entry).collect::<Result<_, _>>()?)
             }
@@ -281,7 +281,7 @@ impl<'a> Val<'a> {
             (Self::Duration(a), Self::Duration(b)) => Some(a.cmp(b)),
             (Self::Time(a), Self::Time(b)) => Some(a.cmp(b)),
             (Self::Quantity(a), Self::Quantity(b)) => Some(a.cmp(b)),
-            // The object has a field with the format `date-time` or `duration` as a string.
+            // Objects store `date-time` and `duration` fields as strings, so parse the string first.
             (Self::Text(text), Self::Time(_) | Self::Duration(_)) => {
                 Self::parse_like(text, other)?.order(other)
             }
@@ -349,7 +349,7 @@ impl<'a> Val<'a> {
                 );
                 let is_in_other = |(key, value): &(Self, Self)| {
                     b.iter()
-                        .any(|(other, found)| other.equals(key) && found.equals(value))
+                        .any(|(other, other_value)| other.equals(key) && other_value.equals(value))
                 };
                 a.len() == b.len() && a.iter().all(is_in_other)
             }
@@ -368,7 +368,7 @@ fn weigh_all<'a>(values: impl IntoIterator<Item = &'a Value>, left: &mut usize) 
 }
 
 impl Steps<'_> {
-    /// The weight of a value, or one more than the steps that are left if it weighs more.
+    /// The weight of a value, capped at the remaining steps plus one. Spending a capped weight therefore fails.
     pub(super) fn weight(&self, value: &Val<'_>) -> usize {
         value.weight(self.left().saturating_add(1))
     }

@@ -11,12 +11,13 @@ use crate::resource::schema::json::without_zero_fraction;
 use crate::resource::schema::normalize::normalize_metadata;
 use crate::resource::schema::strict::ProblemKind;
 
-/// Maximum number of unknown fields that are named, as in strict decoding. All are removed.
+/// The maximum number of unknown fields that are reported, as in strict decoding. Further unknown fields are removed
+/// without a message.
 const UNKNOWN_MAX: usize = 100;
-/// Every Kubernetes object has these.
+/// The fields that every Kubernetes object has.
 const COMMON_FIELDS: [&str; 3] = ["apiVersion", "kind", "metadata"];
 
-/// Removes the fields that the schema does not have. Returns a message for each.
+/// Removes the fields that the schema does not have. Returns a message for each removed field.
 pub(super) fn prune_root(object: &mut Value, schema: &Schema) -> Vec<String> {
     let mut pruning = Pruning::default();
     pruning.prune_members(object, Some(schema), true);
@@ -38,10 +39,10 @@ impl Pruning {
                 let schema = schema.and_then(|schema| schema.items.as_deref());
                 for (at, item) in items.iter_mut().enumerate() {
                     if item.is_object() || item.is_array() {
-                        let before = self.path.len();
+                        let parent_len = self.path.len();
                         write!(self.path, "[{at}]").expect("a string can always be written to");
                         self.prune_value(item, schema);
-                        self.path.truncate(before);
+                        self.path.truncate(parent_len);
                     }
                 }
             }
@@ -49,18 +50,18 @@ impl Pruning {
         }
     }
 
-    fn prune_members(&mut self, object: &mut Value, schema: Option<&Schema>, root: bool) {
+    fn prune_members(&mut self, object: &mut Value, schema: Option<&Schema>, is_root: bool) {
         let Value::Object(members) = object else {
             return;
         };
-        let embedded = !root && schema.is_some_and(|schema| schema.embedded);
+        let is_embedded = !is_root && schema.is_some_and(|schema| schema.embedded);
         members.retain(|name, value| {
-            if (root || embedded) && COMMON_FIELDS.contains(&name.as_str()) {
+            if (is_root || is_embedded) && COMMON_FIELDS.contains(&name.as_str()) {
                 return true;
             }
             let member_schema = schema.and_then(|schema| schema.member(name));
-            let before = self.path.len();
-            let dot = if before == 0 { "" } else { "." };
+            let parent_len = self.path.len();
+            let dot = if parent_len == 0 { "" } else { "." };
             write!(self.path, "{dot}{name}").expect("a string can always be written to");
             let keeps_all = schema.is_some_and(|schema| schema.preserves_unknown);
             if member_schema.is_some() {
@@ -68,10 +69,10 @@ impl Pruning {
             } else if !keeps_all && self.unknown.len() < UNKNOWN_MAX {
                 self.unknown.push(format!("unknown field {:?}", self.path));
             }
-            self.path.truncate(before);
+            self.path.truncate(parent_len);
             member_schema.is_some() || keeps_all
         });
-        if embedded {
+        if is_embedded {
             self.prune_metadata(members);
         }
     }
@@ -90,8 +91,8 @@ impl Pruning {
     }
 }
 
-/// Removes nulls where the schema neither allows them nor has a default instead. Also writes an integer `2.0` as `2`, because
-/// typed clients could not read it otherwise.
+/// Removes null fields, unless the schema allows null for the field. Also rewrites `2.0` as `2` in integer fields,
+/// because typed clients cannot read `2.0` as an integer.
 pub(super) fn drop_nulls(value: &mut Value, schema: &Schema) {
     match value {
         Value::Number(_) if schema.ty == Some(Type::Integer) => {
@@ -115,9 +116,9 @@ pub(super) fn drop_nulls(value: &mut Value, schema: &Schema) {
     }
 }
 
-/// Adds the defaults of absent fields, up to [`VALUES_MAX`] values and [`BODY_BYTES_MAX`] bytes. Without these limits,
-/// a list of thousands of `{}` with one long default would take all memory. An object that reaches a limit is too
-/// large anyway, and is refused.
+/// Adds the defaults of absent fields. Stops after adding [`VALUES_MAX`] values or [`BODY_BYTES_MAX`] bytes. Without
+/// these limits, a list of thousands of empty objects that each get a long default could use all memory. An object that
+/// reaches a limit is too large to be stored, so it is refused later.
 pub(super) fn set_defaults(value: &mut Value, schema: &Schema) {
     let mut budget = Budget {
         values: VALUES_MAX + 1,
@@ -138,7 +139,7 @@ impl Budget {
     }
 
     fn charge(&mut self, value: &Value) {
-        self.values = self.values.saturating_sub(count(value));
+        self.values = self.values.saturating_sub(count_values(value));
         self.bytes = self.bytes.saturating_sub(text_bytes(value));
     }
 
@@ -175,15 +176,15 @@ impl Budget {
     }
 }
 
-fn count(value: &Value) -> usize {
+fn count_values(value: &Value) -> usize {
     1 + match value {
-        Value::Array(items) => items.iter().map(count).sum::<usize>(),
-        Value::Object(members) => members.values().map(count).sum(),
+        Value::Array(items) => items.iter().map(count_values).sum::<usize>(),
+        Value::Object(members) => members.values().map(count_values).sum(),
         _ => 0,
     }
 }
 
-/// The total length of all strings, which [`VALUES_MAX`] does not limit.
+/// The total length of all strings in a value. This needs its own limit, because [`VALUES_MAX`] only counts values.
 fn text_bytes(value: &Value) -> usize {
     match value {
         Value::String(text) => text.len(),

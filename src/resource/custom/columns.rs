@@ -1,4 +1,5 @@
-//! The table of a custom resource: its definition's `additionalPrinterColumns`.
+//! The table that `kubectl get` shows for a custom resource. The columns come from the definition's
+//! `additionalPrinterColumns`.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -21,7 +22,7 @@ pub(super) struct Column {
 }
 
 impl Column {
-    /// The only column of a definition without columns.
+    /// The column `Age`, which is the default if a definition lists no columns.
     pub(super) fn age() -> Self {
         Self {
             name: "Age".into(),
@@ -35,7 +36,7 @@ impl Column {
 }
 
 impl Resource {
-    /// Its `columnDefinitions`.
+    /// The `columnDefinitions` of this resource's table.
     pub fn column_definitions(&self) -> Value {
         let name = json!({
             "name": "Name",
@@ -58,7 +59,7 @@ impl Resource {
     }
 }
 
-/// The object's name, followed by one cell for each column. A value that does not have the column's type is left out.
+/// The object's name, followed by one cell for each column. A cell is null if its value does not fit the column's type.
 pub(super) fn cells(columns: &[Column], object: &Value, now: Timestamp) -> Vec<Value> {
     let cell = |column: &Column| {
         let value = column.path.find(object).unwrap_or(&Value::Null);

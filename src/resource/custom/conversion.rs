@@ -1,7 +1,10 @@
 //! Conversion webhooks: an operator's server converts custom objects between the versions of their definition.
 //!
-//! An object stays in the version in which it was written last. To read it in another version, send the [request]
-//! and cache the answer in [`Converted`], from where [`Resource::convert_for_client`] takes it.
+//! An object is stored in the version that was used for its last write. Reading it in another version has three steps:
+//!
+//! 1. Send the conversion [request] to the webhook.
+//! 2. Store the answer with [`Resource::cache_conversions`].
+//! 3. Call [`Resource::convert_for_client`], which uses the stored answer.
 //!
 //! [request]: Resource::conversion_request
 
@@ -43,8 +46,8 @@ impl Converter {
     }
 }
 
-/// The objects that were converted for one request, by the hash of the original. All clones of a [`Resource`] share
-/// them.
+/// The objects that were converted for one API request, by the hash of the original object. All clones of a
+/// [`Resource`] share this map.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Converted(Arc<Mutex<BTreeMap<u64, Bytes>>>);
 
@@ -54,8 +57,8 @@ impl Converted {
     }
 }
 
-/// Identifies an object by its content. The revision is not part of it, because objects are stored without it.
-fn id(object: &Value) -> u64 {
+/// Hashes an object without its `resourceVersion`, because stored objects do not have that field.
+fn content_hash(object: &Value) -> u64 {
     let mut object = object.clone();
     remove(&mut object["metadata"], "resourceVersion");
     let mut hasher = DefaultHasher::new();
@@ -64,7 +67,7 @@ fn id(object: &Value) -> u64 {
 }
 
 impl Resource {
-    /// Whether only a webhook can convert its objects.
+    /// Whether the definition has a conversion webhook.
     pub fn has_converter(&self) -> bool {
         self.definition.converter.is_some()
     }
@@ -75,11 +78,11 @@ impl Resource {
             && object["apiVersion"] != self.api_version(self.version_index)
             && !self
                 .converted
-                .with(|conversions| conversions.contains_key(&id(object)))
+                .with(|conversions| conversions.contains_key(&content_hash(object)))
     }
 
-    /// The same resource in the version of this object, or in the storage version if the definition lacks that
-    /// version.
+    /// Switches this resource to the `apiVersion` of `object`. Uses the storage version if the definition does not have
+    /// the object's version.
     pub(crate) fn in_version_of(mut self, object: &Value) -> Self {
         let mut versions = self.definition.versions.iter();
         let index = versions.position(|version| {
@@ -133,7 +136,7 @@ impl Resource {
         let converted = self.read_answer(objects, &own_version, uid, answer)?;
         self.converted.with(|conversions| {
             for (before, after) in objects.iter().zip(converted) {
-                conversions.insert(id(before), after.to_string().into());
+                conversions.insert(content_hash(before), after.to_string().into());
             }
         });
         Ok(())
@@ -144,8 +147,8 @@ impl Resource {
         self.converted.with(BTreeMap::clear);
     }
 
-    /// Extracts the converted objects from an answer. The webhook may change only the labels and annotations of the
-    /// metadata.
+    /// Extracts the converted objects from the webhook's answer. Within `metadata`, only changes of labels and
+    /// annotations are kept.
     pub(crate) fn read_answer(
         &self,
         objects: &[Value],
@@ -194,12 +197,12 @@ impl Resource {
         Ok(objects_with_metadata.collect())
     }
 
-    /// Replaces an object by its stored conversion to this version, if it needs one, and normalises it.
+    /// If an object has another version, replaces the object by its cached conversion. Then normalises the object.
     pub(super) fn apply_cached_conversion(&self, object: &mut Value) {
         if object["apiVersion"] != self.api_version(self.version_index) {
             let cached = self
                 .converted
-                .with(|conversions| conversions.get(&id(object)).cloned());
+                .with(|conversions| conversions.get(&content_hash(object)).cloned());
             let converted = cached.and_then(|text| serde_json::from_slice::<Value>(&text).ok());
             // If there is no conversion, the object stays unchanged and keeps its old apiVersion.
             let Some(mut converted) = converted else {
@@ -273,13 +276,13 @@ mod tests {
             .cache_conversions(&objects, "q", &answer(&converted))
             .unwrap();
         assert!(!resource.needs_conversion(&stored));
-        let mut seen = stored;
-        seen["metadata"]["resourceVersion"] = json!("7");
-        resource.convert_for_client(&mut seen);
+        let mut served = stored;
+        served["metadata"]["resourceVersion"] = json!("7");
+        resource.convert_for_client(&mut served);
         let metadata =
             json!({"name": "x", "uid": "u", "labels": {"a": "b"}, "resourceVersion": "7"});
         assert_eq!(
-            (&seen["apiVersion"], &seen["metadata"]),
+            (&served["apiVersion"], &served["metadata"]),
             (&json!("a.com/v2"), &metadata)
         );
     }

@@ -1,7 +1,7 @@
 //! [`Definition`]: the parts of a CRD that requests need, parsed from its stored JSON.
 //!
-//! Names and versions are parsed at once. The schemas are nine tenths of the JSON, and discovery does not need them,
-//! so they are parsed only when the first object needs them.
+//! Names and versions are parsed immediately. The schemas are parsed on first use, because they make up about 90% of the
+//! JSON and API discovery does not need them.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -37,13 +37,13 @@ pub struct Definition {
     pub categories: Vec<String>,
     /// Whether its objects live in namespaces.
     pub namespaced: bool,
-    /// Whether it is served: its names were accepted.
+    /// Whether the API serves the kind. This is the case once the definition's names were accepted.
     pub established: bool,
-    /// Whether it is being deleted. It then gets no new objects.
+    /// Whether the definition is being deleted. No new objects of the kind can be created then.
     pub terminating: bool,
     /// Its versions, as the definition lists them.
     pub versions: Vec<Version>,
-    /// The webhook that converts its objects, if the versions differ in more than their names.
+    /// The webhook that converts objects between versions; `None` if a conversion changes only `apiVersion`.
     pub(super) converter: Option<Converter>,
     schemas: OnceLock<Schemas>,
     fingerprint: OnceLock<u64>,
@@ -52,7 +52,7 @@ pub struct Definition {
 /// The memory that the regular expressions and rules of all schemas take, in bytes.
 static EXPRESSIONS_BYTES: AtomicUsize = AtomicUsize::new(0);
 
-/// See [`EXPRESSIONS_BYTES`].
+/// The memory that the regular expressions and CEL rules of all parsed schemas take, in bytes.
 pub(super) fn expressions_bytes() -> usize {
     EXPRESSIONS_BYTES.load(Ordering::Relaxed)
 }
@@ -84,11 +84,11 @@ pub struct Version {
     pub deprecation: Option<String>,
     /// Whether `status` is a subresource.
     pub has_status: bool,
-    /// Where the subresource `scale` finds its numbers.
+    /// The fields that the subresource `scale` reads and writes; `None` if there is no such subresource.
     pub scale: Option<Scale>,
     /// The columns of its table.
     pub(super) columns: Vec<Column>,
-    /// Fields for selectors: the name (`spec.color`) and the JSON pointer of each.
+    /// The fields that field selectors may use. Each has a name (`spec.color`) and a JSON pointer (`/spec/color`).
     pub fields: Vec<(String, String)>,
 }
 
@@ -243,14 +243,14 @@ impl Definition {
         is_same_buffer || self.source == *source
     }
 
-    /// Its names.
+    /// All names of the kind: plural, singular, kind, list kind and short names.
     pub fn names(&self) -> rivals::Names<'_> {
         let names = [&self.plural, &self.singular, &self.kind, &self.list_kind];
         let short = self.short_names.iter().map(String::as_str);
         rivals::Names::new(names.map(String::as_str), short)
     }
 
-    /// The length of its JSON, plus the memory of its expressions if they are already parsed.
+    /// The size of the definition's JSON, plus the memory of its regular expressions and CEL rules once they are parsed.
     pub(super) fn bytes(&self) -> usize {
         self.source.len() + self.schemas.get().map_or(0, |schemas| schemas.bytes)
     }
@@ -260,13 +260,13 @@ impl Definition {
         self.schemas.get().is_some()
     }
 
-    /// A hash of the text, the same on every node.
+    /// A hash of the definition's JSON. All nodes compute the same hash.
     pub fn fingerprint(&self) -> u64 {
         let hash = || fnv::hash(fnv::OFFSET, &self.source);
         *self.fingerprint.get_or_init(hash)
     }
 
-    /// The text, as stored.
+    /// The definition's JSON, as stored.
     pub fn source(&self) -> &Bytes {
         &self.source
     }
@@ -379,7 +379,7 @@ impl Version {
     }
 }
 
-/// `.spec.replicas` as a JSON pointer.
+/// Converts a path such as `.spec.replicas` to a JSON pointer such as `/spec/replicas`.
 fn pointer(path: &str) -> String {
     path.replace('~', "~0").replace('/', "~1").replace('.', "/")
 }

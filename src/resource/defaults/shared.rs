@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::PodSpec;
 use serde_json::{Value, json};
 
 use crate::resource::admission::quota;
-use crate::resource::cache::pods::{Part, is_shared, totals};
+use crate::resource::cache::pods::{Part, is_pod_level, totals};
 use crate::resource::schema::json::{member, set_default};
 use crate::resource::schema::quantity::Quantity;
 
@@ -20,7 +20,7 @@ pub(crate) fn container_totals(spec: &Value, part: Part) -> BTreeMap<String, Qua
         return BTreeMap::new();
     };
     let sums = totals(&containers, part).unwrap_or_default().into_iter();
-    let sums = sums.filter(|(name, _)| is_shared(name));
+    let sums = sums.filter(|(name, _)| is_pod_level(name));
     sums.map(|(name, sum)| (name.to_owned(), quota::amount(name, sum)))
         .collect()
 }
@@ -37,7 +37,7 @@ pub(super) fn default_requests(spec: &mut Value) {
     for (name, sum) in sums {
         set_default(requests, &name, quota::text(&name, sum));
     }
-    for (name, limit) in limits.into_iter().filter(|(name, _)| is_shared(name)) {
+    for (name, limit) in limits.into_iter().filter(|(name, _)| is_pod_level(name)) {
         set_default(requests, &name, limit);
     }
 }

@@ -4,7 +4,7 @@
 use serde_json::{Value, json};
 
 use super::Context;
-use crate::resource::account_token::MOUNTED_SECONDS;
+use crate::resource::account_token::MOUNTED_TOKEN_SECONDS;
 use crate::resource::kinds::registry;
 use crate::resource::request::{Stamp, names};
 use crate::resource::schema::json::{is_non_empty_list, items, non_empty_str};
@@ -88,7 +88,7 @@ fn mount_token(spec: &mut Value, stamp: &mut Stamp<'_>) {
     }
     let namespace = json!({"apiVersion": "v1", "fieldPath": "metadata.namespace"});
     let volume = json!({"name": name, "projected": {"defaultMode": 0o644, "sources": [
-        {"serviceAccountToken": {"expirationSeconds": MOUNTED_SECONDS, "path": "token"}},
+        {"serviceAccountToken": {"expirationSeconds": MOUNTED_TOKEN_SECONDS, "path": "token"}},
         {"configMap": {"name": ROOT_CA, "items": [{"key": "ca.crt", "path": "ca.crt"}]}},
         {"downwardAPI": {"items": [{"path": "namespace", "fieldRef": namespace}]}},
     ]}});

@@ -126,7 +126,7 @@ fn find_name_conflict(ctx: &Context<'_>, object: &Value) -> Option<(&'static str
         short_names.filter_map(Value::as_str),
     );
     let group = group.as_str().unwrap_or_default();
-    custom::of_group(ctx.view, group).find_map(|(name, other)| {
+    custom::definitions_in_group(ctx.view, group).find_map(|(name, other)| {
         let is_other = object["metadata"]["name"] != name;
         let (reason, name) = own_names
             .find_conflict(&other.names())

@@ -6,7 +6,7 @@ use super::Causes;
 use super::container;
 use super::fields::each;
 use crate::resource::admission::quota::text;
-use crate::resource::cache::pods::{Part, is_shared};
+use crate::resource::cache::pods::{Part, is_pod_level};
 use crate::resource::defaults::shared::container_totals;
 use crate::resource::schema::quantity::Quantity;
 
@@ -23,7 +23,7 @@ pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
     }
     for part in ["limits", "requests"] {
         let names = resources[part].as_object().into_iter().flatten();
-        for (name, _) in names.filter(|(name, _)| !is_shared(name)) {
+        for (name, _) in names.filter(|(name, _)| !is_pod_level(name)) {
             let supported = ["cpu", "hugepages-", "memory"];
             let path = format!("{path}.{part}[{name}]");
             causes.not_supported(path, &name.as_str().into(), &supported);

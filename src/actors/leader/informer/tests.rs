@@ -242,7 +242,7 @@ async fn readers_of_an_idle_cluster_receive_a_cache_without_decoded_pods() {
     let released = async {
         loop {
             if let ReaderMessage::Changed(cache, 0) = received.recv().await.unwrap()
-                && cache.decoded_pods() == 0
+                && cache.decoded_pod_count() == 0
             {
                 return cache.len();
             }

@@ -1,7 +1,7 @@
 //! The rules of the PodSecurity levels, one function each, up to the Kubernetes version that Kagero serves.
 //!
-//! In Kubernetes, some rules do not apply to pods that say they are for Windows (`os.name`), because no Linux node runs
-//! them. Kagero's nodes do not look at that field, so here all rules apply to all pods.
+//! Kubernetes exempts Windows pods (`os.name`) from some rules, because its Linux nodes refuse to run such pods.
+//! Kagero's nodes ignore `os.name`, so here all rules apply to all pods.
 
 use std::collections::BTreeSet;
 
@@ -21,11 +21,16 @@ type Violation = Option<(String, String)>;
 struct Pod<'a> {
     spec: &'a Value,
     annotations: &'a Value,
+    /// The minor version of Kubernetes (1.x) whose rules apply.
     minor: u32,
 }
 
-/// One rule: the lowest level that it applies to, the Kubernetes version (1.x) that added it, the version since which
-/// the level `restricted` replaces it with a stricter rule, and its function.
+/// One rule. The parts of the tuple are:
+///
+/// 1. The lowest level that has the rule.
+/// 2. The minor version of Kubernetes (1.x) that added the rule.
+/// 3. The minor version from which the level `restricted` uses a stricter rule instead, if there is such a rule.
+/// 4. The function that checks the rule.
 type Check = (Level, u32, Option<u32>, fn(&Pod<'_>) -> Violation);
 
 use Level::{Baseline, Restricted};
@@ -64,9 +69,9 @@ pub(super) fn run(
         annotations,
         minor,
     };
-    let applies = |(from, since, replaced, _): &&Check| {
+    let applies = |(lowest_level, since, replaced, _): &&Check| {
         let replaced = level == Restricted && replaced.is_some_and(|since| minor >= since);
-        level >= *from && minor >= *since && !replaced
+        level >= *lowest_level && minor >= *since && !replaced
     };
     let checks = CHECKS.iter().filter(applies);
     checks.filter_map(|(.., check)| check(&pod)).collect()
@@ -81,7 +86,7 @@ impl<'a> Pod<'a> {
             .flat_map(move |list| spec[list].as_array().into_iter().flatten())
     }
 
-    /// The names of the containers that pass a test.
+    /// The names of the containers for which `test` returns true.
     fn containers_that(&self, test: impl Fn(&Value) -> bool) -> Vec<&'a str> {
         let found = self.containers().filter(|container| test(container));
         found
@@ -89,9 +94,10 @@ impl<'a> Pod<'a> {
             .collect()
     }
 
-    /// Names the pod and the containers that set `securityContext.<field>` to a forbidden value,
-    /// for example `pod and container "c"`. `is_forbidden` sees every value that is set, so it can also collect them.
-    fn setters(&self, field: &str, mut is_forbidden: impl FnMut(&Value) -> bool) -> Option<String> {
+    /// Describes who sets `securityContext.<field>` to a forbidden value, for example `pod and container "c"`.
+    ///
+    /// `is_forbidden` is called for every value that is set, so the caller can use it to collect the forbidden values.
+    fn describe_setters(&self, field: &str, mut is_forbidden: impl FnMut(&Value) -> bool) -> Option<String> {
         let mut setters = Vec::new();
         let pod_value = &self.spec["securityContext"][field];
         if !pod_value.is_null() && is_forbidden(pod_value) {
@@ -111,7 +117,7 @@ impl<'a> Pod<'a> {
     }
 }
 
-/// `container "a"`, `containers "a", "b"`.
+/// Formats container names for a message: `container "a"` or `containers "a", "b"`.
 fn list_containers(containers: &[&str]) -> String {
     let word = plural("container", containers.len());
     format!("{word} {}", quoted(containers.iter().copied()))
@@ -139,7 +145,7 @@ fn texts(list: &Value) -> impl Iterator<Item = &str> {
 fn app_armor(pod: &Pod<'_>) -> Violation {
     const LEGACY_PREFIX: &str = "container.apparmor.security.beta.kubernetes.io/";
     let mut values = BTreeSet::new();
-    let setters = pod.setters("appArmorProfile", |profile| {
+    let setters = pod.describe_setters("appArmorProfile", |profile| {
         let kind = profile["type"].as_str().unwrap_or_default();
         let is_forbidden = !["RuntimeDefault", "Localhost"].contains(&kind);
         if is_forbidden {
@@ -172,7 +178,8 @@ fn app_armor(pod: &Pod<'_>) -> Violation {
     ))
 }
 
-/// A message that names the containers that add capabilities outside of `allowed`, and those capabilities.
+/// Returns a message if containers add capabilities that are not in `allowed`. The message names both the containers
+/// and the capabilities.
 fn forbidden_capabilities(pod: &Pod<'_>, allowed: &[&str]) -> Option<String> {
     let mut added = BTreeSet::new();
     for container in pod.containers() {
@@ -239,8 +246,8 @@ fn host_namespaces(pod: &Pod<'_>) -> Violation {
     Some(violation("host namespaces", shared.join(", ")))
 }
 
-/// Kagero's own rule: a pod that can reach the cloud's metadata service has the machine's rights in the cloud, which
-/// may be worth more than the machine.
+/// Forbids access to the cloud's metadata service. Only Kagero has this rule. Through that service, a pod gets the
+/// machine's cloud credentials, which may allow more damage than control of the machine itself.
 fn metadata_service(pod: &Pod<'_>) -> Violation {
     let value = &pod.annotations[METADATA_SERVICE];
     (!value.is_null()).then(|| {
@@ -256,7 +263,7 @@ fn volumes<'a>(pod: &Pod<'a>, test: impl Fn(&Value) -> bool) -> Vec<&'a Value> {
     volumes.filter(|volume| test(volume)).collect()
 }
 
-fn names(volumes: &[&Value]) -> String {
+fn list_volumes(volumes: &[&Value]) -> String {
     let names = volumes.iter().filter_map(|volume| volume["name"].as_str());
     format!("{} {}", plural("volume", volumes.len()), quoted(names))
 }
@@ -266,7 +273,7 @@ fn host_paths(pod: &Pod<'_>) -> Violation {
     if mounted.is_empty() {
         return None;
     }
-    Some(violation("hostPath volumes", names(&mounted)))
+    Some(violation("hostPath volumes", list_volumes(&mounted)))
 }
 
 fn volume_types(pod: &Pod<'_>) -> Violation {
@@ -294,7 +301,7 @@ fn volume_types(pod: &Pod<'_>) -> Violation {
     let kinds: BTreeSet<&str> = kinds.collect();
     let uses = if forbidden.len() == 1 { "uses" } else { "use" };
     let kind = plural("restricted volume type", kinds.len());
-    let (names, kinds) = (names(&forbidden), quoted(kinds));
+    let (names, kinds) = (list_volumes(&forbidden), quoted(kinds));
     Some(violation(
         "restricted volume types",
         format!("{names} {uses} {kind} {kinds}"),
@@ -364,7 +371,7 @@ fn se_linux(pod: &Pod<'_>) -> Violation {
         allowed.push("container_engine_t");
     }
     let (mut kinds, mut user, mut role) = (BTreeSet::new(), false, false);
-    let setters = pod.setters("seLinuxOptions", |options| {
+    let setters = pod.describe_setters("seLinuxOptions", |options| {
         let text = |field: &str| options[field].as_str().unwrap_or_default();
         let kind = text("type");
         let bad_kind = !allowed.contains(&kind);
@@ -380,9 +387,9 @@ fn se_linux(pod: &Pod<'_>) -> Violation {
         let names = quoted(kinds.iter().map(String::as_str));
         details.push(format!("{} {names}", plural("type", kinds.len())));
     }
-    for (is_set, what) in [(user, "user"), (role, "role")] {
+    for (is_set, field) in [(user, "user"), (role, "role")] {
         if is_set {
-            details.push(format!("{what} may not be set"));
+            details.push(format!("{field} may not be set"));
         }
     }
     let details = details.join("; ");
@@ -392,10 +399,11 @@ fn se_linux(pod: &Pod<'_>) -> Violation {
     ))
 }
 
-/// Before 1.19 the profile was set by an annotation, which has no effect in Kagero.
+/// Checks only the field `seccompProfile`. Before Kubernetes 1.19 an annotation set the profile, but Kagero ignores
+/// that annotation.
 fn seccomp(pod: &Pod<'_>) -> Violation {
     let mut values = BTreeSet::new();
-    let setters = pod.setters("seccompProfile", |profile| {
+    let setters = pod.describe_setters("seccompProfile", |profile| {
         let kind = profile["type"].as_str().unwrap_or_default();
         let is_forbidden = !["RuntimeDefault", "Localhost"].contains(&kind);
         if is_forbidden {
@@ -423,7 +431,8 @@ fn seccomp_is_set(pod: &Pod<'_>) -> Violation {
     ))
 }
 
-/// Names the containers for which this field of `securityContext` is set neither by the container nor by the pod.
+/// Lists the containers that do not set `securityContext.<field>`. Returns `None` if all containers set the field, or
+/// if the pod sets it for them.
 fn containers_without(pod: &Pod<'_>, field: &str) -> Option<String> {
     if !pod.spec["securityContext"][field].is_null() {
         return None;
@@ -466,7 +475,7 @@ fn sysctls(pod: &Pod<'_>) -> Violation {
 }
 
 fn windows_host_process(pod: &Pod<'_>) -> Violation {
-    let setters = pod.setters("windowsOptions", |options| options["hostProcess"] == true)?;
+    let setters = pod.describe_setters("windowsOptions", |options| options["hostProcess"] == true)?;
     Some(violation(
         "hostProcess",
         format!("{setters} must not set securityContext.windowsOptions.hostProcess=true"),
@@ -489,7 +498,7 @@ fn privilege_escalation(pod: &Pod<'_>) -> Violation {
 
 fn run_as_non_root(pod: &Pod<'_>) -> Violation {
     const REASON: &str = "runAsNonRoot != true";
-    if let Some(setters) = pod.setters("runAsNonRoot", |value| *value == false) {
+    if let Some(setters) = pod.describe_setters("runAsNonRoot", |value| *value == false) {
         let detail = format!("{setters} must not set securityContext.runAsNonRoot=false");
         return Some(violation(REASON, detail));
     }
@@ -501,7 +510,7 @@ fn run_as_non_root(pod: &Pod<'_>) -> Violation {
 }
 
 fn run_as_user(pod: &Pod<'_>) -> Violation {
-    let setters = pod.setters("runAsUser", |user| *user == 0)?;
+    let setters = pod.describe_setters("runAsUser", |user| *user == 0)?;
     Some(violation(
         "runAsUser=0",
         format!("{setters} must not set runAsUser=0"),

@@ -76,13 +76,13 @@ fn baseline_forbids_the_metadata_service() {
         version: "latest".parse().unwrap(),
     };
     let annotations = json!({"kagero.dev/metadata-service": "allow"});
-    let found = |level| Violations::of(rule(level), &json!({"containers": []}), &annotations);
+    let violations_at = |level| Violations::of(rule(level), &json!({"containers": []}), &annotations);
     assert!(
-        found(Level::Baseline)
+        violations_at(Level::Baseline)
             .to_string()
             .contains("metadata service")
     );
-    assert_eq!(found(Level::Privileged).to_string(), "");
+    assert_eq!(violations_at(Level::Privileged).to_string(), "");
 }
 
 #[test]
@@ -110,7 +110,7 @@ fn restricted_requires_a_hardened_pod() {
             &pod_with_context(&json!({"runAsNonRoot": true}))
         ),
         "",
-        "older versions have fewer rules"
+        "rules of later versions should not apply to v1.0"
     );
 }
 

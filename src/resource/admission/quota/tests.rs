@@ -1,4 +1,4 @@
-//! Tests what objects use, and which quotas they count against.
+//! Tests the resource usage of objects, and which quotas apply to an object.
 
 use serde_json::{Value, json};
 
@@ -14,7 +14,7 @@ fn usage_text(prefix: &str, object: &Value) -> String {
 }
 
 #[test]
-fn objects_use_what_kubernetes_counts() {
+fn the_usage_of_objects_is_counted_as_in_kubernetes() {
     let resources = json!({"requests": {"cpu": "100m", "memory": "64Mi", "nvidia.com/gpu": "1"}, "limits": {"cpu": "1"}});
     let containers =
         json!([{"name": "a", "resources": resources}, {"name": "b", "resources": resources}]);
@@ -73,8 +73,8 @@ fn scopes_select_pods() {
     };
     let scope = |name: &str| quota(json!({ "scopes": [name] }));
     let priority = |operator: &str, values: Value| {
-        let one = json!({"scopeName": "PriorityClass", "operator": operator, "values": values});
-        quota(json!({"scopeSelector": {"matchExpressions": [one]}}))
+        let requirement = json!({"scopeName": "PriorityClass", "operator": operator, "values": values});
+        quota(json!({"scopeSelector": {"matchExpressions": [requirement]}}))
     };
     let affinity = json!({"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [
         {"topologyKey": "t", "namespaces": ["other"]}]}});
@@ -87,7 +87,7 @@ fn scopes_select_pods() {
         json!({"metadata": {}, "status": {"qosClass": "Burstable"}, "spec": {"containers": []}}),
     )
     .unwrap();
-    for (quota, first, second) in [
+    for (quota, matches_pod, matches_plain) in [
         (quota(json!({})), true, true),
         (scope("BestEffort"), true, false),
         (scope("NotBestEffort"), false, true),
@@ -100,7 +100,7 @@ fn scopes_select_pods() {
         (priority("DoesNotExist", json!(null)), false, true),
     ] {
         let found = [&pod, &plain].map(|pod| is_in_scope(&quota, Object::Pod(pod)));
-        assert_eq!(found, [first, second], "{:?}", quota.spec);
+        assert_eq!(found, [matches_pod, matches_plain], "{:?}", quota.spec);
     }
     assert!(!is_in_scope(&scope("NotTerminating"), Object::Other));
 }

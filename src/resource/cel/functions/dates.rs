@@ -6,26 +6,27 @@ use jiff::tz::{Offset, TimeZone};
 use crate::resource::cron;
 use crate::resource::limits::truncated;
 
-/// A part of the date or of the time of day, in UTC or in a named time zone; `None` if there is no such function.
+/// Calls the getter `name` (such as `getHours`) on a time. The time zone is `zone`, or UTC by default. Returns `None`
+/// if there is no such getter.
 pub(super) fn part(name: &str, time: Timestamp, zone: Option<&str>) -> Option<Result<i64, String>> {
     let zone = match zone.map(|name| (name, time_zone(name))) {
         None => TimeZone::UTC,
         Some((_, Some(zone))) => zone,
         Some((name, None)) => return Some(Err(format!("unknown time zone {}", truncated(name)))),
     };
-    let at = time.to_zoned(zone);
+    let local = time.to_zoned(zone);
     Some(Ok(match name {
-        "getFullYear" => at.year().into(),
+        "getFullYear" => local.year().into(),
         // January is 0.
-        "getMonth" => i64::from(at.month()) - 1,
-        "getDate" => at.day().into(),
-        "getDayOfMonth" => i64::from(at.day()) - 1,
-        "getDayOfWeek" => at.weekday().to_sunday_zero_offset().into(),
-        "getDayOfYear" => i64::from(at.day_of_year()) - 1,
-        "getHours" => at.hour().into(),
-        "getMinutes" => at.minute().into(),
-        "getSeconds" => at.second().into(),
-        "getMilliseconds" => at.millisecond().into(),
+        "getMonth" => i64::from(local.month()) - 1,
+        "getDate" => local.day().into(),
+        "getDayOfMonth" => i64::from(local.day()) - 1,
+        "getDayOfWeek" => local.weekday().to_sunday_zero_offset().into(),
+        "getDayOfYear" => i64::from(local.day_of_year()) - 1,
+        "getHours" => local.hour().into(),
+        "getMinutes" => local.minute().into(),
+        "getSeconds" => local.second().into(),
+        "getMilliseconds" => local.millisecond().into(),
         _ => return None,
     }))
 }

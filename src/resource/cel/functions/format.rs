@@ -1,4 +1,5 @@
-//! `'%s has %d pods'.format([name, count])`, with the results of Kubernetes' version of cel-go.
+//! CEL's function `format`, as in `'%s has %d pods'.format([name, count])`. The output is the same as in Kubernetes,
+//! which uses the library cel-go.
 
 use std::fmt::Write;
 
@@ -43,7 +44,7 @@ pub(super) fn format(text: &str, values: &[Val<'_>]) -> Result<String, String> {
 }
 
 fn format_clause(clause: char, precision: usize, value: &Val<'_>) -> Result<String, String> {
-    let type_error = |what: &str| format!("{what}, was given {}", value.type_name());
+    let type_error = |message: &str| format!("{message}, was given {}", value.type_name());
     let number = || match value {
         Val::Double(number) => Ok(*number),
         _ => Err(type_error("%f and %e can only be used on doubles")),
@@ -83,7 +84,7 @@ fn in_base(clause: char, number: u64) -> String {
 
 fn hexadecimal(bytes: &[u8]) -> String {
     bytes.iter().fold(String::new(), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}"); // a String takes everything
+        let _ = write!(text, "{byte:02x}"); // Writing to a `String` cannot fail.
         text
     })
 }
@@ -102,12 +103,12 @@ fn group_thousands(number: &str) -> String {
     out + &number[end..]
 }
 
-/// `1.052033 × 10⁰³`.
+/// Formats a number in scientific notation, such as `1.052033 × 10⁰³`.
 fn scientific(number: f64, precision: usize) -> String {
     const DIGITS: [char; 10] = ['⁰', '¹', '²', '³', '⁴', '⁵', '⁶', '⁷', '⁸', '⁹'];
     let text = format!("{number:.precision$e}");
     let Some((digits, exponent)) = text.split_once('e') else {
-        return text; // infinite, or no number
+        return text; // Infinity and NaN have no exponent.
     };
     let (sign, exponent) = match exponent.strip_prefix('-') {
         Some(exponent) => ("⁻", exponent),
@@ -142,7 +143,7 @@ fn unquoted(value: &Val<'_>) -> Option<String> {
     }
 }
 
-/// A value inside of a list or map, as an expression would write it.
+/// Formats an element of a list or map in CEL syntax. For example, a string gets quotes.
 fn quoted(value: &Val<'_>) -> Option<String> {
     Some(match value {
         Val::Text(text) => format!("{:?}", &**text),

@@ -138,5 +138,5 @@ fn the_answer_to_a_poll_decodes_no_pod() {
         while !release.sweep(&mut leading.cache).is_finished {}
     }
     assert!(!leading.has_unique_pods("gone"));
-    assert_eq!(leading.cache.decoded_pods(), 0);
+    assert_eq!(leading.cache.decoded_pod_count(), 0);
 }
