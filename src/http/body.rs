@@ -225,7 +225,7 @@ fn document_error(format: &str, error: DocumentError) -> Status {
         DocumentError::Malformed(why) => {
             Status::bad_request(format!("the body is not valid {format}: {why}"))
         }
-        DocumentError::TooMuch(exceeded) => Status::too_large(exceeded.to_string()),
+        DocumentError::LimitExceeded(exceeded) => Status::too_large(exceeded.to_string()),
     }
 }
 

@@ -11,18 +11,18 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 
-use super::schema::json::{items, member, set_default};
+use super::schema::json::{items, ensure_object, set_default};
 
 /// `apps/v1 Deployment`.
 pub(super) fn deployment(object: &mut Value) {
-    let spec = member(object, "spec");
+    let spec = ensure_object(object, "spec");
     set_default(spec, "replicas", 1);
     set_default(spec, "revisionHistoryLimit", 10);
     set_default(spec, "progressDeadlineSeconds", 600);
-    let strategy = member(spec, "strategy");
+    let strategy = ensure_object(spec, "strategy");
     set_default(strategy, "type", "RollingUpdate");
     if strategy["type"] == "RollingUpdate" {
-        let rolling = member(strategy, "rollingUpdate");
+        let rolling = ensure_object(strategy, "rollingUpdate");
         set_default(rolling, "maxUnavailable", "25%");
         set_default(rolling, "maxSurge", "25%");
     }
@@ -31,7 +31,7 @@ pub(super) fn deployment(object: &mut Value) {
 
 /// `apps/v1 ReplicaSet`.
 pub(super) fn replica_set(object: &mut Value) {
-    let spec = member(object, "spec");
+    let spec = ensure_object(object, "spec");
     set_default(spec, "replicas", 1);
     template(spec);
 }
@@ -54,12 +54,12 @@ pub(super) fn replication_controller(object: &mut Value) {
 
 /// `apps/v1 DaemonSet`.
 pub(super) fn daemon_set(object: &mut Value) {
-    let spec = member(object, "spec");
+    let spec = ensure_object(object, "spec");
     set_default(spec, "revisionHistoryLimit", 10);
-    let strategy = member(spec, "updateStrategy");
+    let strategy = ensure_object(spec, "updateStrategy");
     set_default(strategy, "type", "RollingUpdate");
     if strategy["type"] == "RollingUpdate" {
-        let rolling = member(strategy, "rollingUpdate");
+        let rolling = ensure_object(strategy, "rollingUpdate");
         set_default(rolling, "maxUnavailable", 1);
         set_default(rolling, "maxSurge", 0);
     }
@@ -68,33 +68,33 @@ pub(super) fn daemon_set(object: &mut Value) {
 
 /// `apps/v1 StatefulSet`.
 pub(super) fn stateful_set(object: &mut Value) {
-    let spec = member(object, "spec");
+    let spec = ensure_object(object, "spec");
     set_default(spec, "replicas", 1);
     set_default(spec, "revisionHistoryLimit", 10);
     set_default(spec, "podManagementPolicy", "OrderedReady");
-    let strategy = member(spec, "updateStrategy");
+    let strategy = ensure_object(spec, "updateStrategy");
     set_default(strategy, "type", "RollingUpdate");
     if strategy["type"] == "RollingUpdate" {
-        set_default(member(strategy, "rollingUpdate"), "partition", 0);
+        set_default(ensure_object(strategy, "rollingUpdate"), "partition", 0);
     }
-    let retention = member(spec, "persistentVolumeClaimRetentionPolicy");
+    let retention = ensure_object(spec, "persistentVolumeClaimRetentionPolicy");
     set_default(retention, "whenDeleted", "Retain");
     set_default(retention, "whenScaled", "Retain");
     for claim in items(spec, "volumeClaimTemplates") {
         // As in Kubernetes, a claim template is a complete object, with `apiVersion`, `kind` and `status`.
         set_default(claim, "apiVersion", "v1");
         set_default(claim, "kind", "PersistentVolumeClaim");
-        set_default(member(claim, "spec"), "volumeMode", "Filesystem");
-        set_default(member(claim, "status"), "phase", "Pending");
+        set_default(ensure_object(claim, "spec"), "volumeMode", "Filesystem");
+        set_default(ensure_object(claim, "status"), "phase", "Pending");
     }
     template(spec);
 }
 
 /// Sets the defaults of the pod template in `spec["template"]`. `spec` is the spec of a workload, or a `PodTemplate`.
 pub(super) fn template(spec: &mut Value) {
-    let template = member(spec, "template");
-    member(template, "metadata");
-    pod::template(member(template, "spec"));
+    let template = ensure_object(spec, "template");
+    ensure_object(template, "metadata");
+    pod::template(ensure_object(template, "spec"));
 }
 
 /// `v1 Secret`. Sets the default type, and moves `stringData` into `data`.
@@ -107,7 +107,7 @@ pub(super) fn secret(object: &mut Value) {
     };
     for (key, text) in texts {
         let text = text.as_str().unwrap_or_default();
-        member(object, "data")[key] = STANDARD.encode(text).into();
+        ensure_object(object, "data")[key] = STANDARD.encode(text).into();
     }
 }
 

@@ -1,5 +1,6 @@
-//! The projected volume source `podCertificate` (KEP-4317): the source in the pod, the PodCertificateRequest that is
-//! built from it, and the signer's response. Private keys are not handled here, because only the pod's node has them.
+//! The projected volume source `podCertificate` (KEP-4317). [`Source`] is the entry in the pod's spec, and builds the
+//! PodCertificateRequest. [`Verdict`] is the signer's response. Private keys are not handled here, because only the
+//! pod's node has them.
 
 pub mod carrier;
 
@@ -25,13 +26,13 @@ pub struct Source {
     /// The maximum lifetime of the certificate, in seconds. The default is 24 hours.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_expiration_seconds: Option<i32>,
-    /// The file with the key and then the chain, or "".
+    /// The path of a file that gets the private key followed by the certificate chain; "" for no such file.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub credential_bundle_path: String,
-    /// The file with the key, or "".
+    /// The path of a file that gets only the private key; "" for no such file.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub key_path: String,
-    /// The file with the chain, or "".
+    /// The path of a file that gets only the certificate chain; "" for no such file.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub certificate_chain_path: String,
     /// Annotations that are passed to the signer without being checked.
@@ -57,7 +58,7 @@ pub enum Verdict {
     Pending,
     /// The signer has issued a certificate.
     Issued {
-        /// The certificates in PEM, the pod's own first.
+        /// The certificate chain in PEM. The pod's certificate comes first.
         chain: String,
         /// `beginRefreshAt`, in seconds since 1970.
         refresh_at: i64,
@@ -67,16 +68,17 @@ pub enum Verdict {
 }
 
 impl Source {
-    /// An id that distinguishes it from the pod's other sources. Equal sources share a key and a certificate.
+    /// An ID that distinguishes this source from the pod's other sources. Equal sources have the same ID, and share a
+    /// private key and a certificate.
     pub fn id(&self) -> u64 {
-        fnv::hash(fnv::OFFSET, self.text().as_bytes())
+        fnv::hash(fnv::OFFSET, self.to_json().as_bytes())
     }
 
-    fn text(&self) -> String {
-        serde_json::to_string(self).expect("a source serialises into memory")
+    fn to_json(&self) -> String {
+        serde_json::to_string(self).expect("a source can always be serialised as JSON")
     }
 
-    /// The key under which a part is stored for the pod, next to its tokens.
+    /// The map key under which the node stores `part`. The same map holds the pod's ServiceAccount tokens.
     pub fn key(&self, part: Part) -> String {
         format!("/certificate {:x} {part:?}", self.id())
     }
@@ -92,15 +94,16 @@ impl Source {
         sources.find(|source| source.id() == id)
     }
 
-    /// The name of the source's request. A source has only one request at a time, so a node cannot fill the store with
-    /// requests.
+    /// The name of the PodCertificateRequest for this source. The name is always the same for one pod and source, so a
+    /// node cannot fill the store with requests.
     pub fn request_name(&self, pod: &Value) -> String {
         let text = |field: &str| pod["metadata"][field].as_str().unwrap_or_default();
         let hash = fnv::hash(self.id(), text("uid").as_bytes());
         names::extend(text("name"), &format!("-{hash:016x}"))
     }
 
-    /// The request for a stored pod, with its stored ServiceAccount and Node. `stub` is the PKCS #10 request in DER.
+    /// Builds the PodCertificateRequest from the stored Pod, ServiceAccount and Node. `stub` is the PKCS #10 request in
+    /// DER.
     pub fn request(&self, pod: &Value, account: &Value, node: &Value, stub: &[u8]) -> Value {
         let [pod_meta, account, node] = [pod, account, node].map(|object| &object["metadata"]);
         let owner = json!({"apiVersion": "v1", "kind": "Pod", "name": pod_meta["name"], "uid": pod_meta["uid"]});

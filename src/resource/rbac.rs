@@ -1,9 +1,9 @@
 //! Role-based access control (RBAC), as a pure function of the stored roles and bindings, a [`User`] and the requested
 //! [`Access`].
 //!
-//! Rules only add rights; no rule takes one away. [`Policy`] indexes the four RBAC kinds by user and group, so that a
-//! check takes microseconds, however many bindings there are. A long-lived policy is kept up to date with
-//! [`Policy::update`]. For the checks of a single request there is [`Authorizer`].
+//! Rules can only grant permissions; there are no deny rules. [`Policy`] indexes roles and bindings by user and group,
+//! so a check takes microseconds even with many bindings. A long-lived policy is kept up to date with
+//! [`Policy::update`]. [`Authorizer`] is a short-lived alternative for the checks of a single request.
 //!
 //! `escalation` decides what a user may grant to others, and `refusal` builds the message of a 403.
 
@@ -35,8 +35,9 @@ pub const UNAUTHENTICATED: &str = "system:unauthenticated";
 /// The store key of the ConfigMap that lists revoked credentials, one name per line in its entries `users`, `tokens`
 /// and `nodes`.
 pub const REVOKED: &str = "configmaps/kube-system/kagero-revoked";
-/// The group of users whose credentials are made from the cluster's secret. It is bound to `cluster-admin`, but does
-/// not need that binding: its members must have access before any binding exists, and after all bindings were deleted.
+/// The group of users whose credentials are derived from the cluster's secret. The group is bound to `cluster-admin`,
+/// but its members may do everything even without that binding. They need access before any binding exists, and after
+/// all bindings were deleted.
 pub const ADMINS: &str = "kagero:admins";
 /// The prefix of each ServiceAccount's user name: `system:serviceaccount:<namespace>:<name>`.
 pub const SERVICE_ACCOUNT: &str = "system:serviceaccount:";
@@ -44,11 +45,11 @@ pub const SERVICE_ACCOUNT: &str = "system:serviceaccount:";
 /// The identity of a client.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct User {
-    /// The name that bindings mention.
+    /// The user name, as it appears in the subjects of bindings.
     pub name: String,
     /// Distinguishes users that had the same name at different times; "" if unknown.
     pub uid: String,
-    /// The groups that bindings mention.
+    /// The user's groups, as they appear in the subjects of bindings.
     pub groups: Vec<String>,
     /// Additional information, e.g. the pod of a ServiceAccount's token.
     pub extra: BTreeMap<String, Vec<String>>,
@@ -82,7 +83,7 @@ impl User {
 /// The access that a request needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Access<'a> {
-    /// `get`, `list`, `create`, …; for a path the HTTP method in lower case.
+    /// `get`, `list`, `create`, … For a [`Target::Path`], the verb is the HTTP method in lower case.
     pub verb: &'a str,
     /// The resource or path that is accessed.
     pub target: Target<'a>,
@@ -99,17 +100,18 @@ pub enum Target<'a> {
         group: &'a str,
         /// Its plural name.
         resource: &'a str,
-        /// Its subresource, "" if it is the resource itself.
+        /// The subresource; "" if the request accesses the main resource.
         subresource: &'a str,
         /// The namespace; "" for cluster-scoped resources and for all namespaces.
         namespace: &'a str,
-        /// The object; "" if there is none yet, or if it is about a collection.
+        /// The object's name; "" if the request creates an object or accesses a collection.
         name: &'a str,
     },
 }
 
 impl<'a> Access<'a> {
-    /// Access to a resource of the core group or another, in a namespace or "".
+    /// Access to a resource, such as `pods` or `pods/log`. `group` is "" for the core group. `namespace` is "" for
+    /// cluster-wide access.
     pub fn to(verb: &'a str, group: &'a str, resource: &'a str, namespace: &'a str) -> Self {
         let (resource, subresource) = resource.split_once('/').unwrap_or((resource, ""));
         let target = Target::Resource {
@@ -155,16 +157,16 @@ pub struct Rule {
     /// The names of the objects that the rule is limited to; empty means all objects.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub resource_names: Vec<String>,
-    /// Paths, of which the last character may be `*`.
+    /// Non-resource paths, such as `/metrics`. A path may end with the wildcard `*`.
     #[serde(rename = "nonResourceURLs", skip_serializing_if = "Vec::is_empty")]
     pub urls: Vec<String>,
 }
 
 fn contains_or_wildcard(list: &[String], wanted: &str) -> bool {
-    list.iter().any(|one| one == "*" || one == wanted)
+    list.iter().any(|item| item == "*" || item == wanted)
 }
 
-/// Whether the path in a rule, which may end with `*`, matches this path.
+/// Whether `path` matches the pattern `rule`. The pattern may end with the wildcard `*`.
 fn path_matches(rule: &str, path: &str) -> bool {
     let prefix = rule.strip_suffix('*');
     rule == path || prefix.is_some_and(|prefix| path.starts_with(prefix.trim_end_matches('*')))
@@ -188,7 +190,7 @@ impl Rule {
         [resources, paths]
     }
 
-    /// Whether the rule allows this.
+    /// Whether the rule allows the access.
     pub fn allows(&self, access: &Access<'_>) -> bool {
         if !contains_or_wildcard(&self.verbs, access.verb) {
             return false;
@@ -213,7 +215,7 @@ impl Rule {
                 };
                 contains_or_wildcard(&self.api_groups, group)
                     && self.resources.iter().any(matches_resource)
-                    // A create, a list and a deletion of a collection have no name, so no name ever allows them.
+                    // A create, list or deletecollection request without a name never matches `resource_names`.
                     && (self.resource_names.is_empty()
                         || self.resource_names.iter().any(|allowed| allowed == name))
             }
@@ -246,7 +248,7 @@ pub struct RoleRef {
 }
 
 impl RoleRef {
-    /// The key of the role, if the binding is in this namespace.
+    /// The key of the role. `namespace` is the namespace of the binding.
     fn key(&self, namespace: &str) -> ObjectKey {
         let is_local = self.kind == "Role";
         ObjectKey::new(if is_local { namespace } else { "" }, &*self.name)
@@ -261,7 +263,7 @@ struct Subject {
     namespace: String,
 }
 
-/// A binding. Its subjects are in the indexes of [`Policy`].
+/// A RoleBinding or ClusterRoleBinding. [`Policy`] indexes it under each of its users and groups.
 #[derive(Clone, Debug)]
 struct Binding {
     role: ObjectKey,
@@ -271,7 +273,8 @@ struct Binding {
 
 /// All roles and bindings, indexed by their subjects. The namespace of a ClusterRole or ClusterRoleBinding is "".
 ///
-/// Invariant: `users` and `groups` name exactly the bindings in `bindings` that have them as a subject.
+/// Invariant: `users` maps each user to exactly those keys of `bindings` that have the user as a subject. `groups` does
+/// the same for each group.
 #[derive(Clone, Debug, Default)]
 pub struct Policy {
     roles: BTreeMap<ObjectKey, Vec<Rule>>,
@@ -286,14 +289,14 @@ pub struct Policy {
 pub struct Grant<'a> {
     /// The rule.
     pub rule: &'a Rule,
-    /// The binding that gives it.
+    /// The binding that grants the role to the user.
     pub binding: &'a ObjectKey,
-    /// The role that has it.
+    /// The role that contains the rule.
     pub role: &'a ObjectKey,
 }
 
 impl Policy {
-    /// The policy of a state. Reads all roles and bindings.
+    /// Builds the policy from all roles and bindings in a view of the store.
     pub fn of(view: &View) -> Self {
         let mut policy = Self::default();
         for kind in [
@@ -311,8 +314,8 @@ impl Policy {
         policy
     }
 
-    /// Applies the new value of the object with this store key, or its deletion. Other kinds are ignored. An object
-    /// that cannot be read grants nothing.
+    /// Updates the policy after the object with this store key has changed. `value` is `None` if the object was
+    /// deleted. Objects that do not affect authorization are ignored. An object that cannot be parsed grants nothing.
     pub fn update(&mut self, key: &str, value: Option<&[u8]>) {
         if key == REVOKED {
             self.revoked = Revoked::read(value).users;
@@ -373,9 +376,10 @@ impl Policy {
         self.bindings.insert(key, binding);
     }
 
-    /// The rules that apply to a user in a namespace; for "", the rules that apply everywhere. Each role is returned
-    /// once, even if a thousand bindings grant it. Otherwise any user who may write bindings could make each check
-    /// take seconds.
+    /// The rules that apply to a user in a namespace. If `namespace` is "", returns the cluster-wide rules.
+    ///
+    /// The rules of a role are returned only once, even if a thousand bindings grant the role. Otherwise a user who may
+    /// create bindings could make each check take seconds.
     pub fn grants<'a>(
         &'a self,
         user: &'a User,
@@ -402,11 +406,11 @@ impl Policy {
             })
     }
 
-    /// The rule that allows this access for a user, if there is one. It does not consider that [`MASTERS`] need no
-    /// rule.
+    /// The rule that allows this access for a user, if there is one. Unlike [`Self::allows`], this function makes no
+    /// exception for members of [`MASTERS`].
     pub fn grant<'a>(&'a self, user: &'a User, access: &Access<'a>) -> Option<Grant<'a>> {
         let mut grants = self.grants(user, access.namespace());
-        // A Role has no paths (`validate/rbac.rs`), and a path has no namespace, so only ClusterRoleBindings give them.
+        // Only ClusterRoleBindings can grant a path: a path has no namespace, so RoleBindings do not apply to it.
         grants.find(|grant| grant.rule.allows(access))
     }
 

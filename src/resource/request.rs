@@ -1,7 +1,7 @@
 //! Write requests to the API, from clients as well as from controllers, the scheduler and the dispatcher.
 //!
-//! `plan` turns a [`Request`] and a view of the store into transactions, and the reply to send when they have
-//! committed. Reads are not here, because they need only a view.
+//! The module `plan` takes a [`Request`] and a view of the store, and returns a [`Plan`]: the transactions to commit,
+//! and the reply to send afterwards. Read requests are not defined here, because they need no planning.
 
 pub mod names;
 pub mod status;
@@ -59,21 +59,22 @@ pub struct Request {
     pub options: Options,
     /// The user who sent it (for managedFields and events), e.g. `system:kagero:deployment-controller`.
     pub user: String,
-    /// The user's groups. Every client has some. The program's own components have none, and may grant any right.
+    /// The user's groups. Every external client has at least one group. Kagero's own components have no groups, and are
+    /// allowed to grant any permission.
     pub groups: Vec<String>,
 }
 
-/// The user names of this program's own components start with this. Clients never get such a name.
+/// The prefix of the user names of Kagero's own components. External clients never get a name with this prefix.
 pub const OWN_USERS: &str = "system:kagero:";
-/// The user that writes the objects from the operator's manifests. Only this user may choose UIDs. So an account gets
-/// the same UID after the loss of the whole state, and its tokens are valid again.
+/// The user that writes the objects from the operator's manifests. Only this user may choose UIDs. If the whole cluster
+/// state is lost, a ServiceAccount is then recreated with the same UID, so its tokens are valid again.
 pub const MANIFESTS: &str = "system:kagero:manifests";
 /// The user name with which this API authenticates to the servers behind APIServices. No client can get a certificate
-/// for it.
+/// for this user name.
 pub const FRONT_PROXY: &str = "system:kagero:front-proxy";
 
 impl Request {
-    /// Whether a component of this program sent it: the dispatcher, the scheduler or a controller.
+    /// Whether one of Kagero's own components sent the request: the dispatcher, the scheduler or a controller.
     pub fn is_internal(&self) -> bool {
         self.user.starts_with(OWN_USERS)
     }
@@ -119,7 +120,7 @@ pub enum PatchType {
 /// The decoded `DeleteOptions`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Deletion {
-    /// Grace period in seconds; `None` for the object's own.
+    /// Grace period in seconds; `None` to use the grace period that the object specifies.
     pub grace_period_seconds: Option<i64>,
     /// `Foreground`, `Background` or `Orphan`.
     pub propagation_policy: Option<String>,
@@ -147,13 +148,14 @@ pub struct Options {
     pub field_manager: String,
     /// `force` (server-side apply).
     pub force: bool,
-    /// The answers of webhooks so far. If this is `None`, a client's write that needs a webhook is refused, and writes
-    /// of the program's own components skip webhooks and admission policies.
+    /// The webhook responses that have been received for this request so far. If this is `None`, a client's write that
+    /// needs a webhook is refused, and a write of Kagero's own components skips webhooks and admission policies.
     #[serde(skip)]
     pub heard: Option<Arc<Answers>>,
 }
 
-/// The time, the random numbers and the node's settings for a plan. They are arguments, so that planning itself is deterministic.
+/// The inputs of planning that come from the environment: the time, random numbers and the node's settings. They are
+/// passed as arguments so that planning is deterministic.
 pub struct Stamp<'a> {
     /// Wall clock.
     pub now: jiff::Timestamp,
@@ -166,13 +168,13 @@ pub struct Stamp<'a> {
 /// The result of planning a request.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// One transaction for each object, because each change has its own revision. Empty if there is nothing to write
-    /// (dry run or no change). They are committed one by one, in order.
+    /// One transaction for each object, because each change has its own revision. The transactions are committed one by
+    /// one, in order. The list is empty if there is nothing to write (dry run or no change).
     pub transactions: Vec<Transaction>,
-    /// The reply to send when all have committed.
+    /// The reply to send when all transactions have committed.
     pub reply: PlannedReply,
-    /// What to do if a commit conflicts: plan again on a newer view (true), or answer 409 (false, because the client
-    /// gave a resourceVersion).
+    /// Whether to plan again on a newer view if a commit conflicts. False if the client gave a resourceVersion: then
+    /// the client gets status 409.
     pub retry_on_conflict: bool,
 }
 
@@ -199,7 +201,7 @@ pub type Annotations = BTreeMap<String, String>;
 pub enum Splice {
     /// The revision of the commit.
     Committed,
-    /// This revision, because nothing was written.
+    /// The given revision. Used when nothing was written.
     Known(Revision),
 }
 
@@ -214,7 +216,7 @@ pub struct Reply {
     pub warnings: Vec<String>,
     /// The annotations that policies and webhooks add to the audit log.
     pub annotations: Annotations,
-    /// The store's revision after the write. A caller can wait until its cache has reached it.
+    /// The store's revision after the write. A caller can wait until its cache has reached this revision.
     pub revision: Revision,
 }
 

@@ -1,7 +1,7 @@
 //! The schema table: all types of the supported kinds, with their fields.
 //!
-//! One generated text (`schema/table.txt`, by `schema/generate.py`) is the basis of strict validation, strategic merge
-//! patches, protobuf decoding and OpenAPI. It is parsed once, at first use, into indexed slices of the text. It has no
+//! The table is the text file `schema/table.txt`, which `schema/generate.py` generates. Strict validation, strategic
+//! merge patches, protobuf decoding and OpenAPI all use the table. It is parsed once, at first use. The table has no
 //! descriptions, defaults or validation rules, and no types for custom resources.
 
 use std::sync::LazyLock;
@@ -12,7 +12,7 @@ static TABLE: &str = include_str!("schema/table.txt");
 static SCHEMA: LazyLock<Schema> =
     LazyLock::new(|| Schema::parse(TABLE).expect("the table is generated, and a test parses it"));
 
-/// The type of a root kind, by its apiVersion (`v1`, `apps/v1`) and kind; `None` if the table does not have it.
+/// Finds the type of a [`Root`] kind by apiVersion (`v1`, `apps/v1`) and kind; `None` if the kind is not in the table.
 ///
 /// `DeleteOptions` belongs to every group and version.
 pub fn root(api_version: &str, kind: &str) -> Option<&'static Type> {
@@ -22,23 +22,23 @@ pub fn root(api_version: &str, kind: &str) -> Option<&'static Type> {
         api_version
     };
     let schema = &*SCHEMA;
-    let at = schema
+    let index = schema
         .roots
         .binary_search_by(|root| (root.api_version(), root.kind).cmp(&(api_version, kind)));
-    at.ok().map(|at| schema.roots[at].id.get())
+    index.ok().map(|index| schema.roots[index].id.get())
 }
 
 /// Finds a type by its full name, e.g. `api.apps.v1.DeploymentSpec`.
 pub fn find(name: &str) -> Option<&'static Type> {
     let types = &SCHEMA.types;
-    let at = types.binary_search_by(|ty| ty.name.cmp(name)).ok()?;
-    types.get(at)
+    let index = types.binary_search_by(|ty| ty.name.cmp(name)).ok()?;
+    types.get(index)
 }
 
 /// The type of every object's metadata.
 pub fn metadata() -> &'static Type {
     find("apimachinery.pkg.apis.meta.v1.ObjectMeta")
-        .expect("the table has the type of all metadata")
+        .expect("the generated table always contains ObjectMeta")
 }
 
 /// All types, sorted by name.
@@ -103,8 +103,8 @@ impl Type {
 
     /// Finds a field by its name.
     pub fn field(&self, name: &str) -> Option<&Field> {
-        let at = self.fields.binary_search_by(|f| f.name.cmp(name)).ok()?;
-        self.fields.get(at)
+        let index = self.fields.binary_search_by(|f| f.name.cmp(name)).ok()?;
+        self.fields.get(index)
     }
 }
 
@@ -117,8 +117,9 @@ pub struct Field {
     pub shape: Shape,
     /// Its protobuf tag; 0 if it is not in the message (`apiVersion`, `kind`).
     pub tag: u16,
-    /// If `tag` is in an embedded message, the tag of that message; 0 if it is in the type's own message. If that
-    /// message is itself embedded in another one, 256 times the other one's tag is added.
+    /// The protobuf tag of the embedded message that contains this field; 0 if the field is directly in the type's own
+    /// message. If there are two levels of embedding, the value is `256 * tag of the outer message + tag of the inner
+    /// message`.
     pub outer_tag: u16,
     /// Whether it may be absent, and what a zero value then means.
     pub presence: Presence,
@@ -146,7 +147,7 @@ pub enum Presence {
 pub enum Merge {
     /// The patch's list replaces the old one. Also used for fields that are not lists.
     Replace,
-    /// A set of scalars; the patch adds its own.
+    /// The list is a set of scalars. The scalars in the patch are added to the set.
     Scalars,
     /// A list of objects, identified by the named field.
     Objects(&'static str),
@@ -168,7 +169,7 @@ impl Merge {
 pub enum Ownership {
     /// Not specified: lists are atomic, maps are not.
     Default,
-    /// The whole has one owner.
+    /// The whole list or map has one owner.
     Atomic,
     /// Each scalar has its own owner.
     Set,
@@ -206,7 +207,7 @@ impl Shape {
         }
     }
 
-    /// The type of the objects in it, if these have known fields.
+    /// The type of the innermost values, if they are objects with known fields.
     pub fn object(self) -> Option<&'static Type> {
         match self.leaf() {
             Leaf::Object(id) => Some(id.get()),
@@ -276,20 +277,20 @@ impl Schema {
             .filter(|line| !line.starts_with(' '))
             .filter_map(|line| line.split(' ').next())
             .collect();
-        let (mut heads, mut bodies) = (Vec::new(), Vec::new());
+        let (mut type_lines, mut field_lists) = (Vec::new(), Vec::new());
         for line in lines() {
             if let Some(field) = line.strip_prefix(' ') {
-                let fields: &mut Vec<Field> = bodies.last_mut().ok_or(line)?;
+                let fields: &mut Vec<Field> = field_lists.last_mut().ok_or(line)?;
                 fields.push(parse_field(field, &names).ok_or(line)?);
             } else {
-                heads.push(line);
-                bodies.push(Vec::new());
+                type_lines.push(line);
+                field_lists.push(Vec::new());
             }
         }
-        let (mut types, mut roots) = (Vec::with_capacity(heads.len()), Vec::new());
-        for (head, fields) in heads.into_iter().zip(bodies) {
-            let id = TypeId(u16::try_from(types.len()).map_err(|_| head)?);
-            types.push(parse_type(head, id, fields, &mut roots).ok_or(head)?);
+        let (mut types, mut roots) = (Vec::with_capacity(type_lines.len()), Vec::new());
+        for (type_line, fields) in type_lines.into_iter().zip(field_lists) {
+            let id = TypeId(u16::try_from(types.len()).map_err(|_| type_line)?);
+            types.push(parse_type(type_line, id, fields, &mut roots).ok_or(type_line)?);
         }
         roots.sort_unstable_by_key(|root| (root.api_version(), root.kind));
         Ok(Self { types, roots })
@@ -297,12 +298,12 @@ impl Schema {
 }
 
 fn parse_type(
-    head: &'static str,
+    type_line: &'static str,
     id: TypeId,
     fields: Vec<Field>,
     roots: &mut Vec<Root>,
 ) -> Option<Type> {
-    let mut words = head.split(' ');
+    let mut words = type_line.split(' ');
     let name = words.next()?;
     let mut atomic = false;
     for word in words {
@@ -393,8 +394,8 @@ fn parse_leaf(word: &str, names: &[&str]) -> Option<Leaf> {
         "raw" => Leaf::Raw,
         "fields" => Leaf::Fields,
         name => {
-            let at = names.binary_search(&name).ok()?;
-            Leaf::Object(TypeId(u16::try_from(at).ok()?))
+            let index = names.binary_search(&name).ok()?;
+            Leaf::Object(TypeId(u16::try_from(index).ok()?))
         }
     })
 }

@@ -1,6 +1,6 @@
-//! Label and field selectors, as text in a query and as `LabelSelector` in objects.
+//! Label and field selectors. A selector is either text in a URL's query, or a `LabelSelector` in an object.
 //!
-//! They are compared with one object at a time; there is no index.
+//! A selector is matched against one object at a time; there is no index.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -197,8 +197,8 @@ impl Labels {
     }
 }
 
-/// Whether the selector of a stored object matches these labels. It is not parsed, because there may be thousands of
-/// selectors to compare; [`Labels::of`] checked it when it was written.
+/// Whether the selector of a stored object matches these labels. The selector is not converted to [`Labels`], because a
+/// caller may check thousands of selectors. [`Labels::of`] already validated the selector when the object was written.
 pub fn selects(selector: &LabelSelector, labels: Option<&BTreeMap<String, String>>) -> bool {
     let get = |key: &str| labels.and_then(|labels| labels.get(key));
     let mut match_labels = selector.match_labels.iter().flatten();
@@ -217,7 +217,7 @@ pub fn selects(selector: &LabelSelector, labels: Option<&BTreeMap<String, String
         })
 }
 
-/// Adds a requirement on a label or field, up to the maximum number.
+/// Adds a label or field requirement. Fails if the selector already has the maximum number of requirements.
 fn push<T>(requirements: &mut Vec<T>, requirement: T) -> Result<(), SelectorError> {
     if requirements.len() == SELECTOR_REQUIREMENTS_MAX {
         return Err(SelectorError(format!(
@@ -298,9 +298,9 @@ impl<'a> Scanner<'a> {
         if text.is_empty() {
             return None;
         }
-        let sign = OPERATORS.iter().find(|sign| text.starts_with(**sign));
-        let end = match sign {
-            Some(sign) => sign.len(),
+        let symbol = OPERATORS.iter().find(|symbol| text.starts_with(**symbol));
+        let end = match symbol {
+            Some(symbol) => symbol.len(),
             None => text
                 .find(|c: char| c.is_whitespace() || "=!(),<>".contains(c))
                 .unwrap_or(text.len()),
@@ -339,9 +339,9 @@ impl<'a> Scanner<'a> {
         let key = self.word()?.to_owned();
         let operator = match self.peek() {
             None | Some(",") => Operator::Exists,
-            Some(sign) => {
+            Some(symbol) => {
                 self.next();
-                match sign {
+                match symbol {
                     "=" | "==" => Operator::In(BTreeSet::from([self.value()?])),
                     "!=" => Operator::NotIn(BTreeSet::from([self.value()?])),
                     "in" => Operator::In(self.values()?),
@@ -391,9 +391,9 @@ fn unexpected(found: &str, expected: &str) -> SelectorError {
 
 #[derive(Debug)]
 struct FieldRequirement {
-    /// JSON pointers to the value; the first that exists is used.
+    /// JSON pointers to the field. The first pointer that exists in the object is used.
     pointers: Vec<Cow<'static, str>>,
-    /// The value if there is none.
+    /// The value to assume if the object does not have the field.
     absent: &'static str,
     value: String,
     should_equal: bool,
@@ -476,7 +476,7 @@ fn parse_field(kind: &Row<'_>, part: &str) -> Result<FieldRequirement, String> {
     })
 }
 
-/// Splits at commas that have no backslash before them. The backslashes stay.
+/// Splits at each comma that is not escaped with a backslash. The backslashes are not removed.
 fn split_escaped(text: &str) -> Vec<String> {
     let mut parts = vec![String::new()];
     let mut escaped = false;

@@ -55,11 +55,11 @@ pub struct Cause {
 }
 
 /// Maximum number of reported errors, as in strict decoding. An object of some megabytes can break a rule a hundred
-/// thousand times, and a client that fixes a hundred errors can send the object again.
+/// thousand times. To see further errors, a client can fix the reported errors and send the object again.
 const CAUSES_MAX: usize = 100;
 
-/// The validation errors of an object, in the order in which they were found: the first [`CAUSES_MAX`], and the number
-/// of all others.
+/// The validation errors of an object, in the order in which they were found. Only the first [`CAUSES_MAX`] errors are
+/// stored. Further errors are only counted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Causes {
     reported: Vec<Cause>,
@@ -156,7 +156,7 @@ impl Causes {
         self.omitted += others.omitted;
     }
 
-    /// The value has another type. `found` is the name of its type.
+    /// The value has the wrong type. `found` is the name of the value's actual type.
     pub fn invalid_type(&mut self, field: impl Into<String>, found: &Value, detail: &str) {
         self.push(
             "FieldValueTypeInvalid",
@@ -230,7 +230,7 @@ impl fmt::Display for Causes {
 /// Maximum size of all annotations of an object together, keys and values, as in Kubernetes.
 const ANNOTATIONS_BYTES_MAX: usize = 256 << 10;
 
-/// The rules for every object's metadata.
+/// Validates the metadata of an object of any kind.
 pub(super) fn metadata(object: &Value, name_rule: names::Rule, causes: &mut Causes) {
     let metadata = &object["metadata"];
     let name = metadata["name"].as_str().unwrap_or_default();
@@ -273,7 +273,8 @@ pub(super) fn check_lengths(object: &Value, causes: &mut Causes) {
     }
 }
 
-/// Like [`check_lengths`], for the metadata only. The rest of a custom resource is read only by clients.
+/// Like [`check_lengths`], but checks only the metadata. Used for custom resources, whose other fields only clients
+/// read.
 pub(super) fn check_metadata_lengths(object: &Value, causes: &mut Causes) {
     if has_long_collection(&object["metadata"]) {
         check_lengths_at(&object["metadata"], "metadata", causes);
@@ -374,8 +375,8 @@ fn check_owners(owners: &Value, causes: &mut Causes) {
     }
     let controllers = owners.iter().filter(|owner| owner["controller"] == true);
     let controllers = controllers.count();
-    let others = owners.len() - controllers;
-    at_most(OWNERS_MAX, others, "metadata.ownerReferences", causes);
+    let other_owners = owners.len() - controllers;
+    at_most(OWNERS_MAX, other_owners, "metadata.ownerReferences", causes);
     if controllers > 1 {
         let detail = "only one reference can have controller set to true";
         causes.invalid("metadata.ownerReferences", &json!(owners), detail);
@@ -387,7 +388,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn metadata_rules_name_their_fields() {
+    fn metadata_errors_name_the_invalid_field() {
         let owner =
             json!({"apiVersion": "v1", "kind": "Pod", "name": "p", "uid": "u", "controller": true});
         let table = [
@@ -440,7 +441,7 @@ mod tests {
             names::dns_label,
             &mut causes,
         );
-        assert!(!causes.is_empty(), "a namespace's name has no dots");
+        assert!(!causes.is_empty(), "a DNS label with a dot should be rejected");
     }
 
     #[test]
@@ -494,7 +495,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hundred_causes_are_reported_and_the_rest_counted() {
+    fn a_hundred_causes_are_reported_and_the_others_are_only_counted() {
         let labels: serde_json::Map<String, Value> =
             (0..50_000).map(|n| (format!("-{n}"), json!("-"))).collect();
         let object = json!({"metadata": {"name": "a", "labels": labels}});
@@ -510,7 +511,7 @@ mod tests {
     }
 
     #[test]
-    fn causes_read_as_kubernetes_prints_them() {
+    fn causes_are_formatted_as_in_kubernetes() {
         let mut causes = Causes::default();
         causes.not_supported("a", &json!("x"), &["y", "z"]);
         assert_eq!(

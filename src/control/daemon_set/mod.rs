@@ -28,7 +28,7 @@ use crate::resource::cache::pods::{is_terminated, is_terminating, node_name};
 use crate::resource::cache::storage::selects;
 use crate::resource::cache::taints::{taints, tolerates};
 use crate::resource::cache::{Cached, Change};
-use crate::resource::schema::json::member;
+use crate::resource::schema::json::ensure_object;
 use crate::resource::{Cache, Deletion, ObjectKey, Writer};
 
 const COMPONENT: &str = "daemonset-controller";
@@ -311,12 +311,12 @@ impl<'a> DaemonPods<'a> {
     /// A pod that only this node can run.
     fn new_pod(&self, node: &str, control: &mut PodControl<'_>) -> Value {
         let mut pod = control.pod_with_generated_name(self.cache, Some(&self.spec.template));
-        member(&mut pod["metadata"], "labels")[REVISION_LABEL] = json!(self.hash);
+        ensure_object(&mut pod["metadata"], "labels")[REVISION_LABEL] = json!(self.hash);
         let spec = self.spec.template.spec.clone().map(with_tolerations);
         pod["spec"] = json!(spec);
         let field = json!({"key": "metadata.name", "operator": "In", "values": [node]});
         let terms = json!([{ "matchFields": [field] }]);
-        let affinity = member(member(&mut pod["spec"], "affinity"), "nodeAffinity");
+        let affinity = ensure_object(ensure_object(&mut pod["spec"], "affinity"), "nodeAffinity");
         // This replaces the template's own terms, which `should_run` has checked for this node.
         affinity["requiredDuringSchedulingIgnoredDuringExecution"] =
             json!({ "nodeSelectorTerms": terms });

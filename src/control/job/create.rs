@@ -15,7 +15,7 @@ use crate::control::pod_control::{BURST_PODS_MAX, PodControl};
 use crate::control::replicas::deletion_order;
 use crate::resource::Deletion;
 use crate::resource::cache::pods::{has_left_nothing, is_terminated, phase};
-use crate::resource::schema::json::{items, member};
+use crate::resource::schema::json::{items, ensure_object};
 
 /// The back-off after the first failure. It doubles with each failure, up to [`BACKOFF_MAX`], as in Kubernetes.
 const BACKOFF_INITIAL: Duration = Duration::from_secs(10);
@@ -159,8 +159,8 @@ impl JobSync<'_> {
         let mut pod = with_tracking_finalizer(control.pod(Some(&self.spec.template), &name));
         let metadata = &mut pod["metadata"];
         metadata["generateName"] = prefix.into();
-        member(metadata, "labels")[INDEX] = json!(index.to_string());
-        let annotations = member(metadata, "annotations");
+        ensure_object(metadata, "labels")[INDEX] = json!(index.to_string());
+        let annotations = ensure_object(metadata, "annotations");
         annotations[INDEX] = json!(index.to_string());
         if let Some(failures) = failures {
             annotations[INDEX_FAILURES] = json!(failures.to_string());

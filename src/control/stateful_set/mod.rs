@@ -26,7 +26,7 @@ use super::replicas::available_in;
 use super::{Adopters, Controller, Outcome, ReconcileError};
 use crate::resource::cache::pods::{is_terminated, is_terminating};
 use crate::resource::cache::{Cached, Change};
-use crate::resource::schema::json::member;
+use crate::resource::schema::json::ensure_object;
 use crate::resource::{Cache, Deletion, ObjectKey, Writer};
 
 const COMPONENT: &str = "statefulset-controller";
@@ -329,7 +329,7 @@ impl<'a> StatefulPods<'a> {
         let template = old.as_ref().unwrap_or(&self.spec.template);
         let name = format!("{}-{ordinal}", self.key.name);
         let mut pod = control.pod(Some(template), &name);
-        let labels = member(&mut pod["metadata"], "labels");
+        let labels = ensure_object(&mut pod["metadata"], "labels");
         labels[REVISION_LABEL] = json!(revision);
         labels[POD_NAME_LABEL] = json!(name);
         labels[POD_INDEX_LABEL] = json!(ordinal.to_string());

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::quota;
 use crate::resource::cache::pods::{Part, totals};
-use crate::resource::schema::json::{items, member};
+use crate::resource::schema::json::{items, ensure_object};
 use crate::resource::schema::quantity::Quantity;
 
 /// The annotation that lists the defaults that a pod got from a LimitRange.
@@ -37,7 +37,7 @@ pub(crate) fn set_defaults(range: &LimitRange, pod: &mut Value) {
     ] {
         for container in items(&mut pod["spec"], list) {
             let name = container["name"].as_str().unwrap_or_default().to_owned();
-            let resources = member(container, "resources");
+            let resources = ensure_object(container, "resources");
             for (part, word, defaults) in [
                 ("requests", "request", &requests),
                 ("limits", "limit", &limits),
@@ -45,7 +45,7 @@ pub(crate) fn set_defaults(range: &LimitRange, pod: &mut Value) {
                 let mut defaulted = Vec::new();
                 for (resource, amount) in defaults {
                     if resources[part][resource.as_str()].is_null() {
-                        member(resources, part)[resource.as_str()] = json!(amount);
+                        ensure_object(resources, part)[resource.as_str()] = json!(amount);
                         defaulted.push(resource.as_str());
                     }
                 }
@@ -60,7 +60,7 @@ pub(crate) fn set_defaults(range: &LimitRange, pod: &mut Value) {
     }
     if !applied.is_empty() {
         let applied = format!("LimitRanger plugin set: {}", applied.join("; "));
-        member(&mut pod["metadata"], "annotations")[DEFAULTS_ANNOTATION] = applied.into();
+        ensure_object(&mut pod["metadata"], "annotations")[DEFAULTS_ANNOTATION] = applied.into();
     }
 }
 

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::template;
-use crate::resource::schema::json::{items, member, set_default};
+use crate::resource::schema::json::{items, ensure_object, set_default};
 
 /// The default number of retries of a Job.
 const BACKOFF_LIMIT: i32 = 6;
@@ -15,7 +15,7 @@ pub(crate) const JOB_NAME: [&str; 2] = ["batch.kubernetes.io/job-name", "job-nam
 
 /// `batch/v1 Job`.
 pub(crate) fn job(object: &mut Value) {
-    job_spec(member(object, "spec"));
+    job_spec(ensure_object(object, "spec"));
     inherit_labels(object);
 }
 
@@ -30,15 +30,15 @@ fn inherit_labels(object: &mut Value) {
 
 /// `batch/v1 CronJob`.
 pub(crate) fn cron_job(object: &mut Value) {
-    member(object, "status");
-    let spec = member(object, "spec");
+    ensure_object(object, "status");
+    let spec = ensure_object(object, "spec");
     set_default(spec, "concurrencyPolicy", "Allow");
     set_default(spec, "suspend", false);
     set_default(spec, "successfulJobsHistoryLimit", 3);
     set_default(spec, "failedJobsHistoryLimit", 1);
-    let job = member(spec, "jobTemplate");
-    member(job, "metadata");
-    template(member(job, "spec"));
+    let job = ensure_object(spec, "jobTemplate");
+    ensure_object(job, "metadata");
+    template(ensure_object(job, "spec"));
 }
 
 fn job_spec(spec: &mut Value) {
@@ -83,7 +83,7 @@ pub(crate) fn generate_selector(object: &mut Value) {
         object["metadata"]["name"].clone(),
     );
     let spec = &mut object["spec"];
-    let labels = member(&mut spec["template"]["metadata"], "labels");
+    let labels = ensure_object(&mut spec["template"]["metadata"], "labels");
     for (keys, value) in [(CONTROLLER_UID, &uid), (JOB_NAME, &name)] {
         for label in keys {
             if labels[label].is_null() {
@@ -91,7 +91,7 @@ pub(crate) fn generate_selector(object: &mut Value) {
             }
         }
     }
-    let selector = member(member(spec, "selector"), "matchLabels");
+    let selector = ensure_object(ensure_object(spec, "selector"), "matchLabels");
     set_default(selector, CONTROLLER_UID[0], uid);
     // If the template had no labels before, the Job has not inherited any labels yet. Copy them now. Otherwise the next
     // update would copy them, so an update that changes nothing would still modify the Job.

@@ -6,7 +6,7 @@
 use serde_json::{Value, json};
 
 use crate::resource::image::{self, Reference};
-use crate::resource::schema::json::{items, member, set_default};
+use crate::resource::schema::json::{items, ensure_object, set_default};
 use crate::resource::schema::quantity::Quantity;
 
 /// Mode of files from ConfigMaps, Secrets and the downward API: 0644.
@@ -40,7 +40,7 @@ pub(super) fn template(spec: &mut Value) {
     set_default(spec, "dnsPolicy", "ClusterFirst");
     set_default(spec, "terminationGracePeriodSeconds", 30);
     set_default(spec, "schedulerName", "default-scheduler");
-    member(spec, "securityContext");
+    ensure_object(spec, "securityContext");
     let host_network = spec["hostNetwork"] == true;
     for list in ["initContainers", "containers", "ephemeralContainers"] {
         for container_spec in items(spec, list) {
@@ -57,7 +57,7 @@ fn container(container: &mut Value, host_network: bool) {
     set_default(container, "imagePullPolicy", policy);
     set_default(container, "terminationMessagePath", "/dev/termination-log");
     set_default(container, "terminationMessagePolicy", "File");
-    member(container, "resources");
+    ensure_object(container, "resources");
     for port in items(container, "ports") {
         set_default(port, "protocol", "TCP");
         if host_network && !port["containerPort"].is_null() {
@@ -106,7 +106,7 @@ fn volume(volume: &mut Value) {
     }
     let field_count = volume.as_object().map_or(0, serde_json::Map::len);
     if field_count <= 1 {
-        member(volume, "emptyDir");
+        ensure_object(volume, "emptyDir");
     }
     for source in ["configMap", "secret", "downwardAPI", "projected"] {
         if let Some(source) = volume.get_mut(source) {
@@ -149,7 +149,7 @@ fn requests_from_limits(resources: &mut Value) {
         return;
     };
     for (name, limit) in limits {
-        set_default(member(resources, "requests"), &name, limit);
+        set_default(ensure_object(resources, "requests"), &name, limit);
     }
 }
 

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 
 use crate::resource::schema::json::{
-    is_non_empty_list, items, member, non_empty_str, remove, set_default,
+    is_non_empty_list, items, ensure_object, non_empty_str, remove, set_default,
 };
 
 /// The default timeout of session affinity, in seconds.
@@ -14,13 +14,13 @@ const AFFINITY_TIMEOUT_SECONDS: i64 = 10_800;
 
 /// `v1 Service`.
 pub(crate) fn service(object: &mut Value) {
-    let spec = member(object, "spec");
+    let spec = ensure_object(object, "spec");
     set_default(spec, "type", "ClusterIP");
     set_default(spec, "sessionAffinity", "None");
     match spec["sessionAffinity"].as_str() {
         Some("None") => remove(spec, "sessionAffinityConfig"),
         Some("ClientIP") => {
-            let client = member(member(spec, "sessionAffinityConfig"), "clientIP");
+            let client = ensure_object(ensure_object(spec, "sessionAffinityConfig"), "clientIP");
             set_default(client, "timeoutSeconds", AFFINITY_TIMEOUT_SECONDS);
         }
         _ => {}

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::resource::admission::quota;
 use crate::resource::cache::pods::{Part, is_shared, totals};
-use crate::resource::schema::json::{member, set_default};
+use crate::resource::schema::json::{ensure_object, set_default};
 use crate::resource::schema::quantity::Quantity;
 
 /// The totals of the containers' requests or limits, for the resources that can be set at pod level.
@@ -33,7 +33,7 @@ pub(super) fn default_requests(spec: &mut Value) {
         return;
     };
     let sums = container_totals(spec, Part::Requests);
-    let requests = member(&mut spec["resources"], "requests");
+    let requests = ensure_object(&mut spec["resources"], "requests");
     for (name, sum) in sums {
         set_default(requests, &name, quota::text(&name, sum));
     }

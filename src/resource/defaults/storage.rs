@@ -4,11 +4,11 @@
 use serde_json::{Value, json};
 
 use crate::resource::cache::storage::{CLAIM_PROTECTION, VOLUME_PROTECTION};
-use crate::resource::schema::json::{member, set_default};
+use crate::resource::schema::json::{ensure_object, set_default};
 
 /// `v1 PersistentVolume`.
 pub(crate) fn volume(object: &mut Value) {
-    let spec = member(object, "spec");
+    let spec = ensure_object(object, "spec");
     set_default(spec, "persistentVolumeReclaimPolicy", "Retain");
     set_default(spec, "volumeMode", "Filesystem");
     if spec["hostPath"].is_object() && spec["hostPath"]["type"].is_null() {
@@ -24,7 +24,7 @@ pub(crate) fn new_volume(object: &mut Value) {
 
 /// `v1 PersistentVolumeClaim`. Also used for the claim template of an ephemeral volume.
 pub(crate) fn claim(object: &mut Value) {
-    set_default(member(object, "spec"), "volumeMode", "Filesystem");
+    set_default(ensure_object(object, "spec"), "volumeMode", "Filesystem");
 }
 
 /// Gives a new claim its protection finalizer and its initial status.

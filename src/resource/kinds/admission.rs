@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::{AGE, NAME, VERBS, status, text};
 use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{age, name, text_or};
-use crate::resource::schema::json::{items, member, set_default};
+use crate::resource::schema::json::{items, ensure_object, set_default};
 use crate::resource::validate::admission;
 
 pub(super) const LIMIT_RANGE: Kind = Kind {
@@ -38,7 +38,7 @@ pub(super) const LIMIT_RANGE: Kind = Kind {
 /// Fills in a LimitRange's defaults. A missing `default` (the default limit) is copied from `max`. A missing
 /// `defaultRequest` is copied from `default`, or from `min` if there is no `default`.
 fn apply_defaults(object: &mut Value) {
-    for item in items(member(object, "spec"), "limits") {
+    for item in items(ensure_object(object, "spec"), "limits") {
         if item["type"] != "Container" {
             continue;
         }
@@ -49,7 +49,7 @@ fn apply_defaults(object: &mut Value) {
         ] {
             let amounts = item[from].as_object().cloned().unwrap_or_default();
             for (resource, amount) in amounts {
-                set_default(member(item, to), &resource, amount);
+                set_default(ensure_object(item, to), &resource, amount);
             }
         }
     }

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::{AGE, NAME, VERBS, count, status, text};
 use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{age, name, text_or};
-use crate::resource::schema::json::{items, member, set_default};
+use crate::resource::schema::json::{items, ensure_object, set_default};
 use crate::resource::validate::admission_policy as rules;
 use crate::resource::webhook::GROUP;
 
@@ -68,7 +68,7 @@ pub(super) const MUTATING: Kind = Kind {
     rules: Rules {
         default: |object| {
             apply_defaults(object);
-            set_default(member(object, "spec"), "reinvocationPolicy", "Never");
+            set_default(ensure_object(object, "spec"), "reinvocationPolicy", "Never");
         },
         validate: rules::mutating,
         ..VALIDATING.rules
@@ -125,7 +125,7 @@ fn param_kind(object: &Value) -> Value {
 }
 
 fn apply_defaults(object: &mut Value) {
-    let spec = member(object, "spec");
+    let spec = ensure_object(object, "spec");
     set_default(spec, "failurePolicy", "Fail");
     if spec["matchConstraints"].is_object() {
         set_match_defaults(&mut spec["matchConstraints"]);
@@ -133,7 +133,7 @@ fn apply_defaults(object: &mut Value) {
 }
 
 fn set_binding_defaults(object: &mut Value) {
-    let spec = member(object, "spec");
+    let spec = ensure_object(object, "spec");
     if spec["matchResources"].is_object() {
         set_match_defaults(&mut spec["matchResources"]);
     }
@@ -142,7 +142,7 @@ fn set_binding_defaults(object: &mut Value) {
 fn set_match_defaults(matching: &mut Value) {
     set_default(matching, "matchPolicy", "Equivalent");
     for selector in ["namespaceSelector", "objectSelector"] {
-        member(matching, selector);
+        ensure_object(matching, selector);
     }
     for rules in ["resourceRules", "excludeResourceRules"] {
         for rule in items(matching, rules) {

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::{AGE, NAME, VERBS, count, text};
 use crate::resource::kinds::row::{Kind, Rules, Subresource};
 use crate::resource::kinds::table::{age, name};
-use crate::resource::schema::json::{is_non_empty_list, member, remove, set_default};
+use crate::resource::schema::json::{is_non_empty_list, ensure_object, remove, set_default};
 use crate::resource::validate::autoscaler;
 
 const fn status(version: &'static str) -> Subresource {
@@ -62,7 +62,7 @@ pub(super) const V1: Kind = Kind {
 };
 
 fn default(object: &mut Value) {
-    let spec = member(object, "spec");
+    let spec = ensure_object(object, "spec");
     set_default(spec, "minReplicas", 1);
     if !is_non_empty_list(&spec["metrics"]) {
         spec["metrics"] = json!([cpu_metric(&json!(80))]);
@@ -86,7 +86,7 @@ const ANNOTATED_FIELDS: [(&str, &str); 2] = [
 fn from_v1(object: &mut Value) {
     object["apiVersion"] = "autoscaling/v2".into();
     let percent = object["spec"][CPU_TARGET_FIELD].clone();
-    remove(member(object, "spec"), CPU_TARGET_FIELD);
+    remove(ensure_object(object, "spec"), CPU_TARGET_FIELD);
     for (field, annotation) in ANNOTATED_FIELDS {
         let text = object["metadata"]["annotations"][annotation].as_str();
         let value: Option<Value> = text.and_then(|text| serde_json::from_str(text).ok());
@@ -123,7 +123,7 @@ fn to_v1(object: &mut Value) {
         let value = object["spec"][field].take();
         remove(&mut object["spec"], field);
         if is_non_empty_list(&value) || value.is_object() {
-            member(&mut object["metadata"], "annotations")[annotation] = value.to_string().into();
+            ensure_object(&mut object["metadata"], "annotations")[annotation] = value.to_string().into();
         }
     }
     if object["status"].is_object() {

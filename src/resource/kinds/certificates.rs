@@ -7,7 +7,7 @@ use super::{AGE, BASE_ROW, NAME, field, status, text};
 use crate::resource::kinds::row::{Kind, Rules, Subresource};
 use crate::resource::kinds::table::{age, duration, name, text_or};
 use crate::resource::request::names;
-use crate::resource::schema::json::{copy_field, member, set_default};
+use crate::resource::schema::json::{copy_field, ensure_object, set_default};
 use crate::resource::validate::{certificates, kept};
 
 /// Their API group.
@@ -124,7 +124,7 @@ pub(super) const POD_REQUEST: Kind = Kind {
         field("spec.nodeName", &["/spec/nodeName"]),
     ],
     rules: Rules {
-        default: |object| set_default(member(object, "spec"), "maxExpirationSeconds", 86_400),
+        default: |object| set_default(ensure_object(object, "spec"), "maxExpirationSeconds", 86_400),
         validate: certificates::pod_request,
         validate_update: |new, current, causes| {
             kept::immutable(new, current, &["spec"], causes);

@@ -8,7 +8,7 @@ use crate::resource::flow::{EXEMPT, GROUP};
 use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{age, name, text_or};
 use crate::resource::rbac::{ADMINS, AUTHENTICATED, MASTERS, UNAUTHENTICATED};
-use crate::resource::schema::json::{member, set_default};
+use crate::resource::schema::json::{ensure_object, set_default};
 use crate::resource::validate::flow_control;
 
 const RULES: Rules<'static> = Rules {
@@ -51,7 +51,7 @@ pub(super) const FLOW_SCHEMA: Kind = Kind {
         ]
     },
     rules: Rules {
-        default: |object| set_default(member(object, "spec"), "matchingPrecedence", 1_000),
+        default: |object| set_default(ensure_object(object, "spec"), "matchingPrecedence", 1_000),
         validate: flow_control::schema,
         ..RULES
     },
@@ -100,20 +100,20 @@ pub(super) const PRIORITY_LEVEL: Kind = Kind {
 };
 
 fn default_level(object: &mut Value) {
-    let spec = member(object, "spec");
+    let spec = ensure_object(object, "spec");
     if spec["type"] == "Exempt" {
-        let exempt = member(spec, "exempt");
+        let exempt = ensure_object(spec, "exempt");
         set_default(exempt, "nominalConcurrencyShares", 0);
         set_default(exempt, "lendablePercent", 0);
     }
     if !spec["limited"].is_object() {
         return;
     }
-    let limited = member(spec, "limited");
+    let limited = ensure_object(spec, "limited");
     set_default(limited, "nominalConcurrencyShares", 30);
     set_default(limited, "lendablePercent", 0);
     if limited["limitResponse"]["type"] == "Queue" {
-        let queuing = member(member(limited, "limitResponse"), "queuing");
+        let queuing = ensure_object(ensure_object(limited, "limitResponse"), "queuing");
         set_default(queuing, "queues", 64);
         set_default(queuing, "handSize", 8);
         set_default(queuing, "queueLengthLimit", 50);

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::{AGE, NAME, VERBS, text};
 use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{NONE, age, name};
-use crate::resource::schema::json::{is_non_empty_list, items, member, set_default};
+use crate::resource::schema::json::{is_non_empty_list, items, ensure_object, set_default};
 use crate::resource::selector;
 use crate::resource::validate::network_policy;
 
@@ -36,8 +36,8 @@ pub(super) const KIND: Kind = Kind {
 };
 
 fn default(object: &mut Value) {
-    let spec = member(object, "spec");
-    member(spec, "podSelector");
+    let spec = ensure_object(object, "spec");
+    ensure_object(spec, "podSelector");
     if !is_non_empty_list(&spec["policyTypes"]) {
         spec["policyTypes"] = if is_non_empty_list(&spec["egress"]) {
             json!(["Ingress", "Egress"])

@@ -7,7 +7,7 @@ use super::{AGE, BASE_ROW, Column, NAME, status, text};
 use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{age, name, text_or};
 use crate::resource::request::names;
-use crate::resource::schema::json::{member, set_default};
+use crate::resource::schema::json::{ensure_object, set_default};
 use crate::resource::validate::{kept, storage};
 
 const GROUP: &str = "storage.k8s.io";
@@ -71,7 +71,7 @@ pub(super) const CSI_DRIVER: Kind = Kind {
         // The name is used in labels, like a node's name.
         name: names::node_name,
         default: |object| {
-            let spec = member(object, "spec");
+            let spec = ensure_object(object, "spec");
             set_default(spec, "attachRequired", true);
             set_default(spec, "fsGroupPolicy", "ReadWriteOnceWithFSType");
             for field in [

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::{AGE, NAME, VERBS, count};
 use crate::resource::kinds::row::{Column, Kind, Rules};
 use crate::resource::kinds::table::{age, name};
-use crate::resource::schema::json::{items, member, set_default};
+use crate::resource::schema::json::{items, ensure_object, set_default};
 use crate::resource::validate::webhook;
 use crate::resource::webhook::GROUP;
 
@@ -62,7 +62,7 @@ fn apply_defaults(object: &mut Value) {
         set_default(hook, "matchPolicy", "Equivalent");
         set_default(hook, "timeoutSeconds", 10);
         for selector in ["namespaceSelector", "objectSelector"] {
-            member(hook, selector);
+            ensure_object(hook, selector);
         }
         for rule in items(hook, "rules") {
             set_default(rule, "scope", "*");

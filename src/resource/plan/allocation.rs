@@ -19,7 +19,7 @@ use super::super::defaults::service::{has_health_check, has_node_ports};
 use super::super::ip_range::Range;
 use super::super::kinds::registry::Row;
 use super::super::request::{Stamp, Status, names, time};
-use super::super::schema::json::{items, member};
+use super::super::schema::json::{items, ensure_object};
 use super::super::validate::Causes;
 use super::super::validate::service::family;
 use super::{Context, codec};
@@ -82,7 +82,7 @@ pub(super) fn allocate(
     let before = current.map_or_else(BTreeSet::new, |current| allocated_keys(ctx.kind, current));
     let mut causes = Causes::default();
     let mut pool = Pool::new(ctx.view, &before, stamp.entropy);
-    let spec = member(service, "spec");
+    let spec = ensure_object(service, "spec");
     if spec["type"] != "ExternalName" {
         let ranges = ranges(ctx.view);
         let before = current.map(|current| &current["spec"]);

@@ -9,7 +9,7 @@ use super::super::schema::json::{non_empty_str, remove};
 use super::super::validate::Causes;
 use super::decode::{Decoded, Managed, schema_mismatch};
 use super::managed_fields::writer;
-use super::update::{expect_current, replace};
+use super::update::{check_preconditions, replace};
 use super::{Context, Stored, create};
 use crate::resource::rbac::{Access, Policy};
 
@@ -71,7 +71,7 @@ pub(super) fn merge_config(
     now: jiff::Timestamp,
 ) -> Result<Decoded, Status> {
     let mut config = validated_config(ctx, body)?;
-    expect_current(ctx, stored, &config)?;
+    check_preconditions(ctx, stored, &config)?;
     remove(&mut config["metadata"], "resourceVersion");
     let (form, current) = (Form::of(ctx.kind), &stored.object);
     let api_version = ctx.kind.api_version();

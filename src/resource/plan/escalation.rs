@@ -58,12 +58,12 @@ pub(super) fn check(
         let rules: Option<Vec<Rule>> = deserialize_field(&object["rules"])?;
         let rules = rules.unwrap_or_default();
         policy
-            .check_holds_all(&user, namespace, &rules)
+            .check_has_permissions(&user, namespace, &rules)
             .map_err(forbidden)?;
         if object["aggregationRule"].is_object() {
             // An aggregated role may gather any rule of any role, also of future ones.
             policy
-                .check_holds_all(&user, "", &Rule::everything())
+                .check_has_permissions(&user, "", &Rule::everything())
                 .map_err(forbidden)?;
         }
         return Ok(());
@@ -78,7 +78,7 @@ pub(super) fn check(
         return Err(Status::not_found(kind, &role.name));
     };
     policy
-        .check_holds_all(&user, namespace, rules)
+        .check_has_permissions(&user, namespace, rules)
         .map_err(forbidden)
 }
 

@@ -8,7 +8,7 @@ use super::super::schema;
 use super::super::schema::json::non_empty_str;
 use super::super::validate::Causes;
 use super::decode::Decoded;
-use super::update::{expect_current, replace};
+use super::update::{check_preconditions, replace};
 use super::{Context, Stored, apply};
 
 pub(super) fn plan(
@@ -23,7 +23,7 @@ pub(super) fn plan(
     let stored = ctx.load()?;
     let mut decoded = apply_and_decode(ctx, &stored, patch_type, body)?;
     ctx.match_path(&mut decoded.object)?;
-    expect_current(ctx, &stored, &decoded.object)?;
+    check_preconditions(ctx, &stored, &decoded.object)?;
     replace(
         ctx,
         stored,

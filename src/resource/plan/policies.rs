@@ -25,7 +25,7 @@ const SELECTED_BYTES_MAX: usize = 1 << 20;
 
 /// Whether policies have rules for a change.
 fn has_matching_policy(ctx: &Context<'_>, is_mutating: bool, change: Change<'_>) -> bool {
-    ctx.is_admitted()
+    ctx.is_subject_to_admission()
         && ctx.kind.group != GROUP
         && policy::any_policy_matches(ctx.view, is_mutating, &ctx.target(change))
 }

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::super::kinds::registry;
 use super::super::request::Status;
-use super::super::schema::json::{is_non_empty_list, member, non_empty_str};
+use super::super::schema::json::{is_non_empty_list, ensure_object, non_empty_str};
 use super::Context;
 
 /// Adds the overhead and the scheduling constraints of its class to a new pod.
@@ -36,7 +36,7 @@ pub(super) fn admit(ctx: &Context<'_>, pod: &mut Value) -> Result<(), Status> {
     }
     let scheduling = &class["scheduling"];
     for (key, value) in scheduling["nodeSelector"].as_object().into_iter().flatten() {
-        let pod_value = &mut member(&mut pod["spec"], "nodeSelector")[key];
+        let pod_value = &mut ensure_object(&mut pod["spec"], "nodeSelector")[key];
         if !pod_value.is_null() && pod_value != value {
             return Err(refusal(&format!(
                 "conflict: runtimeClass.scheduling.nodeSelector[{key}] = {value}; pod.spec.nodeSelector[{key}] = {pod_value}"

@@ -7,7 +7,7 @@ use super::super::request::{PatchType, Plan, Stamp, Status, Verb};
 use super::super::schema;
 use super::super::validate::Causes;
 use super::decode::{self, Decoded, ExpectedType};
-use super::update::{bump_generation, expect_current, require_resource_version};
+use super::update::{bump_generation, check_preconditions, require_resource_version};
 use super::{Context, Stored, admission, apply, patch, unsupported_fields, webhooks};
 
 /// The body of a PUT or PATCH as an object of the request's kind, and whether it requires a certain revision.
@@ -28,7 +28,7 @@ pub(super) fn decode_body(
         _ => return Err(Status::method_not_allowed()),
     };
     ctx.match_path(&mut decoded.object)?;
-    let has_revision = expect_current(ctx, stored, &decoded.object)?;
+    let has_revision = check_preconditions(ctx, stored, &decoded.object)?;
     if matches!(ctx.request.verb, Verb::Update(_)) {
         require_resource_version(ctx, has_revision)?;
     }

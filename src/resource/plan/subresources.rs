@@ -17,7 +17,7 @@ use super::decode::{self, ExpectedType};
 use super::subresource_steps::{
     admit_posted, decode_as, decode_body, put_spec, refuse_new_errors, set_created_reply,
 };
-use super::update::{bump_generation, expect_current, put_or_remove};
+use super::update::{bump_generation, check_preconditions, put_or_remove};
 use super::{Context, certificates, create, eviction, managed_fields, patch, resize, webhooks};
 
 pub(super) fn plan(ctx: &Context<'_>, name: &str, stamp: &mut Stamp<'_>) -> Result<Plan, Status> {
@@ -231,7 +231,7 @@ fn scale(ctx: &Context<'_>) -> Result<Plan, Status> {
         _ => return Err(Status::method_not_allowed()),
     };
     ctx.match_path(&mut decoded.object)?;
-    let has_revision = expect_current(ctx, &stored, &decoded.object)?;
+    let has_revision = check_preconditions(ctx, &stored, &decoded.object)?;
     let mut causes = Causes::default();
     non_negative(&decoded.object["spec"], "spec", "replicas", &mut causes);
     if !causes.is_empty() {
@@ -263,7 +263,7 @@ fn binding(ctx: &Context<'_>, body: &Value, stamp: &Stamp<'_>) -> Result<Plan, S
     ctx.match_path(&mut decoded.object)?;
     decoded.object = admit_posted(ctx, decoded.object)?;
     let stored = ctx.load()?;
-    let is_conditional = expect_current(ctx, &stored, &decoded.object)?;
+    let is_conditional = check_preconditions(ctx, &stored, &decoded.object)?;
     let name = ctx.name()?;
     let target = &decoded.object["target"];
     let mut causes = Causes::default();

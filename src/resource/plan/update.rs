@@ -1,4 +1,4 @@
-//! PUT requests, which replace an object, and the steps that PATCH shares with them.
+//! Plans PUT requests, which replace an object. PATCH requests use most of the same steps.
 
 use std::collections::BTreeSet;
 
@@ -32,13 +32,13 @@ pub(super) fn plan(ctx: &Context<'_>, body: &Value, stamp: &mut Stamp<'_>) -> Re
     let mut decoded = ctx.decode(body)?;
     ctx.match_path(&mut decoded.object)?;
     let stored = ctx.load()?;
-    let is_conditional = expect_current(ctx, &stored, &decoded.object)?;
+    let is_conditional = check_preconditions(ctx, &stored, &decoded.object)?;
     require_resource_version(ctx, is_conditional)?;
     replace(ctx, stored, decoded, is_conditional, stamp)
 }
 
 /// Requires a resourceVersion in an update of a custom resource, as proof that the client has read the object.
-/// Kubernetes also requires it for a few built-in kinds; Kagero does not.
+/// Kubernetes also requires a resourceVersion for a few built-in kinds, but Kagero does not.
 pub(super) fn require_resource_version(
     ctx: &Context<'_>,
     is_conditional: bool,
@@ -52,20 +52,21 @@ pub(super) fn require_resource_version(
     Err(Status::invalid(ctx.kind, ctx.name()?, &causes))
 }
 
-/// Checks that the client's object has the current revision and UID, if it names them; true if it names a revision.
-pub(super) fn expect_current(
+/// Checks that the UID and the resourceVersion in the client's object match the stored object. The client may omit
+/// both. Returns true if the client sent a resourceVersion, which makes the update conditional.
+pub(super) fn check_preconditions(
     ctx: &Context<'_>,
     stored: &Stored,
     object: &Value,
 ) -> Result<bool, Status> {
     let name = ctx.name()?;
     let uid = &stored.object["metadata"]["uid"];
-    if let Some(given) = non_empty_str(&object["metadata"]["uid"])
-        && uid != given
+    if let Some(given_uid) = non_empty_str(&object["metadata"]["uid"])
+        && uid != given_uid
     {
         let uid = uid.as_str().unwrap_or_default();
         let why =
-            format!("Precondition failed: UID in precondition: {given}, UID in object meta: {uid}");
+            format!("Precondition failed: UID in precondition: {given_uid}, UID in object meta: {uid}");
         return Err(Status::conflict(ctx.kind, name, &why));
     }
     let claimed = claimed_revision(ctx.kind, name, object)?;
@@ -75,7 +76,7 @@ pub(super) fn expect_current(
     Ok(claimed.is_some())
 }
 
-/// Replaces the stored object with a decoded one, as far as a client may change it.
+/// Replaces the stored object with the client's object. Fields that a client may not change keep their stored values.
 pub(super) fn replace(
     ctx: &Context<'_>,
     stored: Stored,
@@ -99,8 +100,8 @@ pub(super) fn replace(
     claims::check_expansion(ctx, &object, current, &mut causes);
     let unsupported_warnings =
         unsupported_fields::check(ctx.kind, &object, Some(current), &mut causes);
-    // For internal writes, ignore errors in fields that a client has stored. They must not keep a node from
-    // registering, or a pod from being cleaned up.
+    // Kagero's own writes ignore validation errors. An invalid field that a client stored earlier must not prevent a
+    // node from registering, or a pod from being cleaned up.
     if !causes.is_empty() && !ctx.request.is_internal() {
         return Err(Status::invalid(ctx.kind, ctx.name()?, &causes));
     }
@@ -113,11 +114,11 @@ pub(super) fn replace(
     let mut warnings = decoded.warnings;
     warnings.extend(unsupported_warnings);
     warnings.extend(restore_warnings);
-    let range_changes = pod_range::allocate(ctx, &mut object);
+    let pod_range_changes = pod_range::allocate(ctx, &mut object);
     definitions::establish(ctx, &mut object, stamp.now);
     managed_fields::update(ctx, &mut object, current, decoded.managed, stamp.now);
     let mut plan = put_or_remove(ctx, stored, &object, is_conditional)?;
-    super::add_changes(&mut plan.transactions, range_changes);
+    super::add_changes(&mut plan.transactions, pod_range_changes);
     // A removed object has already released its addresses and ports.
     if !is_removable(&object) {
         allocated.add_to(&mut plan.transactions);
@@ -140,7 +141,7 @@ fn restore_and_default(ctx: &Context<'_>, object: &mut Value, current: &Value) -
     restore_warnings
 }
 
-/// Stores the object, or removes it if nothing keeps it any more.
+/// Stores the object, or removes it if its deletion can now finish (see [`is_removable`]).
 pub(super) fn put_or_remove(
     ctx: &Context<'_>,
     stored: Stored,
@@ -163,13 +164,14 @@ fn is_removable(object: &Value) -> bool {
         && !has_finalizers(object)
 }
 
-/// Whether a finalizer keeps the object.
+/// Whether the object has a finalizer, in its metadata or in its spec.
 pub(super) fn has_finalizers(object: &Value) -> bool {
     is_non_empty_list(&object["metadata"]["finalizers"])
         || is_non_empty_list(&object["spec"]["finalizers"])
 }
 
-/// Increases the generation if the spec has changed, or the equivalent part of a kind without a spec.
+/// Increases `metadata.generation` if the spec has changed. For a kind without a spec, such as PodTemplate, the field
+/// that holds the desired state is compared instead.
 pub(super) fn bump_generation(ctx: &Context<'_>, object: &mut Value, current: &Value) {
     let has_changed = if let Some(resource) = ctx.kind.rules.custom {
         resource.is_new_generation(object, current)
@@ -187,8 +189,8 @@ pub(super) fn bump_generation(ctx: &Context<'_>, object: &mut Value, current: &V
     }
 }
 
-/// Whether the annotations of a Deployment have changed. Kubernetes treats that like a change of the spec, because the
-/// ReplicaSets inherit them. The controller's own annotation is ignored.
+/// Whether a client has changed the annotations of a Deployment. Kubernetes treats this like a change of the spec,
+/// because the ReplicaSets inherit the annotations. Changes by the Deployment controller do not count.
 fn has_changed_annotations(ctx: &Context<'_>, object: &Value, current: &Value) -> bool {
     fn annotations(object: &Value) -> Option<&Map<String, Value>> {
         let annotations = object["metadata"]["annotations"].as_object();

@@ -3,7 +3,7 @@
 //!
 //! Webhooks see the writes of every client, and the writes that controllers make for users
 //! (`actors/leader/controllers/writing.rs`). They do not see Kagero's internal writes, such as the status of pods and
-//! nodes, because a webhook that hangs must not make the cluster lose track of its pods.
+//! nodes. Otherwise a webhook that hangs could block the status updates of all pods.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use crate::store::View;
 
 /// The error message for a write that was planned without the webhook responses that it needs.
 const NOT_CALLED_YET: &str = "an admission webhook must be asked about this first; try again";
-/// The prefix of the service accounts of Kubernetes' own controllers. Policies make exceptions for them.
+/// The user names of Kubernetes' own controllers start with this prefix. Admission policies often exempt these users.
 const CONTROLLER_USER_PREFIX: &str = "system:serviceaccount:kube-system:";
 const CONTROLLER_GROUPS: [&str; 3] = [
     "system:serviceaccounts",
@@ -43,7 +43,8 @@ impl Status {
     }
 }
 
-/// Whether a request may need webhook calls. The webhooks' selectors may still exclude it later.
+/// Whether a request may need webhook calls. The webhooks' label selectors are not checked here, so the request may
+/// need no call in the end.
 pub fn may_need_webhooks(view: &View, request: &Request) -> bool {
     let resource = &request.resource;
     let kind = AnyKind::find(view, &resource.group, &resource.version, &resource.plural);
@@ -57,7 +58,7 @@ pub fn may_need_webhooks(view: &View, request: &Request) -> bool {
     if resource.group == GROUP {
         return false;
     }
-    let hooks = [HookKind::Mutating, HookKind::Validating].map(|task| all(view, task));
+    let hooks = [HookKind::Mutating, HookKind::Validating].map(|hook_kind| all(view, hook_kind));
     let row = kind.row();
     let has_webhook = |operation: &&'static str| {
         let target = Target {
@@ -69,14 +70,14 @@ pub fn may_need_webhooks(view: &View, request: &Request) -> bool {
         let mut hooks = hooks.iter().flatten();
         hooks.any(|hook| hook.matching.version(&target).is_some())
     };
-    // Policies are applied while a write is planned. Only controllers need to know about them in advance, because not
-    // all of their writes go through admission.
+    // Admission policies are applied during planning, so they do not matter here for a client's request. They do
+    // matter for a controller's request, because only some writes of controllers go through admission.
     operations(request).iter().any(has_webhook)
         || request.is_internal() && needs_cel_evaluation(view, request, &row)
 }
 
-/// Whether admission policies or webhook match conditions apply to a request. Evaluating them may take longer than the
-/// rest of the plan.
+/// Whether admission policies or webhook match conditions apply to a request. Evaluating their CEL expressions may take
+/// longer than all the other work of planning the request.
 pub(super) fn needs_cel_evaluation(view: &View, request: &Request, kind: &Row<'_>) -> bool {
     let target = |operation| Target {
         operation,
@@ -96,7 +97,7 @@ pub(super) fn needs_cel_evaluation(view: &View, request: &Request, kind: &Row<'_
     combinations
         .any(|(mutating, operation)| policy::any_policy_matches(view, mutating, &target(operation)))
         || hooks
-            .flat_map(|task| all(view, task))
+            .flat_map(|hook_kind| all(view, hook_kind))
             .any(|hook| has_conditions(&hook))
 }
 
@@ -211,12 +212,13 @@ pub(super) fn admit_subresource(
     Ok(object)
 }
 
-/// Runs the webhooks for one task. All calls are made in parallel, so the slowest webhook determines the duration.
-fn run_webhooks(ctx: &Context<'_>, task: HookKind, change: Change<'_>) -> Result<(), Status> {
-    if task == HookKind::Validating {
+/// Runs either the mutating or the validating webhooks, without applying patches. All calls are made in parallel, so
+/// the slowest webhook determines the duration.
+fn run_webhooks(ctx: &Context<'_>, hook_kind: HookKind, change: Change<'_>) -> Result<(), Status> {
+    if hook_kind == HookKind::Validating {
         policies::validate(ctx, change)?;
     }
-    for hook in ctx.hooks(task) {
+    for hook in ctx.hooks(hook_kind) {
         if let CallState::Responded(Verdict::Denied(status), _) = ctx.call_state(&hook, change)? {
             ctx.questions.borrow_mut().clear();
             return Err(status);
@@ -231,18 +233,19 @@ enum CallState {
     NotMatched,
     /// The webhook has not been called yet.
     Pending,
-    /// The webhook has responded or timed out. The string is the API version in which it saw the object.
+    /// The webhook has responded or timed out. The string is the API version of the object sent to the webhook.
     Responded(Verdict, String),
 }
 
 impl Context<'_> {
     /// Whether webhooks and policies see the request.
-    pub(super) fn is_admitted(&self) -> bool {
+    pub(super) fn is_subject_to_admission(&self) -> bool {
         !self.request.is_internal() || self.request.options.heard.is_some()
     }
 
-    /// The subresource that rules are matched against. Internal writes to a CustomResourceDefinition count as writes to
-    /// `status`, as in Kubernetes. So rules for definitions cannot block the removal of the finalizer.
+    /// The subresource that webhook rules are matched against. Internal writes to a CustomResourceDefinition count as
+    /// writes to `status`, as in Kubernetes. So a webhook for CustomResourceDefinitions cannot stop Kagero from
+    /// removing their finalizer.
     fn subresource(&self) -> &str {
         let is_internal =
             self.request.is_internal() && self.kind.kind == "CustomResourceDefinition";
@@ -250,7 +253,7 @@ impl Context<'_> {
         requested.unwrap_or(if is_internal { "status" } else { "" })
     }
 
-    /// Describes a change in the terms that rules match on.
+    /// The properties of a change that webhook rules are matched against.
     pub(super) fn target<'a>(&'a self, change: Change<'a>) -> Target<'a> {
         Target {
             operation: change.operation,
@@ -260,12 +263,12 @@ impl Context<'_> {
         }
     }
 
-    /// The webhooks that may concern the request.
-    fn hooks(&self, task: HookKind) -> Vec<Arc<Hook>> {
-        if !self.is_admitted() || self.kind.group == GROUP {
+    /// All mutating or all validating webhooks. Empty if the request is exempt from webhooks.
+    fn hooks(&self, hook_kind: HookKind) -> Vec<Arc<Hook>> {
+        if !self.is_subject_to_admission() || self.kind.group == GROUP {
             return Vec::new();
         }
-        all(self.view, task)
+        all(self.view, hook_kind)
     }
 
     fn call_state(&self, hook: &Hook, change: Change<'_>) -> Result<CallState, Status> {
@@ -309,7 +312,8 @@ impl Context<'_> {
         Ok(self.lookup_response(hook, admission_request, version))
     }
 
-    /// The webhook's response, if there is one already. Otherwise the call is recorded as an open question.
+    /// Returns the webhook's response if it has already arrived. Otherwise records in `self.questions` that the webhook
+    /// must be called, and returns `Pending`.
     fn lookup_response(
         &self,
         hook: &Hook,
@@ -323,7 +327,7 @@ impl Context<'_> {
         let (id, uid) = answers.identify(&hook.id, &admission_request);
         if let Some(answer) = answers.answer(id) {
             let review = answer.as_ref().as_ref().ok();
-            let annotations = review.and_then(|it| it["response"]["auditAnnotations"].as_object());
+            let annotations = review.and_then(|review| review["response"]["auditAnnotations"].as_object());
             for (key, text) in annotations.into_iter().flatten() {
                 let key = format!("{}/{key}", hook.name);
                 let mut notes = self.notes.borrow_mut();
@@ -349,14 +353,15 @@ impl Context<'_> {
         CallState::Pending
     }
 
-    /// The namespace that a change belongs to, if there is one. A namespace belongs to itself.
+    /// The Namespace of the changed object; `None` for a cluster-scoped object. If the changed object is a Namespace,
+    /// returns that object.
     pub(super) fn namespace_of<'a>(
         &'a self,
         change: Change<'a>,
     ) -> Result<Option<&'a Value>, Status> {
         if self.kind.kind == "Namespace" {
-            let mut versions = [change.object, change.before].into_iter();
-            return Ok(versions.find(|object| object["metadata"].is_object()));
+            let mut new_and_old = [change.object, change.before].into_iter();
+            return Ok(new_and_old.find(|object| object["metadata"].is_object()));
         }
         self.namespace_object()
     }
@@ -370,8 +375,8 @@ impl Context<'_> {
         conversion::convert(self, object.clone(), &api_version)
     }
 
-    /// The attributes of a request, without its objects: the fields of `AdmissionRequest`, and `request` in
-    /// expressions.
+    /// The attributes of a request, without the new and the old object. Webhooks get the attributes as the fields of
+    /// `AdmissionRequest`. CEL expressions get them as the variable `request`.
     pub(super) fn attributes(&self, change: Change<'_>, version: &str) -> Value {
         let (row, request) = (self.kind, self.request);
         let object = if change.object.is_null() {

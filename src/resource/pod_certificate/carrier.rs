@@ -1,9 +1,12 @@
-//! Carries `podCertificate` sources through the types of `k8s-openapi`, which are older and would drop them.
+//! Preserves `podCertificate` volume sources when objects are decoded into the types of `k8s-openapi`. Those types are
+//! older than the field, and would drop it.
 //!
-//! The cache decodes such a source as a `clusterTrustBundle` whose name is [`PLACEHOLDER_PREFIX`] followed by the source's JSON. So
-//! controllers copy, compare and hash it with the rest of a template, and nodes get it with their pods. Objects that
-//! are written to the store get the real field back; validation refuses placeholders. This file can be deleted when
-//! `k8s-openapi` has the field.
+//! The cache replaces each `podCertificate` source by a placeholder: a `clusterTrustBundle` source whose name is
+//! [`PLACEHOLDER_PREFIX`] followed by the real source as JSON. Controllers copy, compare and hash the placeholder with
+//! the rest of a pod template, and nodes receive the placeholder with their pods.
+//!
+//! Before an object is written to the store, the real source is restored. Validation refuses placeholders. This file
+//! can be deleted when `k8s-openapi` has the field.
 
 use k8s_openapi::api::core::v1::{Pod, VolumeProjection};
 use serde::Deserialize;
@@ -14,7 +17,7 @@ use super::Source;
 /// The prefix of a placeholder's name. No real ClusterTrustBundle has a slash in its name.
 pub(crate) const PLACEHOLDER_PREFIX: &str = "/podCertificate ";
 
-/// Where pods, workloads, CronJobs and ControllerRevisions have volumes.
+/// JSON pointers to the list of volumes in pods, workloads, CronJobs and ControllerRevisions, in this order.
 const VOLUME_POINTERS: [&str; 4] = [
     "/spec/volumes",
     "/spec/template/spec/volumes",
@@ -22,14 +25,15 @@ const VOLUME_POINTERS: [&str; 4] = [
     "/data/spec/template/spec/volumes",
 ];
 
-/// Replaces the `podCertificate` sources in a stored object by placeholders; `None` if it has none, which is usual.
+/// Replaces the `podCertificate` sources in a stored object by placeholders. Returns `None` in the usual case that the
+/// object has no `podCertificate` source.
 pub(crate) fn pack(json: &[u8]) -> Option<Value> {
     let text = std::str::from_utf8(json).ok();
     let text = text.filter(|text| text.contains("\"podCertificate\""))?;
     let mut object = serde_json::from_str(text).ok()?;
     replace_sources(&mut object, |projection| {
         let source = Source::deserialize(projection.get("podCertificate")?).ok()?;
-        let name = format!("{PLACEHOLDER_PREFIX}{}", source.text());
+        let name = format!("{PLACEHOLDER_PREFIX}{}", source.to_json());
         Some(json!({"clusterTrustBundle": {"name": name, "path": ""}}))
     });
     Some(object)
@@ -43,12 +47,12 @@ pub fn unpack(object: &mut Value) {
     });
 }
 
-/// The source that a projection carries, if any.
+/// Decodes the `podCertificate` source from a placeholder; `None` if the projection is not a placeholder.
 pub fn source(projection: &VolumeProjection) -> Option<Source> {
     parse_placeholder(projection.cluster_trust_bundle.as_ref()?.name.as_deref()?)
 }
 
-/// All sources of a pod from the cache.
+/// All `podCertificate` sources of a cached pod.
 pub fn sources(pod: &Pod) -> impl Iterator<Item = Source> {
     let volumes = pod.spec.iter().filter_map(|spec| spec.volumes.as_ref());
     let projected = volumes.flatten();
@@ -61,7 +65,7 @@ fn parse_placeholder(name: &str) -> Option<Source> {
 }
 
 fn replace_sources(object: &mut Value, replacement: impl Fn(&Value) -> Option<Value>) {
-    fn list<'a>(
+    fn items_at<'a>(
         value: &'a mut Value,
         pointer: &str,
     ) -> impl Iterator<Item = &'a mut Value> + use<'a> {
@@ -69,8 +73,8 @@ fn replace_sources(object: &mut Value, replacement: impl Fn(&Value) -> Option<Va
         list.into_iter().flatten()
     }
     for pointer in VOLUME_POINTERS {
-        let volumes = list(object, pointer);
-        for projection in volumes.flat_map(|volume| list(volume, "/projected/sources")) {
+        let volumes = items_at(object, pointer);
+        for projection in volumes.flat_map(|volume| items_at(volume, "/projected/sources")) {
             if let Some(other) = replacement(projection) {
                 *projection = other;
             }
@@ -103,10 +107,10 @@ mod tests {
         let sources =
             json!([{"podCertificate": source}, {"clusterTrustBundle": {"name": "b", "path": "p"}}]);
         let pod = json!({"spec": {"volumes": [{"name": "v", "projected": {"sources": sources}}]}});
-        let set = json!({"spec": {"template": pod}});
+        let workload = json!({"spec": {"template": pod}});
         assert_round_trip::<Pod>(&pod, VOLUME_POINTERS[0]);
-        assert_round_trip::<DaemonSet>(&set, VOLUME_POINTERS[1]);
-        assert_round_trip::<CronJob>(&json!({"spec": {"jobTemplate": set}}), VOLUME_POINTERS[2]);
-        assert_round_trip::<ControllerRevision>(&json!({ "data": set }), VOLUME_POINTERS[3]);
+        assert_round_trip::<DaemonSet>(&workload, VOLUME_POINTERS[1]);
+        assert_round_trip::<CronJob>(&json!({"spec": {"jobTemplate": workload}}), VOLUME_POINTERS[2]);
+        assert_round_trip::<ControllerRevision>(&json!({ "data": workload }), VOLUME_POINTERS[3]);
     }
 }

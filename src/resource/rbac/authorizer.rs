@@ -1,12 +1,12 @@
-//! [`Authorizer`]: checks for admission rules what the sender of a request, or another user, may do.
+//! [`Authorizer`] lets admission rules check the permissions of a request's sender, or of another user.
 
 use std::cell::OnceCell;
 
 use super::{Access, MASTERS, Policy, User};
 use crate::store::View;
 
-/// Answers the authorization checks of one request. It reads the policy only at the first check, because that takes
-/// milliseconds in a large cluster, and few requests need it.
+/// Answers the authorization checks of one request. The [`Policy`] is built only when the first check needs it.
+/// Building the policy takes milliseconds in a large cluster, and most requests make no check.
 #[derive(Debug)]
 pub struct Authorizer<'a> {
     view: &'a View,

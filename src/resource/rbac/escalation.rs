@@ -1,14 +1,15 @@
 //! Prevents privilege escalation. To write a role or to bind it, a user must already have all of the role's
 //! permissions.
 //!
-//! Two verbs lift that restriction: `escalate` on a role, and `bind` on the role that a binding grants.
+//! There are two exceptions. A user with the verb `escalate` on a role may write that role. A user with the verb `bind`
+//! on a role may bind that role.
 
 use super::{Access, Policy, Rule, User, path_matches};
 
-/// The maximum number of single permissions into which a role is split. A rule with 100 verbs for 100 resources has
-/// 10,000.
+/// The maximum number of single permissions into which a role is split. For example, a rule with 100 verbs and 100
+/// resources is split into 10,000 permissions.
 const PERMISSIONS_MAX: usize = 20_000;
-/// How many missing permissions a refusal lists.
+/// The maximum number of missing permissions that an error message lists.
 const LISTED_MAX: usize = 10;
 
 /// The reason why a user may not grant a set of rules.
@@ -16,7 +17,7 @@ const LISTED_MAX: usize = 10;
 pub enum MissingPermissions {
     /// The user does not have these permissions.
     Rules(Vec<Rule>),
-    /// The rules are too many to compare one by one.
+    /// There are too many rules to compare them one by one.
     TooManyRules,
 }
 
@@ -24,8 +25,8 @@ impl Policy {
     /// Checks that a user has every permission of `wanted` in a namespace ("" for everywhere).
     ///
     /// # Errors
-    /// The permissions that the user lacks.
-    pub fn check_holds_all(
+    /// Returns the permissions that the user lacks.
+    pub fn check_has_permissions(
         &self,
         user: &User,
         namespace: &str,
@@ -80,14 +81,14 @@ impl MissingPermissions {
                 "{user_text} is attempting to grant too many RBAC permissions at once: use fewer rules, or `*`"
             ),
             Self::Rules(rules) => {
-                let all = rules.iter().take(LISTED_MAX).map(rule_text);
+                let rule_texts = rules.iter().take(LISTED_MAX).map(rule_text);
                 let more = match rules.len().saturating_sub(LISTED_MAX) {
                     0 => String::new(),
                     more => format!("\nand {more} more"),
                 };
                 format!(
                     "{user_text} is attempting to grant RBAC permissions not currently held:\n{}{more}",
-                    all.collect::<Vec<_>>().join("\n")
+                    rule_texts.collect::<Vec<_>>().join("\n")
                 )
             }
         }
@@ -107,27 +108,27 @@ fn rule_text(rule: &Rule) -> String {
     format!("{{{}}}", fields.collect::<Vec<_>>().join(", "))
 }
 
-/// Whether one rule allows everything that another does.
+/// Whether the rule `held` allows everything that the rule `wanted` allows.
 fn covers(held: &Rule, wanted: &Rule) -> bool {
     let covers_list = |held: &[String], wanted: &[String]| {
-        held.iter().any(|one| one == "*") || wanted.iter().all(|one| held.contains(one))
+        held.iter().any(|item| item == "*") || wanted.iter().all(|item| held.contains(item))
     };
     let covers_resource = |wanted: &String| {
         let wildcard = wanted.split_once('/').map(|(_, part)| format!("*/{part}"));
         held.resources.contains(wanted)
             || wildcard.is_some_and(|wildcard| held.resources.contains(&wildcard))
     };
-    let resources =
-        held.resources.iter().any(|one| one == "*") || wanted.resources.iter().all(covers_resource);
-    // In names `*` is an ordinary character.
+    let covers_resources =
+        held.resources.iter().any(|item| item == "*") || wanted.resources.iter().all(covers_resource);
+    // In `resource_names`, `*` is an ordinary character and not a wildcard.
     let covers_name = |wanted: &String| held.resource_names.contains(wanted);
-    let names = held.resource_names.is_empty()
+    let covers_names = held.resource_names.is_empty()
         || !wanted.resource_names.is_empty() && wanted.resource_names.iter().all(covers_name);
     let covers_path = |wanted: &String| held.urls.iter().any(|url| path_matches(url, wanted));
     covers_list(&held.verbs, &wanted.verbs)
         && covers_list(&held.api_groups, &wanted.api_groups)
-        && resources
-        && names
+        && covers_resources
+        && covers_names
         && wanted.urls.iter().all(covers_path)
 }
 
@@ -141,8 +142,8 @@ fn count_permissions(rule: &Rule) -> usize {
     targets.saturating_mul(choices(&rule.verbs))
 }
 
-/// Splits a rule into rules with one verb and one resource or path each, because a user may have them from different
-/// roles.
+/// Splits a rule into single permissions, each with one verb and one resource or path. They are checked separately,
+/// because a user may get each permission from a different role.
 fn split(rule: &Rule) -> impl Iterator<Item = Rule> {
     let list_of = |text: &String| vec![text.clone()];
     let mut permissions = Vec::new();

@@ -1,5 +1,5 @@
-//! Builds the message of a 403. Kubernetes' own sentence comes first, because programs look for it. It is followed by
-//! a command that would allow the request.
+//! Builds the message of a 403 response. The message starts with the same sentence as in Kubernetes, because programs
+//! search for that sentence. The message ends with a kubectl command that would grant the missing permission.
 
 use std::fmt::Write;
 
@@ -8,7 +8,8 @@ use serde_json::json;
 use super::{Access, Policy, SERVICE_ACCOUNT, Target, User};
 use crate::resource::Status;
 
-/// Roles that every cluster has, the smallest first. `cluster-admin` is never proposed: it allows everything else, too.
+/// The roles that every cluster has, from the fewest permissions to the most. `cluster-admin` is never proposed,
+/// because it grants far more than the request needs.
 const DEFAULT_ROLES: [&str; 3] = ["view", "edit", "admin"];
 
 impl Policy {
@@ -60,27 +61,27 @@ impl Policy {
         status
     }
 
-    /// A command with which an administrator can allow the access. It binds the smallest common role that suffices, or
-    /// else a new role for just this access.
+    /// A command with which an administrator can allow the access. The command binds the first of [`DEFAULT_ROLES`]
+    /// that allows the access. If none does, the command creates and binds a new role for just this access.
     fn fix_command(&self, user: &User, access: &Access<'_>) -> String {
-        let location = access.namespace();
+        let namespace = access.namespace();
         let subject = subject(&user.name);
-        let common = DEFAULT_ROLES.into_iter().find(|role| {
+        let default_role = DEFAULT_ROLES.into_iter().find(|role| {
             let rules = self.roles.get(&super::ObjectKey::new("", *role));
             rules.is_some_and(|rules| rules.iter().any(|rule| rule.allows(access)))
         });
         let user_name = user.name.strip_prefix(SERVICE_ACCOUNT);
         let user_name = user_name.unwrap_or(&user.name).replace(['/', '%'], "-");
-        let namespace_flag = match location {
+        let namespace_flag = match namespace {
             "" => String::new(),
-            location => format!(" -n {}", quoted(location)),
+            namespace => format!(" -n {}", quoted(namespace)),
         };
         // A user who may impersonate any name may also impersonate an administrator. So propose only the requested
         // name.
         let is_impersonation = access.verb == "impersonate";
-        if let Some(role) = common.filter(|_| !is_impersonation) {
+        if let Some(role) = default_role.filter(|_| !is_impersonation) {
             let name = quoted(&format!("{user_name}-{role}"));
-            return match location {
+            return match namespace {
                 "" => format!(
                     "kubectl create clusterrolebinding {name} --clusterrole={role} {subject}"
                 ),
@@ -115,7 +116,7 @@ impl Policy {
         // Each permission gets its own role name. Otherwise a second command for the same user would fail.
         let name =
             quoted(&format!("{user_name}-{}-{target_name}", access.verb).replace(['/', '%'], "-"));
-        let scope = if location.is_empty() { "cluster" } else { "" };
+        let scope = if namespace.is_empty() { "cluster" } else { "" };
         let mut fix_command = format!(
             "kubectl create {scope}role {name}{namespace_flag} --verb={verb} {target_flag}"
         );
@@ -127,7 +128,7 @@ impl Policy {
     }
 }
 
-/// `deployments.apps/scale`, as kubectl takes it.
+/// Formats a resource as kubectl expects it, e.g. `deployments.apps/scale`.
 fn qualified(resource: &str, group: &str, subresource: &str) -> String {
     let dot = if group.is_empty() { "" } else { "." };
     let slash = if subresource.is_empty() { "" } else { "/" };
@@ -141,7 +142,8 @@ fn subject(user: &str) -> String {
     }
 }
 
-/// Quotes a word for a shell. Names come from certificates and tokens, and an administrator will paste the command.
+/// Quotes a word for a shell. An administrator will paste the command into a shell, and the names in the command come
+/// from certificates and tokens, which may contain any characters.
 fn quoted(word: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.:@/,=+".contains(c);
     if !word.is_empty() && word.chars().all(is_plain) {

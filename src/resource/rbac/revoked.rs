@@ -12,9 +12,9 @@ use crate::store::View;
 pub struct Revoked {
     /// Users whose certificates are revoked.
     pub users: BTreeSet<String>,
-    /// Join tokens, and with them all nodes that joined with one of them.
+    /// Revoked join tokens. Revoking a token also revokes all nodes that joined with that token.
     pub tokens: BTreeSet<String>,
-    /// Nodes without the cluster's secret.
+    /// Revoked nodes. This applies only to nodes that do not have the cluster's secret.
     pub nodes: BTreeSet<String>,
 }
 

@@ -1,4 +1,4 @@
-//! Tests what roles allow, what may be granted, and what a refusal says.
+//! Tests which requests roles allow, which permissions a user may grant, and the messages of 403 responses.
 
 use serde_json::{Value, json};
 
@@ -24,7 +24,7 @@ fn binding(kind: &str, role: &str, subjects: Value) -> Value {
 }
 
 /// A small team: `ann` edits in `shop`, `bob` reads everywhere, the ServiceAccount `ci` may only see one Secret.
-fn team() -> Policy {
+fn team_policy() -> Policy {
     let read = ["get", "list", "watch"];
     policy(&[
         (
@@ -93,7 +93,7 @@ fn team() -> Policy {
     ])
 }
 
-fn people() -> [User; 3] {
+fn users() -> [User; 3] {
     [
         User::new("ann", &[AUTHENTICATED]),
         User::new("bob", &["readers", AUTHENTICATED]),
@@ -103,9 +103,9 @@ fn people() -> [User; 3] {
 
 #[test]
 fn rules_allow_what_they_say_and_nothing_else() {
-    let policy = team();
-    let people = people();
-    // Verb, group, resource, namespace and name, and whether ann, bob and ci may.
+    let policy = team_policy();
+    let users = users();
+    // Columns: verb, group, resource, namespace, name, and whether the access is allowed for ann, bob and ci.
     let table = [
         ("get", "", "pods", "shop", "a", [true, true, false]),
         ("get", "", "pods", "bank", "a", [false, true, false]),
@@ -140,7 +140,7 @@ fn rules_allow_what_they_say_and_nothing_else() {
         ("get", "", "secrets", "shop", "mine", [false, false, true]),
         ("get", "", "secrets", "shop", "other", [false, false, false]),
         ("get", "", "secrets", "bank", "mine", [false, false, false]),
-        // Only a list with the selector `metadata.name=mine` has a name.
+        // A list request has a name only if it uses a field selector such as `metadata.name=mine`.
         ("list", "", "secrets", "shop", "mine", [false, false, true]),
         ("list", "", "secrets", "shop", "", [false, false, false]),
         ("create", "", "secrets", "shop", "", [false, false, false]),
@@ -155,14 +155,14 @@ fn rules_allow_what_they_say_and_nothing_else() {
     ];
     for (verb, group, resource, namespace, name, expected) in table {
         let access = Access::to(verb, group, resource, namespace).named(name);
-        let allowed = [0, 1, 2].map(|person| policy.allows(&people[person], &access));
+        let allowed = [0, 1, 2].map(|person| policy.allows(&users[person], &access));
         assert_eq!(allowed, expected, "{access:?}");
     }
 }
 
 #[test]
 fn only_cluster_role_bindings_grant_paths() {
-    let (policy, people) = (team(), people());
+    let (policy, users) = (team_policy(), users());
     for (path, expected) in [
         ("/metrics", true),
         ("/metrics/x", false),
@@ -174,18 +174,18 @@ fn only_cluster_role_bindings_grant_paths() {
             verb: "get",
             target,
         };
-        assert_eq!(policy.allows(&people[1], &access), expected, "{path}");
+        assert_eq!(policy.allows(&users[1], &access), expected, "{path}");
         assert!(
-            !policy.allows(&people[0], &access),
-            "a RoleBinding has no paths"
+            !policy.allows(&users[0], &access),
+            "a RoleBinding should not grant access to paths"
         );
     }
 }
 
 #[test]
-fn a_right_ends_with_its_binding_its_role_or_its_subject() {
+fn a_permission_is_lost_when_its_binding_role_or_subject_is_removed() {
     let pods = Access::to("get", "", "pods", "bank");
-    let [_, bob, _] = people();
+    let [_, bob, _] = users();
     let binding_key = format!("clusterrolebindings.{GROUP}//bob");
     for (key, value) in [
         (binding_key.clone(), None),
@@ -196,7 +196,7 @@ fn a_right_ends_with_its_binding_its_role_or_its_subject() {
         ),
         (binding_key.clone(), Some(json!("nonsense"))),
     ] {
-        let mut policy = team();
+        let mut policy = team_policy();
         assert!(policy.allows(&bob, &pods));
         policy.update(
             &key,
@@ -211,9 +211,9 @@ fn a_right_ends_with_its_binding_its_role_or_its_subject() {
 }
 
 #[test]
-fn a_refusal_has_kubernetes_words_and_a_command() {
-    let policy = team();
-    let [ann, bob, ci] = people();
+fn a_refusal_has_the_kubernetes_message_and_proposes_a_command() {
+    let policy = team_policy();
+    let [ann, bob, ci] = users();
     let table = [
         (
             &bob,
@@ -255,7 +255,7 @@ fn a_refusal_has_kubernetes_words_and_a_command() {
 #[test]
 fn the_proposed_command_allows_impersonating_one_name_only() {
     let access = Access::to("impersonate", "", "groups", "").named("dev");
-    let refusal = team().refusal(&User::new("eve", &[]), &access);
+    let refusal = team_policy().refusal(&User::new("eve", &[]), &access);
     let expected = "--resource=groups --resource-name=dev &&";
     assert!(refusal.message.contains(expected), "{refusal}");
 }
@@ -269,8 +269,8 @@ fn a_rule_with_an_empty_subresource_allows_nothing() {
 
 #[test]
 fn names_in_the_proposed_command_are_quoted() {
-    let evil = User::new("x'; reboot", &[]);
-    let refusal = team().refusal(&evil, &Access::to("get", "", "pods", "bank"));
+    let attacker = User::new("x'; reboot", &[]);
+    let refusal = team_policy().refusal(&attacker, &Access::to("get", "", "pods", "bank"));
     assert!(
         refusal.message.ends_with(r"--user='x'\''; reboot'"),
         "{refusal}"
@@ -279,37 +279,37 @@ fn names_in_the_proposed_command_are_quoted() {
 
 #[test]
 fn users_cannot_grant_permissions_that_they_lack() {
-    let policy = team();
-    let [ann, ..] = people();
+    let policy = team_policy();
+    let [ann, ..] = users();
     let wanted = |rule: Value| -> Vec<Rule> { serde_json::from_value(json!([rule])).unwrap() };
     let pods =
         json!({"verbs": ["get", "delete"], "apiGroups": [""], "resources": ["pods", "x/scale"]});
     assert_eq!(
-        policy.check_holds_all(&ann, "shop", &wanted(pods.clone())),
+        policy.check_has_permissions(&ann, "shop", &wanted(pods.clone())),
         Ok(())
     );
     assert!(
         policy
-            .check_holds_all(&ann, "bank", &wanted(pods.clone()))
+            .check_has_permissions(&ann, "bank", &wanted(pods.clone()))
             .is_err()
     );
-    assert!(policy.check_holds_all(&ann, "", &wanted(pods)).is_err());
-    let more = json!({"verbs": ["get"], "apiGroups": [""], "resources": ["pods", "secrets"]});
+    assert!(policy.check_has_permissions(&ann, "", &wanted(pods)).is_err());
+    let with_secrets = json!({"verbs": ["get"], "apiGroups": [""], "resources": ["pods", "secrets"]});
     let Err(MissingPermissions::Rules(missing)) =
-        policy.check_holds_all(&ann, "shop", &wanted(more))
+        policy.check_has_permissions(&ann, "shop", &wanted(with_secrets))
     else {
-        panic!("ann may not read secrets");
+        panic!("ann should lack the permission to read secrets");
     };
     assert_eq!(missing.len(), 1);
     assert_eq!(missing[0].resources, ["secrets"]);
     let words: Vec<String> = (0..200).map(|number| format!("w{number}")).collect();
     let huge = json!({"verbs": words, "apiGroups": [""], "resources": words});
     assert_eq!(
-        policy.check_holds_all(&ann, "shop", &wanted(huge)),
+        policy.check_has_permissions(&ann, "shop", &wanted(huge)),
         Err(MissingPermissions::TooManyRules)
     );
     // In `resourceNames`, `*` is an ordinary name and not a wildcard.
-    let [.., ci] = people();
-    let star = json!({"verbs": ["get"], "apiGroups": [""], "resources": ["secrets"], "resourceNames": ["*"]});
-    assert!(policy.check_holds_all(&ci, "shop", &wanted(star)).is_err());
+    let [.., ci] = users();
+    let star_name_rule = json!({"verbs": ["get"], "apiGroups": [""], "resources": ["secrets"], "resourceNames": ["*"]});
+    assert!(policy.check_has_permissions(&ci, "shop", &wanted(star_name_rule)).is_err());
 }

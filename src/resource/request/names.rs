@@ -6,15 +6,16 @@ use rand::RngCore;
 
 /// Longest DNS-1123 label, bytes (RFC 1123).
 const LABEL_BYTES_MAX: usize = 63;
-/// Longest DNS-1123 subdomain, bytes (RFC 1123). Kubernetes limits only the whole, not the parts between the dots.
+/// Longest DNS-1123 subdomain, bytes (RFC 1123). Kubernetes limits only the total length, not the length of each part.
 const SUBDOMAIN_BYTES_MAX: usize = 253;
-/// Longest path segment, bytes. Kubernetes has no limit. Here an object's URL, and the `continue` token of a list that
-/// ends with the object, must fit into a request. Otherwise the object could not be deleted or listed.
+/// Longest path segment, bytes. Kubernetes has no limit. Kagero needs one, because an object's name appears in its URL
+/// and in the `continue` token of a list. If these did not fit into a request, the object could not be deleted or
+/// listed.
 const SEGMENT_BYTES_MAX: usize = 512;
-/// Longest generated name, bytes. As in Kubernetes, such names are valid label values.
+/// Longest generated name, bytes. As in Kubernetes, a generated name must also be a valid label value.
 const GENERATED_BYTES_MAX: usize = 63;
-/// Characters for generated names and template hashes, as in Kubernetes. Without vowels and similar characters, they
-/// never form words.
+/// Characters for generated names and template hashes, as in Kubernetes. Vowels and digits that look like vowels are
+/// left out, so that no real words are generated.
 pub const ALPHABET: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
 /// Number of characters added to `generateName`.
 const SUFFIX_CHARS: usize = 5;
@@ -96,8 +97,8 @@ pub fn path_segment(text: &str) -> NameError {
     if text == "." || text == ".." {
         return Some(format!("may not be '{text}'"));
     }
-    // Kubernetes accepts control characters, but a URL with them is refused, so such an object could not be read or
-    // deleted.
+    // Kubernetes accepts control characters. Kagero refuses URLs that contain them, so an object with a control
+    // character in its name could not be read or deleted.
     let found = text
         .chars()
         .find(|c| ['/', '%'].contains(c) || c.is_control());
@@ -162,7 +163,8 @@ pub fn port_name(text: &str) -> NameError {
     (!is_valid).then(|| PORT_NAME_ERROR.to_owned())
 }
 
-/// Whether the characters are those of a DNS label. The length is not checked, because a part of a subdomain may be longer.
+/// Whether the text has the syntax of a DNS label. The length is not checked, because a part of a subdomain may be
+/// longer than a label.
 fn is_dns_label(text: &str) -> bool {
     let is_alphanumeric = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
     has_valid_bytes(text, is_alphanumeric, b"-")
@@ -172,13 +174,14 @@ fn is_label_text(text: &str) -> bool {
     has_valid_bytes(text, |b| b.is_ascii_alphanumeric(), b"-_.")
 }
 
-/// Whether the text starts and ends with bytes that `is_edge` accepts, and has only those and `inner` bytes.
-fn has_valid_bytes(text: &str, is_edge: fn(u8) -> bool, inner: &[u8]) -> bool {
+/// Whether `is_alphanumeric` accepts every byte of the text. The bytes in `inner` are also allowed, but not as the
+/// first or last byte.
+fn has_valid_bytes(text: &str, is_alphanumeric: fn(u8) -> bool, inner: &[u8]) -> bool {
     let bytes = text.as_bytes();
     let (Some(first), Some(last)) = (bytes.first(), bytes.last()) else {
         return false;
     };
-    is_edge(*first) && is_edge(*last) && bytes.iter().all(|b| is_edge(*b) || inner.contains(b))
+    is_alphanumeric(*first) && is_alphanumeric(*last) && bytes.iter().all(|b| is_alphanumeric(*b) || inner.contains(b))
 }
 
 fn too_long(bytes_max: usize) -> String {
@@ -200,8 +203,8 @@ pub fn generate(base: &str, entropy: &mut dyn RngCore) -> String {
     name
 }
 
-/// Adds `suffix`, which starts with `-` or `.`, to the subdomain `base`. The base is cut so that the result is still a
-/// subdomain. This works for every `base` of up to 253 bytes, as in Kubernetes' Deployment controller.
+/// Adds `suffix`, which starts with `-` or `.`, to the subdomain `base`. If necessary, `base` is shortened so that the
+/// result is still a valid subdomain. Kubernetes' Deployment controller shortens names in the same way.
 pub fn extend(base: &str, suffix: &str) -> String {
     let mut end = base.len().min(SUBDOMAIN_BYTES_MAX - suffix.len());
     while !base.is_char_boundary(end) {
@@ -293,17 +296,17 @@ mod tests {
     }
 
     #[test]
-    fn generated_names_are_labels_and_repeat_with_their_seed() {
-        let draw = |base: &str| generate(base, &mut StdRng::seed_from_u64(7));
-        assert_eq!(draw("web-"), draw("web-"));
-        assert_eq!(draw("web-").len(), 9);
-        assert_eq!(draw(&"x".repeat(80)).len(), 63);
-        assert_eq!(dns_label(&draw("web-")), None);
+    fn generated_names_are_valid_labels_and_the_same_seed_gives_the_same_name() {
+        let generate_name = |base: &str| generate(base, &mut StdRng::seed_from_u64(7));
+        assert_eq!(generate_name("web-"), generate_name("web-"));
+        assert_eq!(generate_name("web-").len(), 9);
+        assert_eq!(generate_name(&"x".repeat(80)).len(), 63);
+        assert_eq!(dns_label(&generate_name("web-")), None);
         assert!(generate("ä".repeat(40).as_str(), &mut StdRng::seed_from_u64(7)).len() <= 63);
     }
 
     #[test]
-    fn an_extended_name_always_fits() {
+    fn an_extended_name_is_always_a_valid_subdomain() {
         assert_eq!(extend("web", "-5d9"), "web-5d9");
         for text in ["a", "a-", "a.", "a.-"] {
             for length in 1..=SUBDOMAIN_BYTES_MAX {

@@ -1,4 +1,4 @@
-//! Errors of the API: one constructor of [`Status`] for each `reason` that it returns.
+//! The errors of the API. [`Status`] has one constructor for each `reason` that the API returns.
 //!
 //! The messages are those of Kubernetes, because clients and users search for them. Source: meta/v1 `Status` in the API
 //! reference.
@@ -36,7 +36,7 @@ impl Status {
         Self::new(400, "BadRequest", message)
     }
 
-    /// 403: `why` completes "… is forbidden: ".
+    /// 403, with the message `<object> is forbidden: <why>`.
     pub fn forbidden(kind: &Row<'_>, name: &str, why: &str) -> Self {
         let message = format!("{} is forbidden: {why}", resource_and_name(kind, name));
         Self::new(403, "Forbidden", message).with_details(details(kind, name))
@@ -60,10 +60,10 @@ impl Status {
         Self::new(404, "NotFound", message).with_details(details(kind, name))
     }
 
-    /// 404: there is no such path. `what` completes "Kagero does not serve … (yet)".
+    /// 404: there is no such path. The message ends with `Kagero does not serve <what> (yet)`.
     ///
-    /// The details are those that Kubernetes' clients create themselves for an unknown path. Some clients read the
-    /// details of every 404 without checking that there are any.
+    /// The status has `details`, because some clients read the details of every 404 and fail if there are none. The
+    /// details are the same as Kubernetes' client library generates for an unknown path.
     pub fn unknown_resource(what: &str) -> Self {
         Self::unknown_path(what, Map::new())
     }
@@ -101,7 +101,7 @@ impl Status {
         Self::new(409, "AlreadyExists", message).with_details(details(kind, name))
     }
 
-    /// 409: `why` completes "Operation cannot be fulfilled on …: ".
+    /// 409, with the message `Operation cannot be fulfilled on <object>: <why>`.
     pub fn conflict(kind: &Row<'_>, name: &str, why: &str) -> Self {
         let message = format!(
             "Operation cannot be fulfilled on {}: {why}",
@@ -116,7 +116,7 @@ impl Status {
         Self::conflict(kind, name, why)
     }
 
-    /// 409: other managers own fields that a configuration would change. Each cause has a message and a field.
+    /// 409: a server-side apply would change fields that other field managers own. Each cause is a message and a field.
     pub fn apply_conflict(message: String, causes: impl Iterator<Item = (String, String)>) -> Self {
         let cause = |(message, field)| json!({"reason": "FieldManagerConflict", "message": message, "field": field});
         let causes: Vec<Value> = causes.take(CONFLICTS_MAX).map(cause).collect();
@@ -189,7 +189,7 @@ impl Status {
         Self::new(500, "InternalError", message)
     }
 
-    /// 503: there is no leader, or it is changing; the client should try again.
+    /// 503: the cluster has no leader, or the leader is changing. The client should try again.
     pub fn unavailable(message: impl Into<String>) -> Self {
         Self::new(503, "ServiceUnavailable", message)
     }
@@ -233,7 +233,7 @@ pub fn success(kind: &Row<'_>, name: &str, uid: Option<&str>) -> Bytes {
     Bytes::from(status.to_string())
 }
 
-/// `pods "x"`, `deployments.apps "x"`.
+/// Names an object for a message, e.g. `pods "x"` or `deployments.apps "x"`.
 fn resource_and_name(kind: &Row<'_>, name: &str) -> String {
     format!("{} {name:?}", kind.prefix())
 }
@@ -259,8 +259,8 @@ mod tests {
     fn messages_match_those_of_kubernetes() {
         let pods = find("", "v1", "pods").unwrap();
         let deployments = find("apps", "v1", "deployments").unwrap();
-        let mut one = Causes::default();
-        one.required("spec.x", "");
+        let mut causes = Causes::default();
+        causes.required("spec.x", "");
         let cases = [
             (Status::not_found(pods, "a"), 404, r#"pods "a" not found"#),
             (
@@ -275,7 +275,7 @@ mod tests {
                  please apply your changes to the latest version and try again",
             ),
             (
-                Status::invalid(deployments, "a", &one),
+                Status::invalid(deployments, "a", &causes),
                 422,
                 r#"Deployment.apps "a" is invalid: spec.x: Required value"#,
             ),
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn unserved_resource_is_named() {
+    fn the_404_for_an_unserved_resource_names_the_resource() {
         let cases = [
             (Status::not_served("", "pods", Some("exec")), "pods/exec"),
             (
@@ -312,14 +312,14 @@ mod tests {
             );
             let details = &status.to_json()["details"];
             assert_eq!(details["causes"][0]["reason"], "UnexpectedServerResponse");
-            // kubectl debug needs this: for it, a 404 without a name means that the subresource is missing, not the
-            // pod.
+            // `kubectl debug` relies on this. If a 404 has no name, kubectl concludes that the subresource is missing.
+            // If the 404 has a name, kubectl concludes that the pod is missing.
             assert_eq!(details["name"], Value::Null);
         }
     }
 
     #[test]
-    fn invalid_lists_its_causes() {
+    fn the_status_for_an_invalid_object_lists_its_causes() {
         let mut causes = Causes::default();
         causes.required("spec.a", "say it");
         causes.invalid("spec.b", &json!(7), "too odd");

@@ -5,7 +5,7 @@ use serde_json::Value;
 
 /// The time without its fraction of a second.
 pub fn whole_second(time: Timestamp) -> Timestamp {
-    Timestamp::from_second(time.as_second()).expect("a time's whole seconds are a time")
+    Timestamp::from_second(time.as_second()).expect("a valid time is still valid without its fraction")
 }
 
 /// The time as text: `2026-01-01T00:00:00Z`.
@@ -13,7 +13,7 @@ pub fn text(time: Timestamp) -> String {
     whole_second(time).to_string()
 }
 
-/// Time since an RFC 3339 time, or `<unknown>`.
+/// Formats the duration from `time` (RFC 3339) to `now`. Returns `<unknown>` if `time` is not a valid time.
 pub(in crate::resource) fn since(time: &Value, now: Timestamp) -> String {
     let then: Option<Timestamp> = time.as_str().and_then(|text| text.parse().ok());
     then.map_or_else(
@@ -22,14 +22,14 @@ pub(in crate::resource) fn since(time: &Value, now: Timestamp) -> String {
     )
 }
 
-/// A duration in seconds as kubectl prints it: at most two units, and only one for longer durations.
+/// Formats a duration as kubectl does, with one or two units: `90s`, `5m30s`, `45m`, `2d3h`.
 pub fn duration(seconds: i64) -> String {
     const MINUTE: i64 = 60;
     const HOUR: i64 = 60 * MINUTE;
     const DAY: i64 = 24 * HOUR;
     const YEAR: i64 = 365 * DAY;
-    let two_units =
-        |unit: i64, name: &str, small: i64, small_name: &str| match seconds % unit / small {
+    let in_two_units =
+        |unit: i64, name: &str, small_unit: i64, small_name: &str| match seconds % unit / small_unit {
             0 => format!("{}{name}", seconds / unit),
             rest => format!("{}{name}{rest}{small_name}", seconds / unit),
         };
@@ -37,13 +37,13 @@ pub fn duration(seconds: i64) -> String {
         ..-1 => "<invalid>".to_owned(),
         -1..0 => "0s".to_owned(),
         0..120 => format!("{seconds}s"),
-        120..600 => two_units(MINUTE, "m", 1, "s"),
+        120..600 => in_two_units(MINUTE, "m", 1, "s"),
         600..10_800 => format!("{}m", seconds / MINUTE),
-        10_800..28_800 => two_units(HOUR, "h", MINUTE, "m"),
+        10_800..28_800 => in_two_units(HOUR, "h", MINUTE, "m"),
         28_800..172_800 => format!("{}h", seconds / HOUR),
-        172_800..691_200 => two_units(DAY, "d", HOUR, "h"),
+        172_800..691_200 => in_two_units(DAY, "d", HOUR, "h"),
         691_200..63_072_000 => format!("{}d", seconds / DAY),
-        63_072_000..252_288_000 => two_units(YEAR, "y", DAY, "d"),
+        63_072_000..252_288_000 => in_two_units(YEAR, "y", DAY, "d"),
         _ => format!("{}y", seconds / YEAR),
     }
 }

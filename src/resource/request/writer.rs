@@ -36,7 +36,8 @@ impl Writer {
         self.patch::<T>(key, patch).on("status")
     }
 
-    /// Strategic merge patch of an object's status, for lists in which other components own some elements.
+    /// Strategic merge patch of an object's status. Use it to change some elements of a list, such as `conditions`,
+    /// without replacing the elements that other components own.
     pub fn merge_status<T: Cached>(self, key: &ObjectKey, status: Value) -> Request {
         let verb = Verb::Patch(PatchType::StrategicMerge, json!({ "status": status }));
         let resource = ResourceName::of::<T>();
@@ -44,7 +45,7 @@ impl Writer {
         request.on("status")
     }
 
-    /// Deletes an object only if it still has this UID.
+    /// Deletes an object, but only if the stored object still has the UID in `meta`.
     pub fn delete<T: Cached>(self, key: &ObjectKey, meta: &ObjectMeta) -> Request {
         self.delete_with_options::<T>(key, meta, Deletion::default())
     }
@@ -68,7 +69,7 @@ impl Writer {
         self.request(resource, &key.namespace, Some(name), verb)
     }
 
-    /// Any other request.
+    /// Builds a request with any verb.
     pub fn request(
         self,
         resource: ResourceName,

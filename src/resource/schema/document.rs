@@ -1,8 +1,8 @@
 //! Reads JSON and YAML documents within the limits of `limits.rs`, and reports duplicate keys.
 //!
 //! If a key appears twice, the last value is used, as in Kubernetes. The caller decides whether that is an error, a
-//! warning or ignored (`fieldValidation`). Reading stops where a document exceeds a limit, so a document that is too
-//! large costs no more than a valid one.
+//! warning or ignored (`fieldValidation`). Reading stops as soon as a document exceeds a limit, so a document that is
+//! too large takes no more time or memory than the largest valid document.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -31,12 +31,12 @@ pub struct Document {
 /// Why bytes cannot be read as a document.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DocumentError {
-    /// They are not valid JSON or YAML.
+    /// The bytes are not valid JSON or YAML.
     #[error("{0}")]
     Malformed(String),
-    /// They exceed a limit for one request.
+    /// The document exceeds one of the limits for a request.
     #[error(transparent)]
-    TooMuch(#[from] Exceeded),
+    LimitExceeded(#[from] Exceeded),
 }
 
 /// Reads one JSON document.
@@ -54,9 +54,9 @@ pub fn from_json_part(bytes: &[u8], meter: &Meter) -> Result<Document, DocumentE
 
 /// Reads one YAML document.
 pub fn from_yaml(bytes: &[u8]) -> Result<Document, DocumentError> {
-    // If one of our limits is exceeded, the error names the field. So the parser's own limits are a little higher,
-    // except those for things that only the parser sees.
-    // Aliases are meant for a few repeated parts, not for expanding a small text into a large object.
+    // The parser's limits are a little higher than Kagero's limits, because only Kagero's errors name the field. The
+    // exceptions are limits that only the parser can check, such as the number of anchors.
+    // The expansion of aliases is limited too, so that a small text cannot expand into a large object.
     let replayed_events_max =
         (YAML_REPLAYED_PER_BYTE * bytes.len()).clamp(YAML_REPLAYED_MIN, 6 * VALUES_MAX);
     let options = serde_saphyr::options! {
@@ -87,7 +87,8 @@ pub fn from_yaml(bytes: &[u8]) -> Result<Document, DocumentError> {
     state.finish(value)
 }
 
-/// Checks a value that was not read here, such as the result of a patch. Safe for any nesting depth.
+/// Checks the limits for a value that this module did not parse, such as the result of a patch. Deep nesting cannot
+/// overflow the stack.
 pub fn check(value: &Value) -> Result<(), Exceeded> {
     check_at(value, 0, &Path::Root, &Meter::default())
 }
@@ -117,7 +118,7 @@ fn check_at(value: &Value, depth: usize, path: &Path<'_>, meter: &Meter) -> Resu
 struct ReadState<'a> {
     duplicates: RefCell<Vec<String>>,
     meter: &'a Meter,
-    /// The limit that stopped the reading; it is kept here because a parser's error can contain only text.
+    /// The limit that was exceeded. It is stored here because the parser's error type can contain only text.
     exceeded: RefCell<Option<Exceeded>>,
 }
 
@@ -194,8 +195,8 @@ struct Seed<'a> {
 
 impl Seed<'_> {
     /// Stops the reading if a limit is exceeded.
-    fn enforce_limit<E: Error>(&self, counted: Result<(), Bound>) -> Result<(), E> {
-        counted.map_err(|bound| {
+    fn enforce_limit<E: Error>(&self, count_result: Result<(), Bound>) -> Result<(), E> {
+        count_result.map_err(|bound| {
             let exceeded = self.path.exceeded_error(bound);
             let error = E::custom(&exceeded);
             *self.state.exceeded.borrow_mut() = Some(exceeded);
@@ -232,7 +233,7 @@ impl<'de> Visitor<'de> for Seed<'_> {
         Ok(value.into())
     }
 
-    // Integers with more than 64 bits are read as in JSON.
+    // An integer with more than 64 bits becomes a float, as it does in the JSON parser.
     fn visit_i128<E: Error>(self, value: i128) -> Result<Value, E> {
         self.visit_f64(value as f64)
     }
@@ -320,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn yaml_reads_as_json_does() {
+    fn yaml_gives_the_same_values_and_duplicates_as_json() {
         let document =
             from_yaml(b"kind: Pod\nspec: {a: 1, a: 2, on: yes, f: 1.5, n: ~}\n").unwrap();
         let expected = json!({"kind":"Pod","spec":{"a":2,"on":"yes","f":1.5,"n":null}});

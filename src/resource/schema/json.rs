@@ -1,7 +1,7 @@
 //! Small helpers for JSON objects, used throughout the write path.
 //!
-//! serde_json's `value[key]` reads a missing member as null, and a write through it turns null into an object. These
-//! helpers rely on both behaviours.
+//! The helpers rely on two behaviours of serde_json. Reading `value[key]` gives null if the key is missing. Assigning
+//! to `value[key]` turns `value` into an object if `value` is null.
 
 use std::hash::{DefaultHasher, Hasher};
 use std::io;
@@ -9,14 +9,14 @@ use std::io;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-/// Estimated memory of the smallest map in a JSON tree; it has capacity for eleven fields.
+/// Estimated memory of the smallest map in a JSON tree, in bytes. Even the smallest map has capacity for eleven fields.
 const MAP_BYTES: usize = 640;
 
-/// The member `key`. Creates an empty object if it is missing or null.
+/// Returns `value[key]`. If that member is missing or null, first sets it to an empty object.
 ///
 /// # Panics
-/// If `value` is neither an object nor null; the types were checked before.
-pub(crate) fn member<'a>(value: &'a mut Value, key: &str) -> &'a mut Value {
+/// If `value` is neither an object nor null. Callers must check the type first.
+pub(crate) fn ensure_object<'a>(value: &'a mut Value, key: &str) -> &'a mut Value {
     let member = &mut value[key];
     if member.is_null() {
         *member = json!({});
@@ -38,7 +38,7 @@ pub(crate) fn remove(value: &mut Value, key: &str) {
     }
 }
 
-/// Copies a member from `from`, or removes it if `from` does not have it.
+/// Copies `from[key]` to `value[key]`. If `from` has no such member, removes the member from `value`.
 pub(crate) fn copy_field(value: &mut Value, from: &Value, key: &str) {
     if from[key].is_null() {
         remove(value, key);
@@ -68,7 +68,7 @@ pub(crate) fn non_empty_str(value: &Value) -> Option<&str> {
 /// Hashes the JSON form of a value, without building a string.
 pub(crate) fn hash(value: &impl Serialize, hasher: &mut DefaultHasher) {
     let written = serde_json::to_writer(HashWriter(hasher), value);
-    written.expect("the value has a form in JSON, and a hasher takes it all");
+    written.expect("the value can be serialised as JSON, and writing to a hasher cannot fail");
 }
 
 /// Passes everything written to the hasher.
@@ -100,9 +100,10 @@ pub fn memory_bytes(value: &Value) -> usize {
     size_of::<Value>() + content_bytes
 }
 
-/// The minimum number of bytes that the value takes as JSON: a cheap check before any real work.
+/// A lower bound for the size of the value as JSON, in bytes. It is cheap to compute, so a caller can reject an
+/// oversized value early.
 pub(crate) fn min_encoded_bytes(value: &Value) -> usize {
-    // One separator each; escapes in texts are not counted.
+    // Count one separator for each item. Escape sequences in strings are not counted.
     let items_bytes = |items: &[Value]| items.iter().map(|item| min_encoded_bytes(item) + 1).sum();
     match value {
         Value::String(text) => text.len() + 2,

@@ -10,7 +10,8 @@ use super::quantity::Quantity;
 use super::strict::{self, Problem};
 use super::{Leaf, Shape, Type};
 
-/// Normalises the metadata of an object whose type is not in the schema table. Returns the problems that it had.
+/// Normalises the metadata of an object whose type is not in the schema table. Returns the problems that strict
+/// validation found in the metadata.
 pub(in crate::resource) fn normalize_metadata(metadata: &mut Value) -> Vec<Problem> {
     if metadata.is_null() {
         *metadata = json!({});
@@ -24,7 +25,7 @@ pub(in crate::resource) fn normalize_metadata(metadata: &mut Value) -> Vec<Probl
     problems
 }
 
-/// Converts values to their normal form. `prune` later removes redundant ones.
+/// Converts values to their normal form. `prune` later removes the values that mean the same as an absent field.
 fn normalize(value: &mut Value, shape: Shape) {
     match (shape, value) {
         (Shape::One(leaf), value) => normalize_leaf(value, leaf),

@@ -1,10 +1,14 @@
 //! Decodes Kubernetes' protobuf bodies into JSON objects, with the schema table.
 //!
-//! Since version 1.32, kubectl sends objects that it builds itself (`create deployment`, …) only in this format. The
-//! body is an envelope, `k8s\0` and a `runtime.Unknown`, with apiVersion, kind and the message. Kubernetes' Go encoder
-//! writes zeros for all fields that are not pointers, so a zero there means that the field is absent. There is no
-//! encoder, because every client can read JSON. Nested envelopes in raw extensions are not supported, because no
-//! client sends them.
+//! Since version 1.32, kubectl uses only protobuf for the objects that it builds itself, e.g. in `kubectl create
+//! deployment`. The body is an envelope: the prefix `k8s\0`, followed by a `runtime.Unknown` message. That message
+//! contains the apiVersion, the kind and the encoded object.
+//!
+//! Kubernetes' Go encoder writes every field that is not a pointer, even if the field is not set. So a zero in one of
+//! these fields means that the field is absent.
+//!
+//! Kagero has no protobuf encoder, because every client can read JSON. Nested envelopes in raw extensions are not
+//! supported, because no client sends them.
 
 mod wire;
 
@@ -25,7 +29,7 @@ pub const CONTENT_TYPE: &str = "application/vnd.kubernetes.protobuf";
 /// Why a body cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    /// It does not start like an envelope.
+    /// The body does not start with the prefix `k8s\0`.
     #[error("provided data does not appear to be a protobuf message, expected prefix {MAGIC:?}")]
     NoEnvelope,
     /// The envelope contains something other than plain protobuf.
@@ -47,9 +51,9 @@ pub enum DecodeError {
         /// What is wrong.
         reason: &'static str,
     },
-    /// It exceeds a limit for one request.
+    /// The body exceeds one of the limits for a request.
     #[error(transparent)]
-    TooMuch(#[from] Exceeded),
+    LimitExceeded(#[from] Exceeded),
 }
 
 impl DecodeError {
@@ -57,19 +61,19 @@ impl DecodeError {
     pub fn code(&self) -> u16 {
         match self {
             Self::Unsupported(_) => 415,
-            Self::TooMuch(_) => 413,
+            Self::LimitExceeded(_) => 413,
             _ => 400,
         }
     }
 
-    fn too_much(bound: Bound) -> Self {
+    fn limit_exceeded(bound: Bound) -> Self {
         let field = String::new();
-        Self::TooMuch(Exceeded { field, bound })
+        Self::LimitExceeded(Exceeded { field, bound })
     }
 
     /// The same error, with this field added to the front of its path.
     fn within_field(mut self, name: &str) -> Self {
-        if let Self::TooMuch(Exceeded { field, .. }) = &mut self {
+        if let Self::LimitExceeded(Exceeded { field, .. }) = &mut self {
             let dot = if field.is_empty() { "" } else { "." };
             *field = format!("{name}{dot}{field}");
         }
@@ -81,7 +85,7 @@ impl DecodeError {
 pub fn decode(body: &[u8]) -> Result<Value, DecodeError> {
     let meter = Meter::default();
     let mut reader = Reader::new(body, &meter);
-    reader.expect(MAGIC).ok_or(DecodeError::NoEnvelope)?;
+    reader.skip_prefix(MAGIC).ok_or(DecodeError::NoEnvelope)?;
     let envelope = Envelope::read(reader)?;
     let (api_version, kind) = (envelope.api_version, envelope.kind);
     let Some(ty) = super::root(api_version, kind) else {
@@ -136,15 +140,16 @@ impl<'a> Envelope<'a> {
     }
 }
 
-/// The content encoding or type must be absent or have its usual value.
-fn check_content_header(actual: &str, usual: &str) -> Result<(), DecodeError> {
-    if actual.is_empty() || actual == usual {
+/// Checks that the envelope's content encoding or content type is either empty or equal to `expected`.
+fn check_content_header(actual: &str, expected: &str) -> Result<(), DecodeError> {
+    if actual.is_empty() || actual == expected {
         return Ok(());
     }
     Err(DecodeError::Unsupported(truncated(actual)))
 }
 
-/// Reads a message's fields into an object. Inside an embedded message of the type, `outer_tag` is not 0; see [`Field::outer_tag`].
+/// Reads a message's fields into `object`. `outer_tag` is 0 for the message of `ty` itself, and otherwise identifies a
+/// message that is embedded in it (see [`Field::outer_tag`]).
 fn read_message(
     mut reader: Reader<'_>,
     ty: &Type,
@@ -152,8 +157,8 @@ fn read_message(
     object: &mut Map<String, Value>,
 ) -> Result<(), DecodeError> {
     while let Some((tag, scalar)) = reader.next_field()? {
-        let field = |field: &&Field| field.outer_tag == outer_tag && u32::from(field.tag) == tag;
-        if let Some(field) = ty.fields().iter().find(field) {
+        let has_tag = |field: &&Field| field.outer_tag == outer_tag && u32::from(field.tag) == tag;
+        if let Some(field) = ty.fields().iter().find(has_tag) {
             read_field(scalar, field, object).map_err(|error| error.within_field(field.name))?;
             continue;
         }
@@ -187,7 +192,7 @@ fn read_field(
                 .entry(name)
                 .or_insert_with(|| Value::Array(Vec::new()));
             let Value::Array(list) = list else {
-                unreachable!("a list's field holds a list");
+                unreachable!("a list field is always stored as an array");
             };
             read_elements(scalar, leaf, list)?;
             return Ok(());
@@ -197,7 +202,7 @@ fn read_field(
                 .entry(name)
                 .or_insert_with(|| Value::Object(Map::new()));
             let Value::Object(map) = map else {
-                unreachable!("a map's field holds an object");
+                unreachable!("a map field is always stored as an object");
             };
             let (key, value) = read_entry(scalar.message()?, field.shape.element())?;
             map.insert(key, value)
@@ -206,7 +211,7 @@ fn read_field(
     Ok(())
 }
 
-/// Appends one element, or several if they are integers in packed form.
+/// Appends one element to `list`. A packed list of integers appends several elements at once.
 fn read_elements(scalar: Scalar<'_>, leaf: Leaf, list: &mut Vec<Value>) -> Result<(), DecodeError> {
     let is_integer = matches!(leaf, Leaf::Int32 | Leaf::Int64);
     if is_integer && let Ok(mut packed) = scalar.message() {
@@ -231,12 +236,13 @@ fn read_entry(mut reader: Reader<'_>, shape: Shape) -> Result<(String, Value), D
     }
     if value.is_none() {
         let counted = reader.meter().count_value(0);
-        counted.map_err(DecodeError::too_much)?;
+        counted.map_err(DecodeError::limit_exceeded)?;
     }
     Ok((key.to_owned(), value.unwrap_or_else(|| zero_value(shape))))
 }
 
-/// A message that contains only a list. Protobuf has no maps of lists, so their values are wrapped like this.
+/// Reads a message that contains only a list. A protobuf map cannot have lists as values, so Kubernetes wraps each list
+/// in a message.
 fn read_items(mut reader: Reader<'_>, leaf: Leaf) -> Result<Value, DecodeError> {
     let mut items = Vec::new();
     while let Some((tag, scalar)) = reader.next_field()? {
@@ -247,7 +253,7 @@ fn read_items(mut reader: Reader<'_>, leaf: Leaf) -> Result<Value, DecodeError> 
     Ok(Value::Array(items))
 }
 
-/// The value for a map entry that has none.
+/// The default value for a map entry that has only a key.
 fn zero_value(shape: Shape) -> Value {
     match shape {
         Shape::One(Leaf::String | Leaf::Bytes) => Value::String(String::new()),
@@ -330,16 +336,16 @@ fn read_int_or_string(mut reader: Reader<'_>) -> Result<Value, DecodeError> {
     })
 }
 
-/// JSON inside a message.
+/// Reads a message that contains JSON text.
 fn read_json(mut reader: Reader<'_>) -> Result<Value, DecodeError> {
     let mut json = Value::Null;
     while let Some((tag, scalar)) = reader.next_field()? {
         if tag == 1 {
             let raw = scalar.message()?;
-            let read = document::from_json_part(raw.clone().rest(), raw.meter());
-            json = match read {
+            let parsed = document::from_json_part(raw.clone().rest(), raw.meter());
+            json = match parsed {
                 Ok(document) => document.value,
-                Err(DocumentError::TooMuch(exceeded)) => return Err(exceeded.into()),
+                Err(DocumentError::LimitExceeded(exceeded)) => return Err(exceeded.into()),
                 Err(DocumentError::Malformed(_)) => {
                     return Err(raw.malformed("a raw extension that is not JSON"));
                 }

@@ -1,8 +1,9 @@
 //! Removes what Kubernetes' typed decoding and encoding would remove from an object.
 //!
-//! Kubernetes reads every object into Go structs and writes it again. This drops unknown fields, nulls, and zeros in
-//! optional fields that are not pointers. Clients rely on it: an object that they read back equals the one that they
-//! sent. Strict validation reports errors before this step.
+//! Kubernetes decodes every object into Go structs and encodes it again. This drops unknown fields and nulls. It also
+//! drops zero values in optional fields that are not pointers. Clients rely on this behaviour when they compare the
+//! object that they sent with the object that they read back. Strict validation runs before pruning, and reports the
+//! unknown fields.
 
 use serde_json::Value;
 
@@ -57,7 +58,8 @@ fn is_meaningful(field: &Field, value: &Value) -> bool {
     }
 }
 
-/// A new value of this type, as Go writes it: zeros in required fields, and an object in each field that is not a pointer.
+/// The zero value of a type, as Go encodes it. Required fields are 0, false or "". Object fields are present with their
+/// own zero value. Pointer fields are absent.
 pub fn zero_value(ty: &Type) -> Value {
     let fields = ty.fields().iter().filter_map(|field| {
         let value = match (field.presence, field.shape) {
@@ -100,9 +102,9 @@ mod tests {
                 "volumes": [{"name": "v", "emptyDir": {}}]},
             "status": {}});
         assert_eq!(pod, expected);
-        let once = pod.clone();
+        let pruned_once = pod.clone();
         prune(&mut pod, schema::root("v1", "Pod").unwrap());
-        assert_eq!(pod, once);
+        assert_eq!(pod, pruned_once);
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Parses and adds resource quantities: `100m`, `1Gi`, `1e3`, `128974848`.
 //!
-//! They are exact to a billionth, like Kubernetes' `resource.Quantity`. Smaller fractions are rounded up, and so are
-//! the results in whole units or thousandths.
+//! Quantities have a precision of one billionth, like Kubernetes' `resource.Quantity`. Smaller fractions are rounded
+//! up. Conversions to whole units or to thousandths also round up.
 
 /// A parsed quantity. The range is the same as in Kubernetes: up to 2⁶³ − 1 whole units, positive or negative.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,8 +24,8 @@ pub enum QuantityError {
 
 const NANOS: i128 = 1_000_000_000;
 const WHOLE_MAX: i128 = i64::MAX as i128;
-/// Maximum digits of a number, without leading zeros. More would be out of range (before the point) or rounded (after
-/// it).
+/// The maximum number of digits in a number, without leading zeros. More digits before the decimal point are out of
+/// range. More digits after the decimal point are rounded.
 const DIGITS_MAX: usize = 32;
 
 impl Quantity {
@@ -46,8 +46,8 @@ impl Quantity {
         }
         let (numerator, denominator) = parse_suffix(suffix)?;
         let whole = whole.trim_start_matches('0');
-        let kept = &fraction[..fraction.len().min(DIGITS_MAX - 8)];
-        let has_lost_digits = fraction[kept.len()..].bytes().any(|digit| digit != b'0');
+        let kept_digits = &fraction[..fraction.len().min(DIGITS_MAX - 8)];
+        let has_lost_digits = fraction[kept_digits.len()..].bytes().any(|digit| digit != b'0');
         if whole.len() > DIGITS_MAX {
             return Err(QuantityError::Range);
         }
@@ -55,9 +55,10 @@ impl Quantity {
         let whole = whole
             .and_then(|nanos| nanos.checked_mul(numerator))
             .ok_or(QuantityError::Range)?;
-        // The fraction is below 1, so the result is below `numerator`, and cannot overflow when computed in two steps.
-        let unit = 10_i128.pow(kept.len() as u32);
-        let fraction = parse_digits(kept)?;
+        // The fraction is below 1, so its scaled value is below `numerator` whole units. `mul_div_ceil` avoids an
+        // overflow in the intermediate product.
+        let unit = 10_i128.pow(kept_digits.len() as u32);
+        let fraction = parse_digits(kept_digits)?;
         let fraction_nanos =
             mul_div_ceil(fraction, NANOS * numerator, unit).ok_or(QuantityError::Range)?;
         let nanos = div_ceil(whole + fraction_nanos, denominator) + i128::from(has_lost_digits);
@@ -102,14 +103,14 @@ impl Quantity {
         Self::from_nanos(i128::from(millis).saturating_mul(NANOS / 1_000))
     }
 
-    /// This many billionths, but at most the largest quantity.
+    /// A quantity of this many billionths, clamped to the valid range.
     pub fn from_nanos(nanos: i128) -> Self {
         Self {
             nanos: nanos.clamp(-WHOLE_MAX * NANOS, WHOLE_MAX * NANOS),
         }
     }
 
-    /// The sum, at most the largest quantity.
+    /// The sum, clamped to the valid range.
     #[must_use]
     pub fn plus(self, other: Self) -> Self {
         Self::from_nanos(self.nanos + other.nanos)
@@ -126,7 +127,7 @@ impl Quantity {
         self.nanos as f64 / other.nanos as f64
     }
 
-    /// As Kubernetes writes numbers: `1500m`, `2`, `3k`.
+    /// Formats the quantity with a decimal suffix, as Kubernetes does: `1500m`, `2`, `3k`.
     pub fn decimal(self) -> String {
         const SUFFIXES: [&str; 10] = ["n", "u", "m", "", "k", "M", "G", "T", "P", "E"];
         if self.nanos == 0 {
@@ -153,7 +154,7 @@ impl Quantity {
     }
 
     /// The canonical form in which Kubernetes returns a quantity: `1000m` becomes `1`, `1024Mi` becomes `1Gi`.
-    /// Exponents (`1e3`) stay as they are.
+    /// Returns `None` if the text is invalid, or if it has an exponent (`1e3`) and so should stay unchanged.
     pub fn canonical(text: &str) -> Option<String> {
         let quantity = Self::parse(text).ok()?;
         let has_digit = |part: &str| part.bytes().any(|byte| byte.is_ascii_digit());
@@ -191,7 +192,7 @@ fn binary(mut number: i128) -> String {
     format!("{number}{}", SUFFIXES[at])
 }
 
-/// The suffix as a fraction: numerator and denominator.
+/// The factor that a suffix stands for, as numerator and denominator. For example, `m` gives `(1, 1000)`.
 fn parse_suffix(suffix: &str) -> Result<(i128, i128), QuantityError> {
     let power = |base: i128, exponent: u32| base.pow(exponent);
     Ok(match suffix {
@@ -241,7 +242,7 @@ fn div_ceil(dividend: i128, divisor: i128) -> i128 {
     dividend.div_euclid(divisor) + i128::from(dividend.rem_euclid(divisor) != 0)
 }
 
-/// `a × b ÷ c` rounded up, for `a < c`. If the product is too large, first drops digits of `a` that do not matter.
+/// `a × b ÷ c` rounded up, for `a < c`. If `a × b` overflows, first drops the least significant digits of `a` and `c`.
 fn mul_div_ceil(mut a: i128, b: i128, mut c: i128) -> Option<i128> {
     loop {
         if let Some(product) = a.checked_mul(b) {
@@ -259,7 +260,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quantities_are_shown_as_in_kubernetes() {
+    fn the_canonical_form_is_the_same_as_in_kubernetes() {
         for (text, shown) in [
             ("1000m", "1"),
             ("0.5", "500m"),
@@ -327,9 +328,9 @@ mod tests {
     }
 
     #[test]
-    fn divides_upwards() {
+    fn division_rounds_up() {
         let divided = |quantity: &str, divisor: &str| {
-            let parse = |text| Quantity::parse(text).expect("a number");
+            let parse = |text| Quantity::parse(text).expect("the quantity is valid");
             parse(quantity).divided_by(parse(divisor))
         };
         assert_eq!(divided("250m", "1"), 1);
@@ -340,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn is_written_as_kubernetes_writes_it() {
+    fn quantities_are_formatted_as_in_kubernetes() {
         for (text, decimal, bytes) in [
             ("0", "0", "0"),
             ("1000m", "1", "1"),
@@ -373,13 +374,13 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn never_panics(text in "[+-]?[0-9.]{0,40}[a-zA-Z0-9+-]{0,6}") {
+        fn parsing_never_panics(text in "[+-]?[0-9.]{0,40}[a-zA-Z0-9+-]{0,6}") {
             let _ = Quantity::parse(&text);
         }
 
         #[test]
-        fn orders_as_numbers_do(a in 0_u64..1 << 62, b in 0_u64..1 << 62) {
-            let parse = |n: u64| Quantity::parse(&n.to_string()).expect("a number");
+        fn quantities_are_ordered_like_numbers(a in 0_u64..1 << 62, b in 0_u64..1 << 62) {
+            let parse = |n: u64| Quantity::parse(&n.to_string()).expect("the quantity is valid");
             proptest::prop_assert_eq!(parse(a).cmp(&parse(b)), a.cmp(&b));
         }
     }

@@ -1,8 +1,8 @@
 //! Strict validation: finds unknown fields, and values of the wrong JSON type.
 //!
-//! The messages are those of Kubernetes' own decoder, because kubectl's users know them. Rules on values (ranges,
-//! formats of names) are not here, because they belong to kinds and not to types. Quantities, times and base64 are an
-//! exception, because Kubernetes checks them while decoding.
+//! The messages are the same as in Kubernetes' decoder, because kubectl's users know them. Rules for values, such as
+//! ranges or the syntax of names, are checked for each kind in `validate`. Only quantities, times and base64 are
+//! checked here, because Kubernetes checks these three while decoding.
 
 use std::fmt::Write as _;
 
@@ -40,7 +40,7 @@ pub enum ProblemKind {
 
 /// The problems in an object of this type: the first [`MAX_PROBLEMS`], in the order of its fields.
 ///
-/// `null` is valid everywhere, as in Kubernetes, and means absent.
+/// As in Kubernetes, `null` is valid for every field, and means that the field is absent.
 pub fn check(object: &Value, ty: &Type) -> Vec<Problem> {
     let mut walk = Walk::default();
     walk.check_object(object, ty, "");
@@ -75,24 +75,24 @@ fn push_step(path: &mut String, step: Step<'_>) {
     }
 }
 
-/// Whether Go clients can parse this time. jiff accepts more formats, and one such time makes a client's whole list
-/// fail.
+/// Whether Go clients can parse this time. The crate `jiff` accepts more formats than Go. If one stored object had a
+/// time that Go cannot parse, Go clients could not decode any list that contains the object.
 fn is_go_time(text: &str) -> bool {
     /// The beginning of the year 0. A time with a UTC offset can be earlier than that.
     const FIRST_SECOND: i64 = -62_167_219_200;
     /// The format of a time. Each digit is the largest one that is allowed at its position.
     const TIME_FORMAT: &str = "9999-99-99T99:99:59";
-    let fits = |(byte, largest): (u8, u8)| {
+    let matches_format = |(byte, largest): (u8, u8)| {
         byte == largest || (largest.is_ascii_digit() && (b'0'..largest).contains(&byte))
     };
     let has_format =
-        text.len() > TIME_FORMAT.len() && text.bytes().zip(TIME_FORMAT.bytes()).all(fits);
+        text.len() > TIME_FORMAT.len() && text.bytes().zip(TIME_FORMAT.bytes()).all(matches_format);
     let time = text.parse::<jiff::Timestamp>();
     has_format && time.is_ok_and(|time| time.as_second() >= FIRST_SECOND)
 }
 
-/// Whether a quantity has an exponent like `1e-999999999`, with either sign. Go clients compute all its digits, and so
-/// never finish.
+/// Whether a quantity has a huge positive or negative exponent, like `1e-999999999`. A Go client would try to compute
+/// all digits of the number, and would hang.
 fn has_huge_exponent(text: &str) -> bool {
     const DIGITS_MAX: usize = 3;
     let exponent = text.rsplit_once(['e', 'E']);
@@ -106,7 +106,7 @@ struct Walk<'a> {
 }
 
 impl<'a> Walk<'a> {
-    /// Checks an object. `owner` is the type that has the field, for messages; "" at the root.
+    /// Checks an object. `owner` names the parent object's type in error messages; it is "" for the top-level object.
     fn check_object(&mut self, value: &'a Value, ty: &Type, owner: &str) {
         let map = match value {
             Value::Object(map) => map,
@@ -150,7 +150,7 @@ impl<'a> Walk<'a> {
         match leaf {
             Leaf::Object(id) => return self.check_object(value, id.get(), owner),
             Leaf::Quantity => {
-                // If the number is only too large, the value is wrong, not its type.
+                // A number that is out of range still has the right type, so it is not reported here.
                 let is_number = value.is_number()
                     || text.is_some_and(|t| Quantity::parse(t) != Err(QuantityError::Syntax));
                 if !is_number || text.is_some_and(has_huge_exponent) {
@@ -206,8 +206,8 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Whether the maximum number of problems is reached. No more messages are built then, because a message costs
-    /// more than finding the problem, and there may be a hundred thousand problems.
+    /// Whether the maximum number of problems is reached. Callers then stop building messages. Building a message is
+    /// slower than finding a problem, and an object may have a hundred thousand problems.
     fn is_full(&self) -> bool {
         self.problems.len() == MAX_PROBLEMS
     }
@@ -260,7 +260,7 @@ impl<'a> Walk<'a> {
         path
     }
 
-    /// The path in Go's form, which has only struct fields.
+    /// The path as Go's decoder prints it: only struct fields, without list indexes or map keys.
     fn go_field_path(&self) -> String {
         let field = |step: &Step<'a>| match *step {
             Step::Field(name) => Some(name),
@@ -275,13 +275,13 @@ fn is_int32(value: &Value) -> bool {
     value.as_i64().is_some_and(|n| i32::try_from(n).is_ok())
 }
 
-/// Go's name for the type of a JSON value. If an integer was expected, the number is shown, because it may be too large
-/// or have a fraction.
-fn json_type(value: &Value, wanted: &str) -> String {
+/// Go's name for the type of a JSON value. If an integer was expected, the result also contains the number, so that the
+/// user can see that the number is too large or has a fraction.
+fn json_type(value: &Value, expected_type: &str) -> String {
     match value {
         Value::Null => "null".to_owned(),
         Value::Bool(_) => "bool".to_owned(),
-        Value::Number(number) if wanted.starts_with("int") => format!("number {number}"),
+        Value::Number(number) if expected_type.starts_with("int") => format!("number {number}"),
         Value::Number(_) => "number".to_owned(),
         Value::String(_) => "string".to_owned(),
         Value::Array(_) => "array".to_owned(),
@@ -289,7 +289,7 @@ fn json_type(value: &Value, wanted: &str) -> String {
     }
 }
 
-/// `v1.PodSpec`.
+/// Go's name for an object type, e.g. `v1.PodSpec`.
 fn go_object(ty: &Type) -> String {
     let mut parts = ty.name.rsplit('.');
     let (name, package) = (

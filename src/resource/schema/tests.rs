@@ -1,4 +1,4 @@
-//! Tests that the schema table has what the other files of this module need.
+//! Tests the parser of the schema table, and that the table has the types, tags and patch strategies of Kubernetes.
 
 use super::*;
 
@@ -78,17 +78,17 @@ fn protobuf_tags_and_pointers_are_those_of_kubernetes() {
 }
 
 #[test]
-fn only_type_metadata_has_no_tag() {
+fn only_api_version_and_kind_have_no_protobuf_tag() {
     for ty in types() {
         for field in ty.fields() {
-            let known = field.tag != 0 || matches!(field.name, "apiVersion" | "kind");
-            assert!(known, "{}.{}", ty.name, field.name);
+            let is_valid = field.tag != 0 || matches!(field.name, "apiVersion" | "kind");
+            assert!(is_valid, "{}.{}", ty.name, field.name);
         }
     }
 }
 
 #[test]
-fn a_line_that_cannot_be_read_is_named() {
+fn a_parse_error_contains_the_invalid_line() {
     assert_eq!(
         Schema::parse("api.T\n f nosuch 1\n").unwrap_err(),
         " f nosuch 1"

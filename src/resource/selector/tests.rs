@@ -46,7 +46,7 @@ fn label_selectors_match_as_in_kubernetes() {
 }
 
 #[test]
-fn bad_label_selectors_are_400() {
+fn invalid_label_selectors_give_status_400() {
     let pods = find("", "v1", "pods").unwrap();
     for text in [
         "=", "a in", "a in b", "a in (b", "a,,b", "a,", ",a", "a b", "a=b c", "a=-", "_a", "n>x",
@@ -89,7 +89,7 @@ fn typed_selectors_match_and_are_checked() {
 }
 
 #[test]
-fn field_selectors_match_what_describe_and_drain_ask_for() {
+fn the_field_selectors_of_kubectl_describe_and_drain_work() {
     let pod = json!({"metadata": {"name": "p", "namespace": "d"}, "spec": {"nodeName": "n1"}, "status": {"phase": "Running"}});
     let cases = [
         ("metadata.name=p", true),
@@ -124,9 +124,9 @@ fn field_selectors_match_what_describe_and_drain_ask_for() {
 }
 
 #[test]
-fn an_unsupported_field_is_400_with_kubernetes_words() {
+fn an_unsupported_field_gives_status_400_with_the_kubernetes_message() {
     let pods = find("", "v1", "pods").unwrap();
-    let status = Selector::parse(pods, "", "spec.foo=x").expect_err("not supported");
+    let status = Selector::parse(pods, "", "spec.foo=x").expect_err("spec.foo should be rejected");
     assert_eq!(status.code, 400);
     assert_eq!(
         status.message,
@@ -135,14 +135,14 @@ fn an_unsupported_field_is_400_with_kubernetes_words() {
     );
     assert_eq!(
         Selector::parse(pods, "", "nonsense")
-            .expect_err("no operator")
+            .expect_err("a selector without an operator should be rejected")
             .code,
         400
     );
 }
 
 #[test]
-fn a_stored_selector_selects_as_its_matcher_does() {
+fn a_selector_gives_the_same_result_with_and_without_parsing() {
     let expression = |key: &str, operator: &str, values: Value| json!({"matchExpressions": [{"key": key, "operator": operator, "values": values}]});
     let selectors = [
         json!({}),

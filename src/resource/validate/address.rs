@@ -1,4 +1,4 @@
-//! Checks IP addresses and ranges in any kind of object, with Kubernetes' texts.
+//! Checks IP addresses and ranges in any kind of object. The error messages are the same as in Kubernetes.
 
 use std::net::{IpAddr, Ipv6Addr};
 
@@ -22,8 +22,8 @@ pub(super) fn ip(value: &Value, path: &str, causes: &mut Causes) -> Option<IpAdd
     address
 }
 
-/// Like [`ip`], for addresses that receive other users' traffic. Loopback and link-local addresses are rejected,
-/// because with them a user could reach servers that only the node may reach, such as the cloud's metadata service.
+/// Like [`ip`], but for an address to which traffic is forwarded, such as an endpoint. Rejects loopback and link-local
+/// addresses. Otherwise a user could reach servers that only the node may reach, such as the cloud's metadata service.
 pub(super) fn destination(value: &Value, path: &str, causes: &mut Causes) {
     let Some(address) = ip(value, path, causes) else {
         return;
@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn traffic_is_not_sent_to_the_node_itself() {
+    fn loopback_link_local_and_metadata_addresses_are_refused_as_destinations() {
         for (address, expected) in [
             ("10.0.0.1", ""),
             ("2001:db8::1", ""),
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_has_an_address_and_as_many_bits_as_fit() {
+    fn a_range_needs_an_address_and_a_valid_prefix_length() {
         for (text, is_valid) in [
             ("10.0.0.0/8", true),
             ("fd00::/112", true),

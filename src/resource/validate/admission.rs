@@ -11,11 +11,11 @@ use crate::resource::admission::quota::{
 use crate::resource::request::names;
 use crate::resource::schema::quantity::Quantity;
 
-/// The maximum number of limits in a ResourceQuota. Each write that the quota counts rewrites all limits and their
-/// usage.
+/// The maximum number of limits in a ResourceQuota. Whenever the usage changes, the whole ResourceQuota is rewritten,
+/// so it must stay small.
 const HARD_LIMITS_MAX: usize = 200;
 const NOT_NEGATIVE: &str = "must be greater than or equal to 0";
-/// The quota scopes for pods. The first five take no values.
+/// The quota scopes. In a scope selector, the first five allow only the operator `Exists`.
 const SCOPES: [&str; 7] = [
     "BestEffort",
     "NotBestEffort",
@@ -28,7 +28,7 @@ const SCOPES: [&str; 7] = [
 
 /// Validates a `LimitRange`.
 pub(crate) fn limit_range(object: &Value, causes: &mut Causes) {
-    let mut kinds = BTreeSet::new();
+    let mut seen_types = BTreeSet::new();
     let items = object["spec"]["limits"].as_array().into_iter().flatten();
     for (at, item) in items.enumerate() {
         let path = format!("spec.limits[{at}]");
@@ -37,7 +37,7 @@ pub(crate) fn limit_range(object: &Value, causes: &mut Causes) {
             let detail = "must be a standard limit type or fully qualified";
             causes.invalid(format!("{path}.type"), &item["type"], detail);
         }
-        if !kinds.insert(kind) {
+        if !seen_types.insert(kind) {
             causes.duplicate(format!("{path}.type"), &item["type"]);
         }
         if kind == "Pod" {
@@ -174,12 +174,12 @@ fn check_scopes(scopes: &[&str], spec: &Value, path: &str, causes: &mut Causes) 
             causes.invalid(path, &value, "unsupported scope");
             continue;
         }
-        let fits = |name: &&str| match *scope {
+        let is_allowed_in_scope = |name: &&str| match *scope {
             "VolumeAttributesClass" => CLAIM_RESOURCES.contains(name),
             "BestEffort" => *name == "pods",
             _ => POD_RESOURCES.contains(name) && !name.ends_with("ephemeral-storage"),
         };
-        if !hard.iter().filter(|name| is_standard(name)).all(fits) {
+        if !hard.iter().filter(|name| is_standard(name)).all(is_allowed_in_scope) {
             causes.invalid(path, &value, "unsupported scope applied to resource");
         }
     }
@@ -200,7 +200,7 @@ fn is_standard(name: &str) -> bool {
         || COUNTED_BY_PLURAL.contains(&name)
 }
 
-/// Whether the amount is a number of objects.
+/// Whether this quota resource counts objects, like `pods` or `count/jobs.batch`.
 fn is_object_count(name: &str) -> bool {
     let is_object_kind = ["pods", "persistentvolumeclaims"].contains(&name);
     is_object_kind
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quota_names_what_can_be_counted() {
+    fn quota_resources_amounts_and_scopes_are_validated() {
         let scope = |name: &str, operator: &str, values: Value| json!({"matchExpressions": [{"scopeName": name, "operator": operator, "values": values}]});
         let selector_path = "spec.scopeSelector.matchExpressions";
         let hard = json!({"pods": "1"});
@@ -330,12 +330,12 @@ mod tests {
         ] {
             assert_eq!(fields(quota, &spec), expected, "{spec}");
         }
-        let warned = quota_warnings(
+        let warnings = quota_warnings(
             &json!({"spec": {"hard": {"count/events": "1", "pods": "1"}}}),
             None,
         );
         assert_eq!(
-            warned,
+            warnings,
             ["spec.hard[count/events]: not counted by Kagero yet; ignored"]
         );
     }

@@ -19,7 +19,7 @@ const REASONS: [&str; 4] = [
     "Unauthorized",
 ];
 
-/// `ValidatingAdmissionPolicy`.
+/// Validates a `ValidatingAdmissionPolicy`.
 pub(crate) fn validating(object: &Value, causes: &mut Causes) {
     let spec = &object["spec"];
     let variables = check_common_fields(spec, causes);
@@ -53,8 +53,8 @@ fn check_audit_annotations(object: &Value, variables: &[&str], causes: &mut Caus
     let mut seen = Vec::new();
     for (path, annotation) in each(spec, "spec", "auditAnnotations") {
         let key = annotation["key"].as_str().unwrap_or_default();
-        if let Some(complaint) = names::qualified(&format!("{policy}/{key}")) {
-            causes.invalid(format!("{path}.key"), &annotation["key"], &complaint);
+        if let Some(error) = names::qualified(&format!("{policy}/{key}")) {
+            causes.invalid(format!("{path}.key"), &annotation["key"], &error);
         }
         if seen.contains(&key) {
             causes.duplicate(format!("{path}.key"), &annotation["key"]);
@@ -64,7 +64,7 @@ fn check_audit_annotations(object: &Value, variables: &[&str], causes: &mut Caus
     }
 }
 
-/// `MutatingAdmissionPolicy`.
+/// Validates a `MutatingAdmissionPolicy`.
 pub(crate) fn mutating(object: &Value, causes: &mut Causes) {
     let spec = &object["spec"];
     let variables = check_common_fields(spec, causes);
@@ -90,14 +90,14 @@ pub(crate) fn mutating(object: &Value, causes: &mut Causes) {
             }
         };
         if !mutation[unused].is_null() {
-            causes.forbidden(format!("{path}.{unused}"), "is not of this patchType");
+            causes.forbidden(format!("{path}.{unused}"), "must not be set for this patchType");
         }
         let path = format!("{path}.{used}");
         expression(&mutation[used], &path, "expression", &variables, causes);
     }
 }
 
-/// Validates the fields that all policies share. Returns the variables that their expressions may read.
+/// Validates the fields that both kinds of policy have. Returns the variables that the policy's expressions may read.
 fn check_common_fields(spec: &Value, causes: &mut Causes) -> Vec<&'static str> {
     one_of(spec, "spec", "failurePolicy", &["Fail", "Ignore"], causes);
     let constraints = &spec["matchConstraints"];
@@ -118,14 +118,14 @@ fn check_common_fields(spec: &Value, causes: &mut Causes) -> Vec<&'static str> {
             }
         }
     }
-    let at = "spec.matchConditions";
-    conditions::check(&spec["matchConditions"], at, &variables, causes);
+    let conditions_path = "spec.matchConditions";
+    conditions::check(&spec["matchConditions"], conditions_path, &variables, causes);
     variables.push("variables");
     for (path, variable) in each(spec, "spec", "variables") {
         let name = variable["name"].as_str().unwrap_or_default();
-        let is_word = |c: char| c.is_ascii_alphanumeric() || c == '_';
+        let is_identifier_char = |c: char| c.is_ascii_alphanumeric() || c == '_';
         if name.is_empty()
-            || !name.chars().all(is_word)
+            || !name.chars().all(is_identifier_char)
             || name.starts_with(|c: char| c.is_ascii_digit())
         {
             causes.invalid(
@@ -139,7 +139,7 @@ fn check_common_fields(spec: &Value, causes: &mut Causes) -> Vec<&'static str> {
     variables
 }
 
-/// `ValidatingAdmissionPolicyBinding`.
+/// Validates a `ValidatingAdmissionPolicyBinding`, which has all fields of a mutating binding, and `validationActions`.
 pub(crate) fn validating_binding(object: &Value, causes: &mut Causes) {
     mutating_binding(object, causes);
     let (path, actions) = (
@@ -152,7 +152,7 @@ pub(crate) fn validating_binding(object: &Value, causes: &mut Causes) {
     let action_list = actions.as_array().map_or(&[][..], Vec::as_slice);
     for (index, action) in action_list.iter().enumerate() {
         let known = ["Audit", "Deny", "Warn"];
-        if !known.iter().any(|one| action == one) {
+        if !known.iter().any(|name| action == name) {
             causes.not_supported(format!("{path}[{index}]"), action, &known);
         }
         if action_list[..index].contains(action) {
@@ -166,7 +166,7 @@ pub(crate) fn validating_binding(object: &Value, causes: &mut Causes) {
     }
 }
 
-/// `MutatingAdmissionPolicyBinding`.
+/// Validates a `MutatingAdmissionPolicyBinding`.
 pub(crate) fn mutating_binding(object: &Value, causes: &mut Causes) {
     let spec = &object["spec"];
     if non_empty_str(&spec["policyName"]).is_none() {
@@ -236,10 +236,10 @@ mod tests {
         let rule = json!({"validations": [{"expression": authorizer_call, "messageExpression": authorizer_call}]});
         assert_eq!(policy(rule), "validations[0].messageExpression");
         let annotation = |key: &str| json!({"key": key, "valueExpression": "object.metadata.name"});
-        let notes =
+        let annotations =
             json!({"auditAnnotations": [annotation("a"), annotation("a b"), annotation("a")]});
         assert_eq!(
-            policy(notes),
+            policy(annotations),
             "auditAnnotations[1].key auditAnnotations[2].key"
         );
         assert_eq!(

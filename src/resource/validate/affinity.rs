@@ -14,7 +14,7 @@ use crate::resource::selector::Labels;
 const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
 const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";
 
-/// The `PodSpec` at `path`.
+/// Validates the scheduling constraints in the `PodSpec` at `path`.
 pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
     let affinity = &spec["affinity"];
     let rule_size = pod_rule_size(spec);
@@ -47,14 +47,15 @@ pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
     check_gates(spec, path, causes);
 }
 
-/// The number of terms about other pods, and of the requirements in their selectors.
+/// Counts the pod affinity terms, pod anti-affinity terms and topology spread constraints. Each selector requirement,
+/// label key and namespace in them also counts as one.
 fn pod_rule_size(spec: &Value) -> usize {
     let list_len = |value: &Value| value.as_array().map_or(0, Vec::len);
     let selector_size = |selector: &Value| {
         let labels = selector["matchLabels"].as_object();
         labels.map_or(0, serde_json::Map::len) + list_len(&selector["matchExpressions"])
     };
-    let term = |term: &Value| {
+    let term_size = |term: &Value| {
         let lists = ["matchLabelKeys", "mismatchLabelKeys", "namespaces"];
         let lists = lists.map(|name| list_len(&term[name]));
         let lists: usize = lists.into_iter().sum();
@@ -64,7 +65,7 @@ fn pod_rule_size(spec: &Value) -> usize {
     };
     let total_size = |value: &Value, term_of: fn(&Value) -> &Value| -> usize {
         let items = value.as_array().into_iter().flatten();
-        items.map(|item| term(term_of(item))).sum()
+        items.map(|item| term_size(term_of(item))).sum()
     };
     let affinity = &spec["affinity"];
     let kinds = ["podAffinity", "podAntiAffinity"].map(|kind| &affinity[kind]);
@@ -129,7 +130,7 @@ fn check_weight(term: &Value, path: &str, causes: &mut Causes) {
 
 fn check_pod_term(term: &Value, path: &str, causes: &mut Causes) {
     for field in ["labelSelector", "namespaceSelector"] {
-        selector(&term[field], &format!("{path}.{field}"), causes);
+        check_selector(&term[field], &format!("{path}.{field}"), causes);
     }
     for (path, name) in each(term, path, "namespaces") {
         check_name(
@@ -144,7 +145,7 @@ fn check_pod_term(term: &Value, path: &str, causes: &mut Causes) {
     check_label_keys(term, path, "mismatchLabelKeys", causes);
 }
 
-fn selector(selector: &Value, path: &str, causes: &mut Causes) {
+fn check_selector(selector: &Value, path: &str, causes: &mut Causes) {
     if selector.is_null() {
         return;
     }
@@ -182,8 +183,8 @@ fn check_spread(spec: &Value, path: &str, causes: &mut Causes) {
     for (path, constraint) in each(spec, path, "topologySpreadConstraints") {
         for field in ["maxSkew", "minDomains"] {
             let value = &constraint[field];
-            let is_needed = field == "maxSkew" || !value.is_null();
-            if is_needed && value.as_i64().unwrap_or(0) <= 0 {
+            let should_check = field == "maxSkew" || !value.is_null();
+            if should_check && value.as_i64().unwrap_or(0) <= 0 {
                 let value = json!(value.as_i64().unwrap_or(0));
                 causes.invalid(
                     format!("{path}.{field}"),
@@ -195,7 +196,7 @@ fn check_spread(spec: &Value, path: &str, causes: &mut Causes) {
         check_topology_key(constraint, &path, causes);
         let allowed = ["DoNotSchedule", "ScheduleAnyway"];
         let policy = &constraint["whenUnsatisfiable"];
-        if !allowed.iter().any(|one| policy == *one) {
+        if !allowed.iter().any(|name| policy == *name) {
             causes.not_supported(format!("{path}.whenUnsatisfiable"), policy, &allowed);
         }
         if policy != "DoNotSchedule" && !constraint["minDomains"].is_null() {
@@ -209,7 +210,7 @@ fn check_spread(spec: &Value, path: &str, causes: &mut Causes) {
         for field in ["nodeAffinityPolicy", "nodeTaintsPolicy"] {
             one_of(constraint, &path, field, &["Honor", "Ignore"], causes);
         }
-        selector(
+        check_selector(
             &constraint["labelSelector"],
             &format!("{path}.labelSelector"),
             causes,
@@ -254,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn affinity_that_no_node_can_meet_is_refused() {
+    fn invalid_affinity_terms_are_refused() {
         let term = json!({"labelSelector": {"matchLabels": {"app": "web"}}, "topologyKey": "zone"});
         let with_affinity = |term: &Value| json!({"affinity": {"podAffinity": {REQUIRED: [term]}}});
         assert_eq!(causes(&with_affinity(&term)), "");
@@ -282,11 +283,11 @@ mod tests {
 
     #[test]
     fn spread_constraints_and_scheduling_gates_are_validated() {
-        let spread = |more: Value| {
-            let mut one =
+        let spread = |patch: Value| {
+            let mut constraint =
                 json!({"maxSkew": 1, "topologyKey": "zone", "whenUnsatisfiable": "ScheduleAnyway"});
-            json_patch::merge(&mut one, &more);
-            causes(&json!({"topologySpreadConstraints": [one]}))
+            json_patch::merge(&mut constraint, &patch);
+            causes(&json!({"topologySpreadConstraints": [constraint]}))
         };
         assert_eq!(spread(json!({})), "");
         assert!(spread(json!({"maxSkew": 0})).ends_with("must be greater than zero"));

@@ -12,7 +12,7 @@ use crate::resource::selector::Labels;
 const PERIOD_SECONDS_MAX: i64 = 1_800;
 const WINDOW_SECONDS_MAX: i64 = 3_600;
 
-/// `autoscaling/v2 HorizontalPodAutoscaler`.
+/// Validates an `autoscaling/v2 HorizontalPodAutoscaler`.
 pub(crate) fn autoscaler(object: &Value, causes: &mut Causes) {
     let spec = &object["spec"];
     for field in ["kind", "name"] {
@@ -59,7 +59,7 @@ fn check_metric(metric: &Value, path: &str, causes: &mut Causes) {
         let detail = "must populate information for the given metric source";
         return causes.required(path, detail);
     }
-    if !field.ends_with("esource") {
+    if !matches!(*field, "resource" | "containerResource") {
         return check_custom_metric(source, field, &path, causes);
     }
     for name in ["name", "container"] {
@@ -91,14 +91,14 @@ fn check_metric(metric: &Value, path: &str, causes: &mut Causes) {
     }
 }
 
-/// Validates a metric that another API server provides.
+/// Validates a metric of type `Pods`, `Object` or `External`. An extension API server provides these metrics.
 fn check_custom_metric(source: &Value, field: &str, path: &str, causes: &mut Causes) {
     let metric = &source["metric"]["name"];
     match non_empty_str(metric) {
         None => causes.required(format!("{path}.metric.name"), "must specify a metric name"),
         Some(name) => {
-            if let Some(complaint) = names::path_segment(name) {
-                causes.invalid(format!("{path}.metric.name"), metric, &complaint);
+            if let Some(error) = names::path_segment(name) {
+                causes.invalid(format!("{path}.metric.name"), metric, &error);
             }
         }
     }
@@ -189,7 +189,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_autoscaler_names_its_target_bounds_and_metrics() {
+    fn target_replica_bounds_metrics_and_behavior_are_validated() {
         let target = json!({"kind": "Deployment", "name": "web"});
         let metric = |target: Value| json!([{"type": "Resource", "resource": {"name": "cpu", "target": target}}]);
         let scale_down = |rules: Value| json!({"scaleDown": rules});

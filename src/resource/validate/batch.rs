@@ -22,10 +22,10 @@ const PATTERNS_MAX: usize = 20;
 /// The maximum length of a CronJob's name, in bytes. The names of its Jobs are eleven bytes longer and must fit into a
 /// label value.
 const CRON_NAME_BYTES_MAX: usize = 52;
-/// Longest name of an Indexed Job's pod as a host name, bytes (RFC 1123).
+/// The maximum length of a host name, in bytes (RFC 1123). A pod of an Indexed Job has the host name `<job>-<index>`.
 const HOST_NAME_BYTES_MAX: usize = 63;
 
-/// `batch/v1 Job`.
+/// Validates a `batch/v1 Job`.
 pub(crate) fn job(object: &Value, causes: &mut Causes) {
     let spec = &object["spec"];
     let matcher = selector(spec, "job", causes);
@@ -34,17 +34,17 @@ pub(crate) fn job(object: &Value, causes: &mut Causes) {
     let completions = spec["completions"].as_i64().unwrap_or(0);
     let name = object["metadata"]["name"].as_str().unwrap_or_default();
     if is_indexed(spec) && completions > 0 {
-        let last = format!("{name}-{}", completions - 1);
-        if last.len() > HOST_NAME_BYTES_MAX {
+        let last_host_name = format!("{name}-{}", completions - 1);
+        if last_host_name.len() > HOST_NAME_BYTES_MAX {
             let detail = format!(
-                "the host name of its last pod, {last}, would have more than {HOST_NAME_BYTES_MAX} bytes"
+                "the host name of its last pod, {last_host_name}, would have more than {HOST_NAME_BYTES_MAX} bytes"
             );
             causes.invalid("metadata.name", &json!(name), &detail);
         }
     }
 }
 
-/// Checks a change of a Job. The fields from which its existing pods were created must not change.
+/// Validates an update of a Job. Fields that were used to create the Job's existing pods must not change.
 pub(crate) fn job_update(new: &Value, current: &Value, causes: &mut Causes) {
     let (new, current) = (&new["spec"], &current["spec"]);
     let mut immutable_fields = vec![
@@ -56,12 +56,12 @@ pub(crate) fn job_update(new: &Value, current: &Value, causes: &mut Causes) {
         "selector",
         "manualSelector",
     ];
-    // An Indexed Job may get more or fewer indexes if all of them run at once.
+    // An Indexed Job may change `completions` if the new value equals `parallelism`.
     let is_elastic = is_indexed(new) && new["completions"] == new["parallelism"];
     if !is_elastic {
         immutable_fields.push("completions");
     }
-    // Where the pods run may still be chosen while the Job waits to be started.
+    // A suspended Job may still change its template, for example to choose the nodes for its pods.
     let is_suspended = current["suspend"] == true;
     if !is_suspended {
         immutable_fields.push("template");
@@ -73,7 +73,7 @@ pub(crate) fn job_update(new: &Value, current: &Value, causes: &mut Causes) {
     }
 }
 
-/// `batch/v1 CronJob`.
+/// Validates a `batch/v1 CronJob`.
 pub(crate) fn cron_job(object: &Value, causes: &mut Causes) {
     let spec = &object["spec"];
     if object["metadata"]["name"].as_str().map_or(0, str::len) > CRON_NAME_BYTES_MAX {
@@ -209,7 +209,7 @@ fn check_job_spec(spec: &Value, path: &str, matcher: Option<&Labels>, causes: &m
     one_of(spec, path, "podReplacementPolicy", policies, causes);
 }
 
-/// Validates the fields that only Indexed Jobs may set, and those that they must set.
+/// Validates the fields that only Indexed Jobs may set, and the fields that Indexed Jobs must set.
 fn check_indexed_fields(spec: &Value, path: &str, causes: &mut Causes) {
     if !is_indexed(spec) {
         for field in ["backoffLimitPerIndex", "successPolicy"] {
@@ -291,7 +291,7 @@ fn check_failure_policy(spec: &Value, path: &str, causes: &mut Causes) {
     }
 }
 
-/// Validates one rule of a failure policy: its action, and that it has a condition.
+/// Validates one rule of a failure policy. The rule needs a valid action, and either exit codes or pod conditions.
 fn check_failure_rule(spec: &Value, rule: &Value, path: &str, causes: &mut Causes) {
     let actions = ["Count", "FailIndex", "FailJob", "Ignore"];
     if rule["action"].as_str().is_none_or(str::is_empty) {
@@ -446,7 +446,7 @@ mod tests {
     }
 
     #[test]
-    fn each_rule_of_a_job_names_its_field_and_reason() {
+    fn each_job_error_has_a_field_and_a_reason() {
         let exit_code_rule =
             json!({"onExitCodes": {"operator": "In", "values": [1]}, "action": "FailJob"});
         let indexed = |patch: Value| {
@@ -507,8 +507,8 @@ mod tests {
     }
 
     #[test]
-    fn a_job_template_is_immutable_once_it_may_have_run() {
-        let change = |suspended: bool| {
+    fn only_a_suspended_job_may_change_its_template() {
+        let rejected_fields = |suspended: bool| {
             let current = job_with(json!({ "suspend": suspended }));
             let mut new = current.clone();
             new["spec"]["template"]["spec"]["nodeSelector"] = json!({"disk": "fast"});
@@ -520,8 +520,8 @@ mod tests {
                 .map(|cause| cause.field.clone())
                 .collect::<Vec<_>>()
         };
-        assert_eq!(change(true), [""; 0]);
-        assert_eq!(change(false), ["spec.template"]);
+        assert_eq!(rejected_fields(true), [""; 0]);
+        assert_eq!(rejected_fields(false), ["spec.template"]);
     }
 
     #[test]

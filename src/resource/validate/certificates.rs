@@ -1,4 +1,4 @@
-//! Validates certificate requests and trust bundles. The signer checks the contents of a request.
+//! Validates certificate requests and trust bundles. The PKCS #10 data in a request is left for the signer to check.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ pub const CLIENT_SIGNER: &str = "kubernetes.io/kube-apiserver-client";
 /// The shortest lifetime that may be requested, as in Kubernetes.
 const LIFETIME_SECONDS_MIN: i64 = 600;
 
-/// `certificates.k8s.io/v1 CertificateSigningRequest`.
+/// Validates a `certificates.k8s.io/v1 CertificateSigningRequest`.
 pub(crate) fn signing_request(object: &Value, causes: &mut Causes) {
     kept::required(object, causes);
     let spec = &object["spec"];
@@ -41,7 +41,7 @@ pub(crate) fn signing_request(object: &Value, causes: &mut Causes) {
     conditions(&object["status"]["conditions"], causes);
 }
 
-/// `certificates.k8s.io/v1 PodCertificateRequest`.
+/// Validates a `certificates.k8s.io/v1 PodCertificateRequest`.
 pub(crate) fn pod_request(object: &Value, causes: &mut Causes) {
     /// An hour to 91 days, as in Kubernetes.
     const LIFETIME_SECONDS: std::ops::RangeInclusive<i64> = 3_600..=7_862_400;
@@ -61,7 +61,7 @@ pub(crate) fn pod_request(object: &Value, causes: &mut Causes) {
         .into_iter()
         .flatten();
     let final_conditions = conditions
-        .filter(|one| matches!(one["type"].as_str(), Some("Issued" | "Denied" | "Failed")));
+        .filter(|condition| matches!(condition["type"].as_str(), Some("Issued" | "Denied" | "Failed")));
     if final_conditions.count() > 1 {
         let detail =
             "There may be at most one condition with type \"Issued\", \"Denied\", or \"Failed\"";
@@ -69,7 +69,7 @@ pub(crate) fn pod_request(object: &Value, causes: &mut Causes) {
     }
 }
 
-/// The `signerName` of the object at `path`.
+/// Validates the `signerName` of the object at `path`.
 pub(super) fn signer(spec: &Value, path: &str, causes: &mut Causes) {
     let Some(name) = non_empty_str(&spec["signerName"]) else {
         return;
@@ -105,8 +105,8 @@ fn conditions(conditions: &Value, causes: &mut Causes) {
     }
 }
 
-/// Warns about a request to one of Kubernetes' other signers, which Kagero lacks. They are for Kubernetes' own
-/// components.
+/// Warns if a new request names a `kubernetes.io/` signer other than [`CLIENT_SIGNER`]. Kagero does not have those
+/// signers, because they serve only Kubernetes' own components.
 pub(crate) fn missing_signer_warnings(object: &Value, before: Option<&Value>) -> Vec<String> {
     let signer = object["spec"]["signerName"].as_str().unwrap_or_default();
     let is_missing = signer.starts_with("kubernetes.io/") && signer != CLIENT_SIGNER;
@@ -118,7 +118,7 @@ pub(crate) fn missing_signer_warnings(object: &Value, before: Option<&Value>) ->
         .collect()
 }
 
-/// `certificates.k8s.io/v1 ClusterTrustBundle`.
+/// Validates a `certificates.k8s.io/v1 ClusterTrustBundle`.
 pub(crate) fn trust_bundle(object: &Value, causes: &mut Causes) {
     kept::required(object, causes);
     let (spec, name) = (&object["spec"], &object["metadata"]["name"]);
@@ -163,17 +163,17 @@ pub(crate) fn trust_bundle(object: &Value, causes: &mut Causes) {
     }
 }
 
-/// The contents of all PEM blocks in a text, which must have this label.
+/// Decodes all PEM blocks in a text. Every block must have the given label, e.g. `CERTIFICATE`.
 pub(crate) fn pem_blocks(pem: &str, label: &str) -> Result<Vec<Vec<u8>>, String> {
     let mut decoded = Vec::new();
     let mut rest = pem;
     while let Some((_, tail)) = rest.split_once("-----BEGIN ") {
-        let (kind, tail) = tail.split_once("-----").ok_or("a block has no beginning")?;
+        let (kind, tail) = tail.split_once("-----").ok_or("a BEGIN line is incomplete")?;
         if kind != label {
             return Err(format!("PEM block type must be {label}, not {kind}"));
         }
         let end = format!("-----END {kind}-----");
-        let (body, after) = tail.split_once(&end).ok_or("a block has no end")?;
+        let (body, after) = tail.split_once(&end).ok_or("a PEM block has no END line")?;
         let base64_text: String = body.split_ascii_whitespace().collect();
         let block = STANDARD.decode(base64_text);
         decoded.push(block.map_err(|_| "a block has headers or is not base64")?);
@@ -182,31 +182,32 @@ pub(crate) fn pem_blocks(pem: &str, label: &str) -> Result<Vec<Vec<u8>>, String>
     Ok(decoded)
 }
 
-/// Whether the data looks like a CA certificate. This is a rough check; the programs that trust it parse it fully.
+/// Whether the data looks like a CA certificate. This is only a rough check. The programs that use the trust bundle
+/// parse the certificate fully.
 fn is_ca_certificate(der: &[u8]) -> bool {
     /// The object identifier of `basicConstraints`. In a CA certificate its value is a sequence that starts with
     /// `true`.
-    const CONSTRAINTS: [u8; 5] = [0x06, 0x03, 0x55, 0x1d, 0x13];
-    const TRUE: [u8; 3] = [0x01, 0x01, 0xff];
+    const BASIC_CONSTRAINTS_OID: [u8; 5] = [0x06, 0x03, 0x55, 0x1d, 0x13];
+    const DER_TRUE: [u8; 3] = [0x01, 0x01, 0xff];
     let is_sequence = der.first() == Some(&0x30);
     let at = der
-        .windows(CONSTRAINTS.len())
-        .position(|part| part == CONSTRAINTS);
+        .windows(BASIC_CONSTRAINTS_OID.len())
+        .position(|part| part == BASIC_CONSTRAINTS_OID);
     let Some(at) = at.filter(|_| is_sequence) else {
         return false;
     };
-    let value = &der[at + CONSTRAINTS.len()..];
+    let value = &der[at + BASIC_CONSTRAINTS_OID.len()..];
     // Skip the optional `critical` flag, which comes before the value.
-    let value = value.strip_prefix(&TRUE).unwrap_or(value);
-    matches!(value, [0x04, _, 0x30, _, rest @ ..] if rest.starts_with(&TRUE))
+    let value = value.strip_prefix(&DER_TRUE).unwrap_or(value);
+    matches!(value, [0x04, _, 0x30, _, rest @ ..] if rest.starts_with(&DER_TRUE))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// `openssl req -x509 -newkey ed25519 -nodes -keyout /dev/null -subj /CN=a -days 36500`, with and without
-    /// `-addext basicConstraints=CA:FALSE`.
+    /// Generated with `openssl req -x509 -newkey ed25519 -nodes -keyout /dev/null -subj /CN=a -days 36500`. For `LEAF`,
+    /// `-addext basicConstraints=CA:FALSE` was added.
     const AUTHORITY: &str = include_str!("testdata/authority.pem");
     const LEAF: &str = include_str!("testdata/leaf.pem");
 
@@ -221,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bundle_has_authorities_and_the_name_of_its_signer() {
+    fn a_bundle_must_contain_ca_certificates_and_be_named_after_its_signer() {
         assert_eq!(invalid_fields("a", "", AUTHORITY), [""; 0]);
         assert_eq!(
             invalid_fields("example.com:a:b", "example.com/a", AUTHORITY),
@@ -246,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn request_is_not_both_approved_and_denied() {
+    fn a_request_cannot_be_both_approved_and_denied() {
         let error_count = |types: &[&str]| {
             let all: Value = types
                 .iter()

@@ -6,10 +6,10 @@ use super::Causes;
 use crate::resource::account_token::{ACCOUNT_NAME, TOKEN_SECRET};
 use crate::resource::request::names;
 
-/// Maximum size of all values of a ConfigMap or Secret together, decoded, as in Kubernetes.
+/// Maximum total size of the values in a ConfigMap or Secret, after base64 decoding, as in Kubernetes.
 const DATA_BYTES_MAX: usize = 1 << 20;
 
-/// `v1 ConfigMap`.
+/// Validates a `v1 ConfigMap`.
 pub(crate) fn config_map(object: &Value, causes: &mut Causes) {
     let bytes = check_entries(object, "data", str::len, causes)
         + check_entries(object, "binaryData", decoded_bytes, causes);
@@ -23,12 +23,12 @@ pub(crate) fn config_map(object: &Value, causes: &mut Causes) {
     }
 }
 
-/// A change of a ConfigMap.
+/// Validates an update of a ConfigMap.
 pub(crate) fn config_map_update(new: &Value, current: &Value, causes: &mut Causes) {
     check_immutable(new, current, &["data", "binaryData"], causes);
 }
 
-/// `v1 Secret`.
+/// Validates a `v1 Secret`.
 pub(crate) fn secret(object: &Value, causes: &mut Causes) {
     let bytes = check_entries(object, "data", decoded_bytes, causes);
     if bytes > DATA_BYTES_MAX {
@@ -46,7 +46,7 @@ pub(crate) fn secret(object: &Value, causes: &mut Causes) {
     }
 }
 
-/// A change of a Secret.
+/// Validates an update of a Secret.
 pub(crate) fn secret_update(new: &Value, current: &Value, causes: &mut Causes) {
     if new["type"] != current["type"] {
         causes.invalid("type", &new["type"], "field is immutable");
@@ -81,8 +81,8 @@ fn check_entries(
     let mut bytes = 0;
     for (key, value) in entries {
         bytes += value.as_str().map_or(0, size);
-        if let Some(complaint) = names::config_key(key) {
-            causes.invalid(format!("{field}[{key}]"), &json!(key), &complaint);
+        if let Some(error) = names::config_key(key) {
+            causes.invalid(format!("{field}[{key}]"), &json!(key), &error);
         }
     }
     bytes
@@ -90,7 +90,7 @@ fn check_entries(
 
 const IMMUTABLE_ERROR: &str = "field is immutable when `immutable` is set";
 
-/// If `immutable` is true, neither it nor the named fields may change.
+/// If the stored object has `immutable: true`, forbids changes to `immutable` and to the given `fields`.
 fn check_immutable(new: &Value, current: &Value, fields: &[&str], causes: &mut Causes) {
     if current["immutable"] != true {
         return;
@@ -106,7 +106,7 @@ fn check_immutable(new: &Value, current: &Value, fields: &[&str], causes: &mut C
     }
 }
 
-/// `coordination.k8s.io/v1 Lease`.
+/// Validates a `coordination.k8s.io/v1 Lease`.
 pub(crate) fn lease(object: &Value, causes: &mut Causes) {
     let spec = &object["spec"];
     if spec["leaseDurationSeconds"]
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn each_rule_names_its_field() {
+    fn each_error_names_the_invalid_field() {
         let big = "x".repeat(DATA_BYTES_MAX + 1);
         let table: [(Check, Value, &[&str]); 8] = [
             (
@@ -186,11 +186,11 @@ mod tests {
         for bytes in 0..9 {
             assert_eq!(decoded_bytes(&encoded(bytes)), bytes);
         }
-        let (fits, too_long) = (encoded(DATA_BYTES_MAX), encoded(DATA_BYTES_MAX + 1));
-        assert!(fields(secret, &json!({"data": {"a": fits}})).is_empty());
-        assert!(fields(config_map, &json!({"binaryData": {"a": fits}})).is_empty());
+        let (at_limit, too_long) = (encoded(DATA_BYTES_MAX), encoded(DATA_BYTES_MAX + 1));
+        assert!(fields(secret, &json!({"data": {"a": at_limit}})).is_empty());
+        assert!(fields(config_map, &json!({"binaryData": {"a": at_limit}})).is_empty());
         assert_eq!(fields(secret, &json!({"data": {"a": too_long}})), ["data"]);
-        let both = json!({"data": {"b": "x"}, "binaryData": {"a": fits}});
+        let both = json!({"data": {"b": "x"}, "binaryData": {"a": at_limit}});
         assert_eq!(fields(config_map, &both), ["data"]);
     }
 

@@ -28,7 +28,7 @@ const FIELD_PATHS: [&str; 9] = [
     "status.podIPs",
 ];
 
-/// The `Container` at `path`. Its name is checked together with the list.
+/// Validates the `Container` at `path`. The caller checks the container's name, which must be unique in the pod.
 pub(super) fn container(container: &Value, path: &str, volumes: &Volumes, causes: &mut Causes) {
     let image = container["image"].as_str().unwrap_or_default();
     if image.is_empty() {
@@ -68,7 +68,8 @@ pub(super) fn container(container: &Value, path: &str, volumes: &Volumes, causes
     }
 }
 
-/// No path may be longer than Linux accepts, because the node would check each of its parts.
+/// Adds an error if the file path in `field` is longer than Linux accepts. Without this limit, the node would have to
+/// check every component of a huge file path.
 pub(super) fn check_path_length(object: &Value, path: &str, field: &str, causes: &mut Causes) {
     let length = object[field].as_str().map_or(0, str::len);
     if length >= PATH_BYTES_MAX {
@@ -274,7 +275,7 @@ fn is_root(path: &str) -> bool {
     depth == 0
 }
 
-/// The `ResourceRequirements` at `path`, of a container or a pod.
+/// Validates the `ResourceRequirements` of a container or a pod at `path`.
 pub(super) fn resources(resources: &Value, path: &str, causes: &mut Causes) {
     for field in ["limits", "requests"] {
         for (name, text) in resources[field].as_object().into_iter().flatten() {
@@ -360,7 +361,7 @@ fn check_probe_port(port: &Value, path: &str, causes: &mut Causes) {
     }
 }
 
-/// A port of a container: its number, or the name that it has there.
+/// Validates a reference to a container port, which is either a port number or a port name.
 pub(super) fn port_number_or_name(port: &Value, path: &str, causes: &mut Causes) {
     match port {
         Value::String(name) => check_name(causes, path, name, names::port_name),
@@ -372,7 +373,7 @@ pub(super) fn port_number_or_name(port: &Value, path: &str, causes: &mut Causes)
 mod tests {
     use super::*;
 
-    /// The errors for a container that is valid except for one field.
+    /// Sets the field `member` of a valid container to `value`, and returns the validation errors.
     fn causes(member: &str, value: Value) -> String {
         let mut object = json!({"name": "c", "image": "i"});
         object[member] = value;
@@ -502,7 +503,7 @@ mod tests {
     }
 
     #[test]
-    fn no_path_is_longer_than_linux_takes() {
+    fn paths_longer_than_the_linux_limit_are_refused() {
         let long = "/a".repeat(PATH_BYTES_MAX / 2);
         let refusal = |field: &str| format!("c.{field}: Too long: may not be more than 4095 bytes");
         for field in ["terminationMessagePath", "workingDir"] {

@@ -1,4 +1,4 @@
-//! Validates Endpoints and EndpointSlices, with the rules and texts of Kubernetes.
+//! Validates Endpoints and EndpointSlices. The rules and error messages are the same as in Kubernetes.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ const ENDPOINTS_MAX: usize = 1_000;
 /// The maximum number of ports in a slice, and of addresses in an endpoint, as in Kubernetes.
 const PORTS_OR_ADDRESSES_MAX: usize = 100;
 
-/// `v1 Endpoints`.
+/// Validates a `v1 Endpoints` object.
 pub(crate) fn endpoints(object: &Value, causes: &mut Causes) {
     const LISTS: [&str; 2] = ["addresses", "notReadyAddresses"];
     for (path, subset) in each(object, "", "subsets") {
@@ -33,7 +33,7 @@ pub(crate) fn endpoints(object: &Value, causes: &mut Causes) {
     }
 }
 
-/// `discovery.k8s.io/v1 EndpointSlice`.
+/// Validates a `discovery.k8s.io/v1 EndpointSlice`.
 pub(crate) fn slice(object: &Value, causes: &mut Causes) {
     const TYPES: [&str; 3] = ["FQDN", "IPv4", "IPv6"];
     match non_empty_str(&object["addressType"]) {
@@ -64,7 +64,7 @@ pub(crate) fn slice(object: &Value, causes: &mut Causes) {
     check_ports(object, "", causes);
 }
 
-/// A change of an EndpointSlice.
+/// Validates an update of an EndpointSlice.
 pub(crate) fn slice_update(new: &Value, current: &Value, causes: &mut Causes) {
     if new["addressType"] != current["addressType"] {
         causes.invalid("addressType", &new["addressType"], "field is immutable");
@@ -114,7 +114,7 @@ mod tests {
     use crate::resource::validate::Check;
 
     #[test]
-    fn each_rule_names_its_field() {
+    fn each_error_names_the_invalid_field() {
         let slice_with = |endpoint: Value| json!({"addressType": "IPv4", "endpoints": [endpoint]});
         let subset = |subset: Value| json!({ "subsets": [subset] });
         let table: [(Check, Value, &[&str]); 11] = [

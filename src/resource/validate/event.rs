@@ -1,4 +1,5 @@
-//! Validates Events. The core group accepts almost anything, for old clients; `events.k8s.io` is strict.
+//! Validates Events, which exist in two API groups. The core group accepts almost any Event, so that old clients keep
+//! working. The group `events.k8s.io` is strict.
 
 use serde_json::{Value, json};
 
@@ -30,7 +31,7 @@ const IMMUTABLE_FIELDS: [&str; 13] = [
     "reportingInstance",
 ];
 
-/// An Event of either group, as it is stored.
+/// Validates an Event of either API group, in the form in which it is stored.
 pub(crate) fn check(object: &Value, causes: &mut Causes) {
     let involved_namespace = &object["involvedObject"]["namespace"];
     let is_unset = involved_namespace.as_str().is_none_or(str::is_empty);
@@ -47,7 +48,8 @@ pub(crate) fn check(object: &Value, causes: &mut Causes) {
     }
 }
 
-/// A new Event of `events.k8s.io`. The paths are those of the core group, as in Kubernetes.
+/// Validates an Event that is created through `events.k8s.io`. As in Kubernetes, errors use the field names of the core
+/// group.
 pub(crate) fn check_create(object: &Value, causes: &mut Causes) {
     for field in ["eventTime", "reportingInstance", "action", "reason"] {
         if non_empty_str(&object[field]).is_none() {
@@ -86,7 +88,7 @@ pub(crate) fn check_create(object: &Value, causes: &mut Causes) {
     check_series(&object["series"], causes);
 }
 
-/// A change of an Event by a client of `events.k8s.io`.
+/// Validates an update of an Event through `events.k8s.io`.
 pub(crate) fn check_update(new: &Value, current: &Value, causes: &mut Causes) {
     kept::immutable(new, current, &IMMUTABLE_FIELDS, causes);
     if new["series"] != current["series"] {
@@ -117,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn the_core_group_lets_nearly_everything_pass() {
+    fn the_core_group_accepts_almost_any_event() {
         let other_namespace =
             json!({"metadata": {"namespace": "a"}, "involvedObject": {"namespace": "b"}});
         assert_eq!(
@@ -129,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newer_group_requires_its_fields() {
+    fn the_group_events_k8s_io_validates_events_strictly() {
         let valid = json!({
             "metadata": {"namespace": "a"}, "involvedObject": {"namespace": "a"}, "eventTime": "2026-01-01T00:00:00.000000Z",
             "reportingComponent": "example.com/x", "reportingInstance": "x-1", "action": "Do", "reason": "Test", "type": "Normal",

@@ -42,7 +42,7 @@ pub(crate) fn api_service(object: &Value, causes: &mut Causes) {
     let service = &spec["service"];
     if service.is_null() {
         // In Kubernetes, an APIService without a Service stands for a built-in API.
-        let detail = "an APIService without a Service may not have it";
+        let detail = "may not be set if spec.service is not set";
         if has_ca_bundle {
             causes.invalid("spec.caBundle", &json!("…"), detail);
         }
@@ -68,7 +68,8 @@ pub(crate) fn api_service(object: &Value, causes: &mut Causes) {
     }
 }
 
-/// Warns that an APIService cannot replace an API that Kagero serves itself. metrics-server tries to do that.
+/// Warns if an APIService tries to replace an API that Kagero serves itself. For example, the manifest of
+/// metrics-server has an APIService for `metrics.k8s.io`.
 pub(crate) fn warnings(object: &Value, _: Option<&Value>) -> Vec<String> {
     let group = object["spec"]["group"].as_str().unwrap_or_default();
     if object["spec"]["service"].is_null() || !is_built_in(group) {
@@ -84,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_apiservice_has_required_fields() {
+    fn invalid_api_service_fields_are_reported() {
         let errors_of = |spec: Value| {
             let mut causes = Causes::default();
             api_service(

@@ -1,4 +1,4 @@
-//! The part of the table for CustomResourceDefinitions.
+//! Lists which fields of CustomResourceDefinitions Kagero supports. [`Fields`] describes the format of an entry.
 
 use super::Fields;
 

@@ -1,4 +1,4 @@
-//! The part of the table for API extensions: webhooks and admission policies.
+//! Lists which fields of webhooks and admission policies Kagero supports. [`Fields`] describes the format of an entry.
 
 use super::Fields;
 

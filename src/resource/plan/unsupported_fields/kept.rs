@@ -1,10 +1,12 @@
-//! The part of the table for certificates and flow control, and for kinds that Kagero only stores for other programs.
+//! Lists which fields Kagero supports in certificates, in flow control, and in the kinds that it only stores for other
+//! programs. [`Fields`] describes the format of an entry.
 
 use super::Handling::Info;
 use super::{Fields, Row, STATUS};
 
-/// A client that creates such an object gets a warning that Kagero does not act on it (`Rules::no_effect_reason`).
-const SPEC: Row = ("spec", Info("its author is told that nothing acts on it"));
+/// The `spec` of a kind that Kagero only stores. A client that creates an object of this kind gets a warning that the
+/// object has no effect (`Rules::no_effect_reason`).
+const SPEC: Row = ("spec", Info("the client is warned that this has no effect"));
 
 /// Sorted by name, for binary search.
 pub(super) static TYPES: &[Fields] = &[
@@ -14,7 +16,7 @@ pub(super) static TYPES: &[Fields] = &[
         "caBundle group groupPriorityMinimum insecureSkipTLSVerify version versionPriority",
         &[(
             "service",
-            Info("requests go there; but its type has the short name of another"),
+            Info("supported, but the short name of its type is ambiguous"),
         )],
     ),
     (
@@ -52,7 +54,7 @@ pub(super) static TYPES: &[Fields] = &[
         "distinguisherMethod matchingPrecedence priorityLevelConfiguration",
         &[(
             "rules",
-            Info("all of it is served; but its type Subject has the short name of another"),
+            Info("supported, but the short type name Subject is ambiguous"),
         )],
     ),
     ("LimitResponse", "queuing type", &[]),
@@ -70,7 +72,7 @@ pub(super) static TYPES: &[Fields] = &[
     (
         "PodCertificateRequest",
         "apiVersion kind metadata",
-        &[("spec", Info("its signer acts on it")), STATUS],
+        &[("spec", Info("read by the signer")), STATUS],
     ),
     ("PodTemplate", "apiVersion kind metadata template", &[]),
     (
@@ -104,7 +106,7 @@ pub(super) static TYPES: &[Fields] = &[
         "apiVersion kind metadata",
         &[(
             "driverName parameters",
-            Info("its author is told that nothing acts on it"),
+            Info("the client is warned that this has no effect"),
         )],
     ),
 ];

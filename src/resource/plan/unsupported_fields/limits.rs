@@ -1,4 +1,5 @@
-//! The part of the table for ResourceQuotas, LimitRanges and autoscalers.
+//! Lists which fields of ResourceQuotas, LimitRanges and autoscalers Kagero supports. [`Fields`] describes the format
+//! of an entry.
 
 use super::Handling::{Info, Warned};
 use super::When::NonEmpty;
@@ -46,7 +47,7 @@ pub(super) static TYPES: &[Fields] = &[
     (
         "MetricTarget",
         "averageUtilization averageValue value",
-        &[("type", Info("follows from the other fields"))],
+        &[("type", Info("implied by the other fields"))],
     ),
     ("ObjectMetricSource", "describedObject metric target", &[]),
     ("PodsMetricSource", "metric target", &[]),

@@ -1,4 +1,4 @@
-//! The part of the table for the fields that control scheduling.
+//! Lists which scheduling fields Kagero supports. [`Fields`] describes the format of an entry.
 
 use super::Fields;
 use super::Handling::Info;
@@ -22,7 +22,7 @@ pub(super) static TYPES: &[Fields] = &[
     (
         "PriorityClass",
         "apiVersion globalDefault kind metadata preemptionPolicy value",
-        &[("description", Info("for people"))],
+        &[("description", Info("only read by humans"))],
     ),
     (
         "Toleration",

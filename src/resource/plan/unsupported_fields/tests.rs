@@ -1,4 +1,5 @@
-//! Tests the warnings and refusals, and that the table has every field of the schema.
+//! Tests the warnings and errors for unsupported fields. Also tests that the table `TYPES` lists every field of the
+//! schema.
 
 use std::collections::BTreeMap;
 
@@ -113,51 +114,51 @@ fn templates_are_checked_only_when_they_change() {
         scaled["spec"]["replicas"] = json!(2);
         assert_eq!(warnings(kind, &scaled, Some(&with_device("a"))), [""; 0]);
     }
-    let maps = find("", "v1", "configmaps").unwrap();
-    assert!(warnings(maps, &with_device("a"), None).is_empty());
+    let config_maps = find("", "v1", "configmaps").unwrap();
+    assert!(warnings(config_maps, &with_device("a"), None).is_empty());
 }
 
-/// The types that requests contain: those of the kinds and their subresources, and the options of a deletion.
+/// The types that can be the body of a request: all kinds, their subresources, and `DeleteOptions`.
 fn roots() -> Vec<&'static Type> {
     let mut roots = vec![schema::root("v1", "DeleteOptions").unwrap()];
-    // Objects of other versions are translated first.
+    // Skip kinds that are translated to another API version before they are checked.
     for kind in kinds().iter().filter(|kind| kind.translation().is_none()) {
         roots.push(schema::root(&kind.api_version(), kind.kind).unwrap());
-        // Options come in the query, not as an object.
+        // A client sends options in the URL's query, not in the body.
         let has_body = |sub: &&Subresource| !sub.kind.ends_with("Options");
         for sub in kind.subresources.iter().filter(has_body) {
-            let group = if sub.group.is_empty() { "" } else { "/" };
-            let version = format!("{}{group}{}", sub.group, sub.version);
+            let slash = if sub.group.is_empty() { "" } else { "/" };
+            let version = format!("{}{slash}{}", sub.group, sub.version);
             roots.push(schema::root(&version, sub.kind).unwrap());
         }
     }
     roots
 }
 
-/// The errors in the table's row for a type.
+/// Compares a type's entry in the table with the type's schema, and returns the mistakes in the entry.
 fn table_errors(ty: &Type, served: &str, rows: &[Row]) -> Vec<String> {
     let name = ty.short_name();
     let served: Vec<&str> = served.split_whitespace().collect();
-    let others: Vec<&str> = rows
+    let unsupported: Vec<&str> = rows
         .iter()
         .flat_map(|(names, _)| names.split(' '))
         .collect();
     let mut errors = Vec::new();
     for field in ty.fields().iter().map(|field| field.name) {
-        match (served.contains(&field), others.contains(&field)) {
+        match (served.contains(&field), unsupported.contains(&field)) {
             (false, false) => errors.push(format!("{name}.{field} is not in the table")),
             (true, true) => errors.push(format!("{name}.{field} is listed twice")),
             _ => {}
         }
     }
-    for field in served.iter().chain(&others) {
+    for field in served.iter().chain(&unsupported) {
         let step = field.split('.').next().unwrap();
         if ty.field(step).is_none() {
             errors.push(format!("{name} has no {field}"));
         }
         if step != *field && !served.contains(&step) {
             errors.push(format!(
-                "{name}.{step} is not served, so say nothing of {field}"
+                "{name}.{step} is not served, so {field} must not be listed"
             ));
         }
     }
@@ -166,9 +167,9 @@ fn table_errors(ty: &Type, served: &str, rows: &[Row]) -> Vec<String> {
 
 #[test]
 fn every_field_of_every_kind_is_supported_or_reported() {
-    let mut todo = roots();
+    let mut unvisited = roots();
     let (mut seen, mut errors) = (BTreeMap::new(), Vec::new());
-    while let Some(ty) = todo.pop() {
+    while let Some(ty) = unvisited.pop() {
         let name = ty.short_name();
         if let Some(other) = seen.insert(name, ty) {
             // The table cannot distinguish types with the same short name.
@@ -179,19 +180,19 @@ fn every_field_of_every_kind_is_supported_or_reported() {
         let (served, rows) = fields(ty);
         errors.extend(table_errors(ty, served, rows));
         let served = served.split_whitespace().filter_map(|name| ty.field(name));
-        todo.extend(served.filter_map(|field| field.shape.object()));
+        unvisited.extend(served.filter_map(|field| field.shape.object()));
     }
     assert!(errors.is_empty(), "{}", errors.join("\n"));
     for types in TYPES {
         for (name, ..) in types {
-            assert!(seen.contains_key(name), "no request carries a {name}");
+            assert!(seen.contains_key(name), "{name} is in the table, but no request uses it");
         }
         assert!(types.is_sorted_by_key(|(name, ..)| *name));
     }
 }
 
 #[test]
-fn a_field_that_the_table_lacks_is_found() {
+fn missing_duplicate_and_unknown_fields_in_the_table_are_reported() {
     let ty = schema::find("api.core.v1.Capabilities").unwrap();
     let warned: &[Row] = &[("drop", Handling::Warned(When::NonEmpty))];
     assert_eq!(
@@ -210,7 +211,7 @@ fn a_field_that_the_table_lacks_is_found() {
 }
 
 #[test]
-fn field_that_is_unsafe_to_ignore_is_refused_by_its_path() {
+fn a_field_that_is_unsafe_to_ignore_is_refused_and_the_error_has_its_path() {
     let localhost = json!({"type": "Localhost", "localhostProfile": "p"});
     let refused = [
         (
@@ -245,13 +246,13 @@ fn field_that_is_unsafe_to_ignore_is_refused_by_its_path() {
         check(kind, &object, Some(&object), &mut causes);
         assert!(
             causes.is_empty(),
-            "an unchanged field is accepted: {causes}"
+            "an unchanged field should be accepted: {causes}"
         );
     }
 }
 
 #[test]
-fn other_kinds_are_checked_too() {
+fn supported_account_fields_and_app_armor_profiles_cause_no_warning() {
     let warnings_for = |plural: &str, object: Value| {
         let kind = kinds().iter().find(|kind| kind.plural == plural).unwrap();
         warnings(kind, &object, None)

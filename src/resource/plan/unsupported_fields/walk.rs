@@ -12,13 +12,14 @@ use crate::resource::schema::{self, Shape, Type};
 use crate::resource::validate::Causes;
 use crate::resource::validate::pod_warnings;
 
-/// The maximum number of warnings for one object. The reply holds even fewer, and a client that has fixed a hundred can
-/// send the object again.
+/// The maximum number of warnings for one object. The HTTP reply has an even lower limit. To see further warnings, a
+/// client can fix the reported fields and send the object again.
 const WARNINGS_MAX: usize = 100;
 const IGNORED_WARNING: &str = "not served by Kagero yet; ignored";
 const BLOCKS_POD_WARNING: &str = "not served by Kagero yet; the pod will not start";
 
-/// The types that can contain an unsupported field. Other types need no check, and most objects use few of these.
+/// The types that can contain an unsupported field, directly or in a nested object. All other types are skipped, which
+/// saves most of the work for a typical object.
 static CHECKED_TYPES: LazyLock<BTreeSet<&str>> = LazyLock::new(|| {
     let is_reported = |row: &Row| !matches!(row.1, Handling::Info(_));
     let with_reported_fields = TYPES
@@ -46,8 +47,8 @@ static CHECKED_TYPES: LazyLock<BTreeSet<&str>> = LazyLock::new(|| {
 });
 const POD_SPEC: &str = "PodSpec";
 
-/// The supported fields of a type, and the table's rows for its other fields. Empty if the table does not have the
-/// type.
+/// Looks up a type in [`TYPES`]. Returns the names of its supported fields, and the rows for its other fields. Both are
+/// empty if the type is not listed.
 pub(super) fn fields(ty: &Type) -> (&'static str, &'static [Row]) {
     let name = ty.short_name();
     let mut entries = TYPES.into_iter().filter_map(|types| {
@@ -61,8 +62,8 @@ pub(super) fn fields(ty: &Type) -> (&'static str, &'static [Row]) {
 
 /// Adds a warning for each ignored field, and an error for each field that is refused.
 ///
-/// Values that are the same in `before` are not checked again. So scaling a Deployment gives no warnings about its
-/// template, and objects accepted by an older version can still be changed.
+/// `before` is the stored object, if this is an update. Unchanged values are not checked again. For example, scaling a
+/// Deployment gives no warnings about its template. Objects that an older Kagero accepted can also still be updated.
 pub(in crate::resource) fn check(
     kind: &registry::Row<'_>,
     object: &Value,
@@ -105,7 +106,7 @@ struct Walk<'a> {
 }
 
 impl Walk<'_> {
-    /// Checks the fields of an object for which `should_check` is true.
+    /// Checks the fields of an object. Skips a field if `should_check` returns false for the field's name.
     fn check_object(
         &mut self,
         object: &Value,
@@ -129,8 +130,8 @@ impl Walk<'_> {
         if name == POD_SPEC {
             for list in ["initContainers", "containers"] {
                 let containers = object[list].as_array().into_iter().flatten();
-                for (at, container) in containers.enumerate() {
-                    let path = format!("{path}.{list}[{at}]");
+                for (index, container) in containers.enumerate() {
+                    let path = format!("{path}.{list}[{index}]");
                     let mut warnings = Vec::new();
                     pod_warnings::container(container, &path, &mut warnings);
                     for text in warnings {
@@ -149,8 +150,8 @@ impl Walk<'_> {
             };
             let path = join_path(path, name);
             if let (Shape::List(_), Some(items)) = (field.shape, value.as_array()) {
-                for (at, item) in items.iter().enumerate() {
-                    self.check_object(item, ty, &format!("{path}[{at}]"), &|_| true);
+                for (index, item) in items.iter().enumerate() {
+                    self.check_object(item, ty, &format!("{path}[{index}]"), &|_| true);
                 }
             } else if value.is_object() {
                 self.check_object(value, ty, &path, &|_| true);
@@ -190,14 +191,14 @@ impl Handling {
         match self {
             Self::Info(_) => false,
             Self::Warned(when) | Self::BlocksPod(when) | Self::Refused(when, _) => {
-                when.holds(value)
+                when.matches(value)
             }
         }
     }
 }
 
 impl When {
-    fn holds(self, value: &Value) -> bool {
+    fn matches(self, value: &Value) -> bool {
         match self {
             Self::NonEmpty => match value {
                 Value::Null | Value::Bool(false) => false,

@@ -1,4 +1,5 @@
-//! The part of the table for workloads, the objects that create pods.
+//! Lists which fields of workloads Kagero supports. Workloads are the objects that create pods. [`Fields`] describes
+//! the format of an entry.
 
 use super::Handling::Warned;
 use super::When::NonEmpty;

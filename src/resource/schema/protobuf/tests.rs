@@ -1,4 +1,4 @@
-//! Tests protobuf bodies that kubectl really sends, and invalid ones.
+//! Tests the decoder with protobuf bodies that were recorded from kubectl, and with invalid bodies.
 
 use proptest::prelude::*;
 use serde_json::json;
@@ -67,7 +67,7 @@ fn objects_of_kubectl_pass_strict_validation() {
     }
 }
 
-/// The body of a request with this message.
+/// Builds a request body that contains the encoded object `raw`.
 fn envelope(api_version: &str, kind: &str, raw: &[u8]) -> Vec<u8> {
     let ty = [field(1, api_version.as_bytes()), field(2, kind.as_bytes())].concat();
     [MAGIC.to_vec(), field(1, &ty), field(2, raw)].concat()
@@ -89,7 +89,7 @@ fn malformed(body: &[u8]) -> (usize, &'static str) {
 
 #[test]
 fn zeros_are_kept_only_in_pointer_fields() {
-    // DeploymentSpec: replicas (1, pointer) 0, minReadySeconds (5) 0, paused (7) false.
+    // In DeploymentSpec: replicas = 0 (tag 1, a pointer), minReadySeconds = 0 (tag 5), paused = false (tag 7).
     let body = envelope(
         "apps/v1",
         "Deployment",
@@ -100,7 +100,7 @@ fn zeros_are_kept_only_in_pointer_fields() {
 
 #[test]
 fn times_are_rfc_3339() {
-    // Lease.spec.renewTime (4), a MicroTime of 1 s and 2000 ns; metadata.creationTimestamp (8), a Time of 1 s.
+    // metadata.creationTimestamp (tag 8) is a Time of 1 s. spec.renewTime (tag 4) is a MicroTime of 1 s and 2000 ns.
     let raw = [
         field(1, &field(8, &[0x08, 1])),
         field(2, &field(4, &[0x08, 1, 0x10, 0xd0, 0x0f])),
@@ -127,7 +127,7 @@ fn raw_extensions_are_json() {
 
 #[test]
 fn maps_of_lists_are_unwrapped() {
-    // SubjectAccessReviewSpec.extra (5): one entry with two items.
+    // SubjectAccessReviewSpec.extra has tag 5. Here it has one entry, whose value is a list of two items.
     let entry = [
         field(1, b"k"),
         field(2, &[field(1, b"a"), field(1, b"b")].concat()),
@@ -141,7 +141,7 @@ fn maps_of_lists_are_unwrapped() {
     assert_eq!(
         decode(&body).unwrap().get("spec"),
         None,
-        "a message without a metadata field"
+        "a body with only empty metadata should have no spec"
     );
     let body = envelope(
         "authorization.k8s.io/v1",
@@ -156,7 +156,7 @@ fn maps_of_lists_are_unwrapped() {
 
 #[test]
 fn integers_may_be_packed() {
-    // PodSpec.securityContext (14).supplementalGroups (4).
+    // PodSpec.securityContext has tag 14, and its field supplementalGroups has tag 4.
     let groups = field(2, &field(14, &field(4, &[1, 0x96, 1])));
     let pod = decode(&envelope("v1", "Pod", &groups)).unwrap();
     assert_eq!(
@@ -182,7 +182,7 @@ fn unknown_fields_are_skipped() {
 }
 
 #[test]
-fn bad_bodies_are_typed_errors() {
+fn each_kind_of_invalid_body_gives_its_own_error() {
     assert_eq!(decode(b"{}"), Err(DecodeError::NoEnvelope));
     assert_eq!(decode(b""), Err(DecodeError::NoEnvelope));
     let unknown = decode(&envelope("v1", "Frob", b"")).unwrap_err();
@@ -207,7 +207,7 @@ fn bad_bodies_are_typed_errors() {
     let not_a_message = envelope("v1", "Pod", &[0x08, 1]);
     assert_eq!(
         malformed(&not_a_message).1,
-        "a value of another type than the field's"
+        "a value whose type does not match the field"
     );
     let too_late = envelope(
         "v1",
@@ -221,7 +221,7 @@ fn bad_bodies_are_typed_errors() {
 }
 
 #[test]
-fn a_body_cut_anywhere_is_an_error_or_a_shorter_object() {
+fn the_error_offset_for_a_truncated_body_is_inside_the_body() {
     for Recording { body, .. } in recordings() {
         for length in 0..body.len() {
             if let Err(DecodeError::Malformed { offset, .. }) = decode(&body[..length]) {
@@ -232,7 +232,7 @@ fn a_body_cut_anywhere_is_an_error_or_a_shorter_object() {
 }
 
 proptest! {
-    // A failure is pinned as a test of its own, not in a file beside the sources.
+    // Do not save failing inputs to a file next to the sources. Write a separate test for a failing input instead.
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
@@ -244,9 +244,9 @@ proptest! {
     }
 
     #[test]
-    fn changed_bytes_never_panic(which in 0..1000_usize, changes in proptest::collection::vec((0..2000_usize, any::<u8>()), 1..8)) {
+    fn changed_bytes_never_panic(recording_index in 0..1000_usize, changes in proptest::collection::vec((0..2000_usize, any::<u8>()), 1..8)) {
         let recordings = recordings();
-        let mut body = recordings[which % recordings.len()].body.clone();
+        let mut body = recordings[recording_index % recordings.len()].body.clone();
         for (at, byte) in changes {
             let at = at % body.len();
             body[at] = byte;

@@ -10,7 +10,7 @@ use crate::resource::limits::Meter;
 /// Maximum length of a varint, in bytes: 64 bits in groups of 7.
 const MAX_VARINT_BYTES: usize = 10;
 
-/// Reads the bytes of one message from front to back. For errors it knows its position in the whole body.
+/// Reads the bytes of one message in order. Tracks the position in the whole body, for error messages.
 #[derive(Clone)]
 pub(super) struct Reader<'a> {
     bytes: &'a [u8],
@@ -19,7 +19,7 @@ pub(super) struct Reader<'a> {
     meter: &'a Meter,
 }
 
-/// A field's value, as far as the wire format defines it, and its position.
+/// The raw value of a field, before the schema gives it a type, and the position of the value in the body.
 #[derive(Clone)]
 pub(super) struct Scalar<'a> {
     offset: usize,
@@ -53,8 +53,8 @@ impl<'a> Reader<'a> {
         self.bytes.is_empty()
     }
 
-    /// Skips this prefix if it comes next.
-    pub(super) fn expect(&mut self, prefix: &[u8]) -> Option<()> {
+    /// Skips `prefix`. Returns `None` if the remaining bytes do not start with `prefix`.
+    pub(super) fn skip_prefix(&mut self, prefix: &[u8]) -> Option<()> {
         self.bytes = self.bytes.strip_prefix(prefix)?;
         self.offset += prefix.len();
         Some(())
@@ -167,9 +167,9 @@ impl<'a> Reader<'a> {
 }
 
 impl<'a> Scalar<'a> {
-    /// Counts one value.
+    /// Counts this value towards the limit on the number of values in a body.
     pub(super) fn count(&self) -> Result<(), DecodeError> {
-        self.meter.count_value(0).map_err(DecodeError::too_much)
+        self.meter.count_value(0).map_err(DecodeError::limit_exceeded)
     }
 
     pub(super) fn varint(&self) -> Result<u64, DecodeError> {
@@ -179,7 +179,7 @@ impl<'a> Scalar<'a> {
         }
     }
 
-    /// A double that JSON can represent.
+    /// Reads a double. Infinity and NaN are errors, because JSON cannot represent them.
     pub(super) fn double(&self) -> Result<Value, DecodeError> {
         let Wire::Fixed64(bits) = self.wire else {
             return Err(self.wrong_type_error());
@@ -199,7 +199,7 @@ impl<'a> Scalar<'a> {
     fn wrong_type_error(&self) -> DecodeError {
         DecodeError::Malformed {
             offset: self.offset,
-            reason: "a value of another type than the field's",
+            reason: "a value whose type does not match the field",
         }
     }
 }

@@ -99,8 +99,8 @@ fn wrong_types_are_reported_with_go_type_names() {
 }
 
 #[test]
-fn texts_that_are_read_while_decoding_are_checked() {
-    let quantity = |text: &str| {
+fn quantities_base64_and_times_are_checked() {
+    let is_valid_quantity = |text: &str| {
         let requests = json!({"cpu": text});
         let object = json!({"spec": {"hard": requests}});
         problems("v1", "ResourceQuota", &object).is_empty()
@@ -108,10 +108,10 @@ fn texts_that_are_read_while_decoding_are_checked() {
     for good in [
         "1", "0.5", ".5", "100m", "1Gi", "1e3", "1E3", "-1", "1E", "12e-3", "5n",
     ] {
-        assert!(quantity(good), "{good}");
+        assert!(is_valid_quantity(good), "{good}");
     }
     for bad in ["", "m", "1gi", "1.2.3", "1 Gi", "1e", "x", "."] {
-        assert!(!quantity(bad), "{bad}");
+        assert!(!is_valid_quantity(bad), "{bad}");
     }
     let object = json!({"data": {"a": "aGVsbG8=", "b": "not base64!"}});
     assert_eq!(
@@ -125,7 +125,7 @@ fn texts_that_are_read_while_decoding_are_checked() {
 }
 
 #[test]
-fn problems_are_bounded() {
+fn the_number_of_problems_is_limited() {
     let many: serde_json::Map<String, Value> =
         (0..500).map(|n| (format!("x{n}"), json!(1))).collect();
     let object = json!({"spec": many});
@@ -133,7 +133,7 @@ fn problems_are_bounded() {
 }
 
 #[test]
-fn nothing_is_stored_that_clients_in_go_cannot_read() {
+fn values_that_go_clients_cannot_parse_are_rejected() {
     for time in [
         "2020-01-01 00:00:00Z",
         "2020-01-01T00:00Z",
