@@ -25,7 +25,7 @@ use super::directory::Directory;
 use super::edges::CLOSE_TIMEOUT;
 use super::leftovers;
 use super::machine::{Capacity, Usage};
-use super::status::{condition, items};
+use super::status::{is_condition_true, items};
 use super::{RuntimeChoice, edges};
 use crate::actors::protocol::messages::ClusterStatus;
 use crate::env::entropy::Entropy;
@@ -240,7 +240,7 @@ impl Cluster {
     /// Removes the pods of a node that was killed.
     pub async fn remove_pods(&self, index: usize) -> anyhow::Result<()> {
         let node = &self.nodes[index];
-        let wiped = async { leftovers::wipe(&*self.runtime(node).await?).await };
+        let wiped = async { leftovers::remove_pods(&*self.runtime(node).await?).await };
         wiped.await.with_context(|| removal_context(node))?;
         Ok(())
     }
@@ -372,7 +372,7 @@ impl Cluster {
             .map_err(|error| error.to_string())?;
         let ready = items(&nodes)
             .iter()
-            .filter(|node| condition(node, "Ready"))
+            .filter(|node| is_condition_true(node, "Ready"))
             .count();
         if ready < self.nodes.len() {
             return Err(format!(
@@ -409,7 +409,7 @@ impl Cluster {
         let clearing = self.nodes.iter().map(async |node: &LocalNode| {
             let cleared = async {
                 let runtime = self.runtime(node).await?;
-                leftovers::clear(&*runtime, node.died_at).await?;
+                leftovers::remove_pods_of_dead_node(&*runtime, node.died_at).await?;
                 runtime.retire().await?;
                 anyhow::Ok(())
             };

@@ -79,7 +79,7 @@ impl DevArgs {
             Err(signal) => return on_signal(signal),
         };
         let prepared = async {
-            leftovers::collect().await;
+            leftovers::remove_orphans().await;
             edges::provide_web_image(runtime).await?;
             let layout = Layout {
                 nodes: self.nodes,
@@ -190,7 +190,7 @@ async fn supervise(cluster: &mut Cluster, mut news: News) -> anyhow::Result<()> 
         for (index, (name, _)) in addresses.iter().enumerate() {
             if let Some(status) = cluster.nodes[index].take_exit_status() {
                 print_stderr(format_args!("{name} ended ({status}); restarting it"));
-                news.on_end(name);
+                news.on_exit(name);
                 ended.push(index);
             }
         }

@@ -1,7 +1,7 @@
 //! `kagero evict`: announces that a node's machine will be taken away soon.
 //!
-//! It does not wait for the consequences: the node hands over leadership and its vote, and its pods are replaced.
-//! `kubectl get nodes,pods -w` shows that.
+//! After the announcement, the node hands over its leadership and its vote, and its pods are replaced. The command does
+//! not wait for these steps. `kubectl get nodes,pods -w` shows their progress.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ latest. A process that starts on the node later is not affected. To cancel: kube
 
 Exit codes: 0 announced, 1 failed (no such node, no answer), 2 bad usage.";
 
-/// The path of announcements in a node's API.
+/// The API path to which the announcement is sent.
 pub const PATH: &str = "/kagero/v1/evictions";
 
 /// Arguments of `kagero evict`.
@@ -36,7 +36,7 @@ pub struct EvictArgs {
     #[arg(value_name = "NODE")]
     pub node: String,
     /// When the machine goes away: 30s, 2m, 1m30s
-    #[arg(long = "in", value_name = "DURATION", default_value = "30s", value_parser = duration)]
+    #[arg(long = "in", value_name = "DURATION", default_value = "30s", value_parser = parse_duration)]
     pub within: Duration,
     /// API of any node, HOST:PORT
     #[arg(long, env = "KAGERO_API", value_name = "HOST:PORT", default_value = "127.0.0.1:6443", value_parser = super::address)]
@@ -82,7 +82,7 @@ impl EvictArgs {
 }
 
 /// Parses a duration such as `1m30s`.
-fn duration(text: &str) -> Result<Duration, String> {
+fn parse_duration(text: &str) -> Result<Duration, String> {
     let expected = "expected a duration such as 30s, 2m or 1m30s";
     let parsed: SignedDuration = text.parse().map_err(|_| expected.to_owned())?;
     let parsed =
@@ -106,11 +106,11 @@ mod tests {
             ("1m30s", 90),
             ("24h", 86_400),
         ] {
-            assert_eq!(duration(text), Ok(Duration::from_secs(seconds)), "{text}");
+            assert_eq!(parse_duration(text), Ok(Duration::from_secs(seconds)), "{text}");
         }
-        assert_eq!(duration("500ms"), Ok(Duration::from_millis(500)));
+        assert_eq!(parse_duration("500ms"), Ok(Duration::from_millis(500)));
         for text in ["", "30", "soon", "-5s", "25h", "30 s ago", "9999999999999h"] {
-            assert!(duration(text).is_err(), "{text}");
+            assert!(parse_duration(text).is_err(), "{text}");
         }
     }
 }

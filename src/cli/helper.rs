@@ -1,10 +1,11 @@
-//! Gives `dev` and `demo` the rights for the pods' network, if their user is not root but may use Docker.
+//! Lets `dev` and `demo` set up the pods' network for a user who is not root but may use Docker.
 //!
-//! Such a user may start a container with any rights, so the user gains no new rights here. The command starts this
-//! program in a helper container, and sends it its own arguments, files and terminal over a socket. The helper
-//! ([`inside`]) runs the same command again, as the same user but with the capabilities
-//! [`NETWORK_CAPABILITIES`](crate::env::node_network::NETWORK_CAPABILITIES). The first process only forwards signals
-//! and the exit code.
+//! The command starts this program in a *helper container*. Over a socket, the command sends the helper its arguments,
+//! its environment and its open files. The helper ([`inside`]) runs the same command again, as the same user but with
+//! the capabilities [`NETWORK_CAPABILITIES`](crate::env::node_network::NETWORK_CAPABILITIES). From then on, the
+//! original process only forwards signals to the helper and returns the helper's exit code.
+//!
+//! The user gains no new rights, because a user of Docker may already start a container with any rights.
 
 pub(super) mod inside;
 
@@ -30,17 +31,17 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::time::timeout;
 
 use super::signals::Stop;
-use super::{Reported, RuntimeChoice, edges, print_stderr};
+use super::{AlreadyReported, RuntimeChoice, edges, print_stderr};
 use crate::env::entropy::Entropy;
 use crate::env::node_network::has_network_capabilities;
 
 /// How many files the helper gets: standard input, output and error, the working directory, and the mount namespace.
 const FILE_COUNT: usize = 5;
-/// The helper's first line if the command has started. Any other first line is an error message. The second line is the
-/// exit code.
+/// The first line that the helper sends if it has started the command. Any other first line is an error message. When
+/// the command ends, the helper sends the exit code as a second line.
 const STARTED: &str = "started";
 
-/// Timeout for the helper's password. The helper sends it at once; the timeout allows for a busy machine.
+/// How long to wait for the helper's password. The helper sends the password at once, but the machine may be busy.
 const PASSWORD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What the helper runs, as one line of JSON.
@@ -93,7 +94,7 @@ impl RuntimeArgs {
     }
 }
 
-/// The connection to a helper whose command runs. When this is dropped, the helper stops the command.
+/// The connection to a helper that is running the command. When the connection is dropped, the helper stops the command.
 pub(super) struct Helper(Lines<BufReader<UnixStream>>);
 
 impl Helper {
@@ -122,11 +123,11 @@ impl Helper {
             "a helper container gives this command the rights to change the machine's network; with --no-helper, Services do not work",
         );
         stream.writable().await?;
-        send_files(&stream).context("sending it the terminal")?;
-        let request = serde_json::to_string(&Request::of_this_process()?)?;
+        send_files(&stream).context("sending files to the helper")?;
+        let request = serde_json::to_string(&Request::for_this_process()?)?;
         stream.write_all(format!("{request}\n").as_bytes()).await?;
         let mut lines = BufReader::new(stream).lines();
-        let answer = lines.next_line().await?.context("it ended")?;
+        let answer = lines.next_line().await?.context("the helper ended")?;
         ensure!(answer == STARTED, answer);
         Ok(Self(lines))
     }
@@ -138,14 +139,14 @@ impl Helper {
                 Ok(line) => break line?,
                 Err(signal) => {
                     let line = format!("{signal}\n");
-                    // If the helper has just ended, the next read shows that.
+                    // A write fails if the helper has just ended. The next read detects the end.
                     let _ = self.0.get_mut().write_all(line.as_bytes()).await;
                 }
             }
         };
         match line.and_then(|code| code.parse().ok()) {
             Some(0) => Ok(()),
-            Some(code) => Err(Reported(code).into()),
+            Some(code) => Err(AlreadyReported(code).into()),
             None => bail!(
                 "the command in the helper container was killed; the next start removes its pods"
             ),
@@ -154,8 +155,8 @@ impl Helper {
 }
 
 impl Request {
-    /// This process's command, with the runtime already chosen, so that it starts no further helper.
-    fn of_this_process() -> io::Result<Self> {
+    /// Describes this process's command. The overridden variables keep the new process from starting another helper.
+    fn for_this_process() -> io::Result<Self> {
         let overrides = [("KAGERO_RUNTIME", "docker"), ("KAGERO_NO_HELPER", "true")];
         let overrides = overrides.map(|(name, value)| (name.into(), value.into()));
         Ok(Self {
@@ -168,23 +169,24 @@ impl Request {
     }
 }
 
-/// Waits for the helper's connection. Any process in the machine's network can connect, even root in another container,
-/// but only the machine's own processes can see the helper's password.
+/// Waits until the helper connects and sends the password. Being root is not enough, because root in any container
+/// that uses the machine's network can connect. The password is in the helper's arguments, which other containers
+/// cannot see.
 async fn accept(listener: &UnixListener, password: &str) -> io::Result<UnixStream> {
     loop {
         let (mut stream, _) = listener.accept().await?;
         if stream.peer_cred()?.uid() != 0 {
             continue;
         }
-        let mut offered = vec![0; password.len()];
-        let read = timeout(PASSWORD_TIMEOUT, stream.read_exact(&mut offered)).await;
-        if matches!(read, Ok(Ok(_))) && offered == password.as_bytes() {
+        let mut sent_password = vec![0; password.len()];
+        let read_result = timeout(PASSWORD_TIMEOUT, stream.read_exact(&mut sent_password)).await;
+        if matches!(read_result, Ok(Ok(_))) && sent_password == password.as_bytes() {
             return Ok(stream);
         }
     }
 }
 
-/// Sends the helper's file descriptors, attached to a message of one byte.
+/// Sends the file descriptors to the helper. They are attached to a message of one byte.
 fn send_files(stream: &UnixStream) -> io::Result<()> {
     let (input, output, errors) = (io::stdin(), io::stdout(), io::stderr());
     let directory = rustix::fs::open(".", OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
@@ -218,9 +220,9 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("socket");
         let listener = UnixListener::bind(&path).unwrap();
-        for offered in ["", "wrong1", "right2"] {
+        for sent_password in ["", "wrong1", "right2"] {
             let mut client = UnixStream::connect(&path).await.unwrap();
-            client.write_all(offered.as_bytes()).await.unwrap();
+            client.write_all(sent_password.as_bytes()).await.unwrap();
         }
         let mut accepted = accept(&listener, "right").await.unwrap();
         assert_eq!(accepted.read_u8().await.unwrap(), b'2');

@@ -1,6 +1,7 @@
 //! `kagero image`: imports, pulls, lists and removes images of `--runtime kagero` on this machine.
 //!
-//! It works on the files in `--image-dir` directly, so nodes need not run. They notice changes at once.
+//! The command works directly on the files in `--image-dir`, so no node has to be running. Running nodes see the
+//! changes at once.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -29,7 +30,7 @@ Each machine has images of its own. All nodes of a machine share them. As root.
 
 Exit codes: 0 done, 1 failed, 2 bad usage.";
 
-/// Digits of an image's id in the table, like Docker's.
+/// How many digits of an image's id the table shows. Docker shows the same number.
 const ID_DIGITS: usize = 12;
 const BYTES_PER_MB: f64 = 1e6;
 

@@ -46,7 +46,7 @@ pub struct TokenArgs {
     #[arg(value_name = "NAME", value_parser = token_name)]
     pub name: String,
     /// Names that nodes with this token may have; * stands for any text
-    #[arg(long, value_name = "PATTERN,…", value_delimiter = ',', required = true, value_parser = pattern)]
+    #[arg(long, value_name = "PATTERN,…", value_delimiter = ',', required = true, value_parser = node_pattern)]
     pub nodes: Vec<String>,
     /// Labels that these nodes get. With KEY=* each node may choose its own by --node-labels; others it may not have
     #[arg(long, value_name = "KEY=VALUE,…", value_delimiter = ',', value_parser = allowed_label)]
@@ -89,7 +89,7 @@ fn token_name(text: &str) -> Result<String, String> {
 }
 
 /// Checks a pattern for names of nodes.
-fn pattern(text: &str) -> Result<String, String> {
+fn node_pattern(text: &str) -> Result<String, String> {
     names::node_name(&text.replace('*', "a")).map_or(Ok(text.to_owned()), |problem| {
         Err(format!("no node can have a name like `{text}`: {problem}"))
     })
@@ -103,8 +103,9 @@ fn allowed_label(text: &str) -> Result<(String, String), String> {
     }
 }
 
-/// The longest validity of a kubeconfig. A later version may compute the cluster's authorities in another way.
-const DAYS_MAX: u64 = 3_650;
+/// The longest time for which a kubeconfig or a token may be valid. There is a limit because a later version of Kagero
+/// may derive the cluster's certificate authorities in another way.
+const VALIDITY_DAYS_MAX: u64 = 3_650;
 
 /// Arguments of `kagero kubeconfig`.
 #[derive(Args, Debug)]
@@ -143,7 +144,7 @@ impl KubeconfigArgs {
         let user = self.user.as_deref().unwrap_or("admin");
         let credentials = Credentials::issue(&secret, user, &groups, self.validity)?;
         let name = format!("kagero-{}", secret.fingerprint());
-        super::print(kubeconfig::text(&name, &self.server, &credentials));
+        super::print(kubeconfig::render(&name, &self.server, &credentials));
         if self.user.is_some() && groups.is_empty() {
             super::print_stderr(format_args!(
                 "{user} may do nothing yet. To allow it: kubectl create rolebinding {user} -n NAMESPACE --clusterrole=edit --user={user}"
@@ -153,8 +154,9 @@ impl KubeconfigArgs {
     }
 }
 
+/// Parses a time such as `12h`, `90d` or `1y`.
 fn validity(text: &str) -> Result<Duration, String> {
-    const HOUR: u64 = 3_600;
+    const HOUR_SECONDS: u64 = 3_600;
     let invalid = || format!("`{text}` is not a time such as 12h, 90d or 1y, of at most 10y");
     let unit = text.chars().next_back().ok_or_else(invalid)?;
     let unit_hours = match unit {
@@ -165,9 +167,9 @@ fn validity(text: &str) -> Result<Duration, String> {
     };
     let number: u64 = text[..text.len() - 1].parse().map_err(|_| invalid())?;
     let hours = number.saturating_mul(unit_hours);
-    let is_valid = (1..=DAYS_MAX * 24).contains(&hours);
+    let is_valid = (1..=VALIDITY_DAYS_MAX * 24).contains(&hours);
     is_valid
-        .then(|| Duration::from_secs(hours * HOUR))
+        .then(|| Duration::from_secs(hours * HOUR_SECONDS))
         .ok_or_else(invalid)
 }
 

@@ -1,7 +1,7 @@
 //! Reads the current server and user from a kubeconfig, and adds or removes the contexts of a development cluster.
 //!
-//! A file is replaced atomically and is only readable by its owner (0600). Its other content is kept. Client
-//! certificates are the only supported user credentials.
+//! The kubeconfig file is replaced atomically, and only its owner can read it (mode 0600). Entries of other clusters
+//! are kept. The only supported user credentials are client certificates.
 
 use std::fs;
 use std::io::{self, Write};
@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use super::credentials::Credentials;
 
-const LISTS: [&str; 3] = ["clusters", "contexts", "users"];
+const ENTRY_LISTS: [&str; 3] = ["clusters", "contexts", "users"];
 
 /// The file that kubectl would use: the first one in `$KUBECONFIG`, or else `~/.kube/config`.
 pub fn default_path() -> Option<PathBuf> {
@@ -48,7 +48,7 @@ pub fn current_context(path: &Path) -> anyhow::Result<CurrentContext> {
         .with_context(|| format!("{path_text} has no cluster of context {current}"))?;
     let user = context["context"]["user"].as_str().unwrap_or_default();
     let user = find_entry(&config, "users", user).map_or(&Value::Null, |user| &user["user"]);
-    let read = || {
+    let read_server = || {
         let cluster = &cluster["cluster"];
         let url = cluster["server"].as_str().unwrap_or_default();
         let is_secure = url.starts_with("https://");
@@ -58,12 +58,12 @@ pub fn current_context(path: &Path) -> anyhow::Result<CurrentContext> {
             credentials: credentials.transpose()?,
         })
     };
-    read().with_context(|| format!("{path_text}, context {current}"))
+    read_server().with_context(|| format!("{path_text}, context {current}"))
 }
 
 /// Reads the certificates from a cluster's entry and a user's entry.
 fn credentials(path: &Path, cluster: &Value, user: &Value) -> anyhow::Result<Credentials> {
-    let pem = |entry: &Value, key: &str| {
+    let read_pem = |entry: &Value, key: &str| {
         if let Some(data) = entry[format!("{key}-data")].as_str() {
             let bytes = STANDARD
                 .decode(data)
@@ -75,13 +75,13 @@ fn credentials(path: &Path, cluster: &Value, user: &Value) -> anyhow::Result<Cre
         let Some(file) = entry[key].as_str() else {
             return Ok(None);
         };
-        // As kubectl does: relative to the kubeconfig.
+        // A relative path starts at the kubeconfig's directory, as in kubectl.
         let file = path.parent().unwrap_or(path).join(file);
         let text = fs::read_to_string(&file).with_context(|| format!("{key}: {}", file.display()));
         anyhow::Ok(Some(text?))
     };
-    let authorities = pem(cluster, "certificate-authority")?;
-    let user = pem(user, "client-certificate")?.zip(pem(user, "client-key")?);
+    let authorities = read_pem(cluster, "certificate-authority")?;
+    let user = read_pem(user, "client-certificate")?.zip(read_pem(user, "client-key")?);
     if user.is_none() {
         bail!(
             "this command understands only users with a client certificate; `kagero kubeconfig` makes one"
@@ -122,11 +122,11 @@ pub fn server_of(path: &Path, name: &str) -> anyhow::Result<Option<String>> {
     let config = read(path)?;
     let cluster = find_entry(&config, "clusters", name);
     let url = cluster.and_then(|cluster| cluster["cluster"]["server"].as_str());
-    // Ignore servers that this program cannot use; they belong to others.
+    // A URL that this program cannot parse was written by another tool, so ignore the URL.
     Ok(url.and_then(|url| host_and_port(url).ok()))
 }
 
-/// What [`add`] has changed, for [`remove`].
+/// What [`add`] has changed. [`remove`] needs this record to undo the changes.
 #[derive(Debug)]
 pub struct Added {
     path: PathBuf,
@@ -134,19 +134,19 @@ pub struct Added {
     entries: Vec<(String, String)>,
     /// Directories that were created for the file, the deepest first.
     created_directories: Vec<PathBuf>,
-    /// The previous current context.
+    /// The value of `current-context` before [`add`] changed it.
     previous_context: Value,
 }
 
 /// The text of a kubeconfig with one context.
-pub fn text(name: &str, server: &str, credentials: &Credentials) -> String {
-    let mut config = empty();
+pub fn render(name: &str, server: &str, credentials: &Credentials) -> String {
+    let mut config = empty_config();
     push_entries(&mut config, name, server, credentials);
     config["current-context"] = json!(name);
     serde_yaml_ng::to_string(&config).expect("a JSON value has a YAML form")
 }
 
-/// Adds a cluster, a user and a context of the same name.
+/// Adds a cluster, a user and a context, all three with the name `name`.
 fn push_entries(config: &mut Value, name: &str, server: &str, credentials: &Credentials) {
     let encoded = |text: &str| json!(STANDARD.encode(text));
     let mut cluster = json!({
@@ -166,7 +166,7 @@ fn push_entries(config: &mut Value, name: &str, server: &str, credentials: &Cred
         json!({"name": name, "context": {"cluster": name, "user": name, "namespace": "default"}}),
         json!({"name": name, "user": user}),
     ];
-    for (list, entry) in LISTS.iter().zip(added) {
+    for (list, entry) in ENTRY_LISTS.iter().zip(added) {
         if let Value::Array(entries) = &mut config[list] {
             entries.push(entry);
         }
@@ -183,7 +183,7 @@ pub fn add(
     let mut config = if path.exists() {
         without_entries(read(path)?, &names)
     } else {
-        empty()
+        empty_config()
     };
     for (name, server) in entries {
         push_entries(&mut config, name, server, credentials);
@@ -196,7 +196,7 @@ pub fn add(
         .collect();
     let written = write(path, &config);
     if written.is_err() {
-        remove_empty(&created_directories);
+        remove_empty_directories(&created_directories);
     }
     written?;
     Ok(Added {
@@ -207,8 +207,8 @@ pub fn add(
     })
 }
 
-/// Removes directories until one is not empty.
-fn remove_empty(directories: &[PathBuf]) {
+/// Removes the directories in the given order. Stops at the first directory that is not empty.
+fn remove_empty_directories(directories: &[PathBuf]) {
     for directory in directories {
         if fs::remove_dir(directory).is_err() {
             return; // the directory is in use
@@ -216,8 +216,8 @@ fn remove_empty(directories: &[PathBuf]) {
     }
 }
 
-/// Removes the entries again, and the file if nothing else is in it. The previous context becomes the current one,
-/// unless the user has chosen another in the meantime.
+/// Removes the entries that [`add`] added. Removes the file too if no other entries are left. The previous context
+/// becomes the current context again, unless the user has chosen another context in the meantime.
 pub fn remove(added: &Added) -> anyhow::Result<()> {
     let path = &added.path;
     if !path.exists() {
@@ -233,9 +233,9 @@ pub fn remove(added: &Added) -> anyhow::Result<()> {
     let names: Vec<_> = names.iter().map(|(name, _)| name.as_str()).collect();
     let mut config = without_entries(config.clone(), &names);
     let is_empty_list = |list: &str| config[list].as_array().is_none_or(Vec::is_empty);
-    if LISTS.iter().all(|list| is_empty_list(list)) {
+    if ENTRY_LISTS.iter().all(|list| is_empty_list(list)) {
         fs::remove_file(path).with_context(|| format!("removing {}", path.display()))?;
-        remove_empty(&added.created_directories);
+        remove_empty_directories(&added.created_directories);
         return Ok(());
     }
     let previous = added.previous_context.as_str().unwrap_or_default();
@@ -249,7 +249,7 @@ fn url(server: &str) -> String {
     format!("https://{server}")
 }
 
-fn empty() -> Value {
+fn empty_config() -> Value {
     json!({"apiVersion": "v1", "kind": "Config", "preferences": {},
         "clusters": [], "contexts": [], "users": [], "current-context": ""})
 }
@@ -257,7 +257,7 @@ fn empty() -> Value {
 /// Removes the entries with these names.
 fn without_entries(mut config: Value, names: &[&str]) -> Value {
     let is_listed = |name: &Value| name.as_str().is_some_and(|name| names.contains(&name));
-    for list in LISTS {
+    for list in ENTRY_LISTS {
         match &mut config[list] {
             Value::Array(entries) => entries.retain(|entry| !is_listed(&entry["name"])),
             missing => *missing = json!([]),
@@ -280,7 +280,7 @@ fn read(path: &Path) -> anyhow::Result<Value> {
     let config: Value =
         serde_yaml_ng::from_str(&text).with_context(|| format!("{path_text} is not YAML"))?;
     match config {
-        Value::Null => Ok(empty()),
+        Value::Null => Ok(empty_config()),
         Value::Object(_) => Ok(config),
         _ => anyhow::bail!("{path_text} is not a kubeconfig: expected a mapping"),
     }
@@ -291,7 +291,7 @@ fn write(path: &Path, config: &Value) -> anyhow::Result<()> {
     write_private(path, text.as_bytes()).with_context(|| format!("writing {}", path.display()))
 }
 
-/// Replaces a file atomically. It is only readable by its owner, from the beginning.
+/// Replaces a file atomically. At no time can anybody but the owner read the new file.
 pub(super) fn write_private(path: &Path, content: &[u8]) -> io::Result<()> {
     let target = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     if let Some(directory) = target.parent() {
@@ -311,7 +311,7 @@ pub(super) fn write_private(path: &Path, content: &[u8]) -> io::Result<()> {
         })
         .and_then(|()| fs::rename(&temporary, &target));
     if written.is_err() {
-        // The error that is returned is the first one.
+        // Ignore a failure of the cleanup, and return the error of the write.
         let _ = fs::remove_file(&temporary);
     }
     written
@@ -340,10 +340,10 @@ mod tests {
     }
 
     #[test]
-    fn written_kubeconfig_can_be_read_again() {
+    fn a_written_kubeconfig_can_be_read_back() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("config");
-        fs::write(&path, text("mine", "[::1]:6443", &user())).unwrap();
+        fs::write(&path, render("mine", "[::1]:6443", &user())).unwrap();
         let expected = CurrentContext {
             address: "[::1]:6443".into(),
             credentials: Some(user()),
@@ -352,11 +352,11 @@ mod tests {
         // Other tools write certificates as separate files next to the kubeconfig.
         fs::write(directory.path().join("ca.pem"), "theirs").unwrap();
         let data = STANDARD.encode("an authority");
-        let named = fs::read_to_string(&path).unwrap().replace(
+        let with_file_path = fs::read_to_string(&path).unwrap().replace(
             &format!("certificate-authority-data: {data}"),
             "certificate-authority: ca.pem",
         );
-        fs::write(&path, named).unwrap();
+        fs::write(&path, with_file_path).unwrap();
         let credentials = current_context(&path).unwrap().credentials.unwrap();
         assert_eq!(credentials.authorities, "theirs");
     }
@@ -376,18 +376,18 @@ mod tests {
         let mode = fs::metadata(&path).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
         assert_eq!(server(&path).unwrap(), "127.0.0.1:6443");
-        let names = fs::read_dir(path.parent().unwrap()).unwrap().count();
-        assert_eq!(names, 1, "no temporary file stays");
+        let file_count = fs::read_dir(path.parent().unwrap()).unwrap().count();
+        assert_eq!(file_count, 1, "no temporary file should be left");
         remove(&added).unwrap();
         assert!(!path.exists());
         assert!(
             !path.parent().unwrap().exists(),
-            "the new folder is removed"
+            "the new folder should be removed"
         );
     }
 
     #[test]
-    fn a_refused_file_leaves_no_directory() {
+    fn a_failed_write_leaves_no_new_directory() {
         let directory = tempfile::tempdir().unwrap();
         let long = "x".repeat(300);
         let path = directory.path().join("nope/deeper").join(long);
@@ -411,45 +411,45 @@ mod tests {
     }
 
     #[test]
-    fn foreign_entries_stay() {
+    fn entries_of_other_clusters_are_kept() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("config");
-        let theirs = "clusters: [{name: work, cluster: {server: 'http://work:1', extra: 1}}]\ncontexts: [{name: work, context: {cluster: work}}]\nusers: [{name: work, user: {token: t}}]\ncurrent-context: work\n";
-        fs::write(&path, theirs).unwrap();
+        let existing_yaml = "clusters: [{name: work, cluster: {server: 'http://work:1', extra: 1}}]\ncontexts: [{name: work, context: {cluster: work}}]\nusers: [{name: work, user: {token: t}}]\ncurrent-context: work\n";
+        fs::write(&path, existing_yaml).unwrap();
         let added = add(&path, &entries()).unwrap();
-        let both = read(&path).unwrap();
-        assert_eq!(both["clusters"].as_array().unwrap().len(), 3);
-        assert_eq!(both["current-context"], "kagero-dev");
+        let after_add = read(&path).unwrap();
+        assert_eq!(after_add["clusters"].as_array().unwrap().len(), 3);
+        assert_eq!(after_add["current-context"], "kagero-dev");
         remove(&added).unwrap();
-        let left = read(&path).unwrap();
-        assert_eq!(left["clusters"][0]["cluster"]["extra"], 1);
-        assert_eq!(left["users"][0]["user"]["token"], "t");
-        assert_eq!(left["contexts"].as_array().unwrap().len(), 1);
-        assert_eq!(left["current-context"], "work");
+        let after_remove = read(&path).unwrap();
+        assert_eq!(after_remove["clusters"][0]["cluster"]["extra"], 1);
+        assert_eq!(after_remove["users"][0]["user"]["token"], "t");
+        assert_eq!(after_remove["contexts"].as_array().unwrap().len(), 1);
+        assert_eq!(after_remove["current-context"], "work");
     }
 
     #[test]
     fn entries_of_a_killed_run_are_replaced() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("config");
-        let theirs = "contexts: [{name: work, context: {cluster: work}}, {name: home}]\n";
-        fs::write(&path, theirs).unwrap();
+        let existing_yaml = "contexts: [{name: work, context: {cluster: work}}, {name: home}]\n";
+        fs::write(&path, existing_yaml).unwrap();
         let _killed = add(&path, &entries()).unwrap();
         let added = add(&path, &entries()).unwrap();
-        let both = read(&path).unwrap();
-        assert_eq!(both["contexts"].as_array().unwrap().len(), 4);
+        let after_add = read(&path).unwrap();
+        assert_eq!(after_add["contexts"].as_array().unwrap().len(), 4);
         // As if the user had run `kubectl config use-context` in the meantime.
-        let mut chosen = both;
+        let mut chosen = after_add;
         chosen["current-context"] = json!("home");
         write(&path, &chosen).unwrap();
         remove(&added).unwrap();
-        let left = read(&path).unwrap();
-        assert_eq!(left["contexts"].as_array().unwrap().len(), 2);
-        assert_eq!(left["current-context"], "home");
+        let after_remove = read(&path).unwrap();
+        assert_eq!(after_remove["contexts"].as_array().unwrap().len(), 2);
+        assert_eq!(after_remove["current-context"], "home");
     }
 
     #[test]
-    fn servers_are_understood_or_refused() {
+    fn a_server_url_is_converted_to_host_and_port_or_refused() {
         assert_eq!(host_and_port("http://a:1/").unwrap(), "a:1");
         assert_eq!(host_and_port("http://[::1]:2").unwrap(), "[::1]:2");
         assert_eq!(host_and_port("http://a").unwrap(), "a:80");

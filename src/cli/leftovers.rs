@@ -1,8 +1,10 @@
 //! Removes the pods and directories that killed local clusters have left behind.
 //!
-//! The owner of a directory locks a file in it, and the kernel releases the lock however the owner ends. So a directory
-//! without a lock holder is an orphan: the next start of `dev` or `demo` removes its pods, and then the directory. Pods
-//! without a directory are never touched, because they may belong to a running cluster on the same container engine.
+//! The process that runs a local cluster holds a lock on a file in the cluster's directory. The kernel releases the
+//! lock when the process ends, even if the process is killed. So a directory whose file is not locked is an *orphan*.
+//! The next start of `dev` or `demo` removes the orphan's pods, and then the directory.
+//!
+//! Pods without a directory are never touched: they may belong to a running cluster on the same container engine.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -21,20 +23,21 @@ use super::edges::CLOSE_TIMEOUT;
 use super::{RuntimeChoice, edges, print_stderr};
 use crate::env::runtime::{ContainerRuntime, RuntimeOptions};
 
-/// A directory without a lock file counts as an orphan after this time. Before that, its owner may still be creating
-/// it.
+/// A directory without a lock file counts as an orphan once it is this old. In a younger directory, the owner may be
+/// about to create the lock file.
 const ORPHAN_AGE_MIN: Duration = Duration::from_secs(60);
 /// Timeout for each request to the container engine, on a busy machine.
 const ENGINE_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long after a node was killed the container engine may still create containers that the node had requested. The
-/// responses are lost with the node, so the only option is to wait. A node that stops normally waits equally long.
+/// How long to wait for containers that a killed node had requested, and that the container engine is still creating.
+/// The engine's responses went to the killed node, so waiting is the only option. A node that stops normally waits
+/// equally long.
 const LATE_CREATIONS_TIMEOUT: Duration = CLOSE_TIMEOUT;
-/// Delay between two checks for such containers.
+/// Delay between two checks for containers that the engine has created late.
 const LATE_CREATIONS_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Removes what killed clusters have left in directories that belong to this user, and prints a line for each. An error
-/// does not prevent the start.
-pub async fn collect() {
+/// Removes this user's orphaned directories and their pods, and prints a line for each directory. Errors are only
+/// printed, so they do not keep a new cluster from starting.
+pub async fn remove_orphans() {
     for parent in parents().into_iter().collect::<BTreeSet<_>>() {
         for (path, _lock) in lock_orphans(&parent) {
             let path_text = path.display();
@@ -50,7 +53,7 @@ pub async fn collect() {
     }
 }
 
-/// Finds and locks orphaned directories, so that no other start removes them at the same time.
+/// Finds the orphaned directories in `parent`. Locks them, so that no other process removes them at the same time.
 fn lock_orphans(parent: &Path) -> Vec<(PathBuf, File)> {
     let Ok(entries) = fs::read_dir(parent) else {
         return Vec::new(); // not there, or another user's
@@ -67,8 +70,8 @@ fn lock_orphans(parent: &Path) -> Vec<(PathBuf, File)> {
     found
 }
 
-/// Whether a directory has a name of this program's form and belongs to this user. Any user may create such a name in a
-/// shared directory, and an orphan's content decides which pods are removed.
+/// Whether a directory has a name like `kagero-0123abcd` and belongs to this user. The owner matters because any user
+/// may create such a directory in a shared place, and the content of an orphan decides which pods are removed.
 fn is_own_cluster_directory(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let digits = name.strip_prefix(PREFIX);
@@ -82,7 +85,7 @@ fn is_private(meta: &fs::Metadata) -> bool {
     meta.uid() == rustix::process::geteuid().as_raw() && meta.mode() & 0o022 == 0
 }
 
-/// Locks a directory that no process holds. In case of doubt it counts as held.
+/// Locks a directory if no other process holds its lock. Returns `None` if the lock is held, and after any error.
 fn lock_if_orphan(path: &Path) -> Option<File> {
     let lock = match open_nofollow(&path.join(LOCK)) {
         // The owner has not created the lock file yet, or was killed before it could.
@@ -106,7 +109,7 @@ fn open_nofollow(path: &Path) -> io::Result<File> {
 
 #[expect(
     clippy::disallowed_methods,
-    reason = "a file's age is told by the wall clock, and no simulation runs this"
+    reason = "file times come from the wall clock, and no simulation runs this code"
 )]
 fn age_of(time: SystemTime) -> Option<Duration> {
     SystemTime::now().duration_since(time).ok()
@@ -117,7 +120,7 @@ async fn remove_orphan(path: &Path) -> anyhow::Result<usize> {
     let entries = fs::read_dir(path)?.collect::<Result<Vec<_>, _>>()?;
     let is_dir = |entry: &&fs::DirEntry| entry.file_type().is_ok_and(|kind| kind.is_dir());
     let nodes = entries.iter().filter(is_dir).map(fs::DirEntry::path);
-    // The nodes died with the directory's owner, no earlier than their last write to a file.
+    // The nodes died together with the directory's owner. Use their last write to a file as the earliest possible time.
     let idle_time = last_modified(path).and_then(age_of).unwrap_or_default();
     let died_at = Instant::now().checked_sub(idle_time);
     let mut containers = 0;
@@ -125,7 +128,7 @@ async fn remove_orphan(path: &Path) -> anyhow::Result<usize> {
         for node in nodes {
             let runtime = edges::runtime(choice, &RuntimeOptions::below(&node)).await?;
             let died_at = died_at.filter(|_| choice == RuntimeChoice::Docker);
-            containers += clear(&*runtime, died_at).await?;
+            containers += remove_pods_of_dead_node(&*runtime, died_at).await?;
             runtime.retire().await?;
         }
     }
@@ -133,7 +136,7 @@ async fn remove_orphan(path: &Path) -> anyhow::Result<usize> {
     Ok(containers)
 }
 
-/// The runtime of an orphan's pods; `None` if the file was not written yet.
+/// The runtime of an orphan's pods; `None` if the owner was killed before it wrote the file [`RUNTIME`].
 fn runtime_of(path: &Path) -> anyhow::Result<Option<RuntimeChoice>> {
     match fs::read_to_string(path.join(RUNTIME)) {
         Ok(name) => RuntimeChoice::from_str(&name, false)
@@ -160,14 +163,14 @@ fn last_modified(path: &Path) -> Option<SystemTime> {
 
 /// Removes all pods of a node that does not run. If the node was killed at `died_at`, also waits for containers that the
 /// engine may still create. Returns how many containers there were.
-pub async fn clear(
+pub async fn remove_pods_of_dead_node(
     runtime: &dyn ContainerRuntime,
     died_at: Option<Instant>,
 ) -> anyhow::Result<usize> {
     let until = died_at.map(|died_at| died_at + LATE_CREATIONS_TIMEOUT);
     let mut total = 0;
     loop {
-        let removed = wipe(runtime).await?;
+        let removed = remove_pods(runtime).await?;
         total += removed;
         if removed == 0 && until.is_none_or(|until| Instant::now() >= until) {
             return Ok(total);
@@ -177,7 +180,7 @@ pub async fn clear(
 }
 
 /// Removes the pods that exist now. Returns how many containers there were.
-pub async fn wipe(runtime: &dyn ContainerRuntime) -> anyhow::Result<usize> {
+pub async fn remove_pods(runtime: &dyn ContainerRuntime) -> anyhow::Result<usize> {
     let inventory = with_timeout(runtime.list()).await??;
     let mut uids = BTreeSet::new();
     for container in &inventory.containers {
@@ -229,56 +232,56 @@ mod tests {
     #[test]
     fn only_an_unlocked_directory_is_an_orphan() {
         let parent = tempfile::tempdir().unwrap();
-        let at = |name: &str| parent.path().join(name);
-        let living = Directory::create_and_lock(&at("kagero-00000001"), 0o700)
+        let path_of = |name: &str| parent.path().join(name);
+        let in_use = Directory::create_and_lock(&path_of("kagero-00000001"), 0o700)
             .unwrap()
             .unwrap();
-        let killed = Directory::create_and_lock(&at("kagero-00000002"), 0o700)
+        let killed = Directory::create_and_lock(&path_of("kagero-00000002"), 0o700)
             .unwrap()
             .unwrap();
         drop(killed);
-        // One is still being created, the other does not have this program's name format.
-        fs::create_dir(at("kagero-00000003")).unwrap();
-        fs::create_dir(at("kagero-notes")).unwrap();
+        // Neither is an orphan: the first directory is still being created, and the second has a name of another form.
+        fs::create_dir(path_of("kagero-00000003")).unwrap();
+        fs::create_dir(path_of("kagero-notes")).unwrap();
         let found = lock_orphans(parent.path());
         let paths: Vec<_> = found.iter().map(|(path, _)| path.clone()).collect();
-        assert_eq!(paths, [at("kagero-00000002")]);
+        assert_eq!(paths, [path_of("kagero-00000002")]);
         assert!(
             lock_orphans(parent.path()).is_empty(),
-            "a locked orphan is skipped"
+            "a locked orphan should be skipped"
         );
-        drop((living, found));
+        drop((in_use, found));
         assert_eq!(lock_orphans(parent.path()).len(), 2);
     }
 
     #[test]
     fn directory_that_may_belong_to_another_program_is_not_an_orphan() {
         let parent = tempfile::tempdir().unwrap();
-        let at = |name: &str| parent.path().join(name);
-        let killed = |name: &str| {
+        let path_of = |name: &str| parent.path().join(name);
+        let create_orphan = |name: &str| {
             drop(
-                Directory::create_and_lock(&at(name), 0o700)
+                Directory::create_and_lock(&path_of(name), 0o700)
                     .unwrap()
                     .unwrap(),
             )
         };
-        let no_lock = |name: &str| {
-            killed(name);
-            fs::remove_file(at(name).join(LOCK)).unwrap();
-            at(name).join(LOCK)
+        let without_lock_file = |name: &str| {
+            create_orphan(name);
+            fs::remove_file(path_of(name).join(LOCK)).unwrap();
+            path_of(name).join(LOCK)
         };
-        killed("kagero-00000001");
-        // A link to another lock; a FIFO, which would block; a directory to which all users may write.
-        let elsewhere = at("kagero-00000001").join(LOCK);
-        std::os::unix::fs::symlink(elsewhere, no_lock("kagero-00000002")).unwrap();
-        let pipe = no_lock("kagero-00000003");
+        create_orphan("kagero-00000001");
+        // Three suspicious cases: the lock file is a link, the lock file is a FIFO, and all users may write to the directory.
+        let other_lock = path_of("kagero-00000001").join(LOCK);
+        std::os::unix::fs::symlink(other_lock, without_lock_file("kagero-00000002")).unwrap();
+        let pipe = without_lock_file("kagero-00000003");
         rustix::fs::mknodat(rustix::fs::CWD, pipe, FileType::Fifo, Mode::RUSR, 0).unwrap();
-        killed("kagero-00000004");
-        let open = fs::Permissions::from_mode(0o777);
-        fs::set_permissions(at("kagero-00000004"), open).unwrap();
+        create_orphan("kagero-00000004");
+        let world_writable = fs::Permissions::from_mode(0o777);
+        fs::set_permissions(path_of("kagero-00000004"), world_writable).unwrap();
         let found = lock_orphans(parent.path());
         let paths: Vec<_> = found.iter().map(|(path, _)| path.clone()).collect();
-        assert_eq!(paths, [at("kagero-00000001")]);
+        assert_eq!(paths, [path_of("kagero-00000001")]);
     }
 
     #[test]
@@ -287,20 +290,20 @@ mod tests {
             return; // only root can change a file's owner
         }
         let parent = tempfile::tempdir().unwrap();
-        let at = |name: &str| parent.path().join(name);
+        let path_of = |name: &str| parent.path().join(name);
         for name in ["kagero-00000001", "kagero-00000002", "kagero-00000003"] {
             drop(
-                Directory::create_and_lock(&at(name), 0o700)
+                Directory::create_and_lock(&path_of(name), 0o700)
                     .unwrap()
                     .unwrap(),
             );
         }
         let chown_to_nobody = |path| std::os::unix::fs::chown(path, Some(65_534), None).unwrap();
-        chown_to_nobody(at("kagero-00000002"));
-        chown_to_nobody(at("kagero-00000003").join(LOCK));
+        chown_to_nobody(path_of("kagero-00000002"));
+        chown_to_nobody(path_of("kagero-00000003").join(LOCK));
         let found = lock_orphans(parent.path());
         let paths: Vec<_> = found.iter().map(|(path, _)| path.clone()).collect();
-        assert_eq!(paths, [at("kagero-00000001")]);
+        assert_eq!(paths, [path_of("kagero-00000001")]);
     }
 
     #[test]

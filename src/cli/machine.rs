@@ -1,6 +1,6 @@
 //! Reads this machine's capacity and a process's resource usage from /proc and from cgroups.
 //!
-//! Limits of cgroup v1 are not read; with v1 only, the machine's own capacity counts.
+//! Limits of cgroup v1 are not read. On a machine that has only cgroup v1, the capacity is that of the whole machine.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,15 +12,15 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use crate::env::machine;
 use crate::resource::request::names;
 
-/// How many files and connections a node should be allowed to open, as in `deploy/kagero.service`. Not the machine's
-/// maximum, which can be a billion: pods of the process runtime inherit the limit, and some programs close every
-/// possible file at start.
-const OPEN_FILES: u64 = 65_536;
+/// How many files and connections a node should be allowed to open; the same number as in `deploy/kagero.service`.
+/// The machine's maximum, which can be a billion, would be too high: pods of the process runtime inherit the limit,
+/// and some programs close every possible file descriptor when they start.
+const OPEN_FILES_LIMIT: u64 = 65_536;
 
-/// CPU and memory of the machine, including what is reserved.
+/// CPU and memory of the machine, including the part that is reserved and that pods cannot use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Capacity {
-    /// In thousandths of a CPU.
+    /// In millicores: 1,000 is one CPU.
     pub cpu_millis: u64,
     /// In bytes.
     pub memory_bytes: u64,
@@ -52,17 +52,17 @@ impl Capacity {
     }
 }
 
-/// How much of this memory the process may use: its own limits (`ulimit -v`, `ulimit -d`) may be lower.
+/// How many bytes this process may use: `memory`, or less if `ulimit -v` or `ulimit -d` sets a lower limit.
 pub fn process_memory_bytes(memory: u64) -> u64 {
     let limits = [Resource::As, Resource::Data].map(|limit| getrlimit(limit).current);
     limits.into_iter().flatten().fold(memory, u64::min)
 }
 
-/// Raises this process's limit of open files. Shells and service managers set it to 1,024 because of programs that use
-/// `select`, but a node has a connection for each watch.
+/// Raises this process's limit of open files. Shells and service managers set the limit to 1,024, for the sake of
+/// programs that use `select`. A node needs more, because each watch is a connection.
 pub fn raise_open_files_limit() {
     let limit = getrlimit(Resource::Nofile);
-    let target = limit.maximum.unwrap_or(OPEN_FILES).min(OPEN_FILES);
+    let target = limit.maximum.unwrap_or(OPEN_FILES_LIMIT).min(OPEN_FILES_LIMIT);
     if limit.current.is_none_or(|current| current >= target) {
         return;
     }
@@ -111,7 +111,7 @@ pub fn node_name(host: &str) -> anyhow::Result<String> {
     Ok(host.to_owned())
 }
 
-/// An id that stays the same when the machine restarts; the node's name if the machine has none.
+/// Returns an id that stays the same when the machine restarts. Without `/etc/machine-id`, returns the node's `name`.
 pub fn machine_id(name: &str) -> String {
     let id = fs::read_to_string("/etc/machine-id").unwrap_or_default();
     match id.trim() {
@@ -139,7 +139,7 @@ impl Usage {
     /// The usage of a process; `None` if it has ended or belongs to another user.
     pub fn of(pid: u32) -> Option<Self> {
         let process = Process::new(pid.try_into().ok()?).ok()?;
-        // The memory of a zombie is zero. It counts as ended.
+        // A zombie process uses no memory. Treat a zombie as a process that has ended.
         let resident_bytes = machine::resident_bytes(&process)
             .ok()
             .filter(|bytes| *bytes > 0)?;
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn quantities() {
+    fn cpu_and_memory_quantities_are_parsed_or_refused() {
         assert_eq!(cpu_millis("2"), Ok(2_000));
         assert_eq!(cpu_millis("1.25"), Ok(1_250));
         assert_eq!(cpu_millis("500m"), Ok(500));

@@ -1,7 +1,7 @@
 //! `--manifests DIR`: reads the objects that are created once a cluster has formed.
 //!
-//! All files are parsed when the node starts, so that a typing error is found at once, and not when a cluster forms
-//! again after a disaster. Only YAML and JSON files are read, and no subfolders.
+//! All files are parsed when the node starts. So a typing error is found at once, and not only when a cluster has to
+//! form again after a disaster. Only YAML and JSON files are read. Subfolders are ignored.
 
 use std::fs;
 use std::path::Path;
@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use crate::actors::leader::manifests::Manifest;
 
-/// The maximum total size of all files. Each object becomes an entry of the Raft log, so this is not for large data.
+/// The maximum total size of all files. It is small because each object becomes an entry of the Raft log.
 const BYTES_MAX: u64 = 16 << 20;
 
 /// The objects of all files, in the order of the files' names.
@@ -44,7 +44,7 @@ pub fn read(directory: &Path) -> anyhow::Result<Vec<Manifest>> {
     Ok(manifests)
 }
 
-/// The objects of one file. A List counts as its items.
+/// Parses the objects of one file. An object of kind `List` is replaced by its items.
 fn parse(file: &str, text: &str) -> anyhow::Result<Vec<Manifest>> {
     let mut manifests = Vec::new();
     let documents = serde_yaml_ng::Deserializer::from_str(text);
@@ -81,13 +81,13 @@ mod tests {
     const NAMESPACE: &str = "apiVersion: v1\nkind: Namespace\nmetadata: {name: a}\n";
 
     #[test]
-    fn files_are_read_by_name_and_document_by_document() {
-        let two = format!("---\n{NAMESPACE}---\n# nothing\n---\n{NAMESPACE}");
+    fn manifests_are_ordered_by_file_name_then_by_document() {
+        let two_objects = format!("---\n{NAMESPACE}---\n# nothing\n---\n{NAMESPACE}");
         let list = r#"{"apiVersion":"v1","kind":"List","items":[
             {"apiVersion":"v1","kind":"Namespace","metadata":{"name":"b"}},
             {"apiVersion":"v1","kind":"Secret","metadata":{"name":"c"}}]}"#;
         let files = [
-            ("b.yaml", two.as_str()),
+            ("b.yaml", two_objects.as_str()),
             ("a.json", list),
             ("c.txt", "{"),
             ("d.yml", ""),
@@ -103,8 +103,8 @@ mod tests {
     }
 
     #[test]
-    fn invalid_manifest_is_refused_by_file_and_document() {
-        let second = |text: &str| format!("{NAMESPACE}---\n{text}");
+    fn the_error_for_an_invalid_manifest_names_its_file_and_document() {
+        let as_second = |text: &str| format!("{NAMESPACE}---\n{text}");
         for (text, reason) in [
             ("a: [", "document 2"),
             ("kind: Pod\nmetadata: {name: a}\n", "apiVersion is missing"),
@@ -115,9 +115,9 @@ mod tests {
                 "Gadget of example.com/v1 is not served",
             ),
         ] {
-            let refused = read_files(&[("web.yaml", &second(text))]).unwrap_err();
+            let error = read_files(&[("web.yaml", &as_second(text))]).unwrap_err();
             for part in ["--manifests", "web.yaml", "document 2", reason] {
-                assert!(refused.contains(part), "{part} is missing in: {refused}");
+                assert!(error.contains(part), "{part} is missing in: {error}");
             }
         }
         let missing = format!("{:#}", read(Path::new("/nowhere")).unwrap_err());

@@ -1,8 +1,8 @@
 //! The command line: `run`, `dev`, `demo`, `secret`, `kubeconfig`, `token`, `revoke`, `status`, `evict`, `image`, `recover` and some small
 //! commands.
 //!
-//! `run` starts a node in this process. The other commands start `run` as processes, or send it HTTP requests like any
-//! other client; a node has no private interface. `secret`, `kubeconfig`, `token` and `image` contact no node.
+//! `run` starts a node in this process. Most other commands start `kagero run` as child processes, or send HTTP
+//! requests to a node like any other client. `secret`, `kubeconfig`, `token` and `image` contact no node.
 
 pub mod access;
 mod addresses;
@@ -225,13 +225,14 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
     }
 }
 
-/// A thread for blocking calls ends after this time without work, and returns its part of the allocator's memory. With
-/// tokio's 10 s, the node's periodic checks would take turns on all threads of a past peak and keep them alive.
+/// A thread for blocking calls ends after this time without work, which frees the memory that the allocator keeps for
+/// the thread. Tokio's default of 10 s is too long: the node's periodic checks would use each idle thread in turn, so
+/// the threads that were started during a peak of load would never end.
 const BLOCKING_THREAD_KEEP_ALIVE: Duration = Duration::from_millis(250);
 
-/// Runs a command inside an actix system, and prints its error.
+/// Runs a command inside an actix system. Prints the error if the command fails.
 ///
-/// The command is a task of its own, because the system's first one is polled whenever any task is woken.
+/// The command is spawned as a separate task, because the future in `block_on` is polled whenever any task is woken.
 fn run_in_actix(command: impl Future<Output = anyhow::Result<()>> + 'static) -> ExitCode {
     let command = async {
         let joined = actix_rt::spawn(command).await;
@@ -250,17 +251,17 @@ fn run_in_actix(command: impl Future<Output = anyhow::Result<()>> + 'static) -> 
     exit_code(system.block_on(command))
 }
 
-/// Another process has printed the error, and has ended with this exit code.
+/// The error for a child process that failed with this exit code. The child has printed its own error message.
 #[derive(Debug, thiserror::Error)]
 #[error("exit code {0}")]
-struct Reported(u8);
+struct AlreadyReported(u8);
 
-/// Prints a command's error.
+/// Converts a command's result to an exit code, and prints the error if there is one.
 fn exit_code(result: anyhow::Result<()>) -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            if let Some(Reported(code)) = error.downcast_ref() {
+            if let Some(AlreadyReported(code)) = error.downcast_ref() {
                 return (*code).into();
             }
             print_stderr(format_args!("error: {error:#}"));
@@ -269,12 +270,12 @@ fn exit_code(result: anyhow::Result<()>) -> ExitCode {
     }
 }
 
-/// Prints a line for people on standard error. Ignores a closed pipe, where `eprintln!` would panic.
+/// Prints a line for people on standard error. Unlike `eprintln!`, does not panic if the pipe is closed.
 fn print_stderr(line: impl Display) {
     let _ = writeln!(std::io::stderr(), "{line}");
 }
 
-/// Prints a result on standard output. Ignores a closed pipe: its reader has seen enough.
+/// Prints a result on standard output. A closed pipe is not an error: a reader such as `head` may stop early.
 fn print(result: impl Display) {
     let mut out = std::io::stdout().lock();
     let _ = write!(out, "{result}").and_then(|()| out.flush());
@@ -283,7 +284,7 @@ fn print(result: impl Display) {
 /// The value of `--runtime` for a runtime.
 fn runtime_flag(runtime: RuntimeChoice) -> String {
     let value = runtime.to_possible_value();
-    value.expect("no choice is skipped").get_name().to_owned()
+    value.expect("every runtime has a name").get_name().to_owned()
 }
 
 /// Whether standard error is a terminal that may show colours: <https://no-color.org>.

@@ -1,7 +1,7 @@
 //! [`News`]: finds the events that a user of `kagero dev` should see: a new leader, a lost quorum, a new cluster.
 //!
-//! It is pure: it takes the nodes' answers and returns a line to print. An election that is still going on is not
-//! reported.
+//! `News` does no I/O: it takes the statuses that the nodes report, and returns a line to print. An election that is
+//! still going on is not reported.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,8 +10,8 @@ use tokio::time::Instant;
 
 use crate::actors::protocol::messages::ClusterStatus;
 
-/// The quorum counts as lost after this long without a leader. An election takes a tenth of it, and a killed process is
-/// running again by then.
+/// The quorum counts as lost after this long without a leader. The time is ten times as long as an election, and long
+/// enough for a killed process to be restarted.
 pub const NO_LEADER_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The last known state of the cluster.
@@ -21,12 +21,13 @@ pub struct News {
     leader: String,
     term: u64,
     leader_seen_at: Instant,
-    /// The loss of the quorum was reported.
+    /// Whether the loss of the quorum has been reported to the user.
     is_loss_reported: bool,
-    /// The incarnation of each member, by name.
+    /// The incarnation of each member, by name. An incarnation is the id of one run of a node's process.
     members: BTreeMap<String, String>,
-    /// Nodes whose process has ended, with its incarnation. They count as lost until another incarnation replaces it.
-    ended: BTreeMap<String, String>,
+    /// The names of nodes whose process has ended, each with the incarnation of that process. A node counts as lost
+    /// until a new incarnation replaces the old one in the cluster.
+    exited_nodes: BTreeMap<String, String>,
 }
 
 impl News {
@@ -41,18 +42,18 @@ impl News {
             leader_seen_at: now,
             is_loss_reported: false,
             members: members.collect(),
-            ended: BTreeMap::new(),
+            exited_nodes: BTreeMap::new(),
         }
     }
 
     /// Called when a node's process has ended.
-    pub fn on_end(&mut self, node: &str) {
-        let ended = self.members.get(node).cloned().unwrap_or_default();
-        self.ended.insert(node.to_owned(), ended);
+    pub fn on_exit(&mut self, node: &str) {
+        let incarnation = self.members.get(node).cloned().unwrap_or_default();
+        self.exited_nodes.insert(node.to_owned(), incarnation);
     }
 
-    /// Takes the nodes' names and API addresses, and the statuses from those that know a leader. Returns a line to
-    /// print if something has changed.
+    /// Returns a line to print if the cluster's state has changed. `nodes` has the name and the API address of each
+    /// node. `statuses` come from the nodes that know a leader.
     pub fn on_poll(
         &mut self,
         nodes: &[(String, String)],
@@ -67,9 +68,9 @@ impl News {
                 self.quorum_loss_line(nodes)
             });
         };
-        let is_new = status.cluster_id != self.cluster;
+        let is_new_cluster = status.cluster_id != self.cluster;
         let leader = format!("{} leads (term {})", status.leader, status.term);
-        let line = if is_new {
+        let line = if is_new_cluster {
             Some(format!(
                 "a new cluster has formed, {}, and it is empty: no node of the previous cluster is left; {leader}",
                 status.cluster_id
@@ -79,21 +80,20 @@ impl News {
         } else {
             (status.leader != self.leader || status.term != self.term).then_some(leader)
         };
-        let ended = std::mem::take(&mut self.ended);
+        let exited_nodes = std::mem::take(&mut self.exited_nodes);
         *self = Self::new(status, now);
         let is_member = |incarnation: &String| {
             let mut members = status.members.iter();
             members.any(|member| member.incarnation == *incarnation)
         };
-        if !is_new {
-            self.ended = ended;
-            self.ended.retain(|_, incarnation| is_member(incarnation));
+        if !is_new_cluster {
+            self.exited_nodes = exited_nodes;
+            self.exited_nodes.retain(|_, incarnation| is_member(incarnation));
         }
         line
     }
 
-    /// The status with the highest term. Statuses of the known cluster are preferred, because a second cluster may
-    /// form.
+    /// The status with the highest term. If a second cluster has formed, statuses of the known cluster are preferred.
     fn newest_status<'a>(&self, statuses: &'a [ClusterStatus]) -> Option<&'a ClusterStatus> {
         let is_known_cluster = |status: &&ClusterStatus| status.cluster_id == self.cluster;
         statuses
@@ -104,8 +104,8 @@ impl News {
     fn quorum_loss_line(&self, nodes: &[(String, String)]) -> String {
         let alive = nodes
             .iter()
-            .find(|(name, _)| !self.ended.contains_key(name));
-        let dead: Vec<_> = self.ended.keys().map(String::as_str).collect();
+            .find(|(name, _)| !self.exited_nodes.contains_key(name));
+        let dead: Vec<_> = self.exited_nodes.keys().map(String::as_str).collect();
         match alive {
             Some((_, api)) if !dead.is_empty() => format!(
                 "no quorum: pods keep running, but nothing can be changed. The state on {} is lost; to continue with the other nodes: kagero recover --api {api} --dead {}",
@@ -174,14 +174,14 @@ mod tests {
     async fn a_lost_quorum_is_reported_once_with_advice() {
         let started_at = Instant::now();
         let mut news = News::new(&status("c", "n1", 1), started_at);
-        news.on_end("n2");
-        let dead_is_member = [status("c", "n1", 1)];
-        assert_eq!(news.on_poll(&nodes(), &dead_is_member, started_at), None);
-        news.on_end("n3");
+        news.on_exit("n2");
+        let status_with_n2 = [status("c", "n1", 1)];
+        assert_eq!(news.on_poll(&nodes(), &status_with_n2, started_at), None);
+        news.on_exit("n3");
         assert_eq!(
             news.on_poll(&nodes(), &[], started_at),
             None,
-            "an election is not reported"
+            "an election should not be reported"
         );
         let reported = news
             .on_poll(&nodes(), &[], started_at + NO_LEADER_TIMEOUT)
@@ -210,11 +210,11 @@ mod tests {
     async fn replaced_node_is_not_reported_as_lost() {
         let started_at = Instant::now();
         let mut news = News::new(&status("c", "n1", 1), started_at);
-        news.on_end("n2");
+        news.on_exit("n2");
         let mut restarted = status("c", "n1", 1);
         restarted.members[1].incarnation = "i4".into();
         assert_eq!(news.on_poll(&nodes(), &[restarted], started_at), None);
-        news.on_end("n3");
+        news.on_exit("n3");
         let reported = news
             .on_poll(&nodes(), &[], started_at + NO_LEADER_TIMEOUT)
             .unwrap();

@@ -1,8 +1,8 @@
 //! `kagero pause`: holds a pod's namespaces open, with as little memory as possible.
 //!
-//! There is one such process for each pod of a node, so it runs before the allocator or any other part of the program
-//! is set up. If the pod's containers share a process namespace, this is their process 1, and it reaps orphaned
-//! processes.
+//! Each pod has one pause process, so its memory matters. For that reason, [`pause`] runs before the allocator or any
+//! other part of the program is set up. If the pod's containers share a process namespace, the pause process has
+//! pid 1 there and reaps orphaned processes.
 
 use rustix::process::{WaitOptions, wait};
 use tokio::signal::unix::{SignalKind, signal};
@@ -22,7 +22,7 @@ pub fn pause() {
             tokio::select! {
                 _ = terminate.recv() => return,
                 _ = interrupt.recv() => return,
-                // One signal may stand for several children.
+                // Several children may have ended, even if only one signal arrives.
                 _ = child.recv() => while let Ok(Some(_)) = wait(WaitOptions::NOHANG) {},
             }
         }

@@ -1,4 +1,5 @@
-//! [`Progress`]: shows what a long command is doing, as one live line on a terminal, otherwise as plain lines.
+//! [`Progress`]: shows what a long command is doing. On a terminal it uses a *live line*, which is redrawn in place.
+//! Otherwise it prints plain lines.
 //!
 //! Everything goes to standard error, so that standard output only has the result.
 
@@ -13,10 +14,10 @@ const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
 /// The progress of a command.
 pub struct Progress {
     live: Option<ProgressBar>,
-    /// Without a live line: the last line, so that none is printed twice.
-    printed: RefCell<String>,
+    /// The plain line that was printed last. It is kept so that the same line is not printed twice in a row.
+    last_line: RefCell<String>,
     /// What the command waits for; "" if unknown.
-    waits_for: RefCell<String>,
+    wait_reason: RefCell<String>,
 }
 
 impl Progress {
@@ -24,8 +25,8 @@ impl Progress {
     pub fn new() -> Self {
         Self {
             live: super::use_colour().then(live_line),
-            printed: RefCell::default(),
-            waits_for: RefCell::default(),
+            last_line: RefCell::default(),
+            wait_reason: RefCell::default(),
         }
     }
 
@@ -40,13 +41,13 @@ impl Progress {
         }
     }
 
-    /// Shows how much of a step is done. Plain lines are only printed at each quarter.
+    /// Shows how much of a step is done. Plain lines are printed only at 25, 50, 75 and 100 percent.
     pub fn count(&self, what: &str, done: usize, total: usize) {
         if let Some(line) = &self.live {
-            let why = self.waits_for.borrow();
-            let gap = if why.is_empty() { "" } else { "  " };
+            let reason = self.wait_reason.borrow();
+            let gap = if reason.is_empty() { "" } else { "  " };
             let bar = bar(done, total);
-            return line.set_message(format!("{what} {bar} {done}/{total}{gap}{why}"));
+            return line.set_message(format!("{what} {bar} {done}/{total}{gap}{reason}"));
         }
         let quarter = done * 4 / total.max(1);
         if quarter > 0 {
@@ -54,21 +55,22 @@ impl Progress {
         }
     }
 
-    /// Shows what the command waits for: beside the next count on a live line, otherwise as a line when it changes.
-    pub fn waits_for(&self, why: Option<&str>) {
-        let why = why.unwrap_or_default();
-        if *self.waits_for.borrow() == why {
+    /// Shows what the command waits for. A live line shows the reason after the next call of [`Self::count`]. Without a
+    /// live line, the reason is printed whenever it changes.
+    pub fn set_wait_reason(&self, reason: Option<&str>) {
+        let reason = reason.unwrap_or_default();
+        if *self.wait_reason.borrow() == reason {
             return;
         }
-        why.clone_into(&mut self.waits_for.borrow_mut());
-        if self.live.is_none() && !why.is_empty() {
-            super::print_stderr(format_args!("waiting: {why}"));
+        reason.clone_into(&mut self.wait_reason.borrow_mut());
+        if self.live.is_none() && !reason.is_empty() {
+            super::print_stderr(format_args!("waiting: {reason}"));
         }
     }
 
     /// Shows a result that stays on the screen.
     pub fn done(&self, what: &str) {
-        self.waits_for(None);
+        self.set_wait_reason(None);
         match &self.live {
             Some(line) => line.println(format!("✓ {what}")),
             None => self.print_line(what),
@@ -83,9 +85,9 @@ impl Progress {
     }
 
     fn print_line(&self, what: &str) {
-        if *self.printed.borrow() != what {
+        if *self.last_line.borrow() != what {
             super::print_stderr(what);
-            what.clone_into(&mut self.printed.borrow_mut());
+            what.clone_into(&mut self.last_line.borrow_mut());
         }
     }
 }
@@ -116,8 +118,8 @@ mod tests {
     fn plain() -> Progress {
         Progress {
             live: None,
-            printed: RefCell::default(),
-            waits_for: RefCell::default(),
+            last_line: RefCell::default(),
+            wait_reason: RefCell::default(),
         }
     }
 
@@ -129,14 +131,14 @@ mod tests {
     }
 
     #[test]
-    fn plain_lines_come_at_the_quarters() {
+    fn plain_lines_are_printed_after_each_quarter() {
         let progress = plain();
         let mut lines = Vec::new();
         for done in 0..=30 {
             progress.count("pods", done, 30);
-            let printed = progress.printed.borrow().clone();
-            if lines.last() != Some(&printed) {
-                lines.push(printed);
+            let last_line = progress.last_line.borrow().clone();
+            if lines.last() != Some(&last_line) {
+                lines.push(last_line);
             }
         }
         assert_eq!(

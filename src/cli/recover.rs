@@ -1,7 +1,8 @@
 //! `kagero recover`: starts a new epoch after a cluster has permanently lost a majority of its voters.
 //!
-//! It shows the plan, asks for confirmation, and sends the request to a node that survived. That node refuses if a
-//! missing member is not proven dead; no flag overrides that.
+//! An epoch is a period of the cluster's life; a recovery ends one epoch and begins the next. The command shows the
+//! plan, asks for confirmation, and sends the request to a node that survived. That node refuses if a missing member
+//! is not proven dead. No flag overrides the refusal.
 
 use std::collections::BTreeSet;
 use std::io::{IsTerminal, Write};
@@ -32,13 +33,13 @@ is alive, the writes that it acknowledges are lost.
 
 Exit codes: 0 recovered (--dry-run: it could be), 1 refused, declined or failed, 2 bad usage.";
 
-/// The path of recoveries in a node's API.
+/// The API path to which recovery requests are sent.
 pub const PATH: &str = "/kagero/v1/recovery";
-/// Timeout of a request. Members that do not answer take some seconds, and the object store has its own timeout
-/// (`actors/recovery.rs` adds it all up).
+/// Timeout of a request. The node waits some seconds for members that do not answer, and may also wait for the object
+/// store. `actors/recovery.rs` has the sum of these times.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long the cluster may take to serve again. The node with the winning log leads at once; the node that was asked
-/// must learn of it.
+/// How long the cluster may take to serve requests again. The node whose log was chosen becomes the leader at once,
+/// but the node that this command talks to must first find the new leader.
 const SERVE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Delay between two checks.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -134,7 +135,7 @@ async fn request_recovery(
     serde_json::from_value(answer).context("not a kagero API")
 }
 
-/// Asks on the terminal. Everything but `y` or `yes` means no.
+/// Asks a question on the terminal. Every answer except `y` or `yes` means no.
 pub(super) fn ask_confirmation(what: &str) -> anyhow::Result<bool> {
     eprint!("{what}? [y/N] ");
     std::io::stderr().flush()?;

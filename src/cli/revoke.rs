@@ -1,8 +1,8 @@
 //! `kagero revoke`: revokes credentials before they expire.
 //!
-//! It writes the name into a ConfigMap that every node watches. The leader then deletes the revoked Nodes, so that
-//! their pods are replaced elsewhere (`control/revoked_nodes.rs`). The revoked machines may still have the Secrets of
-//! their pods, so the command lists these Secrets.
+//! The command writes the name of the user, token or node into a ConfigMap that every node watches. The leader then
+//! deletes the revoked Nodes, so that their pods are replaced elsewhere (`control/revoked_nodes.rs`). The revoked
+//! machines may still have the Secrets of their pods, so the command lists these Secrets.
 
 use std::collections::BTreeSet;
 use std::str::FromStr;
@@ -30,14 +30,14 @@ It holds within 5 seconds, on open connections too. Nodes with the cluster's sec
 Exit codes: 0 done, 1 failed, 2 bad usage.";
 
 const CONFIG_MAPS: &str = "/api/v1/namespaces/kube-system/configmaps";
-const NAME: &str = "kagero-revoked";
-/// The maximum number of attempts, if other clients write the ConfigMap at the same time.
+const CONFIG_MAP_NAME: &str = "kagero-revoked";
+/// How often to try to write the ConfigMap. An attempt fails if another client writes at the same time.
 const ATTEMPTS_MAX: usize = 5;
 
 /// The user, token or node whose credentials are revoked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Subject {
-    /// The entry in the ConfigMap.
+    /// The key in the ConfigMap's `data`: `users`, `tokens` or `nodes`.
     entry: &'static str,
     name: String,
 }
@@ -114,9 +114,9 @@ impl RevokeArgs {
     }
 }
 
-/// The nodes that lose their rights, with the tokens by which they joined.
+/// The nodes that lose their rights. Each item is a node's name and the name of the token with which the node joined.
 fn affected_nodes(nodes: &[Value], subject: &Subject) -> anyhow::Result<Vec<(String, String)>> {
-    let mut names = Vec::new();
+    let mut affected = Vec::new();
     for node in nodes {
         let node = serde_json::from_value(node.clone()).context("reading the Nodes")?;
         let Some((_, contact)) = registered(&node) else {
@@ -128,13 +128,13 @@ fn affected_nodes(nodes: &[Value], subject: &Subject) -> anyhow::Result<Vec<(Str
                 subject.name
             ),
             ("nodes", Some(token)) if contact.name == subject.name => {
-                names.push((contact.name, token));
+                affected.push((contact.name, token));
             }
-            ("tokens", Some(token)) if token == subject.name => names.push((contact.name, token)),
+            ("tokens", Some(token)) if token == subject.name => affected.push((contact.name, token)),
             _ => {}
         }
     }
-    Ok(names)
+    Ok(affected)
 }
 
 /// The Secrets that these pods read.
@@ -150,9 +150,9 @@ fn secrets_read_by(pods: &Value) -> BTreeSet<String> {
         .collect()
 }
 
-/// Adds a line to an entry of the ConfigMap.
+/// Adds `name` as a new line to the value of the key `entry` in the ConfigMap.
 async fn add_revocation(client: &Client, entry: &str, name: &str) -> anyhow::Result<()> {
-    let path = format!("{CONFIG_MAPS}/{NAME}");
+    let path = format!("{CONFIG_MAPS}/{CONFIG_MAP_NAME}");
     for _ in 0..ATTEMPTS_MAX {
         let written = match client.get(&path).await {
             Ok(map) => {
@@ -170,7 +170,7 @@ async fn add_revocation(client: &Client, entry: &str, name: &str) -> anyhow::Res
             }
             Err(ClientError::Refused { code: 404, .. }) => {
                 let map =
-                    json!({ "metadata": { "name": NAME }, "data": { entry: format!("{name}\n") } });
+                    json!({ "metadata": { "name": CONFIG_MAP_NAME }, "data": { entry: format!("{name}\n") } });
                 client.post(CONFIG_MAPS, &map).await
             }
             Err(error) => return Err(error).context("reading what was revoked before"),
@@ -182,7 +182,7 @@ async fn add_revocation(client: &Client, entry: &str, name: &str) -> anyhow::Res
             Err(error) => return Err(error).context("writing the ConfigMap kagero-revoked"),
         }
     }
-    bail!("others write the ConfigMap {NAME} all the time; try again")
+    bail!("other clients keep changing the ConfigMap {CONFIG_MAP_NAME}; try again")
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! `kagero roll`: runs a command for one node after the other, such as an upgrade or a reboot, without losing the
 //! quorum.
 //!
-//! It only uses the public API. It can be run again, because it only waits for states that are visible in the cluster.
+//! `kagero roll` uses only the public API. It keeps no state of its own, so it can be run again after an interruption.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 use super::access::Access;
 use super::client::{Client, Patch};
 use super::secret_source::SecretSource;
-use super::status::{condition, items};
+use super::status::{is_condition_true, items};
 use super::{evict, print_stderr, status};
 use crate::actors::protocol::messages::{ClusterStatus, MemberStatus};
 use crate::resource::cache::nodes::EVICTION;
@@ -36,12 +36,13 @@ const SILENT_MS_MAX: u64 = 2_000;
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a node may take to come back: a reboot of a physical machine takes some minutes.
 const RETURN_TIMEOUT: Duration = Duration::from_secs(900);
-/// If the command succeeded and the node still has the same process after this time, there was nothing to do, for
-/// example because an earlier roll has upgraded it. A machine that shuts down has stopped its services by then.
-const UNCHANGED_AFTER: Duration = Duration::from_secs(120);
-/// If the command failed and the node is still ready after this time, the command had no effect. A machine that reboots
-/// has stopped answering by then.
-const FAILED_AFTER: Duration = Duration::from_secs(30);
+/// If the command succeeded and the node still has the same process after this time, the roll assumes that there was
+/// nothing to do. For example, an earlier roll may have upgraded the node. The time is long enough for a machine that
+/// shuts down to stop its services.
+const UNCHANGED_TIMEOUT: Duration = Duration::from_secs(120);
+/// If the command failed and the node is still ready after this time, the roll assumes that the command had no effect.
+/// The time is long enough for a rebooting machine to stop answering.
+const FAILURE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long to wait until the cluster can lose a voter again. A new voter must first receive the whole state.
 const HEAL_TIMEOUT: Duration = Duration::from_secs(300);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -63,7 +64,7 @@ pub struct RollArgs {
     pub secret: Option<SecretSource>,
 }
 
-/// A node, as the cluster shows it.
+/// What the cluster's Node object says about a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct NodeState {
     name: String,
@@ -83,7 +84,7 @@ impl RollArgs {
                 bail!("no node {name:?} in the cluster");
             }
         }
-        // Each node serves the API, so one of them always answers.
+        // Add a client for each member, so that the API stays reachable while one node is down.
         for address in api_addresses(&status(&apis).await?) {
             let credentials = access.credentials.clone();
             apis.push(
@@ -123,11 +124,11 @@ impl RollArgs {
         while started_at.elapsed() < DRAIN_TIMEOUT && !is_drained(apis, name).await? {
             sleep(POLL_INTERVAL).await;
         }
-        // Another machine may have been lost in this minute.
-        if let Err(refused) = wait_for_spare_voter(apis, HEAL_TIMEOUT).await {
+        // Check the quorum again, because another machine may have been lost while the pods were leaving.
+        if let Err(refusal) = wait_for_spare_voter(apis, HEAL_TIMEOUT).await {
             return Err(match withdraw_notice(apis, name).await {
-                Ok(()) => refused,
-                Err(error) => error.context(refused),
+                Ok(()) => refusal,
+                Err(error) => error.context(refusal),
             });
         }
         print_stderr(format_args!("{name}: {}", self.command));
@@ -137,15 +138,15 @@ impl RollArgs {
             .env("ADDRESS", address)
             .status()
             .await?;
-        // `ssh … reboot` fails because the connection ends, so check whether the node comes back instead.
+        // The exit status alone says little: `ssh … reboot` fails because the connection ends. So watch the node.
         let command_ended_at = Instant::now();
         loop {
             sleep(POLL_INTERVAL).await;
             let seen = nodes(apis).await.unwrap_or_default();
             let current = seen.into_iter().find(|seen| seen.name == *name);
-            let is_new =
+            let has_restarted =
                 |current: &NodeState| current.ready && current.incarnation != node.incarnation;
-            if current.as_ref().is_some_and(is_new) {
+            if current.as_ref().is_some_and(has_restarted) {
                 withdraw_notice(apis, name).await?;
                 print_stderr(format_args!(
                     "{name}: back after {} s",
@@ -154,13 +155,13 @@ impl RollArgs {
                 return Ok(());
             }
             let is_untouched = current.is_some_and(|current| current.ready);
-            if !exit_status.success() && is_untouched && command_ended_at.elapsed() > FAILED_AFTER {
+            if !exit_status.success() && is_untouched && command_ended_at.elapsed() > FAILURE_TIMEOUT {
                 bail!(
                     "{name}: the command failed ({exit_status}), and the node still runs; to let it take pods again: \
                      kubectl annotate node {name} kagero.dev/eviction-"
                 );
             }
-            if exit_status.success() && is_untouched && command_ended_at.elapsed() > UNCHANGED_AFTER
+            if exit_status.success() && is_untouched && command_ended_at.elapsed() > UNCHANGED_TIMEOUT
             {
                 withdraw_notice(apis, name).await?;
                 print_stderr(format_args!("{name}: still has the same process"));
@@ -176,8 +177,8 @@ impl RollArgs {
     }
 }
 
-/// Withdraws the termination notice, so that the node may get pods and a vote again. A notice stays valid unless the
-/// machine restarts.
+/// Withdraws the termination notice that announced the node's shutdown, so that the node may get pods and a vote
+/// again. Unless the machine has restarted, the notice would otherwise stay in force.
 async fn withdraw_notice(apis: &[Client], name: &str) -> anyhow::Result<()> {
     let path = format!("/api/v1/nodes/{name}");
     let change = json!({ "metadata": { "annotations": { EVICTION: null } } });
@@ -187,7 +188,7 @@ async fn withdraw_notice(apis: &[Client], name: &str) -> anyhow::Result<()> {
     written.await.map(drop)
 }
 
-/// Asks one node after the other, until one answers.
+/// Sends a request to one node after the other, until the request succeeds.
 async fn first_success<T, E: std::error::Error + Send + Sync + 'static>(
     apis: &[Client],
     ask: impl AsyncFn(&Client) -> Result<T, E>,
@@ -212,7 +213,7 @@ fn api_addresses(status: &ClusterStatus) -> Vec<String> {
     members.map(|member| member.api.clone()).collect()
 }
 
-/// All nodes with a Kagero process, the leader last, so that leadership moves once.
+/// All nodes that run a Kagero process. The leader comes last, so that leadership has to move only once.
 async fn nodes(apis: &[Client]) -> anyhow::Result<Vec<NodeState>> {
     let leader = status(apis).await?.leader;
     let list = first_success(apis, async |api| api.get("/api/v1/nodes").await).await?;
@@ -233,12 +234,12 @@ fn parse_node(node: &Value) -> Option<NodeState> {
         incarnation: meta["annotations"]["kagero.dev/incarnation"]
             .as_str()?
             .to_owned(),
-        ready: condition(node, "Ready"),
+        ready: is_condition_true(node, "Ready"),
     })
 }
 
-/// Whether a node is not the leader, and has only DaemonSet pods. It may still vote, because there may be no node to
-/// take its vote.
+/// Whether a node is not the leader and has only DaemonSet pods. A drained node may still be a voter, because there
+/// may be no other node that could take over the vote.
 async fn is_drained(apis: &[Client], name: &str) -> anyhow::Result<bool> {
     if status(apis).await?.leader == name {
         return Ok(false);
@@ -252,7 +253,7 @@ async fn is_drained(apis: &[Client], name: &str) -> anyhow::Result<bool> {
     Ok(items(&pods).iter().all(is_daemon_pod))
 }
 
-/// Waits until the cluster can lose a voter.
+/// Waits until the cluster would keep its majority if one more voter stopped.
 async fn wait_for_spare_voter(apis: &[Client], wait_max: Duration) -> anyhow::Result<()> {
     let started_at = Instant::now();
     loop {
@@ -271,7 +272,7 @@ async fn wait_for_spare_voter(apis: &[Client], wait_max: Duration) -> anyhow::Re
     }
 }
 
-/// Why the cluster cannot lose a voter now, if it cannot.
+/// Explains why the cluster would lose its majority if one more voter stopped. `None` if the majority is safe.
 fn quorum_problem(status: &ClusterStatus, nodes: &[NodeState]) -> Option<String> {
     let voters = status.members.iter();
     let voters = voters.filter(|member| ["leader", "voter"].contains(&&*member.role));
@@ -292,7 +293,7 @@ fn quorum_problem(status: &ClusterStatus, nodes: &[NodeState]) -> Option<String>
         format!("with {total} voters the cluster cannot lose one; add nodes, or upgrade by hand")
     } else {
         format!(
-            "{} of {total} voters do not answer ({}); without one more the majority would be lost",
+            "{} of {total} voters do not answer ({}); if one more stopped, the majority would be lost",
             names.len(),
             names.join(", ")
         )
@@ -318,8 +319,8 @@ mod tests {
         let problem = |silent: &[u64]| super::quorum_problem(&status(silent), &[]);
         assert_eq!(problem(&[0, 100, 100]), None);
         assert_eq!(problem(&[0, 100, 100, 9_000, 100]), None);
-        let refused = problem(&[0, 100, 9_000]).unwrap();
-        assert!(refused.contains("(n2)"), "{refused}");
+        let refusal = problem(&[0, 100, 9_000]).unwrap();
+        assert!(refusal.contains("(n2)"), "{refusal}");
         for voters in [&[0][..], &[0, 100]] {
             assert!(problem(voters).unwrap().contains("cannot lose one"));
         }
@@ -332,10 +333,10 @@ mod tests {
         };
         let three = status(&[0, 100, 100]);
         assert_eq!(super::quorum_problem(&three, &[node("0a")]), None);
-        let refused = super::quorum_problem(&three, &[node("0b")]).unwrap();
+        let refusal = super::quorum_problem(&three, &[node("0b")]).unwrap();
         assert!(
-            refused.contains("(n1)"),
-            "a restarted node has no vote yet: {refused}"
+            refusal.contains("(n1)"),
+            "a restarted node should not count as a voter yet: {refusal}"
         );
     }
 }

@@ -1,9 +1,10 @@
-//! `kagero secret rotate`: replaces the secret of a cluster that runs.
+//! `kagero secret rotate`: replaces the secret of a running cluster.
 //!
 //! Nodes read the secret from files that only their operator can write. So this command changes the operator's own
-//! file, prints where to copy it, and waits until every node has loaded it. It does not ask the nodes which secrets
-//! they accept, but tests that with one handshake for each secret. If the secret is in a vault, the command writes it
-//! there, and nothing has to be copied.
+//! file, prints where to copy the file, and waits until every node has loaded it. If the secret is in a vault, the
+//! command writes to the vault, and nothing has to be copied.
+//!
+//! To find out whether a node accepts a secret, the command tries a TLS handshake with that secret.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -48,7 +49,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 /// How many nodes are checked at the same time.
 const CONCURRENT_CHECKS: usize = 16;
-/// How many names a line shows.
+/// The maximum number of names in one line of output.
 const NAMES_SHOWN_MAX: usize = 8;
 
 /// Arguments of `kagero secret rotate`.
@@ -104,14 +105,14 @@ impl RotateArgs {
         };
         let nodes = self.nodes(&secrets).await?;
         if self.finish {
-            let missing = secrets
+            let lagging = secrets
                 .lagging_nodes(&nodes, &[Accepts::Both, Accepts::New])
                 .await;
-            if !missing.is_empty() {
+            if !lagging.is_empty() {
                 bail!(
                     "these nodes do not accept the new secret yet, or do not answer, and would be shut out: {}. Wait for them: leave out \
                      --finish. Or, if they will never come back: kubectl delete node NAME",
-                    format_names(&missing)
+                    format_names(&lagging)
                 );
             }
             let waiting = self.claims_awaiting_restore(&secrets).await?;
@@ -122,7 +123,7 @@ impl RotateArgs {
                     format_names(&waiting)
                 );
             }
-            // All nodes have the new secret. Wait until no write uses a connection from before that.
+            // All nodes have the new secret. Wait until the nodes have replaced their older connections, so that no write fails.
             sleep(2 * RECONNECT_INTERVAL).await;
             store.write(&first_line(&text)).await?;
             print_stderr(format_args!("{store} has only the new secret now."));
@@ -134,7 +135,7 @@ impl RotateArgs {
                 "{store} has a new secret now, above the old one."
             ));
         }
-        print_distribution(&store, &nodes);
+        print_how_nodes_get_secret(&store, &nodes);
         let expected_states = if self.finish {
             &[Accepts::New][..]
         } else {
@@ -149,7 +150,7 @@ impl RotateArgs {
     async fn nodes(&self, secrets: &Secrets) -> anyhow::Result<BTreeMap<String, Contact>> {
         let mut nodes = self.list_nodes_with(&secrets.old.secret).await;
         if nodes.is_err() {
-            // The node may already accept only the new secret. If both fail, the old secret's error is more useful.
+            // The node may already accept only the new secret. If that fails too, keep the first error, which says more.
             nodes = self.list_nodes_with(&secrets.new.secret).await.or(nodes);
         }
         nodes.with_context(|| format!("asking {}", self.api))
@@ -163,12 +164,12 @@ impl RotateArgs {
         Ok(access.client()?.get(path).await?)
     }
 
-    /// The claims whose volumes are in the object store, between two nodes.
+    /// The PersistentVolumeClaims whose volumes are moving to another node, and are only in the object store now.
     async fn claims_awaiting_restore(&self, secrets: &Secrets) -> anyhow::Result<Vec<String>> {
         let path = "/api/v1/persistentvolumeclaims";
         let claims = self.get(&secrets.new.secret, path).await?;
-        let metas = items(&claims).iter().map(|claim| &claim["metadata"]);
-        let waiting = metas.filter(|meta| meta["annotations"][RESTORE].is_string());
+        let metadata = items(&claims).iter().map(|claim| &claim["metadata"]);
+        let waiting = metadata.filter(|meta| meta["annotations"][RESTORE].is_string());
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         Ok(waiting
             .map(|meta| format!("{}/{}", text(&meta["namespace"]), text(&meta["name"])))
@@ -187,7 +188,7 @@ impl RotateArgs {
             .collect())
     }
 
-    /// Waits until all nodes accept the wanted secrets.
+    /// Waits until every node is in one of the `expected_states`.
     async fn wait_for_nodes(
         &self,
         secrets: &Secrets,
@@ -198,15 +199,15 @@ impl RotateArgs {
             let nodes = self.nodes(secrets).await;
             let line = match &nodes {
                 Ok(nodes) => {
-                    let missing = secrets.lagging_nodes(nodes, expected_states).await;
-                    if missing.is_empty() {
+                    let lagging = secrets.lagging_nodes(nodes, expected_states).await;
+                    if lagging.is_empty() {
                         return Ok(());
                     }
-                    let done = nodes.len() - missing.len();
+                    let done = nodes.len() - lagging.len();
                     format!(
                         "{done} of {} nodes; waiting for {}",
                         nodes.len(),
-                        format_names(&missing)
+                        format_names(&lagging)
                     )
                 }
                 // The node that is asked may be restarting.
@@ -242,7 +243,7 @@ impl Secrets {
         })
     }
 
-    /// The nodes that do not accept the wanted secrets.
+    /// The names of the nodes that are not in one of the `expected_states`.
     async fn lagging_nodes(
         &self,
         nodes: &BTreeMap<String, Contact>,
@@ -252,8 +253,8 @@ impl Secrets {
             let accepts = self.accepted_secrets(&contact).await;
             (!expected_states.contains(&accepts)).then_some(contact.name)
         });
-        let missing = checks.buffered(CONCURRENT_CHECKS).collect::<Vec<_>>().await;
-        missing.into_iter().flatten().collect()
+        let lagging = checks.buffered(CONCURRENT_CHECKS).collect::<Vec<_>>().await;
+        lagging.into_iter().flatten().collect()
     }
 
     async fn accepted_secrets(&self, node: &Contact) -> Accepts {
@@ -278,7 +279,8 @@ impl SecretCheck {
         })
     }
 
-    /// Whether the node accepts this secret. It must say its name, because a relay could lead to another node.
+    /// Whether the node accepts this secret. The name in the answer is checked too, because a relay could have
+    /// forwarded the connection to another node.
     async fn is_accepted(&self, node: &Contact) -> bool {
         // Use a new connection each time, because only a handshake shows what the node accepts now.
         let handshake = async {
@@ -297,7 +299,7 @@ impl SecretCheck {
 }
 
 /// Prints how the changed secret gets to the nodes.
-fn print_distribution(store: &SecretStore, nodes: &BTreeMap<String, Contact>) {
+fn print_how_nodes_get_secret(store: &SecretStore, nodes: &BTreeMap<String, Contact>) {
     if matches!(store, SecretStore::Vault(_)) {
         let minutes = store.interval().as_secs() / 60;
         print_stderr(format_args!(
@@ -316,7 +318,7 @@ fn print_distribution(store: &SecretStore, nodes: &BTreeMap<String, Contact>) {
     );
 }
 
-/// The first line that has a secret.
+/// The first line that is not empty. During a rotation, this line has the new secret.
 fn first_line(text: &str) -> String {
     let line = text.lines().find(|line| !line.trim().is_empty());
     format!("{}\n", line.unwrap_or_default().trim())
@@ -351,7 +353,7 @@ mod tests {
         }
     }
 
-    /// A node with these secrets, on a port of this machine. It answers every request until it is dropped.
+    /// Starts a fake node that accepts `secret`, on a port of this machine. The node answers until its task is aborted.
     async fn node(secret: &ClusterSecret) -> (String, tokio::task::JoinHandle<()>) {
         let check = SecretCheck::new(secret).unwrap();
         let mut listener = check.network.listen("127.0.0.1:0").await.unwrap();
@@ -391,11 +393,11 @@ mod tests {
             ),
         ] {
             let (address, server) = node(&parse(&file)).await;
-            // The call for the second node reaches the first, as through a relay.
+            // Both contacts get the first node's address, as if a relay led to the wrong node.
             for (number, expected) in [(1, accepted), (2, Accepts::Nothing)] {
-                let mut called = contact(number);
-                called.address.clone_from(&address);
-                assert_eq!(secrets.accepted_secrets(&called).await, expected, "{file}");
+                let mut dialled_node = contact(number);
+                dialled_node.address.clone_from(&address);
+                assert_eq!(secrets.accepted_secrets(&dialled_node).await, expected, "{file}");
             }
             server.abort();
         }

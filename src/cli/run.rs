@@ -1,7 +1,7 @@
 //! `kagero run`: runs one node until SIGTERM.
 //!
-//! It reads the options and the machine's capacity, creates the production environment, and passes both to
-//! [`crate::node::start`]. Without the cluster's secret no port is open to the network.
+//! The command reads the options and the machine's capacity, creates the production environment, and passes them to
+//! [`crate::node::start`]. A node without the cluster's secret or a join token listens only on loopback.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -53,11 +53,12 @@ Every option can also be set in the environment as KAGERO_<OPTION> (KAGERO_NODE_
 or in the YAML file of --config under its name (node-labels: {zone: a}).
 Flags override the environment, and the environment overrides the file.";
 
-/// Timeout for a leadership transfer when the node stops: ten times what it takes, and no longer than an election.
+/// Timeout for a leadership transfer when the node stops. A transfer usually takes a tenth of this time. Waiting longer
+/// would be no faster than an election.
 pub(super) const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long a leader that could not transfer leadership may take to save the state: a store of some MB needs some
-/// seconds, and systemd or the cloud gives a process about twice this time.
+/// How long a leader that could not transfer leadership may take to save the state. Saving a few MB takes a few
+/// seconds. systemd or the cloud kills the process after about twice this time.
 pub(super) const SAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Values of `--voter`.
@@ -182,7 +183,7 @@ pub struct RunArgs {
     pub die_with_parent: bool,
 }
 
-/// What a new cluster starts with, in addition to its nodes.
+/// What is read or opened before the node starts: the object store, the manifests and the credentials.
 struct BootstrapInput {
     objects: Option<Rc<dyn Objects>>,
     manifests: Vec<Manifest>,
@@ -202,7 +203,7 @@ impl RunArgs {
         };
         if self.die_with_parent {
             let kill = Some(rustix::process::Signal::KILL);
-            // Ends this node if `kagero dev` is killed. If the kernel refuses that, the node goes on.
+            // The kernel then ends this node if `kagero dev` is killed. If the call fails, the node runs anyway.
             let _ = rustix::process::set_parent_process_death_signal(kill);
         }
         start_logging(&self.log);
@@ -216,8 +217,8 @@ impl RunArgs {
         self.node_labels.iter().cloned().collect()
     }
 
-    /// The node's labels, with the machine's zone if the cloud provides it. A worker may only have labels that its
-    /// token names.
+    /// The node's labels, with the machine's zone and region if the cloud provides them. A worker (a node that joins
+    /// with a token) does not get these two, because it may have only the labels that its token allows.
     fn labels_with_topology(&self, machine_id: Option<&str>) -> BTreeMap<String, String> {
         let is_worker = self.secret.token_file().is_some();
         let topology = machine_id
@@ -283,7 +284,7 @@ impl RunArgs {
         })
     }
 
-    /// Where the node of this name has its files.
+    /// The directories in which the node with this name keeps its files.
     pub(super) fn directories(&self, name: &str) -> anyhow::Result<RuntimeOptions> {
         Ok(RuntimeOptions {
             run_dir: directory(self.run_dir.as_ref(), edges::RUN_DIR, name).context("--run-dir")?,
@@ -312,7 +313,7 @@ impl RunArgs {
         directories.over_ipv6 = network.ipv6.is_some();
         edges::check_ranges(self.runtime, &network, &directories.run_dir)?;
         if self.runtime != RuntimeChoice::Process {
-            // The process runtime creates its own, with a mode that lets pods' users pass through.
+            // The process runtime creates this directory itself, with a mode that lets the pods' users enter.
             let run_dir = &directories.run_dir;
             let created = std::fs::create_dir_all(run_dir);
             created.with_context(|| format!("--run-dir {}", run_dir.display()))?;
@@ -340,13 +341,13 @@ impl RunArgs {
         info!(peer = %node.peer_address, api = %node.api_address, "listening");
         notify(&[NotifyState::Ready]);
         let mut ended = node.ended.clone();
-        let ending = async {
+        let node_end = async {
             match ended.wait_for(Option::is_some).await {
                 Ok(reason) => reason.clone(),
                 Err(_) => std::future::pending().await,
             }
         };
-        let reason = stop.or(ending).await.unwrap_or_else(|signal| {
+        let reason = stop.or(node_end).await.unwrap_or_else(|signal| {
             info!(signal, "stopping; containers keep running");
             None
         });
@@ -438,8 +439,8 @@ async fn save_state(node: &Node) {
     }
 }
 
-/// Checks a log filter. A word without `=` must be a level: it would also be valid as a module's name, but then nothing
-/// else would be logged.
+/// Checks a log filter. A word without `=` must be a level. `EnvFilter` would accept any other word as a module's name,
+/// so a typing error would switch off the logs of all real modules.
 fn check_filter(filter: &str) -> Result<(), String> {
     EnvFilter::try_new(filter).map_err(|error| format!("--log {filter}: {error}"))?;
     for part in filter.split(',').filter(|part| !part.contains('=')) {
@@ -450,7 +451,7 @@ fn check_filter(filter: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// The configured directory, or the node's own below `default_parent`. Absolute, because container engines require that.
+/// The configured directory, or else `default_parent/name`. The path is made absolute, as container engines require.
 fn directory(
     configured: Option<&PathBuf>,
     default_parent: &str,
@@ -479,7 +480,7 @@ fn start_logging(filter: &str) {
     tracing_subscriber::fmt()
         .with_env_filter(EnvFilter::new(filter))
         .with_writer(|| log_lines::EscapingWriter(std::io::stderr()))
-        // Otherwise a closed standard error would be reported on standard error, which panics.
+        // Otherwise a failed write to standard error would be reported with `eprintln!`, which would panic.
         .log_internal_errors(false)
         .with_ansi(super::use_colour())
         .init();
@@ -524,7 +525,7 @@ fn name_server(text: &str) -> Result<SocketAddr, String> {
         .map_err(|_| format!("`{text}` is not an IP address, with a port or without"))
 }
 
-/// Parses a quota. It must be large enough for requests in progress.
+/// Parses `--state-quota`. The quota must leave room for requests that are in progress.
 fn state_quota(text: &str) -> Result<u64, String> {
     let bytes = machine::memory_bytes(text)?;
     let min_mebibytes = QUOTA_BYTES_MIN >> 20;
@@ -560,7 +561,7 @@ fn interval(text: &str) -> Result<Duration, String> {
         .ok_or_else(invalid)
 }
 
-/// Checks an address that other nodes connect to. Unlike an address to listen on, it must have a port.
+/// Checks an address that other nodes connect to. Unlike in an address to listen on, the port must not be 0.
 fn connectable_address(text: &str) -> Result<String, String> {
     let address = super::address(text)?;
     if address.ends_with(":0") {

@@ -15,9 +15,9 @@ use crate::env::cloud::Web;
 use crate::env::cloud::vault::{Vault, VaultAddress};
 use crate::env::entropy::Entropy;
 
-/// How often a node reads a file again, in case it has a new secret.
+/// How often a node reads the secret's file again, to notice a new secret.
 pub(super) const FILE_INTERVAL: Duration = Duration::from_secs(10);
-/// How often a node reads a vault again. Each request to a vault costs money.
+/// How often a node reads a vault again. The interval is long because each request to a vault costs money.
 pub(super) const VAULT_INTERVAL: Duration = Duration::from_secs(300);
 
 /// Where the cluster's secret is.
@@ -29,7 +29,7 @@ pub enum SecretSource {
     Vault(VaultAddress),
 }
 
-/// A source that is ready to be read and written many times.
+/// An opened [`SecretSource`], which can be read and written many times.
 pub(super) enum SecretStore {
     File(PathBuf),
     Vault(Vault),
@@ -90,7 +90,7 @@ impl SecretStore {
         }
     }
 
-    /// How often a node reads it.
+    /// How often a node reads the secret from this store.
     pub(super) fn interval(&self) -> Duration {
         match self {
             Self::File(_) => FILE_INTERVAL,

@@ -1,8 +1,9 @@
 //! Finds the value of each option: from the flag, otherwise from its `KAGERO_*` variable, otherwise from the YAML file
 //! of `--config`.
 //!
-//! The keys of the file are the names of the flags. The command line is parsed again with the file's values added, so
-//! they pass through the flags' own parsers and give the same errors. There is no second list of settings.
+//! The keys of the file are the names of the flags. The file's values are appended to the command line as flags, and
+//! the command line is parsed again. So a value in the file is checked by the same parser as the flag, and the settings
+//! need not be listed a second time.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -69,7 +70,7 @@ pub fn parse(arguments: Vec<OsString>) -> Result<Cli, SettingsError> {
     let root = Cli::command();
     let command = root
         .find_subcommand(name)
-        .expect("clap matched a subcommand that it does not have");
+        .expect("clap only matches subcommands that exist");
     let file_arguments = from_file(path, command, subcommand_matches)?;
     let path = path.display().to_string();
     let merged_matches =
@@ -127,10 +128,10 @@ fn from_file(
     Ok(arguments)
 }
 
-/// The option for a key, if the file may set it.
+/// Finds the flag for a key of the file. `None` if there is no such flag, or if the file may not set the flag.
 fn setting<'a>(command: &'a Command, key: &str) -> Option<&'a clap::Arg> {
-    let named = |argument: &&clap::Arg| argument.get_long() == Some(key);
-    let argument = command.get_arguments().find(named)?;
+    let has_this_name = |argument: &&clap::Arg| argument.get_long() == Some(key);
+    let argument = command.get_arguments().find(has_this_name)?;
     (!["config", "help", "version"].contains(&key)).then_some(argument)
 }
 
@@ -145,7 +146,7 @@ fn known_settings(command: &Command) -> String {
     format!("known: {}", names.join(", "))
 }
 
-/// Converts `key: value` to an argument. Lists and mappings get the form that the flag has on a command line.
+/// Converts `key: value` to `--key=value`. A list becomes `a,b`, and a mapping becomes `a=1,b=2`.
 fn to_argument(key: &str, value: &Value, takes_value: bool) -> Result<Option<String>, String> {
     let invalid = |expected: &str| Err(format!("`{key}`: expected {expected}"));
     if !takes_value {
@@ -200,7 +201,7 @@ mod tests {
         arguments.extend(flags.iter().map(Into::into));
         match parse(arguments)?.command {
             Kagero::Run(run) => Ok(*run),
-            other => panic!("not run: {other:?}"),
+            other => panic!("expected the `run` command, got {other:?}"),
         }
     }
 
@@ -221,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_value_names_file_flag_and_value() {
+    fn the_error_for_a_bad_value_names_the_file_the_flag_and_the_value() {
         let error = run("voters: 2\n", &[]).unwrap_err().to_string();
         for part in ["--config", "--voters", "'2'", "1, 3 or 5"] {
             assert!(error.contains(part), "{part} is missing in: {error}");
@@ -229,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_setting_is_refused_with_the_known_ones() {
+    fn the_error_for_an_unknown_setting_lists_the_known_settings() {
         let error = run("voter_count: 3\n", &[]).unwrap_err().to_string();
         assert!(error.contains("unknown setting `voter_count`"), "{error}");
         assert!(error.contains("voters"), "{error}");
@@ -247,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_file_is_named() {
+    fn the_error_for_a_missing_file_names_the_file() {
         let arguments = ["kagero", "run", "--config", "/nowhere/kagero.yaml"];
         let error = parse(arguments.map(Into::into).into()).unwrap_err();
         let error = error.to_string();
@@ -272,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn the_sample_names_every_setting_and_parses_as_it_is_and_in_full() {
+    fn the_sample_has_every_setting_and_parses_with_and_without_comment_signs() {
         run(SAMPLE, &[]).unwrap();
         run(&uncommented_sample(), &[]).unwrap();
         let root = Cli::command();

@@ -7,14 +7,14 @@ use std::time::Duration;
 use anyhow::bail;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// The longest that cleaning up may take: enough for a hundred pods on a busy container engine. What remains after that
-/// is not removed.
+/// How long cleaning up may take. The time is enough to remove a hundred pods from a busy container engine. After the
+/// timeout, the remaining pods are left behind.
 const CLEAN_UP_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Receives the signals. Create it first, so that a signal during start-up is not lost.
+/// Receives the signals. Create a `Stop` before anything else, so that a signal during start-up is not lost.
 ///
-/// From then on the signals have no other effect, so all waiting must be done through [`Self::or`] or end with
-/// [`Self::received`].
+/// Once a `Stop` exists, the signals no longer end the process. So a command must wrap each long wait in [`Self::or`],
+/// or wait for [`Self::received`] at the same time.
 #[derive(Debug)]
 pub struct Stop {
     interrupt: Signal,
@@ -41,7 +41,7 @@ impl Stop {
         }
     }
 
-    /// Runs `work`. A signal cancels it, and its name is the error.
+    /// Runs `work` until it ends or a signal arrives. After a signal, `work` is cancelled and the error is the signal's name.
     pub async fn or<T>(&mut self, work: impl Future<Output = T>) -> Result<T, &'static str> {
         tokio::select! {
             biased;
@@ -50,7 +50,7 @@ impl Stop {
         }
     }
 
-    /// Cleans up, unless another signal arrives or it takes too long.
+    /// Runs the clean-up `work`. Gives up if another signal arrives, or after [`CLEAN_UP_TIMEOUT`].
     pub async fn clean_up(
         mut self,
         work: impl Future<Output = anyhow::Result<()>>,
@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_first_signal_cancels_the_work_and_the_second_the_clean_up() {
+    async fn the_first_signal_cancels_the_work_and_the_second_cancels_the_clean_up() {
         let mut stop = Stop::listen().unwrap();
         assert_eq!(stop.or(async { 7 }).await, Ok(7));
         let send_signal = async {

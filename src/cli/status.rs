@@ -58,7 +58,7 @@ pub struct StatusArgs {
     pub cost: bool,
 }
 
-/// Everything that is shown.
+/// Everything that `kagero status` shows.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Overview {
@@ -69,7 +69,7 @@ struct Overview {
     pods: BTreeMap<String, u64>,
     /// Lines that say how pods' packets travel between machines.
     #[serde(skip)]
-    ways: String,
+    transport_lines: String,
 }
 
 /// A node, and how many pods it has.
@@ -77,16 +77,16 @@ struct Overview {
 struct NodeLine {
     name: String,
     ready: bool,
-    /// Whether it is not cordoned.
+    /// False if the node is cordoned.
     schedulable: bool,
-    /// When its machine will be taken away, if that was announced.
+    /// When the node's machine will be taken away; `None` if no eviction was announced.
     #[serde(skip_serializing_if = "Option::is_none")]
     eviction: Option<Timestamp>,
     pods: u64,
 }
 
 impl NodeLine {
-    /// The column PLACING: whether the node takes new pods, and why not.
+    /// The text of the column PLACING: `yes` if the node takes new pods, otherwise `no` with the reason.
     fn placing(&self) -> String {
         match (self.eviction, self.schedulable, self.ready) {
             (Some(deadline), ..) => format!("no: its machine ends at {deadline:.0}"),
@@ -122,8 +122,8 @@ impl StatusArgs {
         Ok(())
     }
 
-    /// Decides which setting names the cluster: a flag before the environment, and `server` before `kubeconfig`. Two
-    /// flags are an error.
+    /// Decides whether `server` or `kubeconfig` selects the cluster. A flag wins over an environment variable. If both
+    /// come from the environment, `server` wins. Giving both as flags is an error.
     pub(super) fn choose_cluster(&mut self, given: &ArgMatches) -> Result<(), clap::Error> {
         let is_flag_given = |id: &str| given.value_source(id) == Some(ValueSource::CommandLine);
         match (is_flag_given("server"), is_flag_given("kubeconfig")) {
@@ -186,7 +186,7 @@ async fn overview(client: &Client) -> anyhow::Result<Overview> {
     Ok(summarise(cluster, items(&nodes), items(&pods)))
 }
 
-/// The items of a list.
+/// The `items` of a Kubernetes list.
 pub(super) fn items(list: &Value) -> &[Value] {
     list["items"]
         .as_array()
@@ -207,7 +207,7 @@ fn summarise(cluster: ClusterStatus, nodes: &[Value], pods: &[Value]) -> Overvie
             .to_owned();
         let typed: Option<Node> = serde_json::from_value(node.clone()).ok();
         NodeLine {
-            ready: condition(node, "Ready"),
+            ready: is_condition_true(node, "Ready"),
             schedulable: node["spec"]["unschedulable"] != true,
             eviction: typed.and_then(|node| Some(eviction(&node)?.deadline)),
             pods: count_pods_on(&name),
@@ -220,15 +220,15 @@ fn summarise(cluster: ClusterStatus, nodes: &[Value], pods: &[Value]) -> Overvie
         *phases.entry(phase.to_owned()).or_default() += 1;
     }
     Overview {
-        ways: ways::describe(nodes),
+        transport_lines: ways::describe(nodes),
         cluster,
         nodes: nodes.iter().map(line).collect(),
         pods: phases,
     }
 }
 
-/// Whether a condition of an object is true.
-pub(super) fn condition(object: &Value, name: &str) -> bool {
+/// Whether the object has a condition of type `name` with the status `True`.
+pub(super) fn is_condition_true(object: &Value, name: &str) -> bool {
     let conditions = object["status"]["conditions"].as_array();
     let is_true = |condition: &Value| condition["type"] == name && condition["status"] == "True";
     conditions.is_some_and(|conditions| conditions.iter().any(is_true))
@@ -297,7 +297,7 @@ fn render(overview: &Overview) -> String {
         text.push_str(&table.trim_fmt());
         text.push_str("\n\n");
     }
-    text + overview.ways.as_str() + &format!("pods: {pods}\n")
+    text + overview.transport_lines.as_str() + &format!("pods: {pods}\n")
 }
 
 /// The line about the last recovery from a lost majority.
@@ -400,17 +400,17 @@ mod tests {
             members: vec![member],
         };
         let ready = json!([{"type": "Ready", "status": "True"}]);
-        let announced = TerminationNotice {
+        let notice = TerminationNotice {
             incarnation: "0a".into(),
             since: "2026-01-01T00:00:00.5Z".parse().unwrap(),
             deadline: "2026-01-01T00:00:30.5Z".parse().unwrap(),
         };
-        let announced = json!({INCARNATION: "0a", EVICTION: announced.encode()});
+        let notice = json!({INCARNATION: "0a", EVICTION: notice.encode()});
         let nodes = [
             json!({"metadata": {"name": "n1"}, "status": {"conditions": ready}}),
             json!({"metadata": {"name": "n2"}}),
             json!({"metadata": {"name": "n3"}, "spec": {"unschedulable": true}}),
-            json!({"metadata": {"name": "n4", "annotations": announced}, "spec": {"unschedulable": true}}),
+            json!({"metadata": {"name": "n4", "annotations": notice}, "spec": {"unschedulable": true}}),
         ];
         let pods = [
             json!({"spec": {"nodeName": "n1"}, "status": {"phase": "Running"}}),
@@ -444,7 +444,7 @@ mod tests {
     }
 
     #[test]
-    fn a_recovery_stays_visible() {
+    fn the_last_recovery_is_shown() {
         let mut overview = example();
         overview.cluster.recovery = Some(RecoveryRecord {
             epoch: 1,
@@ -482,7 +482,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restore_stays_visible_with_its_age() {
+    fn the_last_restore_is_shown_with_the_age_of_its_snapshot() {
         let mut overview = example();
         overview.cluster.restore = Some(Box::new(RestoreRecord {
             epoch: 1,
@@ -543,7 +543,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_without_pods_says_none() {
+    fn the_pod_count_is_shown_as_none_if_there_are_no_pods() {
         let overview = summarise(example().cluster, &[], &[]);
         assert!(render(&overview).ends_with("pods: none\n"));
     }

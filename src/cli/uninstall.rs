@@ -1,4 +1,4 @@
-//! `kagero uninstall`: removes a node from this machine, with everything that it has made.
+//! `kagero uninstall`: removes a node from this machine, with everything that the node has created.
 //!
 //! The cluster notices that the node is gone; other nodes run its pods. Volumes on this machine's disk are lost. Backups
 //! (`--snapshots`) stay, because they belong to the cluster.
@@ -37,8 +37,8 @@ const INSTALLED_FILES: [&str; 3] = [
     "/etc/kagero",
     "/usr/local/bin/kagero",
 ];
-/// The Debian package's list of files, if it is installed.
-const PACKAGE: &str = "/var/lib/dpkg/info/kagero.list";
+/// This file exists if the Debian package is installed.
+const PACKAGE_FILE_LIST: &str = "/var/lib/dpkg/info/kagero.list";
 const SERVICE: &str = "kagero.service";
 
 /// Arguments of `kagero uninstall`.
@@ -66,7 +66,7 @@ impl UninstallArgs {
                 bail!("not confirmed; nothing was changed");
             }
         }
-        // Afterwards the configuration is gone.
+        // Read the configuration first, because the following steps delete it.
         let configured_node = configured_node()?;
         stop_service()?;
         for directories in nodes(configured_node.as_ref()) {
@@ -85,13 +85,13 @@ impl UninstallArgs {
         for text in &remaining {
             print_stderr(format_args!("{text}"));
         }
-        let is_package = Path::new(PACKAGE).exists();
+        let is_package = Path::new(PACKAGE_FILE_LIST).exists();
         for path in [RUN_DIR, DATA_DIR].into_iter().chain(INSTALLED_FILES) {
             if remove(Path::new(path))? {
                 print_stderr(format_args!("removed {path}"));
             }
         }
-        // A removed unit may still be loaded. On a machine without systemd this call fails, which is fine.
+        // Make systemd forget the removed unit. On a machine without systemd this call fails, which is fine.
         let _ = systemctl(&["daemon-reload"]);
         if is_package {
             let purged = Command::new("dpkg").args(["--purge", "kagero"]).status();
@@ -124,14 +124,14 @@ fn systemctl(arguments: &[&str]) -> bool {
     status.is_ok_and(|status| status.success())
 }
 
-/// The directories of a node that are not below the usual ones.
+/// The node's directories that are outside the default locations [`RUN_DIR`] and [`DATA_DIR`].
 fn custom_directories(node: &RuntimeOptions) -> impl Iterator<Item = &Path> {
     let all = [&node.run_dir, &node.data_dir, &node.image_dir];
     let all = all.into_iter().map(PathBuf::as_path);
     all.filter(|path| !path.starts_with(RUN_DIR) && !path.starts_with(DATA_DIR))
 }
 
-/// The directories of this machine's nodes: the one that the service runs, and those in the usual places.
+/// The directories of each node on this machine: first the configured node, then the nodes in the default locations.
 fn nodes(configured_node: Option<&RuntimeOptions>) -> Vec<RuntimeOptions> {
     let entries = [RUN_DIR, DATA_DIR]
         .iter()
@@ -150,14 +150,14 @@ fn nodes(configured_node: Option<&RuntimeOptions>) -> Vec<RuntimeOptions> {
         oci_runtime: None,
         over_ipv6: false,
     });
-    let is_other = |node: &RuntimeOptions| {
+    let is_unconfigured = |node: &RuntimeOptions| {
         configured_node
             .is_none_or(|own| own.run_dir != node.run_dir && own.data_dir != node.data_dir)
     };
     let has_run = |node: &&RuntimeOptions| node.run_dir.exists() || node.data_dir.exists();
     let own = configured_node.filter(has_run).cloned();
     own.into_iter()
-        .chain(default_nodes.filter(is_other))
+        .chain(default_nodes.filter(is_unconfigured))
         .collect()
 }
 
@@ -165,7 +165,7 @@ fn nodes(configured_node: Option<&RuntimeOptions>) -> Vec<RuntimeOptions> {
 async fn clear_node(directories: &RuntimeOptions) -> anyhow::Result<usize> {
     fs::create_dir_all(&directories.run_dir)?;
     let _lock = directories.lock_run_dir()?;
-    // Do this even if no runtime works any more, because the data of mounted volumes must not be deleted.
+    // Volumes are unmounted even if no runtime works any more. Otherwise, removing the directories would delete their data.
     let volumes = VolumeStore::new(&directories.run_dir, &directories.data_dir);
     let mut containers = 0;
     for choice in [RuntimeChoice::Kagero, RuntimeChoice::Docker] {
@@ -173,7 +173,7 @@ async fn clear_node(directories: &RuntimeOptions) -> anyhow::Result<usize> {
         let Ok(runtime) = edges::runtime(choice, directories).await else {
             continue;
         };
-        containers += leftovers::wipe(&*runtime).await?;
+        containers += leftovers::remove_pods(&*runtime).await?;
         runtime.retire().await?;
     }
     volumes.unmount_all().await?;

@@ -6,8 +6,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use actix_web::{App, HttpResponse, HttpServer, web as routes};
 
-/// Listens on all addresses, with IPv6 if the host has it; port 0 picks a free one. Prints the addresses, and ends on
-/// SIGTERM.
+/// Runs the server until SIGTERM. The server listens on all addresses, with IPv6 if the host has IPv6, and prints the
+/// addresses. With port 0, the kernel picks a free port.
 pub async fn web(port: u16) -> io::Result<()> {
     let name = name();
     let server = HttpServer::new(move || {
@@ -25,7 +25,8 @@ pub async fn web(port: u16) -> io::Result<()> {
     server.run().await
 }
 
-/// `::` also accepts IPv4. A host without IPv6 has no `if_inet6`.
+/// Returns `::`, which also accepts IPv4 connections. On a host without IPv6, where `if_inet6` is missing, returns
+/// `0.0.0.0`.
 fn bind_addresses(port: u16) -> Vec<SocketAddr> {
     let any: IpAddr = if std::path::Path::new("/proc/net/if_inet6").exists() {
         Ipv6Addr::UNSPECIFIED.into()

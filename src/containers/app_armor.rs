@@ -1,5 +1,5 @@
-//! AppArmor, where the host has it: the agent loads one profile, and a container's processes get it when they execute their
-//! command. Profiles of the user's own are not supported.
+//! AppArmor support, for hosts that use AppArmor. The node's agent loads one profile. A container's processes get that
+//! profile when they execute their command. Custom profiles are not supported.
 
 use std::fs;
 use std::io::{self, Write};
@@ -8,14 +8,14 @@ use std::process::{Command, Stdio};
 const PROFILE: &str = include_str!("app_armor.profile");
 /// The name of the profile in [`PROFILE`].
 const NAME: &str = "kagero-default";
-/// Starts with `Y` if the kernel uses AppArmor.
-const ENABLED: &str = "/sys/module/apparmor/parameters/enabled";
+/// The content of this file starts with `Y` if the kernel uses AppArmor.
+const ENABLED_FILE: &str = "/sys/module/apparmor/parameters/enabled";
 /// The file in which a thread sets the profile for its next `exec` (since Linux 5.8).
 const EXEC_ATTRIBUTE: &str = "/proc/thread-self/attr/apparmor/exec";
 
 /// Loads the profile for containers into the kernel, and returns its name. `None` if the kernel does not use AppArmor.
 pub fn load_app_armor() -> io::Result<Option<String>> {
-    if !fs::read(ENABLED).is_ok_and(|value| value.starts_with(b"Y")) {
+    if !fs::read(ENABLED_FILE).is_ok_and(|value| value.starts_with(b"Y")) {
         return Ok(None);
     }
     run_parser(PROFILE, "--replace").map(|_| Some(NAME.to_owned()))
@@ -52,8 +52,8 @@ fn run_parser(profile: &str, action: &str) -> io::Result<Vec<u8>> {
     written.transpose().map(|_| output.stdout)
 }
 
-/// Sets the profile for the next program that this process or its children execute. Must be called while `/proc` is
-/// still the host's, because an image could put another file there (CVE-2019-16884).
+/// Sets the profile for the next program that this process or its children execute. Must be called while the host's
+/// `/proc` is still mounted, because an image could contain a fake [`EXEC_ATTRIBUTE`] file (CVE-2019-16884).
 pub(crate) fn use_for_next_program(profile: &str) -> io::Result<()> {
     let mut file = fs::File::options().write(true).open(EXEC_ATTRIBUTE)?;
     file.write_all(format!("exec {profile}").as_bytes())

@@ -1,4 +1,6 @@
-//! The files in a container's directory: an OCI bundle, and further files of Kagero's own.
+//! The files in a container's directory: an OCI bundle, and some files that only Kagero uses.
+//!
+//! The *agent* is the node's process. The *keeper* is the parent process of all containers, and outlives the agent.
 //!
 //! | file | written by | holds |
 //! |---|---|---|
@@ -6,10 +8,10 @@
 //! | `plan.json` | agent | layers and volumes, from which `rootfs` is mounted |
 //! | `group.json` | agent | the limits that the container shares with other containers |
 //! | `layers/<n>`, `upper`, `work` | agent | directories of the overlay |
-//! | `process.json` | keeper | the first process, once the command was executed |
+//! | `process.json` | keeper | the container's first process; written once the command was executed |
 //! | `exit.json` | keeper | exit code and time |
-//! | `stdin` | keeper | its standard input, if that stays open |
-//! | `log`, `log.1` | keeper | its output, if it goes to a file |
+//! | `stdin` | keeper | a named pipe for the container's standard input, if the input stays open |
+//! | `log`, `log.1` | keeper | the container's output, if the output goes to a file |
 
 use std::fs;
 use std::io::{self, Write};
@@ -34,17 +36,17 @@ pub(crate) const LAYERS: &str = "layers";
 pub(crate) const UPPER: &str = "upper";
 pub(crate) const WORK: &str = "work";
 
-/// How to mount the container's root, which `config.json` does not say.
+/// How to mount the container's root file system. `config.json` has no place for this information.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Plan {
     /// Unpacked layers, lowest first.
     pub(crate) layers: Vec<PathBuf>,
-    /// The `subPath` mounts, each with its number in [`crate::config::VOLUMES`].
+    /// The `subPath` mounts. A mount's number is the name of its directory in [`crate::config::VOLUMES`].
     pub(crate) volumes: Vec<Volume>,
-    /// Images that are mounted beside the container's own.
+    /// Images that are mounted as volumes.
     #[serde(default)]
     pub(crate) images: Vec<ImageVolume>,
-    /// Devices can be opened: the container is privileged.
+    /// Whether device files can be opened. True for a privileged container.
     pub(crate) devices: bool,
     /// The host uid that root in the container maps to.
     pub(crate) root_user: u32,
@@ -133,14 +135,15 @@ pub(crate) fn write_reserved(
     fs::rename(temporary, directory.join(name))
 }
 
-/// Removes a container's directory. If the agent is killed meanwhile, the next one finds the container in the same state,
-/// or finds a directory without `config.json` and removes the rest.
+/// Removes a container's directory. It is safe to kill the agent during the removal. The next agent then finds either
+/// the container in its old state, or a directory without `config.json`, which that agent removes.
 pub(crate) fn remove(directory: &Path) -> io::Result<()> {
     let ignore_not_found = |removed: io::Result<()>| match removed {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         other => other,
     };
-    // This takes longest and may fail. The container is still listed then, so its removal is tried again.
+    // Remove the writable layer first, which is slow and may fail. After a failure, the container is still listed, so
+    // the agent tries again.
     ignore_not_found(fs::remove_dir_all(directory.join(UPPER)))?;
     ignore_not_found(fs::remove_file(directory.join(CONFIG)))?;
     fs::remove_dir_all(directory)

@@ -70,7 +70,7 @@ const DEFAULT: [&str; 14] = [
 #[error("no such capability: {0:?}")]
 pub struct UnknownCapability(pub String);
 
-/// The number of `CAP_NAME` or `NAME`.
+/// The number of a capability. The name may be given with or without `CAP_`.
 pub(crate) fn number(name: &str) -> Result<u8, UnknownCapability> {
     let bare = name.strip_prefix("CAP_").unwrap_or(name);
     let index = NAMES.iter().position(|known| *known == bare);
@@ -81,7 +81,8 @@ pub(crate) fn number(name: &str) -> Result<u8, UnknownCapability> {
 }
 
 /// Returns a container's capabilities as `CAP_…`, in the kernel's order. As in Docker, a name takes precedence over
-/// `ALL`: a capability that is dropped by name is missing even if `ALL` is added, and the other way round.
+/// `ALL`. A capability that is dropped by name is missing even if `ALL` is added. A capability that is added by name
+/// is granted even if `ALL` is dropped.
 pub(crate) fn granted(
     privileged: bool,
     add: &[String],

@@ -1,10 +1,10 @@
 //! A container's cgroup: limits, usage, OOM kills. For cgroup v1, v2 and hybrid (v1 with an empty v2 tree beside it).
 //!
-//! The cgroups are below the root of the hierarchy (`/kagero/NODE/…`), not below the agent's service. So the service
-//! needs no `Delegate=yes`, and containers keep running when systemd stops or removes the service.
+//! The cgroups are directly below the root of the hierarchy (`/kagero/NODE/…`), not below the systemd service of the
+//! node's agent. So the service needs no `Delegate=yes`, and containers keep running when systemd stops the service.
 //!
-//! In cgroup v2, a cgroup that has processes cannot enable controllers for its children. This does not affect the agent,
-//! whose cgroup has no children. The keeper runs in a leaf cgroup of its own ([`KEEPER`]).
+//! In cgroup v2, a cgroup that has processes cannot enable controllers for its children. So the keeper (the parent
+//! process of all containers) does not run in the containers' parent cgroup, but in a leaf cgroup ([`KEEPER`]).
 
 use std::fs;
 use std::io;
@@ -20,8 +20,8 @@ use crate::oci::Resources;
 const HIERARCHY: &str = "/sys/fs/cgroup";
 /// The cgroup v1 controllers in which a container gets a cgroup.
 const CONTROLLERS: [&str; 5] = ["cpu", "cpuacct", "memory", "pids", "devices"];
-/// How long a group may stay busy after its last process has ended: the kernel removes a process from its
-/// group shortly after it has notified the parent process.
+/// How long a cgroup may stay busy after its last process has ended. The kernel first notifies the parent of an ended
+/// process, and removes the process from the cgroup a moment later.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(2);
 const BUSY_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
@@ -65,7 +65,7 @@ fn read_number(file: &Path) -> Option<u64> {
 }
 
 impl Cgroup {
-    /// The cgroup of this path from the hierarchy's root, e.g. `/kagero/web`.
+    /// The cgroup at `path`. The path starts at the root of the hierarchy, e.g. `/kagero/web`.
     pub(crate) fn at(path: &str) -> Self {
         let path = path.trim_start_matches('/');
         let root = Path::new(HIERARCHY);
@@ -189,13 +189,13 @@ impl Cgroup {
                 .lines()
                 .filter_map(|line| Pid::from_raw(line.parse().ok()?))
             {
-                // It may have ended meanwhile.
+                // The process may have ended in the meantime.
                 let _ = kill_process(pid, Signal::KILL);
             }
         }
     }
 
-    /// Removes the group, unless it still has members.
+    /// Removes the cgroup, unless it still has child cgroups.
     pub(crate) fn remove_if_empty(&self) -> io::Result<()> {
         for group in self.directories() {
             let mut entries = fs::read_dir(group).into_iter().flatten().flatten();
@@ -206,7 +206,7 @@ impl Cgroup {
         Ok(())
     }
 
-    /// Removes the group, whose processes have ended.
+    /// Removes the cgroup. Its processes must have ended.
     pub(crate) fn remove(&self) -> io::Result<()> {
         self.directories()
             .iter()
@@ -214,13 +214,13 @@ impl Cgroup {
     }
 }
 
-/// The keeper's cgroup, beside those of the containers, whose ids cannot begin with a dot.
+/// The name of the keeper's cgroup, a sibling of the containers' cgroups. The name cannot collide with a container's
+/// id, because ids cannot begin with a dot.
 const KEEPER: &str = ".keeper";
 /// Trees in which systemd finds a service's processes.
 const SYSTEMD_TREES: [&str; 2] = ["systemd", "unified"];
 
-/// The directories of all cgroup trees. With version 1 that includes `systemd` and `unified`, where systemd tracks the
-/// processes of its services.
+/// The directories of all cgroup trees. With cgroup v1, the result includes the [`SYSTEMD_TREES`].
 fn trees() -> io::Result<Vec<PathBuf>> {
     let root = Path::new(HIERARCHY);
     if root.join("cgroup.controllers").exists() {
@@ -239,10 +239,10 @@ fn trees() -> io::Result<Vec<PathBuf>> {
 
 /// Moves the calling process, the keeper, into a cgroup of its own. When a service stops, systemd kills all
 /// processes in the service's cgroup, so the keeper and its containers would otherwise end with the agent.
-pub(crate) fn leave_service(parent: &str) -> io::Result<()> {
+pub(crate) fn leave_service_cgroup(parent: &str) -> io::Result<()> {
     let parent = parent.trim_start_matches('/');
     for tree in trees()? {
-        // Skip the other trees: an empty cpuset accepts no processes, and a tree without limits needs no group.
+        // Skip all other trees. A new cpuset cgroup would refuse the process, and Kagero sets no limits in the rest.
         let is_needed = CONTROLLERS
             .iter()
             .chain(&SYSTEMD_TREES)
@@ -256,8 +256,8 @@ pub(crate) fn leave_service(parent: &str) -> io::Result<()> {
     Ok(())
 }
 
-/// Removes the parent cgroup of all containers and the keeper's cgroup. Their processes must have ended. Looks in every
-/// tree, because other OCI runtimes create groups in all of them.
+/// Removes the keeper's cgroup and the parent cgroup of all containers. Their processes must have ended. Looks in
+/// every tree, because other OCI runtimes create cgroups in every tree.
 pub(crate) fn remove_all(parent: &str) -> io::Result<()> {
     let parent = parent.trim_start_matches('/');
     for tree in trees()? {
@@ -282,7 +282,7 @@ fn remove(group: &Path) -> io::Result<()> {
     }
 }
 
-/// Enables the controllers for children at each level above the group, as cgroup v2 requires.
+/// Enables the controllers in `cgroup.subtree_control` of every ancestor of `group`, as cgroup v2 requires.
 fn enable_controllers(group: &Path) -> io::Result<()> {
     let root = Path::new(HIERARCHY);
     let mut ancestors: Vec<&Path> = group

@@ -16,13 +16,13 @@ use crate::oci::{
 use crate::seccomp;
 use crate::users::User;
 
-/// The search path of an image that has none (Docker's).
+/// The value of `PATH` if the image sets none. Docker uses the same value.
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /// The soft and hard limit of open files, as in systemd and Docker 25 or newer. Higher limits slow down programs that
 /// close every possible file descriptor.
-const OPEN_FILES: (u64, u64) = (1_024, 524_288);
-/// Kernel files with information about the host: hidden from containers, as under Docker.
-const MASKED: [&str; 12] = [
+const OPEN_FILES_LIMITS: (u64, u64) = (1_024, 524_288);
+/// Kernel files that reveal information about the host. They are hidden from containers, as under Docker.
+const MASKED_PATHS: [&str; 12] = [
     "/proc/acpi",
     "/proc/asound",
     "/proc/interrupts",
@@ -36,8 +36,8 @@ const MASKED: [&str; 12] = [
     "/sys/devices/virtual/powercap",
     "/sys/firmware",
 ];
-/// Kernel files that change the host: read-only, as under Docker.
-const READ_ONLY: [&str; 5] = [
+/// Kernel files through which a process could change the host. They are read-only, as under Docker.
+const READ_ONLY_PATHS: [&str; 5] = [
     "/proc/bus",
     "/proc/fs",
     "/proc/irq",
@@ -59,7 +59,7 @@ pub enum ConfigError {
         /// The path.
         path: String,
     },
-    /// A mount there could replace files that confine the container.
+    /// A mount inside `/proc`, which could replace files that confine the container.
     #[error("nothing can be mounted on {0:?}: it is inside /proc")]
     Proc(String),
     /// See [`UnknownCapability`].
@@ -73,10 +73,10 @@ pub enum ConfigError {
     Nul(&'static str),
 }
 
-/// The root file system, in a container's directory.
+/// The name of the root file system's mount point in a container's directory.
 pub(crate) const ROOT: &str = "rootfs";
-/// The directory where mounts of [`MountSource::Below`] and [`MountSource::Image`] are prepared. Each is named after its
-/// index in the list of mounts.
+/// The directory where mounts of [`MountSource::Below`] and [`MountSource::Image`] are prepared. Each mount has an
+/// entry there, whose name is the mount's index in the list of mounts.
 pub(crate) const VOLUMES: &str = "volumes";
 
 /// The annotation that holds the image's stop signal (image-spec, `conversion.md`).
@@ -85,9 +85,9 @@ pub(crate) const STOP_SIGNAL: &str = "org.opencontainers.image.stopSignal";
 /// The paths of a container on the host: its directory and its cgroup.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ContainerPaths<'a> {
-    /// Its directory, in which [`ROOT`] and [`VOLUMES`] are.
+    /// The container's directory, which contains [`ROOT`] and [`VOLUMES`].
     pub(crate) directory: &'a Path,
-    /// Its cgroup, from the hierarchy's root.
+    /// The path of the container's cgroup, starting at the root of the hierarchy.
     pub(crate) cgroup: &'a str,
 }
 
@@ -131,8 +131,8 @@ pub(crate) fn config(
             },
             rlimits: vec![Rlimit {
                 kind: "RLIMIT_NOFILE".to_owned(),
-                soft: OPEN_FILES.0,
-                hard: OPEN_FILES.1,
+                soft: OPEN_FILES_LIMITS.0,
+                hard: OPEN_FILES_LIMITS.1,
             }],
             no_new_privileges: description.no_new_privileges,
             oom_score_adj: description.oom_score,
@@ -142,7 +142,7 @@ pub(crate) fn config(
             path: container_paths.directory.join(ROOT),
             readonly: description.read_only_root,
         },
-        // A joined UTS namespace has a host name.
+        // Set the host name only in a new UTS namespace. An existing namespace already has a host name.
         hostname: description
             .hostname
             .clone()
@@ -155,8 +155,8 @@ pub(crate) fn config(
             resources: resources(&description.resources, description.privileged),
             sysctl: description.sysctls.clone(),
             seccomp: has_seccomp.then(|| seccomp::default_profile(&granted)),
-            masked_paths: paths_if_confined(&MASKED),
-            readonly_paths: paths_if_confined(&READ_ONLY),
+            masked_paths: paths_if_confined(&MASKED_PATHS),
+            readonly_paths: paths_if_confined(&READ_ONLY_PATHS),
         },
     })
 }
@@ -249,7 +249,7 @@ fn working_dir(
         .working_dir
         .as_deref()
         .unwrap_or(&image.working_dir);
-    // Images may say "app" and mean "/app", as under Docker.
+    // As in Docker, a relative path from the image starts at the root: "app" means "/app".
     let path = match path {
         "" => "/".to_owned(),
         path if description.working_dir.is_none() && !path.starts_with('/') => format!("/{path}"),
@@ -339,7 +339,8 @@ fn kernel_mounts(description: &ContainerDescription) -> Vec<Mount> {
     mounts
 }
 
-/// One mount of the description. `staging_path` is where the runtime mounts a [`MountSource::Below`] and an image.
+/// Converts one mount of the description. For [`MountSource::Below`] and [`MountSource::Image`], the runtime first
+/// mounts the source at `staging_path`, and the container gets a bind mount of that path.
 fn volume(
     requested: &crate::description::Mount,
     staging_path: PathBuf,
@@ -395,13 +396,13 @@ fn namespaces(description: &ContainerDescription) -> Vec<Namespace> {
                 path: Some(path.clone()),
             }),
         });
-    let own = [NamespaceKind::Mount, NamespaceKind::Cgroup];
-    let own = own.into_iter().map(|kind| Namespace { kind, path: None });
+    let always_new = [NamespaceKind::Mount, NamespaceKind::Cgroup];
+    let always_new = always_new.into_iter().map(|kind| Namespace { kind, path: None });
     let user = description.namespaces.users.clone().map(|users| Namespace {
         kind: NamespaceKind::User,
         path: Some(users.file),
     });
-    user.into_iter().chain(chosen).chain(own).collect()
+    user.into_iter().chain(chosen).chain(always_new).collect()
 }
 
 pub(crate) fn resources(limits: &Resources, privileged: bool) -> crate::oci::Resources {

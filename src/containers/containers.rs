@@ -1,7 +1,8 @@
-//! [`Containers`], the API of this crate. It holds only settings. All state is in files, so a restarted agent finds
-//! everything.
+//! [`Containers`], the API of this crate. It holds only settings. All state is in files, so the node's agent finds its
+//! containers again after a restart.
 //!
-//! All functions block on the kernel or the keeper: call them from a thread that may block.
+//! All functions wait for the kernel or for the *keeper*, the parent process of all containers. Call them from a thread
+//! that may block.
 
 pub(crate) mod exec;
 mod group;
@@ -32,13 +33,13 @@ use crate::wire::Wire;
 use crate::{description, helper};
 use open::unmount_all;
 
-/// The sandboxes' directories, in the state directory.
+/// The subdirectory of the state directory that has one directory for each sandbox.
 const SANDBOXES: &str = "sandboxes";
-/// A read-only mount of this program, which all helper processes execute, in the state directory.
+/// The name of a read-only mount of this program in the state directory. All helper processes execute this file.
 const PROGRAM: &str = "program";
 /// The maximum number of attempts to send a watch request. An attempt fails if the keeper dies meanwhile.
 const WATCH_TRIES_MAX: u32 = 10;
-/// How long a killed container may take to end: the kernel frees its memory first.
+/// How long a killed container may take to end. The kernel must first free the container's memory.
 const KILL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Where containers are kept and which runtime runs them.
@@ -59,13 +60,13 @@ pub struct Settings {
 /// Where a container's output goes.
 #[derive(Debug)]
 pub enum Output {
-    /// To `log` in its directory, see [`Containers::log`].
+    /// To the file `log` in the container's directory, see [`Containers::log`].
     Log,
-    /// To open files.
+    /// To files that the caller has opened.
     Files {
-        /// Its standard output.
+        /// The container's standard output.
         stdout: OwnedFd,
-        /// Its standard error.
+        /// The container's standard error.
         stderr: OwnedFd,
     },
 }
@@ -73,11 +74,11 @@ pub enum Output {
 /// The client's ends of a running container's standard input, output and error.
 #[derive(Debug)]
 pub struct Attached {
-    /// Its output from now on. A client that reads too slowly is disconnected: the container never waits for it.
+    /// The container's output from now on. The container never waits for a client: a slow client is disconnected.
     pub stdout: Option<OwnedFd>,
-    /// Its errors; `None` if it has a terminal.
+    /// The container's standard error; `None` if the container has a terminal.
     pub stderr: Option<OwnedFd>,
-    /// Its standard input, if it has one. With a terminal, [`resize`](crate::resize) takes this file.
+    /// The container's standard input, if it has one. Pass this file to [`resize`](crate::resize) to resize a terminal.
     pub stdin: Option<OwnedFd>,
 }
 
@@ -167,7 +168,7 @@ impl Containers {
         let list = || -> io::Result<Vec<ContainerInfo>> {
             let mut found = Vec::new();
             for directory in directories(&self.settings.state.join(CONTAINERS))? {
-                // Another thread is just creating or removing it.
+                // Without `config.json`, another thread is creating or removing the container right now.
                 let Some(config) = bundle::read::<Config>(&directory, bundle::CONFIG)? else {
                     continue;
                 };
@@ -322,11 +323,11 @@ impl Containers {
                 delete
                     .args(self.runtime_options(&directory))
                     .args(["delete", "--force", id]);
-                // The runtime fails if it never created the container. The rest is removed below.
+                // Ignore the exit status: the runtime fails if it never created the container. The code below cleans up.
                 delete.stdin(Stdio::null()).output()?;
             }
             let cgroup = Cgroup::at(&self.cgroup(id));
-            // With the host's pid namespace other processes may outlive the first one.
+            // If the container uses the host's pid namespace, its other processes may outlive its first process.
             cgroup.kill();
             cgroup.remove()?;
             self.leave_group(self.group_of(id).as_ref())?;
@@ -337,9 +338,9 @@ impl Containers {
 
     /// Updates a container's CPU and memory limits. Limits that are `None` stay unchanged. Succeeds if the container
     /// does not exist.
-    pub fn limit(&self, id: &str, requested: &description::Resources) -> Result<(), Error> {
+    pub fn set_limits(&self, id: &str, requested: &description::Resources) -> Result<(), Error> {
         let directory = self.directory(id)?;
-        let limit = || -> io::Result<()> {
+        let update = || -> io::Result<()> {
             let Some(mut config) = bundle::read::<Config>(&directory, bundle::CONFIG)? else {
                 return Ok(());
             };
@@ -353,10 +354,10 @@ impl Containers {
                 ..Resources::default()
             };
             Cgroup::at(&self.cgroup(id)).set_limits(&changed)?;
-            // `list` reads the limits there.
+            // Store the new limits, because `list` reads them from `config.json`.
             bundle::write(&directory, bundle::CONFIG, &config)
         };
-        limit().context(|| format!("cannot limit {id}"))
+        update().context(|| format!("cannot limit {id}"))
     }
 
     /// Returns a container's resource usage; `None` if it does not exist.
@@ -364,20 +365,20 @@ impl Containers {
         Cgroup::at(&self.cgroup(id)).usage()
     }
 
-    /// The file of a container's log, in CRI's format. It becomes `log.1` when it has grown to 10 MiB.
+    /// The path of a container's log file, which has CRI's format. At 10 MiB, the file is renamed to `log.1`.
     pub fn log(&self, id: &str) -> Result<PathBuf, Error> {
         Ok(self.directory(id)?.join(bundle::LOG))
     }
 
-    /// The directories with the files that a container has changed, and with its logs.
+    /// The paths where a container uses disk space: its writable layer and its two log files.
     pub fn written_paths(&self, id: &str) -> Result<[PathBuf; 3], Error> {
         let directory = self.directory(id)?;
         let rotated_log = format!("{}.1", bundle::LOG);
         Ok([bundle::UPPER, bundle::LOG, &rotated_log].map(|name| directory.join(name)))
     }
 
-    /// Connects to a running container's output and input. With `last_input`, the container reads the end of its input
-    /// once the returned file is closed.
+    /// Connects to a running container's output and input. If `last_input` is true, closing the returned `stdin` also
+    /// closes the container's input, so the container reads end of file.
     pub fn attach(&self, id: &str, last_input: bool) -> Result<Attached, Error> {
         let request = Request::Attach {
             directory: self.directory(id)?,
@@ -416,7 +417,7 @@ impl Containers {
             return Ok(());
         }
         let shut_down = || -> io::Result<()> {
-            // An earlier attempt may have failed half-way. Without the program there is no keeper, and none can start.
+            // An earlier attempt may have failed half-way. If `PROGRAM` is gone, no keeper runs, and no keeper can be started.
             if state.join(PROGRAM).exists() {
                 let answer = self.send_request(&Request::End, &[])?.receive()?;
                 if let Some((Answer::Failed(failure), _)) = answer {
@@ -433,7 +434,7 @@ impl Containers {
             }
             cgroup::remove_all(&self.settings.cgroup)
         };
-        shut_down().context(|| format!("cannot take {} away", state.display()))
+        shut_down().context(|| format!("cannot remove {}", state.display()))
     }
 }
 
@@ -445,9 +446,9 @@ fn checked_id(id: &str) -> Result<&str, Error> {
     }
     let refused = io::Error::new(
         io::ErrorKind::InvalidInput,
-        "letters, digits, '-', '_' and '.' make a name",
+        "a name may have only letters, digits, '-', '_' and '.'",
     );
-    Err(refused).context(|| format!("{id:?} is no name"))
+    Err(refused).context(|| format!("{id:?} is not a valid name"))
 }
 
 fn directories(parent: &Path) -> io::Result<Vec<PathBuf>> {
@@ -459,7 +460,7 @@ fn directories(parent: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
-/// The number of `SIGQUIT`, `QUIT` or `3`; SIGTERM for anything unknown.
+/// Parses a signal, written like `SIGQUIT`, `QUIT` or `3`, to its number. An unknown signal becomes SIGTERM.
 fn stop_signal(text: Option<&str>) -> i32 {
     let text = text.unwrap_or_default();
     let named = [
@@ -474,7 +475,7 @@ fn stop_signal(text: Option<&str>) -> i32 {
     ];
     let bare = text.strip_prefix("SIG").unwrap_or(text);
     let named = named.iter().find(|(name, _)| *name == bare);
-    // systemd as a container's first process wants SIGRTMIN+3.
+    // Images that run systemd as their first process use SIGRTMIN+3 as the stop signal.
     let real_time = || Some(34 + bare.strip_prefix("RTMIN+")?.parse::<i32>().ok()?);
     let number = named
         .map(|(_, signal)| signal.as_raw())

@@ -30,47 +30,47 @@ pub struct ImageConfig {
     reason = "each switch is independent of the others"
 )]
 pub struct ContainerDescription {
-    /// The program instead of the image's entry point and arguments.
+    /// If not empty, replaces both the image's entry point and the image's arguments.
     pub command: Vec<String>,
-    /// Arguments instead of the image's.
+    /// If not empty, replaces the image's arguments.
     pub args: Vec<String>,
-    /// Environment variables in addition to the image's. Later ones win.
+    /// Environment variables in addition to the image's. If a name appears twice, the later value wins.
     pub env: Vec<(String, String)>,
     /// Working directory instead of the image's. It is created if it is missing.
     pub working_dir: Option<String>,
-    /// User instead of the image's, in the same forms.
+    /// Replaces the image's user. Has the same forms as [`ImageConfig::user`].
     pub user: Option<String>,
     /// Groups in addition to those that the image's `/etc/group` gives the user.
     pub groups: Vec<u32>,
     /// Files and directories of the host in the container, in order.
     pub mounts: Vec<Mount>,
-    /// Its limits of CPU, memory and processes.
+    /// The container's limits of CPU, memory and processes.
     pub resources: Resources,
     /// A group of containers with shared limits, which apply in addition to the container's own.
     pub group: Option<Group>,
-    /// Capabilities to add, with or without `CAP_`; `ALL`.
+    /// Capabilities to add, named with or without `CAP_`. `ALL` stands for every capability.
     pub capabilities_add: Vec<String>,
     /// Capabilities to drop.
     pub capabilities_drop: Vec<String>,
-    /// All capabilities, all system calls, all devices of the host (`privileged: true`).
+    /// Allows all capabilities, all system calls and all devices of the host (`privileged: true`).
     pub privileged: bool,
     /// The root file system cannot be written.
     pub read_only_root: bool,
     /// Programs like `sudo` cannot gain rights.
     pub no_new_privileges: bool,
-    /// All system calls (`seccompProfile: Unconfined`).
+    /// Allows all system calls (`seccompProfile: Unconfined`).
     pub unconfined_system_calls: bool,
-    /// Its AppArmor profile, from [`crate::load_app_armor`]. A privileged container gets none.
+    /// The container's AppArmor profile, from [`crate::load_app_armor`]. Ignored for a privileged container.
     pub app_armor: Option<String>,
     /// The host name, if the container has its own UTS namespace.
     pub hostname: Option<String>,
     /// Kernel settings of the container's own namespaces.
     pub sysctls: BTreeMap<String, String>,
-    /// It gets a terminal instead of pipes.
+    /// Whether the container gets a terminal instead of pipes.
     pub terminal: bool,
-    /// Its standard input stays open for [`attach`](crate::Containers::attach).
+    /// Whether the container's standard input stays open for [`attach`](crate::Containers::attach).
     pub stdin: bool,
-    /// Its namespaces.
+    /// The container's namespaces.
     pub namespaces: Namespaces,
     /// The `oom_score_adj`, from −1,000 (never killed) to 1,000 (killed first when memory is short).
     pub oom_score: i32,
@@ -90,7 +90,7 @@ pub struct Group {
 /// The limits of a container; `None` means no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Resources {
-    /// Its share of CPU time relative to other containers, 2–262,144; 1,024 for each requested CPU.
+    /// The container's share of CPU time relative to other containers, from 2 to 262,144. Each requested CPU gives 1,024.
     pub cpu_shares: Option<u64>,
     /// Microseconds of processor time in each [`CPU_PERIOD_US`].
     pub cpu_quota_us: Option<u64>,
@@ -101,7 +101,7 @@ pub struct Resources {
 }
 
 impl Resources {
-    /// From `config.json`.
+    /// Converts the limits from their form in `config.json`.
     pub(crate) fn of(limits: &crate::oci::Resources) -> Self {
         let unsigned = |number: i64| u64::try_from(number).ok();
         Self {
@@ -113,7 +113,7 @@ impl Resources {
     }
 }
 
-/// The period that [`Resources::cpu_quota_us`] counts in, microseconds (Kubernetes' default).
+/// The length of the period to which [`Resources::cpu_quota_us`] applies, in microseconds (Kubernetes' default).
 pub const CPU_PERIOD_US: u64 = 100_000;
 
 /// Something mounted into a container.
@@ -132,8 +132,8 @@ pub struct Mount {
 pub enum MountSource {
     /// A file or directory of the host. Links in the path are followed.
     Host(PathBuf),
-    /// A path below a directory that containers can write to (`subPath`). Links that lead out of the
-    /// directory are refused, also if they are created while the container starts.
+    /// A path below a directory that containers can write to (`subPath`). A symbolic link that leads out of the
+    /// directory is refused, even if the link is created while the container starts.
     Below {
         /// The directory.
         directory: PathBuf,
@@ -155,7 +155,7 @@ pub enum MountSource {
     },
 }
 
-/// The namespaces of a container. By default it has its own ones, except for users, which are the host's.
+/// The namespaces of a container. By default, a container gets new namespaces, but uses the host's user namespace.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Namespaces {
     /// Interfaces, addresses and ports.
@@ -168,7 +168,7 @@ pub struct Namespaces {
     pub pid: NamespaceChoice,
     /// The user namespace; `None` for the host's.
     pub users: Option<Users>,
-    /// The directory to mount at `/dev/shm`, shared by a pod's containers; `None` for one of its own.
+    /// The directory that a pod's containers share at `/dev/shm`. With `None`, the container gets its own tmpfs there.
     pub shared_memory: Option<PathBuf>,
 }
 
@@ -177,7 +177,7 @@ pub struct Namespaces {
 pub struct Users {
     /// The file of the user namespace.
     pub file: PathBuf,
-    /// The host's user id of root in it; the next 65,535 ids follow.
+    /// The host's user id to which root in the namespace maps. The ids 1 to 65,535 map to the following host ids.
     pub first: u32,
 }
 

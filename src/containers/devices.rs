@@ -1,6 +1,6 @@
 //! Which devices a container may open: Docker's list, enforced by the container's cgroup.
 //!
-//! All mounts of a container are `nodev` too, but one with `CAP_SYS_ADMIN` can mount a file system of its own.
+//! Mounting with `nodev` is not enough, because a container with `CAP_SYS_ADMIN` can mount a file system of its own.
 
 use std::fs;
 use std::io;
@@ -12,7 +12,7 @@ const ALLOWED_DEVICES: [(u32, &[u32]); 2] = [(1, &[3, 5, 7, 8, 9]), (5, &[0, 1, 
 /// The major number of all terminals of `/dev/pts`.
 const TERMINALS_MAJOR: u32 = 136;
 
-/// For cgroup v1: rules are written to two files.
+/// Restricts devices with cgroup v1, by writing rules to `devices.deny` and `devices.allow`.
 pub(crate) fn limit_v1(group: &Path) -> io::Result<()> {
     fs::write(group.join("devices.deny"), "a")?;
     let minor_rules = ALLOWED_DEVICES.iter().flat_map(|(major, minors)| {
@@ -31,14 +31,16 @@ pub(crate) fn limit_v1(group: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// For cgroup v2: a BPF program decides.
+/// Restricts devices with cgroup v2, by attaching a BPF program that allows or denies each access.
 pub(crate) fn limit_v2(group: &Path) -> io::Result<()> {
     let group = fs::File::open(group)?;
     kagero_system_calls::filter_devices(group.as_fd(), &program())
 }
 
-// Instructions (`linux/bpf.h`, `linux/bpf_common.h`) and registers. Register 1 points to three numbers. The first of
-// them has the device type in its low half and the access type in its high half.
+// BPF opcodes (`linux/bpf.h`, `linux/bpf_common.h`), register numbers, and two values to compare with.
+//
+// Register 1 (`CONTEXT`) points to three 32-bit numbers: the types, the major number and the minor number. The first
+// number has the device type in its low 16 bits and the access type in its high 16 bits.
 const LOAD: u64 = 0x61;
 const COPY: u64 = 0xbf;
 const SHIFT_RIGHT: u64 = 0x77;
@@ -56,7 +58,7 @@ const ACCESS: u64 = 5;
 const MKNOD: u64 = 1;
 const CHARACTER: u64 = 2;
 
-/// `offset` counts bytes for [`LOAD`], instructions for jumps.
+/// Encodes one BPF instruction. For [`LOAD`], `offset` is in bytes. For a jump, it is the number of instructions to skip.
 const fn instruction(code: u64, register: u64, from: u64, offset: u64, value: u64) -> u64 {
     code | register << 8 | from << 12 | offset << 16 | value << 32
 }
@@ -106,7 +108,7 @@ fn program() -> Vec<u64> {
 mod tests {
     use super::*;
 
-    /// Whether the program allows an access. Runs it as the kernel does.
+    /// Whether the BPF program allows an access. Interprets the program as the kernel would.
     fn allows(kind: u64, access: u64, major: u64, minor: u64) -> bool {
         let program = program();
         let mut registers = [0; 6];
@@ -152,7 +154,7 @@ mod tests {
             .into_iter()
             .find(|root| root.join("cgroup.procs").exists());
         let group = root
-            .expect("cgroups are mounted")
+            .expect("this test needs mounted cgroups")
             .join("kagero-test-devices");
         fs::create_dir_all(&group).expect("this test needs root");
         let limited = limit_v2(&group);

@@ -5,7 +5,8 @@ use std::io;
 use crate::config::ConfigError;
 use crate::users::UserError;
 
-/// A system call or the keeper failed; the container's description is not the cause.
+/// An error from a system call, or from the keeper (the parent process of all containers). The container's description
+/// is not the cause.
 #[derive(Debug, thiserror::Error)]
 #[error("{what}: {source}")]
 pub struct Error {
@@ -22,13 +23,13 @@ pub enum StartError {
     /// The description is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// The image does not know the user.
+    /// The user or group cannot be found in the image.
     #[error(transparent)]
     User(#[from] UserError),
     /// The command is not in the image, or cannot be executed.
     #[error("{0}")]
     Command(String),
-    /// The container cannot be built.
+    /// A step before the command failed, such as mounting a volume.
     #[error("cannot build the container: {0}")]
     Setup(String),
     /// See [`Error`].

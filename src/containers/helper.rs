@@ -4,32 +4,32 @@
 use std::ffi::OsString;
 use std::process::Command;
 
-/// Starts the keeper and exits, so that the keeper becomes a child of init.
+/// Starts the keeper (the parent process of all containers) and exits, so that the keeper becomes a child of init.
 pub(crate) const START_KEEPER: &str = "start-keeper";
 pub(crate) const KEEPER: &str = "keeper";
-/// The keeper's error messages, in the state directory.
+/// The file in the state directory that gets the keeper's error messages.
 pub(crate) const KEEPER_LOG: &str = "keeper.log";
-/// Becomes a container.
+/// Sets up a container and executes the container's command.
 pub(crate) const CONTAINER: &str = "container";
-/// Prepares a container's root and becomes another OCI runtime.
+/// Mounts a container's root file system and executes another OCI runtime, such as runc.
 pub(crate) const RUNTIME: &str = "runtime";
-/// Becomes a plain process of the host.
+/// Executes a command as a plain process of the host, without a container.
 pub(crate) const PLAIN: &str = "plain";
-/// Runs a further command in a container.
+/// Runs an additional command in a running container.
 pub(crate) const EXEC: &str = "exec";
 /// Makes a sandbox's namespaces.
 pub(crate) const SANDBOX: &str = "sandbox";
 /// Becomes the first process of a sandbox.
 pub(crate) const PAUSE: &str = "pause";
 
-/// This program's arguments up to the one that names the helper.
+/// The arguments between the program's name and `helper_name`.
 pub(crate) fn arguments_before<'a>(arguments: &'a [OsString], helper_name: &str) -> &'a [OsString] {
     let index = arguments.iter().position(|word| word == helper_name);
     index.map_or(&[], |index| &arguments[1..index])
 }
 
-/// Returns the command for a sandbox's pause process. Only the sandbox helper may call this. It uses `/proc/self/exe`,
-/// because in a user namespace the helper may no longer have access to the program's directory.
+/// Returns the command for a sandbox's pause process. Only the sandbox helper may call this function. The command uses
+/// `/proc/self/exe`, because in a user namespace the helper may no longer have access to the program's directory.
 pub(crate) fn pause() -> Command {
     let arguments: Vec<OsString> = std::env::args_os().collect();
     let mut pause = Command::new("/proc/self/exe");

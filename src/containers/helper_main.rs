@@ -14,7 +14,7 @@ use crate::{inside, keeper, pause, plain, sandbox};
 
 /// Runs a helper process. `arguments` are those that follow [`Settings::helper`](crate::Settings).
 ///
-/// It must be called before the program opens files or starts threads.
+/// Call this function before the program opens files or starts threads.
 pub fn run_helper(arguments: impl Iterator<Item = OsString>) -> ExitCode {
     let arguments: Vec<OsString> = arguments.collect();
     let (Some(helper_name), Some(directory)) = (arguments.first(), arguments.get(1).map(Path::new))
@@ -46,10 +46,10 @@ pub fn run_helper(arguments: impl Iterator<Item = OsString>) -> ExitCode {
     }
 }
 
-/// Starts the keeper with the same leading arguments as this process.
+/// Starts the keeper (the parent process of all containers) with the same leading arguments as this process.
 ///
-/// The keeper does not inherit the agent's standard output and error: a program that reads them to their end would wait
-/// for the keeper.
+/// The keeper does not inherit the agent's standard output and error. Otherwise, a program that reads the agent's
+/// output until end of file would have to wait until the keeper ends.
 fn start_keeper(state: &Path, cgroup: &OsStr) -> io::Result<()> {
     let arguments: Vec<OsString> = std::env::args_os().collect();
     let log = File::options()

@@ -1,8 +1,9 @@
-//! Kagero's own OCI runtime. It runs in the container's first process, started by the keeper: it enters the cgroup and
-//! the namespaces, mounts the root file system, drops its rights and then executes the container's command.
+//! Kagero's own OCI runtime. This code runs in the container's first process, which the *keeper* (the parent process
+//! of all containers) starts. The process enters the cgroup and the namespaces, mounts the root file system, drops its
+//! rights, and then executes the container's command.
 //!
-//! The order matters for security: all mounts are made while no program of the image runs, each on a directory that is
-//! held open and was found below the container's root.
+//! The order matters for security: all mounts are made before any program of the image runs. Each mount point is looked
+//! up below the container's root, and is held open until the mount is made.
 
 mod confine;
 mod enter;
@@ -39,12 +40,13 @@ pub(crate) enum Failure {
     /// The command is not there, or cannot be executed.
     #[error("{0}")]
     Command(String),
-    /// A step before it failed.
+    /// A step before executing the command failed.
     #[error("{0}")]
     Setup(String),
 }
 
-/// Messages of the first process to the keeper. The end of the connection means that the command was executed.
+/// Messages from the container's first process to the keeper. If the connection closes without `Failed`, the command
+/// was executed.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Report {
     /// The container has a terminal; its master side comes with this message.
@@ -64,10 +66,11 @@ impl<T, E: std::fmt::Display> Context<T> for Result<T, E> {
     }
 }
 
-/// Takes the connection to the parent process off standard input, so that the command does not inherit it.
+/// Returns the connection to the parent process, which this process got as its standard input. Replaces standard input
+/// with `/dev/null`, so that the command does not inherit the connection.
 pub(crate) fn take_wire() -> io::Result<Wire> {
     kagero_system_calls::close_other_files_on_exec()?;
-    // Processes in the container cannot trace this one or open its files (CVE-2019-5736) until exec.
+    // Until exec, keep the container's processes from tracing this process or opening its files (CVE-2019-5736).
     rustix::process::set_dumpable_behavior(DumpableBehavior::NotDumpable)?;
     let wire = rustix::io::fcntl_dupfd_cloexec(rustix::stdio::stdin(), 3)?;
     let dev_null = rustix::fs::open("/dev/null", OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())?;
@@ -75,7 +78,7 @@ pub(crate) fn take_wire() -> io::Result<Wire> {
     Ok(wire.into())
 }
 
-/// Becomes the command of the container in this directory. Returns only if that fails.
+/// Sets up the container in `directory`, and replaces this process with the container's command. Returns only on failure.
 pub(crate) fn become_container(directory: &Path) -> io::Error {
     let wire = match take_wire() {
         Ok(wire) => wire,
@@ -130,13 +133,13 @@ fn build_and_execute(directory: &Path, wire: &Wire) -> Result<std::convert::Infa
     Err(cannot_execute(&config.process.args[0], &error))
 }
 
-/// Joins existing namespaces and creates the others. Returns the user namespace, which is joined last.
+/// Joins the existing namespaces and creates the others. The user namespace is only returned; the caller joins it last.
 fn enter_namespaces(config: &Config) -> Result<Option<OwnedFd>, Failure> {
     let mut user_namespace = None;
     let mut unshare_flags = UnshareFlags::empty();
     for namespace in &config.linux.namespaces {
         let flag = match namespace.kind {
-            // The keeper has already done this: only child processes enter a new pid namespace.
+            // The keeper has set up the pid namespace, because a process cannot change its own pid namespace.
             NamespaceKind::Pid => continue,
             NamespaceKind::User => UnshareFlags::NEWUSER,
             NamespaceKind::Network => UnshareFlags::NEWNET,
@@ -162,18 +165,18 @@ fn enter_namespaces(config: &Config) -> Result<Option<OwnedFd>, Failure> {
     if !unshare_flags.contains(UnshareFlags::NEWNS) || unshare_flags.contains(UnshareFlags::NEWUSER)
     {
         return Err(Failure::Setup(
-            "a container needs mounts of its own and existing users".to_owned(),
+            "a container needs a new mount namespace, and cannot create a user namespace".to_owned(),
         ));
     }
     kagero_system_calls::enter_new_namespaces(unshare_flags)
         .context(|| "cannot make namespaces".to_owned())?;
     if unshare_flags.contains(UnshareFlags::NEWNET) {
-        crate::loopback::bring_up().context(|| "cannot switch the loopback on".to_owned())?;
+        crate::loopback::bring_up().context(|| "cannot bring up loopback".to_owned())?;
     }
     Ok(user_namespace)
 }
 
-/// Sets the host name and the kernel's settings of the container's own namespaces.
+/// Sets the host name and the sysctls in the container's own namespaces. Then protects the read-only paths.
 fn set_hostname_and_sysctls(config: &Config) -> Result<(), Failure> {
     if let Some(hostname) = &config.hostname {
         rustix::system::sethostname(hostname.as_bytes())
@@ -186,7 +189,7 @@ fn set_hostname_and_sysctls(config: &Config) -> Result<(), Failure> {
     mounts::protect_readonly_paths(config)
 }
 
-/// A command with this environment and no other.
+/// Builds a command whose environment has only the variables in `env`.
 fn command(args: &[String], env: &[String]) -> Command {
     let mut command = Command::new(&args[0]);
     command.args(&args[1..]).env_clear();
@@ -208,7 +211,7 @@ fn cannot_execute(program: &str, error: &io::Error) -> Failure {
     Failure::Command(format!("exec: {program:?}: {reason}"))
 }
 
-/// Mounts the container's root, then becomes another OCI runtime, which finds it in the bundle.
+/// Mounts the container's root file system in the bundle. Then replaces this process with another OCI runtime.
 pub(crate) fn become_runtime(directory: &Path, command: &[OsString]) -> io::Error {
     let mount_root = || -> Result<(), Failure> {
         let plan: Plan = bundle::read(directory, bundle::PLAN)

@@ -130,7 +130,7 @@ pub(crate) fn run(state: &Path, cgroup: &str) -> io::Result<()> {
     rustix::process::setsid()?;
     if !is_plain {
         kagero_system_calls::close_other_files_on_exec()?;
-        cgroup::leave_service(cgroup)?;
+        cgroup::leave_service_cgroup(cgroup)?;
         crate::processes::set_oom_score(KEEPER_OOM_SCORE)?;
     }
     let listener = rustix::io::fcntl_dupfd_cloexec(rustix::stdio::stdin(), 3)?;

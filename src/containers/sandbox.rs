@@ -262,7 +262,7 @@ pub(crate) fn hold_namespaces(cgroup: &str) -> io::Result<()> {
     let create = || -> io::Result<Option<Child>> {
         if description.share_processes {
             // The pause process inherits this. It must not end with the agent's service.
-            cgroup::leave_service(cgroup)?;
+            cgroup::leave_service_cgroup(cgroup)?;
             processes::set_oom_score(PAUSE_OOM_SCORE)?;
             // Create the pid namespace before the user namespace, so that the host's root owns it, as for a container.
             kagero_system_calls::enter_new_namespaces(UnshareFlags::NEWPID)?;

@@ -21,7 +21,7 @@ use super::cluster::{Cluster, Layout, POLL_INTERVAL};
 use super::dev::{self, READY_TIMEOUT};
 use super::helper::{Runner, RuntimeArgs};
 use super::progress::Progress;
-use super::status::{condition, items};
+use super::status::{is_condition_true, items};
 use super::{RuntimeChoice, edges, leftovers, signals};
 use crate::env::data_plane::KernelDataPlane;
 use crate::env::entropy::Entropy;
@@ -139,7 +139,7 @@ impl DemoArgs {
         };
         let no_visitors_reason = self.why_no_visitors(runtime);
         let prepared = async {
-            leftovers::collect().await;
+            leftovers::remove_orphans().await;
             let container = match self.image {
                 Some(_) if runtime == RuntimeChoice::Process => {
                     bail!(
@@ -211,7 +211,7 @@ impl Pod {
             node: text(&pod["spec"]["nodeName"]),
             running: is_not_deleted
                 && pod["status"]["phase"] == "Running"
-                && condition(pod, "Ready"),
+                && is_condition_true(pod, "Ready"),
         }
     }
 }
@@ -454,7 +454,7 @@ impl Demo {
                         warning.newest = events.ok().and_then(|events| newest_warning(&events));
                     }
                     why = why.or_else(|| warning.newest.clone());
-                    self.progress.waits_for(why.as_deref());
+                    self.progress.set_wait_reason(why.as_deref());
                     last_problem = format!("{running_count} of {}", self.pods);
                     if let Some(why) = why {
                         last_problem = format!("{last_problem}; {why}");

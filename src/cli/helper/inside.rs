@@ -29,8 +29,8 @@ pub struct HelperArgs {
 }
 
 impl HelperArgs {
-    /// Runs the user's command until it ends. Must be called before any thread is started: the kernel changes user and namespace
-    /// only for one thread.
+    /// Runs the user's command until the command ends. Must be called before any thread is started, because the kernel
+    /// changes the user and the namespace only for the calling thread.
     pub(in crate::cli) fn execute(self) -> anyhow::Result<()> {
         run(&self.socket, self.user, &self.password)
     }
@@ -38,13 +38,13 @@ impl HelperArgs {
 
 fn run(socket: &str, user: u32, password: &str) -> anyhow::Result<()> {
     let stream = UnixStream::connect_addr(&SocketAddr::from_abstract_name(socket)?)?;
-    // If that process has ended, another user may have taken the socket's name.
+    // If the user's process has ended, another user may have created a socket with the same name.
     let owner = rustix::net::sockopt::socket_peercred(&stream)?.uid;
     ensure!(owner.as_raw() == user, "{socket} belongs to another user");
     (&stream).write_all(password.as_bytes())?;
     let files = receive_files(&stream)?;
     let mut lines = BufReader::new(stream.try_clone()?).lines();
-    let request = serde_json::from_str(&lines.next().context("no command came")??)?;
+    let request = serde_json::from_str(&lines.next().context("no command was received")??)?;
     let mut child = match start(request, owner, files) {
         Ok(child) => child,
         Err(error) => return Ok(writeln!(&stream, "{error:#}")?),
@@ -56,16 +56,16 @@ fn run(socket: &str, user: u32, password: &str) -> anyhow::Result<()> {
             "SIGHUP" => Signal::HUP,
             _ => Signal::TERM,
         });
-        // The final SIGTERM stops the command if the user's process was killed.
+        // The lines end if the user's process is killed. The final SIGTERM then stops the command.
         for signal in signals.chain([Signal::TERM]) {
             // An error means that the command has just ended.
             let _ = kill_process(pid, signal);
         }
     })?;
-    // Even if the user's process no longer listens, the command needs time to remove its pods.
-    let sent = writeln!(&stream, "{STARTED}");
+    // Wait for the command even if this write fails, because the command needs time to remove its pods.
+    let send_result = writeln!(&stream, "{STARTED}");
     let code = child.wait()?.code();
-    sent?;
+    send_result?;
     Ok(code.map_or(Ok(()), |code| writeln!(&stream, "{code}"))?)
 }
 
@@ -79,22 +79,22 @@ fn receive_files(stream: &UnixStream) -> anyhow::Result<[OwnedFd; FILE_COUNT]> {
         Some(RecvAncillaryMessage::ScmRights(files)) => files.collect(),
         _ => Vec::new(),
     };
-    files.try_into().ok().context("no terminal came")
+    files.try_into().ok().context("no files were received")
 }
 
 fn start(request: Request, user: Uid, files: [OwnedFd; FILE_COUNT]) -> anyhow::Result<Child> {
     let [input, output, errors, directory, mounts] = files;
     let entered = thread::move_into_link_name_space(mounts.as_fd(), Some(LinkNameSpaceType::Mount));
-    entered.context("it cannot see this machine's files")?;
-    rustix::process::fchdir(directory).context("it cannot enter the working directory")?;
-    become_user(user, &request).context("it cannot become this user")?;
+    entered.context("the helper cannot see this machine's files")?;
+    rustix::process::fchdir(directory).context("the helper cannot enter the working directory")?;
+    become_user(user, &request).context("the helper cannot become this user")?;
     let mut command = Command::new(&request.program);
     command
         .args(request.arguments)
         .env_clear()
         .envs(request.variables);
     let started = command.stdin(input).stdout(output).stderr(errors).spawn();
-    started.with_context(|| format!("it cannot start {}", request.program.display()))
+    started.with_context(|| format!("the helper cannot start {}", request.program.display()))
 }
 
 /// Changes the user, and passes [`NETWORK_CAPABILITIES`] on to the programs that this process starts.

@@ -15,12 +15,12 @@ use crate::env::cloud::shutdown::{SCHEDULE_PATH, WithShutdown, is_shutting_down}
 use crate::node::Node;
 use crate::resource::request::names;
 
-/// How long pods may take to leave a machine that shuts down. A provider that presses the power button waits for half a
-/// minute or more, and the unit's `TimeoutStopSec` is longer too.
+/// How long pods may take to leave a machine that shuts down. The time is shorter than the systemd unit's
+/// `TimeoutStopSec`, and shorter than the 30 s or more that a cloud waits before it cuts the power.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// How long a surplus machine may be idle before it is stopped. Most clouds charge by the second, but a start takes a
-/// minute or two, during which new pods would wait.
+/// How long a machine that is not needed may be idle before it is stopped. Stopping at once would save money, but
+/// starting a machine takes a minute or two, and new pods would have to wait that long.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Values of `--cloud`.
@@ -80,8 +80,10 @@ impl CloudArgs {
         Ok(())
     }
 
-    /// Connects to the cloud. Returns the machine's id: the given one, otherwise the cloud's if there is one. With a
-    /// given id the cloud is not detected automatically, because the node may be one of many on the same machine.
+    /// Connects to the cloud. Returns the machine's id: `configured_id`, or else the id from the cloud, if any.
+    ///
+    /// With a `configured_id`, the cloud is not detected automatically, because the node may be one of many on the same
+    /// machine.
     pub(super) async fn connect(
         &self,
         env: &mut Env,
@@ -122,8 +124,8 @@ impl CloudArgs {
 /// Parses how many machines of a pool shall run: `main=3` or `batch=0-20`.
 fn pool(text: &str) -> Result<(String, PoolSize), String> {
     let invalid = || format!("`{text}` is neither POOL=N nor POOL=N-M, e.g. main=3 or batch=0-20");
-    let (name, wish) = text.split_once('=').ok_or_else(invalid)?;
-    let (min, max) = wish.split_once('-').unwrap_or((wish, wish));
+    let (name, size) = text.split_once('=').ok_or_else(invalid)?;
+    let (min, max) = size.split_once('-').unwrap_or((size, size));
     let number = |text: &str| text.trim().parse().map_err(|_| invalid());
     let (min, max) = (number(min)?, number(max)?);
     // Google's labels allow only these characters.
@@ -152,7 +154,7 @@ fn amount(text: &str) -> Result<f64, String> {
 pub(super) fn topology_labels(machine_id: &str) -> Option<[(&'static str, String); 2]> {
     let (zone, region) = if let Some(rest) = machine_id.strip_prefix("aws:///") {
         let zone = rest.split('/').next()?;
-        // A Local Zone has more after the region: `us-west-2-lax-1a`.
+        // The region ends with the first number. For example, the Local Zone `us-west-2-lax-1a` is in `us-west-2`.
         let digit = zone.find(|c: char| c.is_ascii_digit())?;
         let rest = &zone[digit..];
         let digits = rest.find(|c: char| !c.is_ascii_digit());
@@ -170,7 +172,7 @@ pub(super) fn topology_labels(machine_id: &str) -> Option<[(&'static str, String
     })
 }
 
-/// Moves the pods away if the whole machine shuts down. If only the process does, they keep running.
+/// Moves the pods to other nodes if the whole machine is shutting down. If only this process stops, the pods stay.
 pub(super) async fn drain_if_machine_ends(node: &Node) {
     let has_systemd = Path::new("/run/systemd/system").is_dir();
     if has_systemd && is_shutting_down("systemctl").await {
@@ -211,10 +213,10 @@ mod tests {
     }
 
     #[test]
-    fn pools_have_a_number_or_a_range() {
-        let wish = |min, max| PoolSize { min, max };
-        assert_eq!(pool("main=3"), Ok(("main".to_owned(), wish(3, 3))));
-        assert_eq!(pool("batch=0-20"), Ok(("batch".to_owned(), wish(0, 20))));
+    fn pool_sizes_and_prices_are_parsed_or_refused() {
+        let size = |min, max| PoolSize { min, max };
+        assert_eq!(pool("main=3"), Ok(("main".to_owned(), size(3, 3))));
+        assert_eq!(pool("batch=0-20"), Ok(("batch".to_owned(), size(0, 20))));
         for wrong in ["3", "main", "main=", "=3", "main=3-1", "main=-1", "Main=1"] {
             assert!(pool(wrong).is_err(), "{wrong}");
         }

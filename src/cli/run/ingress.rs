@@ -28,12 +28,13 @@ pub struct IngressArgs {
     pub acme_server: String,
 }
 
-/// Addresses for HTTP and for HTTPS, in the order in which they are tried; `None` if Ingresses are not served.
+/// One list of addresses for HTTP and one for HTTPS. The node tries the addresses of a list in order. `None` if
+/// Ingresses are not served.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListenAddresses(Option<[Vec<SocketAddr>; 2]>);
 
 impl IngressArgs {
-    /// The node's options.
+    /// The node's options for serving Ingresses; `None` with `--ingress off`.
     pub(super) fn options(&self) -> Option<IngressOptions> {
         let [http, https] = self.ingress.0.clone()?;
         let acme = self.acme_email.clone().map(|email| AcmeOptions {
@@ -57,7 +58,7 @@ fn listen_addresses(text: &str) -> Result<ListenAddresses, String> {
     ])))
 }
 
-/// A port alone means all addresses of the machine. The second address is for machines without IPv6.
+/// Parses `ADDRESS:PORT` or a port. A port alone means `[::]:PORT`, or `0.0.0.0:PORT` on a machine without IPv6.
 fn socket_addresses(text: &str) -> Option<Vec<SocketAddr>> {
     if let Ok(port) = text.parse::<u16>() {
         let (all, all_ipv4) = (Ipv6Addr::UNSPECIFIED, Ipv4Addr::UNSPECIFIED);
@@ -69,7 +70,7 @@ fn socket_addresses(text: &str) -> Option<Vec<SocketAddr>> {
 fn email(text: &str) -> Result<String, String> {
     let parts = text.split_once('@');
     let is_valid = parts.is_some_and(|(name, host)| !name.is_empty() && host.contains('.'));
-    let invalid = || format!("`{text}` is no e-mail address");
+    let invalid = || format!("`{text}` is not an e-mail address");
     is_valid.then(|| text.to_owned()).ok_or_else(invalid)
 }
 
@@ -78,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ingresses_are_served_at_two_ports_or_nowhere() {
+    fn the_ingress_flag_takes_two_addresses_or_off() {
         let parse = |text: &str| {
             let ListenAddresses(lists) = listen_addresses(text).unwrap();
             let texts = |list: Vec<SocketAddr>| list.iter().map(ToString::to_string).collect();
@@ -87,8 +88,8 @@ mod tests {
         let all = |port: u16| vec![format!("[::]:{port}"), format!("0.0.0.0:{port}")];
         assert_eq!(parse("off"), None);
         assert_eq!(parse("80,443"), Some([all(80), all(443)]));
-        let one = Some([vec!["127.0.0.1:80".to_owned()], all(443)]);
-        assert_eq!(parse("127.0.0.1:80, 443"), one);
+        let http_on_loopback = Some([vec!["127.0.0.1:80".to_owned()], all(443)]);
+        assert_eq!(parse("127.0.0.1:80, 443"), http_on_loopback);
         for invalid in ["", "80", "80,443,8080", "on", "localhost:80,443"] {
             assert!(listen_addresses(invalid).is_err(), "{invalid}");
         }

@@ -1,10 +1,12 @@
-//! [`EscapingWriter`]: a log writer that prevents log injection, so that text in a message cannot look like a log line of its
-//! own. Messages repeat text from clients and peers, and audit lines go to the same output.
+//! [`EscapingWriter`]: a log writer that prevents log injection.
+//!
+//! Log messages contain text from clients and peers, and the audit log goes to the same output. Without escaping, a
+//! line break in a client's text could forge an audit line.
 
 use std::io::{self, Write};
 
-/// Expects one whole event in each write, as `tracing_subscriber` provides. All lines after the first are prefixed with
-/// `| `.
+/// Puts `| ` before each line of a log event except the first. Each call of `write` must contain one whole event, which
+/// is how `tracing_subscriber` writes.
 pub(super) struct EscapingWriter<W>(pub(super) W);
 
 impl<W: Write> Write for EscapingWriter<W> {
@@ -26,7 +28,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_text_in_a_message_begins_a_line() {
+    fn line_breaks_in_a_message_cannot_forge_a_log_line() {
         let mut log = EscapingWriter(Vec::new());
         log.write_all(b"WARN a\n{}\rb\n").unwrap();
         assert_eq!(log.0, b"WARN a\n| {}\\rb\n");

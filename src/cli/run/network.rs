@@ -34,7 +34,8 @@ pub struct NetworkArgs {
 }
 
 impl NetworkArgs {
-    /// Checks that the flags fit together. `advertised` is the address to which other nodes connect, unless that is a name.
+    /// Checks that the flags fit together. `advertised` is the IP address to which other nodes connect; it is `None` if
+    /// they connect to a host name.
     pub(super) fn check(&self, advertised: Option<IpAddr>) -> Result<(), String> {
         let (pods, services) = (self.pods()?, self.services()?);
         if !pods.families().eq(services.families()) {
@@ -62,7 +63,7 @@ impl NetworkArgs {
         Ok(())
     }
 
-    /// The options for the data plane. `others` are the node's addresses other than the one that peers connect to.
+    /// The options for the data plane. `others` are the node's addresses except `advertised`.
     pub(super) fn options(
         &self,
         advertised: Option<IpAddr>,
@@ -72,21 +73,21 @@ impl NetworkArgs {
         Ok(NetworkOptions {
             pods: self.pods()?,
             services: self.services()?,
-            ipv6: ipv6_among(advertised.iter().chain(others)),
+            ipv6: first_routable_ipv6(advertised.iter().chain(others)),
             mode: self.mode(advertised),
             always_encrypted: self.always_encrypted(advertised),
             dns_upstream: dns_upstream.to_vec(),
         })
     }
 
-    /// `--pod-network`, unless the node is on loopback, where it has no peers on other machines.
+    /// The value of `--pod-network`. `None` if the node listens on loopback, and so has no peers on other machines.
     fn mode(&self, advertised: Option<IpAddr>) -> Option<PodNetworkMode> {
         let is_local_only =
             self.node_ip.is_empty() && advertised.is_some_and(|address| address.is_loopback());
         (!is_local_only).then_some(self.pod_network)
     }
 
-    /// The ranges of all pods, if this node uses WireGuard to every other machine.
+    /// The address ranges of the cluster's pods, if this node uses WireGuard for every other machine; otherwise `None`.
     fn always_encrypted(&self, advertised: Option<IpAddr>) -> Option<Ranges> {
         let is_encrypted = match self.mode(advertised)? {
             PodNetworkMode::WireGuard => true,
@@ -105,8 +106,8 @@ impl NetworkArgs {
         ranges("--service-cidr", &self.service_cidr)
     }
 
-    /// The node's addresses other than `advertised`: those of `--node-ip`, and one for each IP family in which its pods
-    /// have addresses but the node has none yet.
+    /// The node's addresses except `advertised`. These are the addresses of `--node-ip`. If the pods use an IP family
+    /// in which the node has no address yet, the address of that family's default route is added.
     pub(super) fn other_addresses(&self, advertised: Option<IpAddr>) -> Vec<IpAddr> {
         let mut others = self.node_ip.clone();
         others.retain(|address| Some(*address) != advertised);
@@ -139,7 +140,7 @@ impl NetworkArgs {
 }
 
 /// The first of these addresses that other machines can reach by IPv6.
-fn ipv6_among<'a>(mut addresses: impl Iterator<Item = &'a IpAddr>) -> Option<Ipv6Addr> {
+fn first_routable_ipv6<'a>(mut addresses: impl Iterator<Item = &'a IpAddr>) -> Option<Ipv6Addr> {
     addresses.find_map(|address| match address {
         IpAddr::V6(ipv6) if is_routable(*address) => Some(*ipv6),
         _ => None,

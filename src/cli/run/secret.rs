@@ -30,7 +30,7 @@ const CREDENTIAL: &str = "kagero-secret";
 /// The name of a join token among systemd's credentials.
 const TOKEN_CREDENTIAL: &str = "kagero-token";
 
-/// The file of one of systemd's credentials, if this service has it.
+/// The file of the systemd credential `name`; `None` if systemd has not passed that credential to this service.
 fn credential(name: &str) -> Option<PathBuf> {
     let folder = std::env::var_os("CREDENTIALS_DIRECTORY")?;
     Some(Path::new(&folder).join(name)).filter(|file| file.exists())
@@ -48,7 +48,7 @@ pub enum AuditChoice {
 }
 
 impl AuditChoice {
-    /// The log on standard error.
+    /// Creates the audit log, which writes to standard error; `None` if auditing is off.
     pub(super) fn log(self) -> Option<AuditLog> {
         let level = match self {
             Self::Off => return None,
@@ -95,7 +95,7 @@ pub struct SecretArgs {
 }
 
 impl SecretArgs {
-    /// Checks that no port is open to others without a secret.
+    /// Checks that a node without a secret or a token listens only on loopback.
     pub(super) fn check(&self, addresses: [(&str, &str); 2]) -> Result<(), String> {
         if self.insecure_listen {
             return Err(
@@ -116,20 +116,20 @@ impl SecretArgs {
         }
     }
 
-    /// Where the secret is, unless this node shall use a token.
+    /// Where the secret is. `None` if no secret is configured, or if `--token` is set.
     fn source(&self) -> Option<SecretSource> {
         let credential = || credential(CREDENTIAL).map(SecretSource::File);
         let source = self.secret.clone().or_else(credential);
         source.filter(|_| self.token.is_none())
     }
 
-    /// The file with the join token. A node that has the secret needs none.
+    /// The file with the join token: `--token`, or else the systemd credential if the node has no secret.
     pub(super) fn token_file(&self) -> Option<PathBuf> {
         let credential = || credential(TOKEN_CREDENTIAL).filter(|_| self.source().is_none());
         self.token.clone().or_else(credential)
     }
 
-    /// Reads the secret if it is in a file. A vault is read later, because its failure is not a usage error.
+    /// Reads the secret if it is in a file. A vault is read later, because an unreachable vault is not a usage error.
     pub(super) fn read_file(&self) -> Result<Option<ClusterSecret>, String> {
         let Some(SecretSource::File(file)) = self.source() else {
             return Ok(None);
@@ -140,7 +140,7 @@ impl SecretArgs {
 }
 
 impl RunArgs {
-    /// Enables TLS on all of a node's connections, if it has a secret. `loaded` is the secret if it was already read.
+    /// Enables TLS on all connections if the node has a secret. `loaded` is the secret if it was already read from a file.
     pub(super) async fn enable_tls(
         &self,
         env: &mut Env,
@@ -212,32 +212,32 @@ impl RunArgs {
     }
 }
 
-/// Reads the file or the vault periodically, so that a secret is replaced without restarts. If reading fails, the last
-/// secret stays.
+/// Reads the file or the vault periodically, so that the secret can be replaced without a restart. If reading fails,
+/// the node keeps using the secret that it read last.
 async fn refresh(secured: Rc<Secured>, store: SecretStore, mut secret: ClusterSecret) {
-    let mut is_reported = false;
+    let mut is_error_logged = false;
     let mut read_at = Instant::now();
     loop {
         sleep(FILE_INTERVAL).await;
         if read_at.elapsed() >= store.interval() {
             read_at = Instant::now();
             match store.read().await {
-                Ok(read) => (secret, is_reported) = (read, false),
-                Err(error) if !is_reported => {
-                    is_reported = true;
-                    warn!("keeps the last cluster secret: {error:#}");
+                Ok(read) => (secret, is_error_logged) = (read, false),
+                Err(error) if !is_error_logged => {
+                    is_error_logged = true;
+                    warn!("keeping the previous cluster secret: {error:#}");
                 }
                 Err(_) => {}
             }
         }
-        // Refresh even if the secret is unchanged, because the API's certificate ages and the clock may jump.
+        // Refresh even if the secret is unchanged: the API's certificate must be renewed, and the clock may have jumped.
         match secured.refresh(&secret) {
             Ok(true) => info!(
                 secret = secret.fingerprint(),
-                "uses another cluster secret from now on"
+                "switched to a new cluster secret"
             ),
             Ok(false) => {}
-            Err(error) => warn!(%error, "keeps the last certificates"),
+            Err(error) => warn!(%error, "keeping the previous certificates"),
         }
     }
 }
@@ -253,7 +253,7 @@ mod tests {
     use crate::env::network::Network;
 
     #[actix::test]
-    async fn a_node_follows_its_vault_and_keeps_its_secret_while_that_fails() {
+    async fn a_node_reloads_its_secret_from_the_vault_and_keeps_it_if_reading_fails() {
         tokio::time::pause();
         let [old, new] = ["0123456789abcdef", "fedcba9876543210"].map(|half| half.repeat(2));
         let both = format!("{new}\n{old}");
@@ -266,7 +266,7 @@ mod tests {
         tokio::task::spawn_local(refresh(secured.clone(), store, first));
         // The test checks halfway between two reads.
         sleep(VAULT_INTERVAL / 2).await;
-        for (stored, rights, used) in [
+        for (stored, rights, expected) in [
             (&*both, Rights::Read, &both),
             ("too short", Rights::Read, &both),
             (&*new, Rights::Nothing, &both),
@@ -275,8 +275,8 @@ mod tests {
             cloud.borrow_mut().vault.versions.push(stored.to_owned());
             cloud.borrow_mut().vault.rights = rights;
             sleep(VAULT_INTERVAL).await;
-            assert_eq!(secured.secret(), ClusterSecret::parse(used).ok());
+            assert_eq!(secured.secret(), ClusterSecret::parse(expected).ok());
         }
-        assert_eq!(cloud.borrow().vault.reads, 5, "one read per interval");
+        assert_eq!(cloud.borrow().vault.reads, 5, "the vault should be read once per interval");
     }
 }

@@ -10,7 +10,7 @@ fn parsed(flags: &str) -> Result<RunArgs, clap::Error> {
         .chain(flags.split_whitespace());
     match Cli::try_parse_from(words)?.command {
         Command::Run(run) => Ok(*run),
-        other => panic!("not run: {other:?}"),
+        other => panic!("expected the `run` command, got {other:?}"),
     }
 }
 
@@ -58,7 +58,7 @@ fn a_node_needs_seeds_or_init() {
 }
 
 #[test]
-fn another_oci_runtime_is_a_program_of_the_kagero_runtime() {
+fn the_oci_runtime_flag_needs_the_kagero_runtime_and_an_existing_program() {
     let checked = |flags: &str| parsed(&format!("--init {flags}")).unwrap().check();
     assert_eq!(checked("--runtime kagero --oci-runtime /bin/sh"), Ok(()));
     for (flags, expected) in [
@@ -76,7 +76,7 @@ fn another_oci_runtime_is_a_program_of_the_kagero_runtime() {
 }
 
 #[test]
-fn only_loopback_is_listened_at_without_a_secret() {
+fn a_node_without_a_secret_may_listen_only_on_loopback() {
     for exposed in ["--api 0.0.0.0:6443", "--listen [::]:7443", "--api n1:1"] {
         let flags = format!("--init {exposed}");
         let problem = parsed(&flags).unwrap().check().unwrap_err();
@@ -93,7 +93,7 @@ fn only_loopback_is_listened_at_without_a_secret() {
 }
 
 #[test]
-fn ranges_and_addresses_fit_together() {
+fn conflicting_ranges_and_node_addresses_are_refused() {
     let check = |flags: &str| {
         parsed(&format!("--init --secret s {flags}"))
             .unwrap()
@@ -127,7 +127,7 @@ fn ranges_and_addresses_fit_together() {
 }
 
 #[test]
-fn advertised_address_can_be_dialled() {
+fn an_unspecified_address_cannot_be_advertised() {
     let check = |flags: &str| {
         let flags = format!("--secret s --seeds a:7443,b:7443 {flags}");
         parsed(&flags).unwrap().check()
@@ -149,7 +149,7 @@ fn advertised_address_can_be_dialled() {
 }
 
 #[test]
-fn options_follow_the_arguments() {
+fn node_options_are_taken_from_the_arguments() {
     let run = parsed("--init --voter never --node-labels zone=a,disk= --max-pods 7 --machine-id m");
     let options = run.unwrap().options("n1".into(), Some("m".into()));
     let options = options.unwrap();
@@ -190,7 +190,7 @@ fn the_state_quota_is_given_or_has_a_default() {
 }
 
 #[test]
-fn reserving_everything_is_refused() {
+fn reserving_all_cpu_is_refused() {
     let run = parsed("--init --reserved-cpu 100000").unwrap();
     let error = run.options("n1".into(), None).unwrap_err().to_string();
     assert!(error.contains("--reserved-cpu"), "{error}");

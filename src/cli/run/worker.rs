@@ -1,4 +1,4 @@
-//! `kagero run --token`: a node that runs pods without having the cluster's secret.
+//! `kagero run --token` starts a *worker*: a node that runs pods but does not have the cluster's secret.
 
 use std::path::Path;
 
@@ -17,7 +17,7 @@ pub(super) fn read_token(path: &Path) -> Result<JoinToken, String> {
 }
 
 impl RunArgs {
-    /// Refuses a worker's options that only members can use.
+    /// If this node is a worker, refuses the flags that only a node with the cluster's secret can use.
     pub(super) fn check_worker(&self) -> Result<(), String> {
         if self.secret.token_file().is_none() {
             return Ok(());
@@ -37,17 +37,17 @@ impl RunArgs {
         }
     }
 
-    /// Gets a certificate for the token, and enables TLS on all of the node's connections.
+    /// Uses the token to get a certificate from the cluster, and enables TLS on all of the node's connections.
     pub(super) async fn join(
         &self,
         env: &mut Env,
         token: JoinToken,
         name: &str,
     ) -> anyhow::Result<Worker> {
-        let wish = JoinRequest {
+        let request = JoinRequest {
             node: name.to_owned(),
             labels: self.labels(),
         };
-        Ok(Worker::join(env, token, wish, self.seeds.clone()).await?)
+        Ok(Worker::join(env, token, request, self.seeds.clone()).await?)
     }
 }

@@ -11,10 +11,11 @@ use crate::env::data_plane::mode::{PodNetworkMode, is_public, transport};
 use crate::env::data_plane::{OVERLAY_PORT, WIREGUARD_PORT};
 use crate::resource::cache::nodes::CONTACT;
 
-/// One line for each transport that any pair of machines uses; no line if all nodes share a machine.
+/// Returns one line for each transport (overlay, WireGuard or direct) that some pair of machines uses. The text is
+/// empty if all nodes share one machine.
 pub(super) fn describe(nodes: &[Value]) -> String {
-    // Machines with the same mode and the same kind of address choose the same transport, so two of each kind are
-    // enough.
+    // The transport depends only on each machine's mode and on whether its address is public. So group the machines by
+    // these two properties, and keep only two machines of each group instead of comparing all pairs.
     let mut groups: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
     for (mode, address) in nodes.iter().filter_map(endpoint) {
         let group = groups.entry((mode, is_public(address))).or_default();

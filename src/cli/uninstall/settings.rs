@@ -1,7 +1,7 @@
 //! Finds the directories that a node's configuration names, and removes the node's files from them.
 //!
-//! Such a directory may contain files from before the node was installed. So it is only removed if every entry in it
-//! has a name that a node would create.
+//! A configured directory may contain files from before the node was installed. So the directory is removed only if
+//! every entry in it has a name that a node would create.
 
 use std::ffi::OsString;
 use std::fs;
@@ -23,10 +23,10 @@ const SETTINGS: [(&str, &str); 4] = [
     ("KAGERO_DATA_DIR=", "--data-dir"),
     ("KAGERO_IMAGE_DIR=", "--image-dir"),
 ];
-/// A node's folders in which every entry has a generated name.
+/// The node's folders whose entries all have generated names (see [`is_generated`]).
 const GENERATED_FOLDERS: [&str; 5] = ["configurations", "layers", "pods", "storage", "users"];
-const FILES: [&str; 5] = ["images.json", "leases", "leases.tmp", "locks", "pod-range"];
-/// The folder of the containers' own files, and what is in it.
+const NODE_FILES: [&str; 5] = ["images.json", "leases", "leases.tmp", "locks", "pod-range"];
+/// The folder with the state of Kagero's own container runtime. `CONTAINERS_ENTRIES` lists the names in that folder.
 const CONTAINERS: &str = "c";
 const CONTAINERS_ENTRIES: [&str; 8] = [
     "boot",
@@ -49,7 +49,7 @@ pub(super) fn configured_node() -> anyhow::Result<Option<RuntimeOptions>> {
     directories(Path::new(CONFIG), &environment)
         .map(Some)
         .with_context(|| {
-            format!("cannot find out where the node has its files: mend {CONFIG} or delete it")
+            format!("cannot find out where the node has its files: repair {CONFIG} or delete it")
         })
 }
 
@@ -64,7 +64,7 @@ fn directories(config: &Path, environment: &str) -> anyhow::Result<RuntimeOption
         }
     }
     let Command::Run(run) = settings::parse(arguments)?.command else {
-        bail!("`run` is another command");
+        bail!("the arguments were not parsed as `kagero run`");
     };
     let name = match &run.name {
         Some(name) => name.clone(),
@@ -73,20 +73,20 @@ fn directories(config: &Path, environment: &str) -> anyhow::Result<RuntimeOption
     run.directories(&name)
 }
 
-/// Removes a directory if only a node's files are in it. Otherwise returns what the user must do.
+/// Removes a directory if it contains only a node's files. Otherwise keeps everything and returns advice for the user.
 pub(super) fn remove_if_node_owned(directory: &Path) -> anyhow::Result<Option<String>> {
     let path_text = directory.display();
-    let removing = || format!("removing {path_text}");
+    let context = || format!("removing {path_text}");
     // If the path is a link, use the folder that it points to.
     let directory = match directory.canonicalize() {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-        found => found.with_context(removing)?,
+        found => found.with_context(context)?,
     };
     let (mut node_entries, mut other_entries) = (Vec::new(), Vec::new());
-    for entry in fs::read_dir(&directory).with_context(removing)? {
-        let path = entry.with_context(removing)?.path();
+    for entry in fs::read_dir(&directory).with_context(context)? {
+        let path = entry.with_context(context)?.path();
         let name = path.file_name().unwrap_or_default().to_string_lossy();
-        if is_made_by_node(&path, &name).with_context(removing)? {
+        if is_made_by_node(&path, &name).with_context(context)? {
             node_entries.push(path);
         } else if name != LOST_AND_FOUND {
             other_entries.push(name.into_owned());
@@ -102,10 +102,10 @@ pub(super) fn remove_if_node_owned(directory: &Path) -> anyhow::Result<Option<St
         super::remove(&path)?;
     }
     match fs::remove_dir(&directory) {
-        // A mount point cannot be removed, so it stays empty.
+        // A mount point cannot be removed, so the emptied directory stays.
         Err(error) if is_mount_point(&error) => print_stderr(format_args!("emptied {path_text}")),
         removed => {
-            removed.with_context(removing)?;
+            removed.with_context(context)?;
             print_stderr(format_args!("removed {path_text}"));
         }
     }
@@ -127,7 +127,7 @@ fn is_made_by_node(path: &Path, name: &str) -> io::Result<bool> {
             |name| name.starts_with("upload-") || name.parse::<kagero_images::Digest>().is_ok()
         }
         _ if GENERATED_FOLDERS.contains(&name) => is_generated,
-        _ => return Ok(FILES.contains(&name)),
+        _ => return Ok(NODE_FILES.contains(&name)),
     };
     for entry in fs::read_dir(path)? {
         if !is_known(&entry?.file_name().to_string_lossy()) {
@@ -175,7 +175,7 @@ mod tests {
     fn a_directory_is_removed_only_if_the_node_made_everything_in_it() {
         let folder = tempfile::tempdir().unwrap();
         let at = |path: &str| folder.path().join("data").join(path);
-        let make = || {
+        let create_node_files = || {
             fs::create_dir_all(at("storage").join(format!("pvc-{ID}_default_db"))).unwrap();
             fs::create_dir_all(at("pods").join(ID)).unwrap();
             fs::create_dir_all(at("c/sandboxes")).unwrap();
@@ -188,7 +188,7 @@ mod tests {
             "c/main.c",
             "registry/docker",
         ] {
-            make();
+            create_node_files();
             fs::create_dir_all(at(other)).unwrap();
             let advice = remove_if_node_owned(&at("")).unwrap().unwrap();
             let name = other.split('/').next().unwrap();
@@ -196,18 +196,18 @@ mod tests {
             assert!(at(other).exists() && at("pods").join(ID).exists());
             fs::remove_dir_all(at("")).unwrap();
         }
-        make();
+        create_node_files();
         assert_eq!(remove_if_node_owned(&at("")).unwrap(), None);
         assert!(!at("").exists());
         assert_eq!(
             remove_if_node_owned(&at("")).unwrap(),
             None,
-            "a missing folder is fine"
+            "a missing folder should not be an error"
         );
     }
 
     #[test]
-    fn a_new_disk_is_emptied_and_a_link_followed() {
+    fn a_linked_disk_is_emptied_except_for_lost_and_found() {
         let folder = tempfile::tempdir().unwrap();
         let (disk, link) = (folder.path().join("disk"), folder.path().join("link"));
         fs::create_dir_all(disk.join(LOST_AND_FOUND)).unwrap();

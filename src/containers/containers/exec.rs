@@ -21,8 +21,8 @@ use crate::inside::{EnterCommand, ExecReport, Failure, open_null_input};
 use crate::oci::Config;
 use crate::wire::Wire;
 
-/// The timeout for starting a command. Without it, a container could stop the new process before `exec` and block
-/// the calling thread forever.
+/// The timeout for starting a command. Without a timeout, a process in the container could send SIGSTOP to the new
+/// process before `exec`, and the calling thread would block forever.
 const START_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A command to run in a container, with the container's user, directory and environment.
@@ -38,7 +38,7 @@ pub struct ExecDescription {
     pub terminal: bool,
 }
 
-/// A command that runs in a container. It is killed when this is dropped.
+/// A command that runs in a container. Dropping the `Exec` kills the command.
 #[derive(Debug)]
 pub struct Exec {
     /// The command's input, if it has a standard input or a terminal. Closing it signals end of file, except on a
@@ -50,12 +50,13 @@ pub struct Exec {
     pub stderr: Option<OwnedFd>,
     terminal: Option<OwnedFd>,
     helper: Child,
-    /// The connection to the helper. `None` with another OCI runtime, whose own exit code is the command's.
+    /// The connection to the helper process, which is the command's parent. `None` with another OCI runtime: `helper`
+    /// is then that runtime, and exits with the command's exit code.
     wire: Option<Wire>,
 }
 
 impl Exec {
-    /// Waits for the command's end: its exit code, 128 + signal number if a signal ended it.
+    /// Waits until the command ends. Returns its exit code, or 128 + the signal's number if a signal ended the command.
     pub fn wait(&mut self) -> Result<i32, Error> {
         let mut wait = || -> io::Result<i32> {
             let Some(wire) = &self.wire else {
@@ -63,7 +64,7 @@ impl Exec {
             };
             match wire.receive()? {
                 Some((ExecReport::Ended(code), _)) => Ok(code),
-                other => Err(io::Error::other(format!("its parent ended: {other:?}"))),
+                other => Err(io::Error::other(format!("the helper ended: {other:?}"))),
             }
         };
         wait().context(|| "cannot wait for the command".to_owned())
@@ -94,7 +95,7 @@ impl Exec {
 
 impl Drop for Exec {
     fn drop(&mut self) {
-        // The command ends with its parent; both may have ended before.
+        // Killing the helper also ends the command. Errors are ignored, because the helper may already have ended.
         let _ = self.helper.kill();
         let _ = self.helper.wait();
     }
@@ -150,7 +151,7 @@ fn pipes(has_stdin: bool) -> io::Result<Pipes> {
     })
 }
 
-/// Writes the command to an in-memory file, because it may be too long for a message.
+/// Writes the command to an in-memory file, because the command may be too long for one message to the helper.
 fn write_to_memfd(command: &EnterCommand) -> io::Result<OwnedFd> {
     let file = rustix::fs::memfd_create("command", MemfdFlags::CLOEXEC)?;
     let mut file = std::fs::File::from(file);
@@ -204,9 +205,9 @@ pub(crate) fn start(
     let set_timeout =
         |timeout| set_socket_timeout(&wire, Timeout::Recv, timeout).map_err(io::Error::from);
     set_timeout(Some(START_TIMEOUT)).context(context)?;
-    let entered = wire.receive().context(context)?;
+    let report = wire.receive().context(context)?;
     set_timeout(None).context(context)?;
-    match entered {
+    match report {
         Some((ExecReport::Started, mut files)) => {
             if let Some(terminal) = files.pop() {
                 let copy = || terminal.try_clone().context(context);

@@ -1,6 +1,7 @@
-//! Limits that several containers share, for pod-level resources. A group is a parent cgroup of its members' cgroups.
+//! A *group* is a set of containers that share limits, for pod-level resources. The group has a cgroup, which is the
+//! parent of the containers' cgroups.
 //!
-//! Each member stores the group's description in its directory. The group is removed with its last member.
+//! Each container stores the group's description in its own directory. The group is removed with its last container.
 
 use std::io;
 
@@ -37,7 +38,7 @@ impl Containers {
         self.cgroup_of(group).create(&limits)
     }
 
-    /// Removes the group that a removed container was in, unless it has other members.
+    /// Called after a container was removed. Removes the container's group, unless other containers are in the group.
     pub(super) fn leave_group(&self, group: Option<&Group>) -> io::Result<()> {
         group.map_or(Ok(()), |group| self.cgroup_of(group).remove_if_empty())
     }
@@ -52,7 +53,7 @@ impl Containers {
             ..group
         };
         let directory = self.directory(id)?;
-        // `list` reads the limits there.
+        // Also store the new limits, because `list` reads them from `group.json`.
         let limited = self
             .make_group(&group)
             .and_then(|()| bundle::write(&directory, GROUP, &group));

@@ -1,4 +1,5 @@
-//! [`Containers::open`]: prepares the state directory, cleans up after a reboot or a killed agent, starts the keeper.
+//! [`Containers::open`]: prepares the state directory, and cleans up after a reboot or after the node's agent was
+//! killed. Then starts the *keeper*, the parent process of all containers.
 
 use std::fs::{self, DirBuilder};
 use std::io;
@@ -22,12 +23,12 @@ use crate::keeper::{self, CONTAINERS, Request};
 use crate::wire::{self, Wire};
 use crate::{helper, inside, sandbox};
 
-/// The boot id of the machine when the state was written.
+/// The file in the state directory that stores the machine's boot id. A different id means that the machine rebooted.
 const BOOT_ID_FILE: &str = "boot";
-/// How long a new agent waits for container starts that the previous agent requested. They take milliseconds, unless
-/// a volume hangs.
+/// How long a new agent waits for containers that the previous agent had begun to start. A start takes milliseconds,
+/// unless mounting a volume hangs.
 const STARTS_TIMEOUT: Duration = Duration::from_secs(10);
-/// The interval at which such a start is polled.
+/// How often the new agent checks whether one of these containers has started.
 const POLL_INTERVAL: Timespec = Timespec {
     tv_sec: 0,
     tv_nsec: 5_000_000,
@@ -54,16 +55,17 @@ impl Containers {
         }
         let lock = self.lock()?;
         self.mount_program()?;
-        self.forget_earlier_boot()?;
+        self.mark_exited_after_reboot()?;
         self.remove_unfinished()?;
         drop(lock);
         self.connect()?;
-        self.await_starts()
+        self.wait_for_pending_starts()
     }
 
-    /// Waits for the starts that a killed agent had requested from the keeper. Until its command runs, such a container
-    /// looks as if its start was never requested. The agent would remove it, and its command could run twice.
-    fn await_starts(&self) -> io::Result<()> {
+    /// Waits for containers that the keeper is still starting for a previous, killed agent. Until its command runs, such
+    /// a container looks as if its start had never been requested. Without this wait, the new agent would remove the
+    /// container and start it again, so the command could run twice.
+    fn wait_for_pending_starts(&self) -> io::Result<()> {
         let started_at = Instant::now();
         for directory in directories(&self.settings.state.join(CONTAINERS))? {
             let has_started = || directory.join(bundle::PROCESS).exists();
@@ -93,7 +95,7 @@ impl Containers {
             return Ok(keeper);
         }
         let lock = self.lock()?;
-        // Another thread or agent may have started it meanwhile.
+        // Another thread or agent may have started a keeper in the meantime.
         if Wire::connect(&address).is_err() {
             self.start_keeper(&address)?;
         }
@@ -116,7 +118,7 @@ impl Containers {
             .arg(&self.settings.cgroup)
             .stdin(socket)
             .status()?;
-        // The keeper answers once it has taken over the containers of an earlier one.
+        // The new keeper answers once it has taken over the containers of the previous keeper.
         let is_up =
             status.success() && Wire::connect(address).is_ok_and(|keeper| watch(keeper).is_ok());
         if is_up {
@@ -124,14 +126,14 @@ impl Containers {
         }
         let log = state.join(helper::KEEPER_LOG);
         let output = fs::read_to_string(&log).unwrap_or_default();
-        let reason = output.lines().last().unwrap_or("it does not say why");
+        let reason = output.lines().last().unwrap_or("its log is empty");
         Err(io::Error::other(format!(
             "the keeper did not start: {reason}"
         )))
     }
 
-    /// Mounts this program read-only in the state directory. Helper processes execute it there, so a container cannot
-    /// write to it through `/proc/<pid>/exe` (CVE-2019-5736).
+    /// Mounts this program read-only in the state directory. Helper processes execute the read-only mount, so a
+    /// container cannot overwrite the program through `/proc/<pid>/exe` (CVE-2019-5736).
     fn mount_program(&self) -> io::Result<()> {
         let (from, to) = (
             Path::new(&self.settings.helper[0]),
@@ -156,8 +158,8 @@ impl Containers {
         Ok(inside::attach(program, inside::open_path(&to)?)?)
     }
 
-    /// After a reboot, marks all containers that ran as exited: their pids may belong to other processes now.
-    fn forget_earlier_boot(&self) -> io::Result<()> {
+    /// If the machine has rebooted, marks all running containers as exited. Their pids may belong to other processes now.
+    fn mark_exited_after_reboot(&self) -> io::Result<()> {
         let boot_id = fs::read_to_string("/proc/sys/kernel/random/boot_id")?;
         let file = self.settings.state.join(BOOT_ID_FILE);
         if fs::read_to_string(&file).is_ok_and(|earlier| earlier == boot_id) {
@@ -176,7 +178,7 @@ impl Containers {
     }
 
     /// Removes containers and sandboxes that a killed agent had only begun to create. They have no labels yet, so the
-    /// agent could not find them.
+    /// new agent could not find and remove them by itself.
     fn remove_unfinished(&self) -> io::Result<()> {
         let state = &self.settings.state;
         for directory in directories(&state.join(CONTAINERS))? {
@@ -193,7 +195,7 @@ impl Containers {
     }
 }
 
-/// Asks the keeper for a message whenever a container ends, and waits until it has read the request.
+/// Asks the keeper to send a message whenever a container ends. Waits until the keeper has read the request.
 pub(super) fn watch(keeper: Wire) -> io::Result<OwnedFd> {
     keeper.send(&Request::Watch, &[])?;
     let keeper: OwnedFd = keeper.into();

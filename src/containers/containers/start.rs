@@ -1,4 +1,5 @@
-//! [`Containers::start`]: writes the OCI bundle, creates the cgroup, asks the keeper to start the first process.
+//! [`Containers::start`]: writes the OCI bundle and creates the cgroup. Then asks the *keeper*, the parent process of
+//! all containers, to start the container's first process.
 
 use std::fs::{self, DirBuilder};
 use std::io;
@@ -24,7 +25,7 @@ use crate::{helper, users};
 const USER_NAMESPACE_ID_MAX: u32 = 65_535;
 
 impl Containers {
-    /// Starts a container from unpacked layers, the lowest first; returns once its command runs.
+    /// Starts a container, and returns once its command runs. `layers` are the image's unpacked layers, the lowest first.
     pub fn start(
         &self,
         id: &str,
@@ -92,7 +93,7 @@ impl Containers {
             created.context(|| format!("cannot make the cgroup {cgroup}"))?;
         }
         if let Some(group) = &description.group {
-            // The group has this container now, so it stays when another member is removed.
+            // Set up the group after the container's cgroup. Then removing another container cannot remove the group.
             let created = self.make_group(group);
             created.context(|| format!("cannot make the cgroup {}", group.name))?;
         }
@@ -203,7 +204,7 @@ fn write_bundle(directory: &Path, config: &Config, plan: &Plan) -> io::Result<()
         if plan.root_user == 0 {
             symlink(layer, layer_path)?;
         } else {
-            // The layer is mounted here with other owners.
+            // In a user namespace, the layer is mounted on this directory later, with its file owners mapped.
             fs::create_dir(layer_path)?;
         }
     }
@@ -216,7 +217,8 @@ fn write_bundle(directory: &Path, config: &Config, plan: &Plan) -> io::Result<()
     bundle::write(directory, bundle::PLAN, plan)
 }
 
-/// Lowers a container's limits to those of this process: runc fails if a limit is above its own.
+/// Lowers a container's limit of open files to the limit of this process. runc fails if it is asked for a limit above
+/// its own.
 fn lower_limits(config: &mut Config) {
     let own_limit = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
     for limit in &mut config.process.rlimits {
@@ -225,7 +227,7 @@ fn lower_limits(config: &mut Config) {
     }
 }
 
-/// Refuses what works only with Kagero's own runtime so far.
+/// Refuses the features that work only with Kagero's own runtime, and not yet with another OCI runtime.
 fn check_runtime_support(
     runtime: &Path,
     description: &ContainerDescription,
@@ -235,7 +237,7 @@ fn check_runtime_support(
     } else if description.stdin {
         "standard input"
     } else if description.namespaces.users.is_some() {
-        "users of its own"
+        "a user namespace"
     } else {
         return Ok(());
     };
@@ -245,7 +247,7 @@ fn check_runtime_support(
     )))
 }
 
-/// Refuses what cannot work in a user namespace. The kernel would only say "Invalid argument".
+/// Refuses settings that cannot work in a user namespace. The kernel's own error would only say "Invalid argument".
 fn check_user_namespace_support(
     description: &ContainerDescription,
     config: &Config,

@@ -46,14 +46,14 @@ fn a_running_containers_limits_can_change() {
         memory_bytes: Some(64 << 20),
         pids: None,
     };
-    node.containers().limit("one", &higher_limits).unwrap();
+    node.containers().set_limits("one", &higher_limits).unwrap();
     let listed = node.containers().list().unwrap();
     assert_eq!(
         listed[0].resources, higher_limits,
         "the list shows the new limits"
     );
     node.wait_for_output("one", "more\n");
-    node.containers().limit("two", &higher_limits).unwrap();
+    node.containers().set_limits("two", &higher_limits).unwrap();
 }
 
 /// A start succeeds even if the program has already ended when its state is read.

@@ -154,7 +154,7 @@ impl Parts {
             memory_bytes: limits.memory_bytes,
             pids: None,
         };
-        self.containers.limit(id, &resources).map_err(engine)?;
+        self.containers.set_limits(id, &resources).map_err(engine)?;
         if is_pod_limited { Ok(()) } else { limit_pod() }
     }
 

@@ -58,7 +58,7 @@ pub struct LoginArgs {
 }
 
 impl LoginArgs {
-    /// The provider, if there is one.
+    /// Builds the login configuration; `None` if no OpenID Connect provider is set.
     pub(in crate::cli::run) fn login(&self) -> anyhow::Result<Option<Rc<Login>>> {
         let (Some(url), Some(client)) = (&self.oidc_issuer_url, &self.oidc_client_id) else {
             return Ok(None);
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn names_have_a_prefix_unless_they_are_unique_or_it_is_disabled() {
+    fn user_names_get_a_prefix_unless_they_are_emails_or_the_prefix_is_disabled() {
         let prefix = |arguments: &[&str]| rules(arguments).unwrap().unwrap().user_prefix;
         assert_eq!(prefix(&[]), "https://a.example/b#");
         assert_eq!(prefix(&["--oidc-username-claim=email"]), "");
