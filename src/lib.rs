@@ -1,10 +1,14 @@
 //! Kagero runs containers on machines that can disappear at any time.
 //!
-//! Each module imports only from modules above it in this file (`tests/tidy.rs` checks this). The modules of
-//! `kagero_core` are pure: deterministic functions of (state, input, now). `env` defines the interfaces to the outside
-//! world as traits: network, clock, container runtimes. `actors` connects the pure modules to these interfaces. `http`
-//! serves the Kubernetes API, and `node` puts all parts together. The simulation is a separate crate (`sim`), which
-//! replaces only the interfaces that [`node`] receives.
+//! Each module imports only from the modules that are listed before it in this file (`tests/tidy.rs` checks this).
+//!
+//! - The modules of `kagero_core` are pure: their results depend only on the state, the input and the given time.
+//! - `env` defines the interfaces to the outside world as traits: network, clock, container runtimes.
+//! - `actors` connects the pure modules to these interfaces.
+//! - `http` serves the Kubernetes API.
+//! - `node` puts all parts together.
+//!
+//! The simulation is a separate crate (`sim`). It replaces only the interfaces that [`node`] receives.
 
 pub use kagero_core::{agent, control, raft, resource, schedule, store};
 

@@ -2,14 +2,14 @@
 
 use std::process::ExitCode;
 
-/// Returns freed memory to the system better than the C library's allocator. This matters for a node that runs for
-/// months and deletes what it stored.
+/// mimalloc is better than the C library's allocator at returning freed memory to the system. This matters because a
+/// node runs for months, and its memory use should shrink when objects are deleted.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    // Before anything else: a pause process runs as long as its pod, and every page that it has touched stays in
-    // memory.
+    // Handle `pause` before any other setup. A pause process runs as long as its pod, and every memory page that the
+    // process has touched stays in use.
     if std::env::args_os()
         .nth(1)
         .is_some_and(|command| command == "pause")

@@ -1,6 +1,6 @@
 //! Assembles one node from its actors and servers, on top of the given [`Env`].
 //!
-//! The simulation builds its nodes with the same function; only their [`Env`] differs.
+//! The simulation also builds its nodes with [`start`]; only their [`Env`] differs.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -67,13 +67,13 @@ pub struct Options {
     pub advertise: Option<String>,
     /// Address of the Kubernetes API, `host:port`; port 0 picks a free one.
     pub api: String,
-    /// Peer addresses of all seeds, `host:port`; also this node's own if it is a seed.
+    /// Peer addresses (`host:port`) of the seeds, the nodes that are asked for the cluster. A seed also lists itself.
     pub seeds: Vec<String>,
     /// Number of voters wanted: 1, 3 or 5.
     pub voters: usize,
     /// Whether this node may vote.
     pub may_vote: bool,
-    /// Bootstrap a cluster of this node alone if no seed belongs to one.
+    /// Start a new cluster with only this node, if no seed belongs to a cluster yet.
     pub init: bool,
     /// Labels of its Node object, in addition to the standard ones.
     pub labels: BTreeMap<String, String>,
@@ -85,31 +85,31 @@ pub struct Options {
     pub cpu_millis: u64,
     /// Memory that pods may use, bytes.
     pub memory_bytes: u64,
-    /// Most pods that it runs (Kubernetes' default is 110).
+    /// The maximum number of pods on this node (Kubernetes' default is 110).
     pub pods_max: u64,
     /// The address ranges from which each node gets its pod range, e.g. `10.42.0.0/16,fd00:42::/56`; the same on all
     /// nodes.
     pub pod_cidr: String,
-    /// The node's addresses in other IP families than the address that peers dial.
+    /// Additional addresses of the node, in the IP family that its peer address does not use.
     pub node_ips: Vec<std::net::IpAddr>,
     /// Which of the cloud's machines should run; the same on all nodes.
     pub machines: MachineOptions,
-    /// Recover from the loss of a majority without an operator, once all missing members are proven dead.
+    /// Recover without an operator when a majority of the voters is lost, once all missing members are proven dead.
     pub auto_recover: bool,
     /// Time between two snapshots, if there is an object store for them.
     pub snapshot_interval: Duration,
-    /// The ranges of addresses for Services, if this node is the first leader of a new cluster.
+    /// The ranges of addresses for Services. Used only if this node is the first leader of a new cluster.
     pub service_cidr: Vec<String>,
-    /// The PodSecurity level of namespaces that have no label for it; the same on all nodes.
+    /// The PodSecurity level of namespaces without a PodSecurity label; the same on all nodes.
     pub pod_security: PodSecurity,
-    /// Applied once the cluster is bootstrapped.
+    /// Manifests to apply once the cluster is bootstrapped.
     pub manifests: Vec<Manifest>,
     /// Limits and timeouts of Raft. Operators cannot set them; only the simulation uses other values.
     pub consensus: raft::Config,
     /// How much history the store keeps for watches that begin in the past. Only the simulation uses other values.
     pub history: HistoryBounds,
-    /// How much of the cluster's state this node can hold, in bytes. The smallest member's value applies to the
-    /// cluster.
+    /// How much of the cluster's state this node can hold, in bytes. The cluster's quota is the smallest value among
+    /// its members.
     pub state_quota: u64,
     /// Memory that this process may use, in bytes.
     pub process_memory_bytes: u64,
@@ -129,7 +129,7 @@ pub struct Node {
     pub peer_address: SocketAddr,
     /// Bound API address.
     pub api_address: SocketAddr,
-    /// This incarnation.
+    /// The id of this run of the process (an "incarnation"). A restarted node gets a new id.
     pub id: PeerId,
     /// The node's current view of its cluster. Readiness and the simulation's checkers read it.
     pub cluster_view: watch::Receiver<Option<ClusterView>>,
@@ -144,26 +144,26 @@ pub struct Node {
     leave: Recipient<Leave>,
     session: Addr<LeaderSession>,
     save_now: Option<Recipient<SaveNow>>,
-    /// Whether a volume that follows its pods must still be saved.
+    /// Returns whether a volume that moves with its pods to other nodes must still be saved.
     has_unsaved_volumes: Box<dyn Fn() -> bool>,
 }
 
-/// Whether the cluster's state was saved when its last leader's process ended.
+/// The result of the leader's attempt to save the cluster's state just before its process exits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FinalSave {
     /// The complete state is in the archive.
     Saved,
     /// There is no archive.
     NoArchive,
-    /// It could not be saved, for this reason.
+    /// The state could not be saved, for this reason.
     Failed(String),
-    /// This node does not lead.
+    /// This node is not the leader.
     NotLeader,
 }
 
 impl Node {
-    /// Announces that this machine is shutting down, and waits until its pods are gone and the volumes that follow them
-    /// are saved. Waits for at most `time_limit`.
+    /// Announces that this machine is shutting down. Then waits until its pods are gone, and until the volumes that move
+    /// with these pods are saved. Waits for at most `time_limit`.
     pub async fn drain(&self, time_limit: Duration) {
         const POLL_INTERVAL: Duration = Duration::from_millis(200);
         let deadline = Instant::now() + time_limit;
@@ -250,8 +250,8 @@ pub enum StartError {
     Metric(#[from] prometheus::Error),
 }
 
-/// Starts a node inside the current actix system (or simulated host). Returns once it listens; it looks for its cluster
-/// in the background.
+/// Starts a node inside the current actix system (or simulated host). Returns as soon as the node listens. The node then
+/// looks for its cluster in the background.
 pub async fn start(env: Env, options: Options) -> Result<Node, StartError> {
     let peer_listener = env.network.listen(&options.listen).await;
     let peer_listener = peer_listener.map_err(cannot_listen("--listen", &options.listen))?;
@@ -324,14 +324,14 @@ struct NodeActors {
     outbound: OutboundActors,
     raft_metrics: RaftMetrics,
     cluster_view: watch::Receiver<Option<ClusterView>>,
-    /// This node's view of the cluster's state while it has no replica.
+    /// The small part of the cluster's state that members send to this node while it holds no Raft replica itself.
     followed: watch::Receiver<Option<View>>,
     cluster: watch::Receiver<Option<ClusterId>>,
     ended: watch::Receiver<Option<String>>,
     save_now: Option<Recipient<SaveNow>>,
 }
 
-/// Starts the agent and the session with the leader, which need each other.
+/// Starts the agent and the session with the leader. Each of the two actors needs the other's address.
 fn start_agent(
     env: &Env,
     info: NodeInfo,
@@ -369,11 +369,12 @@ fn start_agent(
     });
     (
         leader_session,
-        agent.expect("the context runs its closure at once"),
+        agent.expect("`create` has already run the closure that sets `agent`"),
     )
 }
 
-/// Makes the joiner, which finds the node's cluster; if there is an archive, it can restore the cluster from there.
+/// Builds the joiner, the actor that finds the node's cluster. If there is an archive, the joiner can also restore the
+/// cluster from the archive.
 fn build_joiner(
     env: &Env,
     introduction: Introduction,
@@ -381,8 +382,8 @@ fn build_joiner(
     peer: &Addr<RaftPeer>,
     archive: Option<Archive>,
 ) -> Joiner {
-    let (part, start_epoch) = (peer.clone().recipient(), peer.clone().recipient());
-    let joiner = Joiner::new(introduction, rpc_client, part, env.entropy.clone())
+    let (raft_peer, start_epoch) = (peer.clone().recipient(), peer.clone().recipient());
+    let joiner = Joiner::new(introduction, rpc_client, raft_peer, env.entropy.clone())
         .with_pods(env.runtime.gateway());
     match archive {
         Some(archive) => {
@@ -444,7 +445,7 @@ impl NodeActors {
             unattended: options.auto_recover,
         })
         .start();
-        keepers::watch_for_end(env, contact, (&leader_session, &membership), &cluster_view);
+        keepers::watch_termination(env, contact, (&leader_session, &membership), &cluster_view);
         keepers::start_signers(env, cluster_view.clone(), &store_service);
         Ok(Self {
             peer,
@@ -497,7 +498,7 @@ impl NodeActors {
         }
     }
 
-    /// Serves Ingresses, if the options say so.
+    /// Starts the Ingress server, if `options` enable it.
     fn serve_ingresses(
         &self,
         env: &Env,
@@ -508,7 +509,7 @@ impl NodeActors {
         let Some(ingress) = options.ingress else {
             return Ok(());
         };
-        let neighbours = ingress::Dependencies {
+        let dependencies = ingress::Dependencies {
             node: (id, options.name),
             known: self.cluster_view.clone(),
             submit: self.store_service.clone().recipient(),
@@ -518,7 +519,7 @@ impl NodeActors {
         };
         ingress::start(
             ingress,
-            &neighbours,
+            &dependencies,
             env.machine.open_files_max(),
             options.process_memory_bytes,
         );

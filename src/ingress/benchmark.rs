@@ -1,11 +1,11 @@
 //! Benchmarks this proxy and Debian's nginx alternately, each pinned to one processor, in front of the same backend.
 //!
-//! `cargo bench -p kagero-ingress` needs the packages `nginx-light` and `wrk`, and two processors on which nothing else
-//! runs: one has the proxy, the other the backend (nginx with a short text) and the load.
+//! `cargo bench -p kagero-ingress` needs the packages `nginx-light` and `wrk`, and two idle processors. Processor 0 runs
+//! the proxy. Processor 1 runs the backend (an nginx that returns a short text) and the load generator `wrk`.
 
 #![expect(
     clippy::disallowed_methods,
-    reason = "real processes need time to begin"
+    reason = "real processes need time to start"
 )]
 
 use std::collections::BTreeMap;
@@ -23,7 +23,7 @@ use kagero_ingress::{
 };
 use tempfile::TempDir;
 
-/// The same as in the program `kagero`.
+/// The same allocator that the program `kagero` uses.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -44,7 +44,7 @@ impl Observer for NoObserver {
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
-/// A child process that is killed when this is dropped.
+/// Kills its child process when the guard is dropped.
 struct ChildGuard(Child);
 
 impl Drop for ChildGuard {
@@ -61,19 +61,19 @@ fn main() -> Result<()> {
     }
     let config_dir = TempDir::new()?;
     let own_executable = std::env::current_exe()?.display().to_string();
-    let backend = "keepalive_requests 1000000000; location / { return 200 hello; }";
-    let proxy = "keepalive_requests 1000000000; location / { proxy_pass http://web; proxy_http_version 1.1; \
+    let backend_config = "keepalive_requests 1000000000; location / { return 200 hello; }";
+    let proxy_config = "keepalive_requests 1000000000; location / { proxy_pass http://web; proxy_http_version 1.1; \
         proxy_set_header Connection ''; proxy_set_header Host $host; proxy_set_header X-Forwarded-For $remote_addr; }";
-    let _backend = start_nginx(config_dir.path(), "backend", BACKEND, backend, "1")?;
-    let _nginx = start_nginx(config_dir.path(), "proxy", NGINX, proxy, "0")?;
-    let _ours = spawn_on_processor("0", &[&own_executable, "serve"])?;
+    let _backend = start_nginx(config_dir.path(), "backend", BACKEND, backend_config, "1")?;
+    let _nginx = start_nginx(config_dir.path(), "proxy", NGINX, proxy_config, "0")?;
+    let _kagero = spawn_on_processor("0", &[&own_executable, "serve"])?;
     thread::sleep(Duration::from_secs(1));
-    let (mut nginx, mut ours) = (Vec::new(), Vec::new());
+    let (mut nginx_results, mut kagero_results) = (Vec::new(), Vec::new());
     for _ in 0..ROUNDS {
-        nginx.push(run_load(NGINX)?);
-        ours.push(run_load(KAGERO_PROXY)?);
+        nginx_results.push(run_load(NGINX)?);
+        kagero_results.push(run_load(KAGERO_PROXY)?);
     }
-    for (name, results) in [("nginx", &mut nginx), ("kagero-ingress", &mut ours)] {
+    for (name, results) in [("nginx", &mut nginx_results), ("kagero-ingress", &mut kagero_results)] {
         let rate = median(results.iter().map(|(rate, _)| *rate).collect());
         let p99_latency = median(
             results
@@ -88,7 +88,7 @@ fn main() -> Result<()> {
     Ok(())
 }
 
-/// This crate's proxy, in a process of its own.
+/// Runs this crate's proxy. The benchmark starts itself a second time with the argument `serve` to get here.
 fn serve() -> Result<()> {
     let route = Route {
         name: "backend".to_owned(),
@@ -127,7 +127,7 @@ fn start_nginx(
     config_dir: &Path,
     name: &str,
     address: &str,
-    server: &str,
+    server_config: &str,
     processor: &str,
 ) -> Result<ChildGuard> {
     let directory = config_dir.join(name);
@@ -140,7 +140,7 @@ fn start_nginx(
          events {{ worker_connections 4096; }}\n\
          http {{ access_log off; {}\n\
          upstream web {{ server {BACKEND}; keepalive 64; keepalive_requests 1000000000; }}\n\
-         server {{ listen {address}; {server} }} }}\n",
+         server {{ listen {address}; {server_config} }} }}\n",
         temp_paths.join(" ")
     );
     let path = format!("{directory}/nginx.conf");
@@ -151,9 +151,9 @@ fn start_nginx(
     )
 }
 
-fn spawn_on_processor(number: &str, command: &[&str]) -> Result<ChildGuard> {
+fn spawn_on_processor(processor: &str, command: &[&str]) -> Result<ChildGuard> {
     let mut taskset = Command::new("taskset");
-    let child = taskset.args(["-c", number]).args(command).spawn();
+    let child = taskset.args(["-c", processor]).args(command).spawn();
     Ok(ChildGuard(
         child.map_err(|error| format!("taskset: {error}"))?,
     ))
@@ -183,7 +183,7 @@ fn run_load(address: &str) -> Result<(f64, f64)> {
     let field = |name: &str| -> Result<&str> {
         let line = text.lines().find_map(|line| line.trim().strip_prefix(name));
         Ok(line
-            .ok_or_else(|| format!("wrk says no {name}:\n{text}"))?
+            .ok_or_else(|| format!("the output of wrk has no {name}:\n{text}"))?
             .trim())
     };
     let p99_latency = field("99%")?;

@@ -32,13 +32,13 @@ pub(crate) fn text_body(text: impl Into<Bytes>) -> ResponseBody {
     text.map_err(|never| match never {}).boxed_unsync()
 }
 
-/// The progress of a request's body, for the task that waits for the answer.
+/// How far the request's body has been read. The task that waits for the backend's answer uses this for its timeout.
 #[derive(Debug)]
 pub(crate) struct Progress {
     started_at: Instant,
     /// When the last chunk was read, in milliseconds after `started_at`.
     last_read_ms: AtomicU64,
-    too_long: AtomicBool,
+    is_too_long: AtomicBool,
 }
 
 impl Progress {
@@ -46,31 +46,31 @@ impl Progress {
         Arc::new(Self {
             started_at: Instant::now(),
             last_read_ms: AtomicU64::new(0),
-            too_long: AtomicBool::new(false),
+            is_too_long: AtomicBool::new(false),
         })
     }
 
-    /// When the last chunk was read, or when the request arrived if none was read yet.
+    /// When the last chunk was read. Before the first chunk, returns the time at which the request arrived.
     pub(crate) fn last_read_at(&self) -> Instant {
         self.started_at + Duration::from_millis(self.last_read_ms.load(Ordering::Relaxed))
     }
 
     pub(crate) fn is_too_long(&self) -> bool {
-        self.too_long.load(Ordering::Relaxed)
+        self.is_too_long.load(Ordering::Relaxed)
     }
 }
 
 /// The client's request body. It can be sent to another endpoint as long as nothing has been read from it.
 #[derive(Clone, Debug)]
-pub(crate) struct Source {
-    /// `None` once an [`Upload`] has started to read it, or if the request has no body.
+pub(crate) struct ClientBody {
+    /// The body. `None` once an [`Upload`] has started to read the body, or if the request has no body.
     unread: Arc<Mutex<Option<Incoming>>>,
     is_empty: bool,
     bytes_max: Option<u64>,
     pub(crate) progress: Arc<Progress>,
 }
 
-impl Source {
+impl ClientBody {
     pub(crate) fn new(body: Incoming, bytes_max: Option<u64>) -> Self {
         let is_empty = body.is_end_stream();
         Self {
@@ -101,7 +101,7 @@ impl Source {
         self.is_empty || unread.unwrap_or_else(PoisonError::into_inner).is_some()
     }
 
-    /// Returns a body to send to an endpoint. It takes over the client's body when it is first polled.
+    /// Returns an [`Upload`] to send to an endpoint. The `Upload` takes the client's body only when it is first polled.
     pub(crate) fn upload(&self) -> Upload {
         let size = match &*self.unread.lock().unwrap_or_else(PoisonError::into_inner) {
             Some(body) => body.size_hint(),
@@ -116,10 +116,10 @@ impl Source {
     }
 }
 
-/// See [`Source::upload`].
+/// The request body as it is sent to one endpoint. See [`ClientBody::upload`].
 #[derive(Debug)]
 pub(crate) struct Upload {
-    source: Source,
+    source: ClientBody,
     active_body: Option<Incoming>,
     size: SizeHint,
     bytes_left: Option<u64>,
@@ -160,7 +160,7 @@ impl Body for Upload {
         };
         if let Some(bytes_left) = &mut self.bytes_left {
             let Some(remaining) = bytes_left.checked_sub(bytes) else {
-                progress.too_long.store(true, Ordering::Relaxed);
+                progress.is_too_long.store(true, Ordering::Relaxed);
                 return Poll::Ready(Some(Err(BodyError::TooLong)));
             };
             *bytes_left = remaining;
@@ -228,7 +228,7 @@ impl Body for Download {
     }
 }
 
-/// A response body that keeps a value alive until the client has received the whole body.
+/// A response body that holds a guard, such as a permit. The guard is dropped when the client has received the whole body.
 #[derive(Debug)]
 pub(crate) struct GuardedBody<T> {
     body: ResponseBody,

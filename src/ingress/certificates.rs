@@ -16,11 +16,11 @@ use crate::State;
 /// Why a certificate cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum CertificateError {
-    /// It is not a chain of certificates in PEM.
+    /// The text is not a chain of certificates in PEM.
     #[error("the certificate is not in PEM: {0}")]
     Chain(rustls::pki_types::pem::Error),
-    /// There is no certificate in it.
-    #[error("it has no certificate")]
+    /// The text contains no certificate.
+    #[error("the PEM text contains no certificate")]
     Empty,
     /// The key is not in PEM.
     #[error("the private key is not in PEM: {0}")]
@@ -45,7 +45,7 @@ pub fn parse(chain: &[u8], key: &[u8]) -> Result<Arc<CertifiedKey>, CertificateE
     pair.map(Arc::new).map_err(CertificateError::Pair)
 }
 
-/// A certificate that no client trusts, for hosts that have none.
+/// Generates a self-signed certificate, which no client trusts. It is used for hosts without their own certificate.
 pub fn self_signed() -> Result<Arc<CertifiedKey>, CertificateError> {
     let names = vec!["ingress.kagero.invalid".to_owned()];
     let generated = rcgen::generate_simple_self_signed(names)?;
@@ -63,7 +63,7 @@ pub struct Certificates {
 }
 
 impl Certificates {
-    /// Takes the certificates by host in lower case (`a.example.com`, `*.example.com`), and a default certificate.
+    /// The keys of `hosts` are host names in lower case (`a.example.com`, `*.example.com`). All other hosts get `default`.
     pub fn new(hosts: BTreeMap<String, Arc<CertifiedKey>>, default: Arc<CertifiedKey>) -> Self {
         Self { hosts, default }
     }

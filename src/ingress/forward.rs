@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep_until, timeout};
 
 use crate::State;
-use crate::bodies::{Download, ResponseBody, Source, text_body};
+use crate::bodies::{Download, ResponseBody, ClientBody, text_body};
 use crate::path::{has_parent_segment, lenient_form, normalize};
 use crate::spawner::Spawner;
 use crate::table::{AddressRanges, Protocol, Route};
@@ -28,8 +28,8 @@ use external_auth::AuthHeaders;
 
 /// The maximum number of endpoints tried for one request. If three fail, a fourth would most likely fail too.
 const ENDPOINTS_TRIED_MAX: usize = 3;
-/// Longest path, in bytes; nginx has the same limit. Paths are compared with regular expressions, and a path that is
-/// too long for them must not get past a rule.
+/// The maximum length of a path in bytes; nginx has the same limit. Longer paths are refused, because a path that is
+/// too long to match against a rule's regular expression must not bypass that rule.
 const PATH_BYTES_MAX: usize = 8 << 10;
 /// Where an ACME server looks for the answer to its challenge (RFC 8555, 8.3).
 const ACME_CHALLENGE_PREFIX: &str = "/.well-known/acme-challenge/";
@@ -50,7 +50,8 @@ const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 const FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
-/// All proxy headers that backends and authentication servers trust. CGI turns `proxy` into `HTTP_PROXY`.
+/// Headers that backends and authentication servers trust because they expect a proxy to set them. Clients must not
+/// set these headers. `proxy` is in the list because CGI turns it into the variable `HTTP_PROXY`.
 const PROXY_HEADERS: [&str; 16] = [
     "forwarded",
     "proxy",
@@ -75,7 +76,7 @@ const PROXY_HEADERS: [&str; 16] = [
 pub(crate) struct Client {
     pub(crate) address: IpAddr,
     pub(crate) is_tls: bool,
-    /// The port that it connected to.
+    /// The proxy's port that the client connected to.
     pub(crate) port: u16,
 }
 
@@ -116,28 +117,29 @@ impl Forwarder {
             return reply(StatusCode::URI_TOO_LONG, "the path is too long");
         }
         let Some(path) = normalize(request.uri().path()) else {
-            return reply(StatusCode::BAD_REQUEST, "the path leads nowhere");
+            return reply(StatusCode::BAD_REQUEST, "the path is not valid");
         };
         let token = path.strip_prefix(ACME_CHALLENGE_PREFIX);
         if let Some(key_authorization) = token.and_then(|token| state.challenges.get(token)) {
             return Response::new(text_body(key_authorization.clone()));
         }
-        let name = normalize_host(&host);
-        let Some(matched) = state.table.find(&name, &path) else {
+        let host_name = normalize_host(&host);
+        let Some(matched) = state.table.find(&host_name, &path) else {
             return reply(StatusCode::NOT_FOUND, "no Ingress leads here");
         };
-        // `/admin/../a` was matched as `/a`, and a rewrite to `/static/$1` may turn `/app../a` into `/static/../a`.
+        // Check both paths. The client's `/admin/../a` was matched as `/a`, but a backend may read it differently.
+        // And a rewrite to `/static/$1` may turn `/app../a` into `/static/../a`.
         if has_parent_segment(request.uri().path())
             || matched.path.as_deref().is_some_and(has_parent_segment)
         {
             return reply(StatusCode::BAD_REQUEST, "the path must not contain `..`");
         }
         let route = matched.route;
-        let lenient_match = lenient_form(&path).and_then(|path| state.table.find(&name, &path));
+        let lenient_match = lenient_form(&path).and_then(|path| state.table.find(&host_name, &path));
         if lenient_match.is_some_and(|other| !Arc::ptr_eq(other.route, route)) {
             return reply(
                 StatusCode::BAD_REQUEST,
-                "without its `;` and `\\` the path leads elsewhere",
+                "the path is ambiguous because of its `;` or `\\`",
             );
         }
         if let Some(rejection) = self.check_conditions(route, &request, &host, client) {
@@ -184,7 +186,7 @@ impl Forwarder {
         if !route.allowed_from.as_ref().is_none_or(contains_client)
             || route.denied_from.as_ref().is_some_and(contains_client)
         {
-            return Some(reply(StatusCode::FORBIDDEN, "not from your address"));
+            return Some(reply(StatusCode::FORBIDDEN, "your address is not allowed"));
         }
         if route.needs_tls && !client.is_tls {
             return Some(self.redirect_to_https(request.uri(), host));
@@ -230,10 +232,10 @@ impl Forwarder {
             upgrade.filter(|to| is_http1 && !is_grpc(route.protocol) && !is_http2_upgrade(to));
         let client_upgrade = upgrade.as_ref().map(|_| hyper::upgrade::on(&mut request));
         let (mut parts, body) = request.into_parts();
-        // The remaining extensions belong to the client's connection. One of them holds its `ReadGate`.
+        // Drop the remaining extensions. This also tells the connection's `ReadGate` that the request no longer waits.
         parts.extensions.clear();
         rewrite_headers_for_backend(&mut parts.headers, host, upgrade, client);
-        // Add these headers last, because a client could name them in `Connection` to have them removed.
+        // Add the authentication headers last. Otherwise a client could list them in `Connection` to have them removed.
         if let Some(auth) = auth {
             auth.apply_to_request(&mut parts.headers);
         }
@@ -255,7 +257,7 @@ impl Forwarder {
             (Some(path), None) => path,
             (Some(path), Some(query)) => format!("{path}?{query}"),
         };
-        let source = Source::new(body, route.body_bytes_max);
+        let source = ClientBody::new(body, route.body_bytes_max);
         let response = self.try_endpoints(route, &parts, &path, &source).await;
         let response = match response {
             Ok(response) => response,
@@ -270,7 +272,7 @@ impl Forwarder {
         route: &Route,
         parts: &Parts,
         path: &str,
-        source: &Source,
+        source: &ClientBody,
     ) -> Result<Response<Incoming>, Box<Response<ResponseBody>>> {
         let offset = self.request_counter.fetch_add(1, Ordering::Relaxed);
         let attempts_max = if route.endpoints.len() == 1 {
@@ -280,14 +282,14 @@ impl Forwarder {
         };
         let mut last_error = None;
         for attempt in 0..attempts_max {
-            let index = endpoint_to_try(offset, attempt, route.endpoints.len());
+            let index = endpoint_index(offset, attempt, route.endpoints.len());
             let endpoint = &route.endpoints[index];
             let Some(request) =
                 Self::backend_request(route.protocol, parts, endpoint, path, source)
             else {
                 return Err(Box::new(reply(
                     StatusCode::BAD_REQUEST,
-                    "the path leads nowhere",
+                    "the path is not valid",
                 )));
             };
             let response_future = self.upstream.send(route.protocol, request);
@@ -311,7 +313,7 @@ impl Forwarder {
                 last_error = Some(error);
                 break;
             }
-            // Retry a single endpoint only if a stale pooled connection may have caused the error.
+            // Do not retry the only endpoint if connecting failed. Other errors may come from a stale pooled connection.
             if route.endpoints.len() == 1 && error.is_connect() {
                 last_error = Some(error);
                 break;
@@ -335,7 +337,7 @@ impl Forwarder {
         parts: &Parts,
         endpoint: &str,
         path: &str,
-        source: &Source,
+        source: &ClientBody,
     ) -> Option<Request<crate::bodies::Upload>> {
         let scheme = match protocol {
             Protocol::Http | Protocol::Grpc => "http",
@@ -383,12 +385,12 @@ impl Forwarder {
     }
 }
 
-/// Waits for the response. Returns `None` if the client sends nothing and the backend does not answer for
-/// `read_timeout`.
+/// Waits for the backend's response. Returns `None` if `route.read_timeout` passes with neither a response from the
+/// backend nor a new chunk of the body from the client.
 async fn with_read_timeout<T>(
     response_future: impl Future<Output = Result<T, Error>>,
     route: &Route,
-    source: &Source,
+    source: &ClientBody,
 ) -> Option<Result<T, Error>> {
     if source.is_empty() {
         return timeout(route.read_timeout, response_future).await.ok();
@@ -431,8 +433,8 @@ fn host(request: &Request<Incoming>) -> Option<String> {
     Some(host.to_owned())
 }
 
-/// Whether `host` is a valid name or address with an optional port. Otherwise `a@admin.example.com` or
-/// `admin.example.com:x` would bypass the rules for `admin.example.com`, although a backend may read them as that host.
+/// Whether `host` is a valid name or address with an optional port. Without this check, `a@admin.example.com` or
+/// `admin.example.com:x` would bypass the rules for `admin.example.com`, although a backend may read both as that host.
 fn is_valid_host(host: &str) -> bool {
     let name = without_port(host);
     let address = name
@@ -446,7 +448,7 @@ fn is_valid_host(host: &str) -> bool {
     }
 }
 
-/// Whether a client requests an upgrade to HTTP/2. Its later requests would then bypass all rules.
+/// Whether a client requests an upgrade to HTTP/2. After such an upgrade, the client's requests would bypass all rules.
 fn is_http2_upgrade(upgrade: &HeaderValue) -> bool {
     let mut parts = upgrade.as_bytes().windows(2);
     parts.any(|part| part.eq_ignore_ascii_case(b"h2"))
@@ -481,19 +483,20 @@ fn remove_hop_by_hop(headers: &mut HeaderMap) {
 
 /// Removes headers, including spellings with `_` instead of `-`, which many backends treat as the same header.
 pub(crate) fn remove_header_spellings(headers: &mut HeaderMap, names: &[&str]) {
-    let is_same = |(sent, expected): (u8, u8)| sent == expected || (sent, expected) == (b'_', b'-');
-    let is_named = |sent: &str| {
+    let is_same_byte = |(sent, expected): (u8, u8)| sent == expected || (sent, expected) == (b'_', b'-');
+    let is_listed = |sent: &str| {
         let mut names = names.iter();
-        names.any(|name| name.len() == sent.len() && sent.bytes().zip(name.bytes()).all(is_same))
+        names.any(|name| name.len() == sent.len() && sent.bytes().zip(name.bytes()).all(is_same_byte))
     };
-    let matching_names = headers.keys().filter(|sent| is_named(sent.as_str()));
+    let matching_names = headers.keys().filter(|sent| is_listed(sent.as_str()));
     let matching_names: Vec<HeaderName> = matching_names.cloned().collect();
     for name in matching_names {
         headers.remove(name);
     }
 }
 
-/// Browsers send each cookie by itself in HTTP/2, and backends expect them in one line (RFC 9113, 8.2.3).
+/// Joins all `Cookie` headers. In HTTP/2 browsers send one header per cookie, but backends expect a single header
+/// (RFC 9113, 8.2.3).
 fn join_cookies(headers: &mut HeaderMap) {
     if headers.get_all(header::COOKIE).iter().count() < 2 {
         return;
@@ -522,7 +525,7 @@ pub(crate) fn rewrite_headers_for_backend(
         headers.insert(header::UPGRADE, protocol);
     }
     let address = HeaderValue::try_from(client.address.to_canonical().to_string());
-    let address = address.expect("an address is plain text");
+    let address = address.expect("an IP address is always a valid header value");
     headers.insert(FORWARDED_FOR, address.clone());
     headers.insert(REAL_IP, address);
     let scheme = if client.is_tls { "https" } else { "http" };
@@ -534,9 +537,9 @@ pub(crate) fn rewrite_headers_for_backend(
     }
 }
 
-/// The index of the endpoint to try after `failed` attempts. Attempts are spread over the list, because adjacent
+/// The index of the endpoint to try after `failed_attempts` failures. Attempts are spread over the list, because adjacent
 /// endpoints are often on the same machine, which may be down.
-fn endpoint_to_try(offset: usize, failed_attempts: usize, count: usize) -> usize {
+fn endpoint_index(offset: usize, failed_attempts: usize, count: usize) -> usize {
     let distance = failed_attempts.max(failed_attempts * count / ENDPOINTS_TRIED_MAX);
     (offset % count + distance) % count
 }
@@ -551,7 +554,7 @@ mod tests {
             for offset in (0..count).chain([usize::MAX]) {
                 let failures = 0..ENDPOINTS_TRIED_MAX;
                 let mut tried =
-                    failures.map(|failed_attempts| endpoint_to_try(offset, failed_attempts, count));
+                    failures.map(|failed_attempts| endpoint_index(offset, failed_attempts, count));
                 assert!(tried.any(|index| index >= count / 2), "{offset} of {count}");
             }
         }

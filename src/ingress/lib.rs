@@ -6,12 +6,12 @@
 //! | `certificates` | selects the TLS certificate for a client |
 //! | `passwords` | HTTP basic authentication |
 //! | `bodies`, `stalls`, `read_gate` | limits for clients and backends that are slow or send too much |
-//! | `spawner` | starts tasks and contains their panics |
+//! | `spawner` | starts tasks so that a panic ends only one connection |
 //! | `upstream`, `forward` | forwards one request, after external authentication if the route has it |
 //! | `server` | listeners and connections |
 //!
-//! This crate does not depend on Kubernetes: `actors/ingress` builds its [`State`] from Ingresses, and HTTPRoutes could
-//! be mapped to it too. Caching, compression, rewriting of responses and HTTP/3 are not supported.
+//! This crate does not depend on Kubernetes. `actors/ingress` builds the proxy's [`State`] from Ingresses; it could also
+//! be built from HTTPRoutes. Caching, compression, rewriting of responses and HTTP/3 are not supported.
 
 mod bodies;
 mod certificates;
@@ -37,7 +37,7 @@ pub use spawner::{Guard, Guarded};
 pub use table::{AddressRanges, ExternalAuth, PathMatch, Protocol, Route, Rule, Table};
 pub use upstream::{ClientIdentity, connect_tls_unverified, is_remote_address};
 
-/// The proxy's routing rules and certificates. They are replaced together.
+/// The proxy's routing rules and certificates. An update always replaces the whole `State`.
 #[derive(Debug)]
 pub struct State {
     /// Where requests go.

@@ -14,13 +14,14 @@ use tokio::sync::Semaphore;
 
 /// Limits the number of concurrent password checks. By design, a bcrypt check may take 100 ms of processor time.
 static CHECK_PERMITS: Semaphore = Semaphore::const_new(2);
-/// The highest accepted bcrypt cost, which takes about a second. Without a limit, a Secret could contain hashes that take
-/// a year to check, and two such checks would block all others.
+/// The highest accepted bcrypt cost. A check at this cost takes about a second. Without a limit, a Secret could contain
+/// hashes that take a year to check, and two checks of such hashes would block all other checks.
 const BCRYPT_COST_MAX: u32 = 14;
-/// The maximum length of a password in bytes, because the MD5 scheme reads it 2,000 times. `htpasswd` allows 255.
+/// The maximum length of a password in bytes. The limit is needed because the MD5 scheme hashes the password 2,000 times.
+/// `htpasswd` allows 255 bytes.
 const PASSWORD_BYTES_MAX: usize = 1 << 10;
-/// The size of the cache of correct passwords, which avoids a check for every request. A full cache is cleared.
-const CACHED_MAX: usize = 1_000;
+/// The maximum number of cached correct passwords. The cache avoids a slow check for every request. A full cache is cleared.
+const CACHE_ENTRIES_MAX: usize = 1_000;
 /// The base-64 alphabet of the MD5 scheme.
 const CRYPT_ALPHABET: &[u8; 64] =
     b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
@@ -30,11 +31,12 @@ pub struct Users {
     realm: HeaderValue,
     /// Password hashes by user name.
     hashes: BTreeMap<String, Hash>,
-    /// Chooses the decoy for a name. It is made of the hashes, so it is secret, and the same on all nodes.
+    /// The key that selects the decoy hash for an unknown name (see `decoy`). The key is derived from the password hashes,
+    /// so it is secret, and the same on all nodes.
     decoy_key: hmac::Key,
     /// A cache with the digests of correct name and password pairs.
     verified: Mutex<BTreeSet<[u8; 32]>>,
-    /// Allows one check at a time, so that guessing the passwords of one Ingress delays only that Ingress' users.
+    /// Allows one check at a time for this Ingress. An attacker who guesses passwords then delays only this Ingress' users.
     check_permit: Arc<Semaphore>,
 }
 
@@ -63,14 +65,14 @@ impl Users {
     pub fn parse(realm: &str, file: &str) -> Result<Self, String> {
         let lines = file.lines().map(str::trim);
         let lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
-        let user = |line: &str| {
+        let parse_line = |line: &str| {
             let (name, hash) = line.split_once(':').ok_or("a line has no colon")?;
             Ok((name.to_owned(), hash.to_owned()))
         };
-        Self::new(realm, lines.map(user).collect::<Result<_, String>>()?)
+        Self::new(realm, lines.map(parse_line).collect::<Result<_, String>>()?)
     }
 
-    /// Users with their hashes, by name.
+    /// `users` maps each user's name to the password hash.
     pub fn new(realm: &str, users: BTreeMap<String, String>) -> Result<Self, String> {
         let secret: String = users.values().map(String::as_str).collect();
         let hashes = users.into_iter().map(|(name, text)| {
@@ -79,7 +81,7 @@ impl Users {
             match Hash::parse(text.trim()) {
                 Some(hash) => Ok((name, hash)),
                 None => Err(format!(
-                    "the password of {name} is neither by bcrypt (at most -C {BCRYPT_COST_MAX}), MD5 nor SHA: use `htpasswd -B`"
+                    "the password of {name} is not hashed with bcrypt (at most -C {BCRYPT_COST_MAX}), MD5 or SHA: use `htpasswd -B`"
                 )),
             }
         });
@@ -99,8 +101,10 @@ impl Users {
         self.realm.clone()
     }
 
-    /// The hash to check if `name` is unknown. Hashes differ in cost, so each name always gets the same one, and each
-    /// cost is as frequent among unknown names as among users.
+    /// Returns a decoy: the hash of a real user, which is checked if `name` is unknown.
+    ///
+    /// Some hashes take longer to check than others, and the time must not reveal that `name` is unknown. So a name always
+    /// gets the same decoy, and slow hashes are as frequent among unknown names as among real users.
     fn decoy(&self, name: &str) -> Option<&Hash> {
         let tag = hmac::sign(&self.decoy_key, name.as_bytes());
         let number = u32::from_be_bytes(*tag.as_ref().first_chunk()?) as usize;
@@ -113,7 +117,7 @@ impl Users {
         let Some((name, password)) = authorization.and_then(credentials) else {
             return false;
         };
-        // An unknown name is checked against another user's hash, so that the time does not show which names exist.
+        // An unknown name is checked against another user's hash, so that the response time does not show which names exist.
         let user_hash = self.hashes.get(&name);
         let user_exists = user_hash.is_some();
         let Some(hash) = user_hash.or(self.decoy(&name)) else {
@@ -137,7 +141,7 @@ impl Users {
         let hash = hash.clone();
         #[expect(
             clippy::disallowed_methods,
-            reason = "no simulation has an Ingress, and the other connections of this thread must go on"
+            reason = "simulations never run this code, and the check must not block the thread's other connections"
         )]
         let check = tokio::task::spawn_blocking(move || {
             // The check continues if the client disconnects, so it must own the semaphore permits.
@@ -150,7 +154,7 @@ impl Users {
         };
         if is_correct {
             let mut verified = verified();
-            if verified.len() >= CACHED_MAX {
+            if verified.len() >= CACHE_ENTRIES_MAX {
                 verified.clear();
             }
             verified.insert(cache_key);
@@ -159,7 +163,7 @@ impl Users {
     }
 }
 
-/// The name and the password.
+/// Extracts the name and the password from an `Authorization` header.
 fn credentials(authorization: &HeaderValue) -> Option<(String, String)> {
     let (scheme, encoded) = authorization.to_str().ok()?.split_once(' ')?;
     if !scheme.eq_ignore_ascii_case("basic") {
@@ -216,22 +220,22 @@ fn md5_crypt(magic: &str, salt: &str, password: &str) -> String {
         <[u8; 16]>::from(hash.finalize())
     };
     let mut hash = md5_of(&[password, salt, password]);
-    let mut first = Md5::new_with_prefix(password);
-    first.update(magic);
-    first.update(salt);
+    let mut initial_md5 = Md5::new_with_prefix(password);
+    initial_md5.update(magic);
+    initial_md5.update(salt);
     let mut bytes_left = password.len();
     while bytes_left > 0 {
         let part = bytes_left.min(hash.len());
-        first.update(&hash[..part]);
+        initial_md5.update(&hash[..part]);
         bytes_left -= part;
     }
     let mut bits = password.len();
     while bits > 0 {
         let byte: &[u8] = if bits & 1 == 1 { &[0] } else { &password[..1] };
-        first.update(byte);
+        initial_md5.update(byte);
         bits >>= 1;
     }
-    hash = first.finalize().into();
+    hash = initial_md5.finalize().into();
     for round in 0..1_000 {
         let (begin, end) = if round % 2 == 1 {
             (password, &hash[..])
@@ -260,7 +264,8 @@ fn md5_crypt(magic: &str, salt: &str, password: &str) -> String {
 mod tests {
     use super::*;
 
-    /// Generated with `openssl passwd`, except for the bcrypt hash, which is from the C library's `crypt`.
+    /// Hashes of the password `secret`. They were generated with `openssl passwd`, except for the bcrypt hash, which is
+    /// from the C library's `crypt`.
     const HASHES_OF_SECRET: [&str; 4] = [
         "$apr1$xxxxxxxx$/mULyOsdWlXlIt5U99q7h1",
         "$1$xxxxxxxx$bH1lrXyGkOmN4z/eqsnKd0",
@@ -309,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_names_get_all_kinds_of_hashes_and_the_same_on_each_node() {
+    fn decoy_hashes_are_evenly_spread_and_the_same_on_each_node() {
         let file = format!("a:{}\nb:{}", HASHES_OF_SECRET[2], HASHES_OF_SECRET[3]);
         let slow_names = || -> Vec<u32> {
             let users = Users::parse("r", &file).unwrap();
@@ -329,7 +334,7 @@ mod tests {
             ("me:secret", "password of me"),
             ("me:$6$salt$hash", "htpasswd -B"),
             ("me:$apr1$salt", "password of me"),
-            // It would take a week to check.
+            // A hash with cost 31 would take a week to check.
             (
                 "me:$2b$31$abcdefghijklmnopqrstuu2r9OfJnfCsdneAXAGHnS4UpFFP8WIrW",
                 "at most -C 14",

@@ -3,11 +3,13 @@
 use std::borrow::Cow;
 use std::fmt::Write;
 
-/// Characters of a path that need no escape (RFC 3986, `pchar` and `/`), beside letters and digits.
+/// The characters, other than letters and digits, that need no escape in a path (RFC 3986, `pchar` and `/`).
 const UNESCAPED_CHARACTERS: &[u8] = b"-._~!$&'()*+,;=:@/";
 
-/// The path without escapes, empty elements, `.` and `..`; `None` if it leaves the root, has a broken escape, or has a `..`
-/// that only some backends would see.
+/// Decodes percent-escapes, removes empty elements, and resolves `.` and `..`.
+///
+/// Returns `None` if the path goes above the root, has a broken escape, or has an element such as `..;` that only some
+/// backends read as `..`.
 pub(crate) fn normalize(path: &str) -> Option<Cow<'_, str>> {
     if !path.contains('%') && !path.contains("//") && !path.contains("/.") && !path.contains("\\.")
     {
@@ -33,8 +35,8 @@ pub(crate) fn normalize(path: &str) -> Option<Cow<'_, str>> {
     Some(Cow::Owned(normalized))
 }
 
-/// Returns a normalized path as Java and Windows read it: `;` parameters are dropped and `\` becomes `/`. Returns `None`
-/// if the path contains neither character.
+/// Converts a normalized path to the form that Java and Windows backends see: `;` parameters are dropped and `\` becomes
+/// `/`. Returns `None` if the path contains neither `;` nor `\`.
 pub(crate) fn lenient_form(path: &str) -> Option<String> {
     path.contains([';', '\\']).then(|| {
         let elements = path
@@ -52,13 +54,13 @@ pub(crate) fn lenient_form(path: &str) -> Option<String> {
     })
 }
 
-/// Whether a backend may read an element as `..`: Windows and Node.js take `\` for `/`, and Java drops what follows `;`.
+/// Whether a backend may read an element as `..`. Windows and Node.js treat `\` as `/`, and Java drops the text after `;`.
 fn is_parent_segment(element: &str) -> bool {
     let mut parts = element.split('\\');
     parts.any(|part| part.split(';').next() == Some(".."))
 }
 
-/// Whether a path has a `..` in any spelling. Not every backend resolves it as [`normalize`] does.
+/// Whether a path contains `..` in any spelling. Some backends resolve `..` differently than [`normalize`] does.
 pub(crate) fn has_parent_segment(path: &str) -> bool {
     let may_have_parent = path.contains("..") || path.contains('%');
     may_have_parent && decode(path).is_some_and(|decoded| decoded.split('/').any(is_parent_segment))
@@ -79,7 +81,7 @@ fn decode(path: &str) -> Option<String> {
     Some(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// The path with escapes where a URI needs them.
+/// Percent-encodes the characters that a URI's path must not contain.
 pub(crate) fn encode(path: &str) -> String {
     let mut encoded = String::with_capacity(path.len());
     for byte in path.bytes() {

@@ -1,8 +1,11 @@
 //! [`ReadGate`] limits how much of an HTTP/2 connection is read while one of its requests waits for authentication.
 //!
-//! In `h2`, each unread DATA frame keeps the whole buffer alive that it was read into. So tiny frames between large
-//! ignored ones hold far more memory than the flow-control window allows. They cannot hold more than was read, though.
-//! Copying the body would not help: hyper opens the window for what is read, so the client would just send more.
+//! In the crate `h2`, each unread DATA frame keeps its whole read buffer in memory. An attacker can send tiny DATA frames
+//! between large frames that `h2` ignores. The tiny frames then hold far more memory than the flow-control window allows.
+//! But they cannot hold more bytes than were read from the connection, so limiting the reads also limits the memory.
+//!
+//! Copying the body out of the buffers would not help. hyper opens the flow-control window when the body is read, so the
+//! client would just send more.
 
 use std::io;
 use std::pin::Pin;
@@ -13,10 +16,12 @@ use hyper::body::Body;
 use hyper::{Request, Version};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// Bytes that are read after a waiting request has arrived: the connection's window, and room for other requests.
+/// How many more bytes may be read after a request has begun to wait. This covers the connection's flow-control window,
+/// and leaves room for other requests.
 const WAITING_BYTES_MAX: u64 = 192 << 10;
-/// Bytes that are read in one poll of the connection. `h2` reads all that it can before it hands out a new request.
-const TURN_BYTES_MAX: u64 = 64 << 10;
+/// How many bytes may be read in one poll of the connection. Without this limit, `h2` would read all available data
+/// before it returns a new request.
+const POLL_BYTES_MAX: u64 = 64 << 10;
 
 /// The read limit of one connection. Clones share it.
 #[derive(Clone, Debug, Default)]
@@ -24,19 +29,20 @@ pub(crate) struct ReadGate(Arc<Mutex<GateState>>);
 
 #[derive(Debug, Default)]
 struct GateState {
-    /// HTTP/1 has no limit: it reads a body only on demand, and an upgraded connection has no more turns.
+    /// HTTP/1 connections have no limit. HTTP/1 reads a body only on demand. Also, after an upgrade nobody calls
+    /// `start_poll`, so the limit per poll would block the connection forever.
     is_http1: bool,
     bytes_read: u64,
     /// The value of `bytes_read` when the current poll of the connection began.
-    turn_start: u64,
+    poll_start: u64,
     /// The value of `bytes_read` at the arrival of each waiting request, oldest first.
     waiting_since: Vec<u64>,
-    reader: Option<Waker>,
+    read_waker: Option<Waker>,
 }
 
-/// Counts a request as waiting until it is dropped.
+/// A guard: a request counts as waiting until this guard is dropped.
 #[derive(Debug)]
-struct Waiting {
+struct WaitingRequest {
     gate: ReadGate,
     since: u64,
 }
@@ -49,12 +55,13 @@ impl ReadGate {
     }
 
     /// Must be called before each poll of the connection.
-    pub(crate) fn start_turn(&self) {
+    pub(crate) fn start_poll(&self) {
         let mut state = self.state();
-        state.turn_start = state.bytes_read;
+        state.poll_start = state.bytes_read;
     }
 
-    /// Counts a request with a body as waiting, until it is dropped or its extensions are cleared.
+    /// Marks a request as waiting if it has a body. The mark is removed when the request is dropped or its extensions are
+    /// cleared.
     pub(crate) fn on_request<B: Body>(&self, request: &mut Request<B>) {
         let mut state = self.state();
         state.is_http1 = request.version() != Version::HTTP_2;
@@ -64,7 +71,7 @@ impl ReadGate {
         let (gate, since) = (self.clone(), state.bytes_read);
         state.waiting_since.push(since);
         drop(state);
-        let waiting = Arc::new(Waiting { gate, since });
+        let waiting = Arc::new(WaitingRequest { gate, since });
         request.extensions_mut().insert(waiting);
     }
 
@@ -73,14 +80,14 @@ impl ReadGate {
     }
 }
 
-impl Drop for Waiting {
+impl Drop for WaitingRequest {
     fn drop(&mut self) {
         let mut state = self.gate.state();
         if let Ok(index) = state.waiting_since.binary_search(&self.since) {
             state.waiting_since.remove(index);
         }
-        if let Some(reader) = state.reader.take() {
-            reader.wake();
+        if let Some(read_waker) = state.read_waker.take() {
+            read_waker.wake();
         }
     }
 }
@@ -102,10 +109,10 @@ impl<S: AsyncRead + Unpin> AsyncRead for GatedStream<S> {
         let mut state = gate.state();
         let oldest = state.waiting_since.first().copied();
         if oldest.is_some_and(|since| state.bytes_read - since >= WAITING_BYTES_MAX) {
-            state.reader = Some(cx.waker().clone());
+            state.read_waker = Some(cx.waker().clone());
             return Poll::Pending;
         }
-        if !state.is_http1 && state.bytes_read - state.turn_start >= TURN_BYTES_MAX {
+        if !state.is_http1 && state.bytes_read - state.poll_start >= POLL_BYTES_MAX {
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
@@ -151,11 +158,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reading_pauses_after_each_turn_and_while_a_request_waits() {
+    fn reading_is_limited_per_poll_and_while_a_request_waits() {
         let gate = ReadGate::default();
         let mut stream = gate.wrap(tokio::io::repeat(0));
-        let mut read_turn = || {
-            gate.start_turn();
+        let mut poll_connection = || {
+            gate.start_poll();
             let (mut cx, mut bytes) = (Context::from_waker(Waker::noop()), [0; 4_096]);
             let reads = (0..100).take_while(|_| {
                 let read = Pin::new(&mut stream).poll_read(&mut cx, &mut ReadBuf::new(&mut bytes));
@@ -166,10 +173,10 @@ mod tests {
         let mut request = Request::new("body".to_owned());
         *request.version_mut() = Version::HTTP_2;
         gate.on_request(&mut request);
-        assert_eq!((0..10).map(|_| read_turn()).sum::<u64>(), WAITING_BYTES_MAX);
+        assert_eq!((0..10).map(|_| poll_connection()).sum::<u64>(), WAITING_BYTES_MAX);
         request.extensions_mut().clear();
-        assert_eq!(read_turn(), TURN_BYTES_MAX);
+        assert_eq!(poll_connection(), POLL_BYTES_MAX);
         gate.on_request(&mut Request::new("HTTP/1.1".to_owned()));
-        assert!(read_turn() > TURN_BYTES_MAX);
+        assert!(poll_connection() > POLL_BYTES_MAX);
     }
 }

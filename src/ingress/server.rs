@@ -1,7 +1,7 @@
 //! [`Proxy`]: listens, and serves each connection with HTTP/1.1 or HTTP/2, in threads of its own.
 //!
-//! The proxy has its own threads because a node's actors share one thread with Raft's heartbeats, which user traffic
-//! must not delay.
+//! A node's actors share one thread, which also sends Raft's heartbeats. User traffic must not delay the heartbeats, so the
+//! proxy does not run on that thread.
 #![expect(
     clippy::disallowed_types,
     reason = "its sockets are real; simulated nodes have no Ingress"
@@ -44,23 +44,23 @@ use crate::upstream::Upstream;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for reading a request's head, and for waiting for the next request. nginx has the same default.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(60);
-/// Largest head of a request, bytes. nginx takes 32 KiB by default.
+/// The maximum size of a request's head (request line and headers) in bytes. nginx allows 32 KiB by default.
 const HEAD_BYTES_MAX: usize = 64 << 10;
 /// How long a client may go without reading any of its response.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The maximum number of concurrent requests on one HTTP/2 connection. nginx has the same default.
 const STREAMS_MAX: u32 = 128;
-/// The HTTP/2 flow-control window of a connection in bytes, which limits unread request bodies. HTTP/2 has no other way
-/// to slow a client down, and hyper's default is a megabyte.
+/// The HTTP/2 flow-control window of a connection in bytes. It limits how much of the request bodies can wait unread.
+/// HTTP/2 has no other way to slow a client down. hyper's default of one megabyte is too large.
 const WINDOW_BYTES: u32 = 128 << 10;
-/// The send buffer of one HTTP/2 response, in bytes. The default is 400 KB for each of 128 requests, so a hundred
-/// connections that read nothing would use 5 GB.
+/// The send buffer of one HTTP/2 response, in bytes. hyper's default is 400 KB. With that default and 128 requests per
+/// connection, a hundred connections that read nothing would use 5 GB.
 const SEND_BUFFER_BYTES: usize = 64 << 10;
 /// Interval of pings to HTTP/2 clients, and the time limit for their answers.
 const PING_INTERVAL: Duration = Duration::from_secs(30);
-/// One client may have at most a quarter of all connections; this is the divisor.
+/// One client may use at most `connections_max` divided by this number, that is, a quarter of all connections.
 const CLIENT_SHARE_DIVISOR: usize = 4;
-/// The pause after `accept` fails, which means that file descriptors or memory are short.
+/// The pause after `accept` fails. Such a failure means that there are too few file descriptors or too little memory.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The listening sockets.
@@ -72,7 +72,7 @@ pub struct Listeners {
     pub https: TcpListener,
 }
 
-/// Receives a report of each response, with its status code and how long the client waited for its head.
+/// Is notified of each response, with the status code and the time that the client waited for the response's head.
 pub trait Observer: fmt::Debug + Send + Sync {
     /// Called when a response is sent to its client.
     fn on_answer(&self, code: u16, latency: Duration);
@@ -83,8 +83,8 @@ pub trait Observer: fmt::Debug + Send + Sync {
 pub struct Settings {
     /// Threads that serve connections.
     pub threads: usize,
-    /// The maximum number of connections of all clients together. Each uses up to two file descriptors. The same limit
-    /// applies to concurrent requests, because one connection may carry many.
+    /// The maximum number of connections of all clients together. Each connection uses up to two file descriptors. This is
+    /// also the maximum number of concurrent requests, because one connection may carry many requests.
     pub connections_max: usize,
     /// See [`Guard`].
     pub guard: Guard,
@@ -103,7 +103,7 @@ pub fn bind(address: SocketAddr) -> io::Result<TcpListener> {
 #[derive(Debug)]
 pub struct Proxy {
     state: watch::Sender<Arc<State>>,
-    /// Dropping this stops the threads.
+    /// Dropping this sender stops the threads.
     _stop_sender: watch::Sender<()>,
 }
 
@@ -181,7 +181,7 @@ impl Proxy {
 struct PortServer {
     forwarder: Arc<Forwarder>,
     connections: Arc<ClientLimiter>,
-    /// The requests that are being answered.
+    /// Limits the number of requests in flight.
     requests: Arc<ClientLimiter>,
     observer: Arc<dyn Observer>,
     tls: Option<TlsAcceptor>,
@@ -195,7 +195,7 @@ impl PortServer {
         };
         let port = listener.local_addr().map_or(0, |address| address.port());
         loop {
-            let (stream, from) = match listener.accept().await {
+            let (stream, peer) = match listener.accept().await {
                 Ok(accepted) => accepted,
                 Err(error) => {
                     tracing::debug!(%error, "cannot accept a connection");
@@ -203,21 +203,21 @@ impl PortServer {
                     continue;
                 }
             };
-            let Some(permit) = self.connections.try_acquire(from.ip().to_canonical()) else {
+            let Some(permit) = self.connections.try_acquire(peer.ip().to_canonical()) else {
                 continue;
             };
             let port_server = self.clone();
             self.forwarder.spawner.spawn(async move {
-                port_server.serve(stream, from, port, permit).await;
+                port_server.serve(stream, peer, port, permit).await;
             });
         }
     }
 
-    async fn serve(self, stream: TcpStream, from: SocketAddr, port: u16, permit: Permit) {
+    async fn serve(self, stream: TcpStream, peer: SocketAddr, port: u16, permit: Permit) {
         // This fails only if the connection is already closed.
         let _ = stream.set_nodelay(true);
         let client = Client {
-            address: from.ip().to_canonical(),
+            address: peer.ip().to_canonical(),
             is_tls: self.tls.is_some(),
             port,
         };
@@ -226,8 +226,8 @@ impl PortServer {
             None => self.serve_http(stream, client).await,
             Some(tls) => match timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await {
                 Ok(Ok(stream)) => self.serve_http(stream, client).await,
-                Ok(Err(error)) => tracing::debug!(%from, %error, "no TLS"),
-                Err(_) => tracing::debug!(%from, "no TLS in time"),
+                Ok(Err(error)) => tracing::debug!(from = %peer, %error, "the TLS handshake failed"),
+                Err(_) => tracing::debug!(from = %peer, "the TLS handshake timed out"),
             },
         }
     }
@@ -247,7 +247,7 @@ impl PortServer {
             let (forwarder, observer) = (self.forwarder.clone(), self.observer.clone());
             let permit = self.requests.try_acquire(client.address);
             async move {
-                // An error response would stay buffered until the client reads it, up to 128 per connection. So reset the stream.
+                // Reset the stream. An error response would stay in memory until the client reads it, up to 128 per connection.
                 if permit.is_none() && request.version() == Version::HTTP_2 {
                     observer.on_answer(StatusCode::SERVICE_UNAVAILABLE.as_u16(), Duration::ZERO);
                     return Err(io::Error::other("too many requests at once"));
@@ -272,7 +272,7 @@ impl PortServer {
         let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
         let mut connection = pin!(connection);
         let serving = poll_fn(|cx| {
-            gate.start_turn();
+            gate.start_poll();
             connection.as_mut().poll(cx)
         });
         tokio::select! {
@@ -283,7 +283,7 @@ impl PortServer {
                 // Notify the client first, and still answer a request that is already on its way.
                 connection.as_mut().graceful_shutdown();
                 let closing = poll_fn(|cx| {
-                    gate.start_turn();
+                    gate.start_poll();
                     connection.as_mut().poll(cx)
                 });
                 tokio::select! {
@@ -295,7 +295,7 @@ impl PortServer {
     }
 }
 
-/// The limits and timeouts of both protocols.
+/// Configures the limits and timeouts of HTTP/1 and HTTP/2.
 fn http_builder(spawner: Spawner) -> auto::Builder<Spawner> {
     let mut builder = auto::Builder::new(spawner);
     builder
@@ -319,8 +319,10 @@ fn http_builder(spawner: Spawner) -> auto::Builder<Spawner> {
 /// How long an idle connection stays open after the graceful shutdown has begun.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
 
-/// Returns when a connection has had no request for a whole `interval`. A request sets `was_used`, and holds a clone
-/// until it is answered. hyper's own timeout applies neither to HTTP/2 nor before the first bytes have arrived.
+/// Returns when a connection has had no request for a whole `interval`. Each request sets `was_used`, and holds a clone
+/// of that `Arc` until the request is answered.
+///
+/// hyper's own timeout is not enough: it does not apply to HTTP/2, and it starts only when the first bytes arrive.
 async fn wait_until_idle(was_used: &Arc<AtomicBool>, interval: Duration) {
     loop {
         sleep(interval).await;
@@ -331,7 +333,7 @@ async fn wait_until_idle(was_used: &Arc<AtomicBool>, interval: Duration) {
     }
 }
 
-/// Counts connections or requests, so that no client can have all of them.
+/// Limits connections or requests, both in total and per client, so that one client cannot use up the total.
 #[derive(Debug)]
 struct ClientLimiter {
     total_max: usize,
@@ -345,7 +347,7 @@ struct Usage {
     by_client: BTreeMap<IpAddr, usize>,
 }
 
-/// Counts as one connection or request of a client until it is dropped.
+/// Counts as one connection or request of a client until the permit is dropped.
 #[derive(Debug)]
 struct Permit(Arc<ClientLimiter>, IpAddr);
 

@@ -7,7 +7,7 @@ pub type Guarded = Pin<Box<dyn Future<Output = ()> + Send>>;
 /// Wraps the future of one connection, so that a panic in it ends only that connection.
 pub type Guard = fn(Guarded) -> Guarded;
 
-/// Starts tasks under a [`Guard`].
+/// Starts tasks, and wraps each task with a [`Guard`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Spawner(pub(crate) Guard);
 

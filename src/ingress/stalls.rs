@@ -1,7 +1,7 @@
 //! [`WriteTimeoutStream`]: a connection that fails if the other side reads nothing for too long.
 //!
-//! Without this limit, a client that requests a lot and reads nothing could keep two connections and their buffers for
-//! ever.
+//! Without this limit, a client could request a large response and never read it. The connection to the client, the
+//! connection to the backend, and their buffers would then stay forever.
 
 use std::io;
 use std::pin::Pin;
@@ -11,8 +11,8 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 
-/// A stream with a write timeout; reads have none. It keeps `T` alive as long as the connection is open, even after a
-/// protocol upgrade.
+/// A stream with a write timeout. Reads have no timeout. The stream holds a guard of type `T`, such as a permit, as long
+/// as the connection is open, even after a protocol upgrade.
 #[derive(Debug)]
 pub(crate) struct WriteTimeoutStream<S, T> {
     stream: S,

@@ -15,9 +15,9 @@ use regex_lite::{Regex, RegexBuilder};
 use crate::passwords::Users;
 use crate::path::encode;
 
-/// The size classes of compiled patterns, in bytes. A pattern counts as the smallest class that it fits in. Typical
+/// The size classes of compiled patterns, in bytes. A pattern's size is rounded up to the next class. Typical
 /// patterns like `/app(/|$)(.*)` take a few hundred bytes.
-const PATTERN_BYTES: [usize; 7] = [
+const PATTERN_SIZE_CLASSES: [usize; 7] = [
     1 << 10,
     2 << 10,
     4 << 10,
@@ -26,14 +26,14 @@ const PATTERN_BYTES: [usize; 7] = [
     32 << 10,
     64 << 10,
 ];
-/// Limit for all patterns of one host together, in bytes. A request is compared with all of them. At this limit and
-/// with the longest path, that takes some tenths of a second.
-const PATTERNS_BYTES_MAX: usize = 256 << 10;
+/// The maximum total size of one host's patterns, in bytes. A request may be matched against all of these patterns. At
+/// this limit and with the longest allowed path, matching takes a few tenths of a second.
+const HOST_PATTERN_BYTES_MAX: usize = 256 << 10;
 
 /// Which hosts and paths belong to a route.
 #[derive(Clone, Debug)]
 pub struct Rule {
-    /// `a.example.com`, `*.example.com` (one label more, not several) or "" for any host. In lower case.
+    /// In lower case: `a.example.com`, `*.example.com` (the `*` matches exactly one label), or "" for any host.
     pub host: String,
     /// The paths that the rule matches.
     pub path: PathMatch,
@@ -67,10 +67,10 @@ impl PathMatch {
 pub struct Route {
     /// Its name in messages, e.g. `Service default/web`.
     pub name: String,
-    /// The ready endpoints: `address:port`, or `name:port` for servers outside of the cluster. Routes share them, because
-    /// thousands of paths may lead to one Service.
+    /// The ready endpoints: `address:port`, or `name:port` for servers outside of the cluster. Routes share this list,
+    /// because thousands of paths may lead to one Service.
     pub endpoints: Arc<[String]>,
-    /// The `Host` header for the backend, if it is not the client's.
+    /// The `Host` header to send to the backend. If `None`, the client's `Host` header is sent.
     pub host: Option<String>,
     /// The protocol of the backend.
     pub protocol: Protocol,
@@ -80,9 +80,9 @@ pub struct Route {
     pub body_bytes_max: Option<u64>,
     /// Redirect plain HTTP to HTTPS.
     pub needs_tls: bool,
-    /// Only these clients may use it; all if it is `None`.
+    /// If set, only clients with these addresses may use the route.
     pub allowed_from: Option<AddressRanges>,
-    /// These clients may not use it.
+    /// Clients with these addresses may not use the route.
     pub denied_from: Option<AddressRanges>,
     /// If set, clients need one of these names and passwords.
     pub users: Option<Arc<Users>>,
@@ -95,12 +95,12 @@ pub struct Route {
 /// An authentication server that decides whether a request may use a route.
 #[derive(Clone, Debug)]
 pub struct ExternalAuth {
-    /// Its host. If an Ingress has a rule for this host, the request goes to that Ingress' backend.
+    /// The server's host. If an Ingress has a rule for this host, the authentication request goes to that rule's backend.
     pub(crate) host: String,
-    /// Whether the host is a Service of the cluster. Ingress rules for that host are then ignored. Otherwise any user who
-    /// may write an Ingress could replace the server and gain access everywhere.
+    /// Whether `host` names a Service of the cluster. Ingress rules for such a host are ignored. Otherwise any user who
+    /// may write an Ingress could replace the authentication server, and gain access to every route that uses it.
     pub(crate) is_service: bool,
-    /// Its path and query.
+    /// The path and query of the authentication request.
     pub(crate) path: String,
     /// The route to use if no Ingress has a rule for the host. `None` if the host comes from the client's request,
     /// because a client must never choose a server outside the cluster.
@@ -130,9 +130,9 @@ pub enum Protocol {
 pub struct AddressRanges(Vec<(IpAddr, u32)>);
 
 impl AddressRanges {
-    /// Parses `10.0.0.0/8, 192.168.1.7`; `None` if one of them is not a range.
+    /// Parses a list like `10.0.0.0/8, 192.168.1.7`. Returns `None` if an item is neither a range nor an address.
     pub fn parse(text: &str) -> Option<Self> {
-        let range = |text: &str| {
+        let parse_range = |text: &str| {
             let (address, bits) = match text.trim().split_once('/') {
                 Some((address, bits)) => (address, Some(bits.parse().ok()?)),
                 None => (text.trim(), None),
@@ -142,7 +142,7 @@ impl AddressRanges {
             let bits = bits.unwrap_or(bits_max);
             (bits <= bits_max).then_some((address, bits))
         };
-        text.split(',').map(range).collect::<Option<_>>().map(Self)
+        text.split(',').map(parse_range).collect::<Option<_>>().map(Self)
     }
 
     /// Whether an address is in one of the ranges.
@@ -166,7 +166,7 @@ impl AddressRanges {
 /// All rules, ready to be searched.
 #[derive(Debug, Default)]
 pub struct Table {
-    /// By host; each list is in the order in which its rules are tried.
+    /// The rules of each host, in the order in which they are tried.
     hosts: BTreeMap<String, Vec<Entry>>,
 }
 
@@ -182,21 +182,22 @@ struct Entry {
 #[derive(Debug)]
 pub(crate) struct RouteMatch<'a> {
     pub(crate) route: &'a Arc<Route>,
-    /// The path for the backend, if it is not the client's.
+    /// The rewritten path for the backend. If `None`, the client's path is sent.
     pub(crate) path: Option<String>,
 }
 
 impl Table {
-    /// A table of these rules. Also returns the patterns that cannot be used, with the reasons; nothing matches them.
+    /// Builds a table from `rules`. A rule whose pattern is invalid or too large is left out, and an error message for it is
+    /// returned.
     pub fn new(rules: Vec<Rule>) -> (Self, Vec<String>) {
         let (mut hosts, mut errors) = (BTreeMap::<String, Vec<Entry>>::new(), Vec::new());
-        let mut sizes = BTreeMap::<String, usize>::new();
+        let mut bytes_by_host = BTreeMap::<String, usize>::new();
         for rule in rules {
             let pattern = match &rule.path {
                 PathMatch::Pattern(text) => match compile(text) {
                     Ok((pattern, bytes)) => {
-                        let host_bytes = sizes.entry(rule.host.clone()).or_default();
-                        if *host_bytes + bytes > PATTERNS_BYTES_MAX {
+                        let host_bytes = bytes_by_host.entry(rule.host.clone()).or_default();
+                        if *host_bytes + bytes > HOST_PATTERN_BYTES_MAX {
                             let host = &rule.host;
                             errors.push(format!(
                                 "{text}: the patterns of host {host:?} are too large together"
@@ -221,7 +222,7 @@ impl Table {
             });
         }
         for entries in hosts.values_mut() {
-            // The sort is stable: of equal rules the first stays first.
+            // The sort is stable, so among equal rules the earlier rule wins.
             entries.sort_by_key(|entry| {
                 let is_exact = matches!(entry.path, PathMatch::Exact(_));
                 Reverse((entry.path.text().len(), is_exact))
@@ -236,7 +237,7 @@ impl Table {
         self.find_by_name(host, path).or_else(any_host)
     }
 
-    /// Like [`find`](Self::find), but ignores the rules for any host.
+    /// Like [`find`](Self::find), but ignores rules that have no host.
     pub(crate) fn find_by_name(&self, host: &str, path: &str) -> Option<RouteMatch<'_>> {
         let wildcard = || {
             let (_, rest) = host.split_once('.')?;
@@ -251,7 +252,7 @@ impl Table {
     }
 }
 
-/// A pattern, and its size in bytes.
+/// Compiles a pattern. Also returns the pattern's size class in bytes.
 fn compile(pattern: &str) -> Result<(Regex, usize), regex_lite::Error> {
     let mut builder = RegexBuilder::new(&format!("^(?:{pattern})"));
     builder.case_insensitive(true);
@@ -259,8 +260,8 @@ fn compile(pattern: &str) -> Result<(Regex, usize), regex_lite::Error> {
         let regex = builder.size_limit(size).build();
         regex.map(|regex| (regex, size))
     };
-    let mut compiled = compile_within(PATTERN_BYTES[0]);
-    for size in &PATTERN_BYTES[1..] {
+    let mut compiled = compile_within(PATTERN_SIZE_CLASSES[0]);
+    for size in &PATTERN_SIZE_CLASSES[1..] {
         compiled = compiled.or_else(|_| compile_within(*size));
     }
     compiled
@@ -294,7 +295,7 @@ impl Entry {
     }
 }
 
-/// nginx reads `$1a` as the first group and an `a`; regex-lite would look for a group `1a`.
+/// Rewrites `$1` as `${1}`. nginx reads `$1a` as group 1 followed by `a`, but regex-lite would look for a group named `1a`.
 fn brace_group_numbers(target: &str) -> String {
     let mut result = String::with_capacity(target.len() + 4);
     let mut rest = target.chars().peekable();
@@ -409,7 +410,7 @@ mod tests {
 
     #[test]
     fn patterns_rewrite_paths_as_in_nginx() {
-        let rewriting = |path: &str, target: &str| Rule {
+        let rewrite_rule = |path: &str, target: &str| Rule {
             rewrite: Some(target.to_owned()),
             ..rule("", PathMatch::Pattern(path.to_owned()), "r")
         };
@@ -427,39 +428,39 @@ mod tests {
             ("/a/(.*)", "$1", "/a/@127.0.0.1/b", Some("/@127.0.0.1/b")),
         ];
         for (path, target, request_path, expected) in cases {
-            let (table, _) = Table::new(vec![rewriting(path, target)]);
+            let (table, _) = Table::new(vec![rewrite_rule(path, target)]);
             let found = table
                 .find("h", request_path)
                 .map(|found| found.path.unwrap());
             assert_eq!(found.as_deref(), expected, "{path} {request_path}");
         }
-        let (table, errors) = Table::new(vec![rewriting("/a(", "/"), rewriting("/b", "/")]);
+        let (table, errors) = Table::new(vec![rewrite_rule("/a(", "/"), rewrite_rule("/b", "/")]);
         assert_eq!(errors.len(), 1, "{errors:?}");
         assert!(table.find("h", "/a(").is_none() && table.find("h", "/b").is_some());
     }
 
     /// Without the limit, a user who may write an Ingress could keep the proxy busy for minutes with one request.
     #[test]
-    fn the_patterns_of_one_host_have_a_bound() {
-        let hostile = |host: &str, number: usize| {
+    fn the_total_size_of_the_patterns_of_one_host_is_limited() {
+        let huge_rule = |host: &str, number: usize| {
             rule(
                 host,
                 PathMatch::Pattern(format!("/{number}(.{{500}})+")),
                 "r",
             )
         };
-        let rules = (0..100).map(|number| hostile("a", number));
-        let (table, errors) = Table::new(rules.chain([hostile("b", 0)]).collect());
+        let rules = (0..100).map(|number| huge_rule("a", number));
+        let (table, errors) = Table::new(rules.chain([huge_rule("b", 0)]).collect());
         assert!((1..100).contains(&table.hosts["a"].len()));
         assert_eq!(table.hosts["a"].len() + errors.len(), 100);
         assert_eq!(table.hosts["b"].len(), 1);
-        let usual =
+        let small_rules =
             (0..100).map(|n| rule("a", PathMatch::Pattern(format!("/app{n}(/|$)(.*)")), "r"));
-        assert_eq!(Table::new(usual.collect()).1, [""; 0]);
+        assert_eq!(Table::new(small_rules.collect()).1, [""; 0]);
     }
 
     #[test]
-    fn address_ranges_are_ranges_or_single_addresses() {
+    fn address_ranges_accept_cidr_ranges_and_single_addresses() {
         let ranges = AddressRanges::parse("10.0.0.0/8, 192.168.1.7,fd00::/16").unwrap();
         for (client, expected) in [
             ("10.9.9.9", true),

@@ -1,5 +1,5 @@
-//! Real requests through the proxy, on loopback.
-#![expect(clippy::disallowed_types, reason = "real sockets are what is tested")]
+//! Tests that send real requests through the proxy, on the loopback interface.
+#![expect(clippy::disallowed_types, reason = "these tests need real sockets")]
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -33,7 +33,7 @@ fn route(endpoints: &[SocketAddr]) -> Route {
     }
 }
 
-/// The codes of all answers.
+/// Records the status codes of all responses.
 #[derive(Debug, Default)]
 struct StatusRecorder(Mutex<Vec<u16>>);
 
@@ -164,7 +164,7 @@ async fn a_request_reaches_its_backend_with_forwarding_headers() {
 }
 
 #[tokio::test]
-async fn a_refused_request_is_retried_on_another_endpoint() {
+async fn a_request_is_retried_on_another_endpoint_if_the_connection_is_refused() {
     let endpoints = [
         closed_address().await,
         closed_address().await,
@@ -184,7 +184,7 @@ async fn a_refused_request_is_retried_on_another_endpoint() {
 }
 
 #[tokio::test]
-async fn an_old_backend_does_not_end_the_clients_connection() {
+async fn an_http_1_0_backend_does_not_close_the_client_connection() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let server = start(vec![("/", route(&[listener.local_addr().unwrap()]))]);
     tokio::spawn(async move {
@@ -197,9 +197,9 @@ async fn an_old_backend_does_not_end_the_clients_connection() {
                 .unwrap();
         }
     });
-    let one = "GET / HTTP/1.1\r\nHost: a\r\n";
-    let both = format!("{one}\r\n{one}Connection: close\r\n\r\n");
-    let responses = send_raw(server.http, &both).await;
+    let request_head = "GET / HTTP/1.1\r\nHost: a\r\n";
+    let two_requests = format!("{request_head}\r\n{request_head}Connection: close\r\n\r\n");
+    let responses = send_raw(server.http, &two_requests).await;
     assert_eq!(responses.matches("HTTP/1.1 200").count(), 2, "{responses}");
 }
 
@@ -325,7 +325,7 @@ async fn a_web_socket_passes_both_ways() {
 }
 
 #[tokio::test]
-async fn http2_by_tls_reaches_a_backend_that_speaks_grpc() {
+async fn an_http2_request_over_tls_reaches_a_grpc_backend() {
     let grpc = Route {
         protocol: Protocol::Grpc,
         ..route(&[backend().await])
@@ -349,7 +349,7 @@ async fn http2_by_tls_reaches_a_backend_that_speaks_grpc() {
         "a self-signed certificate must not be trusted"
     );
 
-    let verifier = Arc::new(crate::upstream::AcceptAny(provider));
+    let verifier = Arc::new(crate::upstream::AcceptAnyCertificate(provider));
     let mut tls = tls
         .dangerous()
         .with_custom_certificate_verifier(verifier)
@@ -411,7 +411,7 @@ async fn auth_server() -> Route {
 async fn an_authentication_server_decides_which_requests_pass() {
     let auth_server = auth_server().await;
     let web = route(&[backend().await]);
-    let guarded = |url: &str, sign_in| {
+    let with_auth = |url: &str, sign_in| {
         let auth = ExternalAuth::new(url, sign_in, "x-user", |_, _| Some(auth_server.clone()));
         Route {
             external_auth: Some(Arc::new(auth.unwrap())),
@@ -421,11 +421,11 @@ async fn an_authentication_server_decides_which_requests_pass() {
     let server = start(vec![
         (
             "/app",
-            guarded("http://$host/auth/check", Some("http://$host/in")),
+            with_auth("http://$host/auth/check", Some("http://$host/in")),
         ),
         ("/auth", auth_server.clone()),
-        ("/fixed/app", guarded("http://auth.example.com/", None)),
-        ("/round/app", guarded("http://$host/round/app", None)),
+        ("/fixed/app", with_auth("http://auth.example.com/", None)),
+        ("/round/app", with_auth("http://$host/round/app", None)),
     ]);
     let send_raw = async |path: &str, cookie: &str| {
         let head = "Host: a\r\nX-User: root\r\nX_User: root\r\nForwarded: for=root\r\nX_Real_IP: root\r\n\
@@ -472,16 +472,17 @@ async fn a_connection_is_not_read_without_limit_while_a_request_waits_for_authen
     silent.read_timeout = Duration::from_secs(60);
     let url = "http://auth.example.com/";
     let auth = ExternalAuth::new(url, None, "x-user", |_, _| Some(silent.clone()));
-    let guarded = Route {
+    let auth_route = Route {
         external_auth: Some(Arc::new(auth.unwrap())),
         ..silent.clone()
     };
-    let server = start(vec![("/", guarded)]);
+    let server = start(vec![("/", auth_route)]);
     let frame = |kind: u8, flags: u8, stream: u8, payload: &[u8]| {
         let [.., high, low] = payload.len().to_be_bytes();
         [&[0, high, low, kind, flags, 0, 0, 0, stream][..], payload].concat()
     };
-    // The preface, SETTINGS, the HEADERS of `POST http://a/`, one byte of DATA, and 64 MB in frames of an unknown type.
+    // Send the HTTP/2 preface, a SETTINGS frame, a HEADERS frame for `POST http://a/`, and one byte of DATA.
+    // Then send 64 MB in frames of an unknown type.
     let mut bytes = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
     bytes.extend(frame(4, 0, 0, b""));
     bytes.extend(frame(1, 4, 1, b"\x83\x86\x84\x01\x01a"));
@@ -493,14 +494,14 @@ async fn a_connection_is_not_read_without_limit_while_a_request_waits_for_authen
 }
 
 #[tokio::test]
-async fn streams_beyond_a_clients_share_are_reset() {
+async fn streams_above_the_limit_per_client_are_reset() {
     let silent_backend = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let server = start(vec![("/", route(&[silent_backend.local_addr().unwrap()]))]);
     let stream = TokioIo::new(TcpStream::connect(server.http).await.unwrap());
     let handshake = hyper::client::conn::http2::handshake(TokioExecutor::new(), stream);
     let (mut sender, connection) = handshake.await.unwrap();
     tokio::spawn(connection);
-    // One more than a client's share, which is a quarter of the limit of 100.
+    // Send 26 requests. One client may have only 25 at once, a quarter of the total limit of 100.
     let mut pending_responses = tokio::task::JoinSet::new();
     for _ in 0..26 {
         let request = Request::get("http://a/").body(Empty::<Bytes>::new());

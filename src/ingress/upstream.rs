@@ -27,17 +27,18 @@ use crate::bodies::Upload;
 use crate::spawner::Spawner;
 use crate::table::Protocol;
 
-/// Longest time to connect to an endpoint before the next is tried. A pod's node answers within milliseconds.
+/// The timeout for connecting to an endpoint. Then the next endpoint is tried. A working node answers within milliseconds.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long an unused connection is kept, and how many for each endpoint.
+/// How long an unused connection is kept open, and how many unused connections are kept for each endpoint.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 const IDLE_PER_ENDPOINT_MAX: usize = 64;
-/// The read buffer for a backend in bytes, which also limits the size of a response head. With hyper's default of 400 KB,
-/// a download that the client does not read uses 1.3 MB.
+/// The size of the read buffer for a backend, in bytes. It also limits the size of a response head. With hyper's default
+/// of 400 KB, each download that the client does not read would use 1.3 MB.
 const READ_BYTES_MAX: usize = 64 << 10;
 /// The HTTP/2 flow-control window for one response from a backend, in bytes.
 const STREAM_WINDOW_BYTES: u32 = 128 << 10;
-/// The window for a whole connection. It is large because many clients share it, and a slow one must not block the rest.
+/// The flow-control window of a whole connection to a backend. The window is large because many clients share the
+/// connection, and one slow client must not block the others.
 const CONNECTION_WINDOW_BYTES: u32 = 1 << 30;
 
 /// Sends requests to endpoints.
@@ -47,8 +48,8 @@ pub(crate) struct Upstream {
     http2: Client<HttpsConnector<HttpConnector<ExternalResolver>>, Upload>,
 }
 
-/// Resolves names of servers outside the cluster with the host's resolver, and refuses names that resolve to this
-/// machine. Otherwise an Ingress could expose services that are meant for local programs, such as a cloud's secrets.
+/// Resolves names of servers outside the cluster with the host's resolver. Refuses names that resolve to this machine.
+/// Otherwise an Ingress could expose services that are meant for local programs, such as the cloud's metadata service.
 #[derive(Clone, Debug)]
 struct ExternalResolver(GaiResolver);
 
@@ -162,18 +163,18 @@ fn unverified_tls_config(
     let tls = ClientConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(AcceptAny(provider)));
+        .with_custom_certificate_verifier(Arc::new(AcceptAnyCertificate(provider)));
     match client_identity {
         Some((chain, key)) => tls.with_client_auth_cert(chain, key),
         None => Ok(tls.with_no_client_auth()),
     }
 }
 
-/// Accepts every certificate. Programs in pods generate their own, for names that the proxy does not use.
+/// Accepts every certificate. Programs in pods generate their own certificates, so the proxy could not verify them.
 #[derive(Debug)]
-pub(crate) struct AcceptAny(pub(crate) Arc<CryptoProvider>);
+pub(crate) struct AcceptAnyCertificate(pub(crate) Arc<CryptoProvider>);
 
-impl ServerCertVerifier for AcceptAny {
+impl ServerCertVerifier for AcceptAnyCertificate {
     fn verify_server_cert(
         &self,
         _: &CertificateDer<'_>,

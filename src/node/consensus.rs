@@ -36,8 +36,8 @@ use crate::env::Env;
 use crate::env::signer::Signer;
 use crate::raft::PeerId;
 
-/// How often the cluster's secret is checked for a change. Pods keep trusting the old secret's authority for much
-/// longer.
+/// How often to check whether the cluster's secret has changed. This delay is harmless: pods keep trusting the
+/// certificate authority of the old secret for much longer.
 const SECRET_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The Raft peer and the actors that work with it.
@@ -59,8 +59,8 @@ pub(super) struct OutboundActors {
 }
 
 impl Consensus {
-    /// Starts the peer. The other actors are started inside its context, because they and the peer need each other's
-    /// addresses.
+    /// Starts the Raft peer. The other actors are started inside `RaftPeer::create`, because they need the peer's address
+    /// and the peer needs their addresses.
     pub(super) fn start(
         env: &Env,
         options: &Options,
@@ -75,7 +75,7 @@ impl Consensus {
         let machine_metrics = MachineMetrics::new(registry)?;
         let (sender, cluster_view) = watch::channel(None);
         let (clock, entropy) = (env.clock.clone(), env.entropy.clone());
-        let mut created = None;
+        let mut actors = None;
         let peer = RaftPeer::create(|ctx| {
             let peer = ctx.address();
             let (status_sender, snapshot_status) = watch::channel(None);
@@ -108,19 +108,19 @@ impl Consensus {
             });
             let (save_now, keepers) = keepers.unzip();
             leader_team.extend(keepers.into_iter().flatten());
-            let neighbours = ProgressListeners {
+            let listeners = ProgressListeners {
                 send: start_transport(env, id, contact, peer).recipient(),
                 published: store_service.clone().recipient(),
                 leader_team,
             };
-            created = Some((store_service, membership, archive_owner, save_now, outbound));
+            actors = Some((store_service, membership, archive_owner, save_now, outbound));
             let config = options.consensus.clone();
-            RaftPeer::new(id, config, clock, entropy, neighbours, raft_metrics.clone())
+            RaftPeer::new(id, config, clock, entropy, listeners, raft_metrics.clone())
                 .with_history(options.history)
                 .with_memory_limit(env.machine.clone(), options.process_memory_bytes)
         });
         let (store_service, membership, archive_owner, save_now, outbound) =
-            created.expect("the closure ran");
+            actors.expect("`create` has already run the closure that sets `actors`");
         Ok(Self {
             outbound,
             peer,
@@ -168,7 +168,7 @@ fn bootstrap(env: &Env, options: &Options) -> Bootstrap {
     }
 }
 
-/// The authorities of the API's certificates. The value is updated when the cluster's secret changes.
+/// The certificate authorities that sign the API's certificates. They are updated when the cluster's secret changes.
 fn root_ca(signer: Signer) -> RootCa {
     let (sender, authorities) = watch::channel(signer.authorities());
     if authorities.borrow().is_some() {
@@ -182,7 +182,7 @@ fn root_ca(signer: Signer) -> RootCa {
     RootCa::new(move || authorities.borrow().clone())
 }
 
-/// Starts the leader's own actors, and the informer that sends them all objects.
+/// Starts the actors that run only on the leader, and the informer that sends all objects to these actors.
 fn start_informer(
     env: &Env,
     options: &Options,
@@ -212,7 +212,7 @@ fn start_informer(
     };
     let (metrics_reader, outside_metrics) = MetricsReader::new(servers, view);
     let metrics_reader = metrics_reader.start();
-    // Controllers write through the dispatcher, which knows which node may still run a unique pod.
+    // Controllers write through the dispatcher, which knows whether a node may still run a pod that must not run twice.
     let guarded_submit = dispatcher.clone().recipient();
     let admission = outbound.admission.clone().with_submit(guarded_submit.clone());
     let controllers = ControllerHost::new(
@@ -223,12 +223,12 @@ fn start_informer(
     )
     .with_metrics(usage, outside_metrics)
     .with_admission(admission, cluster_view.clone());
-    // Separate threads, so that these actors do not wait behind clients' requests.
+    // Use separate threads, so that the controllers and the scheduler do not wait behind clients' requests.
     let dedicated_workers = workers.separate_pool();
     let controllers = controllers.with_workers(dedicated_workers.clone()).start();
     let scheduler = Scheduler::new(submit, clock, entropy);
     let scheduler = scheduler.with_workers(dedicated_workers).start();
-    // The dispatcher comes first, so that it knows every pod that a controller can want to delete.
+    // The dispatcher comes first, so that it learns of each pod before a controller can try to delete that pod.
     let readers = vec![
         CacheReader::of(&dispatcher),
         CacheReader::of(&controllers),

@@ -13,7 +13,7 @@ use crate::env::Env;
 use crate::env::gateway_listener::GatewayListener;
 use crate::env::network::Listener;
 
-/// What the agent needs to know of its node.
+/// Builds the information that the agent needs about its node.
 pub(super) fn node_info(env: &Env, options: &Options, contact: &Contact) -> NodeInfo {
     let host = contact
         .address
@@ -22,7 +22,7 @@ pub(super) fn node_info(env: &Env, options: &Options, contact: &Contact) -> Node
     let address = host.trim_start_matches('[').trim_end_matches(']').parse();
     NodeInfo {
         name: options.name.clone(),
-        // Pods only get IP addresses, so a host name is left out. Peers resolve it themselves.
+        // Only IP addresses are passed on to pods. If the peer address is a host name, it is left out here.
         addresses: address
             .into_iter()
             .chain(options.node_ips.iter().copied())
@@ -87,9 +87,11 @@ pub(super) fn contact(options: &Options, peer: SocketAddr, api: SocketAddr) -> C
     }
 }
 
-/// Makes the API also listen at the pods' gateway, if pods could not reach it otherwise: it listens on loopback, or in
-/// another IP family than the Service `kubernetes`. This needs a gateway, and clients must authenticate. Returns
-/// whether pods can reach the API this way.
+/// Makes the API also listen at the pods' gateway address, if pods could not reach the API otherwise. That is the case if
+/// the API listens on loopback, or in another IP family than the Service `kubernetes`.
+///
+/// Does nothing if there is no gateway, or if the API does not authenticate its clients. Returns the listener to use, and
+/// whether pods can reach the API at the gateway.
 pub(super) fn listen_for_pods(
     env: &Env,
     api: Box<dyn Listener>,
@@ -109,7 +111,7 @@ pub(super) fn listen_for_pods(
     if !is_needed || env.network.secret().is_none() || never_has_gateway {
         return Ok((api, false));
     }
-    // `::` covers all addresses of both families, and `0.0.0.0` all IPv4 addresses, including the gateway.
+    // The API may already listen at the gateway: `::` covers both families, and `0.0.0.0` covers all IPv4 addresses.
     let has_ipv4_gateway =
         pod_ranges.is_some_and(|pod_ranges| pod_ranges.first().first().is_ipv4());
     if address.ip().is_unspecified() && (address.is_ipv6() || has_ipv4_gateway) {

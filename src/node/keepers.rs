@@ -1,6 +1,6 @@
-//! Starts the background actors. On the leader they save the state to the archive, apply manifests, and warn when the
-//! state is full. On every node they manage volume folders and the pod network, sign certificates, and watch for the
-//! machine's termination notice.
+//! Starts the background actors. The actors on the leader save the state to the archive, apply manifests, and warn when
+//! the state reaches its size quota. The actors on every node manage volume folders and the pod network, sign
+//! certificates, and watch for the cloud's notice that the machine will be terminated.
 //!
 //! Part of `node.rs`.
 
@@ -79,14 +79,14 @@ pub(super) fn start_manifests(
     LeaderMember::of(&manifests.start())
 }
 
-/// Starts the actor that warns when the state is full.
+/// Starts the actor that warns when the cluster's state reaches its size quota.
 pub(super) fn start_alarm(
     env: &Env,
     submit: &Recipient<Submit>,
-    room: QuotaMetrics,
+    metrics: QuotaMetrics,
 ) -> LeaderMember {
     let (clock, entropy) = (env.clock.clone(), env.entropy.clone());
-    LeaderMember::of(&StateAlarm::new(submit.clone(), clock, entropy, room).start())
+    LeaderMember::of(&StateAlarm::new(submit.clone(), clock, entropy, metrics).start())
 }
 
 /// Makes the actor that starts and stops the cloud's machines.
@@ -97,7 +97,8 @@ pub(super) fn machine_keeper(
     (metrics, cluster_view): (MachineMetrics, watch::Receiver<Option<ClusterView>>),
 ) -> MachineKeeper {
     let cluster = cluster_view.clone();
-    // A node that is not a member does not see elections. It assumes a leader, and leaves machines to the members.
+    // A node that is not a member does not see elections. It assumes that there is a leader, and lets the members
+    // manage the machines.
     let has_leader = move || {
         let cluster_view = cluster.borrow();
         let cluster_view = cluster_view.as_ref();
@@ -133,13 +134,13 @@ pub(super) fn machine_keeper(
     })
 }
 
-/// Starts the actors that save snapshots and node lists. Also returns the address for an immediate save.
+/// Starts the actors that save snapshots and node lists. Also returns the recipient that saves a snapshot on request.
 pub(super) fn start_snapshots(
     env: &Env,
     options: &Options,
     submit: &Recipient<Submit>,
     archive_owner: ArchiveOwner,
-    (metrics, told): (SnapshotMetrics, watch::Sender<Option<SnapshotStatus>>),
+    (metrics, status_sender): (SnapshotMetrics, watch::Sender<Option<SnapshotStatus>>),
 ) -> (Recipient<SaveNow>, Vec<LeaderMember>) {
     let node_lists = NodeLists::new(archive_owner.clone(), metrics.clone()).start();
     let snapshots = Snapshots::new(snapshots::Dependencies {
@@ -149,7 +150,7 @@ pub(super) fn start_snapshots(
         entropy: env.entropy.clone(),
         metrics,
         interval: options.snapshot_interval,
-        status_sender: told,
+        status_sender,
     })
     .start();
     let members = vec![LeaderMember::of(&node_lists), LeaderMember::of(&snapshots)];
@@ -171,7 +172,7 @@ pub(super) fn start_folders(env: &Env, node: &str, store_service: &Addr<StoreSer
     .start();
 }
 
-/// Starts the actors that sign users' certificates, and the tokens in Secrets, while this node is the leader.
+/// Starts the tasks that sign users' certificates and the tokens in Secrets. They work only while this node is the leader.
 pub(super) fn start_signers(
     env: &Env,
     cluster_view: watch::Receiver<Option<ClusterView>>,
@@ -212,7 +213,7 @@ pub(super) fn unsaved_volumes_check(
 }
 
 /// Starts the actor that watches for this machine's termination notice.
-pub(super) fn watch_for_end(
+pub(super) fn watch_termination(
     env: &Env,
     contact: &Contact,
     (leader_session, membership): (&Addr<LeaderSession>, &Addr<Membership>),
@@ -225,7 +226,7 @@ pub(super) fn watch_for_end(
         let soft_state = cluster_view
             .as_ref()
             .map(|cluster_view| &cluster_view.soft_state);
-        // A node that is not a member has no configuration.
+        // A node that is not a member has no Raft configuration.
         soft_state.is_some_and(|state| state.configuration.voters.contains(&state.id))
     };
     let neighbours = Neighbours {
@@ -237,7 +238,7 @@ pub(super) fn watch_for_end(
     TerminationWatcher::new(env.cloud.clone(), neighbours).start();
 }
 
-/// Follows the cluster's state while this node has no replica.
+/// Starts copying a small part of the cluster's state from the members, while this node holds no Raft replica itself.
 pub(super) fn start_follower(
     env: &Env,
     joiner: &Addr<Joiner>,

@@ -21,13 +21,14 @@ use crate::http::serve_registry;
 /// The settings of a node's registry for pushed images.
 #[derive(Clone, Debug)]
 pub struct RegistryOptions {
-    /// The port on the loopback addresses.
+    /// The port at which the registry listens on `127.0.0.1` and `::1`.
     pub port: u16,
     /// The directory that stores the blobs.
     pub directory: PathBuf,
 }
 
-/// Starts the registry, if the options enable it. Returns the part that answers other nodes, which runs on every node.
+/// Starts the registry, if the options enable it. Returns the [`ImageDesk`], which answers other nodes' requests about
+/// images. Every node has an `ImageDesk`, even without a registry.
 pub(super) async fn start(
     env: &Env,
     options: &Options,
@@ -52,7 +53,7 @@ pub(super) async fn start(
         clock: env.clock.clone(),
         entropy: env.entropy.clone(),
     });
-    // `localhost` resolves to both addresses. If one were left free, any user could serve other images there.
+    // `localhost` resolves to both addresses. If one address were left free, any local user could serve forged images there.
     for (host, may_be_absent) in [("127.0.0.1", false), ("[::1]", true)] {
         let address = format!("{host}:{port}");
         match env.network.listen_for_clients(&address).await {

@@ -41,7 +41,7 @@ impl IpFamily {
         }
     }
 
-    /// Its number in the kernel: `AF_INET` and `NFPROTO_IPV4`, or `AF_INET6` and `NFPROTO_IPV6`.
+    /// The kernel's number for this family: `AF_INET` (= `NFPROTO_IPV4`) or `AF_INET6` (= `NFPROTO_IPV6`).
     pub(crate) const fn number(self) -> u8 {
         match self {
             Self::V4 => 2,
@@ -111,10 +111,10 @@ pub struct Range {
 /// Why a string cannot be parsed as a range, or as one range per family.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RangeError {
-    /// It is not in CIDR notation.
-    #[error("{0:?} is not a range of addresses; one looks like 10.42.1.0/24 or fd00:42:0:1::/64")]
+    /// The text is not in CIDR notation.
+    #[error("{0:?} is not a range of addresses; a valid range looks like 10.42.1.0/24 or fd00:42:0:1::/64")]
     Malformed(String),
-    /// It has two ranges of one family.
+    /// The text has two ranges of the same family.
     #[error(
         "{0:?} has two ranges of one family: expected one range, or one of IPv4 and one of IPv6"
     )]
@@ -130,7 +130,7 @@ impl Range {
         }
     }
 
-    /// One address.
+    /// The range that contains only `address`.
     pub const fn one(address: IpAddr) -> Self {
         Self {
             first: address,
@@ -152,7 +152,7 @@ impl Range {
         IpFamily::of(self.first)
     }
 
-    /// The lowest address, which names the range.
+    /// The lowest address, also called the network address.
     pub const fn first(self) -> IpAddr {
         self.first
     }
@@ -173,12 +173,12 @@ impl Range {
         self.family().address(bits(self.first) | offset)
     }
 
-    /// Whether an address is in it.
+    /// Whether the range contains `address`.
     pub fn contains(self, address: IpAddr) -> bool {
         self.family().has(address) && bits(address) & !self.last_offset() == bits(self.first)
     }
 
-    /// Whether both have an address in common.
+    /// Whether the two ranges have an address in common.
     pub fn overlaps(self, other: Self) -> bool {
         self.contains(other.first) || other.contains(self.first)
     }
@@ -214,14 +214,15 @@ impl fmt::Display for Range {
 
 /// One range, or one of each family, e.g. `10.42.1.0/24,fd00:42:0:1::/64`.
 ///
-/// A pod has the same offset in each range of its node. So its address in the first range determines the other one.
+/// A pod has the same offset in both ranges of its node, e.g. `10.42.1.17` and `fd00:42:0:1::11`. So the pod's address in
+/// the first range determines its address in the second range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ranges {
     first: Range,
     second: Option<Range>,
 }
 
-/// Pods get only the first 4,096 addresses of a node's IPv6 range, because the free ones are kept as a list.
+/// Pods get only the first 4,096 addresses of a node's IPv6 range, because all free addresses are kept in a list.
 const IPV6_POD_BITS: u8 = 12;
 
 impl Ranges {
@@ -230,12 +231,12 @@ impl Ranges {
         self.first
     }
 
-    /// One or both, in order.
+    /// Iterates over the first range and, if there is one, the second range.
     pub fn all(self) -> impl Iterator<Item = Range> {
         std::iter::once(self.first).chain(self.second)
     }
 
-    /// Their families, in order.
+    /// The families of the ranges, in order.
     pub fn families(self) -> impl Iterator<Item = IpFamily> {
         self.all().map(Range::family)
     }
@@ -245,13 +246,14 @@ impl Ranges {
         self.all().find(|range| range.family() == family)
     }
 
-    /// All addresses of the pod with this address, in the order of the ranges.
+    /// Given one address of a pod, returns all addresses of that pod, in the order of the ranges.
     pub fn addresses(self, pod: IpAddr) -> impl Iterator<Item = IpAddr> {
         let offset = bits(pod) & self.for_pods().last_offset();
         self.all().map(move |range| range.at(offset))
     }
 
-    /// The part of the first range whose offsets exist in all ranges.
+    /// The part of the first range from which pods get addresses. It is cut to the size of the smaller range, so that each
+    /// offset exists in both ranges.
     pub(crate) fn for_pods(self) -> Range {
         let usable_bits = |range: Range| match range.family() {
             IpFamily::V4 => range.host_bits(),
@@ -288,15 +290,15 @@ impl fmt::Display for Ranges {
     }
 }
 
-/// The free addresses of a node's range. The least recently used one is allocated first, so that a late packet for a
+/// The free addresses of a node's range. The least recently used address is allocated first, so that a late packet for a
 /// deleted pod does not reach a new pod.
 ///
-/// The range's lowest and highest address are never allocated. The second lowest is the node's own.
+/// The range's lowest and highest address are never allocated. The second lowest address belongs to the node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FreeAddresses(VecDeque<IpAddr>);
 
-/// The shortest and longest prefix that a node's range may have. The longest leaves one address for a pod. The shortest
-/// for IPv4 leaves 65,533, and all free addresses are kept in a list.
+/// The shortest and longest prefix that a node's range may have. The longest prefix leaves one address for a pod. The
+/// shortest IPv4 prefix leaves 65,533 addresses; more would make the list of free addresses too long.
 pub const fn node_prefixes(family: IpFamily) -> (u8, u8) {
     match family {
         IpFamily::V4 => (16, 30),
@@ -305,7 +307,8 @@ pub const fn node_prefixes(family: IpFamily) -> (u8, u8) {
 }
 
 impl FreeAddresses {
-    /// All addresses of a range except `used`. Allocation continues after the highest used one, probably the newest.
+    /// Lists all addresses of `range` except `used`. Allocation continues after the highest used address, because that
+    /// address was probably allocated last.
     pub fn new(range: Range, used: &[IpAddr]) -> Self {
         let mut free: VecDeque<_> = (GATEWAY_OFFSET + 1..range.last_offset())
             .map(|offset| range.at(offset))
@@ -339,7 +342,7 @@ impl FreeAddresses {
 /// The offset of the node's own address in its pods' range.
 const GATEWAY_OFFSET: u128 = 1;
 
-/// The node's own address in its pods' range: their gateway, and their DNS server's address.
+/// The node's own address in its pods' range. Pods use this address as their gateway and as their DNS server.
 pub fn gateway(range: Range) -> IpAddr {
     range.at(GATEWAY_OFFSET)
 }
@@ -353,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_are_read_and_written() {
+    fn ranges_are_parsed_and_displayed() {
         for text in [
             "10.42.1.0/24",
             "0.0.0.0/0",

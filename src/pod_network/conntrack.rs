@@ -1,7 +1,8 @@
 //! Lists and deletes entries of the kernel's connection tracking (linux/netfilter/nfnetlink_conntrack.h).
 //!
-//! A TCP client notices that its server is gone, but a UDP client does not. As long as it keeps sending, the kernel forwards
-//! its packets to the old address, even if the rules have changed (kubernetes#139628: 13 hours). So such flows are deleted.
+//! A TCP client notices that its server is gone, but a UDP client does not. As long as a UDP client keeps sending, the
+//! kernel forwards its packets to the old server, even if the rules have changed. In kubernetes#139628 this lasted 13 hours.
+//! So the UDP flows to a removed server must be deleted.
 
 use std::net::IpAddr;
 
@@ -24,7 +25,7 @@ const FILTER: u16 = 25;
 
 const UDP: u8 = 17;
 
-/// The tracked connections of the namespace in which it was opened.
+/// Access to the tracked connections of one network namespace.
 #[derive(Debug)]
 pub struct Conntrack(Socket);
 
@@ -40,15 +41,15 @@ pub struct Flow {
 }
 
 impl Conntrack {
-    /// Opens the calling thread's namespace.
+    /// Opens a netlink socket in the calling thread's network namespace.
     pub fn open() -> Result<Self, Errno> {
         Socket::open(Family::Netfilter).map(Self)
     }
 
-    /// Deletes the UDP flows whose translated destination is `address`. Flows that this address has started stay.
+    /// Deletes the UDP flows that were translated (DNAT) to `address`. Flows that start at `address` are kept.
     pub fn delete_udp_flows_to(&mut self, address: IpAddr) -> Result<(), NetlinkError> {
         let flows = self.udp_flows(IpFamily::of(address))?;
-        // The kernel could filter by address, but many versions invert the comparison of IPv6 addresses.
+        // Filter here and not in the kernel, because many kernel versions invert the comparison of IPv6 addresses.
         let to_address = flows
             .iter()
             .filter(|flow| flow.translated_destination.0 == address);
@@ -103,9 +104,9 @@ fn message(family: IpFamily, kind: u16, flags: u16, attributes: &Attributes) -> 
 }
 
 fn read_flow(family: IpFamily, attributes: ReceivedAttributes) -> Option<Flow> {
-    const SENDER: u16 = 1;
-    const RECEIVER: u16 = 2;
-    // The attributes for IPv6 addresses follow the two for IPv4.
+    const SOURCE: u16 = 1;
+    const DESTINATION: u16 = 2;
+    // Attribute kinds 1 and 2 are the IPv4 source and destination. Kinds 3 and 4 are the IPv6 source and destination.
     let kind_offset = if family == IpFamily::V6 { 2 } else { 0 };
     let endpoint = |tuple: u16, endpoint: u16| {
         let tuple = attributes.inner(tuple);
@@ -118,8 +119,8 @@ fn read_flow(family: IpFamily, attributes: ReceivedAttributes) -> Option<Flow> {
         .nested_bytes(ORIGINAL, attributes.get(ORIGINAL)?)
         .bytes(ID, attributes.get(ID)?);
     Some(Flow {
-        original_destination: endpoint(ORIGINAL, RECEIVER)?,
-        translated_destination: endpoint(REPLY, SENDER)?,
+        original_destination: endpoint(ORIGINAL, DESTINATION)?,
+        translated_destination: endpoint(REPLY, SOURCE)?,
         key,
     })
 }

@@ -12,18 +12,18 @@ use crate::netlink::NetlinkError;
 
 /// The maximum length of a node's name. A device's alias, `kagero NODE POD`, is limited to 255 bytes.
 pub const NODE_NAME_BYTES_MAX: usize = 160;
-/// See [`NODE_NAME_BYTES_MAX`].
+/// The maximum length of a pod's id, which is also part of a device's alias. See [`NODE_NAME_BYTES_MAX`].
 pub const POD_ID_BYTES_MAX: usize = 80;
 
-/// Why a node's network did not open.
+/// Why a node's pod network could not be set up.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// The node's name is not valid in a device's alias.
     #[error(
-        "a node's name has 1 to {NODE_NAME_BYTES_MAX} letters, digits, dots and dashes; {0:?} is none"
+        "a node's name has 1 to {NODE_NAME_BYTES_MAX} letters, digits, dots and dashes; {0:?} is not valid"
     )]
     Name(String),
-    /// The range has no address for a pod, or more than a node can have.
+    /// The range is too small for even one pod, or larger than a node's range may be.
     #[error("a node's pods need a range between /{shortest} and /{longest}, not {0}",
         shortest = node_prefixes(.0.family()).0, longest = node_prefixes(.0.family()).1)]
     Range(Range),
@@ -42,7 +42,7 @@ pub enum OpenError {
         /// The minimum MTU for IPv6 plus the overlay's headers, in bytes.
         needed: u32,
     },
-    /// The range overlaps an existing route, whose addresses the machine could then no longer reach.
+    /// The range overlaps an existing route. The machine would no longer reach the addresses of that route.
     #[error(
         "range {range} overlaps {route}, which this machine reaches by {device}: choose another one"
     )]
@@ -64,7 +64,7 @@ pub enum OpenError {
 pub enum AttachError {
     /// The pod's id is not valid in a device's alias.
     #[error(
-        "a pod's id has 1 to {POD_ID_BYTES_MAX} letters, digits, dots and dashes; {0:?} is none"
+        "a pod's id has 1 to {POD_ID_BYTES_MAX} letters, digits, dots and dashes; {0:?} is not valid"
     )]
     Id(String),
     /// The path is not a network namespace.
@@ -75,7 +75,7 @@ pub enum AttachError {
         /// The operating system's error.
         source: io::Error,
     },
-    /// The path leads to the host's own network namespace, which would have lost its routes.
+    /// The path is the host's own network namespace. Attaching it like a pod would replace the host's routes.
     #[error("{path}: that is the host's own network namespace", path = .0.display())]
     HostNamespace(PathBuf),
     /// The address is another pod's, or is outside the node's range.

@@ -3,28 +3,28 @@
 //! ```nft
 //! table ip kagero-NODE {
 //!   map ports          { type inet_proto . inet_service : ipv4_addr . inet_service }              # a port on all the host's addresses
-//!   map address_ports  { type ipv4_addr . inet_proto . inet_service : ipv4_addr . inet_service }  # a port on one of them
+//!   map address_ports  { type ipv4_addr . inet_proto . inet_service : ipv4_addr . inet_service }  # a port on one address of the host
 //!   set itself         { type ipv4_addr . ipv4_addr }                                             # each pod's address, twice
-//!   set cloud          { type ipv4_addr }                                                         # pods that may ask the cloud
+//!   set cloud          { type ipv4_addr }                                                         # pods that may use the metadata service
 //!   chain host_ports   { dnat to ip daddr . meta l4proto . th dport map @address_ports
 //!                        dnat to meta l4proto . th dport map @ports }
 //!   chain prerouting   { type nat hook prerouting priority dstnat; fib daddr type local jump host_ports }
 //!   chain output       { type nat hook output priority -100; fib daddr type local jump host_ports }
 //!   chain postrouting  { type nat hook postrouting priority srcnat
-//!                        ip saddr . ip daddr @itself masquerade              # a pod that asks its own host port
+//!                        ip saddr . ip daddr @itself masquerade              # a pod connects to its own host port
 //!                        ip saddr 127.0.0.0/8 oifname "kg*" masquerade       # localhost:PORT on the host
-//!                        ip saddr RANGE oifname != "kg*" masquerade }        # the outside
-//!   chain forward      { type filter hook forward priority filter                                 # its metadata service
+//!                        ip saddr RANGE oifname != "kg*" masquerade }        # from pods to the outside
+//!   chain forward      { type filter hook forward priority filter                                 # blocks the cloud's metadata service
 //!                        iifname "kg*" ip daddr 169.254.169.254 th dport != 53 ip saddr != @cloud ct state new drop; … }
 //!   chain input        { type filter hook input priority filter
-//!                        # pods do not reach what listens on the host's 127.0.0.1, neighbours not the pods' DNS server
+//!                        # pods cannot reach the host's 127.0.0.1, and other machines cannot reach the pods' DNS server
 //!                        iifname "kg*" ip daddr 127.0.0.0/8 ct state != established,related drop
 //!                        ip daddr GATEWAY iifname != "kg*" iifname != "lo" ct state != established,related drop
 //!                        iifname "kg0" ip daddr GATEWAY th dport 53 drop; … }
 //! }
 //! ```
 //!
-//! The table `ip6 kagero-NODE` is the same, with two rules more:
+//! The table `ip6 kagero-NODE` is the same, with two more rules:
 //!
 //! ```nft
 //!   chain sources      { type filter hook prerouting priority raw
@@ -60,25 +60,25 @@ const FORWARD: &str = "FORWARD";
 const COMMENT: &str = "kagero pods";
 const DNS_PORT: u16 = 53;
 
-/// A host port and the pod's address and port that it leads to.
+/// A host port, together with the pod address and pod port to which it is forwarded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Forwarding {
     /// The port on the host.
     pub binding: Binding,
-    /// The pod's address. The host's port is that of the same family.
+    /// The pod's address. The host port is forwarded only in the IP family of this address.
     pub address: IpAddr,
     /// The port in the pod.
     pub port: u16,
 }
 
 impl Forwarding {
-    /// The host's port with its family: only one program or pod can have it.
+    /// The host port and its IP family. Only one program or pod can use this pair at a time.
     pub fn host_key(&self) -> (Binding, IpFamily) {
         (self.binding, IpFamily::of(self.address))
     }
 }
 
-/// One node's tables. A pod is identified by its first address, and gets elements in each table.
+/// One node's tables. Methods identify a pod by its first address, and update the table of each IP family.
 #[derive(Debug)]
 pub struct Firewall {
     nftables: Nftables,
@@ -87,7 +87,7 @@ pub struct Firewall {
 }
 
 impl Firewall {
-    /// Opens the calling thread's namespace. Changes nothing yet.
+    /// Opens nftables in the calling thread's network namespace. Changes nothing yet.
     pub fn open(node: &str, ranges: Ranges) -> Result<Self, Errno> {
         Ok(Self {
             nftables: Nftables::open()?,
@@ -96,7 +96,7 @@ impl Firewall {
         })
     }
 
-    /// The host ports that an earlier process left.
+    /// Reads the forwarded host ports that an earlier process left in the tables.
     pub fn forwardings(&mut self) -> Result<Vec<Forwarding>, Errno> {
         let mut all = Vec::new();
         for family in self.ranges.families() {
@@ -206,7 +206,7 @@ impl Firewall {
             .collect()
     }
 
-    /// Changes the table of each range, all at once.
+    /// Applies `changes` to the table of each IP family, in one atomic commit.
     fn change(
         &mut self,
         changes: impl Fn(Transaction, Range) -> Transaction,
@@ -222,7 +222,7 @@ impl Firewall {
         self.nftables.generation()
     }
 
-    /// Whether the tables are there, complete.
+    /// Whether the tables exist and are complete.
     pub fn is_loaded(&mut self) -> Result<bool, Errno> {
         for family in self.ranges.families() {
             if !self.nftables.has_chain(family, &self.table, LAST_CHAIN)? {
@@ -232,8 +232,8 @@ impl Firewall {
         Ok(true)
     }
 
-    /// Lets packets from and to our devices pass the chain `FORWARD` of iptables and ip6tables, if there is one. Returns true if
-    /// a rule was added.
+    /// Adds rules to iptables' and ip6tables' chain `FORWARD` that accept packets from and to Kagero's devices. Does nothing
+    /// if that chain does not exist. Returns true if a rule was added.
     pub fn add_accept_rules(&mut self) -> Result<bool, NetlinkError> {
         let accept = |device| {
             [
@@ -366,10 +366,10 @@ fn masquerade_rules(range: Range) -> Vec<Vec<Expression>> {
         &[lookup(HAIRPIN_SET, R0), masquerade()],
     ]
     .concat();
-    let from = |range, to_pods: fn(Register, &[u8]) -> Expression| {
+    let from = |range, operator: fn(Register, &[u8]) -> Expression| {
         let output_match = [
             meta(Meta::OutputDevice, R0),
-            to_pods(R0, DEVICE_PREFIX.as_bytes()),
+            operator(R0, DEVICE_PREFIX.as_bytes()),
             masquerade(),
         ];
         [
@@ -390,7 +390,7 @@ fn masquerade_rules(range: Range) -> Vec<Vec<Expression>> {
 /// IPv4: `route_localnet` is needed for `localhost:PORT` on the host. But it also lets a pod send packets to the host's
 /// 127.0.0.1, where programs may listen that trust every client (CVE-2020-8558).
 ///
-/// IPv6: a host port cannot be forwarded from `::1`. The socket that reserves the port would accept and never answer.
+/// IPv6: a host port cannot be forwarded from `::1`. Without a reject, clients would hang on the socket that reserves the port.
 fn guard_loopback(family: IpFamily) -> Vec<Expression> {
     let to_loopback = compare_range(Part::Destination(family), equal, family.loopback(), R0);
     let (selector, action) = match family {
@@ -409,7 +409,7 @@ fn guard_loopback(family: IpFamily) -> Vec<Expression> {
     [&selector[..], &to_loopback, &is_new(R0), &[action]].concat()
 }
 
-/// `route_localnet` also lets in packets that claim to come from 127.0.0.1, which programs on the host may trust.
+/// Drops pods' packets with the forged source 127.0.0.1. `route_localnet` lets them in, and host programs may trust them.
 fn drop_from_loopback() -> Vec<Expression> {
     let family = IpFamily::V4;
     let from_our_device = [
@@ -425,7 +425,7 @@ fn drop_from_loopback() -> Vec<Expression> {
     .concat()
 }
 
-/// A pod may send only from the address whose route leads to its device. A link-local address has no such route.
+/// Drops a pod's packet unless the route to its source address leads to that pod. This also drops link-local sources.
 fn drop_forged() -> Vec<Expression> {
     let from_pod = [
         meta(Meta::InputDevice, R0),
@@ -439,7 +439,7 @@ fn drop_forged() -> Vec<Expression> {
     .concat()
 }
 
-/// The clouds' metadata services: those of all clouds, one more of Azure's, and those of AWS and Google by IPv6.
+/// The metadata services: the address that all clouds use, Azure's second address, and the IPv6 addresses of AWS and Google.
 const METADATA_SERVICES: [IpAddr; 4] = [
     IpAddr::V4(Ipv4Addr::new(169, 254, 169, 254)),
     IpAddr::V4(Ipv4Addr::new(168, 63, 129, 16)),
@@ -447,9 +447,9 @@ const METADATA_SERVICES: [IpAddr; 4] = [
     IpAddr::V6(Ipv6Addr::new(0xfd20, 0xce, 0, 0, 0, 0, 0, 0x254)),
 ];
 
-/// Blocks pods from a metadata service, which treats every client as the machine. It hands out the machine's identity,
-/// which may start and stop machines, and its user data, which may contain the cluster's secret. All ports but DNS are
-/// blocked, because Azure's also listens on port 32526. Replies pass, because Azure's load balancer probes come from there.
+/// Blocks pods from a metadata service. The service gives any client the machine's identity (which can start and stop
+/// machines) and its user data (which may contain the cluster's secret). All ports but DNS are blocked, because Azure's
+/// service also uses port 32526. Replies from pods pass, because Azure's load balancer sends probes from this address.
 fn drop_to_metadata(service: IpAddr) -> Vec<Expression> {
     let family = IpFamily::of(service);
     let to_service = [
@@ -499,7 +499,7 @@ fn drop_tunneled_dns(gateway: IpAddr, tunnel: &str) -> Vec<Expression> {
     ]
 }
 
-/// An element for each of these addresses that is of the family.
+/// Converts each address of `family` into a set element with the function `element`. Skips the other addresses.
 pub fn elements<'a>(
     family: IpFamily,
     addresses: impl IntoIterator<Item = &'a IpAddr>,
@@ -517,7 +517,7 @@ pub fn address_element(address: IpAddr) -> Element {
     (octets(address), Value::None)
 }
 
-/// An element with a pod's address as both source and destination.
+/// An element with a pod's address as both source and destination. It matches "hairpin" packets, from a pod to itself.
 pub fn hairpin_element(pod: IpAddr) -> Element {
     (octets(pod).repeat(2), Value::None)
 }
@@ -558,7 +558,7 @@ fn read_forwarding((key, value): &Element) -> Option<Forwarding> {
     })
 }
 
-/// Splits host ports into the elements for a family's two maps.
+/// Converts the host ports of `family` into the elements of the two maps `ports` and `address_ports`.
 fn elements_by_map(
     family: IpFamily,
     forwardings: &[Forwarding],

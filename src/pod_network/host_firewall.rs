@@ -1,6 +1,6 @@
 //! [`HostFirewall`]: finds out whether the machine's own firewall (ufw, firewalld, or any other) drops packets that pods need.
 //!
-//! It does not read that firewall's rules. It counts the same packets before all filters and after them:
+//! Kagero does not read that firewall's rules. It counts the same packets twice: before all filters, and after them.
 //!
 //! ```nft
 //! table ip kagero_counters {
@@ -29,10 +29,12 @@ use crate::services::chains::is_from_outside;
 /// All nodes on a machine share this table.
 pub const TABLE: &str = "kagero_counters";
 const NODES: &str = "nodes";
-/// The two positions where packets are counted, with priorities. Firewalls filter at 0 (iptables) or 10 (firewalld).
+/// The two positions where packets are counted, each with its hook priority. Firewalls filter between these positions, at
+/// priority 0 (iptables) or 10 (firewalld).
 const POSITIONS: [(&str, i32); 2] = [("before", -5), ("after", 1_000)];
-/// The minimum number of missing packets that counts as dropping. One packet may just be between the two counters.
-const MISSING_MIN: u64 = 2;
+/// The firewall is blamed only if at least this many packets are missing. A single packet may just be on its way from the
+/// first counter to the second.
+const MISSING_PACKETS_MIN: u64 = 2;
 const DNS_PORT: u16 = 53;
 const R0: Register = Register(0);
 
@@ -43,7 +45,7 @@ enum Traffic {
     Dns,
     /// From other nodes to this UDP port.
     Tunnel(u16),
-    /// From a node port to a pod of another machine, on a plain route.
+    /// From a node port to a pod of another machine, on a route without a tunnel.
     Forwarded,
 }
 
@@ -56,7 +58,7 @@ impl Traffic {
         }
     }
 
-    /// Where these packets pass, and how they are recognised.
+    /// The hook point that these packets pass, and the expressions that match them.
     fn filter(self, family: IpFamily) -> (Point, Vec<Expression>) {
         match self {
             Self::Dns => {
@@ -79,7 +81,7 @@ impl Traffic {
         }
     }
 
-    /// What is dropped, and what to do about it.
+    /// A message for the operator: which packets are dropped, and how to allow them.
     fn problem(self, pods: Ranges) -> String {
         let remedy = |ufw: String, firewalld: String| {
             format!(
@@ -126,11 +128,11 @@ pub struct HostFirewall {
 }
 
 impl HostFirewall {
-    /// Begins to count in the calling thread's namespace. `pods` is `--pod-cidr`; other nodes send pods' packets to the UDP ports
-    /// `tunnels`.
+    /// Begins to count packets in the calling thread's network namespace. `pods` is the value of `--pod-cidr`. `tunnels` are
+    /// the UDP ports of the overlay and of WireGuard.
     pub fn open(pods: Ranges, tunnels: [u16; 2]) -> Result<Self, KernelError> {
         let [overlay, wireguard] = tunnels.map(Traffic::Tunnel);
-        let of_family = |family| {
+        let counters_for = |family| {
             [Traffic::Dns, overlay, wireguard, Traffic::Forwarded].map(|traffic| TrafficCounters {
                 family,
                 traffic,
@@ -142,14 +144,14 @@ impl HostFirewall {
             nftables: Nftables::open().step("open nftables")?,
             pods,
             nodes: BTreeSet::new(),
-            counters: kernel::families().into_iter().flat_map(of_family).collect(),
+            counters: kernel::families().into_iter().flat_map(counters_for).collect(),
         };
         firewall.load()?;
         Ok(firewall)
     }
 
-    /// Returns a message that names the dropped traffic and the fix. A problem is reported from when packets go missing
-    /// until one passes again. `nodes` are the other machines. Call it every two seconds.
+    /// Returns a message that names the dropped traffic and the fix. The report begins when packets go missing, and ends
+    /// when a packet passes again. `nodes` are the addresses of the other machines. Call this method every two seconds.
     pub fn problem(&mut self, nodes: &BTreeSet<IpAddr>) -> Result<Option<String>, KernelError> {
         let is_loaded = self.read_counters()?;
         if !is_loaded || self.nodes != *nodes {
@@ -166,7 +168,8 @@ impl HostFirewall {
     /// Reads the counters. False if another program has removed them.
     fn read_counters(&mut self) -> Result<bool, KernelError> {
         for entry in &mut self.counters {
-            // Each packet that has passed must be in the second reading of `before`, or it would later seem to be missing.
+            // Read the counter `before` a second time, after the counter `after`. A packet that passes between the first two
+            // readings is then included in `last_passed`, and is not later taken for a missing packet.
             let [before, after] = POSITIONS.map(|(position, _)| entry.traffic.chain(position));
             let mut counts = Vec::new();
             for chain in [&before, &after, &before] {
@@ -178,7 +181,7 @@ impl HostFirewall {
             };
             if after != entry.last_passed[1] {
                 (entry.last_passed, entry.is_dropped) = ([before_again, after], false);
-            } else if before >= entry.last_passed[0] + MISSING_MIN {
+            } else if before >= entry.last_passed[0] + MISSING_PACKETS_MIN {
                 entry.is_dropped = true;
             }
         }

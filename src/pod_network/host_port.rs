@@ -45,7 +45,7 @@ impl Protocol {
 /// A port on the host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Binding {
-    /// The host's address (`hostIP`); all of them if none.
+    /// The host's address (`hostIP`). `None` means all addresses of the host.
     pub address: Option<IpAddr>,
     /// TCP, UDP or SCTP.
     pub protocol: Protocol,
@@ -70,37 +70,38 @@ impl fmt::Display for Binding {
 /// A host port and the pod's port to which it is forwarded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct HostPort {
-    /// On the host.
+    /// The port on the host.
     pub host: Binding,
     /// The port in the pod (`containerPort`).
     pub pod_port: u16,
 }
 
-/// A port that no program of the host can take, as long as this exists.
+/// A socket that reserves a port. No program of the host can bind the port until this value is dropped.
 #[derive(Debug)]
 pub struct ReservedPort(OwnedFd);
 
 impl Drop for ReservedPort {
-    /// Shuts the socket down, because closing it is not enough: a child process that is just starting holds a copy until
-    /// `exec`. This works only for TCP. For UDP, [`reserve_port`] retries instead.
+    /// Shuts the socket down. Closing the socket is not enough, because a child process that is just starting holds a copy
+    /// of the socket until `exec`. A shutdown frees only TCP ports. For UDP, [`reserve_port`] retries instead.
     fn drop(&mut self) {
         let _ = rustix::net::shutdown(&self.0, Shutdown::Read);
     }
 }
 
 /// The number of attempts to bind a UDP port that seems to be in use, see [`ReservedPort`].
-const UDP_TRIES: usize = 10;
+const UDP_BIND_ATTEMPTS: usize = 10;
 const UDP_RETRY_DELAY: Duration = Duration::from_millis(5);
 
-/// Reserves a port in the calling thread's namespace, in one family. Otherwise a host program could listen on it and never
-/// receive anything, because nftables forwards the packets to the pod. Returns `None` if the kernel does not support the
-/// protocol, in which case no program can use the port either.
+/// Reserves a port of one IP family in the calling thread's namespace. Without the reservation, a host program could listen
+/// on the port and never receive anything, because nftables forwards the packets to the pod.
+///
+/// Returns `None` if the kernel does not support the protocol. Then no other program can use the port either.
 #[expect(
     clippy::disallowed_methods,
-    reason = "for at most 50 ms, and the kernel has no event for it"
+    reason = "the sleeps take at most 50 ms, and the kernel does not signal that a port is free"
 )]
 pub fn reserve_port(binding: Binding, family: IpFamily) -> Result<Option<ReservedPort>, Errno> {
-    for _ in 1..UDP_TRIES {
+    for _ in 1..UDP_BIND_ATTEMPTS {
         match try_reserve_port(binding, family) {
             Err(Errno::ADDRINUSE) if binding.protocol == Protocol::Udp => {
                 std::thread::sleep(UDP_RETRY_DELAY);
@@ -133,10 +134,10 @@ fn try_reserve_port(binding: Binding, family: IpFamily) -> Result<Option<Reserve
         other => other?,
     };
     if kind == SocketType::STREAM {
-        sockopt::set_socket_reuseaddr(&socket, true)?; // else a server that has just ended would still be in the way
+        sockopt::set_socket_reuseaddr(&socket, true)?; // otherwise a server that has just exited would block the port
     }
     if family == IpFamily::V6 {
-        sockopt::set_ipv6_v6only(&socket, true)?; // IPv4 has a socket of its own, or is not the pod's
+        sockopt::set_ipv6_v6only(&socket, true)?; // the IPv4 port is reserved separately, if the pod needs it
     }
     let address = binding.address.unwrap_or(family.address(0));
     rustix::net::bind(&socket, &SocketAddr::new(address, binding.port))?;

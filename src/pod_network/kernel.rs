@@ -1,4 +1,4 @@
-//! Changes the kernel settings (`sysctl`) that pods need for any connection, and logs each change.
+//! Changes the kernel settings (`sysctl`) without which pods cannot connect to anything, and logs each change.
 
 use std::path::Path;
 use std::{fs, io};
@@ -9,11 +9,11 @@ use crate::address::{IpFamily, Ranges};
 use crate::device_names::DEVICE_PREFIX;
 use crate::error::{KernelError, OpenError, Step};
 
-/// Has a folder for each device of the calling thread's namespace, and `all` and `default`.
+/// This directory has a folder for each device of the calling thread's namespace, plus the folders `all` and `default`.
 const IPV6_CONF_DIR: &str = "/proc/sys/net/ipv6/conf";
 const CONNTRACK_MAX_FILE: &str = "/proc/sys/net/netfilter/nf_conntrack_max";
-/// The conntrack limit to set. A 512 MB machine defaults to 4,096, which one busy pod can fill. An entry takes about
-/// 300 bytes.
+/// The limit of tracked connections that Kagero sets. The default on a 512 MB machine is 4,096, which one busy pod can
+/// use up. Each tracked connection takes about 300 bytes.
 const CONNECTIONS: u64 = 131_072;
 
 /// Enables IP forwarding in the families of these ranges, and raises the limit of tracked connections.
@@ -26,7 +26,7 @@ pub fn prepare(ranges: Ranges) -> Result<(), OpenError> {
             IpFamily::V6 => enable_ipv6_forwarding()?,
         }
     }
-    // The file is missing until the kernel tracks a connection, and read-only in a container. The limit then stays lower.
+    // The file is missing until the kernel tracks a connection, and read-only in a container. In both cases the old limit stays.
     let limit = fs::read_to_string(CONNTRACK_MAX_FILE)
         .ok()
         .and_then(|text| text.trim().parse::<u64>().ok());
@@ -41,13 +41,13 @@ pub fn prepare(ranges: Ranges) -> Result<(), OpenError> {
     Ok(())
 }
 
-/// The families that this kernel has, whether the machine uses them or not.
+/// The IP families that this kernel supports, whether the machine uses them or not.
 pub fn families() -> Vec<IpFamily> {
     let ipv6 = Path::new(IPV6_CONF_DIR).exists().then_some(IpFamily::V6);
     std::iter::once(IpFamily::V4).chain(ipv6).collect()
 }
 
-/// Restricts a pod's use of IPv6. Call it for the host's end of the pod's veth, before that is brought up.
+/// Restricts a pod's use of IPv6. `device` is the host's end of the pod's veth, and must not be up yet.
 ///
 /// The device gets no link-local address, and the host ignores the pod's router advertisements (CVE-2020-10749). If the pod
 /// has no IPv6 address, IPv6 is disabled on the device, because no firewall rule would cover its packets.
@@ -61,7 +61,7 @@ pub fn guard_pod_device(device: &str, has_ipv6: bool) -> Result<(), KernelError>
             .map_err(errno)
             .step("set up IPv6 on the pod's device");
     }
-    // The file is absent in a kernel without IPv6, and read-only in a container. IPv4 works in both.
+    // The file is absent in a kernel without IPv6, and read-only in a container. IPv4 works in both cases.
     if let Err(error) = set("disable_ipv6", "1")
         && error.kind() != io::ErrorKind::NotFound
     {
@@ -76,14 +76,14 @@ pub fn errno(error: io::Error) -> Errno {
 }
 
 fn enable_ipv6_forwarding() -> Result<(), OpenError> {
-    let is_on = |device| {
+    let is_ipv6_enabled = |device| {
         has_value(
             &Path::new(IPV6_CONF_DIR).join(device).join("disable_ipv6"),
             "0",
         )
     };
     for device in ["default", "lo"] {
-        match is_on(device) {
+        match is_ipv6_enabled(device) {
             Ok(false) | Err(Errno::NOENT) => return Err(OpenError::NoIpv6),
             other => other.step("read net.ipv6.conf")?,
         };
@@ -99,8 +99,9 @@ fn enable_ipv6_forwarding() -> Result<(), OpenError> {
     Ok(result.step("switch on net.ipv6.conf.all.forwarding")?)
 }
 
-/// When forwarding is switched on, the kernel removes the default routes that routers have advertised, and takes no new
-/// ones, except on devices with `accept_ra=2`. So each device that listens to routers now gets that value first.
+/// Sets `accept_ra=2` on a device that currently accepts router advertisements. Call this before forwarding is enabled.
+///
+/// With forwarding enabled, only devices with `accept_ra=2` keep their advertised default routes and accept new ones.
 fn keep_router_advertisements(device: &fs::DirEntry) -> Result<(), Errno> {
     let name = device.file_name().to_string_lossy().into_owned();
     let accept_ra = device.path().join("accept_ra");
@@ -109,7 +110,7 @@ fn keep_router_advertisements(device: &fs::DirEntry) -> Result<(), Errno> {
     if accepts_advertisements && name != "all" && name != "lo" && !name.starts_with(DEVICE_PREFIX) {
         fs::write(accept_ra, "2").map_err(errno)?;
         tracing::info!(
-            "net.ipv6.conf.{name}.accept_ra is 2 now: routers are still heard with forwarding on"
+            "net.ipv6.conf.{name}.accept_ra is 2 now: router advertisements are still accepted while forwarding is on"
         );
     }
     Ok(())

@@ -1,7 +1,7 @@
-//! Rules of `iptables-legacy` (iptables before 2018). Netlink cannot change them, so this file runs the program itself,
-//! on machines that use it.
+//! Changes the rules of `iptables-legacy` (iptables before 2018). Netlink cannot change these rules, so this module runs
+//! the program `iptables-legacy`, but only on machines that already use that program.
 //!
-//! Older systems such as Ubuntu 20.04 use it, and Docker sets policy DROP on its chain `FORWARD`.
+//! Older systems such as Ubuntu 20.04 use `iptables-legacy`, and Docker sets policy DROP on the chain `FORWARD` there.
 
 use std::fs;
 use std::process::Command;
@@ -10,12 +10,12 @@ use crate::address::IpFamily;
 
 /// How long to wait for the lock of iptables, which other programs hold only for a moment.
 const LOCK_WAIT_SECONDS: &str = "5";
-/// Packets from our devices, and to them.
+/// The options that match packets from (`-i`) and to (`-o`) Kagero's devices.
 const DIRECTIONS: [&str; 2] = ["-i", "-o"];
 
 /// Adds rules that accept packets from and to our devices. If that fails, logs what to do.
 pub fn add_accept_rules(family: IpFamily) {
-    if !is_used(family) {
+    if !has_filter_table(family) {
         return;
     }
     for direction in DIRECTIONS {
@@ -24,15 +24,15 @@ pub fn add_accept_rules(family: IpFamily) {
             let command = format!("{} -I FORWARD {direction} kg+ -j ACCEPT", program(family));
             tracing::warn!(
                 reason,
-                "pods may not reach anybody outside this node: run `{command}`"
+                "pods may not reach anything outside this node: run `{command}`"
             );
         }
     }
 }
 
-/// Removes the rules.
+/// Removes the rules that [`add_accept_rules`] added.
 pub fn remove_accept_rules(family: IpFamily) {
-    if !is_used(family) {
+    if !has_filter_table(family) {
         return;
     }
     for direction in DIRECTIONS {
@@ -40,17 +40,17 @@ pub fn remove_accept_rules(family: IpFamily) {
     }
 }
 
-/// Whether the calling thread's namespace has such rules. Reads `/proc`, because running the program would create its
-/// tables.
-fn is_used(family: IpFamily) -> bool {
+/// Whether the calling thread's namespace has the legacy table `filter`. This reads `/proc`, because running
+/// `iptables-legacy` would create the table.
+fn has_filter_table(family: IpFamily) -> bool {
     let tables = fs::read_to_string(format!(
         "/proc/thread-self/net/{}_tables_names",
-        name(family)
+        program_prefix(family)
     ));
     tables.is_ok_and(|tables| tables.lines().any(|table| table == "filter"))
 }
 
-fn name(family: IpFamily) -> &'static str {
+fn program_prefix(family: IpFamily) -> &'static str {
     match family {
         IpFamily::V4 => "ip",
         IpFamily::V6 => "ip6",
@@ -58,7 +58,7 @@ fn name(family: IpFamily) -> &'static str {
 }
 
 fn program(family: IpFamily) -> String {
-    format!("{}tables-legacy", name(family))
+    format!("{}tables-legacy", program_prefix(family))
 }
 
 fn run(family: IpFamily, action: &str, direction: &str) -> Result<(), String> {

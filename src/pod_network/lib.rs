@@ -1,7 +1,7 @@
 //! A pod's network on its node: a veth into the pod's namespace, an address, routes, outbound NAT, and host ports.
 //!
 //! This crate configures the kernel by netlink. It has no daemon and does not need the programs `ip`, `iptables`, `nft`
-//! and `conntrack`. It runs `iptables-legacy` only on machines that use it.
+//! and `conntrack`. It runs `iptables-legacy` only on machines that already use that program.
 //!
 //! | modules, lowest first | purpose |
 //! |---|---|
@@ -14,8 +14,8 @@
 //! | `network` | [`PodNetwork`]: the pods of one node |
 //! | `services` | [`Services`]: connections to a ClusterIP or node port go to one of the endpoints |
 //! | `policies` | [`Policies`]: enforces NetworkPolicies |
-//! | `overlay`, `wireguard` | the tunnels to pods on other machines: VXLAN, and the encrypted one |
-//! | `node_routes` | [`NodeRoutes`]: the route to each other machine's pods, through a tunnel or plain |
+//! | `overlay`, `wireguard` | the tunnels to pods on other machines: VXLAN, and WireGuard (encrypted) |
+//! | `node_routes` | [`NodeRoutes`]: the route to each other machine's pods, with or without a tunnel |
 //! | `host_firewall` | [`HostFirewall`]: detects when ufw, firewalld or the like drops pods' packets |
 //! | `dns` | [`DnsServer`]: DNS for pods; independent of the other modules, and the only one that needs tokio |
 //!

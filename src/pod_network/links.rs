@@ -48,7 +48,7 @@ mod link {
     pub const VXLAN_GPE: u16 = 27;
     /// Within a veth's data: the other end.
     pub const VETH_PEER: u16 = 1;
-    /// Within [`PROTOCOLS`], IPv4's: the settings known as `net.ipv4.conf.DEVICE.…`.
+    /// Within the IPv4 part of [`PROTOCOLS`]: the settings known as `net.ipv4.conf.DEVICE.…`.
     pub const SETTINGS: u16 = 1;
     /// `IFF_UP`.
     pub const UP: u32 = 1;
@@ -67,7 +67,7 @@ mod attribute {
     pub const SOURCE: u16 = 7;
     pub const TUNNEL_KIND: u16 = 21;
     pub const TUNNEL: u16 = 22;
-    /// Within [`TUNNEL`]: the number in the tunnel's header, and the machine at its end.
+    /// Within [`TUNNEL`]: the id in the tunnel's header, and the remote machine's address.
     pub const TUNNEL_ID: u16 = 1;
     pub const TUNNEL_END: u16 = 2;
     /// Within [`TUNNEL`]: this machine's address, and whether packets have a checksum.
@@ -109,7 +109,7 @@ pub struct Link {
 pub struct Veth<'a> {
     /// The end in this namespace.
     pub name: &'a str,
-    /// Its Ethernet address. It is set explicitly because systemd-udevd would later change a random one.
+    /// The Ethernet address of this end. It is set explicitly, because systemd-udevd would later replace a random address.
     pub address: LinkAddress,
     /// The other end's name.
     pub peer_name: &'a str,
@@ -152,12 +152,12 @@ impl Route {
     }
 }
 
-/// The links of the namespace in which it was opened.
+/// Access to the links, addresses and routes of one network namespace.
 #[derive(Debug)]
 pub struct Links(Socket);
 
 impl Links {
-    /// Opens the calling thread's namespace.
+    /// Opens a netlink socket in the calling thread's network namespace.
     pub fn open() -> Result<Self, Errno> {
         Socket::open(Family::Route).map(Self)
     }
@@ -176,7 +176,7 @@ impl Links {
             .collect())
     }
 
-    /// One device.
+    /// Finds a device by name.
     pub fn find(&mut self, name: &str) -> Result<Option<Link>, Errno> {
         let name_attribute = Attributes::new().text(link::NAME, name);
         match self.0.query(&Message::new(
@@ -207,7 +207,7 @@ impl Links {
             .collect())
     }
 
-    /// The same as [`routes`](Self::routes), in the family of each of these addresses.
+    /// Calls [`routes`](Self::routes) for the family of each address, and joins the results.
     pub fn routes_in_families_of(&mut self, addresses: &[IpAddr]) -> Result<Vec<Route>, Errno> {
         let mut all = Vec::new();
         for address in addresses {
@@ -216,7 +216,7 @@ impl Links {
         Ok(all)
     }
 
-    /// Creates both ends of a veth, down. Refused with `EEXIST` if one of the names is taken.
+    /// Creates both ends of a veth, without bringing them up. Fails with `EEXIST` if one of the names is taken.
     pub fn create_veth(&mut self, veth: &Veth) -> Result<(), NetlinkError> {
         let end = |name, address: &LinkAddress| {
             let name_attribute = Attributes::new()
@@ -284,8 +284,8 @@ impl Links {
         ignore_errno(removed, Errno::NODEV)
     }
 
-    /// Like [`remove`](Self::remove) for several devices. This is faster, because the kernel waits only once for packets
-    /// in flight.
+    /// Like [`remove`](Self::remove) for several devices. This is faster than one call per device, because the kernel waits
+    /// only once for packets in flight.
     pub fn remove_all(&mut self, names: &[String]) -> Result<(), NetlinkError> {
         if let [name] = names {
             return self.remove(name);
@@ -360,7 +360,7 @@ impl Links {
         )])
     }
 
-    /// Adds a route, in place of one for the same destination.
+    /// Adds a route. An existing route with the same destination is replaced.
     pub fn add_route(&mut self, route: &Route) -> Result<(), NetlinkError> {
         self.0.perform(&[route_message(
             kind::NEW_ROUTE,
@@ -385,7 +385,7 @@ impl Links {
             .perform(&[unreachable_message(kind::NEW_ROUTE, request_flags, range)])
     }
 
-    /// Removes that route. Succeeds if it does not exist.
+    /// Removes the route that `add_unreachable_route` added. Succeeds if the route does not exist.
     pub fn remove_unreachable_route(&mut self, range: Range) -> Result<(), NetlinkError> {
         let removed = self
             .0
@@ -403,7 +403,7 @@ impl Links {
             .perform(&[Message::new(kind::SET_LINK, flags::ACK, &body, &attributes)])
     }
 
-    /// Creates a WireGuard device, down, unless it exists. Refused with `EOPNOTSUPP` if the kernel has no WireGuard.
+    /// Creates a WireGuard device unless it exists. Does not bring it up. Fails with `EOPNOTSUPP` if the kernel has no WireGuard.
     pub fn create_wireguard(&mut self, name: &str) -> Result<(), NetlinkError> {
         let info = Attributes::new().text(link::INFO_KIND, "wireguard");
         let attributes = Attributes::new()
@@ -476,7 +476,7 @@ fn with_tunnel(route: Attributes, start: Option<IpAddr>, end: IpAddr) -> Attribu
         tunnel = tunnel.bytes(attribute::TUNNEL_START, &octets(start));
     }
     if end.is_ipv6() {
-        // The other machine drops every UDP packet in IPv6 that has no checksum.
+        // IPv6 requires a UDP checksum. The other machine would drop packets that have none.
         tunnel = tunnel.bytes(attribute::TUNNEL_FLAGS, &CHECKSUM.to_be_bytes());
     }
     let kind = if end.is_ipv6() { IN_IPV6 } else { IN_IPV4 };
@@ -493,12 +493,12 @@ fn unreachable_message(kind: u16, flags: u16, range: Range) -> Message {
     Message::new(kind, flags, &body, &attributes)
 }
 
-/// The VXLAN network identifier. All clusters use the same one, because access is controlled by address.
+/// The VXLAN network identifier. All clusters use the same identifier, because packets are filtered by the sender's address.
 const VXLAN_ID: u64 = 7;
 
-fn ignore_errno(result: Result<(), NetlinkError>, harmless: Errno) -> Result<(), NetlinkError> {
+fn ignore_errno(result: Result<(), NetlinkError>, ignored: Errno) -> Result<(), NetlinkError> {
     match result {
-        Err(error) if error.errno == harmless => Ok(()),
+        Err(error) if error.errno == ignored => Ok(()),
         other => other,
     }
 }
@@ -534,7 +534,7 @@ fn read_route(family: IpFamily, response: &[u8]) -> Option<Route> {
     const CACHED: u32 = 0x200;
     let (body, attributes) = body_and_attributes(response, ROUTE_BODY_BYTES);
     let flags = u32::from_ne_bytes(body.get(8..)?.try_into().ok()?);
-    // A kernel that does not have the family lists the routes of all others.
+    // Check the family, because a kernel that does not support it returns the routes of all other families.
     let is_main_unicast = body[0] == family.number()
         && body[4] == TABLE_MAIN
         && body[7] == UNICAST

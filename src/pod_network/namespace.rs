@@ -13,12 +13,12 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 pub struct Namespace(File);
 
 impl Namespace {
-    /// Opens a namespace's file: `/proc/PID/ns/net`, or where one is mounted.
+    /// Opens a namespace's file: `/proc/PID/ns/net`, or a path at which a namespace is mounted.
     pub fn open(path: &Path) -> io::Result<Self> {
         File::open(path).map(Self)
     }
 
-    /// The calling thread's own.
+    /// Opens the calling thread's network namespace.
     pub fn current() -> io::Result<Self> {
         Self::open(Path::new("/proc/thread-self/ns/net"))
     }
@@ -34,7 +34,8 @@ impl Namespace {
         Ok((own.dev(), own.ino()) == (other.dev(), other.ino()))
     }
 
-    /// Runs `work` inside the namespace on a temporary thread, so that a failure cannot leave a thread in the wrong one.
+    /// Runs `work` inside the namespace. A temporary thread is used, so that a failure cannot leave a long-lived thread in the
+    /// wrong namespace.
     pub fn run_inside<T: Send>(&self, work: impl FnOnce() -> T + Send) -> io::Result<T> {
         let enter = || move_into_link_name_space(self.0.as_fd(), Some(LinkNameSpaceType::Network));
         std::thread::scope(|scope| {

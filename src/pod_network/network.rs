@@ -1,8 +1,8 @@
 //! [`PodNetwork`]: connects and disconnects the pods of one node.
 //!
-//! All state is stored in the kernel: a pod's address in its device's name, its id in the device's alias, host ports as
-//! elements of the node's nftables table. So a process that was killed at any point leaves nothing that its successor
-//! cannot find.
+//! All state is stored in the kernel. A device's name contains the pod's address, and its alias contains the pod's id. Host
+//! ports are elements of the node's nftables table. So if the process is killed at any point, the next process can find
+//! everything that was set up.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv6Addr};
@@ -27,8 +27,8 @@ use crate::{host_firewall, kernel, legacy_iptables, node_routes, overlay, polici
 
 /// The pods' network of one node.
 ///
-/// It works in the network namespace of the thread that opened it, whichever thread calls later. Several nodes may share a
-/// machine, each with a name and a range of its own; two processes with the same name may not.
+/// All methods act on the network namespace in which `open` was called, even from other threads. Several nodes may share a
+/// machine if each node has its own name and range. Two processes must not use the same node name.
 ///
 /// A pod has an address in each of the node's ranges. Functions that take or return one address use the first range.
 ///
@@ -54,12 +54,12 @@ struct State {
     cloud: BTreeSet<IpAddr>,
     /// Host ports with the sockets that hold them.
     forwardings: BTreeMap<Forwarding, Option<ReservedPort>>,
-    /// The nftables generation at which the table was last seen complete.
+    /// The nftables generation (a change counter) at which the node's table was last found complete.
     generation: u32,
 }
 
 impl PodNetwork {
-    /// Makes the machine ready for the pods of a node, and finds those that an earlier process attached.
+    /// Prepares the machine for the pods of a node, and finds the pods that an earlier process attached.
     ///
     /// `ranges` are the node's `podCIDRs`; the second address of each becomes the pods' gateway. `node` distinguishes
     /// nodes on one machine. `underlay` is the IP family between machines, which determines the tunnel's overhead.
@@ -138,12 +138,12 @@ impl PodNetwork {
         self.wiring.ranges
     }
 
-    /// The node's own address in its pods' first range: their gateway, and where a DNS server for them may listen.
+    /// The node's own address in the first range. Pods use it as their gateway, and their DNS server may listen there.
     pub fn gateway(&self) -> IpAddr {
         gateway(self.ranges().first())
     }
 
-    /// All addresses of the pod or gateway with this first address, in the order of the ranges.
+    /// Given the first address of a pod or of the gateway, returns its address in each range, in order.
     pub fn addresses(&self, first: IpAddr) -> Vec<IpAddr> {
         self.ranges().addresses(first).collect()
     }
@@ -162,8 +162,8 @@ impl PodNetwork {
     /// Connects a pod: afterwards its network namespace has loopback, `eth0` with its addresses, and routes. Returns the
     /// first address.
     ///
-    /// `namespace` is a file such as `/proc/PID/ns/net`, or where one is mounted. A fixed address must be free. To attach a
-    /// pod again is no error: it keeps its address, also if its namespace is a new one.
+    /// `namespace` is a file such as `/proc/PID/ns/net`, or a mount of such a file. `fixed` requests a specific free address.
+    /// Attaching a pod again is allowed. The pod then keeps its address, even if its namespace is new.
     pub fn attach(
         &self,
         namespace: &Path,
@@ -202,7 +202,7 @@ impl PodNetwork {
         Ok(address)
     }
 
-    /// Finds a free address that no other node's pod has either, and connects the pod.
+    /// Finds a free address that no pod of another node uses, and connects the pod.
     fn connect_new_pod(
         &self,
         state: &mut State,
@@ -259,7 +259,7 @@ impl PodNetwork {
         Ok(address)
     }
 
-    /// Allows or denies a pod access to the cloud's metadata service, which treats it as the machine. Denied by default.
+    /// Allows or denies a pod access to the cloud's metadata service, which hands out the machine's identity. Denied by default.
     pub fn set_metadata_access(&self, pod: &str, is_allowed: bool) -> Result<(), KernelError> {
         let mut state = self.state();
         let address = state.pods.get(pod).copied();
@@ -326,7 +326,7 @@ impl PodNetwork {
         Ok(())
     }
 
-    /// Holds a port on the host, from whichever namespace the caller's thread is in.
+    /// Reserves a port in the host's network namespace, even if the calling thread is in another namespace.
     fn reserve_port(
         &self,
         (binding, family): (Binding, IpFamily),
@@ -368,22 +368,22 @@ impl PodNetwork {
     /// Restores our rules and the gateway's address if another program has removed them. Returns true if something was
     /// missing.
     ///
-    /// `nft flush ruleset`, restarting `nftables.service`, `firewalld --reload` and `ufw enable` remove the rules, and `ip addr
-    /// flush dev lo` the address. The check takes about 10 µs if nothing has changed. Call it every two seconds.
+    /// The rules are removed by `nft flush ruleset`, a restart of `nftables.service`, `firewalld --reload` and `ufw enable`.
+    /// The address is removed by `ip addr flush dev lo`. Call this every two seconds; it takes 10 µs if nothing has changed.
     pub fn repair(&self) -> Result<bool, KernelError> {
         let state = &mut *self.state();
         let pods = state.pods.values().copied();
-        let had_no_gateway = self.wiring.restore_gateways(&mut state.links, pods)?;
+        let was_gateway_lost = self.wiring.restore_gateways(&mut state.links, pods)?;
         if state.firewall.generation().step("read nftables")? == state.generation {
-            return Ok(had_no_gateway);
+            return Ok(was_gateway_lost);
         }
-        let was_missing = state.load_if_missing()?;
-        let lacked_accept = state
+        let was_table_lost = state.load_if_missing()?;
+        let was_accept_lost = state
             .firewall
             .add_accept_rules()
             .step("accept pods in iptables' chain FORWARD")?;
         state.generation = state.firewall.generation().step("read nftables")?;
-        Ok(had_no_gateway || was_missing || lacked_accept)
+        Ok(was_gateway_lost || was_table_lost || was_accept_lost)
     }
 
     /// Removes this node's whole network from the machine. Use it when the node will not run again.
@@ -417,7 +417,7 @@ impl PodNetwork {
         if is_shared {
             return Ok(());
         }
-        // The kernel removes the route to Services with the address (IPv4) or the device (IPv6).
+        // The kernel removes the route to Services by itself: for IPv4 together with the address, for IPv6 with the device.
         for device in [VXLAN_DEVICE, WIREGUARD_DEVICE, services::DEVICE] {
             state
                 .links
@@ -451,16 +451,16 @@ impl PodNetwork {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("no operation panics")
+        self.state.lock().expect("no lock holder panics")
     }
 
     fn detach_queue(&self) -> MutexGuard<'_, BTreeSet<String>> {
-        self.detach_queue.lock().expect("no operation panics")
+        self.detach_queue.lock().expect("no lock holder panics")
     }
 }
 
 impl State {
-    /// Loads the node's table if another program has flushed it. True if so.
+    /// Loads the node's table again if another program has removed it. Returns true if the table was missing.
     fn load_if_missing(&mut self) -> Result<bool, KernelError> {
         if self.firewall.is_loaded().step("read nftables")? {
             return Ok(false);
@@ -515,7 +515,7 @@ impl State {
         self.delete_flows(&forwardings)
     }
 
-    /// Deletes the tracked flows of removed host ports. Only for UDP, because scanning all connections takes the kernel
+    /// Deletes the tracked UDP flows of removed host ports. TCP is skipped, because scanning all connections takes the kernel
     /// about 10 ms, and a TCP client notices by itself that its server is gone.
     fn delete_flows(&mut self, removed: &[Forwarding]) -> Result<(), KernelError> {
         let by_udp = removed
@@ -530,7 +530,7 @@ impl State {
         Ok(())
     }
 
-    /// Undoes a partly failed attach. Logs an error if that fails too.
+    /// Undoes the steps of a failed `attach`. Logs a warning if undoing a step fails too.
     fn clean_up(&mut self, address: IpAddr) {
         let device = self
             .links
@@ -541,7 +541,7 @@ impl State {
             .remove_pods(&[address], &[])
             .step("write nftables");
         for error in [device, element].into_iter().filter_map(Result::err) {
-            tracing::warn!(%address, %error, "a pod's connection failed, and so did removing what there was of it");
+            tracing::warn!(%address, %error, "cannot clean up after a failed attempt to connect a pod");
         }
         self.free.release(address);
     }
@@ -555,8 +555,8 @@ impl State {
     }
 }
 
-/// Maps each host port to the pod's addresses in the family of the host's address, or to all if the port has none.
-/// `0.0.0.0` and `::` stand for all addresses of one family.
+/// Pairs each host port with the pod's address of the same IP family. A host port without an address is paired with all
+/// of the pod's addresses. `0.0.0.0` and `::` stand for all host addresses of one family.
 fn forwardings(ports: &[HostPort], pod: &[IpAddr]) -> Result<BTreeSet<Forwarding>, PublishError> {
     let mut all = BTreeSet::new();
     for &HostPort { host, pod_port } in ports {

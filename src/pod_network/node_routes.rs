@@ -1,4 +1,5 @@
-//! [`NodeRoutes`]: the routes to the pods of other machines. Each uses the overlay, WireGuard, or a plain route.
+//! [`NodeRoutes`]: the routes to the pods of other machines. A route goes through the overlay (VXLAN), through WireGuard,
+//! or through no tunnel at all (a "plain" route).
 //!
 //! ```nft
 //! table ip kagero_routes {
@@ -11,7 +12,8 @@
 //! }
 //! ```
 //!
-//! These rules drop packets that must be encrypted but cannot be, and preserve pod addresses on plain routes.
+//! These rules drop unencrypted packets to and from pods that require WireGuard. They also keep packets on plain routes
+//! from being masqueraded.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv6Addr};
@@ -43,9 +45,9 @@ const R0: Register = Register(0);
 pub enum Way {
     /// In UDP, not encrypted (VXLAN).
     Overlay,
-    /// Without a tunnel. The machine must share a network with this one, and have an address in the pods' family.
+    /// Without a tunnel. The other machine must share a network with this machine, and have an address in the pods' family.
     Direct,
-    /// Encrypted for the owner of this key. Without a key they are dropped.
+    /// Encrypted with the other machine's public key. If that key is unknown (`None`), the packets are dropped.
     WireGuard(Option<PublicKey>),
 }
 
@@ -61,16 +63,17 @@ pub struct RouteOptions {
     pub wireguard_port: u16,
     /// `None` if this machine has no WireGuard.
     pub key: Option<WireGuardKey>,
-    /// The ranges of all pods of the cluster, if no packet for one may ever leave this machine in plain text. Then packets for
-    /// addresses that no peer has are dropped, too.
+    /// Set if packets for pods must never leave this machine unencrypted. Holds the pod ranges of the whole cluster. Packets
+    /// for addresses in these ranges that belong to no peer are then dropped.
     pub always_encrypted: Option<Ranges>,
-    /// The IPv6 address by which the other machines know this one, if it is assigned to a local device.
+    /// The IPv6 address that other machines use for this machine. Set only if a local device has that address.
     pub own_ipv6: Option<Ipv6Addr>,
 }
 
-/// Routes to the pods of other machines. If several nodes share a machine, one of them keeps the routes for all.
+/// Routes to the pods of other machines. If several nodes share a machine, one node manages the routes for all of them.
 ///
-/// A device is brought up when the first peer needs it. After an error the kernel's state is unknown, so open a new one.
+/// A tunnel device is brought up when the first peer needs it. After an error the kernel's state is unknown, so the caller
+/// must open a new `NodeRoutes`.
 #[derive(Debug)]
 pub struct NodeRoutes {
     links: Links,
@@ -225,7 +228,7 @@ impl NodeRoutes {
             .map_or(Ok(()), |wireguard| wireguard.set_peers(peers))
     }
 
-    /// Writes the routes through WireGuard and the plain ones, where they differ from the kernel's.
+    /// Updates the kernel's WireGuard routes and plain routes. Routes that are already correct are not written again.
     fn write_routes(&mut self) -> Result<(), KernelError> {
         let existing = self
             .links
@@ -247,7 +250,7 @@ impl NodeRoutes {
                     .as_ref()
                     .is_err_and(|error| error.errno == Errno::INVAL);
                 if let Some(address) = route.gateway.filter(|_| is_invalid) {
-                    // For example a broadcast address. One node's invalid address must not break the routes to the others.
+                    // The kernel refuses this next hop, e.g. a broadcast address. One bad node must not break the other routes.
                     self.unreachable_peers.insert(address);
                 } else {
                     added.step("add the route to a node")?;
@@ -280,10 +283,10 @@ impl NodeRoutes {
                     Route::direct(*range, wireguard.device)
                 }
                 (Way::Direct, _) => {
-                    let containing = networks
+                    let peer_networks = networks
                         .iter()
                         .filter(|route| route.destination.contains(*address));
-                    let Some(network) = containing.max_by_key(|route| route.destination.prefix())
+                    let Some(network) = peer_networks.max_by_key(|route| route.destination.prefix())
                     else {
                         self.unreachable_peers.insert(*address);
                         continue;
@@ -323,7 +326,7 @@ impl NodeRoutes {
         }
         let mut table = with_chains(table.recreate_table(), wireguard::mtu(self.mtu));
         let tunnel = format!("{}\0", WIREGUARD_DEVICE);
-        let drop_unless = |device| {
+        let drop_unless_wireguard = |device| {
             [
                 meta(device, R0),
                 differs(R0, tunnel.as_bytes()),
@@ -331,9 +334,9 @@ impl NodeRoutes {
             ]
         };
         if let Some(pods) = self.options.always_encrypted.and_then(|all| all.of(family)) {
-            table = table.add_rule("leaving", &drop_to_unknown(pods));
+            table = table.add_rule("leaving", &drop_unencrypted_to_pods(pods));
         }
-        // By way and length of prefix.
+        // Group the ranges by (is a plain route, prefix length). Each group becomes one nftables set.
         let mut sets: BTreeMap<(bool, u8), Vec<Range>> = BTreeMap::new();
         for (range, (_, way)) in &self.peers {
             if *way != Way::Overlay && range.family() == family {
@@ -365,11 +368,11 @@ impl NodeRoutes {
                 table
                     .add_rule(
                         "arriving",
-                        &[is_in(source), drop_unless(Meta::InputDevice)].concat(),
+                        &[is_in(source), drop_unless_wireguard(Meta::InputDevice)].concat(),
                     )
                     .add_rule(
                         "leaving",
-                        &[is_in(destination), drop_unless(Meta::OutputDevice)].concat(),
+                        &[is_in(destination), drop_unless_wireguard(Meta::OutputDevice)].concat(),
                     )
             };
         }
@@ -377,8 +380,8 @@ impl NodeRoutes {
     }
 }
 
-/// Adds the chains, and a rule that clamps TCP's MSS to WireGuard's MTU. The pods' own MTU is larger, and outside clients
-/// may never receive the kernel's ICMP "packet too big" message.
+/// Adds the chains, and a rule that lowers TCP's segment size (MSS) to fit WireGuard's MTU. The rule is needed because the
+/// pods' MTU is larger, and outside clients may never receive the kernel's ICMP "packet too big" message.
 fn with_chains(table: Transaction, mtu: u32) -> Transaction {
     let hook = |kind, point, priority| {
         Some(Hook {
@@ -402,8 +405,8 @@ fn with_chains(table: Transaction, mtu: u32) -> Transaction {
         .add_chain(LAST_CHAIN, hook("nat", Point::PostRouting, 99))
 }
 
-/// Drops packets for these pods that would leave by a device of the host, such as that of the default route.
-fn drop_to_unknown(pods: Range) -> Vec<Expression> {
+/// Drops packets for the range `pods` that would leave by a device that is not Kagero's, e.g. by the default route.
+fn drop_unencrypted_to_pods(pods: Range) -> Vec<Expression> {
     let to_pods = compare_range(Part::Destination(pods.family()), equal, pods, R0);
     let by_other_devices = [
         meta(Meta::OutputDevice, R0),
@@ -423,7 +426,8 @@ pub fn remove_plain(links: &mut Links, gateway: IpAddr) -> Result<(), KernelErro
         .step("remove the route to a node")
 }
 
-/// Whether a route is a plain one to another machine's pods. Only those have a next hop and a pod gateway as source.
+/// Whether a route is a plain route to another machine's pods. Only such routes have both a next hop and the pods' gateway
+/// as their source address.
 fn is_plain(route: &Route, gateways: &[IpAddr]) -> bool {
     route.gateway.is_some()
         && route

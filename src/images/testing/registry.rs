@@ -1,4 +1,5 @@
-//! Registries for tests: a scriptable fake that can also misbehave, and a function that pushes to a real one.
+//! Image registries for tests. [`Server`] is a fake registry whose answers the test chooses, including broken answers.
+//! `DockerRegistry::push` uploads an image to a real registry.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -14,22 +15,22 @@ pub(crate) use super::docker_registry::DockerRegistry;
 use super::{Tar, run};
 use crate::digest::Digest;
 
-/// An image as a registry has it.
+/// An image in the form in which a registry stores it.
 pub(crate) struct PackedImage {
     pub manifest: Vec<u8>,
-    /// Configuration and layers.
+    /// The image's configuration and layers, by digest.
     pub blobs: BTreeMap<Digest, Vec<u8>>,
     /// The digest of its configuration.
     pub id: Digest,
 }
 
 impl PackedImage {
-    /// An image of these layers, compressed with gzip.
+    /// Builds an image from `layers`, and compresses each layer with gzip.
     pub fn new(layers: &[Tar]) -> Self {
         Self::for_platform(layers, std::env::consts::ARCH)
     }
 
-    /// An image for an architecture, given by Rust's name for it.
+    /// Builds an image for `architecture`, which is Rust's name for the processor type, e.g. `x86_64`.
     pub fn for_platform(layers: &[Tar], architecture: &str) -> Self {
         let architecture = match architecture {
             "x86_64" => "amd64",
@@ -85,7 +86,7 @@ impl PackedImage {
 pub(crate) struct Request {
     pub method: String,
     pub path: String,
-    /// By name in lower case.
+    /// The header values, by header name in lower case.
     pub headers: BTreeMap<String, String>,
     pub body: String,
 }
@@ -104,7 +105,7 @@ pub(crate) struct Answer {
     status: u16,
     headers: Vec<(String, String)>,
     body: Vec<u8>,
-    /// The number of body bytes after which the connection breaks, and how long it stalls before that.
+    /// If set, the server sends only this many bytes of the body, waits for this duration, and closes the connection.
     interruption: Option<(usize, Duration)>,
 }
 
@@ -165,7 +166,7 @@ impl Answer {
         writer.flush()?;
         #[expect(
             clippy::disallowed_methods,
-            reason = "a server that says nothing is what is tested"
+            reason = "the test needs a server that stalls"
         )]
         std::thread::sleep(stall_duration);
         Ok(())
@@ -183,7 +184,7 @@ impl Server {
     #[expect(
         clippy::disallowed_methods,
         clippy::disallowed_types,
-        reason = "the other side of a real network"
+        reason = "the tests need a server on a real socket"
     )]
     pub fn start(handler: impl Fn(&Request) -> Answer + Send + Sync + 'static) -> Self {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();

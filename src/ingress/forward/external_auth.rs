@@ -1,7 +1,8 @@
 //! External authentication (`auth-url`): asks another server, such as oauth2-proxy or Authelia, whether a request may
 //! pass. nginx calls this `auth_request`.
 //!
-//! The request passes only if that server answers with success. Without an answer it is refused.
+//! The request passes only if the authentication server answers with success. If the server does not answer, the
+//! request is refused.
 
 use std::fmt::Write;
 use std::sync::Arc;
@@ -14,15 +15,15 @@ use super::{
     Client, Forwarder, normalize_host, remove_header_spellings, reply, rewrite_headers_for_backend,
 };
 use crate::State;
-use crate::bodies::{ResponseBody, Source};
+use crate::bodies::{ResponseBody, ClientBody};
 use crate::path::normalize;
 use crate::table::{ExternalAuth, Route, RouteMatch};
 
-/// Headers that describe the client's request to that server, named as in ingress-nginx.
+/// Headers that describe the client's request to the authentication server. ingress-nginx uses the same names.
 const ORIGINAL_URL: HeaderName = HeaderName::from_static("x-original-url");
 const ORIGINAL_METHOD: HeaderName = HeaderName::from_static("x-original-method");
 const REDIRECT: HeaderName = HeaderName::from_static("x-auth-request-redirect");
-/// The query parameter with the address to which the sign-in page returns.
+/// The query parameter that tells the sign-in page where to send the user after signing in.
 const RETURN_PARAMETER: &str = "rd";
 /// The variables, written after a `$`, that the authentication and sign-in URLs may contain. If one name is a prefix of
 /// another, the longer one must come first.
@@ -36,7 +37,7 @@ const VARIABLES: [&str; 7] = [
     "scheme",
 ];
 
-/// The client's request, whose parts replace the variables in [`ExternalAuth`]'s addresses.
+/// The parts of the client's request that replace the variables in the URLs of [`ExternalAuth`].
 struct OriginalRequest<'a> {
     host: &'a str,
     path: &'a str,
@@ -51,7 +52,8 @@ pub(crate) struct AuthHeaders {
 }
 
 impl AuthHeaders {
-    /// Sets these headers, and removes those of the same names that the client sent.
+    /// Adds the authentication server's headers to the request for the backend. Headers of the same names that the client
+    /// sent are removed.
     pub(crate) fn apply_to_request(&self, headers: &mut HeaderMap) {
         for (name, value) in &self.for_backend {
             remove_header_spellings(headers, &[name.as_str()]);
@@ -61,7 +63,7 @@ impl AuthHeaders {
         }
     }
 
-    /// Adds the server's cookies, because it may have renewed the client's session.
+    /// Adds the authentication server's cookies to the response, because that server may have renewed the client's session.
     pub(crate) fn apply_to_response(self, headers: &mut HeaderMap) {
         for cookie in self.cookies {
             headers.append(header::SET_COOKIE, cookie);
@@ -70,8 +72,10 @@ impl AuthHeaders {
 }
 
 impl ExternalAuth {
-    /// Parses the settings. `url` begins with `http://` or `https://`, and `server` builds the route for its scheme and
-    /// host. `response_headers` is a comma-separated list. Returns `None` if an argument is malformed.
+    /// Parses the settings. Returns `None` if an argument is malformed.
+    ///
+    /// `url` begins with `http://` or `https://`. `response_headers` is a comma-separated list. The function `server` gets
+    /// the URL's scheme and host, and builds the route to the authentication server.
     pub fn new(
         url: &str,
         sign_in: Option<&str>,
@@ -114,14 +118,14 @@ impl ExternalAuth {
         })
     }
 
-    /// The address of the sign-in page, with the address to return to.
+    /// The URL of the sign-in page. It includes the client's original URL, so that the page can send the user back.
     fn sign_in_url(&self, original: &OriginalRequest) -> Option<HeaderValue> {
         let mut location = original.expand(self.sign_in.as_ref()?);
-        let has_return = location
+        let has_return_url = location
             .split(['?', '&'])
             .skip(1)
             .any(|parameter| parameter.starts_with("rd="));
-        if !has_return {
+        if !has_return_url {
             let return_url = escape(&original.url());
             let separator = if location.contains('?') { '&' } else { '?' };
             // Writing to a `String` cannot fail.
@@ -131,15 +135,15 @@ impl ExternalAuth {
     }
 }
 
-/// Whether a host with or without a port is a Service's name, like `auth.default.svc` or `auth.default.svc.cluster.local`.
+/// Whether `host` names a Service, like `auth.default.svc` or `auth.default.svc.cluster.local`. A port is ignored.
 fn is_service(host: &str) -> bool {
     normalize_host(host).split('.').nth(2) == Some("svc")
 }
 
-/// The variable with which a text begins.
+/// The name of the variable at the start of `text`, which begins with `$`. `None` if the variable is unknown.
 fn leading_variable(text: &str) -> Option<&'static str> {
-    let mut known = VARIABLES.iter().copied();
-    known.find(|name| text[1..].starts_with(name))
+    let mut variables = VARIABLES.iter().copied();
+    variables.find(|name| text[1..].starts_with(name))
 }
 
 /// Percent-encodes everything but letters, digits and `-._~`.
@@ -211,10 +215,10 @@ impl Forwarder {
             .or(auth.server.as_ref());
         let route =
             route.ok_or_else(|| unavailable(format!("no Ingress leads to {auth_host}{path}")))?;
-        // A server that itself needs authentication could cause an endless loop of requests.
+        // An authentication server that itself needs authentication could cause an endless loop of requests.
         if route.external_auth.is_some() || route.users.is_some() || route.closed.is_some() {
             return Err(unavailable(format!(
-                "{} does not answer everybody",
+                "{} is closed, or needs authentication itself",
                 route.name
             )));
         }
@@ -222,7 +226,7 @@ impl Forwarder {
             return Err(unavailable(format!("{} has no ready endpoint", route.name)));
         }
         let parts = auth_request(request, &original, &auth_host, client);
-        let body = Source::empty();
+        let body = ClientBody::empty();
         let response = self.try_endpoints(route, &parts, &path, &body).await?;
         if !response.status().is_success() {
             let name = &route.name;
@@ -241,7 +245,7 @@ impl Forwarder {
 }
 
 impl State {
-    /// The route to the authentication server, if an Ingress has one. Rules without a host match only if the host comes
+    /// Finds an Ingress rule that leads to the authentication server. Rules without a host count only if `host` was taken
     /// from the client's request (`is_client_chosen`).
     fn find_auth_server(
         &self,
@@ -287,7 +291,7 @@ fn auth_request<B>(
     parts
 }
 
-/// The answer to a client that may not pass.
+/// Builds the response for a client that the authentication server has refused. `name` is the server's name.
 fn refusal<B>(
     auth: &ExternalAuth,
     original: &OriginalRequest,
@@ -333,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_have_the_variables_of_nginx() {
+    fn nginx_variables_in_urls_are_expanded() {
         let original = OriginalRequest {
             host: "App.example.com:8443",
             path: "/a?b=c d",
@@ -370,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_that_clients_choose_is_never_looked_up() {
+    fn a_host_that_the_client_chooses_gets_no_direct_route() {
         let fixed = auth("https://auth.example.com:9091/api?x=1", None).unwrap();
         assert_eq!(fixed.server.unwrap().name, "https auth.example.com:9091");
         assert_eq!(fixed.path, "/api?x=1");

@@ -1,7 +1,7 @@
 //! A node's DNS server for its pods. It answers Kubernetes names from memory, and forwards all other queries to the
 //! host's resolver.
 //!
-//! There is no cache, because the host's resolver has one. Zone transfers are not supported.
+//! The server has no cache, because the host's resolver already caches. Zone transfers are not supported.
 
 mod records;
 mod server;

@@ -21,7 +21,7 @@ const ALIASES_MAX: usize = 8;
 
 /// Why a text is not a cluster domain.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not a cluster domain; one looks like cluster.local")]
+#[error("{0:?} is not a cluster domain; a valid domain looks like cluster.local")]
 pub struct ZoneError(String);
 
 /// The namespace and name of a Service.
@@ -48,18 +48,19 @@ impl ServiceName {
 pub enum DnsService {
     /// It has an address of its own.
     ClusterIp {
-        /// `clusterIPs`: one, or one of each family.
+        /// `clusterIPs`: one address, or one address of each family.
         addresses: Vec<IpAddr>,
         /// Its named ports.
         ports: Vec<DnsPort>,
     },
-    /// `clusterIP: None`: its ready endpoints. Without any, its name is unknown, as the specification wants.
+    /// `clusterIP: None`, with the Service's ready endpoints. If no endpoint is ready, the specification requires that the
+    /// Service's name does not exist.
     Headless(Vec<DnsEndpoint>),
     /// `type: ExternalName`: the Service is an alias (`CNAME`) for this name.
     ExternalName(String),
 }
 
-/// A port that has a name. Others are not in DNS.
+/// A port that has a name. Ports without a name have no DNS records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DnsPort {
     /// E.g. `http`.
@@ -77,8 +78,8 @@ pub struct DnsEndpoint {
     pub address: IpAddr,
     /// The endpoint's `hostname`, e.g. `db-0` in a StatefulSet. If `None`, the address is used: `10-42-1-2`, `fd00-42--2`.
     pub hostname: Option<String>,
-    /// The pod's ports that the Service names. Endpoints share these lists, because a thousand may have a hundred ports
-    /// each.
+    /// The pod's named ports of this Service. Endpoints share these lists to save memory, because a thousand endpoints may
+    /// have a hundred ports each.
     pub ports: Vec<Arc<[DnsPort]>>,
 }
 
@@ -96,7 +97,7 @@ impl DnsEndpoint {
 pub struct DnsRecords {
     zone: Name,
     services: BTreeMap<ServiceName, DnsService>,
-    /// Each address with the names that it has, without the zone.
+    /// Pairs of an address and a host name (without the zone), for reverse lookups.
     reverse: BTreeSet<(IpAddr, String)>,
 }
 
@@ -105,9 +106,9 @@ pub struct DnsRecords {
 pub enum Answer {
     /// The complete answer.
     Complete(Box<Message>),
-    /// The query is for a name outside the cluster, either directly or through these aliases.
+    /// The query is for a name outside the cluster, or for an alias (`ExternalName`) that leads to such a name.
     Outside {
-        /// `CNAME`s, in order.
+        /// The `CNAME` records that lead to `name`, in order.
         aliases: Vec<Record>,
         /// The name to resolve upstream.
         name: Name,
@@ -250,10 +251,10 @@ impl DnsRecords {
         if self.zone.zone_of(name) {
             let relative_labels = &labels[..labels.len() - usize::from(self.zone.num_labels())];
             return self
-                .find_inside(relative_labels)
+                .find_in_zone(relative_labels)
                 .map_or(Lookup::NoSuchName, Lookup::Records);
         }
-        let hosts = address_of_reverse_name(&labels).map(|address| self.hosts(address));
+        let hosts = address_of_reverse_name(&labels).map(|address| self.ptr_records(address));
         match hosts {
             Some(hosts) if !hosts.is_empty() => Lookup::Records(hosts),
             _ => Lookup::Outside,
@@ -261,7 +262,7 @@ impl DnsRecords {
     }
 
     /// The records of a name in the cluster. `labels` do not include the zone.
-    fn find_inside(&self, labels: &[&str]) -> Option<Vec<RData>> {
+    fn find_in_zone(&self, labels: &[&str]) -> Option<Vec<RData>> {
         match labels {
             [] => Some(vec![self.start_of_authority()]),
             ["dns-version"] => Some(vec![RData::TXT(
@@ -307,7 +308,7 @@ impl DnsRecords {
                 .map(|endpoint| address_record(endpoint.address))
                 .collect(),
             (_, [port, protocol]) => {
-                self.find_ports(name, service, port.strip_prefix('_')?, protocol)
+                self.srv_records(name, service, port.strip_prefix('_')?, protocol)
             }
             (DnsService::Headless(endpoints), [host]) => {
                 let named = endpoints.iter().filter(|endpoint| endpoint.host() == *host);
@@ -320,8 +321,8 @@ impl DnsRecords {
         (!data.is_empty()).then_some(data)
     }
 
-    /// The `SRV` records of a port: one for the Service, or one for each endpoint of a headless one.
-    fn find_ports(
+    /// The `SRV` records of a port. A normal Service has one record. A headless Service has one record for each endpoint.
+    fn srv_records(
         &self,
         name: &ServiceName,
         service: &DnsService,
@@ -331,19 +332,19 @@ impl DnsRecords {
         const PRIORITY: u16 = 0;
         const WEIGHT: u16 = 100;
         let service_host = host_of(name);
-        let number = |ports: &[DnsPort]| {
+        let port_number = |ports: &[DnsPort]| {
             let is_requested = |candidate: &&DnsPort| {
                 candidate.name == port && label_of(candidate.protocol) == protocol
             };
             ports.iter().find(is_requested).map(|port| port.port)
         };
         let hosts: Vec<_> = match service {
-            DnsService::ClusterIp { ports, .. } => vec![(service_host, number(ports))],
+            DnsService::ClusterIp { ports, .. } => vec![(service_host, port_number(ports))],
             DnsService::ExternalName(_) => Vec::new(),
             DnsService::Headless(endpoints) => {
                 let host_and_port = |endpoint: &DnsEndpoint| {
-                    let number = endpoint.ports.iter().find_map(|list| number(list));
-                    (format!("{}.{service_host}", endpoint.host()), number)
+                    let port_number = endpoint.ports.iter().find_map(|list| port_number(list));
+                    (format!("{}.{service_host}", endpoint.host()), port_number)
                 };
                 let mut seen = BTreeSet::new();
                 endpoints
@@ -353,15 +354,15 @@ impl DnsRecords {
                     .collect()
             }
         };
-        let record = |(host, number): (String, Option<u16>)| {
+        let record = |(host, port_number): (String, Option<u16>)| {
             let host = self.full_name(&host)?;
-            Some(RData::SRV(SRV::new(PRIORITY, WEIGHT, number?, host)))
+            Some(RData::SRV(SRV::new(PRIORITY, WEIGHT, port_number?, host)))
         };
         hosts.into_iter().filter_map(record).collect()
     }
 
-    /// The names of an address.
-    fn hosts(&self, address: IpAddr) -> Vec<RData> {
+    /// The `PTR` records of an address: one record for each name that has this address.
+    fn ptr_records(&self, address: IpAddr) -> Vec<RData> {
         let from_address = self.reverse.range((address, String::new())..);
         let hosts = from_address.take_while(|(found, _)| *found == address);
         hosts
@@ -377,7 +378,7 @@ impl DnsRecords {
             .ok()
     }
 
-    /// The zone's `SOA` record. Its last number is how long clients may cache a negative answer.
+    /// The zone's `SOA` record. Its last number says how long clients may cache the answer that a record does not exist.
     fn start_of_authority(&self) -> RData {
         const SERIAL: u32 = 1;
         let [refresh, retry, expire] = [7200, 1800, 86400]; // only secondary servers would use these
@@ -394,12 +395,12 @@ impl DnsRecords {
     }
 }
 
-/// A reply without an answer yet.
+/// Builds an empty reply to `query`. The caller adds the answer.
 pub(super) fn reply_to(query: &Message) -> Message {
     let mut reply = Message::response(query.metadata.id, query.metadata.op_code);
     reply.metadata = Metadata::response_from_request(&query.metadata);
     reply.metadata.recursion_available = true;
-    // Copy only the first question. A query with several is refused, and they might not fit into a reply.
+    // Copy only the first question. A query with several questions is refused anyway, and they might not all fit.
     reply.add_queries(query.queries.iter().take(1).cloned());
     if query.edns.is_some() {
         reply.set_edns(Edns::new());
@@ -447,7 +448,8 @@ fn address_record(address: IpAddr) -> RData {
     }
 }
 
-/// `2.1.42.10.in-addr.arpa` asks for the names of 10.42.1.2. Below `ip6.arpa` each of the 32 hex digits is a label.
+/// Parses a name for a reverse lookup: `2.1.42.10.in-addr.arpa` stands for 10.42.1.2. In a name that ends with
+/// `ip6.arpa`, each of the address's 32 hex digits is a label.
 fn address_of_reverse_name(labels: &[&str]) -> Option<IpAddr> {
     match labels {
         [d, c, b, a, "in-addr", "arpa"] => {

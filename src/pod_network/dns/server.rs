@@ -28,13 +28,13 @@ const UDP_ANSWER_BYTES_MAX: usize = 1232;
 const TASKS_MAX: usize = 256;
 /// The maximum number of tasks for one pod, so that other pods are still served.
 const TASKS_PER_CLIENT_MAX: usize = 64;
-/// The number of tasks that a pod may always have, even beyond [`TASKS_MAX`], which four pods could use up.
+/// Each pod may have this many tasks even when [`TASKS_MAX`] is reached. Otherwise four busy pods could block all others.
 const TASKS_PER_CLIENT_MIN: usize = 4;
-/// The hard limit including those extra tasks. It is enough for all pods of a node.
+/// The absolute limit, including the tasks that [`TASKS_PER_CLIENT_MIN`] allows. It is enough for all pods of a node.
 const TASKS_HARD_MAX: usize = TASKS_MAX + 256 * TASKS_PER_CLIENT_MIN;
 /// The idle timeout of a TCP connection.
 const TCP_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The pause after a socket error. If memory or file descriptors are short, retrying at once would only waste CPU.
+/// The pause after a socket error. If memory or file descriptors have run out, retrying at once would only waste CPU.
 const ERROR_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Why a DNS server cannot listen.
@@ -114,13 +114,13 @@ impl DnsServer {
                     Err(error) => Err(error),
                 },
                 accepted = self.tcp.accept() => accepted.map(|(stream, client)| {
-                    // If there are too many, the connection is closed.
+                    // If a task limit is reached, the connection is closed.
                     tasks.start(client.ip(), self.resolver.clone().answer_by_tcp(stream));
                 }),
                 () = tasks.join_next() => Ok(()),
             };
             if let Err(error) = result {
-                tracing::warn!(%error, "the DNS server cannot take a question");
+                tracing::warn!(%error, "the DNS server cannot receive a query");
                 tokio::time::sleep(ERROR_RETRY_DELAY).await;
             }
         }
@@ -159,7 +159,7 @@ impl Resolver {
 
     async fn send(&self, answer: &[u8], client: SocketAddr) {
         if let Err(error) = self.udp.send_to(answer, client).await {
-            tracing::debug!(%client, %error, "a client of DNS is gone");
+            tracing::debug!(%client, %error, "cannot send a DNS answer to the client");
         }
     }
 
@@ -180,8 +180,10 @@ impl Resolver {
         }
     }
 
-    /// Answers a query from the cluster's records. Returns `None` for a message that is not a query, because two servers
-    /// could otherwise send each other errors forever.
+    /// Answers a query from the cluster's records. Returns `Some(Err(_))` if the query must be forwarded upstream.
+    ///
+    /// Returns `None` for a message that is not a query. Such a message gets no reply, because two servers could otherwise
+    /// send each other errors forever.
     fn answer(&self, bytes: &[u8], transport: Transport) -> Option<Result<Vec<u8>, UpstreamQuery>> {
         const RESPONSE: u8 = 0x80;
         let header = bytes
@@ -247,14 +249,15 @@ impl Resolver {
     }
 }
 
-/// The answer SERVFAIL, because no name server could be reached.
+/// Builds a SERVFAIL reply, for a query that could not be forwarded or got no answer upstream.
 fn server_failure(query: &Message, transport: Transport) -> Vec<u8> {
     let mut reply = reply_to(query);
     reply.metadata.response_code = ResponseCode::ServFail;
     encode_reply(reply, query, transport)
 }
 
-/// Encodes a message, or SERVFAIL if that fails. It can fail because its parts come from pods and outside servers.
+/// Encodes a message. Encoding can fail, because the message has data from pods and outside servers. The result is then
+/// a SERVFAIL reply.
 fn encode(message: &Message) -> Vec<u8> {
     message.to_vec().unwrap_or_else(|_| {
         let error_reply =
@@ -263,8 +266,8 @@ fn encode(message: &Message) -> Vec<u8> {
     })
 }
 
-/// Writes a reply. One too long for UDP keeps as many answers as fit, for clients that do not ask again over TCP (musl
-/// before 1.2.4).
+/// Encodes a reply. If the reply is too long, it is marked as truncated but keeps as many answers as fit. This helps
+/// clients that do not retry over TCP (musl before 1.2.4).
 fn encode_reply(mut reply: Message, query: &Message, transport: Transport) -> Vec<u8> {
     let limit = match transport {
         Transport::Udp => usize::from(query.max_payload()).min(UDP_ANSWER_BYTES_MAX),
@@ -330,14 +333,14 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn greedy_pods_leave_others_some_tasks() {
+    async fn a_pod_gets_a_few_tasks_even_if_other_pods_use_up_the_limit() {
         let mut tasks = Tasks::default();
-        let mut started = |last: u8| {
-            let client = IpAddr::from([10, 42, 1, last]);
-            let tries = (0..100).filter(|_| tasks.start(client, std::future::pending()));
-            tries.count()
+        let mut start_tasks = |last_octet: u8| {
+            let client = IpAddr::from([10, 42, 1, last_octet]);
+            let started = (0..100).filter(|_| tasks.start(client, std::future::pending()));
+            started.count()
         };
-        assert_eq!([2, 3, 4, 5, 6].map(&mut started), [64, 64, 64, 64, 4]);
+        assert_eq!([2, 3, 4, 5, 6].map(&mut start_tasks), [64, 64, 64, 64, 4]);
     }
 
     #[test]

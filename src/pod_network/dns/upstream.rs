@@ -13,28 +13,28 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 
-/// DNS' own port.
+/// The standard port of DNS.
 pub const PORT: u16 = 53;
 /// The length of a DNS message's header: id, flags and record counts.
 pub const HEADER_BYTES: usize = 12;
 /// The maximum number of name servers read from `resolv.conf`, as in the C library.
 const SERVERS_MAX: usize = 3;
-/// The time limit of one server. A pod's C library gives up after 5 s, and a second server must be able to answer
-/// before.
+/// The timeout for one name server. A pod's C library gives up after 5 s, and there must be time to ask a second server
+/// before then.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The name servers for all names but the cluster's.
+/// The name servers that resolve names outside the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Upstream {
-    /// The servers in a file like `/etc/resolv.conf`. It is read for each query, in some 10 µs, so changes of the
-    /// host's network are followed at once.
+    /// The servers in a file like `/etc/resolv.conf`. The file is read again for each query, which takes about 10 µs. So a
+    /// change of the host's name servers takes effect at once.
     ResolvConf(PathBuf),
     /// A fixed list, tried in order.
     Servers(Vec<SocketAddr>),
 }
 
-/// The protocol of a query, which is also used to forward it: clients repeat a query over TCP if the answer is
-/// too long for UDP.
+/// The protocol by which a query arrived. The query is forwarded by the same protocol, because a client uses TCP when the
+/// answer is too long for UDP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Transport {
     /// In one packet.
@@ -44,13 +44,13 @@ pub enum Transport {
 }
 
 impl Upstream {
-    /// The servers to ask, in order. This server's own address `own_address` is left out, to avoid a forwarding loop.
+    /// The servers to ask, in order. `own_address` is this DNS server's address. It is left out, to avoid a forwarding loop.
     fn servers(&self, own_address: IpAddr) -> Vec<SocketAddr> {
         let mut servers = match self {
             Self::Servers(servers) => servers.clone(),
             Self::ResolvConf(path) => {
                 let text = std::fs::read_to_string(path).unwrap_or_else(|error| {
-                    tracing::warn!(path = %path.display(), %error, "cannot read who answers for names outside the cluster");
+                    tracing::warn!(path = %path.display(), %error, "cannot read the list of the host's name servers");
                     String::new()
                 });
                 name_servers(&text)
@@ -87,7 +87,7 @@ impl Upstream {
     }
 }
 
-/// The lines `nameserver ADDRESS`. Without any, the C library asks this machine itself.
+/// Parses the lines `nameserver ADDRESS`. If there are no such lines, returns `127.0.0.1`, as the C library does.
 fn name_servers(text: &str) -> Vec<SocketAddr> {
     let server = |line: &str| {
         let mut words = line.split_ascii_whitespace();
@@ -124,7 +124,7 @@ async fn query_by_udp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
     } else {
         Ipv6Addr::UNSPECIFIED.into()
     };
-    // Use a new random port for each query, so that an attacker who forges responses has to guess it.
+    // Use a new random port for each query, so that an attacker who forges responses has to guess the port.
     let socket = UdpSocket::bind((unspecified, 0)).await?;
     socket.connect(server).await?;
     socket.send(query).await?;
@@ -156,7 +156,7 @@ pub async fn read_message(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
     Ok(message)
 }
 
-/// Writes a length-prefixed message in one write, because some clients expect all of it in their first read.
+/// Writes a length-prefixed message with a single write, because some clients expect the whole message in their first read.
 pub async fn write_message(stream: &mut TcpStream, message: &[u8]) -> io::Result<()> {
     let length = u16::try_from(message.len()).map_err(|_| io::ErrorKind::InvalidData)?;
     stream

@@ -3,7 +3,7 @@
 const HEADER_BYTES: usize = 4;
 /// The flag for a value that consists of nested attributes.
 const NESTED: u16 = 0x8000;
-/// The kind without the flags in its two highest bits.
+/// The mask that extracts the kind. The two highest bits are flags.
 const KIND_MASK: u16 = 0x3fff;
 
 /// A list of attributes to send to the kernel.
@@ -16,7 +16,7 @@ impl Attributes {
         Self::default()
     }
 
-    /// Adds a value as it is. Invariant: it is shorter than 64 KiB, netlink's own bound.
+    /// Adds raw bytes as a value. The value must be shorter than 64 KiB, which is netlink's limit.
     pub fn bytes(mut self, kind: u16, value: &[u8]) -> Self {
         let length = u16::try_from(HEADER_BYTES + value.len())
             .expect("values are split before they reach 64 KiB");
@@ -32,12 +32,12 @@ impl Attributes {
         self.bytes(kind, &[value.as_bytes(), &[0]].concat())
     }
 
-    /// Adds a number in the machine's byte order, as links, addresses and routes have them.
+    /// Adds a number in the machine's byte order, which messages about links, addresses and routes use.
     pub fn number(self, kind: u16, value: u32) -> Self {
         self.bytes(kind, &value.to_ne_bytes())
     }
 
-    /// Adds a number in the network's byte order, as nftables has them.
+    /// Adds a number in network byte order, which nftables uses.
     pub fn big_endian(self, kind: u16, value: u32) -> Self {
         self.bytes(kind, &value.to_be_bytes())
     }
@@ -70,7 +70,7 @@ impl<'a> ReceivedAttributes<'a> {
             .map(|(_, value)| value)
     }
 
-    /// The attributes within the first value of a kind; none if there is no such value.
+    /// The attributes nested in the first value of a kind. The list is empty if there is no such value.
     pub fn inner(self, kind: u16) -> ReceivedAttributes<'a> {
         ReceivedAttributes(self.get(kind).unwrap_or_default())
     }
@@ -104,7 +104,7 @@ impl<'a> ReceivedAttributes<'a> {
     }
 }
 
-/// Splits a response into its fixed-size header and the attributes after it.
+/// Splits a response into its body (the fixed-size struct at its start) and the attributes after the body.
 pub fn body_and_attributes(response: &[u8], body_bytes: usize) -> (&[u8], ReceivedAttributes<'_>) {
     let (fixed, rest) = response.split_at(body_bytes.min(response.len()));
     (fixed, ReceivedAttributes(rest))

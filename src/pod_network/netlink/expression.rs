@@ -1,6 +1,6 @@
 //! The expressions of nftables rules. Each function builds one instruction, named as `nft --debug=netlink` prints it.
 //!
-//! Instructions work on registers of four bytes, 0 to 15. Consecutive fields of a key use consecutive registers.
+//! Instructions work on 16 registers, numbered 0 to 15, of four bytes each. Consecutive fields of a key use consecutive registers.
 //! An IPv6 address takes four registers.
 
 use std::net::IpAddr;
@@ -28,12 +28,12 @@ impl Expression {
 pub struct Register(pub u32);
 
 impl Register {
-    /// The first register after an address that begins in this register.
+    /// Given that an address is stored starting at this register, returns the first register after the address.
     pub fn after_address(self, family: IpFamily) -> Self {
         Self(self.0 + u32::from(family.bytes()) / 4)
     }
 
-    /// `NFT_REG32_00`.
+    /// The kernel's number for this register. The numbers start at `NFT_REG32_00`, which is 8.
     fn number(self) -> u32 {
         8 + self.0
     }
@@ -70,9 +70,9 @@ pub enum Part {
 pub enum Meta {
     /// The packet mark, a number that rules can set and read.
     Mark = 3,
-    /// The name of the device by which it came.
+    /// The name of the device on which the packet arrived.
     InputDevice = 6,
-    /// The name of the device by which it leaves.
+    /// The name of the device on which the packet leaves.
     OutputDevice = 7,
     /// TCP, UDP, …
     Protocol = 16,
@@ -104,8 +104,8 @@ pub fn both_addresses(family: IpFamily, to: Register) -> [Expression; 2] {
     ]
 }
 
-/// Loads the lookup key of a port: the destination address if a family is given, the protocol, and the destination port.
-/// Also returns the next free register.
+/// Loads the key for looking up a port in a map. The key consists of the destination address (only if `address` is set),
+/// the protocol, and the destination port. Also returns the next free register.
 pub fn port_key(address: Option<IpFamily>, to: Register) -> (Vec<Expression>, Register) {
     let protocol = address.map_or(to, |family| to.after_address(family));
     let mut key = Vec::from_iter(address.map(|family| payload(Part::Destination(family), to)));
@@ -125,7 +125,7 @@ pub fn compare_range(
     [load, mask, operator(scratch, &octets(range.first()))]
 }
 
-/// Reads an address, and clears the bits that the mask does not have.
+/// Loads an address of the packet, and keeps only the bits that are set in `mask`.
 pub fn masked(address: Part, mask: IpAddr, to: Register) -> [Expression; 2] {
     let mask = octets(mask);
     [
@@ -164,12 +164,12 @@ pub fn differs(register: Register, bytes: &[u8]) -> Expression {
     compare(register, 1, bytes)
 }
 
-/// Matches if a register's first bytes, as a number, are at least these bytes.
+/// Matches if the number in the register's first bytes is greater than or equal to `bytes`.
 pub fn at_least(register: Register, bytes: &[u8]) -> Expression {
     compare(register, 5, bytes)
 }
 
-/// Matches if a register's first bytes, as a number, are at most these bytes.
+/// Matches if the number in the register's first bytes is less than or equal to `bytes`.
 pub fn at_most(register: Register, bytes: &[u8]) -> Expression {
     compare(register, 3, bytes)
 }
@@ -182,7 +182,7 @@ fn compare(register: Register, operator: u32, bytes: &[u8]) -> Expression {
     Expression::new("cmp", &data.nested(3, &value))
 }
 
-/// `register = (register & mask) ^ flipped`, on as many bytes as both have.
+/// Computes `register = (register & mask) ^ xor`. `mask` and `xor` must have the same length.
 pub fn bitwise(register: Register, mask: &[u8], xor: &[u8]) -> Expression {
     let value = |bytes| Attributes::new().bytes(1, bytes);
     let data = Attributes::new()
@@ -204,7 +204,7 @@ pub fn random(modulus: u32, to: Register) -> Expression {
     Expression::new("numgen", &data.big_endian(3, RANDOM))
 }
 
-/// A number below a bound, computed from an address. It is the same on every node.
+/// Hashes the address in `from` to a number less than `modulus`. The result is the same on every node.
 pub fn hash(family: IpFamily, from: Register, modulus: u32, to: Register) -> Expression {
     const SEED: u32 = 0x6b61; // arbitrary, but fixed: the kernel would choose a new seed at each load
     let data = Attributes::new()
@@ -229,7 +229,7 @@ pub fn reject(family: IpFamily) -> Expression {
     )
 }
 
-/// Refuses a TCP connection by a reset. The kernel limits ICMP messages per second and receiver, but not resets.
+/// Refuses a TCP connection with a reset. Unlike ICMP messages, resets are not rate-limited by the kernel.
 pub fn reset() -> Expression {
     const RESET: u32 = 1;
     Expression::new("reject", &Attributes::new().big_endian(1, RESET))
@@ -327,8 +327,8 @@ pub fn limit_segments(family: IpFamily, mtu: u32, scratch: Register) -> [Express
 
 /// Translates the source address to the address of the outgoing device.
 ///
-/// The source port is random. With the next free port, two connections that start at the same time could get the same
-/// one, and the kernel would drop the second (kubernetes#56903).
+/// The source port is random. If the kernel chose the next free port, two connections that start at the same time could
+/// get the same port, and the kernel would drop the second connection (kubernetes#56903).
 pub fn masquerade() -> Expression {
     const FULLY_RANDOM: u32 = 0x10;
     Expression::new("masq", &Attributes::new().big_endian(1, FULLY_RANDOM))
@@ -389,7 +389,7 @@ pub fn is_new(scratch: Register) -> [Expression; 3] {
     ]
 }
 
-/// Counts the packets that come this far.
+/// Counts the packets that match the rule's earlier expressions.
 pub fn counter() -> Expression {
     Expression::new("counter", &Attributes::new())
 }
@@ -404,7 +404,7 @@ pub fn verdict(verdict: &Verdict) -> Expression {
     )
 }
 
-/// A verdict as a value.
+/// Encodes a verdict, for use in a rule or as a map's value.
 pub fn verdict_data(verdict: &Verdict) -> Attributes {
     let (code, chain) = match verdict {
         Verdict::Drop => (0, None),

@@ -1,5 +1,5 @@
-//! nftables without `nft`: tables, chains, rules, sets and their elements, changed in transactions
-//! (linux/netfilter/nf_tables.h). Transactions are atomic: no packet sees a partly applied one.
+//! Configures nftables without the program `nft`: tables, chains, rules, sets and their elements
+//! (linux/netfilter/nf_tables.h). Changes are made in atomic transactions, so no packet sees only a part of a change.
 //!
 //! Each table has the family `ip` or `ip6`, so no rule needs to check a packet's family. The expressions of rules are in
 //! [`super::expression`].
@@ -33,7 +33,7 @@ mod kind {
     pub const GET_GENERATION: u16 = 16;
 }
 
-/// The attributes for an object's table and, for most objects, its own or its parent's name.
+/// `TABLE` holds the name of an object's table. `NAME` holds the name of a set, or of the chain that a rule belongs to.
 const TABLE: u16 = 1;
 const NAME: u16 = 2;
 
@@ -81,7 +81,7 @@ pub struct Hook {
     pub kind: &'static str,
     /// The netfilter hook point.
     pub point: Point,
-    /// Lower ones come first.
+    /// Chains with a lower priority run first.
     pub priority: i32,
 }
 
@@ -100,7 +100,8 @@ pub enum Point {
     PostRouting = 4,
 }
 
-/// The type of a field in a key or value, which `nft` uses for display. A field takes 4 bytes, an IPv6 address 16.
+/// The type of a field in a key or value. `nft` uses the type to display the field. An IPv6 address takes 16 bytes, and
+/// every other field takes 4 bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Field {
     /// An address of the table's family.
@@ -109,7 +110,8 @@ pub enum Field {
     Protocol,
     /// A port.
     Port,
-    /// A number in the machine's byte order. `mark` is the only such type with a fixed length that `nft` knows.
+    /// A number in the machine's byte order. It is declared as `mark`, because `nft` has no other fixed-length type for such
+    /// numbers.
     Mark,
 }
 
@@ -155,7 +157,7 @@ fn message(family: IpFamily, kind: u16, flags: u16, attributes: &Attributes) -> 
     )
 }
 
-/// The combined type of some fields, and their length in bytes. Types are concatenated, six bits each.
+/// Returns the combined type of `fields`, and their total length in bytes. Each field takes six bits of the combined type.
 fn type_of(family: IpFamily, fields: &[Field]) -> (u32, u32) {
     fields.iter().fold((0, 0), |(combined, length), field| {
         let (field_type, bytes) = match (field, family) {
@@ -201,7 +203,7 @@ impl Transaction {
         self
     }
 
-    /// Deletes the table with all in it, if it is there.
+    /// Deletes the table and its contents. Succeeds if the table does not exist.
     #[must_use]
     pub fn delete_table(mut self) -> Self {
         // Create the table first: creating an existing table succeeds, but deleting a missing one fails.
@@ -247,7 +249,7 @@ impl Transaction {
         self.write_rule(chain, expressions, flags::APPEND, None)
     }
 
-    /// Adds a rule at a chain's head, with a comment to find it by.
+    /// Adds a rule at the start of a chain. `comment` makes it possible to find the rule later.
     #[must_use]
     pub fn insert_rule(self, chain: &str, expressions: &[Expression], comment: &str) -> Self {
         self.write_rule(chain, expressions, 0, Some(comment))
@@ -329,14 +331,14 @@ impl Transaction {
         self
     }
 
-    /// Adds elements. One whose key is there with another value is refused with `EEXIST`.
+    /// Adds elements. The commit fails with `EEXIST` if a key already exists with a different value.
     #[must_use]
     pub fn add_elements(mut self, set: &str, elements: &[Element]) -> Self {
         self.write_elements(kind::NEW_ELEMENT, flags::CREATE, set, elements);
         self
     }
 
-    /// Deletes elements; their values do not matter. One that is not there is refused with `ENOENT`.
+    /// Deletes elements by key, and ignores their values. The commit fails with `ENOENT` if a key does not exist.
     #[must_use]
     pub fn delete_elements(mut self, set: &str, elements: &[Element]) -> Self {
         self.write_elements(kind::DELETE_ELEMENT, 0, set, elements);
@@ -372,18 +374,18 @@ impl Transaction {
     }
 }
 
-/// How `nft` writes a rule's comment: kind 0, length, text with a zero byte.
+/// Encodes a rule's comment as `nft` does: the kind 0, the length, the text, and a zero byte.
 fn comment_userdata(comment: &str) -> Vec<u8> {
     let length = u8::try_from(comment.len() + 1).expect("comments are short constants");
     [&[0, length], comment.as_bytes(), &[0]].concat()
 }
 
-/// The nftables of the namespace in which it was opened.
+/// Access to the nftables of one network namespace.
 #[derive(Debug)]
 pub struct Nftables(Socket);
 
 impl Nftables {
-    /// Opens the calling thread's namespace.
+    /// Opens a netlink socket in the calling thread's network namespace.
     pub fn open() -> Result<Self, Errno> {
         Socket::open(Family::Netfilter).map(Self)
     }
@@ -418,7 +420,7 @@ impl Nftables {
     /// The nftables generation, which changes whenever any process changes any rule.
     pub fn generation(&mut self) -> Result<u32, Errno> {
         let responses = self.0.query(&message(
-            IpFamily::V4, // any: all families have the same number
+            IpFamily::V4, // the family does not matter: all families share one generation
             kind::GET_GENERATION,
             flags::ACK,
             &Attributes::new(),
@@ -478,7 +480,7 @@ impl Nftables {
         Ok(responses.iter().filter_map(handle).collect())
     }
 
-    /// How many packets each counter in a chain's rules has counted, in order; none if the chain is not there.
+    /// The packet count of each counter in a chain's rules, in order. The list is empty if the chain does not exist.
     pub fn counted_packets(
         &mut self,
         family: IpFamily,
@@ -492,8 +494,8 @@ impl Nftables {
         let lists = responses
             .iter()
             .map(|response| body_and_attributes(response, 4).1.inner(rule::EXPRESSIONS));
-        let packets = |(_, member): (u16, &[u8])| {
-            let (_, expression) = body_and_attributes(member, 0);
+        let packets = |(_, item): (u16, &[u8])| {
+            let (_, expression) = body_and_attributes(item, 0);
             expression.text(KIND).filter(|kind| *kind == "counter")?;
             let packets = expression.inner(DATA).get(PACKETS)?;
             packets.try_into().ok().map(u64::from_be_bytes)
@@ -510,7 +512,7 @@ impl Nftables {
             .query(&message(family, kind::GET_RULE, flags::DUMP, &selector))
     }
 
-    /// A map's elements; none if the map or its table is not there.
+    /// The elements of a set or map. The list is empty if the set or its table does not exist.
     pub fn elements(
         &mut self,
         family: IpFamily,
@@ -530,16 +532,16 @@ impl Nftables {
         let lists = responses
             .iter()
             .map(|response| body_and_attributes(response, 4).1.inner(element::ELEMENTS));
-        let members = lists
+        let items = lists
             .flat_map(ReceivedAttributes::iter)
-            .map(|(_, member)| body_and_attributes(member, 0).1);
-        let read = |member: ReceivedAttributes| {
-            let value = |kind| member.inner(kind).get(element::VALUE).map(<[u8]>::to_vec);
+            .map(|(_, item)| body_and_attributes(item, 0).1);
+        let read_element = |item: ReceivedAttributes| {
+            let value = |kind| item.inner(kind).get(element::VALUE).map(<[u8]>::to_vec);
             Some((
                 value(element::KEY)?,
                 value(element::DATA).map_or(Value::None, Value::Fields),
             ))
         };
-        Ok(members.filter_map(read).collect())
+        Ok(items.filter_map(read_element).collect())
     }
 }

@@ -9,7 +9,7 @@ use super::Attributes;
 
 /// The flags in a message's header (linux/netlink.h).
 pub mod flags {
-    /// Every request has it.
+    /// Marks a message as a request.
     pub const REQUEST: u16 = 0x1;
     /// Send an acknowledgement on success too.
     pub const ACK: u16 = 0x4;
@@ -30,14 +30,14 @@ const HEADER_BYTES: usize = 16;
 /// The kinds of responses that every protocol has.
 const ERROR: u16 = 2;
 const DONE: u16 = 3;
-/// The flag for a dump that was interrupted by a change and may be incomplete.
+/// The flag for a dump (a listing of all objects) that was interrupted by a change and may be incomplete.
 const INTERRUPTED: u16 = 0x10;
 /// The maximum number of attempts at a dump that keeps being interrupted. Each takes well under a millisecond.
 const DUMP_ATTEMPTS_MAX: usize = 20;
-/// The kernel fills at most 32 KiB of a dump at once.
+/// Large enough for any datagram: the kernel sends at most 32 KiB of a dump at once.
 const RECEIVE_BUFFER_BYTES: usize = 64 * 1024;
-/// The initial size of the send buffer, which grows if needed. An nftables transaction must fit in it. The memory is used
-/// only while sending.
+/// The initial size of the send buffer, which grows if needed. A whole nftables transaction must fit into the buffer. The
+/// memory is used only while sending.
 pub const SEND_BUFFER_BYTES: usize = 8 * 1024 * 1024;
 
 /// Which part of the kernel a socket talks to.
@@ -60,9 +60,9 @@ pub struct Message {
 }
 
 impl Message {
-    /// A request with the fixed part that its kind has, and attributes. [`flags::REQUEST`] is added.
+    /// Builds a request. `body` is the fixed-size struct that comes before the attributes. [`flags::REQUEST`] is added.
     pub fn new(kind: u16, flags: u16, body: &[u8], attributes: &Attributes) -> Self {
-        debug_assert_eq!(body.len() % 4, 0, "fixed parts are whole words");
+        debug_assert_eq!(body.len() % 4, 0, "the body length should be a multiple of 4");
         Self {
             kind,
             flags: flags | flags::REQUEST,
@@ -77,7 +77,7 @@ impl Message {
         self
     }
 
-    /// Bytes on the wire.
+    /// The length of the encoded message in bytes.
     pub fn length(&self) -> usize {
         HEADER_BYTES + self.content.len()
     }
@@ -88,7 +88,7 @@ impl Message {
         out.extend(self.flags.to_ne_bytes());
         out.extend(sequence.to_ne_bytes());
         out.extend(0_u32.to_ne_bytes()); // the sender's port: the kernel knows it
-        out.extend(&self.content); // a multiple of four, as its parts are
+        out.extend(&self.content); // needs no padding: its length is a multiple of four
     }
 }
 
@@ -108,7 +108,7 @@ impl From<Errno> for NetlinkError {
     }
 }
 
-/// One socket. It speaks to the network namespace in which it was opened, from whichever thread it is used.
+/// A netlink socket. It always acts on the network namespace in which it was opened, even if another thread uses it.
 #[derive(Debug)]
 pub struct Socket {
     socket: OwnedFd,
@@ -130,7 +130,7 @@ impl Socket {
             SocketFlags::CLOEXEC,
             protocol,
         )?;
-        // Without the privilege, keep the default size. The request itself then fails with a clearer error.
+        // Without `CAP_NET_ADMIN`, keep the default buffer size. The first request then fails with a clearer error.
         match sockopt::set_socket_send_buffer_size_force(&socket, SEND_BUFFER_BYTES) {
             Ok(()) | Err(Errno::PERM) => {}
             Err(other) => return Err(other),
@@ -208,7 +208,7 @@ impl Socket {
             message.write(self.sequence, &mut bytes);
         }
         if bytes.len() > SEND_BUFFER_BYTES {
-            // Grow the buffer. One namespace's Services can need this much, and otherwise no Service would be written.
+            // Grow the buffer. The Services of one Kubernetes namespace can be this large, and must not block all updates.
             sockopt::set_socket_send_buffer_size_force(&self.socket, bytes.len())?;
         }
         rustix::io::retry_on_intr(|| rustix::net::send(&self.socket, &bytes, SendFlags::empty()))?;
@@ -254,7 +254,7 @@ impl<'a> Iterator for Responses<'a> {
     fn next(&mut self) -> Option<Response<'a>> {
         let header = self.0.get(..HEADER_BYTES)?;
         let word = |at: usize| [header[at], header[at + 1], header[at + 2], header[at + 3]];
-        // An error response repeats the request, which may be longer than the buffer. Its beginning is enough.
+        // An error response contains a copy of the request, which may be cut off by the buffer. Only its start is needed.
         let length = (u32::from_ne_bytes(word(0)) as usize).clamp(HEADER_BYTES, self.0.len());
         let response = Response {
             kind: u16::from_ne_bytes([header[4], header[5]]),

@@ -44,7 +44,8 @@ fn records() -> DnsRecords {
     records
 }
 
-/// The answer as `dig +short` would write it, or why there is none.
+/// Returns the answer as `dig +short` would print it. If there is no answer, returns the response code, or the name that
+/// would be resolved upstream.
 fn resolve(records: &DnsRecords, name: &str, kind: RecordType) -> String {
     let mut query = Message::new(0, MessageType::Query, OpCode::Query);
     query.add_query(Query::query(Name::from_ascii(name).unwrap(), kind));
@@ -137,7 +138,7 @@ fn dns_services_dns_pod_hostname_and_dns_pod_subdomain() {
 }
 
 #[test]
-fn names_have_addresses_of_both_families() {
+fn names_resolve_to_ipv4_and_ipv6_addresses() {
     use RecordType::{A, AAAA, PTR, SRV};
     let mut records = records();
     let ipv6 = |text: &str| text.parse::<IpAddr>().unwrap();
