@@ -13,7 +13,7 @@ use actix::Recipient;
 use jiff::Timestamp;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
-use kagero_trust::signers_fingerprint;
+use kagero_trust::signer_fingerprint;
 use memchr::memmem;
 use serde_json::json;
 use tokio::sync::watch;
@@ -96,7 +96,7 @@ impl AccountSecrets {
         let secret: Secret = serde_json::from_slice(&view.get(key)?.value).ok()?;
         let token = secret.data.as_ref().and_then(|data| data.get("token"));
         let token = token.and_then(|token| std::str::from_utf8(&token.0).ok());
-        let signed_by = token.and_then(signers_fingerprint);
+        let signed_by = token.and_then(signer_fingerprint);
         if signed_by.is_some() && signed_by == self.signer.fingerprint() {
             return None;
         }
@@ -216,7 +216,7 @@ mod tests {
         };
         let data: Secret = serde_json::from_value(patch.clone()).unwrap();
         let token = String::from_utf8(data.data.unwrap()["token"].0.clone()).unwrap();
-        assert_eq!(signers_fingerprint(&token), signer.fingerprint());
+        assert_eq!(signer_fingerprint(&token), signer.fingerprint());
 
         let mut filled_secret = secret;
         filled_secret["data"] = patch["data"].clone();

@@ -1,7 +1,8 @@
-//! [`TopologyMap`] maps each node to its domain in each topology, and groups the nodes that share domains.
+//! [`TopologyMap`] maps each node to its domain in each topology, and groups the nodes that share domains. A topology
+//! is a node label, such as the zone label. A domain is one value of that label, such as `zone-a`.
 //!
-//! A plan builds it once for all pods with the same requirements on nodes, because nodes do not change while pods are
-//! placed.
+//! Nodes do not change while the scheduler makes a plan. So a plan builds one map for all pods that have the same
+//! requirements on nodes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,19 +16,19 @@ use crate::resource::cache::taints::{taints, tolerates};
 
 /// The maximum number of maps that a plan caches. A cluster needs few different maps, and each takes a few hundred
 /// kilobytes if there are thousands of nodes.
-const CACHED_MAX: usize = 8;
-/// Mapping this many nodes takes as long as checking one node for a pod.
+const CACHED_MAPS_MAX: usize = 8;
+/// Adding this many nodes to a map takes as long as checking whether one pod fits on one node.
 const NODES_PER_CHECK: usize = 8;
 
 /// Defines the nodes whose pods count for a topology spread constraint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct NodeInclusion {
-    /// Whether the constraint is `DoNotSchedule`. A node must have the topology keys of all constraints of the same
-    /// type.
+    /// Whether the constraint is `DoNotSchedule` rather than `ScheduleAnyway`. A node counts only if it has the
+    /// topology keys of all constraints with the same value of `required`.
     required: bool,
-    /// Only on nodes that the pod's node affinity accepts.
+    /// If true, a node counts only if it matches the pod's node affinity.
     honors_affinity: bool,
-    /// Only on nodes whose taints the pod tolerates.
+    /// If true, a node counts only if the pod tolerates the node's taints.
     honors_taints: bool,
 }
 
@@ -57,10 +58,10 @@ struct Topology {
     key: String,
     /// The domain of each node; empty if no node has the label.
     domain_of: Vec<Option<usize>>,
-    domains: usize,
+    domain_count: usize,
     /// The nodes of each domain; empty if each node has a domain of its own.
-    members: Vec<Vec<usize>>,
-    /// Whether all nodes of a group are in the same domain of this topology.
+    nodes_by_domain: Vec<Vec<usize>>,
+    /// Whether this topology has few, large domains. All nodes of a group are in the same domain of a wide topology.
     is_wide: bool,
 }
 
@@ -70,7 +71,7 @@ pub(super) struct TopologyMap {
     /// The nodes' names, sorted.
     names: Arc<[Arc<str>]>,
     topologies: Vec<Topology>,
-    /// For each type of constraint and each node: whether the node's pods count.
+    /// For each [`NodeInclusion`] and each node: whether the pods on the node count for topology spread.
     included: BTreeMap<NodeInclusion, Vec<bool>>,
     /// Nodes with the same domain in all wide topologies.
     groups: Vec<Vec<usize>>,
@@ -98,10 +99,10 @@ impl TopologyMap {
                 topology_map.topologies.push(Topology::of(key, &nodes));
             }
             let Some(inclusion) = inclusion else { continue };
-            let same = queries
+            let same_type_queries = queries
                 .iter()
                 .filter(|(_, other)| other.is_some_and(|o| o.required == inclusion.required));
-            let keys: Vec<&str> = same.map(|(key, _)| *key).collect();
+            let keys: Vec<&str> = same_type_queries.map(|(key, _)| *key).collect();
             let is_included = |node: &&Node| {
                 keys.iter().all(|key| label(node, key).is_some()) && inclusion.includes(pod, node)
             };
@@ -116,28 +117,28 @@ impl TopologyMap {
 
     /// Divides the nodes into groups.
     ///
-    /// A placement changes the cost of all nodes in the same domain. A topology with few domains is called wide: it
-    /// defines the groups, and its cost is computed once per group. The other topologies have small domains, so the
-    /// nodes of the affected domain are checked again one by one.
+    /// Placing a pod on a node changes the cost of all nodes in the same domain. A topology with few domains, such as
+    /// zones, is called wide. The wide topologies define the groups, and their cost is computed once per group. The
+    /// other topologies have small domains, so the nodes of the affected domain are checked again one by one.
     fn build_groups(&mut self) {
-        let nodes = self.names.len();
-        let mut groups = 1;
+        let node_count = self.names.len();
+        let mut group_count = 1;
         let mut order: Vec<usize> = (0..self.topologies.len()).collect();
-        order.sort_by_key(|at| self.topologies[*at].domains);
-        for at in order {
-            let topology = &mut self.topologies[at];
-            let domains = topology.domains;
-            topology.is_wide = groups * domains * domains <= nodes;
-            if topology.is_wide && domains > 0 {
+        order.sort_by_key(|index| self.topologies[*index].domain_count);
+        for index in order {
+            let topology = &mut self.topologies[index];
+            let domain_count = topology.domain_count;
+            topology.is_wide = group_count * domain_count * domain_count <= node_count;
+            if topology.is_wide && domain_count > 0 {
                 let mut group_ids = BTreeMap::new();
                 for (group, node_domain) in self.group_of.iter_mut().zip(&topology.domain_of) {
                     let next = group_ids.len();
                     *group = *group_ids.entry((*group, *node_domain)).or_insert(next);
                 }
-                groups = group_ids.len();
+                group_count = group_ids.len();
             }
         }
-        self.groups = vec![Vec::new(); groups.min(nodes)];
+        self.groups = vec![Vec::new(); group_count.min(node_count)];
         for (node, group) in self.group_of.iter().enumerate() {
             self.groups[*group].push(node);
         }
@@ -168,8 +169,8 @@ impl TopologyMap {
     /// The index of the topology with this key.
     pub(super) fn topology(&self, key: &str) -> usize {
         let mut topologies = self.topologies.iter();
-        let known = topologies.position(|topology| topology.key == key);
-        known.expect("the map was made for this pod")
+        let index = topologies.position(|topology| topology.key == key);
+        index.expect("the map was built with all topology keys of this pod")
     }
 
     pub(super) fn is_wide(&self, topology: usize) -> bool {
@@ -198,9 +199,9 @@ impl TopologyMap {
     ) -> Vec<Option<i64>> {
         let topology = &self.topologies[topology];
         let Some(inclusion) = inclusion else {
-            return vec![Some(0); topology.domains];
+            return vec![Some(0); topology.domain_count];
         };
-        let mut counts = vec![None; topology.domains];
+        let mut counts = vec![None; topology.domain_count];
         for (node_domain, is_included) in topology.domain_of.iter().zip(&self.included[&inclusion])
         {
             if let Some(domain) = node_domain.filter(|_| *is_included) {
@@ -210,14 +211,15 @@ impl TopologyMap {
         counts
     }
 
-    /// This node, and all other nodes whose cost changes when a pod is placed on it.
+    /// The given node, and all nodes that share a domain with it in a topology that is not wide. The cost of these
+    /// nodes changes when a pod is placed on the given node.
     pub(super) fn affected_nodes(&self, node: usize) -> Vec<usize> {
         let narrow = self.topologies.iter().filter(|topology| !topology.is_wide);
-        let members = narrow.filter_map(|topology| {
+        let nodes_by_domain = narrow.filter_map(|topology| {
             let domain = topology.domain_of.get(node).copied().flatten()?;
-            topology.members.get(domain)
+            topology.nodes_by_domain.get(domain)
         });
-        let mut affected_nodes: Vec<usize> = members.flatten().copied().chain([node]).collect();
+        let mut affected_nodes: Vec<usize> = nodes_by_domain.flatten().copied().chain([node]).collect();
         affected_nodes.sort_unstable();
         affected_nodes.dedup();
         affected_nodes
@@ -233,21 +235,21 @@ impl Topology {
             Some(*domain_ids.entry(value).or_insert(next))
         });
         let domain_of: Vec<_> = domain_of.collect();
-        let domains = domain_ids.len();
-        let mut members = Vec::new();
-        if domains < domain_of.iter().flatten().count() {
-            members.resize(domains, Vec::new());
+        let domain_count = domain_ids.len();
+        let mut nodes_by_domain = Vec::new();
+        if domain_count < domain_of.iter().flatten().count() {
+            nodes_by_domain.resize(domain_count, Vec::new());
             for (node, node_domain) in domain_of.iter().enumerate() {
                 if let Some(domain) = node_domain {
-                    members[*domain].push(node);
+                    nodes_by_domain[*domain].push(node);
                 }
             }
         }
         Self {
             key: key.to_owned(),
-            domain_of: if domains > 0 { domain_of } else { Vec::new() },
-            domains,
-            members,
+            domain_of: if domain_count > 0 { domain_of } else { Vec::new() },
+            domain_count,
+            nodes_by_domain,
             is_wide: false,
         }
     }
@@ -262,7 +264,8 @@ pub(super) fn label<'a>(node: &'a Node, key: &str) -> Option<&'a str> {
 pub(super) struct TopologyMaps<'a>(Vec<(&'a Pod, Vec<TopologyQuery<'a>>, Arc<TopologyMap>)>);
 
 impl<'a> TopologyMaps<'a> {
-    /// Returns the map for a pod and its rules, and the work that this took.
+    /// Returns the map for a pod and its rules. Also returns the work of building the map, in node checks; the work is
+    /// 0 if the map was cached.
     pub(super) fn find(
         &mut self,
         cluster: &Cluster,
@@ -279,7 +282,7 @@ impl<'a> TopologyMaps<'a> {
         }
         let topology_map = Arc::new(TopologyMap::of(cluster, pod, &queries));
         let work = topology_map.len() * (1 + queries.len()) / NODES_PER_CHECK;
-        if self.0.len() == CACHED_MAX {
+        if self.0.len() == CACHED_MAPS_MAX {
             self.0.remove(0);
         }
         self.0.push((pod, queries, topology_map.clone()));

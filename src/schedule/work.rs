@@ -13,15 +13,16 @@ use crate::resource::ObjectKey;
 /// Checking this many requirements on a node's taints and labels takes as long as the rest of a node check.
 const REQUIREMENTS_PER_CHECK: usize = 4;
 
-/// An upper bound for the work of planning these pods. The unit is one node check for a simple pod.
+/// An upper bound for the work of planning these pods. The unit is a node check: the work of checking whether a simple
+/// pod fits on one node.
 pub fn estimate_checks(cluster: &Cluster, pending: &[(ObjectKey, Arc<Pod>)]) -> usize {
-    let nodes = cluster.nodes.len();
-    let work = pending.iter();
-    work.map(|(_, pod)| nodes * check_cost(pod) + selector_cost(cluster, pod))
+    let node_count = cluster.nodes.len();
+    let pods = pending.iter();
+    pods.map(|(_, pod)| node_count * check_cost(pod) + selector_cost(cluster, pod))
         .sum()
 }
 
-/// The cost of checking a node for this pod, in checks for a simple pod.
+/// The cost of checking whether this pod fits on one node. A simple pod costs 1.
 pub(super) fn check_cost(pod: &Pod) -> usize {
     let requirements = pod.spec.as_ref().map_or(0, |spec| {
         node_requirement_count(spec) + pod_rule_count(spec)
@@ -29,13 +30,13 @@ pub(super) fn check_cost(pod: &Pod) -> usize {
     1 + requirements / REQUIREMENTS_PER_CHECK
 }
 
-/// An upper bound for the work of finding the pods that this pod's rules select, in the same unit.
+/// An upper bound for the work of finding the pods that this pod's rules select, in node checks.
 fn selector_cost(cluster: &Cluster, pod: &Pod) -> usize {
     let rules = pod.spec.as_ref().map_or(0, pod_rule_count);
     cluster.pods_by_traits.len() * rules / TRAITS_PER_CHECK
 }
 
-/// Whether the pod's node depends on other pods, by affinity or topology spread.
+/// Whether the choice of a node for this pod depends on other pods, through affinity or topology spread.
 pub fn has_pod_rules(pod: &Pod) -> bool {
     pod.spec
         .as_ref()
@@ -76,7 +77,8 @@ fn node_requirement_count(spec: &PodSpec) -> usize {
     tolerations + labels + affinity::requirement_count(spec)
 }
 
-/// The number of all requirements of a pod. One with tens of thousands must not delay the others.
+/// The total number of a pod's requirements. The scheduler uses this number so that a pod with tens of thousands of
+/// requirements does not delay other pods.
 pub(super) fn requirement_count(pod: &Pod) -> usize {
     let Some(spec) = &pod.spec else { return 0 };
     let containers = spec.containers.iter();

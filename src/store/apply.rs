@@ -10,8 +10,9 @@ use super::{
     Transaction, View, snapshot,
 };
 
-/// The first revision of an epoch is the epoch's number shifted by this many bits. 2^40 revisions last 34 years at
-/// 1,000 writes per second, and leave room for 2^24 recoveries.
+/// An epoch is the period between two recoveries of the cluster. Its first revision is the epoch's number shifted left
+/// by this many bits. 2^40 revisions last 34 years at 1,000 writes per second, and the other bits allow 2^24
+/// recoveries.
 const EPOCH_REVISION_BITS: u32 = 40;
 
 /// The result of applying a command.
@@ -23,7 +24,7 @@ pub struct Applied {
     pub events: Vec<Event>,
 }
 
-/// The size of a store's data other than its map, for metrics.
+/// The size of a store's watch history and outcome table, for metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Usage {
     /// Events in the watch history.
@@ -36,7 +37,7 @@ pub struct Usage {
 
 /// The state machine.
 ///
-/// Invariant: the history's newest event and its `floor` are both at or before the view's revision.
+/// Invariant: neither the history's newest event nor the history's `floor` is later than the view's revision.
 #[derive(Debug, Default)]
 pub struct Store {
     pub(super) view: View,
@@ -61,7 +62,7 @@ impl Store {
         })
     }
 
-    /// The same store with other limits for its history. They may differ between replicas.
+    /// Sets the limits of the watch history. Replicas may have different limits.
     #[must_use]
     pub fn with_history(mut self, bounds: HistoryBounds) -> Self {
         self.history.set_bounds(bounds);
@@ -116,9 +117,11 @@ impl Store {
         applied
     }
 
-    /// Starts a new epoch of the cluster: applies these operations at its first revision, and clears the history.
-    /// Writes that were acknowledged in the last epoch may be lost, so no watch may continue from one of its revisions.
-    /// Like a restore, this happens outside the log, to the state from which every replica of the epoch starts.
+    /// Starts a new epoch of the cluster: applies `operations` at the epoch's first revision, and clears the history.
+    ///
+    /// Writes that were acknowledged in the previous epoch may be lost, so no watch may continue from a revision of
+    /// that epoch. This change does not go through the Raft log. It prepares the state from which every replica of the
+    /// new epoch starts.
     pub fn begin_epoch(&mut self, epoch: u64, operations: &[Operation]) -> Revision {
         let first_revision = epoch << EPOCH_REVISION_BITS;
         let revision = first_revision.max(self.view.revision() + 1);
@@ -202,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn an_epoch_begins_at_its_own_revisions_without_a_history() {
+    fn a_new_epoch_starts_at_its_first_revision_with_an_empty_history() {
         let mut store = Store::new();
         store.apply(&command(1, "a"));
         assert_eq!(store.history(0, "").unwrap().len(), 1);
@@ -243,9 +246,9 @@ mod tests {
         assert_eq!(restored.view().digest(), store.view().digest());
     }
 
-    /// A proposal from the previous epoch that is repeated gets its stored answer, and is not executed twice.
+    /// If a proposal from the previous epoch is repeated, it gets its stored answer and is not executed again.
     #[test]
-    fn an_epoch_keeps_the_outcomes_of_the_previous_one() {
+    fn a_new_epoch_keeps_the_outcomes_of_the_previous_epoch() {
         let mut store = Store::new();
         let before = store.apply(&command(1, "a")).outcome;
         store.begin_epoch(1, &[]);

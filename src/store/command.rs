@@ -1,7 +1,8 @@
 //! The encoding of a [`Command`]: a version byte, then MessagePack with named fields.
 //!
-//! A replica cannot apply a command that it does not understand, and skipping it would make its state differ from the
-//! others. So an unknown version, operation *or field* is an error, and the caller then stops the replica.
+//! A replica cannot apply a command that it does not understand. If the replica skipped the command, its state would
+//! differ from that of the other replicas. So an unknown version, operation *or field* is an error, and the caller then
+//! stops the replica.
 
 use std::io::ErrorKind::UnexpectedEof;
 
@@ -20,13 +21,13 @@ const COMMAND_OVERHEAD_BYTES: usize = 96;
 /// Maximum size of one comparison or operation without its key and value.
 const PART_OVERHEAD_BYTES: usize = 40;
 
-/// Bytes that are not a command known to this program. The replica must stop, because others may have applied it.
+/// Why a command cannot be decoded. The replica must stop, because other replicas may have applied the command.
 #[derive(Debug, thiserror::Error)]
 pub enum CommandError {
     /// There are no bytes.
-    #[error("an empty command")]
+    #[error("the command is empty")]
     Empty,
-    /// A newer program wrote it.
+    /// A newer version of this program wrote the command.
     #[error("command version {0} is unknown (this program reads {COMMAND_VERSION})")]
     UnknownVersion(u8),
     /// Not MessagePack, or with an operation or a field that this program does not know.
@@ -43,11 +44,12 @@ impl Command {
         let mut out = Vec::with_capacity(self.size_hint());
         out.push(COMMAND_VERSION);
         rmp_serde::encode::write_named(&mut out, self)
-            .expect("a Vec takes every byte and the types have no custom serializer");
+            .expect("writing to a Vec cannot fail, and the types have no custom serializer");
         out.into()
     }
 
-    /// An upper bound for the encoded size. It must be tight, because the log keeps the whole allocation.
+    /// An upper bound for the encoded size. The bound must be close to the real size, because the log keeps the whole
+    /// buffer in memory, including unused capacity.
     fn size_hint(&self) -> usize {
         let compare = self.transaction.compare.iter().map(|c| c.key.len());
         let operations = self.transaction.operations.iter().map(|o| match o {

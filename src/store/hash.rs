@@ -1,8 +1,10 @@
-//! A 64-bit hash that is equal on every machine, in every version and run. Used for checksums and to compare replicas.
+//! A 64-bit hash that gives the same result on every machine, in every version and in every run. It is used for
+//! checksums and to compare replicas.
 //!
 //! Not cryptographic: it finds accidental damage, not attacks.
 
-/// An odd number with evenly spread bits (2^64 divided by the golden ratio), so that a product mixes low bits upwards.
+/// 2^64 divided by the golden ratio. This number is odd and has evenly spread bits, so multiplying by it mixes the low
+/// bits of a word into the high bits.
 const MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// The state of the hash. Each step is a bijection in both the state and the input word, so two inputs that differ in
@@ -19,7 +21,7 @@ impl StableHash {
         self.0 = (self.0.rotate_left(29) ^ word).wrapping_mul(MULTIPLIER);
     }
 
-    /// Also hashes the length, so that `ab`, `c` and `a`, `bc` differ.
+    /// Hashes the bytes and their length, so that the parts `["ab", "c"]` and `["a", "bc"]` have different hashes.
     pub(super) fn write_bytes(&mut self, bytes: &[u8]) {
         self.write_u64(bytes.len() as u64);
         let (words, rest) = bytes.as_chunks::<8>();
@@ -60,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_are_framed() {
+    fn the_boundaries_between_parts_affect_the_hash() {
         assert_ne!(hash(&[b"ab", b"c"]), hash(&[b"a", b"bc"]));
         assert_ne!(hash(&[b"a"]), hash(&[b"a\0"]));
     }

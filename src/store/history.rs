@@ -7,15 +7,16 @@ use std::collections::VecDeque;
 
 use super::{Event, Revision};
 
-/// The default maximum number of events. Even at full load, a client that lists 150,000 pods has a few seconds to start
-/// its watch.
+/// The default maximum number of events. Even at full load, the history then covers a few seconds. That is the time
+/// that a client has between listing 150,000 pods and starting its watch.
 pub const HISTORY_EVENTS_MAX: usize = 16_384;
 
-/// Default maximum size in bytes. Enough for the last 1,500 changes of pods, which is a few seconds of a roll-out of
-/// 100 pods, and small enough that a small node stays under its 30 MB.
+/// The default maximum size in bytes. It holds the last 1,500 pod changes, which is a few seconds of a roll-out of 100
+/// pods. It is also low enough for a small node to stay under 30 MB of memory.
 pub const HISTORY_BYTES_MAX: usize = 4 << 20;
 
-/// Memory for one event without its key and values: the event itself, and an allocation header for each of the three.
+/// Memory for one event without its key and values: the `Event` struct, plus one allocation header each for the key,
+/// the old value and the new value.
 const EVENT_OVERHEAD_BYTES: usize = size_of::<Event>() + 3 * 32;
 
 /// The limits of a history. Events are dropped when either is reached.
@@ -36,8 +37,8 @@ impl Default for HistoryBounds {
     }
 }
 
-/// The history no longer reaches back to this revision (HTTP 410). The watcher must list, and watch from the list's
-/// revision.
+/// The history no longer has all changes after the requested revision (HTTP 410). The watcher must list the objects
+/// again, and then watch from the list's revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the history is compacted; the oldest revision to watch from is {oldest}")]
 pub struct Compacted {
@@ -47,8 +48,8 @@ pub struct Compacted {
 
 /// The events in order.
 ///
-/// Invariants: revisions never decrease; the queue holds exactly the events after `floor`; `bytes` is the sum of the
-/// events' costs; both limits are kept.
+/// Invariants: revisions never decrease; the queue holds exactly the events after revision `floor`; `bytes` is the sum
+/// of [`retained_bytes`] over all events; neither limit in `bounds` is exceeded.
 #[derive(Clone, Debug, Default)]
 pub(super) struct History {
     events: VecDeque<Event>,
@@ -58,7 +59,7 @@ pub(super) struct History {
 }
 
 impl History {
-    /// An empty history. Watches can start from `floor` on.
+    /// An empty history. A watch can start at revision `floor` or later.
     pub(super) fn after(floor: Revision) -> Self {
         Self {
             floor,
@@ -66,7 +67,7 @@ impl History {
         }
     }
 
-    /// Removes all events; watches can then start from `floor` on. The limits stay.
+    /// Removes all events, but keeps the limits. A watch can then start at revision `floor` or later.
     pub(super) fn restart_after(&mut self, floor: Revision) {
         *self = Self {
             floor,
@@ -108,11 +109,11 @@ impl History {
             .collect())
     }
 
-    /// Drops only whole transactions: a watcher that starts after a revision must have seen all changes of that
-    /// revision.
+    /// Drops the oldest events until the history is within its limits. The events of one transaction are dropped
+    /// together, because they share a revision and a watch cannot start in the middle of a revision.
     fn trim(&mut self) {
         while self.events.len() > self.bounds.events_max || self.bytes > self.bounds.bytes_max {
-            let oldest = self.events.front().expect("an empty history costs nothing");
+            let oldest = self.events.front().expect("a history that exceeds a limit is not empty");
             self.floor = oldest.revision;
             let is_later = |event: &Event| event.revision > self.floor;
             let first = self.events.iter().position(is_later);

@@ -1,8 +1,8 @@
 //! The replicated state machine: an ordered map with revisions, compare-and-set transactions and a watch history.
 //!
-//! It depends on neither Raft nor Kubernetes: keys are strings, and values are opaque bytes. `apply` reads neither the
-//! clock nor random numbers, because every replica must get the same result; the proposer puts both into the command.
-//! There are no secondary indexes; readers build their own.
+//! The store depends on neither Raft nor Kubernetes: keys are strings, and values are opaque bytes. Every replica must
+//! get the same result, so `apply` reads neither the clock nor random numbers. The node that proposes a command puts
+//! the time and any random values into the command. There are no secondary indexes; readers build their own.
 //!
 //! The replicated state is the [`View`] and the stored [`Outcome`]s. Both are equal in two stores that applied the same
 //! commands, and a [`Snapshot`] contains both. The watch history is not replicated: each replica has its own, which

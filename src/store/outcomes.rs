@@ -1,8 +1,9 @@
 //! The outcomes of recent proposals, so that a repeated proposal gets its answer and is not executed again.
 //!
 //! The table is part of the replicated state and must be equal on all replicas. So its limit is a number of entries,
-//! not an age; the oldest entry is dropped first. A proposal repeated after its entry was dropped would be executed
-//! again. [`Store::recall`] detects the proposals for which this is possible, and callers do not repeat those.
+//! not an age. The oldest entry is dropped first. If a proposal were repeated after its entry was dropped, it would be
+//! executed again. [`Store::recall`] reports when an entry may have been dropped, and callers then do not repeat the
+//! proposal.
 //!
 //! [`Store::recall`]: super::Store::recall
 
@@ -10,13 +11,15 @@ use imbl::{OrdMap, Vector};
 
 use super::{Outcome, ProposalId, Revision};
 
-/// Maximum number of stored outcomes. Enough for some seconds of retries at thousands of writes per second, in about 1
-/// MiB. It must be equal on all replicas, so a change needs a new [`COMMAND_VERSION`](super::COMMAND_VERSION).
+/// Maximum number of stored outcomes. The table then takes about 1 MiB, and covers a few seconds at thousands of writes
+/// per second. The limit must be equal on all replicas, so changing it needs a new
+/// [`COMMAND_VERSION`](super::COMMAND_VERSION).
 pub const OUTCOMES_REMEMBERED_MAX: usize = 16_384;
 
 /// The table of outcomes. O(1) to clone.
 ///
-/// Invariants: `order` holds exactly the keys of `outcomes`, oldest first; at most [`OUTCOMES_REMEMBERED_MAX`].
+/// Invariants: `order` holds exactly the keys of `outcomes`, oldest first. There are at most
+/// [`OUTCOMES_REMEMBERED_MAX`] entries.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Outcomes {
     outcomes: OrdMap<ProposalId, Outcome>,
@@ -32,8 +35,8 @@ impl Outcomes {
         self.order.len()
     }
 
-    /// Whether the table may have dropped a proposal that committed after `since`. Dropped entries are older than all
-    /// stored entries, so none of them committed after the oldest stored commit.
+    /// Whether the table may have dropped a proposal that committed after revision `since`. Dropped entries are older
+    /// than all stored entries. So no dropped proposal committed later than the oldest commit in the table.
     pub(super) fn may_lack_commits_after(&self, since: Revision) -> bool {
         let commit_revision = |(_, outcome): (ProposalId, &Outcome)| match outcome {
             Outcome::Committed { revision } => Some(*revision),
@@ -47,7 +50,7 @@ impl Outcomes {
                 .is_none_or(|first| first > since)
     }
 
-    /// Stores a new proposal's outcome, and drops the oldest one beyond the limit.
+    /// Stores a new proposal's outcome. If the table is then over its limit, drops the oldest outcome.
     pub(super) fn remember(&mut self, id: ProposalId, outcome: Outcome) {
         let known = self.outcomes.insert(id, outcome);
         assert!(known.is_none(), "a known proposal is not executed again");
@@ -70,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn drops_the_oldest_first_regardless_of_ids() {
+    fn the_oldest_outcome_is_dropped_first_regardless_of_its_id() {
         let mut outcomes = Outcomes::default();
         let id = |n: u64| ProposalId {
             origin: u64::MAX - n,

@@ -1,7 +1,8 @@
 //! Looks up the result of a proposal whose proposer received no answer.
 //!
-//! The table of outcomes is limited. If a proposal may have been dropped from it, the result is "forgotten", never "not
-//! applied". The caller has the log, and so must decide whether the proposal may still commit later.
+//! The table of outcomes has a limited size. If a proposal may have been dropped from the table, the result is
+//! "forgotten", never "not applied". A proposal that is not applied yet may still commit later. Only the caller can
+//! decide whether that is possible, because only the caller has the Raft log.
 
 use super::{Outcome, ProposalId, Revision, Store};
 
@@ -12,12 +13,12 @@ pub enum Recalled {
     Applied(Outcome),
     /// It was not applied.
     NotApplied,
-    /// It may have committed, but the table does not reach back that far.
+    /// The proposal may have committed, but the table may have dropped its outcome since.
     Forgotten,
 }
 
 impl Store {
-    /// Looks up a proposal. The caller guarantees that it did not commit at or before the revision `since`.
+    /// Looks up a proposal. The caller guarantees that the proposal did not commit at or before the revision `since`.
     pub fn recall(&self, id: ProposalId, since: Revision) -> Recalled {
         match self.outcomes.get(id) {
             Some(outcome) => Recalled::Applied(outcome.clone()),

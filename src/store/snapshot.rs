@@ -1,8 +1,8 @@
 //! Snapshots of the replicated state, taken in O(1), and their encoding.
 //!
 //! The layout is one version byte, a sequence of MessagePack values, and an 8-byte checksum of everything before it.
-//! The values are a header, then each record and each outcome as an array. The watch history is not included, because
-//! it may differ between replicas and a snapshot must not.
+//! The values are a header, then one array for each record and one for each outcome. The watch history is not included:
+//! it may differ between replicas, but their snapshots must be equal.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -18,12 +18,12 @@ use super::{OUTCOMES_REMEMBERED_MAX, Outcome, ProposalId, Record, Revision, View
 /// The version that this program writes, and the only one that it reads.
 pub const SNAPSHOT_VERSION: u8 = 1;
 
-/// The checksum is computed in pieces of this size, so that an [`Encoder`] has little left to do at its end.
+/// The checksum is computed in pieces of this size while encoding, so that [`Encoder::finish`] has little work left.
 const CHECKSUM_PIECE_BYTES: usize = 64 << 10;
 
-/// The highest revision accepted in a snapshot. No cluster reaches it, and it leaves space for later revisions. A
-/// snapshot from an object store may contain any number; without this limit, all nodes that start from it could
-/// overflow at the same write.
+/// The highest revision accepted in a snapshot. No real cluster reaches it, and it is far below the maximum of the
+/// type. A snapshot from an object store may contain any number. Without this limit, the revision could overflow during
+/// the same write on all nodes that start from that snapshot.
 const REVISION_MAX: Revision = Revision::MAX / 2;
 
 /// Estimated size of a record without its value. A wrong estimate costs only a reallocation.
@@ -53,7 +53,7 @@ pub enum RestoreError {
     /// The checksum matches, but the content cannot be decoded.
     #[error("unreadable snapshot: {0}")]
     Unreadable(#[from] rmp_serde::decode::Error),
-    /// It can be decoded, but no store can have written it.
+    /// The content can be decoded, but it breaks an invariant of the store.
     #[error("impossible snapshot: {0}")]
     Impossible(&'static str),
 }
@@ -67,7 +67,7 @@ struct Header {
 }
 
 impl Snapshot {
-    /// The map.
+    /// The keys and records in this snapshot.
     pub fn view(&self) -> &View {
         &self.view
     }
@@ -115,8 +115,8 @@ pub struct Encoder {
 }
 
 impl Encoder {
-    /// Writes records until at least `bytes` more are written, and after the last record all outcomes at once. Returns
-    /// false when everything is written.
+    /// Writes records until the output has grown by at least `bytes`. After the last record, writes all outcomes at
+    /// once. Returns true if another call is needed, and false when everything is written.
     pub fn advance(&mut self, bytes: usize) -> bool {
         if self.is_done {
             return false;
@@ -156,7 +156,7 @@ impl Encoder {
 
     fn write<T: Serialize>(&mut self, value: &T) {
         rmp_serde::encode::write(&mut self.out, value)
-            .expect("a Vec takes every byte and the types have no custom serializer");
+            .expect("writing to a Vec cannot fail, and the types have no custom serializer");
         while self.out.len() - self.hashed_bytes > CHECKSUM_PIECE_BYTES {
             let end = self.hashed_bytes + CHECKSUM_PIECE_BYTES;
             self.hash.write_bytes(&self.out[self.hashed_bytes..end]);
@@ -165,8 +165,8 @@ impl Encoder {
     }
 }
 
-/// The checksum of a snapshot's body; an [`Encoder`] computes the same in pieces. It detects accidental damage, not
-/// attacks.
+/// The checksum of a snapshot's body. An [`Encoder`] computes the same checksum piece by piece. The checksum detects
+/// accidental damage, not attacks.
 pub fn checksum(body: &[u8]) -> u64 {
     let mut hash = StableHash::new();
     body.chunks(CHECKSUM_PIECE_BYTES)
@@ -174,7 +174,7 @@ pub fn checksum(body: &[u8]) -> u64 {
     hash.finish()
 }
 
-/// Adds the matching checksum to a forged body.
+/// Appends the correct checksum to a body that a test has made or altered.
 #[cfg(test)]
 pub(super) fn with_checksum(mut body: Vec<u8>) -> Vec<u8> {
     body.extend(checksum(&body).to_le_bytes());
@@ -210,7 +210,8 @@ fn read<T: DeserializeOwned>(rest: &mut &[u8]) -> Result<T, RestoreError> {
     Ok(rmp_serde::from_read(rest)?)
 }
 
-/// Copies keys and values one by one, because a slice would keep the whole snapshot in memory.
+/// Decodes the records. Keys and values are copied, because a slice of the input would keep the whole snapshot in
+/// memory.
 fn decode_view(rest: &mut &[u8], header: &Header) -> Result<View, RestoreError> {
     let mut view = View::default();
     let mut last_key: Option<Arc<str>> = None;
@@ -219,7 +220,7 @@ fn decode_view(rest: &mut &[u8], header: &Header) -> Result<View, RestoreError> 
             read(rest)?;
         ensure(last_key.is_none_or(|last| last < key), "keys out of order")?;
         ensure(create_revision >= 1, "a record has revision 0")?;
-        ensure(create_revision <= mod_revision, "changed before creation")?;
+        ensure(create_revision <= mod_revision, "a record changed before its creation")?;
         ensure(
             mod_revision <= header.revision,
             "a record is newer than the snapshot",
@@ -288,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn an_encoder_pauses_after_the_bytes_it_was_granted() {
+    fn an_encoder_pauses_after_the_requested_number_of_bytes() {
         let records = [("a", 1, 1, 1), ("b", 2, 2, 1), ("c", 3, 3, 1)];
         let header = Header {
             revision: 3,
@@ -301,12 +302,12 @@ mod tests {
         while encoder.advance(1) {
             pauses += 1;
         }
-        assert_eq!(pauses, 3, "the encoder pauses after each record");
+        assert_eq!(pauses, 3, "the encoder should pause after each record");
         assert_eq!(encoder.finish(), body);
     }
 
     #[test]
-    fn each_damage_has_its_error() {
+    fn each_kind_of_damage_gives_its_own_error() {
         let encoded = Store::new().snapshot().encode().to_vec();
         let error = |bytes: &[u8]| Store::restore(bytes).unwrap_err();
         assert!(matches!(error(&encoded[..8]), RestoreError::CutOff(8)));
@@ -325,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn snapshot_that_no_store_wrote_is_refused() {
+    fn a_snapshot_with_impossible_content_is_refused() {
         let header = |records| Header {
             revision: 5,
             records,
@@ -347,7 +348,7 @@ mod tests {
         let backwards = body(&one, &[("a", 3, 2, 1)]);
         assert_eq!(
             restore_error(backwards),
-            "impossible snapshot: changed before creation"
+            "impossible snapshot: a record changed before its creation"
         );
         let too_high = Header {
             revision: u64::MAX,

@@ -8,12 +8,12 @@ use serde::{Deserialize, Serialize};
 /// The store's revision. It grows by one for each transaction that changes something; 0 is before the first one.
 pub type Revision = u64;
 
-/// The unique id of a proposal, so that a repeated one gets its answer and is not executed again.
+/// The unique id of a proposal. With this id, the store recognises a repeated proposal and does not execute it again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ProposalId {
-    /// The incarnation that made the proposal.
+    /// The id of the process (the incarnation of a node) that made the proposal.
     pub origin: u64,
-    /// Counts up within that incarnation.
+    /// A counter that this process increases with each proposal.
     pub sequence: u64,
 }
 
@@ -21,7 +21,7 @@ pub struct ProposalId {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Command {
-    /// Identifies repeated proposals, and the request that waits for the answer.
+    /// Used to recognise a repeated proposal, and to find the request that waits for the answer.
     pub id: ProposalId,
     /// The proposer's wall clock, milliseconds since the Unix epoch.
     pub time_ms: i64,
@@ -33,9 +33,9 @@ pub struct Command {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Transaction {
-    /// All of these must hold.
+    /// Conditions that must all be true.
     pub compare: Vec<Compare>,
-    /// If they do, all of these are applied in order, at one revision.
+    /// If all conditions are true, these operations are applied in order, at one revision.
     pub operations: Vec<Operation>,
 }
 
@@ -98,8 +98,8 @@ pub struct Record {
 }
 
 impl PartialEq for Record {
-    /// Skips comparing the bytes if both records share the same value. This matters because diffing two views also
-    /// compares the unchanged records next to each change.
+    /// Skips comparing the bytes if both values point to the same memory. This shortcut matters because diffing two
+    /// views also compares the unchanged records next to each change.
     fn eq(&self, other: &Self) -> bool {
         let revisions =
             |record: &Self| (record.create_revision, record.mod_revision, record.version);
@@ -111,7 +111,7 @@ impl PartialEq for Record {
 /// One change of one key, for watchers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// The revision of the change. All events of one transaction have the same.
+    /// The revision of the change. All events of one transaction have the same revision.
     pub revision: Revision,
     /// The key.
     pub key: Arc<str>,

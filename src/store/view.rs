@@ -52,8 +52,7 @@ impl View {
         self.range_from(prefix, prefix)
     }
 
-    /// Like [`Self::range`], but from `start` on (inclusive). A `start` before the first key with the prefix is
-    /// allowed.
+    /// Like [`Self::range`], but skips the keys before `start`. `start` may be lower than `prefix`.
     pub fn range_from<'a>(
         &'a self,
         prefix: &'a str,
@@ -79,9 +78,9 @@ impl View {
         self.value_bytes
     }
 
-    /// The size of the values that `earlier` has and this view no longer has: memory that only the earlier view keeps
-    /// in use. The result is never too low. If another state was restored between the two, it is the size of all
-    /// earlier values.
+    /// The total size of the values that were replaced or deleted since the view `earlier`. This is an upper bound for
+    /// the memory that only `earlier` keeps in use. If a snapshot was restored between the two views, the result is the
+    /// size of all values in `earlier`.
     pub fn bytes_gone_since(&self, earlier: &Self) -> u64 {
         let freed = self.replaced_bytes.checked_sub(earlier.replaced_bytes);
         freed.unwrap_or(earlier.value_bytes)
@@ -135,7 +134,7 @@ impl View {
             })
     }
 
-    /// All records from a key on.
+    /// All records from the key `start` to the end of the map.
     pub(super) fn records_from<'a>(
         &'a self,
         start: Bound<&str>,
@@ -188,7 +187,7 @@ impl View {
 
     /// Moves to the next revision, after a transaction that changed something.
     pub(super) fn advance(&mut self, revision: Revision) {
-        assert!(revision > self.revision, "revisions only grow");
+        assert!(revision > self.revision, "the revision should increase");
         self.revision = revision;
     }
 
@@ -196,6 +195,6 @@ impl View {
     pub(super) fn restore(&mut self, key: Arc<str>, record: Record) {
         self.value_bytes += record.value.len() as u64;
         let previous = self.records.insert(key, record);
-        assert!(previous.is_none(), "a snapshot's keys are distinct");
+        assert!(previous.is_none(), "a snapshot's keys should be distinct");
     }
 }

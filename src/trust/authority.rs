@@ -1,5 +1,5 @@
-//! [`Authorities`]: the certificate authorities of a cluster. Each [`Realm`] has its own, so that a user's certificate
-//! is never accepted on a connection between members.
+//! [`Authorities`]: the certificate authorities of a cluster. Each [`Realm`] (API, members, workers) has its own
+//! authority, so that a user's certificate is never accepted on a connection between members.
 
 use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
@@ -32,7 +32,8 @@ use crate::subject::{COMMON_NAME, ORGANISATION};
 const SERVER_AUTH: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.6.1.5.5.7.3.1");
 pub(crate) const CLIENT_AUTH: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.6.1.5.5.7.3.2");
 
-/// 2020 and 2120: the validity of authorities, and of certificates whose time is not checked.
+/// The years 2020 and 2120, as times since 1970. Authorities are valid in this period, and so are certificates that
+/// should never expire.
 const UNLIMITED_VALIDITY: [Duration; 2] = [
     Duration::from_secs(1_577_836_800),
     Duration::from_secs(4_733_510_400),
@@ -50,7 +51,8 @@ pub enum Realm {
 }
 
 impl Realm {
-    /// The purpose string from which the key is derived, and the prefix of the authority's name.
+    /// Returns two strings: the purpose from which the authority's key is derived, and the prefix of the authority's
+    /// name.
     pub(crate) fn purpose_and_prefix(self) -> (&'static str, &'static str) {
         match self {
             Self::Api => ("certificate authority", "kagero"),
@@ -63,11 +65,11 @@ impl Realm {
 /// How a certificate may be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Uses {
-    /// A user.
+    /// As a client certificate, by a user.
     Client,
-    /// The API.
+    /// As a server certificate, by the API server.
     Server,
-    /// A node, which is client and server of other nodes.
+    /// As both, by a node, which is a client and a server of other nodes.
     Both,
 }
 
@@ -82,16 +84,17 @@ pub struct Leaf<'a> {
     pub names: &'a [String],
     /// Addresses of a server.
     pub addresses: &'a [IpAddr],
-    /// What it is for.
+    /// How the certificate may be used.
     pub uses: Uses,
-    /// The first and the last moment of its validity; `None` if the time is not checked.
+    /// The start and the end of the validity; `None` if the certificate should never expire.
     pub valid: Option<(SystemTime, SystemTime)>,
 }
 
 /// A certificate and its private key, all in DER.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Pair {
-    /// The certificate, followed by the intermediate that links it to an older authority, if there is one.
+    /// The certificate. While the secret is being replaced, an intermediate certificate follows, which links the new
+    /// authority to the old authority.
     pub chain: Vec<Vec<u8>>,
     /// The key as PKCS #8.
     pub key: Vec<u8>,
@@ -109,12 +112,13 @@ pub(crate) struct Authority {
 pub struct Authorities {
     /// The authorities, the newest first. The newest one signs.
     pub(crate) all: Vec<Authority>,
-    /// The newest authority's key, signed by the older one, for clients that trust only the older one.
+    /// A certificate for the new authority, signed by the old authority. Clients that trust only the old authority need
+    /// it.
     cross_certificate: Option<Vec<u8>>,
 }
 
 impl Authorities {
-    /// Equal secrets give equal authorities.
+    /// Derives the authorities from the secret. Equal secrets give equal authorities.
     pub fn new(secret: &ClusterSecret, realm: Realm) -> Self {
         let all: Vec<_> = secret
             .all()
@@ -177,7 +181,7 @@ impl Authorities {
         Ok(chain.collect())
     }
 
-    /// Issues a certificate for a user who already has a key. The chain includes the link to an older authority.
+    /// Issues a certificate for a user's signing request, and returns the chain (see [`Pair::chain`]).
     pub fn grant(
         &self,
         request: &CertificateRequest,
@@ -258,31 +262,32 @@ fn sign(
 ) -> Vec<u8> {
     let built = CertificateBuilder::new(profile, serial, validity, key)
         .and_then(|builder| builder.build::<_, DerSignature>(signer));
-    let built = built.expect("all parts are valid already");
-    built.to_der().expect("all parts are valid already")
+    let built = built.expect("all parts of the certificate were validated before");
+    built.to_der().expect("all parts of the certificate were validated before")
 }
 
-/// A public key in the form that certificates have.
+/// Converts a public key to the format used in certificates.
 pub(crate) fn public_key_info(key: &VerifyingKey) -> SubjectPublicKeyInfo {
     let public = SubjectPublicKeyInfo::from_key(key);
-    public.expect("a P-256 key has this form")
+    public.expect("a P-256 key can always be encoded")
 }
 
-/// A key in the form that TLS reads.
+/// Encodes a private key as PKCS #8, the format that the TLS library reads.
 pub(crate) fn pkcs8(key: &SecretKey) -> Vec<u8> {
-    let document = key.to_pkcs8_der().expect("a P-256 key has this form");
+    let document = key.to_pkcs8_der().expect("a P-256 key can always be encoded");
     document.as_bytes().to_vec()
 }
 
 /// Derives a P-256 key from secret bytes.
 pub(crate) fn secret_key(bytes: &[u8], purpose: &str) -> SecretKey {
-    // One in 2^32 results is not a key of this curve; the next one is taken then.
+    // One in 2^32 derived values is not a valid P-256 key. In that case, the next value is tried.
     let mut keys = (0..u8::MAX).map(|number| derive(bytes, &format!("{purpose} {number}")));
     let key = keys.find_map(|key| SecretKey::from_slice(&key).ok());
     key.expect("one of 255 candidates is a valid key")
 }
 
-/// Builds a subject. Each group is a separate component, in the same order as in kubectl's certificates.
+/// Builds a certificate's subject. Each group is a separate component. The groups come before the user, as in kubectl's
+/// certificates.
 fn subject(user: &str, groups: &[String]) -> Result<Name, der::Error> {
     let mut parts = RdnSequence::default();
     let groups = groups.iter().map(|group| (ORGANISATION, &**group));
@@ -326,7 +331,7 @@ impl BuilderProfile for Profile {
     fn build_extensions(
         &self,
         own_key: SubjectPublicKeyInfoRef<'_>,
-        issuers_key: SubjectPublicKeyInfoRef<'_>,
+        issuer_key: SubjectPublicKeyInfoRef<'_>,
         _tbs: &TbsCertificate,
     ) -> builder::Result<Vec<Extension>> {
         let mut extensions = Vec::new();
@@ -335,7 +340,7 @@ impl BuilderProfile for Profile {
             extension.map(|built| extensions.push(built))
         };
         add((&SubjectKeyIdentifier::try_from(own_key)?).to_extension(subject, &[]))?;
-        add((&AuthorityKeyIdentifier::try_from(issuers_key)?).to_extension(subject, &[]))?;
+        add((&AuthorityKeyIdentifier::try_from(issuer_key)?).to_extension(subject, &[]))?;
         match &self.kind {
             Kind::Authority => {
                 let constraints = BasicConstraints {

@@ -1,5 +1,5 @@
-//! [`ClientCertificate`]: the result of checking a client's certificate for the API. TLS itself accepts every
-//! certificate, because only an HTTP answer can tell the user what is wrong with it.
+//! [`ClientCertificate`]: the result of checking a client's certificate for the API. The TLS handshake accepts every
+//! certificate, because only an HTTP response can tell the user what is wrong with the certificate.
 
 use std::time::SystemTime;
 
@@ -10,9 +10,10 @@ use x509_cert::ext::pkix::ExtendedKeyUsage;
 use x509_cert::time::Time;
 
 use crate::authority::{Authorities, Authority, CLIENT_AUTH, Realm};
-use crate::subject::{COMMON_NAME, ORGANISATION, texts};
+use crate::subject::{COMMON_NAME, ORGANISATION, attribute_values};
 
-/// The most characters of an unknown issuer's name in an error message. The client controls that name.
+/// An error message shows at most this many characters of an unknown issuer's name, because the client chooses that
+/// name.
 const ISSUER_CHARS_MAX: usize = 100;
 
 const MONTHS: [&str; 12] = [
@@ -33,9 +34,9 @@ const MONTHS: [&str; 12] = [
 /// A client's certificate, after it was checked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientCertificate {
-    /// Its common name.
+    /// The user's name, from the certificate's common name.
     pub user: String,
-    /// Its organisations; none if it is refused.
+    /// The user's groups, from the certificate's organisations. Empty if the certificate is refused.
     pub groups: Vec<String>,
     /// Why the certificate is refused, as a sentence without a full stop. If it is set, `user` must not be trusted.
     pub problem: Option<String>,
@@ -51,13 +52,13 @@ impl Authorities {
                 problem: Some("this certificate cannot be read".to_owned()),
             };
         };
-        let texts = |oid| texts(certificate.tbs_certificate().subject(), oid);
+        let attribute_values = |oid| attribute_values(certificate.tbs_certificate().subject(), oid);
         let problem = self.find_problem(&certificate, now);
         ClientCertificate {
-            user: texts(COMMON_NAME).pop().unwrap_or_default(),
+            user: attribute_values(COMMON_NAME).pop().unwrap_or_default(),
             // An untrusted certificate may list a thousand groups, which would stay in memory with its connection.
             groups: match problem {
-                None => texts(ORGANISATION),
+                None => attribute_values(ORGANISATION),
                 Some(_) => Vec::new(),
             },
             problem,
@@ -71,7 +72,7 @@ impl Authorities {
             .any(|authority| authority.has_signed(certificate))
         {
             // Only the common name is shown, because formatting a thousand attributes takes 5 ms.
-            let issuer = texts(certificate.tbs_certificate().issuer(), COMMON_NAME).pop();
+            let issuer = attribute_values(certificate.tbs_certificate().issuer(), COMMON_NAME).pop();
             let issuer: String = issuer
                 .unwrap_or_default()
                 .chars()
@@ -113,7 +114,7 @@ impl Authority {
         let (Some(signature), Ok(tbs)) = (certificate.signature().as_bytes(), tbs.to_der()) else {
             return false;
         };
-        // ring takes a tenth of the time of `p256`, and an attacker may make us do this often.
+        // `ring` verifies ten times as fast as `p256`. Speed matters, because an attacker can trigger this check often.
         let key = self.key.verifying_key().to_sec1_point(false);
         let key = UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, key.as_bytes());
         key.verify(&tbs, signature).is_ok()
@@ -122,7 +123,7 @@ impl Authority {
 
 /// The fingerprint of the cluster secret that signed a certificate, read from the issuer's name; `None` if the issuer
 /// is not a Kagero cluster.
-pub fn issuers_fingerprint(der: &[u8]) -> Option<String> {
+pub fn issuer_fingerprint(der: &[u8]) -> Option<String> {
     let (prefix, fingerprint) = split_issuer_name(der)?;
     // The value is logged and may come from an attacker, so its form is checked.
     let is_valid =
@@ -132,19 +133,19 @@ pub fn issuers_fingerprint(der: &[u8]) -> Option<String> {
 
 /// The realm of the authority that a certificate names as its issuer. The signature is not verified here; TLS does
 /// that.
-pub fn issuers_realm(der: &[u8]) -> Option<Realm> {
+pub fn issuer_realm(der: &[u8]) -> Option<Realm> {
     let (prefix, _) = split_issuer_name(der)?;
     let mut realms = [Realm::Api, Realm::Members, Realm::Workers].into_iter();
     realms.find(|realm| realm.purpose_and_prefix().1 == prefix)
 }
 
-/// The two parts of an issuer's name.
+/// Splits the issuer's name into prefix and fingerprint, e.g. `kagero-members` and `bcb73d9b`.
 fn split_issuer_name(der: &[u8]) -> Option<(String, String)> {
     let certificate = Certificate::from_der(der).ok()?;
     let issuer = certificate.tbs_certificate().issuer().common_name();
     let issuer = String::from(issuer.ok()??);
-    let (cluster, fingerprint) = issuer.rsplit_once('-')?;
-    Some((cluster.to_owned(), fingerprint.to_owned()))
+    let (prefix, fingerprint) = issuer.rsplit_once('-')?;
+    Some((prefix.to_owned(), fingerprint.to_owned()))
 }
 
 fn format_date(time: &Time) -> String {
@@ -170,7 +171,7 @@ mod tests {
         ClusterSecret::parse(&lines.join("\n")).unwrap()
     }
 
-    fn api(lines: &[&str]) -> Authorities {
+    fn api_authorities(lines: &[&str]) -> Authorities {
         Authorities::new(&secret(lines), Realm::Api)
     }
 
@@ -193,8 +194,8 @@ mod tests {
     }
 
     #[test]
-    fn a_user_is_known_by_name_and_all_groups() {
-        let authorities = api(&["one"]);
+    fn a_verified_certificate_gives_the_user_name_and_all_groups() {
+        let authorities = api_authorities(&["one"]);
         let verified = authorities.verify_client(&issue(&authorities, Uses::Client), now());
         let groups = ["dev, O=admins", "ops"].map(str::to_owned).to_vec();
         let alice = ClientCertificate {
@@ -206,8 +207,8 @@ mod tests {
     }
 
     #[test]
-    fn rejected_certificate_says_why() {
-        let (ours, theirs) = (api(&["one"]), api(&["two"]));
+    fn a_rejected_certificate_comes_with_the_reason() {
+        let (ours, theirs) = (api_authorities(&["one"]), api_authorities(&["two"]));
         let problem =
             |certificate: &[u8], now| ours.verify_client(certificate, now).problem.unwrap();
         let foreign = problem(&issue(&theirs, Uses::Client), now());
@@ -222,7 +223,7 @@ mod tests {
         // A member's certificate is never accepted as a user's, whatever its subject is.
         let members = Authorities::new(&secret(&["one"]), Realm::Members);
         assert!(problem(&issue(&members, Uses::Both), now()).contains("another cluster"));
-        // The right issuer's name does not help.
+        // An altered certificate is refused, even though it names the correct issuer.
         let mut forged = issue(&ours, Uses::Client);
         let at = forged.windows(5).position(|part| part == b"alice").unwrap();
         forged[at] = b'A';
@@ -230,11 +231,11 @@ mod tests {
     }
 
     #[test]
-    fn equal_secrets_give_equal_authorities_and_two_secrets_trust_both() {
+    fn authorities_depend_only_on_the_secret_and_a_rotation_trusts_old_and_new() {
         let roots =
             |authorities: &Authorities| authorities.roots().map(<[u8]>::to_vec).collect::<Vec<_>>();
-        let (old, new, both) = (api(&["old"]), api(&["new"]), api(&["new", "old"]));
-        assert_eq!(roots(&old), roots(&api(&["old"])));
+        let (old, new, both) = (api_authorities(&["old"]), api_authorities(&["new"]), api_authorities(&["new", "old"]));
+        assert_eq!(roots(&old), roots(&api_authorities(&["old"])));
         assert_eq!(roots(&both), [roots(&new), roots(&old)].concat());
         let problem_of = |verifier: &Authorities, signer| {
             verifier
@@ -248,12 +249,12 @@ mod tests {
     }
 
     #[test]
-    fn only_a_fingerprint_is_read_as_one() {
-        let authorities = api(&["one"]);
+    fn an_issuer_name_with_a_malformed_fingerprint_is_ignored() {
+        let authorities = api_authorities(&["one"]);
         let (mut der, own) = (issue(&authorities, Uses::Client), authorities.fingerprint());
-        assert_eq!(issuers_fingerprint(&der).as_deref(), Some(own));
+        assert_eq!(issuer_fingerprint(&der).as_deref(), Some(own));
         let at = der.windows(8).position(|part| part == own.as_bytes());
         der[at.unwrap()] = b'\n';
-        assert_eq!(issuers_fingerprint(&der), None);
+        assert_eq!(issuer_fingerprint(&der), None);
     }
 }

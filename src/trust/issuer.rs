@@ -1,8 +1,8 @@
 //! [`IssuerKeys`]: the public keys (RFC 7517) of an external token issuer, such as a company's login service. They
 //! verify that issuer's tokens.
 //!
-//! Each key determines its algorithm, so a token cannot choose a weaker one. Symmetric keys are not accepted, because a
-//! published symmetric key is not secret.
+//! The key determines which algorithms are accepted, so a forged token cannot name a weaker algorithm. Symmetric keys
+//! are not accepted, because anyone could sign with a published symmetric key.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
@@ -19,13 +19,13 @@ pub struct IssuerKeys(Vec<Key>);
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum VerifyError {
     /// The text does not have the form of a token.
-    #[error("this is no token")]
+    #[error("this is not a token")]
     Malformed,
     /// The token's key is not in this set. The issuer may have published newer keys.
     #[error("its issuer has no key {0:?}")]
     UnknownKey(String),
     /// The token's algorithm does not match its key.
-    #[error("it is signed by {0:?}, and its issuer's key is not for that")]
+    #[error("it is signed with the algorithm {0:?}, which its issuer's key does not support")]
     Algorithm(String),
     /// The signature is invalid: the token was altered or forged.
     #[error("its signature is wrong")]
@@ -59,7 +59,7 @@ struct Header {
 }
 
 impl IssuerKeys {
-    /// Parses a key set. Keys for other uses than signatures are skipped, as the standard requires.
+    /// Parses a key set. Keys that are not meant for signatures are skipped, as the standard requires.
     ///
     /// # Errors
     /// Fails if the text is not a key set.
@@ -154,7 +154,7 @@ fn rsa_parameters(algorithm: &str) -> Option<&'static RsaParameters> {
 mod tests {
     use super::*;
 
-    /// Keys and tokens that another program (OpenSSL, by Python) has made.
+    /// Keys and tokens that were generated independently, by a Python script with OpenSSL.
     const KEYS: &str = include_str!("testdata/issuer-keys.json");
     const TOKENS: &str = include_str!("testdata/issuer-tokens.txt");
 
@@ -176,10 +176,10 @@ mod tests {
     }
 
     #[test]
-    fn a_token_chooses_neither_its_key_nor_a_weaker_algorithm() {
+    fn a_token_with_an_altered_key_id_or_algorithm_is_refused() {
         let token = TOKENS.lines().next().unwrap();
         let [_, claims, signature_bytes] = token.split('.').collect::<Vec<_>>()[..] else {
-            panic!("three parts");
+            panic!("a token should have three parts");
         };
         let error_with = |header: &str| {
             let token = [&BASE64.encode(header), claims, signature_bytes].join(".");

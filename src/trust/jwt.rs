@@ -13,9 +13,9 @@ use serde_json::Value;
 use crate::authority::secret_key;
 use crate::secret::{ClusterSecret, fingerprint};
 
-/// The longest token that is checked, in bytes. A ServiceAccount's has about 1,000.
+/// The longest token that is checked, in bytes. A ServiceAccount token has about 1,000 bytes.
 pub(crate) const TOKEN_BYTES_MAX: usize = 16 << 10;
-/// The first byte of a public key that gives both its coordinates (SEC 1, 2.3.3).
+/// The first byte of an uncompressed public key, which contains both coordinates (SEC 1, 2.3.3).
 const UNCOMPRESSED: u8 = 4;
 
 /// A key with which others can check tokens.
@@ -23,29 +23,30 @@ const UNCOMPRESSED: u8 = 4;
 pub struct PublicKey {
     /// The key id that tokens refer to.
     pub id: String,
-    /// Its x coordinate: 32 bytes, as base64 for URLs.
+    /// The x coordinate: 32 bytes, encoded as base64url.
     pub x: String,
     /// Its y coordinate, in the same form.
     pub y: String,
     point: Vec<u8>,
 }
 
-/// The fingerprint of the secret whose key a token names. The signature is not verified; [`TokenKeys::claims`] does
-/// that.
-pub fn signers_fingerprint(token: &str) -> Option<String> {
+/// Reads the key id from a token's header. The key id is the fingerprint of the secret that signed the token. This
+/// function does not verify the signature; [`TokenKeys::claims`] does.
+pub fn signer_fingerprint(token: &str) -> Option<String> {
     let (header, _) = token.split_once('.')?;
     let header: Value = serde_json::from_slice(&BASE64.decode(header).ok()?).ok()?;
     header["kid"].as_str().map(str::to_owned)
 }
 
-/// The keys for tokens: one, or two while the secret is being replaced. The newest signs, and both are accepted.
+/// The keys for tokens: one, or two while the secret is being replaced. The newest key signs new tokens. Tokens signed
+/// by either key are accepted.
 pub struct TokenKeys {
     signer: SigningKey,
     public: Vec<PublicKey>,
 }
 
 impl TokenKeys {
-    /// Equal secrets give equal keys.
+    /// Derives the keys from the secret. Equal secrets give equal keys.
     pub fn new(secret: &ClusterSecret) -> Self {
         let keys = secret.all().map(|secret| {
             let key = SigningKey::from(&secret_key(secret, "tokens"));
@@ -97,7 +98,7 @@ impl PublicKey {
         let point = key.verifying_key().to_sec1_point(false).as_bytes().to_vec();
         assert_eq!(
             point[0], UNCOMPRESSED,
-            "an uncompressed point was requested"
+            "the point should be uncompressed"
         );
         let (x, y) = point[1..].split_at(32);
         Self {
@@ -125,13 +126,13 @@ mod tests {
         assert_eq!(claims(&old).as_deref(), Some(&b"{\"sub\":\"a\"}"[..]));
         assert!(
             claims(&format!("{new}\n{old}")).is_some(),
-            "the old token is valid during a rotation"
+            "the old token should be valid during a rotation"
         );
         assert!(
             claims(&new).is_none(),
-            "the old token is invalid after the rotation"
+            "the old token should be invalid after the rotation"
         );
-        let signer = signers_fingerprint(&token);
+        let signer = signer_fingerprint(&token);
         assert_eq!(signer, Some(secret(&old).fingerprint()));
     }
 
@@ -140,7 +141,7 @@ mod tests {
         let keys = TokenKeys::new(&secret(&"0123456789abcdef".repeat(2)));
         let token = keys.sign(b"{\"sub\":\"a\"}");
         let [header, claims, signature] = token.split('.').collect::<Vec<_>>()[..] else {
-            panic!("three parts");
+            panic!("a token should have three parts");
         };
         assert!(keys.claims(&token).is_some());
         let other = BASE64.encode("{\"sub\":\"b\"}");

@@ -1,9 +1,9 @@
-//! The certificates and token keys of a cluster, all computed from its one secret.
+//! The certificates and token keys of a cluster. All of them are derived from the cluster's secret.
 //!
-//! Equal secrets give equal authorities, byte for byte, so they need not be stored. A cluster that lost all machines at
-//! once gets the same authorities again, and earlier kubeconfigs still work.
+//! Equal secrets give equal certificate authorities, byte for byte, so the authorities need not be stored. A cluster
+//! that lost all machines at once gets the same authorities again, and earlier kubeconfigs still work.
 //!
-//! This crate is pure: the time and fresh random bytes are arguments. TLS itself is in `env/tls`.
+//! This crate does no I/O: callers pass in the time and fresh random bytes. TLS itself is in `env/tls`.
 
 mod authority;
 mod client;
@@ -18,9 +18,9 @@ pub mod vault;
 mod worker;
 
 pub use authority::{Authorities, Leaf, Pair, Realm, Uses};
-pub use client::{ClientCertificate, issuers_fingerprint, issuers_realm};
+pub use client::{ClientCertificate, issuer_fingerprint, issuer_realm};
 pub use issuer::{IssuerKeys, VerifyError};
-pub use jwt::{PublicKey, TokenKeys, signers_fingerprint};
+pub use jwt::{PublicKey, TokenKeys, signer_fingerprint};
 pub use pod_key::PodKey;
 pub use request::{CertificateRequest, RequestError};
 pub use seal::Seals;

@@ -9,21 +9,21 @@ use crate::authority::{pkcs8, secret_key};
 
 const SEQUENCE: u8 = 0x30;
 const BIT_STRING: u8 = 0x03;
-/// What the `AlgorithmIdentifier`s of keys and signatures contain (RFC 5480, 5758 and 8410).
+/// The encoded `AlgorithmIdentifier` contents for each type of key and signature (RFC 5480, 5758 and 8410).
 const P256: &[u8] = b"\x06\x07\x2a\x86\x48\xce\x3d\x02\x01\x06\x08\x2a\x86\x48\xce\x3d\x03\x01\x07";
 const P384: &[u8] = b"\x06\x07\x2a\x86\x48\xce\x3d\x02\x01\x06\x05\x2b\x81\x04\x00\x22";
 const ECDSA_SHA256: &[u8] = b"\x06\x08\x2a\x86\x48\xce\x3d\x04\x03\x02";
 const ECDSA_SHA384: &[u8] = b"\x06\x08\x2a\x86\x48\xce\x3d\x04\x03\x03";
 const ED25519: &[u8] = b"\x06\x03\x2b\x65\x70";
-/// The PKCS #8 prefix of an Ed25519 key; the key's 32 bytes follow. ring would write version 2, which many programs
-/// cannot read.
+/// The PKCS #8 (version 1) prefix of an Ed25519 key; the key's 32 bytes follow. It is written by hand, because `ring`
+/// writes version 2, which many programs cannot read.
 const ED25519_PKCS8: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
 
 /// A pod's key.
 pub struct PodKey {
-    /// As PKCS #8.
+    /// The private key, as PKCS #8.
     pub key: Vec<u8>,
-    /// A PKCS #10 request in DER that contains only the public key: `stubPKCS10Request`.
+    /// A PKCS #10 request in DER that contains only the public key. Kubernetes calls it `stubPKCS10Request`.
     pub stub: Vec<u8>,
     public: Vec<u8>,
 }
@@ -45,7 +45,7 @@ impl PodKey {
 
     /// Generates an Ed25519 key. `entropy` must be fresh, secret random bytes.
     pub fn ed25519(entropy: [u8; 32]) -> Self {
-        let pair = Ed25519KeyPair::from_seed_unchecked(&entropy).expect("any 32 bytes are a key");
+        let pair = Ed25519KeyPair::from_seed_unchecked(&entropy).expect("any 32 bytes are a valid Ed25519 seed");
         let public = pair.public_key().as_ref().to_vec();
         let info = request_info(ED25519, &public);
         Self {
@@ -55,7 +55,8 @@ impl PodKey {
         }
     }
 
-    /// Generates an ECDSA key on P-384. ring only does this with its own random generator. `None` if it fails.
+    /// Generates an ECDSA key on P-384; `None` if that fails. For this curve, `ring` needs its own random generator
+    /// instead of random bytes.
     pub fn p384(random: &dyn SecureRandom) -> Option<Self> {
         let signing = &ECDSA_P384_SHA384_ASN1_SIGNING;
         let key = EcdsaKeyPair::generate_pkcs8(signing, random).ok()?;
@@ -100,10 +101,10 @@ fn signed_request(info: &[u8], algorithm: &[u8], signature: &[u8]) -> Vec<u8> {
     )
 }
 
-/// An element of DER.
+/// Encodes one DER element: the tag, the length, and the concatenated `parts`.
 fn der_element(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     let content = parts.concat();
-    let length = u16::try_from(content.len()).expect("a request has some hundred bytes");
+    let length = u16::try_from(content.len()).expect("a request has only a few hundred bytes");
     let head = match length.to_be_bytes() {
         [0, low @ ..0x80] => vec![tag, low],
         [0, low] => vec![tag, 0x81, low],
@@ -135,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_bytes_give_equal_requests() {
+    fn equal_entropy_gives_equal_requests() {
         assert_eq!(PodKey::p256([1; 32]).stub, PodKey::p256([1; 32]).stub);
     }
 }

@@ -6,14 +6,14 @@ use x509_cert::der::asn1::ObjectIdentifier;
 use x509_cert::der::{Decode, DecodePem, Encode};
 use x509_cert::request::CertReq;
 
-use crate::subject::{COMMON_NAME, ORGANISATION, texts};
+use crate::subject::{COMMON_NAME, ORGANISATION, attribute_values};
 
 /// A request whose signature was verified, so its author holds the private key.
 #[derive(Clone, Debug)]
 pub struct CertificateRequest {
-    /// Its common name.
+    /// The user's name, from the request's common name.
     pub user: String,
-    /// Its organisations.
+    /// The user's groups, from the request's organisations.
     pub groups: Vec<String>,
     pub(crate) key: SubjectPublicKeyInfo,
 }
@@ -24,12 +24,12 @@ pub enum RequestError {
     /// It cannot be parsed.
     #[error("the request is not a PKCS #10 request in PEM")]
     Unreadable,
-    /// Its key or its signature is of a kind that is not known here.
+    /// The type of the key or of the signature is not supported.
     #[error(
-        "the request's key is none of RSA with 2048 bits or more, ECDSA P-256, ECDSA P-384 and Ed25519"
+        "the request's key must be RSA with 2048 bits or more, ECDSA P-256, ECDSA P-384 or Ed25519"
     )]
     Key,
-    /// It was not signed with the key that it names.
+    /// The signature does not match the public key in the request.
     #[error("the request was not signed with its own key")]
     Signature,
 }
@@ -70,14 +70,14 @@ impl CertificateRequest {
         verified.map_err(|_| RequestError::Signature)?;
         let subject = &request.info.subject;
         Ok(Self {
-            user: texts(subject, COMMON_NAME).pop().unwrap_or_default(),
-            groups: texts(subject, ORGANISATION),
+            user: attribute_values(subject, COMMON_NAME).pop().unwrap_or_default(),
+            groups: attribute_values(subject, ORGANISATION),
             key: request.info.public_key,
         })
     }
 }
 
-/// How a signature is checked, by its algorithm and the curve of the key.
+/// Chooses the verification algorithm from the signature's algorithm (`oid`) and the key's curve.
 fn find_verifier(oid: &str, curve: Option<&str>) -> Option<&'static dyn VerificationAlgorithm> {
     const P256: &str = "1.2.840.10045.3.1.7";
     const P384: &str = "1.3.132.0.34";
@@ -110,7 +110,7 @@ mod tests {
     ];
 
     #[test]
-    fn certificate_for_a_proven_key_is_accepted_by_the_api() {
+    fn a_certificate_issued_for_a_valid_request_is_accepted_by_the_api() {
         let secret = ClusterSecret::parse("one 0123456789abcdefghijklmnopqrstuv").unwrap();
         let authorities = Authorities::new(&secret, Realm::Api);
         let from = SystemTime::UNIX_EPOCH + Duration::from_secs(1_809_302_400);
@@ -125,10 +125,10 @@ mod tests {
     }
 
     #[test]
-    fn request_without_the_private_key_is_refused() {
+    fn a_request_with_a_wrong_signature_is_refused() {
         let parse = |pem: &str| CertificateRequest::parse(pem.as_bytes()).unwrap_err();
         assert_eq!(parse("no request"), RequestError::Unreadable);
-        // One letter of the signature, which comes last.
+        // Change one letter of the signature, which is at the end of the request.
         let mut lines: Vec<String> = SAMPLE_REQUESTS[2].lines().map(str::to_owned).collect();
         let last = lines.len() - 3;
         let other = if lines[last].starts_with('A') {

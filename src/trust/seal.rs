@@ -1,5 +1,5 @@
-//! [`Seals`]: HMACs over data that the cluster gives to a worker. When the worker sends the data back, they prove that
-//! it came from the cluster.
+//! [`Seals`]: a seal is an HMAC over data that the cluster gives to a worker. When the worker sends the data back, the
+//! seal proves that the data came from the cluster.
 
 use ring::hmac;
 
@@ -9,7 +9,7 @@ use crate::secret::ClusterSecret;
 pub struct Seals(Vec<hmac::Key>);
 
 impl Seals {
-    /// Equal secrets give equal keys.
+    /// Derives the keys from the secret. Equal secrets give equal keys.
     pub fn new(secret: &ClusterSecret) -> Self {
         let keys = secret.derive_all("seals").into_iter();
         Self(
@@ -33,7 +33,8 @@ impl Seals {
     }
 }
 
-/// The bytes that are signed. They are unambiguous, because a node name cannot contain a zero byte.
+/// The bytes that are signed: the node name, a zero byte and the data. A node name cannot contain a zero byte, so
+/// different inputs never give the same bytes.
 fn signed_bytes(node: &str, data: &[u8]) -> Vec<u8> {
     [node.as_bytes(), b"\0", data].concat()
 }

@@ -1,21 +1,22 @@
-//! [`ClusterSecret`]: the text that makes a machine a member of its cluster.
+//! [`ClusterSecret`]: a text that all members of a cluster share. A machine needs it to become a member.
 
 use std::collections::BTreeSet;
 use std::fmt::{self, Write};
 
 use ring::hkdf;
 
-/// The fewest characters of a secret. The authority's certificate is public, so an attacker can test guesses offline.
+/// The minimum length of a secret. A secret must be long, because an attacker can test guesses offline against the
+/// public certificate of the cluster's authority.
 const CHARACTERS_MIN: usize = 32;
-/// The fewest different characters. `kagero secret` uses up to 16.
+/// The minimum number of different characters in a secret. `kagero secret` uses the 16 hex digits.
 const DISTINCT_CHARACTERS_MIN: usize = 8;
-/// The most characters of a secret. A longer text is probably a wrong file, such as a certificate or a binary.
+/// The maximum length of a secret. A longer text probably comes from a wrong file, such as a certificate or a binary.
 const CHARACTERS_MAX: usize = 1_024;
 /// Separates Kagero's keys from keys that other programs may derive from the same text. The number is the scheme's
 /// version.
 const SALT: &[u8] = b"kagero 1";
 
-/// The cluster's secret and, while it is being replaced, the one before it.
+/// The cluster's secret. While the secret is being replaced, this type also holds the previous secret.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ClusterSecret {
     current: String,
@@ -30,10 +31,10 @@ pub enum SecretError {
     Empty,
     /// There are more than two lines.
     #[error(
-        "it has {0} lines; expected the cluster's secret, and while that is replaced the old one below it"
+        "it has {0} lines; expected one line with the cluster's secret, and during a replacement a second line with the old secret"
     )]
     Lines(usize),
-    /// A line is too short, and could be guessed, or too long.
+    /// A line is too long, or so short that it could be guessed.
     #[error(
         "line {line} has {characters} characters, expected {CHARACTERS_MIN} to {CHARACTERS_MAX}: a secret that people \
          can remember can be guessed; `kagero secret` makes a good one"
@@ -44,7 +45,7 @@ pub enum SecretError {
         /// Its length.
         characters: usize,
     },
-    /// A text like `xxxx…` can be guessed, too.
+    /// A line has too few different characters, like `xxxx…`, so it could be guessed.
     #[error(
         "line {0} has fewer than {DISTINCT_CHARACTERS_MIN} different characters; `kagero secret` makes a good one"
     )]
@@ -52,7 +53,8 @@ pub enum SecretError {
 }
 
 impl ClusterSecret {
-    /// Reads the text of a secret's file: the secret, and while that is replaced the old one in a second line.
+    /// Parses the text of a secret file. The first line is the current secret. While the secret is being replaced, a
+    /// second line holds the previous secret.
     pub fn parse(text: &str) -> Result<Self, SecretError> {
         let lines = text.lines().map(str::trim);
         let lines: Vec<_> = lines.filter(|line| !line.is_empty()).collect();
@@ -105,7 +107,7 @@ impl ClusterSecret {
         fingerprint(self.current.as_bytes())
     }
 
-    /// One `ClusterSecret` for each of the secrets, the newest first.
+    /// Splits this value into one `ClusterSecret` for the current secret and, if present, one for the previous secret.
     pub fn split(&self) -> Vec<Self> {
         let texts = std::iter::once(&self.current).chain(&self.previous);
         texts.map(|text| Self::of(text, None)).collect()
@@ -119,7 +121,7 @@ impl ClusterSecret {
 }
 
 impl fmt::Debug for ClusterSecret {
-    /// Logs get the fingerprint only.
+    /// Prints only the fingerprint, so that the secret never appears in a log.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "ClusterSecret({})", self.fingerprint())
     }
@@ -155,9 +157,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_generated_secret_is_accepted_and_a_weak_one_refused() {
+    fn a_generated_secret_is_accepted_and_a_weak_secret_is_refused() {
         let secret = ClusterSecret::generate([7; 32]);
-        // A secret is only refused for too few distinct characters if all its random bytes are the same.
+        // All these random bytes are equal, so the generated secret has too few distinct characters.
         assert_eq!(
             ClusterSecret::parse(&secret),
             Err(SecretError::TooFewDistinct(1))
@@ -173,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn purposes_and_secrets_have_keys_of_their_own() {
+    fn each_purpose_and_each_secret_gives_a_different_key() {
         let [one, other] = ["0123456789abcdef", "fedcba9876543210"].map(|half| half.repeat(2));
         let both = ClusterSecret::parse(&format!("{one}\n{other}")).unwrap();
         let [one, other] = [one, other].map(|text| ClusterSecret::parse(&text).unwrap());

@@ -7,8 +7,8 @@ pub(crate) const COMMON_NAME: ObjectIdentifier = ObjectIdentifier::new_unwrap("2
 pub(crate) const ORGANISATION: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.4.10");
 
 /// The values of one attribute of a certificate's subject. Values that are not UTF-8 are left out.
-pub(crate) fn texts(subject: &Name, oid: ObjectIdentifier) -> Vec<String> {
+pub(crate) fn attribute_values(subject: &Name, oid: ObjectIdentifier) -> Vec<String> {
     let parts = subject.iter().filter(|part| part.oid == oid);
-    let texts = parts.filter_map(|part| String::from_utf8(part.value.value().to_vec()).ok());
-    texts.collect()
+    let values = parts.filter_map(|part| String::from_utf8(part.value.value().to_vec()).ok());
+    values.collect()
 }

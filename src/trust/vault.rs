@@ -1,9 +1,9 @@
-//! [`SealedObject`]: authenticated encryption for objects that are stored outside the cluster. Without the secret they
-//! can be neither read nor forged.
+//! [`SealedObject`]: authenticated encryption for objects that are stored outside the cluster. Nobody can read or forge
+//! such an object without the cluster's secret. To "seal" is to encrypt; to "open" is to verify and decrypt.
 //!
 //! An object is encrypted in pieces with AES-256-GCM. Its key is derived from the secret and from random bytes in the
-//! object's head. The nonce holds a piece's number and whether it is the last piece, and the object's path is
-//! authenticated. So pieces cannot be removed or reordered, and one object cannot replace another.
+//! object's header. The nonce contains the piece's number and a flag for the last piece, so pieces cannot be removed or
+//! reordered. The object's path is authenticated too, so one object cannot replace another.
 //!
 //! ```text
 //! "kagero sealed 1\n"   fingerprint of the secret (8)   random bytes (32)   piece   piece   …   last piece
@@ -17,9 +17,9 @@ use crate::secret::{ClusterSecret, derive, fingerprint};
 const MAGIC: &[u8; 16] = b"kagero sealed 1\n";
 const FINGERPRINT_BYTES: usize = 8;
 const SALT_BYTES: usize = 32;
-/// Bytes before the first piece.
+/// The size of the header, which comes before the first piece.
 pub const HEAD_BYTES: usize = MAGIC.len() + FINGERPRINT_BYTES + SALT_BYTES;
-/// Bytes of each piece but the last, before it is sealed.
+/// The size of a piece before it is sealed. Only the last piece may be shorter.
 pub const PIECE_BYTES: usize = 1 << 20;
 /// Bytes that sealing adds to a piece.
 pub const TAG_BYTES: usize = 16;
@@ -28,7 +28,7 @@ pub const TAG_BYTES: usize = 16;
 pub struct SealedObject {
     key: LessSafeKey,
     path: Vec<u8>,
-    pieces: u32,
+    piece_count: u32,
 }
 
 /// Why an object cannot be opened.
@@ -46,7 +46,8 @@ pub enum OpenError {
 }
 
 impl SealedObject {
-    /// Starts a new object, and also returns its head. `salt` must be fresh random bytes.
+    /// Starts a new object. Returns the object's header and the sealer for its pieces. `salt` must be fresh random
+    /// bytes.
     pub fn create(secret: &ClusterSecret, path: &str, salt: [u8; SALT_BYTES]) -> (Vec<u8>, Self) {
         let newest = secret
             .all()
@@ -56,7 +57,7 @@ impl SealedObject {
         (head, Self::new(newest, path, &salt))
     }
 
-    /// Opens an object that begins with these bytes.
+    /// Starts to open an object. `head` must contain the object's header.
     pub fn open(secret: &ClusterSecret, path: &str, head: &[u8]) -> Result<Self, OpenError> {
         let rest = head.strip_prefix(MAGIC).ok_or(OpenError::NotEncrypted)?;
         let (stored_fingerprint, rest) = rest
@@ -77,22 +78,23 @@ impl SealedObject {
         Self {
             key: LessSafeKey::new(key),
             path: path.as_bytes().to_vec(),
-            pieces: 0,
+            piece_count: 0,
         }
     }
 
-    /// The nonce of the next piece. It is unique, because each number is used once and no other object has this key.
-    fn nonce(&mut self, is_last: bool) -> Nonce {
+    /// Returns the nonce for the next piece. The nonce is unique, because each piece number is used once and no other
+    /// object has this key.
+    fn next_nonce(&mut self, is_last: bool) -> Nonce {
         let mut nonce = [0; 12];
-        nonce[..4].copy_from_slice(&self.pieces.to_be_bytes());
+        nonce[..4].copy_from_slice(&self.piece_count.to_be_bytes());
         nonce[4] = u8::from(is_last);
-        self.pieces = self.pieces.checked_add(1).expect("2^32 pieces are 4 PiB");
+        self.piece_count = self.piece_count.checked_add(1).expect("no object has 2^32 pieces (4 PiB)");
         Nonce::assume_unique_for_key(nonce)
     }
 
     /// Seals the next piece, which has [`PIECE_BYTES`], or fewer if it is the last one.
     pub fn seal_piece(&mut self, piece: &mut Vec<u8>, is_last: bool) {
-        let nonce = self.nonce(is_last);
+        let nonce = self.next_nonce(is_last);
         let sealed = self
             .key
             .seal_in_place_append_tag(nonce, Aad::from(&self.path), piece);
@@ -105,7 +107,7 @@ impl SealedObject {
         piece: &'a mut [u8],
         is_last: bool,
     ) -> Result<&'a [u8], OpenError> {
-        let nonce = self.nonce(is_last);
+        let nonce = self.next_nonce(is_last);
         let opened = self.key.open_in_place(nonce, Aad::from(&self.path), piece);
         opened.map(|piece| &*piece).map_err(|_| OpenError::Changed)
     }
@@ -146,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn sealed_object_opens_with_its_secret_and_name_only() {
+    fn a_sealed_object_opens_only_with_its_own_secret_and_path() {
         let [old, new] = ["0123456789abcdef", "fedcba9876543210"].map(|half| half.repeat(2));
         let sealed = seal(&secret(&old), "a", &[b"one", b"two"]);
         let both = secret(&format!("{new}\n{old}"));

@@ -1,9 +1,11 @@
 //! Workers: nodes that run pods and do not have the cluster's secret.
 //!
-//! An operator gives workers a [`JoinToken`]. It lists the names that the nodes may have, and is signed with a key that
-//! is derived from the secret. So tokens need not be stored, and they stay valid after the loss of all machines. A
-//! member exchanges a token for a [`WorkerCertificate`], which names one node and expires soon. The node generates its
-//! own private key, which never leaves it.
+//! An operator gives workers a [`JoinToken`]. The token lists the names that the nodes may have, and is signed with a
+//! key that is derived from the secret. So tokens need not be stored, and they stay valid after the loss of all
+//! machines.
+//!
+//! A worker sends its token to a member and receives a [`WorkerCertificate`], which names one node and expires soon.
+//! The worker generates its own private key and never sends that key anywhere.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
@@ -18,15 +20,15 @@ use x509_cert::der::Decode;
 
 use crate::authority::{Authorities, Leaf, Realm, Uses, pkcs8, public_key_info, secret_key};
 use crate::secret::ClusterSecret;
-use crate::subject::{COMMON_NAME, ORGANISATION, texts};
+use crate::subject::{COMMON_NAME, ORGANISATION, attribute_values};
 
 /// The prefix of every token, which makes it recognisable.
 const PREFIX: &str = "kagero-join";
-/// The longest token that is read, in bytes. A usual one has 700.
+/// The longest token that is read, in bytes. A typical token has 700 bytes.
 const TOKEN_BYTES_MAX: usize = 16 << 10;
 /// How long a worker's certificate is valid.
 const CERTIFICATE_LIFETIME: Duration = Duration::from_secs(24 * 3_600);
-/// How far a certificate's beginning lies in the past, for members whose clocks differ.
+/// A certificate's validity starts this long before it is issued, so that members with slow clocks accept it.
 const CLOCK_SKEW: Duration = Duration::from_secs(3_600);
 /// The prefix of the subject component that names the token.
 const TOKEN_PART_PREFIX: &str = "token/";
@@ -34,7 +36,7 @@ const TOKEN_PART_PREFIX: &str = "token/";
 const PROCESS_PART_PREFIX: &str = "process/";
 /// The prefix of a subject component that names a label.
 const LABEL_PART_PREFIX: &str = "label/";
-/// The value of a label that each node may choose.
+/// In a token, this label value means that each node may choose its own value.
 const ANY_VALUE: &str = "*";
 
 /// What a token allows.
@@ -60,7 +62,8 @@ pub struct JoinRequest {
     pub labels: BTreeMap<String, String>,
 }
 
-/// A token as a worker sees it. The worker can authenticate the cluster with it, but cannot verify the token itself.
+/// A token as a worker sees it. The token contains a CA certificate, with which the worker authenticates the cluster.
+/// The worker cannot verify the token's signature.
 #[derive(Clone, PartialEq, Eq)]
 pub struct JoinToken {
     /// The complete token.
@@ -100,9 +103,9 @@ pub struct WorkerCertificate {
 
 /// A worker's key pair. The private key never leaves the worker.
 pub struct WorkerKey {
-    /// As PKCS #8.
+    /// The private key, as PKCS #8.
     pub key: Vec<u8>,
-    /// Its public half (SEC 1).
+    /// The public key (SEC 1).
     pub public: Vec<u8>,
 }
 
@@ -136,7 +139,7 @@ impl JoinToken {
 }
 
 impl JoinTokens {
-    /// Equal secrets give equal keys.
+    /// Derives the keys from the secret. Equal secrets give equal keys.
     pub fn new(secret: &ClusterSecret) -> Self {
         let keys = secret.derive_all("join tokens").into_iter();
         Self {
@@ -175,19 +178,19 @@ impl JoinTokens {
     }
 
     /// Issues a certificate for a node's public key. Refuses a requested name or label that `allowed` does not permit.
-    /// Labels with a fixed value are taken from `allowed`. When a certificate is renewed, `process` is the value from
-    /// the old one.
+    /// Labels with a fixed value are taken from `allowed`. For a renewal, `process` is the process id in the old
+    /// certificate; otherwise it is `None`.
     ///
     /// # Errors
     /// Returns the reason for the refusal, as a sentence without a full stop.
     pub fn certify(
         &self,
-        (allowed, wish): (&Allowed, &JoinRequest),
+        (allowed, request): (&Allowed, &JoinRequest),
         (key, process): (&[u8], Option<&str>),
         now: SystemTime,
         entropy: [u8; 32],
     ) -> Result<Vec<Vec<u8>>, String> {
-        let labels = allowed.labels_for(wish)?;
+        let labels = allowed.labels_for(request)?;
         let process = process.map_or_else(|| process_id(key), str::to_owned);
         let key = VerifyingKey::from_sec1_bytes(key);
         let key = key.map_err(|_| "this is not a public key".to_owned())?;
@@ -198,7 +201,7 @@ impl JoinTokens {
         let parts = [token, format!("{PROCESS_PART_PREFIX}{process}")];
         let parts: Vec<_> = parts.into_iter().chain(labels).collect();
         let leaf = Leaf {
-            user: &wish.node,
+            user: &request.node,
             groups: &parts,
             names: &[],
             addresses: &[],
@@ -207,7 +210,7 @@ impl JoinTokens {
         };
         let authorities = Authorities::new(&self.secret, Realm::Workers);
         let certificate = authorities.certify(&leaf, public_key_info(&key), entropy);
-        certificate.map_err(|error| format!("no certificate can say this: {error}"))
+        certificate.map_err(|error| format!("cannot encode the certificate: {error}"))
     }
 }
 
@@ -219,21 +222,21 @@ impl Allowed {
             .any(|pattern| matches_pattern(pattern, node))
     }
 
-    /// The labels of a node.
-    fn labels_for(&self, wish: &JoinRequest) -> Result<BTreeMap<String, String>, String> {
-        if !self.allows_node(&wish.node) {
+    /// The labels that the joining node gets. Fails if the token does not allow the requested name or labels.
+    fn labels_for(&self, request: &JoinRequest) -> Result<BTreeMap<String, String>, String> {
+        if !self.allows_node(&request.node) {
             return Err(format!(
                 "the token {:?} is for nodes {}, not for {:?}: give the node another --name, or make another token",
                 self.token,
                 self.nodes.join(", "),
-                wish.node
+                request.node
             ));
         }
         let fixed = self.labels.iter().filter(|(_, value)| *value != ANY_VALUE);
         let mut labels: BTreeMap<_, _> = fixed
             .map(|(key, value)| (key.clone(), value.clone()))
             .collect();
-        for (key, value) in &wish.labels {
+        for (key, value) in &request.labels {
             match self.labels.get(key) {
                 Some(allowed) if allowed == ANY_VALUE || allowed == value => {
                     labels.insert(key.clone(), value.clone());
@@ -268,7 +271,7 @@ impl WorkerCertificate {
     pub fn read(der: &[u8]) -> Option<Self> {
         let certificate = Certificate::from_der(der).ok()?;
         let subject = certificate.tbs_certificate().subject();
-        let parts = texts(subject, ORGANISATION);
+        let parts = attribute_values(subject, ORGANISATION);
         let values_with = |start| {
             parts
                 .iter()
@@ -277,7 +280,7 @@ impl WorkerCertificate {
         let labels = values_with(LABEL_PART_PREFIX).filter_map(|label| label.split_once('='));
         let validity = certificate.tbs_certificate().validity();
         Some(Self {
-            node: texts(subject, COMMON_NAME).pop()?,
+            node: attribute_values(subject, COMMON_NAME).pop()?,
             token: values_with(TOKEN_PART_PREFIX).next()?.to_owned(),
             process: values_with(PROCESS_PART_PREFIX)
                 .next()
@@ -297,7 +300,8 @@ impl WorkerCertificate {
     }
 }
 
-/// The process id in the first certificate for a key. It is a hash of the key, so no other process can claim it.
+/// The process id for a worker's first certificate. The id is a hash of the worker's public key, so no other process
+/// can get the same id.
 fn process_id(key: &[u8]) -> String {
     BASE64.encode(ring::digest::digest(&ring::digest::SHA256, key))
 }
@@ -330,7 +334,7 @@ mod tests {
             .collect()
     }
 
-    fn spot() -> Allowed {
+    fn spot_permissions() -> Allowed {
         Allowed {
             token: "spot".to_owned(),
             nodes: vec!["spot-*".to_owned()],
@@ -339,7 +343,7 @@ mod tests {
         }
     }
 
-    fn wish(node: &str, labels: &[(&str, &str)]) -> JoinRequest {
+    fn join_request(node: &str, labels: &[(&str, &str)]) -> JoinRequest {
         JoinRequest {
             node: node.to_owned(),
             labels: map(labels),
@@ -348,9 +352,9 @@ mod tests {
 
     #[test]
     fn a_token_is_valid_for_one_cluster_and_keeps_its_content() {
-        let token = JoinTokens::new(&secret(&["old"])).sign(&spot());
+        let token = JoinTokens::new(&secret(&["old"])).sign(&spot_permissions());
         for lines in [&["old"][..], &["new", "old"]] {
-            assert_eq!(JoinTokens::new(&secret(lines)).read(&token), Some(spot()));
+            assert_eq!(JoinTokens::new(&secret(lines)).read(&token), Some(spot_permissions()));
         }
         assert_eq!(JoinTokens::new(&secret(&["new"])).read(&token), None);
         let read = JoinToken::parse(&format!("{token}\n")).unwrap();
@@ -359,7 +363,7 @@ mod tests {
         let claims = BASE64.encode(
             serde_json::to_vec(&Allowed {
                 ends: None,
-                ..spot()
+                ..spot_permissions()
             })
             .unwrap(),
         );
@@ -376,11 +380,11 @@ mod tests {
         let tokens = JoinTokens::new(&secret(&["one"]));
         let key = WorkerKey::new([1; 32]);
         let now = SystemTime::UNIX_EPOCH + Duration::from_secs(1_800_000_000);
-        let issue = |wish: JoinRequest| {
-            let chain = tokens.certify((&spot(), &wish), (&key.public, None), now, [2; 32])?;
+        let issue = |join_request: JoinRequest| {
+            let chain = tokens.certify((&spot_permissions(), &join_request), (&key.public, None), now, [2; 32])?;
             WorkerCertificate::read(&chain[0]).ok_or_else(|| "unreadable".to_owned())
         };
-        let issued = issue(wish("spot-7", &[("zone", "a=b")])).unwrap();
+        let issued = issue(join_request("spot-7", &[("zone", "a=b")])).unwrap();
         assert_eq!((&*issued.node, &*issued.token), ("spot-7", "spot"));
         assert_eq!(issued.labels, map(&[("pool", "spot"), ("zone", "a=b")]));
         let [before, soon, late] =
@@ -390,13 +394,13 @@ mod tests {
                 && issued.is_valid(soon)
                 && !issued.is_valid(late)
         );
-        let error_of = |node, labels: &[_]| issue(wish(node, labels)).unwrap_err();
+        let error_of = |node, labels: &[_]| issue(join_request(node, labels)).unwrap_err();
         assert!(error_of("n1", &[]).contains("spot-*"));
         assert!(error_of("spot-7", &[("pool", "db")]).contains("pool=db"));
         assert!(error_of("spot-7", &[("disk", "ssd")]).contains("--labels disk=*"));
         let certify = |key: &[u8], process| {
             tokens.certify(
-                (&spot(), &wish("spot-7", &[])),
+                (&spot_permissions(), &join_request("spot-7", &[])),
                 (key, process),
                 now,
                 [2; 32],
@@ -413,7 +417,7 @@ mod tests {
         assert_eq!(
             process(&other, Some(&issued.process)),
             issued.process,
-            "a renewal keeps the process id"
+            "a renewal should keep the process id"
         );
     }
 

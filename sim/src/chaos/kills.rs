@@ -1,5 +1,8 @@
-//! Kills the leader (SIGKILL) again and again, whenever the cluster is complete. Measures how long it takes until
-//! another leader serves writes, and until the killed voter is replaced after its machine has a process again.
+//! Kills the leader (SIGKILL) again and again. Before each kill, waits until the cluster is complete: all nodes are
+//! Ready, and all voters and standbys exist.
+//!
+//! Measures two times: from the kill until a new leader serves writes, and from the restart of the killed process until
+//! the cluster has replaced the lost voter.
 
 use std::time::Duration;
 
@@ -17,7 +20,7 @@ const KILL_INTERVAL_MS: (u64, u64) = (300, 1_300);
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Kills this many leaders.
+/// Kills the current leader, `times` times in a row.
 pub(super) async fn kill_leaders(
     testbed: &Testbed,
     status_probe: &mut StatusProbe,
@@ -48,11 +51,11 @@ pub(super) async fn kill_leaders(
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-        // The new process proves that the old one is dead. Start it only now, so that it takes no CPU time from the
-        // election.
+        // A new process on the same machine proves to the cluster that the old process is dead. Start the new process
+        // only now, so that it takes no CPU time from the election.
         testbed.start(number)?;
-        if let Some(broken) = testbed.broken() {
-            bail!("{broken}");
+        if let Some(violation) = testbed.first_violation() {
+            bail!("{violation}");
         }
     }
     Ok(())

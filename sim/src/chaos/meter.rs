@@ -1,7 +1,8 @@
 //! [`Meter`]: measures in real time how long a cluster of real processes takes to recover.
 //!
-//! The simulation's meter (`measure/meter.rs`) can look into the processes. This one knows only the injected faults and
-//! what a leader reports. So a failover ends with the first acknowledged write that was sent after the leader's death.
+//! The simulation's meter (`measure/meter.rs`) can look into the processes. This meter knows only the injected faults
+//! and what a leader reports. So it counts a failover as finished when a write that was sent after the leader's death
+//! is acknowledged.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,12 +15,12 @@ use crate::measure::figures::{Figure, Figures};
 #[derive(Debug, Default)]
 pub(super) struct Meter {
     figures: Figures,
-    outages: u64,
+    outage_count: u64,
     /// When the leader died; `None` once a write has been served again.
     outage: Option<Duration>,
     /// The voter that died, and when.
     lost_voter: Option<(String, Duration)>,
-    /// When a new process started on the lost voter's machine. This proves that the voter is dead.
+    /// When a new process started on the lost voter's machine. The new process proves that the old voter is dead.
     restarted_at: Option<Duration>,
     /// The voters and the leader, as last reported.
     voters: BTreeSet<String>,
@@ -32,9 +33,9 @@ impl Meter {
         &self.figures
     }
 
-    /// The number of the current outage.
+    /// The sequence number of the current outage; `None` if there is no outage.
     pub(super) fn outage(&self) -> Option<u64> {
-        self.outage.map(|_| self.outages)
+        self.outage.map(|_| self.outage_count)
     }
 
     /// Whether a voter was lost and is not replaced yet.
@@ -42,7 +43,7 @@ impl Meter {
         self.lost_voter.is_some()
     }
 
-    /// Records the leader and the voters that a leader reported, when all voters run.
+    /// Records a leader's status report in which all voters are running. Ends the measurement of a lost voter.
     pub(super) fn on_all_voters_running(
         &mut self,
         leader: &str,
@@ -54,7 +55,7 @@ impl Meter {
         if let Some((_, since)) = self.lost_voter.take() {
             let elapsed = |from: Duration| now.saturating_sub(from);
             self.figures.time(Figure::FullRedundancy, elapsed(since));
-            // Without this proof, the voter was replaced because of its silence, before its machine returned.
+            // If the machine was not restarted, the voter was replaced after a timeout. That case is not measured.
             if let Some(restarted_at) = self.restarted_at.take() {
                 self.figures
                     .time(Figure::Replacement, elapsed(restarted_at));
@@ -62,7 +63,7 @@ impl Meter {
         }
     }
 
-    /// Records the leader and the voters that a leader reported, when not all voters run.
+    /// Records the leader and the voters from any status report.
     pub(super) fn on_status(&mut self, leader: &str, voters: BTreeSet<String>) {
         leader.clone_into(&mut self.leader);
         self.voters = voters;
@@ -72,7 +73,7 @@ impl Meter {
     pub(super) fn on_death(&mut self, name: &str, now: Duration) {
         self.on_exit(name, now);
         if self.leader == name {
-            self.outages += 1;
+            self.outage_count += 1;
             self.outage = Some(now);
             // No other leader is known until one reports itself.
             self.leader.clear();
@@ -99,10 +100,10 @@ impl Meter {
         }
     }
 
-    /// Records that a write was acknowledged that was sent during this outage. Returns the outage's duration if it was
-    /// still open.
+    /// Records the acknowledgement of a write that was sent during the outage with the number `outage`. If this write
+    /// ends the outage, returns the outage's duration.
     pub(super) fn on_served(&mut self, outage: u64, now: Duration) -> Option<Duration> {
-        if outage != self.outages {
+        if outage != self.outage_count {
             return None;
         }
         let elapsed = now.saturating_sub(self.outage.take()?);
@@ -125,11 +126,11 @@ mod tests {
 
     fn measured(meter: &Meter) -> Vec<(Figure, u64)> {
         let all = meter.figures().distributions();
-        all.map(|(figure, of)| (figure, of.max)).collect()
+        all.map(|(figure, distribution)| (figure, distribution.max)).collect()
     }
 
     #[test]
-    fn a_failover_ends_with_a_write_of_its_own_outage() {
+    fn a_failover_ends_only_with_a_write_sent_during_that_outage() {
         let mut meter = Meter::default();
         meter.on_all_voters_running("n1", names(&["n1", "n2", "n3"]), at(0));
         meter.on_death("n4", at(50));
@@ -146,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replacement_counts_from_the_proof_of_death_and_not_without_one() {
+    fn a_replacement_is_timed_only_from_the_restart_of_the_lost_machine() {
         let mut meter = Meter::default();
         meter.on_all_voters_running("n1", names(&["n1", "n2", "n3"]), at(0));
         meter.on_death("n3", at(100));

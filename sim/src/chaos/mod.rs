@@ -1,13 +1,13 @@
-//! `sim chaos`: tests real `kagero run` processes on five machines, which are network namespaces. A schedule drawn from
-//! a seed kills, stops, pauses, slows and cuts them off, while the simulation's clients use them over real TCP. The
-//! simulation's checkers judge what the clients saw.
+//! `sim chaos`: tests real `kagero run` processes on five machines. Each machine is a network namespace. A random
+//! schedule of faults, generated from a seed, kills, stops and pauses the processes, and slows or cuts their network.
+//! Meanwhile the simulation's clients send requests over real TCP. The simulation's checkers then check the responses.
 //!
-//! Runs are not repeatable: a seed determines the schedule and the clients' choices, but time is real. Only those
-//! checkers are used that need nothing but the clients' histories.
+//! Runs are not repeatable: a seed determines the schedule and the clients' choices, but time is real. A checker can be
+//! used here only if it needs nothing except the clients' histories.
 //!
-//! Each run is a process of its own, the first in a PID namespace (`unshare --pid --kill-child`), with its own network
-//! and mounts. When it ends, for any reason, the kernel ends its processes and removes everything else, so no clean-up
-//! is needed.
+//! Each run is a separate process. That process is PID 1 of a new PID namespace (`unshare --pid --kill-child`), and has
+//! its own network and mounts. When it ends, for any reason, the kernel kills its child processes and removes its
+//! network and mounts. So no clean-up is needed.
 
 mod kills;
 mod meter;
@@ -105,7 +105,7 @@ pub fn run(args: &ChaosArgs) -> Result<bool> {
     }
     ensure!(
         rustix::process::geteuid().is_root(),
-        "`sim chaos` makes network namespaces, which only root may"
+        "`sim chaos` must run as root, because it creates network namespaces"
     );
     for (tool, package) in TOOLS {
         let lookup = Command::new("sh")
@@ -135,7 +135,7 @@ pub fn run(args: &ChaosArgs) -> Result<bool> {
 /// The program to test, as an absolute path.
 fn find_kagero(requested: Option<&Path>) -> Result<PathBuf> {
     let own_path = std::env::current_exe()?;
-    let folder = own_path.parent().context("a program is in a folder")?;
+    let folder = own_path.parent().context("the program's path has no parent folder")?;
     let candidates = match requested {
         Some(requested) => vec![requested.to_owned()],
         None => vec![folder.join("kagero"), folder.join("../debug/kagero")],
@@ -152,7 +152,7 @@ fn find_kagero(requested: Option<&Path>) -> Result<PathBuf> {
 /// Runs one seed in new namespaces.
 fn run_seed(args: &ChaosArgs, seed: u64, kagero: &Path) -> Result<RunResult> {
     let scenario = args.scenario.to_possible_value();
-    let scenario = scenario.context("a scenario has a name")?;
+    let scenario = scenario.context("the scenario has no name")?;
     let mut child = Command::new("unshare")
         .args(["--net", "--mount", "--pid", "--fork", "--kill-child"])
         .arg("--mount-proc")
@@ -165,21 +165,21 @@ fn run_seed(args: &ChaosArgs, seed: u64, kagero: &Path) -> Result<RunResult> {
         .arg(kagero)
         .arg("--logs")
         .arg(logs_dir(args, seed))
-        // The run ends when this pipe closes, so also when this process is killed.
+        // The run ends when this pipe closes. So the run also ends if this parent process is killed.
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()
         .context("cannot run unshare")?;
-    let held_open = child.stdin.take();
+    let stdin_pipe = child.stdin.take();
     let output = child.wait_with_output()?;
-    drop(held_open);
+    drop(stdin_pipe);
     if !output.status.success() {
         return Ok(RunResult {
             failure: Some(format!("the run itself ended with {}", output.status)),
             ..RunResult::default()
         });
     }
-    serde_json::from_slice(&output.stdout).context("a run prints its result as JSON")
+    serde_json::from_slice(&output.stdout).context("the run did not print a valid JSON result")
 }
 
 fn logs_dir(args: &ChaosArgs, seed: u64) -> PathBuf {
@@ -204,7 +204,7 @@ fn print_seed(args: &ChaosArgs, seed: u64, kagero: &Path, result: &RunResult) ->
     let kagero = kagero.display();
     writeln!(
         out,
-        "the same schedule, not the same run, because time is real: \
+        "to repeat the schedule (the timing will differ): \
          target/sim/sim chaos --seed {seed} --scenario {options} --kagero {kagero}"
     )?;
     Ok(())
@@ -251,7 +251,7 @@ fn print_summary(args: &ChaosArgs, kagero: &Path, total: &RunResult, failed: u64
             distribution.p50, distribution.max
         ));
     }
-    writeln!(out, "  slow and lossy lines by {}", total.fault_tools)?;
+    writeln!(out, "  slow and lossy links were made with {}", total.fault_tools)?;
     let last = args.seed.saturating_add(args.seeds).saturating_sub(1);
     writeln!(
         out,

@@ -1,11 +1,13 @@
-//! [`Network`]: connects the machines, which are network namespaces, to one bridge by a veth pair each, and makes
-//! network faults.
+//! [`Network`]: connects the machines and injects network faults. Each machine is a network namespace, with a veth pair
+//! to a shared bridge.
 //!
-//! Everything lives in the network and mount namespaces of the run's first process (`mod.rs`), so the host sees nothing
-//! of it, and it disappears with that process. Partitions are nftables rules inside a machine. Slow and lossy links use
-//! `tc netem` at both ends of the veth pair. Without netem in the kernel, a slow link gets a low bandwidth (`tc tbf`:
-//! packets wait in its queue for the fault's latency at most, and are dropped if it is full), and nftables drops random
-//! packets.
+//! The network exists only in the namespaces of the run's first process (`mod.rs`). So it is invisible to the host, and
+//! it disappears with that process.
+//!
+//! Partitions are nftables rules inside a machine. Slow and lossy links use `tc netem` at both ends of the veth pair.
+//!
+//! If the kernel has no netem, nftables drops random packets on a lossy link, and `tc tbf` limits the bandwidth of a
+//! slow link. Packets then wait in a queue for at most the fault's latency, and are dropped if the queue is full.
 
 use std::fmt::Write as _;
 use std::process::Stdio;
@@ -18,11 +20,11 @@ use tokio::process::Command;
 const CLIENT_ADDRESS: &str = "10.77.0.254/24";
 /// Addresses of the machines, without that of the clients.
 const MACHINE_ADDRESSES: &str = "10.77.0.1-10.77.0.99";
-/// Bandwidth of a slow link without netem. A leader sends several times as much.
+/// Bandwidth of a slow link if the kernel has no netem. A leader normally needs several times this bandwidth.
 const SLOW_LINK_RATE: &str = "256kbit";
-/// Burst size of such a link; a packet must fit into it.
+/// Burst size of a slow link if the kernel has no netem. It must be at least the size of one packet.
 const SLOW_LINK_BURST: &str = "4k";
-/// netem varies each delay by a quarter of it; this is the divisor.
+/// The jitter that netem adds is the delay divided by this number.
 const JITTER_DIVISOR: u32 = 4;
 
 /// The faults of a machine's network link.
@@ -46,7 +48,7 @@ pub(super) struct Network {
     has_netem: bool,
 }
 
-/// The address of a machine, by its number from 1.
+/// The address of a machine. Machines are numbered from 1.
 pub(super) fn address(number: usize) -> String {
     format!("10.77.0.{number}")
 }
@@ -99,15 +101,15 @@ impl Network {
     }
 
     /// Applies these faults to a machine's link.
-    pub(super) async fn set(self, number: usize, line: LinkFaults) -> Result<()> {
-        let state = if line.dead { "down" } else { "up" };
+    pub(super) async fn set(self, number: usize, faults: LinkFaults) -> Result<()> {
+        let state = if faults.dead { "down" } else { "up" };
         run("ip", &format!("link set {} {state}", veth_name(number))).await?;
-        if line.dead {
+        if faults.dead {
             return Ok(());
         }
-        let loss = if self.has_netem { 0 } else { line.loss_percent };
-        apply_nft_rules(number, &rules(line, loss)).await?;
-        let qdisc = self.qdisc(line).unwrap_or_else(|| "pfifo".to_owned());
+        let loss = if self.has_netem { 0 } else { faults.loss_percent };
+        apply_nft_rules(number, &rules(faults, loss)).await?;
+        let qdisc = self.qdisc(faults).unwrap_or_else(|| "pfifo".to_owned());
         let commands = [
             format!("qdisc replace dev {} root {qdisc}", veth_name(number)),
             format!(
@@ -121,12 +123,12 @@ impl Network {
         Ok(())
     }
 
-    fn qdisc(self, line: LinkFaults) -> Option<String> {
+    fn qdisc(self, faults: LinkFaults) -> Option<String> {
         let LinkFaults {
             slow_ms,
             loss_percent,
             ..
-        } = line;
+        } = faults;
         match (slow_ms, loss_percent) {
             (0, 0) => None,
             (0, loss) if self.has_netem => Some(format!("netem loss {loss}%")),
@@ -143,11 +145,11 @@ impl Network {
 }
 
 /// The nftables rules of a machine whose link has these faults.
-fn rules(line: LinkFaults, loss_percent: u32) -> String {
+fn rules(faults: LinkFaults, loss_percent: u32) -> String {
     let mut rules = String::from("flush ruleset\ntable inet chaos {\n");
     for (hook, interface_match, address_match, drops_machines) in [
-        ("input", "iifname", "ip saddr", line.deaf),
-        ("output", "oifname", "ip daddr", line.mute),
+        ("input", "iifname", "ip saddr", faults.deaf),
+        ("output", "oifname", "ip daddr", faults.mute),
     ] {
         let mut chain = format!("type filter hook {hook} priority 0; {interface_match} lo accept;");
         if drops_machines {
@@ -180,7 +182,7 @@ async fn apply_nft_rules(number: usize, rules: &str) -> Result<()> {
     command.args(["netns", "exec", &namespace(number), "nft", "-f", "-"]);
     command.stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut child = command.stderr(Stdio::piped()).spawn()?;
-    let mut stdin = child.stdin.take().context("stdin was piped")?;
+    let mut stdin = child.stdin.take().context("nft has no stdin pipe")?;
     stdin.write_all(rules.as_bytes()).await?;
     drop(stdin);
     let output = child.wait_with_output().await?;
@@ -194,12 +196,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mute_machine_drops_packets_to_machines_and_receives_theirs() {
-        let line = LinkFaults {
+    fn a_mute_machine_drops_only_outgoing_packets_to_other_machines() {
+        let faults = LinkFaults {
             mute: true,
             ..LinkFaults::default()
         };
-        let rules = rules(line, 0);
+        let rules = rules(faults, 0);
         let chain = |hook: &str| rules.lines().find(|line| line.contains(hook)).unwrap();
         assert!(chain("hook output").contains("ip daddr 10.77.0.1-10.77.0.99 drop"));
         assert!(!chain("hook input").contains("drop"));
@@ -207,16 +209,16 @@ mod tests {
 
     #[test]
     fn link_faults_use_netem_if_the_kernel_has_it() {
-        let line = LinkFaults {
+        let faults = LinkFaults {
             slow_ms: 100,
             loss_percent: 7,
             ..LinkFaults::default()
         };
-        let qdisc_with = |has_netem| Network { has_netem }.qdisc(line).unwrap();
+        let qdisc_with = |has_netem| Network { has_netem }.qdisc(faults).unwrap();
         assert_eq!(qdisc_with(true), "netem delay 100ms 25ms loss 7%");
         assert!(
             qdisc_with(false).starts_with("tbf "),
-            "without netem, nftables drops the packets"
+            "without netem, a slow link should use tbf"
         );
         let usual = Network { has_netem: true };
         assert_eq!(usual.qdisc(LinkFaults::default()), None);

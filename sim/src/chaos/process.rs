@@ -1,7 +1,7 @@
 //! [`Process`]: the `kagero run` process of one machine. It can be started, killed and signalled; its log contains its
 //! Raft identity.
 //!
-//! There is no supervisor, because `testbed.rs` decides when a process returns.
+//! There is no supervisor, because `testbed.rs` decides when a process is restarted.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ use super::network::{address, namespace};
 use crate::world::API_PORT;
 
 const PEER_PORT: u16 = 7443;
-/// The file with the cluster's secret, among the run's files.
+/// The name of the file with the cluster's secret, in the run's directory.
 pub(super) const SECRET_FILE: &str = "secret";
 /// The log line that contains the Raft identity.
 const INCARNATION_LOG_MESSAGE: &str = "incarnation starts";
@@ -29,7 +29,7 @@ pub(super) struct Process {
 
 /// What a process needs to start.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Start<'a> {
+pub(super) struct StartOptions<'a> {
     /// The program.
     pub(super) kagero: &'a Path,
     /// Directory for its files and its log.
@@ -44,8 +44,8 @@ pub(super) struct Start<'a> {
 
 impl Process {
     /// Starts a process in its machine's namespace.
-    pub(super) fn start(start: &Start<'_>) -> Result<Self> {
-        let Start {
+    pub(super) fn start(start: &StartOptions<'_>) -> Result<Self> {
+        let StartOptions {
             kagero,
             files,
             number,
@@ -88,7 +88,7 @@ impl Process {
         })
     }
 
-    /// Its Raft identity, if it has logged it.
+    /// The process's Raft identity; `None` until the process has logged it.
     pub(super) fn incarnation(&mut self) -> Result<Option<&str>> {
         if self.incarnation.is_none() {
             self.incarnation = parse_incarnation(&self.log()?);
@@ -102,10 +102,10 @@ impl Process {
         Ok(String::from_utf8_lossy(&bytes).into_owned())
     }
 
-    /// Sends it a signal; does nothing if it is already dead.
+    /// Sends a signal to the process. Does nothing if the process is already dead.
     pub(super) fn signal(&self, signal: Signal) -> Result<()> {
         let id = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw);
-        let id = id.context("a process has an id")?;
+        let id = id.context("the process has no valid id")?;
         match kill_process(id, signal) {
             Err(error) if error != rustix::io::Errno::SRCH => {
                 Err(error).context("cannot signal the process")
@@ -114,7 +114,7 @@ impl Process {
         }
     }
 
-    /// Kills it and waits until it is gone.
+    /// Kills the process and waits until it has exited.
     pub(super) fn kill(mut self) -> Result<()> {
         self.signal(Signal::KILL)?;
         self.child.wait().context("cannot wait for the process")?;

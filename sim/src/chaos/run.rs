@@ -1,5 +1,5 @@
-//! One run, as the first process of its own namespaces: creates the machines, starts the clients, injects faults and
-//! checks the result.
+//! One run: creates the machines, starts the clients, injects faults and checks the result. This code runs as the first
+//! process in new PID, network and mount namespaces.
 //!
 //! It does not clean up: the kernel removes everything when this process ends.
 
@@ -27,7 +27,7 @@ const MACHINES: usize = 5;
 /// Directory for the processes' files, in memory and visible only to this run.
 const FILES_DIRECTORY: &str = "/run/chaos";
 
-/// Runs one seed. An error means that the run itself did not work; violations by the cluster are in the result.
+/// Runs one seed. An error means that the test setup failed. A failure of the cluster is reported in the [`RunResult`].
 pub(super) fn run(args: &ChaosArgs, kagero: &Path) -> Result<RunResult> {
     ensure!(
         std::process::id() == 1,
@@ -38,14 +38,14 @@ pub(super) fn run(args: &ChaosArgs, kagero: &Path) -> Result<RunResult> {
         .build()?;
     LocalSet::new().block_on(&runtime, async {
         tokio::select! {
-            result = play(args, kagero) => result,
-            error = parent_exited() => Err(error),
+            result = set_up_and_run(args, kagero) => result,
+            error = wait_for_parent_exit() => Err(error),
         }
     })
 }
 
 /// Waits until the process that started this one has ended.
-async fn parent_exited() -> anyhow::Error {
+async fn wait_for_parent_exit() -> anyhow::Error {
     let read_stdin = async {
         let stdin = std::io::stdin().as_fd().try_clone_to_owned()?;
         let mut pipe = tokio::net::unix::pipe::Receiver::from_owned_fd(stdin)?;
@@ -57,14 +57,14 @@ async fn parent_exited() -> anyhow::Error {
     }
 }
 
-async fn play(args: &ChaosArgs, kagero: &Path) -> Result<RunResult> {
-    // Named network namespaces need files in /run; mount a private one to hide them from the host.
+async fn set_up_and_run(args: &ChaosArgs, kagero: &Path) -> Result<RunResult> {
+    // Named network namespaces need files in /run. Mount a private /run, so that the host does not see these files.
     let mut mount = Command::new("mount");
     let mounted = mount
         .args(["-t", "tmpfs", "tmpfs", "/run"])
         .status()
         .await?;
-    ensure!(mounted.success(), "cannot mount a folder in memory");
+    ensure!(mounted.success(), "cannot mount a tmpfs on /run");
     std::fs::create_dir(FILES_DIRECTORY)?;
     let network = Network::create(MACHINES).await?;
     let testbed = Testbed::new(
@@ -98,7 +98,7 @@ async fn inject_and_check(args: &ChaosArgs, testbed: &Testbed) -> Result<()> {
     }
     wait_until_complete(testbed, &mut status_probe)
         .await
-        .context("at first")?;
+        .context("the cluster did not start")?;
     testbed.note("the cluster is complete");
     let clients = Clients {
         witnesses: Witnesses::start(testbed).await?,
@@ -111,7 +111,7 @@ async fn inject_and_check(args: &ChaosArgs, testbed: &Testbed) -> Result<()> {
     }
     match args.scenario {
         Scenario::Storm => {
-            let machines = u8::try_from(MACHINES).context("a handful of machines")?;
+            let machines = u8::try_from(MACHINES).context("there are too many machines")?;
             let schedule = draw(args.seed, machines, args.seconds);
             Storm::new(testbed, &mut status_probe, schedule, args.seconds)
                 .inject_all()

@@ -1,8 +1,10 @@
-//! Draws the faults for real processes from a seed: what happens, when and to which machine.
+//! Generates a random schedule of faults from a seed: which fault happens, when, and on which machine.
 //!
-//! Each kind of fault comes once before any comes again, so a run that completes its first round has seen all kinds. It
-//! does not use the simulation's `faults::Schedule`, because that skips a fault that does not become safe soon enough,
-//! and the first round must skip none. Also, real networks lose packets, while turmoil's network does not.
+//! The schedule consists of rounds. A round contains each kind of fault once, so the first round covers all kinds.
+//!
+//! The simulation's `faults::Schedule` is not used, for two reasons. It skips a fault that does not become safe soon
+//! enough, but the first round must skip no fault. And it has no packet loss, because turmoil's network loses no
+//! packets.
 
 use std::fmt;
 
@@ -14,9 +16,10 @@ use crate::world::faults::Target;
 
 /// Separates the schedule's random numbers from those of the clients, which use the same seed.
 const SEED_SALT: u64 = 0xfa17_5c4e_d01e_0003;
-/// Pause between two faults; they overlap often.
+/// The range of the time between the starts of two faults. Faults often overlap.
 const FAULT_INTERVAL_MS: (u64, u64) = (500, 3_500);
-/// Duration of a fault: from less than an election to more than the 10 s after which a silent voter is replaced.
+/// The range of a fault's duration. The shortest fault ends before an election would. The longest lasts more than the
+/// 10 s after which a silent voter is replaced.
 const FAULT_DURATION_MS: (u64, u64) = (200, 12_000);
 /// Added one-way latency of a slow link: from an intercontinental latency up to half an election timeout.
 const ADDED_LATENCY_MS: (u32, u32) = (20, 200);
@@ -26,7 +29,8 @@ const LOSS_PERCENT: (u32, u32) = (5, 30);
 /// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
-    /// The machine's link is cut, then its process is killed (SIGKILL). It returns empty, with a new boot id.
+    /// The machine's link is cut, then its process is killed (SIGKILL). Later the machine restarts without its state,
+    /// with a new boot id.
     Lose,
     /// The process is killed (SIGKILL) and started again at once. The kernel closes its connections.
     Restart,
@@ -63,7 +67,7 @@ impl Kind {
     }
 }
 
-/// The names of all kinds; a run must have seen each.
+/// The names of all kinds of faults. A run must inject each kind at least once.
 pub(super) const KIND_NAMES: [&str; 9] = [
     "lose", "restart", "stop", "pause", "slow", "lossy", "cut-off", "mute", "deaf",
 ];
@@ -73,20 +77,20 @@ pub(super) const SECONDS_MIN: u64 = (KIND_NAMES.len() as u64 * FAULT_INTERVAL_MS
 
 /// A single fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Planned {
+pub(super) struct PlannedFault {
     /// Milliseconds from the start of the storm.
     pub(super) at_ms: u64,
     /// What happens.
     pub(super) kind: Kind,
-    /// The machine or role that it hits; a role is looked up when the fault begins.
+    /// The machine or role that the fault hits. A role is resolved to a machine when the fault begins.
     pub(super) target: Target,
     /// Duration in milliseconds; 0 if the fault has none.
     pub(super) for_ms: u64,
-    /// Whether it is the first of its kind, which is never left out.
+    /// Whether the fault belongs to the first round. Faults of the first round are never skipped.
     pub(super) is_first: bool,
 }
 
-impl fmt::Display for Planned {
+impl fmt::Display for PlannedFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
             at_ms,
@@ -105,7 +109,7 @@ impl fmt::Display for Planned {
 }
 
 /// Draws the schedule of a seed, ordered by time.
-pub(super) fn draw(seed: u64, machines: u8, seconds: u64) -> Vec<Planned> {
+pub(super) fn draw(seed: u64, machines: u8, seconds: u64) -> Vec<PlannedFault> {
     let mut rng = StdRng::seed_from_u64(seed ^ SEED_SALT);
     let mut faults = Vec::new();
     let mut at_ms = 0;
@@ -116,11 +120,11 @@ pub(super) fn draw(seed: u64, machines: u8, seconds: u64) -> Vec<Planned> {
             if at_ms > seconds * 1_000 {
                 return faults;
             }
-            // The cube makes short faults frequent, also those that end before any node notices.
+            // Cubing the fraction makes short faults frequent, including faults that end before any node notices them.
             let fraction: f64 = rng.random();
             let duration_ms = FAULT_DURATION_MS.0
                 + (fraction.powi(3) * (FAULT_DURATION_MS.1 - FAULT_DURATION_MS.0) as f64) as u64;
-            faults.push(Planned {
+            faults.push(PlannedFault {
                 at_ms,
                 kind,
                 target: draw_target(&mut rng, machines),

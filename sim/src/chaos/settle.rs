@@ -19,12 +19,14 @@ use crate::clients::{CONFIG_MAPS, Environment};
 use crate::history::applied::State;
 use crate::run::scenarios::steps::ready_nodes;
 
-/// Members of a complete cluster of five machines: three voters and the two standbys that it keeps (`raft::Limits`).
+/// The number of members in a complete cluster of five machines: three voters and two standbys (`raft::Limits`).
 const MEMBERS: usize = 5;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Watchers and witnesses must have received the last change within this time; they reconnect every few seconds.
+/// Watchers and witnesses (`witness.rs`) must receive the last change within this time. They reconnect every few
+/// seconds.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(40);
-/// Attempts at the last write, because a client may still have a broken connection to a complete cluster.
+/// How often the last write is tried. An attempt can fail even in a complete cluster, because the client may still have
+/// a broken connection.
 const LAST_WRITE_ATTEMPTS: usize = 10;
 
 /// Waits until all nodes are Ready and all voters and standbys exist.
@@ -36,8 +38,8 @@ pub(super) async fn wait_until_complete(
     let mut last_state = String::from("no leader answers");
     loop {
         testbed.restart_exited()?;
-        if let Some(broken) = testbed.broken() {
-            bail!("{broken}");
+        if let Some(violation) = testbed.first_violation() {
+            bail!("{violation}");
         }
         if let Some(survey) = status_probe.take_survey(testbed, &BTreeSet::new()).await? {
             let ready = ready_nodes(&testbed.client(&survey.status.leader)).await;
@@ -80,12 +82,12 @@ pub(super) async fn settle(
     let faults_ended_at = testbed.elapsed();
     wait_until_complete(testbed, status_probe).await?;
     liveness::check(Some(faults_ended_at), testbed.elapsed())?;
-    testbed.note("whole again");
+    testbed.note("the cluster is complete again");
     testbed.stop_writing();
     for writer in clients.writers {
         writer.await.context("a client panicked")?;
     }
-    let last_revision = last_write(testbed).await?;
+    let last_revision = make_last_write(testbed).await?;
     testbed.applied_history().note_revision(last_revision);
     let began = testbed.elapsed();
     while !(clients.witnesses.have_seen(last_revision) && have_caught_up(testbed)) {
@@ -104,8 +106,8 @@ pub(super) async fn settle(
         watcher.await.context("a watcher panicked")?;
     }
     clients.witnesses.join().await?;
-    if let Some(broken) = testbed.broken() {
-        bail!("{broken}");
+    if let Some(violation) = testbed.first_violation() {
+        bail!("{violation}");
     }
     testbed.check_panics()?;
     check_all_machines(testbed).await?;
@@ -113,7 +115,7 @@ pub(super) async fn settle(
     judge_history(&history, &applied_history, |what, times| {
         testbed.count(what, times)
     })
-    .map_err(|broken| anyhow!("{broken}"))?;
+    .map_err(|violation| anyhow!("{violation}"))?;
     testbed.count(
         "judged: acknowledged writes",
         testbed.acknowledged().len() as u64,
@@ -122,7 +124,7 @@ pub(super) async fn settle(
 }
 
 /// Makes the last write of the run; returns its revision.
-async fn last_write(testbed: &Testbed) -> Result<u64> {
+async fn make_last_write(testbed: &Testbed) -> Result<u64> {
     let mut last_error = None;
     for attempt in 0..LAST_WRITE_ATTEMPTS {
         let object = json!({
@@ -156,16 +158,16 @@ fn have_caught_up(testbed: &Testbed) -> bool {
 async fn check_all_machines(testbed: &Testbed) -> Result<()> {
     for name in testbed.machines() {
         let list = testbed.client(&name).get(CONFIG_MAPS).await;
-        let list = list.with_context(|| format!("{name} of a complete cluster does not answer"))?;
+        let list = list.with_context(|| format!("{name} does not answer, although the cluster is complete"))?;
         acknowledged::check(&testbed.acknowledged(), &list)
             .with_context(|| format!("on {name}"))?;
-        let (revision, objects) = parse_list(&list).context("a list without revisions")?;
+        let (revision, objects) = parse_list(&list).context("the list has no valid revisions")?;
         let seen = objects_at_end(testbed);
-        let differs = |(key, state): &(&String, &State)| seen.get(*key) != Some(*state);
-        let unseen = objects.iter().find(differs);
+        let is_different = |(key, state): &(&String, &State)| seen.get(*key) != Some(*state);
+        let unseen = objects.iter().find(is_different);
         ensure!(
             unseen.is_none(),
-            "{name} lists what no witness saw: {unseen:?}"
+            "{name} lists an object that no witness saw: {unseen:?}"
         );
         let unlisted = seen.keys().find(|key| !objects.contains_key(*key));
         ensure!(

@@ -1,4 +1,4 @@
-//! [`StatusProbe`]: asks the machines over HTTP which node leads and which vote, and decides whether another fault is
+//! [`StatusProbe`]: asks the machines over HTTP for the leader and the voters, and decides whether another fault is
 //! safe.
 //!
 //! Each answer is also checked: there must be one cluster, and one leader per term.
@@ -21,7 +21,7 @@ use crate::world::faults::Target;
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(400);
 const STATUS_PATH: &str = "/kagero/v1/status";
 
-/// Asks the machines, and remembers the cluster and its leaders.
+/// Requests the status from the machines. Remembers the cluster id and the leader of each term, to check later answers.
 #[derive(Default)]
 pub(super) struct StatusProbe {
     cluster: Option<String>,
@@ -81,7 +81,7 @@ impl StatusProbe {
         let cluster = self.cluster.get_or_insert(status.cluster_id.clone());
         ensure!(
             *cluster == status.cluster_id,
-            "a second cluster, {}, beside {cluster}",
+            "a second cluster {} exists in addition to {cluster}",
             status.cluster_id
         );
         ensure!(
@@ -92,7 +92,7 @@ impl StatusProbe {
         );
         if let Some(leader) = status.members.iter().find(|member| member.role == "leader") {
             let id = u64::from_str_radix(&leader.incarnation, 16);
-            let id = PeerId(id.context("an incarnation is 16 hex digits")?);
+            let id = PeerId(id.context("the leader's incarnation is not a hex number")?);
             self.leaders.add(status.epoch, status.term, id)?;
         }
         Ok(())
@@ -109,7 +109,7 @@ impl ClusterSurvey {
         self.running.get(&member.name) == Some(&member.incarnation)
     }
 
-    /// Names of the voters, incoming and outgoing ones.
+    /// Names of the voters. During a membership change, both incoming and outgoing voters are included.
     pub(super) fn voters(&self) -> BTreeSet<String> {
         let voters = self.status.members.iter().filter(|member| is_voter(member));
         voters.map(|member| member.name.clone()).collect()
@@ -131,9 +131,9 @@ impl ClusterSurvey {
             && all.iter().all(|member| self.is_running(member))
     }
 
-    /// Whether a fault may be injected into this machine too: at most one voter may be unable to work. In a joint
-    /// configuration, incoming and outgoing voters count together, so that each half keeps a majority however the
-    /// change ends.
+    /// Whether a fault may be injected into `machine` in addition to `faulty_machines`. At most one voter may be unable
+    /// to work. In a joint configuration, this limit applies to incoming and outgoing voters together. So both sets of
+    /// voters keep a majority, whether or not the membership change completes.
     pub(super) fn is_safe(&self, machine: &str, faulty_machines: &BTreeSet<String>) -> bool {
         let members = &self.status.members;
         let can_work = |member: &MemberStatus| {
@@ -146,7 +146,7 @@ impl ClusterSurvey {
         voters.len() >= self.status.voters_wanted && impaired_voters <= 1
     }
 
-    /// Resolves a target to the machine that currently has its role or number.
+    /// The name of the machine that currently has the target's role or number.
     pub(super) fn find(&self, target: Target) -> Option<String> {
         let members = &self.status.members;
         let names_where = |wanted: &dyn Fn(&MemberStatus) -> bool| -> Vec<String> {
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn one_voter_may_have_a_fault_and_never_two() {
+    fn at_most_one_voter_may_have_a_fault() {
         let all = [("n1", "a"), ("n2", "b"), ("n3", "c"), ("n4", "d")];
         let survey = survey(&MEMBERS, &all);
         assert!(survey.has_all_voters() && survey.is_complete(4));

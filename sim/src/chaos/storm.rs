@@ -1,25 +1,25 @@
 //! [`Storm`]: injects the faults of a schedule into real machines, and ends them.
 //!
-//! A fault that is not safe yet is delayed. The first fault of each kind waits until it is safe; others wait a few
-//! seconds at most. Safety is decided from a leader's recent status (`status_probe.rs`). A machine has at most one
-//! fault at a time.
+//! A fault is safe if it leaves at most one voter unable to work, according to a leader's recent status
+//! (`status_probe.rs`). A fault that is not safe yet is delayed. The first fault of each kind waits until it is safe.
+//! Later faults wait a few seconds at most, and are then skipped. A machine has at most one fault at a time.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 
-use super::schedule::{Kind, Planned};
+use super::schedule::{Kind, PlannedFault};
 use super::status_probe::{ClusterSurvey, StatusProbe};
 use super::testbed::Testbed;
 use crate::clients::Environment;
 
-/// How often to check what is due.
+/// How often the storm checks whether a fault should begin or end.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// A fault that is not the first of its kind is left out after this time.
+/// A fault is skipped after it has waited this long, unless it is the first fault of its kind.
 const SKIP_TIMEOUT: Duration = Duration::from_secs(8);
-/// How much longer than planned the storm may last while the first faults of their kinds wait. A silent voter is
-/// replaced after 10 s, and this may happen to three voters in a row.
+/// How much longer than planned the storm may last, because the first fault of each kind waits until it is safe.
+/// Replacing a silent voter takes 10 s, and three voters in a row may have to be replaced.
 const OVERTIME_MAX: Duration = Duration::from_secs(90);
 
 /// A fault that has begun and not ended.
@@ -37,8 +37,9 @@ pub(super) struct Storm<'a> {
     began: Duration,
     seconds: u64,
     /// Faults that have not begun, latest first.
-    upcoming: Vec<Planned>,
-    waiting: Vec<Planned>,
+    upcoming: Vec<PlannedFault>,
+    /// Faults that are due, but not safe yet.
+    waiting: Vec<PlannedFault>,
     active: Vec<ActiveFault>,
 }
 
@@ -47,7 +48,7 @@ impl<'a> Storm<'a> {
     pub(super) fn new(
         testbed: &'a Testbed,
         status_probe: &'a mut StatusProbe,
-        schedule: Vec<Planned>,
+        schedule: Vec<PlannedFault>,
         seconds: u64,
     ) -> Self {
         Self {
@@ -66,8 +67,8 @@ impl<'a> Storm<'a> {
         let planned_end = Duration::from_secs(self.seconds);
         loop {
             self.testbed.restart_exited()?;
-            if let Some(broken) = self.testbed.broken() {
-                bail!("{broken}");
+            if let Some(violation) = self.testbed.first_violation() {
+                bail!("{violation}");
             }
             self.end_expired_faults().await?;
             self.queue_due_faults();
@@ -78,7 +79,7 @@ impl<'a> Storm<'a> {
                 return Ok(());
             }
             if self.now() > planned_end + OVERTIME_MAX {
-                let waiting: Vec<String> = self.waiting.iter().map(Planned::to_string).collect();
+                let waiting: Vec<String> = self.waiting.iter().map(PlannedFault::to_string).collect();
                 bail!("these faults never became safe: {waiting:?}");
             }
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -94,10 +95,10 @@ impl<'a> Storm<'a> {
         active.map(|active| active.name.clone()).collect()
     }
 
-    /// Moves due faults to `waiting`, and leaves out those that waited for too long.
+    /// Moves due faults to `waiting`, and skips the faults that have waited too long.
     fn queue_due_faults(&mut self) {
         let now = self.now();
-        let due_at = |planned: &Planned| Duration::from_millis(planned.at_ms);
+        let due_at = |planned: &PlannedFault| Duration::from_millis(planned.at_ms);
         while let Some(next) = self.upcoming.pop_if(|next| due_at(next) <= now) {
             self.waiting.push(next);
         }
@@ -122,14 +123,14 @@ impl<'a> Storm<'a> {
         else {
             return Ok(());
         };
-        let victim = |planned: &Planned, survey: &ClusterSurvey| {
+        let find_victim = |planned: &PlannedFault, survey: &ClusterSurvey| {
             let name = survey.find(planned.target)?;
             let can_inject =
                 !faulty_machines.contains(&name) && survey.is_safe(&name, &faulty_machines);
             can_inject.then_some(name)
         };
         let mut found = self.waiting.iter().enumerate();
-        let found = found.find_map(|(index, planned)| Some((index, victim(planned, &survey)?)));
+        let found = found.find_map(|(index, planned)| Some((index, find_victim(planned, &survey)?)));
         let Some((index, name)) = found else {
             return Ok(());
         };
@@ -137,11 +138,11 @@ impl<'a> Storm<'a> {
         self.begin(&planned, &name).await
     }
 
-    async fn begin(&mut self, planned: &Planned, name: &str) -> Result<()> {
+    async fn begin(&mut self, planned: &PlannedFault, name: &str) -> Result<()> {
         let testbed = self.testbed;
         let machines = testbed.machines();
         let number = machines.iter().position(|machine| machine == name);
-        let number = number.context("a machine of this run")? + 1;
+        let number = number.context("the target is not a machine of this run")? + 1;
         testbed.count(&format!("fault: {}", planned.kind.name()), 1);
         testbed.note(&format!("planned {planned} hits {name}"));
         match planned.kind {

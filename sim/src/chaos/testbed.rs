@@ -22,7 +22,7 @@ use tokio::time::Instant;
 
 use super::meter::Meter;
 use super::network::{LinkFaults, Network, address, namespace};
-use super::process::{Process, SECRET_FILE, Start};
+use super::process::{Process, SECRET_FILE, StartOptions};
 use crate::checkers::acknowledged::Acknowledged;
 use crate::clients::Environment;
 use crate::history::History;
@@ -30,8 +30,8 @@ use crate::history::applied::AppliedHistory;
 use crate::measure::coverage::Coverage;
 use crate::world::API_PORT;
 
-/// A process must stop within this time after SIGTERM: it transfers its leadership and stops its container runtime
-/// first.
+/// A process must stop within this time after SIGTERM. Before it exits, the process transfers its leadership and stops
+/// its container runtime.
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 /// How often to check whether the process has stopped.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -49,7 +49,7 @@ pub(super) struct Testbed {
 struct Inner {
     began: Instant,
     network: Network,
-    /// For clients of the machines' APIs.
+    /// The network through which clients reach the machines' APIs.
     clients: Rc<dyn ClientNetwork>,
     kagero: PathBuf,
     files: PathBuf,
@@ -63,15 +63,15 @@ struct Inner {
     meter: RefCell<Meter>,
     writing: Cell<bool>,
     watching: Cell<bool>,
-    broken: RefCell<Option<String>>,
+    first_violation: RefCell<Option<String>>,
     timeline: RefCell<String>,
 }
 
 #[derive(Debug, Default)]
 struct Machine {
     process: Option<Process>,
-    processes: usize,
-    boots: usize,
+    start_count: usize,
+    boot_count: usize,
     link_faults: LinkFaults,
 }
 
@@ -103,7 +103,7 @@ impl Testbed {
             meter: RefCell::default(),
             writing: Cell::new(true),
             watching: Cell::new(true),
-            broken: RefCell::default(),
+            first_violation: RefCell::default(),
             timeline: RefCell::default(),
         };
         Ok(Self {
@@ -133,7 +133,7 @@ impl Testbed {
         self.inner.meter.borrow_mut()
     }
 
-    /// The changes that the witnesses received.
+    /// The changes that the witnesses (`witness.rs`) received.
     pub(super) fn applied_history(&self) -> RefMut<'_, AppliedHistory> {
         self.inner.applied_history.borrow_mut()
     }
@@ -144,11 +144,11 @@ impl Testbed {
     }
 
     /// The first violation that a client reported, if any.
-    pub(super) fn broken(&self) -> Option<String> {
-        self.inner.broken.borrow().clone()
+    pub(super) fn first_violation(&self) -> Option<String> {
+        self.inner.first_violation.borrow().clone()
     }
 
-    /// Tells the clients that write to stop.
+    /// Tells the writing clients to stop.
     pub(super) fn stop_writing(&self) {
         self.inner.writing.set(false);
     }
@@ -162,13 +162,13 @@ impl Testbed {
     pub(super) fn start(&self, number: usize) -> Result<()> {
         let mut machines = self.inner.machines.borrow_mut();
         let machine = machines.get_mut(&number).context("no such machine")?;
-        machine.processes += 1;
-        let process = Process::start(&Start {
+        machine.start_count += 1;
+        let process = Process::start(&StartOptions {
             kagero: &self.inner.kagero,
             files: &self.inner.files,
             number,
-            boot: machine.boots,
-            process: machine.processes,
+            boot: machine.boot_count,
+            process: machine.start_count,
         })?;
         machine.process = Some(process);
         drop(machines);
@@ -186,18 +186,18 @@ impl Testbed {
         Ok(())
     }
 
-    /// Loses a machine, which counts as another boot when it returns.
+    /// Simulates the loss of a machine. When the machine starts again, it has a new boot id.
     pub(super) async fn lose(&self, number: usize) -> Result<()> {
         // Cut the link first: the peers of a lost machine must see silence, not closed connections.
         self.set_link_faults(number, |link| link.dead = true)
             .await?;
         self.kill(number)?;
         let mut machines = self.inner.machines.borrow_mut();
-        machines.get_mut(&number).context("no such machine")?.boots += 1;
+        machines.get_mut(&number).context("no such machine")?.boot_count += 1;
         Ok(())
     }
 
-    /// Asks a machine's process to stop (SIGTERM) and waits until it has.
+    /// Asks a machine's process to stop (SIGTERM) and waits until the process has exited.
     pub(super) async fn stop(&self, number: usize) -> Result<()> {
         let mut process = self.take_process(number)?;
         let signalled_at = Instant::now();
@@ -311,7 +311,8 @@ impl Testbed {
         Ok(logs)
     }
 
-    /// Raft identities of the running processes that have logged theirs, by name.
+    /// The Raft identity of each running process, by machine name. A process that has not logged its identity yet is
+    /// omitted.
     pub(super) fn incarnations(&self) -> Result<BTreeMap<String, String>> {
         let mut all = BTreeMap::new();
         for (number, machine) in self.inner.machines.borrow_mut().iter_mut() {
@@ -328,7 +329,7 @@ impl Testbed {
     pub(super) fn keep_logs(&self, directory: &Path) -> Result<()> {
         fs::create_dir_all(directory)?;
         for path in self.logs()? {
-            let name = path.file_name().context("a file has a name")?;
+            let name = path.file_name().context("the log's path has no file name")?;
             fs::copy(&path, directory.join(name))?;
         }
         let timeline = self.inner.timeline.borrow();
@@ -395,11 +396,12 @@ impl Environment for Testbed {
 
     fn report_broken(&self, what: String) {
         self.note(&format!("broken: {what}"));
-        self.inner.broken.borrow_mut().get_or_insert(what);
+        self.inner.first_violation.borrow_mut().get_or_insert(what);
     }
 
     fn measure_write(&self, _revision: u64) {
-        // This request may have been sent before the leader died. Only the probe client records when it sent a request.
+        // This write cannot show that an outage has ended, because it may have been sent before the leader died. Only
+        // the probe client records when it sent a request.
     }
 
     fn outage(&self) -> Option<u64> {

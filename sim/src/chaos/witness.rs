@@ -1,15 +1,16 @@
-//! [`Witnesses`]: some watchers that receive all changes of ConfigMaps, from before the first write until after the
-//! last. Together they give the history with which the other clients' histories are compared.
+//! [`Witnesses`]: watchers that receive all changes of ConfigMaps, from before the first write until after the last.
+//! These changes form the reference history, against which the other clients' histories are checked.
 //!
-//! In the simulation that history is read directly from the replicas (`history/applied.rs`), which is not possible with
-//! real processes. Instead, the witnesses are checked in four ways:
+//! The simulation reads the reference history directly from the replicas (`history/applied.rs`). That is not possible
+//! with real processes. A witness could receive wrong events, so the witnesses are checked in four ways:
 //!
 //! - All witnesses must receive the same changes, whichever machine they ask (`AppliedHistory` compares them).
 //! - The watch checker checks witnesses like any other watcher.
 //! - At least one witness must have no gap.
 //! - The last list must match the end of the history.
 //!
-//! A bug remains undetected if all machines omit the same change from every watch, but from no list and no response.
+//! One kind of bug remains undetected: all machines omit the same change from every watch, while their lists and
+//! responses stay correct.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -29,7 +30,7 @@ use crate::clients::{CONFIG_MAPS, Environment};
 use crate::history::applied::{Change, Content, State};
 use crate::history::{Chain, Leg, Line};
 
-/// Number of witnesses; each begins at another machine.
+/// Number of witnesses. Each witness first connects to a different machine.
 const WITNESSES: usize = 3;
 /// The watcher number of the first witness. It is high so that witnesses and other watchers have different numbers.
 const FIRST_WATCHER_NUMBER: usize = 100;
@@ -69,7 +70,7 @@ impl Witnesses {
         Ok(witnesses)
     }
 
-    /// Whether one of them has received all changes up to a revision.
+    /// Whether at least one witness has received all changes up to `revision`.
     pub(super) fn have_seen(&self, revision: Revision) -> bool {
         let mut positions = self.positions.iter();
         positions.any(|position| position.get() >= revision)
@@ -116,7 +117,7 @@ impl Witness {
 
     async fn list_initial_objects(&mut self) -> Result<()> {
         let list = self.testbed.client(&self.node(0)).get(CONFIG_MAPS).await?;
-        let (revision, objects) = parse_list(&list).context("a list without revisions")?;
+        let (revision, objects) = parse_list(&list).context("the list has no valid revisions")?;
         for (name, state) in &objects {
             let change = Change {
                 revision: state.revision,
@@ -165,7 +166,8 @@ impl Witness {
         leg
     }
 
-    /// Handles a rejected watch: this machine's history begins later, but another machine may still have the changes.
+    /// Counts a watch that was rejected with 410 Gone. The machine no longer has the requested changes, but another
+    /// machine may still have them.
     fn on_refused(&self, code: Option<u16>) {
         if code == Some(410) {
             self.testbed.count("witness: 410 Gone", 1);
@@ -183,7 +185,7 @@ impl Witness {
                         return self.on_refused(code.and_then(|code| code.try_into().ok()));
                     }
                     let Some(line) = parse_event(&event) else {
-                        let message = format!("a witness was sent {event}");
+                        let message = format!("a witness received an invalid event: {event}");
                         return self.testbed.report_broken(message);
                     };
                     self.apply_event(&line);
@@ -307,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_has_a_revision_and_objects() {
+    fn parsing_a_list_gives_its_revision_and_objects() {
         let metadata = json!({ "name": "a", "resourceVersion": "4" });
         let item = json!({ "metadata": metadata, "data": { "mark": "x" } });
         let list = json!({ "metadata": { "resourceVersion": "9" }, "items": [item] });

@@ -9,7 +9,7 @@ use serde_json::Value;
 #[derive(Debug, Default)]
 pub struct Acknowledged(BTreeMap<Revision, String>, Excused);
 
-/// Objects that may be lost according to a restore's record.
+/// Acknowledged objects that are allowed to be lost, because the cluster was restored or recovered to an older state.
 type Excused = BTreeMap<Revision, String>;
 
 /// A violation of durability.
@@ -21,7 +21,7 @@ pub enum DurabilityError {
         /// Their names.
         names: Vec<String>,
     },
-    /// One revision was given to two writes.
+    /// Two writes were acknowledged with the same revision.
     #[error("{first} and {second} were both acknowledged at revision {revision}")]
     Shared {
         /// The revision.
@@ -56,8 +56,8 @@ impl Acknowledged {
         }
     }
 
-    /// Excuses the writes between two revisions, because a restore's record says that they may be lost. Returns their
-    /// number.
+    /// Allows the writes between the revisions `after` and `before` (both exclusive) to be lost. Used when the cluster
+    /// was restored or recovered to an older state. Returns the number of these writes.
     pub fn excuse(&mut self, after: Revision, before: Revision) -> usize {
         let may_be_lost = |revision: &Revision| *revision > after && *revision < before;
         let (excused, kept): (Excused, Excused) = std::mem::take(&mut self.0)
@@ -69,7 +69,7 @@ impl Acknowledged {
         count
     }
 
-    /// Revisions of all acknowledged writes that are not in this list, excused ones included.
+    /// The revisions of all acknowledged writes that are not in `list`, including writes that are allowed to be lost.
     pub fn missing(&self, list: &Value) -> Vec<Revision> {
         let items = list["items"].as_array().map(Vec::as_slice);
         let names = items.unwrap_or_default().iter();
@@ -86,7 +86,7 @@ impl Acknowledged {
         self.0.len()
     }
 
-    /// Whether no acknowledged write must exist.
+    /// Whether [`Self::len`] is zero.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lost_write_and_a_revision_given_twice_are_found() {
+    fn a_lost_write_and_a_duplicate_revision_are_found() {
         let mut acknowledged = Acknowledged::default();
         assert_eq!(acknowledged.add("a", Some(4)), Ok(()));
         assert_eq!(acknowledged.add("b", Some(5)), Ok(()));
@@ -126,7 +126,7 @@ mod tests {
         assert_eq!(
             acknowledged.excuse(3, 5),
             1,
-            "only a, at revision 4, is excused"
+            "only `a`, at revision 4, should be excused"
         );
         let empty_list = json!({ "items": [] });
         assert_eq!(acknowledged.missing(&empty_list), [5, 4]);
@@ -138,7 +138,7 @@ mod tests {
         assert_eq!(
             acknowledged.excuse(5, 9),
             0,
-            "a write in the snapshot is not excused"
+            "a write in the snapshot should not be excused"
         );
         assert!(acknowledged.add("d", None).is_err());
     }

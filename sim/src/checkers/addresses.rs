@@ -1,14 +1,15 @@
 //! No two pods have the same address, on the same machine or on different ones.
 //!
-//! This is checked only in the cluster's first epoch. A later epoch may have lost the newest node registrations. It can
-//! then assign an address range to a second node before the node that still uses the range has reconnected.
+//! This is checked only in the cluster's first epoch, which ends with the first recovery. After a recovery, the cluster
+//! may have lost the newest node registrations. The cluster can then assign an address range to a second node, before
+//! the node that still uses the range has reconnected.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use crate::world::World;
 
-/// The checker's state. It is called after every step, so it skips the check if no machine's pods have changed.
+/// The checker's state. The checker runs after every step, so it saves time by doing nothing if no pods have changed.
 #[derive(Debug, Default)]
 pub struct Addresses {
     last: BTreeMap<String, Vec<IpAddr>>,
@@ -27,7 +28,8 @@ pub struct SharedAddress {
 }
 
 impl Addresses {
-    /// Checks all running pods. Returns their number if they have changed and are on several machines, otherwise 0.
+    /// Checks all running pods. Returns the number of pods, for a coverage counter. Returns 0 if the pods are unchanged
+    /// or all on one machine.
     pub fn observe(&mut self, world: &World) -> Result<u64, SharedAddress> {
         let machines = world.machines();
         let current = machines.map(|name| (name.to_owned(), world.machine(name).addresses()));
@@ -78,7 +80,7 @@ mod tests {
         assert_eq!(
             check(&[machine_with("a", &[2, 3])].into()),
             Ok(0),
-            "pods of a single machine are not counted"
+            "pods of a single machine should not be counted"
         );
         assert_eq!(
             check(&[machine_with("a", &[2, 3]), machine_with("b", &[4])].into()),

@@ -8,16 +8,17 @@ use kagero::store::HistoryBounds;
 
 use crate::world::Plan;
 
-/// For lagging members a leader keeps up to this many times as much log as otherwise.
+/// While a member lags behind, the leader may keep this many times the normal amount of log.
 const LAGGING_MEMBER_LOG_FACTOR: usize = 4;
 /// Size that the log adds to each entry's payload; the limit for uncommitted entries counts only payloads.
 const ENTRY_OVERHEAD_BYTES: usize = 64;
 /// Smallest payload that clients and controllers of the simulation propose.
 const PAYLOAD_BYTES_MIN: usize = 256;
-/// Size of an object in a snapshot, beside its value: its key and three numbers.
+/// Size of an object in a snapshot, without its value: the key and three numbers.
 const RECORD_OVERHEAD_BYTES: u64 = 256;
-/// A snapshot also contains the outcomes of the newest proposals, a few numbers each. There is at most one outcome per
-/// revision, plus the same number for proposals that changed nothing.
+/// The snapshot size allowed per revision for the outcomes of recent proposals. An outcome consists of a few numbers.
+/// This size allows two outcomes per revision: one for the proposal that made the revision, and one for a proposal that
+/// changed nothing.
 const OUTCOME_BYTES_PER_REVISION: u64 = 128;
 
 /// The maximum sizes of a node's memory, in bytes.
@@ -30,7 +31,7 @@ pub struct Bounds {
 }
 
 impl Bounds {
-    /// The bounds of a simulated node in its published state.
+    /// The bounds for a simulated node, given the state that the node has published.
     pub fn of(plan: &Plan, cluster_view: &ClusterView) -> Self {
         let view = &cluster_view.view;
         let records = view.len() as u64 * RECORD_OVERHEAD_BYTES;
@@ -108,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn more_than_the_bound_is_found() {
+    fn a_size_above_its_bound_is_found() {
         let follower = bounds(None);
         assert_eq!(check("n1", (2_000, 1_768), &follower), Ok(()));
         assert!(check("n1", (2_001, 0), &follower).is_err());

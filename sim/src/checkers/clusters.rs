@@ -1,4 +1,5 @@
-//! There is only one cluster: seed nodes that restart empty must not bootstrap a second one while the first is running.
+//! There is only one cluster. Seed nodes that restart without their state must not bootstrap a second cluster while the
+//! first cluster is running.
 
 use kagero::actors::raft::cluster_view::ClusterView;
 

@@ -1,9 +1,9 @@
-//! A server may answer a watch with 410 Gone only if it cannot have all changes after the requested revision. There are
-//! three valid reasons: a later epoch has begun, the replica received a snapshot, or the changes exceed the limits of
-//! the watch history (`HistoryBounds`).
+//! A server may answer a watch with 410 Gone only if it has a valid reason to lack some changes after the requested
+//! revision. There are three valid reasons: a later epoch has begun, the replica received a snapshot, or the changes
+//! exceed the limits of the watch history (`HistoryBounds`).
 //!
-//! The response names the revision after which the server has every change, and one of these reasons must explain that
-//! revision. The revision may come from another node, because a node without a replica forwards requests.
+//! The response contains the `floor`: the revision after which the server has every change. One of the three reasons
+//! must explain the floor. The floor may come from another node, because a node without a replica forwards requests.
 
 use kagero::store::{HistoryBounds, Revision};
 
@@ -11,7 +11,7 @@ use crate::history::applied::{AppliedHistory, Weight};
 use crate::history::epochs::{epoch_of, first_revision};
 use crate::history::{Chain, Leg};
 
-/// Changes must be kept as long as they take less than this percentage of the bounds.
+/// A server must keep the changes as long as they fill no more than this percentage of the history's limits.
 const MARGIN_PERCENT: usize = 90;
 
 /// The server refused a watch that it could have served.
@@ -19,22 +19,22 @@ const MARGIN_PERCENT: usize = 90;
 #[error(
     "{node} answered 410 to a watch after {after:?}, with a history from {floor} on: {why}; size of the changes since: {weight:?}"
 )]
-pub struct Refused {
+pub struct WrongRefusal {
     /// The node that was asked.
     pub node: String,
     /// The revision after which the watch should begin.
     pub after: Option<Revision>,
-    /// The revision in the answer.
+    /// The oldest revision from which the server said that a watch can start.
     pub floor: Revision,
     /// Why the refusal is wrong.
     pub why: &'static str,
-    /// The size of all changes since then.
+    /// The size of all changes after the requested revision.
     pub weight: Weight,
 }
 
 /// Number of correct refusals, by reason.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Excused {
+pub struct ValidRefusals {
     /// A later epoch had begun.
     pub by_epoch: u64,
     /// The replica had received a snapshot.
@@ -43,18 +43,18 @@ pub struct Excused {
     pub by_bounds: u64,
 }
 
-/// Checks all refusals, given the product's bounds.
+/// Checks all 410 responses. `history_bounds` are the limits that the servers use.
 pub fn check(
     chains: &[Chain],
     applied_history: &AppliedHistory,
     history_bounds: HistoryBounds,
-) -> Result<Excused, Refused> {
-    let mut excused = Excused::default();
+) -> Result<ValidRefusals, WrongRefusal> {
+    let mut valid_refusals = ValidRefusals::default();
     let legs = chains.iter().flat_map(|chain| &chain.legs);
     for (leg, floor) in legs.filter_map(|leg| Some((leg, leg.gone?))) {
-        check_refusal(leg, floor, applied_history, history_bounds, &mut excused)?;
+        check_refusal(leg, floor, applied_history, history_bounds, &mut valid_refusals)?;
     }
-    Ok(excused)
+    Ok(valid_refusals)
 }
 
 fn check_refusal(
@@ -62,10 +62,10 @@ fn check_refusal(
     floor: Revision,
     applied_history: &AppliedHistory,
     history_bounds: HistoryBounds,
-    excused: &mut Excused,
-) -> Result<(), Refused> {
+    valid_refusals: &mut ValidRefusals,
+) -> Result<(), WrongRefusal> {
     let weight = applied_history.weight_since(leg.after.unwrap_or_default());
-    let refused = |why| Refused {
+    let refused = |why| WrongRefusal {
         node: leg.node.clone(),
         after: leg.after,
         floor,
@@ -80,13 +80,13 @@ fn check_refusal(
     }
     let epoch_start = first_revision(epoch_of(floor));
     if floor == epoch_start && applied_history.initial_states().contains_key(&epoch_start) {
-        excused.by_epoch += 1;
+        valid_refusals.by_epoch += 1;
     } else if applied_history.floors().contains(&floor) {
-        excused.by_snapshot += 1;
+        valid_refusals.by_snapshot += 1;
     } else if weight.events * 100 > history_bounds.events_max * MARGIN_PERCENT
         || weight.bytes * 100 > history_bounds.bytes_max * MARGIN_PERCENT
     {
-        excused.by_bounds += 1;
+        valid_refusals.by_bounds += 1;
     } else {
         return Err(refused(
             "no replica's history begins there, and the history was not full",
@@ -131,14 +131,14 @@ mod tests {
     }
 
     #[test]
-    fn a_410_needs_a_later_snapshot_or_epoch() {
+    fn a_410_is_valid_after_a_later_snapshot_or_epoch() {
         let verdict = |after, floor, applied_history: &AppliedHistory| {
             check(&expired_chain(after, floor), applied_history, BOUNDS)
                 .map_err(|refused| refused.why)
         };
-        let by_snapshot = Excused {
+        let by_snapshot = ValidRefusals {
             by_snapshot: 1,
-            ..Excused::default()
+            ..ValidRefusals::default()
         };
         assert_eq!(verdict(Some(2), 3, &applied_history()), Ok(by_snapshot));
         let had_all = "the server had all changes that were asked for";
@@ -157,9 +157,9 @@ mod tests {
             with_epoch.add_initial_state("n1", EPOCH_1_START, initial_state(&[])),
             Ok(true)
         );
-        let by_epoch = Excused {
+        let by_epoch = ValidRefusals {
             by_epoch: 1,
-            ..Excused::default()
+            ..ValidRefusals::default()
         };
         assert_eq!(verdict(Some(4), EPOCH_1_START, &with_epoch), Ok(by_epoch));
         assert_eq!(
@@ -169,9 +169,9 @@ mod tests {
     }
 
     #[test]
-    fn a_410_from_a_bounded_history_needs_a_full_history() {
+    fn a_410_is_valid_when_the_history_is_full() {
         let bytes = BOUNDS.bytes_max * MARGIN_PERCENT / 100;
-        // Each object contains its mark twice.
+        // Each object contains the text `mark` twice: in a label and in its data.
         let mark = "x".repeat(bytes / 4);
         let mark = mark.as_str();
         let applied_history = history_with_changes(&[
@@ -180,9 +180,9 @@ mod tests {
             (4, "a", Some((3, mark)), Some("small")),
             (5, "a", Some((4, "small")), None),
         ]);
-        let by_bounds = Excused {
+        let by_bounds = ValidRefusals {
             by_bounds: 1,
-            ..Excused::default()
+            ..ValidRefusals::default()
         };
         assert_eq!(
             check(&expired_chain(Some(2), 3), &applied_history, BOUNDS),
@@ -190,7 +190,7 @@ mod tests {
         );
         assert!(
             check(&expired_chain(Some(3), 4), &applied_history, BOUNDS).is_err(),
-            "half as many bytes do not fill the history"
+            "half as many bytes should not fill the history"
         );
     }
 }

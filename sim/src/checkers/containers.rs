@@ -1,4 +1,4 @@
-//! No fault of the control plane ends a healthy container that is still wanted.
+//! A fault of the control plane must never stop a healthy container whose pod should still run.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ pub struct Killed {
     pub container: String,
     /// Its pod's name.
     pub pod: String,
-    /// Why it should have continued.
+    /// Why the container should have kept running.
     pub why: &'static str,
 }
 
@@ -44,8 +44,8 @@ pub fn check(
     Ok(())
 }
 
-/// Whether the newest leader still wants the container. Without a leader of the newest term this is false: an earlier
-/// leader, deposed or paused, may not know what its successor decided.
+/// Whether the container's pod should still run, according to the leader of the newest term. False if that term has no
+/// leader, because a deposed or paused leader of an earlier term may not know what its successor decided.
 pub fn is_wanted_by_leader(stop: &Stop, views: &BTreeMap<String, ClusterView>) -> bool {
     let leader_term = |view: &ClusterView| (view.soft_state.cluster.epoch, view.soft_state.term);
     let newest = views.values().map(leader_term).max();
@@ -91,7 +91,7 @@ mod tests {
         }
     }
 
-    /// The published state of three nodes, of which n1 leads, with a pod of this status and deletion time.
+    /// The published states of two nodes. n1 is the current leader, and has a pod with this phase and deletion time.
     fn views_with_pod(phase: &str, deletion: Value) -> BTreeMap<String, ClusterView> {
         let pod = json!({
             "metadata": { "uid": "1", "deletionTimestamp": deletion },
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn ending_a_wanted_container_or_one_without_a_fault_is_found() {
+    fn a_stop_is_a_violation_if_the_pod_is_wanted_or_the_machine_had_no_fault() {
         let wanted = views_with_pod("Running", Value::Null);
         let no_fault = "although that machine had no fault";
         assert_eq!(violation_reason(&stop("1"), false, &wanted), no_fault);
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unwanted_container_may_end_where_a_fault_was() {
+    fn an_unwanted_container_may_stop_on_a_machine_with_a_fault() {
         let deleted = views_with_pod("Running", json!("2026-11-22T00:00:00Z"));
         let failed = views_with_pod("Failed", Value::Null);
         for views in [deleted, failed, BTreeMap::new()] {

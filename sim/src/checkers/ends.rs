@@ -1,6 +1,9 @@
-//! A process may exit by itself only if its epoch can never elect a leader, if the cluster continued in a later epoch
-//! without it, or if it had promised to leave its epoch during a recovery. Without this check, the supervisor's restart
-//! would hide an unjustified exit.
+//! Checks why processes exit by themselves. Without this check, the supervisor's restart would hide an unjustified
+//! exit.
+//!
+//! A process may exit in three cases: its epoch can never elect a leader; the cluster continued in a later epoch
+//! without the process; or the process promised during a recovery to leave its epoch. (An epoch is the period between
+//! two recoveries.)
 //!
 //! The process must report one of the known reasons, and the reason must be true.
 
@@ -14,7 +17,8 @@ use kagero::raft::PeerId;
 pub struct Ends {
     /// Epochs that had a leader.
     epochs_with_leader: BTreeSet<u64>,
-    /// The epoch of each process's replica; without a replica, the newest epoch when the process was first seen.
+    /// The epoch of each process's replica. For a process without a replica, the newest epoch at the time when the
+    /// process was first seen.
     epoch_by_process: BTreeMap<PeerId, u64>,
 }
 
@@ -22,17 +26,18 @@ pub struct Ends {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reason {
     /// The first voters of its cluster died before there was a leader (`joiner/bootstrap.rs`).
-    Stillborn,
-    /// It promised to join a later epoch, but a different epoch began, or its own epoch continues (`joiner.rs`).
-    Overtaken,
+    NeverHadLeader,
+    /// The process promised to join a later epoch, but a different epoch began, or its old epoch continues
+    /// (`joiner.rs`).
+    PromiseObsolete,
     /// A later process took its node's name (`admission.rs`).
     Superseded,
 }
 
-/// Part of the product's message for each reason.
+/// For each reason, a phrase from the message that the process prints when it exits.
 const REASONS: [(&str, Reason); 3] = [
-    ("died before it had a leader", Reason::Stillborn),
-    ("a later epoch than", Reason::Overtaken),
+    ("died before it had a leader", Reason::NeverHadLeader),
+    ("a later epoch than", Reason::PromiseObsolete),
     ("this one is superseded", Reason::Superseded),
 ];
 
@@ -46,8 +51,8 @@ impl Reason {
     /// The name of the coverage counter.
     pub fn name(self) -> &'static str {
         match self {
-            Self::Stillborn => "ended itself: in a cluster that was never led",
-            Self::Overtaken => "ended itself: it promised what was overtaken",
+            Self::NeverHadLeader => "ended itself: in a cluster that was never led",
+            Self::PromiseObsolete => "ended itself: it promised what was overtaken",
             Self::Superseded => "ended itself: superseded",
         }
     }
@@ -56,12 +61,12 @@ impl Reason {
 /// A process exited by itself although its cluster is running.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the process on {node} ended itself in epoch {epoch}, {why}: {reason}")]
-pub struct GaveUp {
+pub struct UnjustifiedExit {
     /// The node.
     pub node: String,
     /// The epoch of the process.
     pub epoch: u64,
-    /// Why that is wrong.
+    /// Why the exit is not justified.
     pub why: &'static str,
     /// The message of the process.
     pub reason: String,
@@ -92,24 +97,24 @@ impl Ends {
     }
 
     /// Checks a process that ended itself.
-    pub fn check(&self, node: &str, id: PeerId, reason: &str) -> Result<Reason, GaveUp> {
+    pub fn check(&self, node: &str, id: PeerId, reason: &str) -> Result<Reason, UnjustifiedExit> {
         let epoch = self.epoch_by_process.get(&id).copied().unwrap_or_default();
-        let gave_up = |why| GaveUp {
+        let unjustified = |why| UnjustifiedExit {
             node: node.to_owned(),
             epoch,
             why,
             reason: reason.to_owned(),
         };
-        let parsed_reason = Reason::of(reason).ok_or_else(|| gave_up("for an unknown reason"))?;
+        let parsed_reason = Reason::of(reason).ok_or_else(|| unjustified("for an unknown reason"))?;
         match parsed_reason {
-            Reason::Stillborn if self.epochs_with_leader.contains(&epoch) => {
-                Err(gave_up("which had a leader, contrary to the reason"))
+            Reason::NeverHadLeader if self.epochs_with_leader.contains(&epoch) => {
+                Err(unjustified("which had a leader, contrary to the reason"))
             }
-            Reason::Overtaken if self.newest_epoch() < Some(epoch) => {
-                Err(gave_up("but neither it nor a later epoch had a leader"))
+            Reason::PromiseObsolete if self.newest_epoch() < Some(epoch) => {
+                Err(unjustified("but neither that epoch nor a later epoch had a leader"))
             }
             Reason::Superseded if self.newest_epoch() <= Some(epoch) => {
-                Err(gave_up("but no later epoch had a leader"))
+                Err(unjustified("but no later epoch had a leader"))
             }
             parsed_reason => Ok(parsed_reason),
         }
@@ -121,23 +126,23 @@ mod tests {
     use super::*;
 
     const SUPERSEDED: &str = "node name \"n1\" was taken over: this one is superseded";
-    const STILLBORN: &str = "its first voters died before it had a leader";
+    const NEVER_HAD_LEADER: &str = "its first voters died before it had a leader";
     const ONE: PeerId = PeerId(1);
     const OTHER: PeerId = PeerId(2);
 
     #[test]
-    fn a_process_that_leaves_a_living_cluster_is_found() {
+    fn an_exit_from_a_running_cluster_is_a_violation() {
         let mut ends = Ends::default();
         ends.add(ONE, 0, false);
-        assert_eq!(ends.check("n1", ONE, STILLBORN), Ok(Reason::Stillborn));
+        assert_eq!(ends.check("n1", ONE, NEVER_HAD_LEADER), Ok(Reason::NeverHadLeader));
         ends.add(ONE, 0, true);
-        for reason in ["bored", STILLBORN, SUPERSEDED] {
+        for reason in ["bored", NEVER_HAD_LEADER, SUPERSEDED] {
             assert!(ends.check("n1", ONE, reason).is_err(), "{reason}");
         }
     }
 
     #[test]
-    fn each_epoch_is_judged_by_itself() {
+    fn an_exit_is_checked_against_the_epoch_of_its_process() {
         let mut ends = Ends::default();
         ends.add(ONE, 0, true);
         ends.observe_process(OTHER);
@@ -150,7 +155,7 @@ mod tests {
         assert_eq!(ends.check("n1", ONE, SUPERSEDED), Ok(Reason::Superseded));
         assert_eq!(ends.check("n2", OTHER, SUPERSEDED), Ok(Reason::Superseded));
         assert!(
-            ends.check("n1", ONE, STILLBORN).is_err(),
+            ends.check("n1", ONE, NEVER_HAD_LEADER).is_err(),
             "epoch 0 had a leader"
         );
         ends.add(ONE, 1, false);
@@ -163,7 +168,7 @@ mod tests {
         ends.observe_process(OTHER);
         assert!(
             ends.check("n2", OTHER, SUPERSEDED).is_ok(),
-            "a process keeps its first epoch"
+            "a process should keep its first epoch"
         );
     }
 }

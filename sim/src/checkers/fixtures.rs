@@ -1,4 +1,4 @@
-//! Builds small histories for the checkers' own tests.
+//! Builds small histories for the checkers' own tests. A "mark" is a short text that identifies an object's content.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -64,7 +64,7 @@ pub(super) fn history_with_changes(changes: &[TestChange<'_>]) -> AppliedHistory
     applied_history
 }
 
-/// The initial state of an epoch: names, revisions of the last change, marks.
+/// The initial state of an epoch. Each object is given as (name, revision of its last change, mark).
 pub(super) fn initial_state(objects: &[(&str, Revision, &str)]) -> InitialState {
     let object = |(name, revision, mark): &(&str, Revision, &str)| {
         let state = State {
@@ -114,7 +114,7 @@ pub(super) fn store(objects: &[(&str, &str)]) -> Store {
                 operations: vec![put],
             },
         });
-        assert_eq!(applied.events.len(), 1, "each put changes one key");
+        assert_eq!(applied.events.len(), 1, "each put should change one key");
     }
     store
 }

@@ -1,4 +1,5 @@
-//! A worker cannot change another node's pod: no status or Event that `world/edges/forger.rs` forged is ever stored.
+//! A worker cannot change another node's pod. `world/edges/forger.rs` sends forged pod statuses and Events, and the
+//! cluster must never store them.
 
 use kagero::store::View;
 
@@ -6,7 +7,7 @@ use crate::world::edges::FORGED;
 
 /// The leader stored data that a worker forged.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0} contains what a worker said about another node's pod")]
+#[error("{0} contains data that a worker forged for another node's pod")]
 pub struct ForgeryStored(String);
 
 /// Checks the objects that have changed between two states.

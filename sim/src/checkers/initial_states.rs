@@ -1,9 +1,11 @@
-//! A later epoch must begin with exactly the state that its record promises: the whole store is compared, key by key.
+//! Checks the state with which an epoch begins. A new epoch begins with each restore from a snapshot, and with each
+//! recovery from the logs of surviving nodes. The cluster then writes a record that describes the epoch's initial
+//! state. This checker compares the whole store with that description, key by key.
 //!
-//! **A restore** promises the state at the record's revision.
+//! After **a restore**, the store must have the state at the record's revision.
 //!
-//! **A recovery** promises the state after the log of the winner, the survivor whose log was chosen. That log has up to
-//! three parts:
+//! After **a recovery**, the store must have the state that results from the winner's log. The winner is the survivor
+//! whose log was chosen. That log has up to three parts:
 //!
 //! 1. Every change that a replica was seen applying, up to the record's last entry. (A log whose last term is at least
 //!    a change's term contains that change.)
@@ -27,7 +29,7 @@ use crate::history::{Answer, Operation, Request};
 
 /// An epoch began with a wrong state.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("epoch {epoch} began wrongly: {why}: {key:?}; expected the state at {base:?}")]
+#[error("epoch {epoch} began with a wrong state: {why}: {key:?}; expected the state at {base:?}")]
 pub struct WrongInitialState {
     /// The epoch.
     pub epoch: u64,
@@ -44,42 +46,42 @@ pub struct WrongInitialState {
 pub struct Base {
     /// All changes up to this revision are certainly included.
     pub revision: Revision,
-    /// Up to this many more log entries may follow.
+    /// The maximum number of log entries that may follow `revision`.
     pub tail: u64,
 }
 
 /// How an epoch began.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Begun {
+pub enum StartKind {
     /// With the state of a snapshot, or empty.
     Restored,
-    /// With the state at some revision.
+    /// By a recovery, with exactly the state at a committed revision.
     Recovered,
-    /// With such a state and further entries that were never committed.
-    RecoveredMore,
+    /// By a recovery, with the state at a committed revision plus entries that were never committed.
+    RecoveredWithUncommitted,
 }
 
 /// Checks the initial state of all later epochs; returns how each began.
 pub fn check(
     applied_history: &AppliedHistory,
     operations: &[Operation],
-) -> Result<Vec<Begun>, WrongInitialState> {
+) -> Result<Vec<StartKind>, WrongInitialState> {
     let beginnings = applied_history.beginnings().iter();
     let results = beginnings.map(|(epoch_start, beginning)| {
-        let judge = Judge {
+        let checker = EpochChecker {
             applied_history,
             operations,
             epoch: epoch_of(*epoch_start),
             beginning,
             base: base(applied_history, *epoch_start, beginning)?,
         };
-        judge.check()
+        checker.check()
     });
     results.collect()
 }
 
 /// The revision up to which the newest epoch must have kept all changes.
-pub fn kept_up_to(applied_history: &AppliedHistory) -> Option<Result<Revision, WrongInitialState>> {
+pub fn last_kept_revision(applied_history: &AppliedHistory) -> Option<Result<Revision, WrongInitialState>> {
     let (epoch_start, beginning) = applied_history.beginnings().last_key_value()?;
     Some(base(applied_history, *epoch_start, beginning).map(|base| base.revision))
 }
@@ -138,7 +140,8 @@ fn recovery_base(
         .members
         .iter()
         .filter(|member| member.dead.is_empty());
-    // A lone survivor's commit index is the newest known; with several survivors another may have had a higher one.
+    // If there was only one survivor, its commit index is the highest known. With several survivors, the winner's
+    // commit index may be lower than another survivor's.
     let lone_commit_index = (survivors.count() == 1).then_some(record.commit_index);
     let tail = last.saturating_sub(index.max(lone_commit_index.unwrap_or_default()));
     Base {
@@ -147,7 +150,7 @@ fn recovery_base(
     }
 }
 
-struct Judge<'a> {
+struct EpochChecker<'a> {
     applied_history: &'a AppliedHistory,
     operations: &'a [Operation],
     epoch: u64,
@@ -155,7 +158,7 @@ struct Judge<'a> {
     base: Base,
 }
 
-impl Judge<'_> {
+impl EpochChecker<'_> {
     fn wrong(&self, why: &'static str, key: &str) -> WrongInitialState {
         WrongInitialState {
             epoch: self.epoch,
@@ -165,7 +168,7 @@ impl Judge<'_> {
         }
     }
 
-    fn check(&self) -> Result<Begun, WrongInitialState> {
+    fn check(&self) -> Result<StartKind, WrongInitialState> {
         let Base { revision, tail } = self.base;
         let epoch_start = first_revision(self.epoch);
         for (key, fingerprint) in &self.beginning.store {
@@ -182,20 +185,20 @@ impl Judge<'_> {
             }
             match self.compare(&expected, up_to) {
                 Ok(()) if matches!(self.beginning.origins[0], Origin::Restore(_)) => {
-                    return Ok(Begun::Restored);
+                    return Ok(StartKind::Restored);
                 }
-                Ok(()) if self.equals_exactly(&expected) => return Ok(Begun::Recovered),
-                Ok(()) => verdict = Some(Ok(Begun::RecoveredMore)),
+                Ok(()) if self.equals_exactly(&expected) => return Ok(StartKind::Recovered),
+                Ok(()) => verdict = Some(Ok(StartKind::RecoveredWithUncommitted)),
                 Err(wrong) => {
                     verdict.get_or_insert(Err(wrong));
                 }
             }
         }
-        verdict.expect("there is a first state to compare with")
+        verdict.expect("the loop compares at least one state")
     }
 
     /// All keys except those that the epoch itself wrote when it began.
-    fn inherited(&self) -> impl Iterator<Item = (&str, &Fingerprint)> {
+    fn inherited_keys(&self) -> impl Iterator<Item = (&str, &Fingerprint)> {
         let epoch_start = first_revision(self.epoch);
         let store = self.beginning.store.iter();
         let store = store.map(|(key, fingerprint)| (&**key, fingerprint));
@@ -207,10 +210,11 @@ impl Judge<'_> {
         let is_same =
             |(key, fingerprint): (&str, &Fingerprint)| expected.get(key) == Some(fingerprint);
         let is_present = |key| self.beginning.store.contains_key(key);
-        self.inherited().all(is_same) && expected.keys().all(is_present)
+        self.inherited_keys().all(is_same) && expected.keys().all(is_present)
     }
 
-    /// Compares the initial state with the store at a revision; the rest of the tail may follow.
+    /// Compares the initial state with `expected`, the store at revision `up_to`. Differences are allowed only if the
+    /// uncommitted log entries after `up_to` can explain them.
     fn compare(
         &self,
         expected: &StoreFingerprints,
@@ -218,7 +222,7 @@ impl Judge<'_> {
     ) -> Result<(), WrongInitialState> {
         let last = self.base.revision + self.base.tail;
         let mut uncommitted_revisions = BTreeSet::new();
-        for (key, fingerprint) in self.inherited() {
+        for (key, fingerprint) in self.inherited_keys() {
             if expected.get(key) == Some(fingerprint) {
                 continue;
             }
@@ -264,7 +268,7 @@ impl Judge<'_> {
         let Some(state) = self.beginning.watched.get(name) else {
             return false;
         };
-        // Written by `clients/writers.rs`; the name ends with the value.
+        // `clients/writers.rs` writes these objects. The name of each object ends with the object's value.
         if name.starts_with("ack-") {
             let number = name.rsplit('-').next();
             return state.content.data.get("number").map(String::as_str) == number;
@@ -284,11 +288,11 @@ impl Judge<'_> {
         );
         bases
             .iter()
-            .any(|base| self.is_patched(name, base, &state.content))
+            .any(|base| self.can_be_patched_into(name, base, &state.content))
     }
 
-    /// Whether some of the clients' patches turn one content into the other.
-    fn is_patched(&self, name: &str, base: &Content, content: &Content) -> bool {
+    /// Whether some of the clients' patches turn `base` into `content`.
+    fn can_be_patched_into(&self, name: &str, base: &Content, content: &Content) -> bool {
         let patched = |key: &String, value: &String| {
             self.requests_for(name).any(|operation| {
                 matches!(&operation.request, Request::Patch { member, value: new, .. } if member == key && new == value)
@@ -301,8 +305,8 @@ impl Judge<'_> {
             && data.all(|(key, value)| base.data.get(key) == Some(value) || patched(key, value))
     }
 
-    /// Whether a client asked for this deletion. A deletion of several objects is planned from the committed state
-    /// only, so the labels at `up_to` count.
+    /// Whether a client asked for the deletion of this key. A request that deletes by label selects the objects from
+    /// the committed state only, so the labels at revision `up_to` are used.
     fn may_be_deleted(&self, key: &str, up_to: Revision) -> bool {
         let Some(name) = key.strip_prefix(WATCHED_PREFIX) else {
             return true;

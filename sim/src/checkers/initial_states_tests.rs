@@ -10,7 +10,7 @@ use super::*;
 use crate::history::epochs::AppliedProgress;
 
 const EPOCH_1_START: Revision = 1 << 40;
-/// The log entry of revision 0; each later revision is one entry.
+/// The log index of revision 0. Each later revision adds one log entry.
 const INDEX_OF_REVISION_0: u64 = 10;
 
 type Objects<'a> = &'a [(&'a str, Revision, &'a str)];
@@ -99,7 +99,7 @@ fn judge(
     applied_history: AppliedHistory,
     operations: &[Operation],
     beginning: EpochStart,
-) -> Result<Begun, String> {
+) -> Result<StartKind, String> {
     let mut applied_history = applied_history;
     applied_history
         .begin("n1", EPOCH_1_START, beginning)
@@ -108,7 +108,7 @@ fn judge(
     Ok(judged[0])
 }
 
-fn restored(revision: Revision, objects: Objects<'_>) -> Result<Begun, String> {
+fn restored(revision: Revision, objects: Objects<'_>) -> Result<StartKind, String> {
     judge(
         applied_history(),
         &[],
@@ -120,7 +120,7 @@ fn recovered(
     last: (u64, u64),
     operations: &[Operation],
     objects: Objects<'_>,
-) -> Result<Begun, String> {
+) -> Result<StartKind, String> {
     let (term, index) = last;
     judge(
         applied_history(),
@@ -129,15 +129,15 @@ fn recovered(
     )
 }
 
-fn error_with(why: &str) -> Result<Begun, String> {
+fn error_with(why: &str) -> Result<StartKind, String> {
     Err(why.to_owned())
 }
 
 #[test]
 fn a_restored_state_must_match_its_record_exactly() {
     let (a, b) = (("a", 4, "3"), ("b", 3, "2"));
-    assert_eq!(restored(4, &[a, b]), Ok(Begun::Restored));
-    assert_eq!(restored(5, &[a]), Ok(Begun::Restored));
+    assert_eq!(restored(4, &[a, b]), Ok(StartKind::Restored));
+    assert_eq!(restored(5, &[a]), Ok(StartKind::Restored));
     assert_eq!(restored(4, &[a]), error_with("this key is lost"));
     assert_eq!(
         restored(5, &[a, b]),
@@ -180,7 +180,7 @@ fn an_epoch_must_have_exactly_one_correct_record() {
     let judged = judge(knew_more, &[], good.clone());
     assert_eq!(
         judged,
-        Ok(Begun::Recovered),
+        Ok(StartKind::Recovered),
         "a member other than the winner may have applied more"
     );
     let mut knew_more = applied_history();
@@ -193,26 +193,26 @@ fn an_epoch_must_have_exactly_one_correct_record() {
 fn a_recovery_must_keep_all_committed_entries_of_its_log() {
     let (a, b) = (("a", 4, "3"), ("b", 3, "2"));
     let all = (2, INDEX_OF_REVISION_0 + 5);
-    assert_eq!(recovered(all, &[], &[a]), Ok(Begun::Recovered));
+    assert_eq!(recovered(all, &[], &[a]), Ok(StartKind::Recovered));
     let did_not_exist = "this key did not exist";
     assert_eq!(
         recovered(all, &[], &[a, b]),
         error_with(did_not_exist),
-        "its log had the deletion"
+        "the winner's log contained the deletion"
     );
     assert_eq!(recovered(all, &[], &[]), error_with("this key is lost"));
     let before = (2, INDEX_OF_REVISION_0 + 4);
-    assert_eq!(recovered(before, &[], &[a, b]), Ok(Begun::Recovered));
+    assert_eq!(recovered(before, &[], &[a, b]), Ok(StartKind::Recovered));
     assert_eq!(recovered(before, &[], &[a]), error_with("this key is lost"));
     // A log of an older term may lack what a later term committed at the same index.
     let older = (1, INDEX_OF_REVISION_0 + 5);
-    assert_eq!(recovered(older, &[], &[a]), Ok(Begun::Recovered));
-    assert_eq!(recovered(older, &[], &[a, b]), Ok(Begun::Recovered));
+    assert_eq!(recovered(older, &[], &[a]), Ok(StartKind::Recovered));
+    assert_eq!(recovered(older, &[], &[a, b]), Ok(StartKind::Recovered));
     assert_eq!(recovered(older, &[], &[b]), error_with("this key is lost"));
 }
 
 #[test]
-fn uncommitted_changes_were_requested_and_fit_into_the_log() {
+fn uncommitted_changes_must_be_requested_and_must_fit_into_the_log() {
     let a = ("a", 4, "3");
     let tail = (2, INDEX_OF_REVISION_0 + 7);
     let create = |name| {
@@ -223,7 +223,7 @@ fn uncommitted_changes_were_requested_and_fit_into_the_log() {
     };
     let with_c = [a, ("c", 6, "9")];
     let took_effect = recovered(tail, &[create("c")], &with_c);
-    assert_eq!(took_effect, Ok(Begun::RecoveredMore));
+    assert_eq!(took_effect, Ok(StartKind::RecoveredWithUncommitted));
     let not_requested = error_with("no client asked for this write");
     assert_eq!(recovered(tail, &[], &with_c), not_requested);
     assert_eq!(recovered(tail, &[create("d")], &with_c), not_requested);
@@ -234,7 +234,7 @@ fn uncommitted_changes_were_requested_and_fit_into_the_log() {
     );
     let delete = |answer| operation("a", 1, 2, Request::Delete, answer);
     let deleted = recovered(tail, &[delete(Answer::Unknown)], &[]);
-    assert_eq!(deleted, Ok(Begun::RecoveredMore));
+    assert_eq!(deleted, Ok(StartKind::RecoveredWithUncommitted));
     assert_eq!(
         recovered(tail, &[delete(Answer::Missing)], &[]),
         error_with("this key is lost")
@@ -246,6 +246,6 @@ fn uncommitted_changes_were_requested_and_fit_into_the_log() {
             &[]
         ),
         error_with("this key is lost"),
-        "the log had no room for it"
+        "the log should have no entry left for the deletion"
     );
 }

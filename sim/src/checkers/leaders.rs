@@ -24,7 +24,7 @@ pub struct TwoLeaders {
 }
 
 impl Leaders {
-    /// Checks a node that leads now.
+    /// If the node is a leader, checks that no other node has led in the same term.
     pub fn observe(&mut self, cluster_view: &ClusterView) -> Result<(), TwoLeaders> {
         let soft_state = &cluster_view.soft_state;
         if soft_state.role == Role::Leader {
@@ -60,7 +60,7 @@ mod tests {
         assert_eq!(
             leaders.add(1, 1, PeerId(3)),
             Ok(()),
-            "each epoch has its own terms"
+            "each epoch should have its own terms"
         );
         assert!(leaders.add(0, 1, PeerId(2)).is_err());
     }

@@ -1,9 +1,12 @@
 //! Linearizability of the store as HTTP clients see it, checked over the whole history with the help of revisions.
 //!
 //! Every answer names or implies the revision at which the request took effect, and [`AppliedHistory`] has the store at
-//! each revision. So no search is needed. A request must have taken effect after the newest revision that any client
-//! knew before it was sent, and before the oldest write that was sent after its answer. The answer must match the store
-//! there. Requests without an answer promise nothing and limit no other request.
+//! each revision. So the checker need not search for an order of the requests.
+//!
+//! Each request must take effect between two revisions. The `floor` is the newest revision that any client knew before
+//! the request was sent. The `ceiling` is the last revision before any write that was sent after the answer arrived.
+//! The answer must match the store at a revision in this range. Requests without an answer are not checked, and do not
+//! limit the range of other requests.
 //!
 //! Definition: Herlihy and Wing, Linearizability: a correctness condition for concurrent objects, 1990.
 
@@ -32,16 +35,16 @@ pub struct NotLinearizable {
     pub ceiling: Revision,
 }
 
-/// The state of one object from a revision on.
-struct Point {
+/// The state of one object, from revision `at` until its next version.
+struct ObjectVersion {
     at: Revision,
-    /// The revision of its last change. This is `at`, except for the state with which an epoch began.
+    /// The revision of the object's last change. It equals `at`, except for the state with which an epoch began.
     changed: Revision,
     content: Option<Rc<Content>>,
 }
 
 /// All states of one object, in order.
-type StateHistory = Vec<Point>;
+type StateHistory = Vec<ObjectVersion>;
 
 /// Checks all requests.
 pub fn check(
@@ -50,7 +53,7 @@ pub fn check(
 ) -> Result<(), NotLinearizable> {
     let state_histories = state_histories(applied_history);
     let bounds = Bounds::new(operations);
-    let judge = Judge {
+    let checker = RequestChecker {
         state_histories,
         applied_history,
     };
@@ -64,7 +67,7 @@ pub fn check(
             floor,
             ceiling,
         };
-        judge.check(operation, floor, ceiling).map_err(wrong)?;
+        checker.check(operation, floor, ceiling).map_err(wrong)?;
         match &operation.answer {
             Answer::Written(revision, _) if !written_revisions.insert(*revision) => {
                 return Err(wrong("two writes have the same revision"));
@@ -77,9 +80,9 @@ pub fn check(
         }
     }
     for (name, acknowledged) in deletions {
-        judge.check_deletions(name, acknowledged)?;
+        checker.check_deletions(name, acknowledged)?;
     }
-    judge.check_refused(operations)
+    checker.check_refused(operations)
 }
 
 /// The states of each object, in order.
@@ -88,7 +91,7 @@ fn state_histories(applied_history: &AppliedHistory) -> BTreeMap<String, StateHi
     for change in applied_history.all() {
         let content = change.current.as_ref().map(|state| state.content.clone());
         let states = state_histories.entry(change.name.clone()).or_default();
-        states.push(Point {
+        states.push(ObjectVersion {
             at: change.revision,
             changed: change.revision,
             content,
@@ -100,19 +103,19 @@ fn state_histories(applied_history: &AppliedHistory) -> BTreeMap<String, StateHi
         }
         for (name, states) in &mut state_histories {
             let state = initial_state.get(name);
-            let next = states.partition_point(|point| point.at <= *begun);
+            let next = states.partition_point(|version| version.at <= *begun);
             let previous_content = next
                 .checked_sub(1)
                 .and_then(|last| states[last].content.as_ref());
             if previous_content.is_none() && state.is_none() {
                 continue;
             }
-            let point = Point {
+            let version = ObjectVersion {
                 at: *begun,
                 changed: state.map_or(*begun, |state| state.revision),
                 content: state.map(|state| state.content.clone()),
             };
-            states.insert(next, point);
+            states.insert(next, version);
         }
     }
     state_histories
@@ -180,22 +183,22 @@ impl Bounds {
     }
 }
 
-struct Judge<'a> {
+struct RequestChecker<'a> {
     state_histories: BTreeMap<String, StateHistory>,
     applied_history: &'a AppliedHistory,
 }
 
-impl Judge<'_> {
-    fn states_of(&self, name: &str) -> &[Point] {
+impl RequestChecker<'_> {
+    fn states_of(&self, name: &str) -> &[ObjectVersion] {
         self.state_histories.get(name).map_or(&[], Vec::as_slice)
     }
 
     /// The state of an object at a revision, and the revision of its last change.
     fn at(&self, name: &str, revision: Revision) -> (Revision, Option<&Content>) {
         let states = self.states_of(name);
-        let after = states.partition_point(|point| point.at <= revision);
+        let after = states.partition_point(|version| version.at <= revision);
         let last = after.checked_sub(1).map(|last| &states[last]);
-        last.map_or((0, None), |point| (point.changed, point.content.as_deref()))
+        last.map_or((0, None), |version| (version.changed, version.content.as_deref()))
     }
 
     /// Whether an epoch began with this state of an object. It is possible that no replica was seen applying this
@@ -206,7 +209,7 @@ impl Judge<'_> {
         initial_states.any(|initial_state| initial_state.get(name).is_some_and(is_same))
     }
 
-    /// Whether a condition was true for an object at some revision between two.
+    /// Whether `condition` was true for an object at some revision from `floor` to `ceiling`.
     fn was_ever_true(
         &self,
         name: &str,
@@ -218,9 +221,9 @@ impl Judge<'_> {
         let mut within = self
             .states_of(name)
             .iter()
-            .filter(|point| point.at > floor && point.at <= ceiling);
+            .filter(|version| version.at > floor && version.at <= ceiling);
         condition(changed, content)
-            || within.any(|point| condition(point.changed, point.content.as_deref()))
+            || within.any(|version| condition(version.changed, version.content.as_deref()))
     }
 
     fn check(
@@ -286,7 +289,7 @@ impl Judge<'_> {
                     .then_some(())
                     .ok_or("a conflict, but the object was at the base revision the whole time")
             }
-            (Answer::Conflict, _) => Err("a conflict without a condition"),
+            (Answer::Conflict, _) => Err("a request without a precondition got a conflict"),
         }
     }
 
@@ -355,8 +358,9 @@ impl Judge<'_> {
             .ok_or("a list differs from the store at its revision")
     }
 
-    /// Checks that each acknowledged deletion matches a separate removal between its request and its response.
-    /// Deletions that were answered first are matched with the earliest removals.
+    /// Checks that each acknowledged deletion matches a separate removal from the store. The removal must lie between
+    /// the deletion's request and its response. Deletions that were answered first are matched with the earliest
+    /// removals.
     fn check_deletions(
         &self,
         name: &str,
@@ -366,15 +370,15 @@ impl Judge<'_> {
         let mut removals: BTreeSet<Revision> = self
             .states_of(name)
             .iter()
-            .filter(|point| point.content.is_none())
+            .filter(|version| version.content.is_none())
             // An object that is missing at the start of an epoch was not deleted.
-            .filter(|point| {
+            .filter(|version| {
                 !self
                     .applied_history
                     .initial_states()
-                    .contains_key(&point.at)
+                    .contains_key(&version.at)
             })
-            .map(|point| point.at)
+            .map(|version| version.at)
             .collect();
         for (ceiling, floor, operation) in acknowledged {
             let first = removals.range(floor + 1..).next().copied();
@@ -421,7 +425,7 @@ fn is_requested_content(request: &Request, written: &Content) -> bool {
     matches!(request, Request::Create { content } | Request::Update { content, .. } if content == written)
 }
 
-/// The text that only this request writes.
+/// The mark of a request: a text that no other request writes, so that it identifies the write in the store.
 pub(super) fn mark(request: &Request) -> Option<&str> {
     match request {
         Request::Create { content } | Request::Update { content, .. } => {

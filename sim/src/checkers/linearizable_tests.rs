@@ -50,17 +50,17 @@ fn history() -> Vec<Operation> {
     ]
 }
 
-fn history_and(operation: Operation) -> Vec<Operation> {
+fn history_with(operation: Operation) -> Vec<Operation> {
     let mut history = history();
     history.push(operation);
     history
 }
 
 #[test]
-fn a_good_history_holds() {
+fn a_correct_history_is_accepted() {
     assert_eq!(violation(&history()), "");
     assert_eq!(
-        violation(&history_and(operation(
+        violation(&history_with(operation(
             "a",
             8,
             9,
@@ -70,7 +70,7 @@ fn a_good_history_holds() {
         ""
     );
     assert_eq!(
-        violation(&history_and(operation(
+        violation(&history_with(operation(
             "a",
             8,
             9,
@@ -80,7 +80,7 @@ fn a_good_history_holds() {
         ""
     );
     assert_eq!(
-        violation(&history_and(operation(
+        violation(&history_with(operation(
             "a",
             11,
             12,
@@ -90,7 +90,7 @@ fn a_good_history_holds() {
         ""
     );
     assert_eq!(
-        violation(&history_and(operation(
+        violation(&history_with(operation(
             "a",
             11,
             12,
@@ -101,7 +101,7 @@ fn a_good_history_holds() {
     );
     let late = Answer::Conflict;
     assert_eq!(
-        violation(&history_and(operation("a", 8, 9, update("9", 2), late))),
+        violation(&history_with(operation("a", 8, 9, update("9", 2), late))),
         ""
     );
 }
@@ -109,16 +109,16 @@ fn a_good_history_holds() {
 #[test]
 fn a_stale_read_is_found() {
     let stale = operation("a", 11, 12, Request::Get, found(2, "1"));
-    assert_eq!(violation(&history_and(stale)), "a stale read");
-    let too_late = operation("a", 2, 3, Request::Get, Answer::Missing);
+    assert_eq!(violation(&history_with(stale)), "a stale read");
+    let overlapping = operation("a", 2, 3, Request::Get, Answer::Missing);
     assert_eq!(
-        violation(&history_and(too_late)),
+        violation(&history_with(overlapping)),
         "",
         "the read overlapped the creation"
     );
     let missing = operation("b", 11, 12, Request::Get, Answer::Missing);
     assert_eq!(
-        violation(&history_and(missing)),
+        violation(&history_with(missing)),
         "not found, but the object existed the whole time"
     );
 }
@@ -126,7 +126,7 @@ fn a_stale_read_is_found() {
 #[test]
 fn reads_of_later_and_of_invented_contents_are_found() {
     let future = operation("a", 2, 3, Request::Get, found(4, "3"));
-    // This read must be judged first: otherwise the later writes fail, because they come too late.
+    // This read must be checked first. Otherwise the checker would report one of the later writes instead.
     let mut history = history();
     history.insert(0, future);
     assert_eq!(
@@ -135,7 +135,7 @@ fn reads_of_later_and_of_invented_contents_are_found() {
     );
     let invented = operation("a", 8, 9, Request::Get, found(2, "7"));
     assert_eq!(
-        violation(&history_and(invented)),
+        violation(&history_with(invented)),
         "the object never had the content that was read"
     );
 }
@@ -149,7 +149,7 @@ fn a_lost_update_is_found() {
     assert!(violation(&wrong_base).starts_with("a lost update"));
     let lost = operation("c", 11, 12, create("8"), written(9, "8"));
     assert_eq!(
-        violation(&history_and(lost)),
+        violation(&history_with(lost)),
         "a write did not take effect between request and answer"
     );
     let other = operation("b", 5, 6, create("2"), written(4, "2"));
@@ -172,20 +172,20 @@ fn writes_out_of_real_time_order_are_found() {
 }
 
 #[test]
-fn a_torn_list_is_found() {
+fn a_list_that_mixes_two_revisions_is_found() {
     let item = |name: &str, revision, mark| (name.to_owned(), revision, content(mark));
     let list =
         |revision, items| operation("", 8, 9, Request::List, Answer::Listed(revision, items));
     let good = list(3, vec![item("a", 2, "1"), item("b", 3, "2")]);
-    assert_eq!(violation(&history_and(good)), "");
+    assert_eq!(violation(&history_with(good)), "");
     let torn = list(3, vec![item("a", 4, "3"), item("b", 3, "2")]);
     assert_eq!(
-        violation(&history_and(torn)),
+        violation(&history_with(torn)),
         "a list differs from the store at its revision"
     );
     let old = list(2, vec![item("a", 2, "1")]);
     assert_eq!(
-        violation(&history_and(old)),
+        violation(&history_with(old)),
         "a list did not take effect between request and answer"
     );
 }
@@ -194,12 +194,12 @@ fn a_torn_list_is_found() {
 fn refusals_must_have_a_reason_and_no_effect() {
     let spurious = operation("b", 11, 12, update("9", 3), Answer::Conflict);
     assert_eq!(
-        violation(&history_and(spurious)),
+        violation(&history_with(spurious)),
         "a conflict, but the object was at the base revision the whole time"
     );
     let absent = operation("c", 11, 12, create("9"), Answer::Exists);
     assert_eq!(
-        violation(&history_and(absent)),
+        violation(&history_with(absent)),
         "already exists, but the object was missing the whole time"
     );
     let effect = operation("a", 1, 4, create("1"), Answer::Missing);
@@ -245,7 +245,7 @@ fn check_in_later_epoch(operations: &[Operation]) -> &'static str {
 #[test]
 fn an_object_that_a_later_epoch_lost_does_not_return() {
     const FIRST_NEW_REVISION: Revision = (1 << 40) + 1;
-    let history_and = |later: &[Operation]| {
+    let history_with = |later: &[Operation]| {
         let mut all = history();
         all.extend_from_slice(later);
         check_in_later_epoch(&all)
@@ -253,7 +253,7 @@ fn an_object_that_a_later_epoch_lost_does_not_return() {
     let read = |name, at, answer| operation(name, at, at + 1, Request::Get, answer);
     let acknowledged = operation("d", 11, 12, create("5"), written(FIRST_NEW_REVISION, "5"));
     assert_eq!(
-        history_and(&[]),
+        history_with(&[]),
         "",
         "the lost writes were valid in their epoch"
     );
@@ -263,17 +263,17 @@ fn an_object_that_a_later_epoch_lost_does_not_return() {
         read("b", 13, Answer::Missing),
         read("c", 13, found(3, "4")),
     ];
-    assert_eq!(history_and(&good), "");
+    assert_eq!(history_with(&good), "");
     let lost = [acknowledged.clone(), read("a", 13, found(4, "3"))];
-    assert_eq!(history_and(&lost), "a stale read");
+    assert_eq!(history_with(&lost), "a stale read");
     let early = [read("b", 9, Answer::Missing), acknowledged.clone()];
     assert_eq!(
-        history_and(&early),
+        history_with(&early),
         "",
         "the later epoch may have answered the read"
     );
     let both = [acknowledged, read("b", 13, found(3, "2"))];
-    assert_eq!(history_and(&both), "a stale read");
+    assert_eq!(history_with(&both), "a stale read");
     assert_eq!(
         check_in_later_epoch(&[read("c", 1, found(3, "5"))]),
         "the object never had the content that was read"

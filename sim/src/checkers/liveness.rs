@@ -1,14 +1,14 @@
 //! Liveness: after the last fault, clients must be served again, and the cluster must be complete, within the times
 //! below.
 //!
-//! The same limits apply to all faults: those of the slowest recovery.
+//! The same limits apply to all faults. They are chosen for the fault with the slowest recovery.
 
 use std::time::Duration;
 
 /// Maximum time from the end of the last fault until all nodes are Ready and all voters and standbys exist. A returning
 /// machine needs up to 10 s to join. A silent member is replaced after 10 s. A member that was removed without being
-/// informed notices it after 5 s and joins again. Each membership change takes a round trip, plus one second in which
-/// the member shows that it keeps up. The limit is twice the sum.
+/// told notices the removal after 5 s and joins again. Each membership change takes a round trip, plus one second in
+/// which the member shows that it keeps up. The limit is twice the sum of these times.
 pub const COMPLETE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The cluster took too long to become complete.
@@ -21,7 +21,7 @@ pub struct TooSlow {
     pub took: Duration,
 }
 
-/// Checks when the cluster was complete; `quiet_since` is the end of the last fault.
+/// Checks that the cluster became complete in time. `quiet_since` is the end of the last fault.
 pub fn check(quiet_since: Option<Duration>, complete_at: Duration) -> Result<(), TooSlow> {
     let took = complete_at.saturating_sub(quiet_since.unwrap_or(complete_at));
     if took <= COMPLETE_TIMEOUT {
@@ -31,10 +31,11 @@ pub fn check(quiet_since: Option<Duration>, complete_at: Duration) -> Result<(),
 }
 
 /// Maximum time from the end of the last fault, or an operator's last command, until a client's write is acknowledged.
-/// In 60 storms (from seed 330000 on) it took 250 ms 44 times and one second 9 times; in the others the cluster was
-/// complete before any client sent a request. After a recovery it takes up to 3 s. A restore takes longest (1 to 10 s
-/// in 12 seeds of `everything_lost`), because it waits for the seed nodes, then loads a snapshot and claims an epoch in
-/// an object store that sometimes fails.
+///
+/// The time was measured in 60 storm runs (seeds from 330000). It was 250 ms in 44 runs and one second in 9 runs. In
+/// the other runs, the cluster was complete before any client sent a request. After a recovery, the time is up to 3 s.
+/// A restore takes longest: 1 to 10 s in 12 seeds of `everything_lost`. A restore waits for the seed nodes, loads a
+/// snapshot, and claims an epoch in an object store that sometimes fails.
 pub const SERVED_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// No write was acknowledged in time.
@@ -47,14 +48,14 @@ pub struct NotServed {
     pub took: Duration,
 }
 
-/// Checks how soon clients were served again. `able_since` is the time from which the cluster was able to serve.
+/// Checks how soon clients were served again. `available_since` is the time from which the cluster was able to serve.
 /// If no write was served, the time until `now` is checked.
 pub fn check_served(
-    able_since: Option<Duration>,
+    available_since: Option<Duration>,
     served: Option<Duration>,
     now: Duration,
 ) -> Result<(), NotServed> {
-    let Some(since) = able_since else {
+    let Some(since) = available_since else {
         return Ok(());
     };
     let took = served.unwrap_or(now).saturating_sub(since);
@@ -65,7 +66,7 @@ pub fn check_served(
 }
 
 /// The coverage counter for the time until clients were served again.
-pub fn within(took: Duration) -> &'static str {
+pub fn latency_counter(took: Duration) -> &'static str {
     const BUCKETS: [(u64, &str); 5] = [
         (250, "calm: served within 0.25 s"),
         (1_000, "calm: served within 1 s"),

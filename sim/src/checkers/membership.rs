@@ -1,5 +1,5 @@
-//! Overlapping quorums as seen from outside: each configuration of a leader shares a majority with the previous one, so
-//! that two disjoint quorums can never decide.
+//! Quorums must overlap. Every quorum of a leader's configuration must share a voter with every quorum of the previous
+//! configuration. Otherwise, two separate groups of voters could both make decisions.
 //!
 //! The checker also returns a name for each change, for the coverage counters.
 
@@ -20,7 +20,7 @@ pub struct Membership {
 #[error(
     "in term {term} voters {before:?} were followed by {after:?}, whose quorums need not overlap"
 )]
-pub struct Unsafe {
+pub struct UnsafeChange {
     /// The leader's term.
     pub term: Term,
     /// Incoming and outgoing voters of the earlier configuration.
@@ -31,7 +31,7 @@ pub struct Unsafe {
 
 impl Membership {
     /// Checks the configuration of one node if it leads. Returns the names of the changes since the last check.
-    pub fn observe(&mut self, soft_state: &SoftState) -> Result<Vec<&'static str>, Unsafe> {
+    pub fn observe(&mut self, soft_state: &SoftState) -> Result<Vec<&'static str>, UnsafeChange> {
         if soft_state.role != Role::Leader {
             return Ok(Vec::new());
         }
@@ -57,13 +57,14 @@ impl Membership {
     }
 }
 
-/// Names the changes between two observed configurations of one leader. There may be several changes between two
-/// checks, but at most one joint change: leaving a joint configuration takes a round trip, which is longer than a step.
+/// Checks two observed configurations of one leader, and returns the names of the changes between them. There may be
+/// several changes between two checks, but at most one joint change. The reason is that leaving a joint configuration
+/// takes a round trip, which is longer than a simulation step.
 fn check_changes(
     term: Term,
     before: &Configuration,
     after: &Configuration,
-) -> Result<Vec<&'static str>, Unsafe> {
+) -> Result<Vec<&'static str>, UnsafeChange> {
     let mut change_names = Vec::new();
     if before.outgoing.is_empty() && !after.outgoing.is_empty() {
         change_names.push("membership: joint change");
@@ -78,33 +79,35 @@ fn check_changes(
     if before.learners.iter().any(is_removed) {
         change_names.push("membership: learner removed");
     }
-    if overlap(before, after) {
+    if quorums_overlap(before, after) {
         return Ok(change_names);
     }
-    let halves = |configuration: &Configuration| {
+    let voter_sets = |configuration: &Configuration| {
         [configuration.voters.clone(), configuration.outgoing.clone()]
     };
-    Err(Unsafe {
+    Err(UnsafeChange {
         term,
-        before: halves(before),
-        after: halves(after),
+        before: voter_sets(before),
+        after: voter_sets(after),
     })
 }
 
-/// Whether every quorum of one configuration shares a voter with every quorum of the other. That is so if they share
-/// one set of voters (incoming or outgoing), because both quorums then contain a majority of this set.
-fn overlap(before: &Configuration, after: &Configuration) -> bool {
-    let halves = |configuration: &Configuration| {
+/// Whether every quorum of one configuration shares a voter with every quorum of the other. This is true if both
+/// configurations have the same set of voters (incoming or outgoing), because both quorums then contain a majority of
+/// that set. It is also true if the sets differ by one voter.
+fn quorums_overlap(before: &Configuration, after: &Configuration) -> bool {
+    let voter_sets = |configuration: &Configuration| {
         let both = [configuration.voters.clone(), configuration.outgoing.clone()];
-        both.into_iter().filter(|half| !half.is_empty())
+        both.into_iter().filter(|set| !set.is_empty())
     };
-    let mut earlier_halves = halves(before);
-    earlier_halves.any(|half| {
-        halves(after).any(|other| half == other || differ_by_one_at_most(&half, &other))
+    let mut earlier_sets = voter_sets(before);
+    earlier_sets.any(|set| {
+        voter_sets(after).any(|other| set == other || differ_by_one_at_most(&set, &other))
     })
 }
 
-/// Whether two sets differ by one voter at most. Then their majorities always share a voter (dissertation 4.1).
+/// Whether two sets differ by one voter at most. Then their majorities always share a voter (Ongaro's Raft
+/// dissertation, section 4.1).
 fn differ_by_one_at_most(one: &BTreeSet<PeerId>, other: &BTreeSet<PeerId>) -> bool {
     let differences = one.symmetric_difference(other).count();
     differences <= 1

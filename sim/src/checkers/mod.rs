@@ -1,8 +1,8 @@
-//! The properties that every run must have, one per file: pure functions of the world's state or of the recorded
-//! history.
+//! The checkers. Each file checks one property that every run must have. A checker only reads the state of the
+//! simulated world or the recorded history.
 //!
-//! The driver calls [`Checks::observe`] after every step, so that a run stops where a property breaks. `settle.rs`
-//! calls the checks that need the whole history, when the cluster has settled.
+//! The driver calls [`Checks::observe`] after every step, so that a run stops at the step that violates a property.
+//! When the cluster has settled, `settle.rs` calls the checks that need the whole history.
 
 pub mod acknowledged;
 pub mod addresses;
@@ -39,7 +39,7 @@ use crate::world::{Process, World};
 /// Replicas are compared only once in this many steps and at the end, because a digest reads the whole store. The
 /// changes that they apply are compared all the time (`history/applied.rs`).
 const STEPS_PER_COMPARISON: u64 = 500;
-/// How many steps lie between two checks of the nodes' memory.
+/// The nodes' memory is checked once in this many steps.
 const STEPS_PER_MEMORY_CHECK: u64 = 100;
 
 /// The state of all checkers during a run.
@@ -67,13 +67,13 @@ pub enum Broken {
     Clusters(#[from] clusters::SecondCluster),
     /// See [`ends`].
     #[error(transparent)]
-    Ends(#[from] ends::GaveUp),
+    Ends(#[from] ends::UnjustifiedExit),
     /// See [`leaders`].
     #[error(transparent)]
     Leaders(#[from] leaders::TwoLeaders),
     /// See [`revisions`].
     #[error(transparent)]
-    Revisions(#[from] revisions::WentBack),
+    Revisions(#[from] revisions::Decreased),
     /// See [`containers`].
     #[error(transparent)]
     Containers(#[from] containers::Killed),
@@ -94,7 +94,7 @@ pub enum Broken {
     Bounded(#[from] bounded::BoundExceeded),
     /// See [`membership`].
     #[error(transparent)]
-    Membership(#[from] membership::Unsafe),
+    Membership(#[from] membership::UnsafeChange),
 }
 
 /// Checks what all clients saw against the changes that replicas applied, and counts how much was checked.
@@ -104,18 +104,18 @@ pub(crate) fn judge_history(
     count: impl Fn(&str, u64),
 ) -> Result<(), Box<dyn std::error::Error>> {
     linearizable::check(&history.operations, applied_history)?;
-    let opinions = if applied_history.initial_states().is_empty() {
+    let searches = if applied_history.initial_states().is_empty() {
         second_opinion::check(&history.operations, applied_history)?
     } else {
-        // The second checker assumes that no write is ever lost, so it cannot check a run with a change of epochs.
+        // `second_opinion` assumes that no write is ever lost. A new epoch may lose writes, so that check is skipped.
         count("judged: over a change of epochs", 1);
-        second_opinion::Opinions::default()
+        second_opinion::SearchCounts::default()
     };
     let lines = watches::check(&history.chains, applied_history)?;
     count("judged: requests", history.operations.len() as u64);
     count("judged: watch lines", lines as u64);
-    count("judged: objects with a second opinion", opinions.given);
-    count("judged: objects without a second opinion", opinions.none);
+    count("judged: objects with a second opinion", searches.orders_found);
+    count("judged: objects without a second opinion", searches.timed_out);
     Ok(())
 }
 
@@ -155,8 +155,8 @@ impl Checks {
         }
         let views = world.cluster_views();
         for (machine, stop) in stops {
-            // A unique pod is stopped when its lease ends, even if it is healthy. A pod that the leader no longer wants
-            // was stopped for a different reason.
+            // A unique pod (see `unique.rs`) is stopped when its lease ends, even if the pod is healthy. If the leader
+            // no longer wants the pod, the stop is not counted as the end of a lease.
             if stop.pod.unique {
                 let has_leader = views.values().any(|view| view.soft_state.leads);
                 if !has_leader || containers::is_wanted_by_leader(&stop, &views) {
@@ -220,7 +220,7 @@ impl Checks {
         }
         for (machine, message) in exits {
             let id = incarnations.get(&machine);
-            let id = id.expect("it counts as running until the driver has started the next");
+            let id = id.expect("an exited process stays listed until the driver starts its successor");
             let reason = self.ends.check(&machine, *id, &message)?;
             world.count(reason.name(), 1);
         }

@@ -1,7 +1,8 @@
 //! Two pods can never connect if a NetworkPolicy denies it. This includes the moment when a pod starts, a machine that
 //! has just booted, and the time in which a node's process is replaced.
 //!
-//! In plans with a pod network, one policy denies all pairs, and it is older than all pods.
+//! If the simulation's plan has a pod network, one policy denies connections between all pods. That policy is created
+//! before any pod.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -51,7 +52,8 @@ pub fn check(world: &World) -> Result<u64, NotIsolated> {
     Ok(pairs)
 }
 
-/// Whether the rules allow a connection to any port, as the kernel rules of `pod_network/policies.rs` would.
+/// Whether the rules allow `from` to connect to at least one port of `to`. This imitates the kernel rules of
+/// `pod_network/policies.rs`.
 fn is_allowed(rules: Option<&PodPolicies>, from: IpAddr, to: IpAddr) -> bool {
     let matches_client = |allowed: &Allowed| match &allowed.peers {
         Peers::All => true,
@@ -76,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pod_accepts_all_clients_without_rules_and_only_listed_ones_with_rules() {
+    fn a_pod_accepts_all_clients_unless_rules_list_the_allowed_clients() {
         let [server, friend, other] = [2, 3, 4].map(|last| IpAddr::from([10, 42, 0, last]));
         assert!(is_allowed(None, other, server));
         assert!(!is_allowed(Some(&PodPolicies::new()), other, server));

@@ -55,11 +55,11 @@ mod tests {
             ])
         };
         let good = views_with(follower(3, &[("a", "1"), ("b", "2")]));
-        assert_eq!(check(&good), Ok(()), "a lagging replica is not compared");
+        assert_eq!(check(&good), Ok(()), "a lagging replica should not be compared");
         let value = check(&views_with(follower(3, &[("a", "1"), ("b", "3")])));
         let key = check(&views_with(follower(3, &[("a", "1"), ("c", "2")])));
         for diverged in [value, key] {
-            let Diverged { revision, digests } = diverged.expect_err("they differ");
+            let Diverged { revision, digests } = diverged.expect_err("the replicas should differ");
             assert_eq!(revision, 2);
             let names: Vec<&str> = digests.keys().map(String::as_str).collect();
             assert_eq!(names, ["n1", "n3"]);

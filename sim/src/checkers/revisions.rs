@@ -1,4 +1,4 @@
-//! Neither the store's revision nor the term of a process ever goes back.
+//! Within one process, neither the store's revision nor the Raft term ever decreases.
 
 use std::collections::BTreeMap;
 
@@ -6,14 +6,14 @@ use kagero::actors::raft::cluster_view::ClusterView;
 use kagero::raft::{PeerId, Term};
 use kagero::store::Revision;
 
-/// The highest revision and term seen of each process.
+/// The last revision and term that were seen for each process.
 #[derive(Debug, Default)]
 pub struct Revisions(BTreeMap<PeerId, (Revision, Term)>);
 
 /// The revision or term of a process decreased.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{node} went back from (revision, term) {before:?} to {after:?}")]
-pub struct WentBack {
+pub struct Decreased {
     /// The node.
     pub node: String,
     /// The earlier observation.
@@ -24,7 +24,7 @@ pub struct WentBack {
 
 impl Revisions {
     /// Compares a node's published state with the previous one.
-    pub fn observe(&mut self, node: &str, cluster_view: &ClusterView) -> Result<(), WentBack> {
+    pub fn observe(&mut self, node: &str, cluster_view: &ClusterView) -> Result<(), Decreased> {
         let soft_state = &cluster_view.soft_state;
         self.add(
             node,
@@ -33,12 +33,12 @@ impl Revisions {
         )
     }
 
-    fn add(&mut self, node: &str, id: PeerId, after: (Revision, Term)) -> Result<(), WentBack> {
+    fn add(&mut self, node: &str, id: PeerId, after: (Revision, Term)) -> Result<(), Decreased> {
         let before = self.0.insert(id, after).unwrap_or_default();
         if after.0 >= before.0 && after.1 >= before.1 {
             return Ok(());
         }
-        Err(WentBack {
+        Err(Decreased {
             node: node.to_owned(),
             before,
             after,

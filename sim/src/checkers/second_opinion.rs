@@ -1,8 +1,8 @@
 //! A second check of linearizability that does not rely on the order of revisions: `porcupine-rs` searches for an order
 //! of each object's requests that explains all answers (Wing and Gong's search with Lowe's memoization).
 //!
-//! It checks less than `linearizable.rs`: it ignores lists, treats objects separately, and gives up on an object if the
-//! search takes too long.
+//! This check is weaker than `linearizable.rs`. It ignores lists, treats objects separately, and gives up on an object
+//! if the search takes too long.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,7 +14,8 @@ use super::linearizable::mark;
 use crate::history::applied::{AppliedHistory, Content};
 use crate::history::{Answer, Operation, Request};
 
-/// Time limit of the search for one object, in real time. An object that exceeds it is counted, not judged.
+/// Time limit of the search for one object, in real time. If the search takes longer, the object stays unchecked and is
+/// counted in [`SearchCounts::timed_out`].
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// No order of an object's requests explains their answers.
@@ -29,7 +30,8 @@ pub struct NoOrder {
     pub requests: Vec<Operation>,
 }
 
-/// One object, as a register with compare-and-set. Its revision is only a token here, without an order.
+/// One object, modelled as a register with compare-and-set. Revisions are compared only for equality here, never for
+/// order.
 #[derive(Clone)]
 struct Object;
 
@@ -118,26 +120,26 @@ fn next_state(previous: &State, request: &Request, answer: &Answer) -> Option<St
     is_possible.then_some(next)
 }
 
-/// The number of objects that were searched.
+/// How many searches ended with each result. There is one search per object.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Opinions {
+pub struct SearchCounts {
     /// The number of objects for which an order was found.
-    pub given: u64,
+    pub orders_found: u64,
     /// The number of objects for which the search timed out.
-    pub none: u64,
+    pub timed_out: u64,
 }
 
 /// Checks all objects.
 pub fn check(
     operations: &[Operation],
     applied_history: &AppliedHistory,
-) -> Result<Opinions, NoOrder> {
+) -> Result<SearchCounts, NoOrder> {
     let names: BTreeSet<&str> = operations
         .iter()
         .map(|operation| operation.name.as_str())
         .filter(|name| !name.is_empty())
         .collect();
-    let mut opinions = Opinions::default();
+    let mut counts = SearchCounts::default();
     for name in names {
         let requests: Vec<&Operation> = operations
             .iter()
@@ -148,8 +150,8 @@ pub fn check(
             .filter_map(|operation| to_search_operation(operation, applied_history))
             .collect();
         match check_operations_timeout(&searched, SEARCH_TIMEOUT) {
-            CheckResult::Ok => opinions.given += 1,
-            CheckResult::Unknown => opinions.none += 1,
+            CheckResult::Ok => counts.orders_found += 1,
+            CheckResult::Unknown => counts.timed_out += 1,
             CheckResult::Illegal => {
                 return Err(NoOrder {
                     name: name.to_owned(),
@@ -158,20 +160,20 @@ pub fn check(
             }
         }
     }
-    Ok(opinions)
+    Ok(counts)
 }
 
 fn concerns_all(operation: &Operation) -> bool {
     matches!(operation.request, Request::DeleteAll { .. })
 }
 
-/// Prepares a request for the search. A request without an answer never ends. If it is a write, its answer is taken
-/// from the replicas' history; if it is not there, the request is left out.
+/// Prepares a request for the search. A request without an answer is treated as if it never ended. For an unanswered
+/// write, the answer is looked up in the replicas' history. If the write is not in that history, the result is `None`.
 fn to_search_operation(
     operation: &Operation,
     applied_history: &AppliedHistory,
 ) -> Option<SearchOperation<Object>> {
-    let moment = |at: u64| i64::try_from(at).expect("a run has few moments");
+    let moment = |at: u64| i64::try_from(at).expect("the times of a run fit into an i64");
     let (mut answer, mut returned) = (operation.answer.clone(), moment(operation.returned));
     if answer == Answer::Unknown {
         returned = i64::MAX;
@@ -191,7 +193,7 @@ fn to_search_operation(
     })
 }
 
-/// The change that wrote a mark into an object.
+/// Finds the change that wrote `mark` into an object, and returns the answer that the writer would have received.
 fn find_write_answer(name: &str, mark: &str, applied_history: &AppliedHistory) -> Option<Answer> {
     let has_mark = |content: &Content| content.data.values().any(|value| value == mark);
     let mut changes = applied_history.all().filter(|change| change.name == name);

@@ -1,8 +1,8 @@
 //! Services forward to running pods. No node sends connections to a pod that has been gone for a long time. When a pod
 //! becomes ready, every node soon sends connections to it and has a route to it.
 //!
-//! A wrong rule is timed only while its node follows the same leader, can answer it and is not paused, because a node
-//! without a leader keeps its old rules.
+//! A forwarding rule may be wrong for a limited time. That time counts only while the node follows the same leader, can
+//! answer the leader, and is not paused. The reason is that a node without a leader keeps its old rules.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -14,9 +14,11 @@ use serde_json::Value;
 
 use crate::world::World;
 
-/// The leader notices after 15 s that a machine has vanished, and all nodes learn it within the remaining 5 s.
+/// How long a node may forward to a dead pod. The leader notices after 15 s that a machine has vanished, and all nodes
+/// must update their rules within the remaining 5 s.
 const STALE_ENDPOINT_TIMEOUT: Duration = Duration::from_secs(20);
-/// The leader's updates reach a node within milliseconds, unless the connection is slow or has to be reopened.
+/// How long a node may omit a ready pod. The leader's updates reach a node within milliseconds, unless the connection
+/// is slow or has to be reopened.
 const MISSING_ENDPOINT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The checker runs once in this many steps.
 const STEPS_PER_CHECK: u64 = 20;
@@ -25,10 +27,10 @@ const STEPS_PER_CHECK: u64 = 20;
 #[derive(Debug, Default)]
 pub struct Services {
     steps: u64,
-    wrong: BTreeMap<WrongRule, Duration>,
+    wrong_since: BTreeMap<WrongRule, Duration>,
 }
 
-/// A node's rules do not fit the pods.
+/// A node forwards to a dead pod, or does not forward to a ready pod.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct WrongRule {
     node: String,
@@ -41,7 +43,7 @@ struct WrongRule {
 
 /// A node's rules have been wrong for too long.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{node} sends {} pod {pod}, for {seconds} s", if *gone { "connections to the dead" } else { "nobody to the ready" })]
+#[error("{node} sends {} pod {pod}, for {seconds} s", if *gone { "connections to the dead" } else { "no connections to the ready" })]
 pub struct Outdated {
     /// The node.
     pub node: String,
@@ -63,7 +65,7 @@ impl Services {
         let views = world.cluster_views();
         let leader = views.values().filter(|view| view.soft_state.leads);
         let Some(leader) = leader.max_by_key(|view| view.soft_state.term) else {
-            self.wrong.clear();
+            self.wrong_since.clear();
             return Ok(0);
         };
         let term = leader.soft_state.term;
@@ -110,9 +112,9 @@ impl Services {
         wrong: BTreeSet<WrongRule>,
         now: Duration,
     ) -> Result<(), Outdated> {
-        self.wrong.retain(|earlier, _| wrong.contains(earlier));
+        self.wrong_since.retain(|earlier, _| wrong.contains(earlier));
         for rule in wrong {
-            let since = *self.wrong.entry(rule.clone()).or_insert(now);
+            let since = *self.wrong_since.entry(rule.clone()).or_insert(now);
             let lasted = now.saturating_sub(since);
             if lasted
                 > if rule.gone {
@@ -183,7 +185,7 @@ mod tests {
         assert_eq!(
             services.check_durations(wrong(2, true), at(31)),
             Ok(()),
-            "a new leader restarts the time limit"
+            "a new leader should restart the time limit"
         );
         assert_eq!(services.check_durations(wrong(2, true), at(51)), Ok(()));
         assert!(

@@ -1,8 +1,8 @@
-//! At most one instance of a unique pod: containers of the same namespace and name never run on two machines at the
-//! same time.
+//! A unique pod must have at most one instance. So containers of unique pods with the same namespace and name must
+//! never run on two machines at the same time.
 //!
-//! This is checked after every step on the simulated machines themselves, so it does not depend on any clock or
-//! process. The checker also notes why pods ended, because a run in which none had to end proves nothing.
+//! The checker looks directly at the simulated machines after every step, so it does not depend on any clock or
+//! process. It also counts why pods ended, because a run in which no unique pod had to end proves nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,10 +17,10 @@ pub type Name = (String, String);
 #[derive(Debug, Default)]
 pub struct Unique {
     /// The machine on which each pod was last seen running.
-    last: BTreeMap<Name, String>,
-    /// Pods that their node stopped although the leader still wanted them, and that have not started again.
+    last_machine: BTreeMap<Name, String>,
+    /// Pods that were stopped by their node although the leader still wanted them, and that have not started again.
     stopped: BTreeSet<Name>,
-    /// Pods that ended with their machine.
+    /// Pods that ended because their machine was lost.
     lost: BTreeSet<Name>,
 }
 
@@ -82,7 +82,7 @@ impl Unique {
             }
         }
         for (pod, machine) in machine_by_pod {
-            let last = self.last.get(pod);
+            let last = self.last_machine.get(pod);
             if last.is_some_and(|last| last == machine) && !self.stopped.contains(pod) {
                 continue;
             }
@@ -94,7 +94,7 @@ impl Unique {
                 (false, true, _) => counters.push("unique: started again where it was stopped"),
                 _ => {}
             }
-            self.last.insert(pod.clone(), machine.to_owned());
+            self.last_machine.insert(pod.clone(), machine.to_owned());
         }
         Ok(counters)
     }
@@ -156,7 +156,7 @@ mod tests {
         assert_eq!(
             unique.check_running(&running_on("n3")),
             Ok(Vec::new()),
-            "a requested move is not counted"
+            "a move without a stop or a loss should not be counted"
         );
         unique.on_loss(vec![pod("db-0")]);
         let lost = "unique: replaced after its machine was lost";

@@ -1,9 +1,10 @@
-//! Checks etcd's guarantees for watches, as far as Kubernetes' protocol can express them, on all events that watchers
-//! received.
+//! Checks all events that watchers received against etcd's guarantees for watches, as far as the Kubernetes protocol
+//! can express these guarantees.
 //!
-//! A watch may continue over several connections. Together they must show exactly the selected changes since its
-//! beginning, each once and in order, whatever happened to leaders, nodes and histories meanwhile. A violation is
-//! reported under etcd's name for the guarantee (etcd.io/docs, KV API guarantees, watch APIs):
+//! A watch (a [`Chain`]) may continue over several connections (each a [`Leg`]). Together, the connections must deliver
+//! exactly the selected changes since the watch began, each once and in order. This must hold whatever happens to
+//! leaders, nodes and histories. A violation is reported under etcd's name for the guarantee (etcd.io/docs, KV API
+//! guarantees, watch APIs):
 //!
 //! - Ordered, Unique, Atomic, Reliable: changes come in order of revision; none comes twice; those of one revision come
 //!   together; none is missing.
@@ -40,12 +41,12 @@ pub enum Guarantee {
 /// A watcher received a wrong event, or missed one.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "watch promise {promise:?} broken: watcher {watcher} (selector {selector:?}) at {node}, line {number} of a \
-     connection from {after:?}: sent {sent:?}, due {due:?}"
+    "watch promise {guarantee:?} broken: watcher {watcher} (selector {selector:?}) at {node}, line {number} of a \
+     connection from {after:?}: sent {sent:?}, expected {expected:?}"
 )]
 pub struct Broken {
     /// The guarantee.
-    pub promise: Guarantee,
+    pub guarantee: Guarantee,
     /// Number of the watcher.
     pub watcher: usize,
     /// The watcher's selector.
@@ -59,14 +60,14 @@ pub struct Broken {
     /// The event.
     pub sent: Line,
     /// The event that should have come.
-    pub due: Option<Line>,
+    pub expected: Option<Line>,
 }
 
 /// Checks all chains; returns the number of events.
 pub fn check(chains: &[Chain], applied_history: &AppliedHistory) -> Result<usize, Box<Broken>> {
     let mut lines = 0;
     for chain in chains {
-        lines += Judge::new(chain, applied_history).check()?;
+        lines += ChainChecker::new(chain, applied_history).check()?;
     }
     Ok(lines)
 }
@@ -115,23 +116,24 @@ fn name_and_revision(line: &Line) -> (Option<&str>, Revision) {
     }
 }
 
-struct Judge<'a> {
+struct ChainChecker<'a> {
     chain: &'a Chain,
     applied_history: &'a AppliedHistory,
     /// All events that should come after the chain's beginning, in order.
-    due: Vec<Line>,
-    /// How many of the due events have arrived.
+    expected: Vec<Line>,
+    /// How many of the expected events have arrived.
     sent: usize,
-    /// The highest revision that the watcher received, or after which it began.
+    /// The highest revision that the watcher received. Before the first event, the revision after which the watch
+    /// began.
     position: Revision,
 }
 
-impl<'a> Judge<'a> {
+impl<'a> ChainChecker<'a> {
     fn new(chain: &'a Chain, applied_history: &'a AppliedHistory) -> Self {
         Self {
             chain,
             applied_history,
-            due: Vec::new(),
+            expected: Vec::new(),
             sent: 0,
             position: 0,
         }
@@ -144,7 +146,7 @@ impl<'a> Judge<'a> {
             let mut initial = Vec::new();
             for (index, line) in leg.lines.iter().enumerate() {
                 lines += 1;
-                let wrong = |promise, due| self.wrong(leg, index, promise, due);
+                let wrong = |guarantee, expected| self.wrong(leg, index, guarantee, expected);
                 match (leg.after, line) {
                     (Some(after), _) if !has_begun => {
                         self.begin(after);
@@ -156,7 +158,7 @@ impl<'a> Judge<'a> {
                     }
                     (None, Line::InitialEnd(revision)) if !has_begun => {
                         self.check_initial(*revision, &initial)
-                            .map_err(|(promise, due)| wrong(promise, due))?;
+                            .map_err(|(guarantee, expected)| wrong(guarantee, expected))?;
                         self.begin(*revision);
                         has_begun = true;
                         continue;
@@ -165,22 +167,22 @@ impl<'a> Judge<'a> {
                     _ => {}
                 }
                 self.check_event(line, index == 0)
-                    .map_err(|(promise, due)| self.wrong(leg, index, promise, due))?;
+                    .map_err(|(guarantee, expected)| self.wrong(leg, index, guarantee, expected))?;
             }
         }
         Ok(lines)
     }
 
-    fn wrong(&self, leg: &Leg, index: usize, promise: Guarantee, due: Option<Line>) -> Box<Broken> {
+    fn wrong(&self, leg: &Leg, index: usize, guarantee: Guarantee, expected: Option<Line>) -> Box<Broken> {
         Box::new(Broken {
-            promise,
+            guarantee,
             watcher: self.chain.watcher,
             selector: self.chain.selector.clone(),
             node: leg.node.clone(),
             after: leg.after,
             number: index + 1,
             sent: leg.lines[index].clone(),
-            due,
+            expected,
         })
     }
 
@@ -189,7 +191,7 @@ impl<'a> Judge<'a> {
             .applied_history
             .changes(after, self.applied_history.newest());
         let selector = self.chain.selector.as_ref();
-        self.due = changes
+        self.expected = changes
             .filter_map(|change| expected_event(change, selector))
             .collect();
         self.position = after;
@@ -200,17 +202,17 @@ impl<'a> Judge<'a> {
         line: &Line,
         is_first: bool,
     ) -> Result<(), (Guarantee, Option<Line>)> {
-        let due = self.due.get(self.sent);
+        let expected = self.expected.get(self.sent);
         let (_, revision) = name_and_revision(line);
         if let Line::Bookmark(_) | Line::InitialEnd(_) = line {
-            let missed = due.filter(|due| name_and_revision(due).1 <= revision);
+            let missed = expected.filter(|expected| name_and_revision(expected).1 <= revision);
             if missed.is_some() || revision < self.position {
                 return Err((Guarantee::Bookmarkable, missed.cloned()));
             }
-        } else if due == Some(line) {
+        } else if expected == Some(line) {
             self.sent += 1;
         } else {
-            return Err((self.violated_guarantee(line, is_first), due.cloned()));
+            return Err((self.violated_guarantee(line, is_first), expected.cloned()));
         }
         self.position = revision;
         Ok(())
@@ -219,19 +221,19 @@ impl<'a> Judge<'a> {
     /// The guarantee that a wrong event violates.
     fn violated_guarantee(&self, line: &Line, is_first: bool) -> Guarantee {
         let (name, revision) = name_and_revision(line);
-        let is_same_change = |due: &&Line| name_and_revision(due) == (name, revision);
-        if self.due[..self.sent].iter().any(|sent| sent == line) {
+        let is_same_change = |expected: &&Line| name_and_revision(expected) == (name, revision);
+        if self.expected[..self.sent].iter().any(|sent| sent == line) {
             return Guarantee::Unique;
         }
         if revision < self.position {
             return Guarantee::Ordered;
         }
         match (
-            self.due[self.sent..].iter().find(is_same_change),
-            self.due.get(self.sent),
+            self.expected[self.sent..].iter().find(is_same_change),
+            self.expected.get(self.sent),
         ) {
             (None, _) => Guarantee::Filter,
-            (Some(due), Some(next)) if due == next => match (due, line) {
+            (Some(expected), Some(next)) if expected == next => match (expected, line) {
                 (Line::Deleted(..), Line::Deleted(..)) => Guarantee::PrevKv,
                 (Line::Added(..), Line::Added(..)) | (Line::Modified(..), Line::Modified(..)) => {
                     Guarantee::Reliable
@@ -257,16 +259,16 @@ impl<'a> Judge<'a> {
         let selected = objects
             .iter()
             .filter(|(_, state)| selects(selector, &state.content));
-        let due: Vec<Line> = selected
+        let expected: Vec<Line> = selected
             .map(|(name, state)| {
                 let content = (*state.content).clone();
                 Line::Added((*name).to_owned(), state.revision, content)
             })
             .collect();
-        if let Some(due) = due.iter().find(|due| !sent.contains(due)) {
-            return Err((Guarantee::Reliable, Some(due.clone())));
+        if let Some(expected) = expected.iter().find(|expected| !sent.contains(expected)) {
+            return Err((Guarantee::Reliable, Some(expected.clone())));
         }
-        if due.len() != sent.len() {
+        if expected.len() != sent.len() {
             return Err((Guarantee::Filter, None));
         }
         Ok(())

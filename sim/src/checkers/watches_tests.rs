@@ -57,7 +57,7 @@ fn violated_by_legs(selector: Option<&str>, legs: Vec<Leg>) -> Option<Guarantee>
     };
     check(&[chain], &applied_history())
         .err()
-        .map(|broken| broken.promise)
+        .map(|broken| broken.guarantee)
 }
 
 fn violated_by_events(lines: Vec<Line>) -> Option<Guarantee> {
@@ -65,7 +65,7 @@ fn violated_by_events(lines: Vec<Line>) -> Option<Guarantee> {
 }
 
 #[test]
-fn a_good_chain_holds_over_connections_and_selectors() {
+fn a_correct_watch_is_accepted_across_connections_and_with_selectors() {
     assert_eq!(violated_by_events(all_events()), None);
     let (one, other) = (all_events()[..2].to_vec(), all_events()[2..].to_vec());
     let mut marked = one;

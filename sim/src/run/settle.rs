@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::task::JoinHandle;
 
-use crate::checkers::initial_states::{self, Begun};
+use crate::checkers::initial_states::{self, StartKind};
 use crate::checkers::{
     acknowledged, compacted, judge_history, liveness, orphans, replicas, watches,
 };
@@ -122,7 +122,7 @@ fn check_recovery_times(world: &World) -> turmoil::Result {
     liveness::check_served(able_at, served_at, world.elapsed())?;
     if let (Some(able_at), Some(served_at)) = (able_at, served_at) {
         let took = served_at.saturating_sub(able_at);
-        world.count(liveness::within(took), 1);
+        world.count(liveness::latency_counter(took), 1);
     }
     Ok(())
 }
@@ -141,9 +141,9 @@ fn check_initial_states(world: &World) -> turmoil::Result {
     let judged = initial_states::check(&world.applied_history(), &world.history().operations)?;
     for begun in judged {
         let counter = match begun {
-            Begun::Restored => "judged: a restored state",
-            Begun::Recovered => "judged: a recovered state",
-            Begun::RecoveredMore => "judged: a recovered state with what was not committed",
+            StartKind::Restored => "judged: a restored state",
+            StartKind::Recovered => "judged: a recovered state",
+            StartKind::RecoveredWithUncommitted => "judged: a recovered state with what was not committed",
         };
         world.count(counter, 1);
     }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use kagero_trust::{
-    Authorities, ClusterSecret, Leaf, Pair, Realm, SERVER_NAME, Uses, issuers_fingerprint,
+    Authorities, ClusterSecret, Leaf, Pair, Realm, SERVER_NAME, Uses, issuer_fingerprint,
 };
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use rustls::{ClientConfig, RootCertStore, ServerConfig, version};
@@ -86,7 +86,7 @@ impl Keys {
     ) -> io::Result<Self> {
         let authorities = pass.authorities.iter().map(Vec::as_slice);
         let authority = pass.authorities.first().map(Vec::as_slice);
-        let fingerprint = authority.and_then(issuers_fingerprint).unwrap_or_default();
+        let fingerprint = authority.and_then(issuer_fingerprint).unwrap_or_default();
         let remedy = "this node's --token is for that: make a new one with `kagero token`";
         let secret_and_fingerprint = (None, fingerprint.clone());
         let nodes = NodeVerifier::new(&roots(authorities)?, None, (fingerprint, remedy))?;

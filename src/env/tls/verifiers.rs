@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use kagero_trust::{Realm, WorkerCertificate, issuers_fingerprint, issuers_realm};
+use kagero_trust::{Realm, WorkerCertificate, issuer_fingerprint, issuer_realm};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -108,7 +108,7 @@ impl NodeVerifier {
         {
             return Ok(());
         }
-        Err(match issuers_fingerprint(end_entity) {
+        Err(match issuer_fingerprint(end_entity) {
             Some(peer_fingerprint) if peer_fingerprint != self.fingerprint => {
                 Error::General(format!(
                     "it has another cluster secret ({peer_fingerprint}, ours is {}): {}",
@@ -125,7 +125,7 @@ impl NodeVerifier {
 /// unauthenticated, and may request a new certificate.
 pub(super) fn speaker(chain: Option<&[CertificateDer<'_>]>, now: SystemTime) -> Speaker {
     let end_entity = chain.and_then(<[_]>::first);
-    match end_entity.and_then(|end_entity| Some((issuers_realm(end_entity)?, end_entity))) {
+    match end_entity.and_then(|end_entity| Some((issuer_realm(end_entity)?, end_entity))) {
         Some((Realm::Members, _)) => Speaker::Member,
         Some((Realm::Workers, end_entity)) => {
             let worker = WorkerCertificate::read(end_entity).filter(|worker| worker.is_valid(now));

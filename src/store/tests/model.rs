@@ -1,4 +1,5 @@
-//! Tests the store with random commands against a simple model, and the decoders with random damage.
+//! Applies random commands to the store and to a simple model, and compares the two. Also gives randomly damaged input
+//! to the decoders.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +26,8 @@ fn operation() -> impl Strategy<Value = Operation> {
     ]
 }
 
-/// Few different proposals, so that some repeat, and few revisions, so that some comparisons hold.
+/// A random command. There are few different proposal ids, so that some proposals repeat. There are few different
+/// revisions, so that some comparisons succeed.
 fn command() -> impl Strategy<Value = Command> {
     let compare = (key(), 0..12_u64).prop_map(|(key, mod_revision)| Compare { key, mod_revision });
     let compare = prop::collection::vec(compare, 0..2);
@@ -119,7 +121,7 @@ fn replay(model: &mut Model, events: &[Event]) {
     }
 }
 
-fn build(commands: &[Command]) -> Store {
+fn build_store(commands: &[Command]) -> Store {
     let mut store = Store::new();
     for command in commands {
         store.apply(command);
@@ -129,7 +131,7 @@ fn build(commands: &[Command]) -> Store {
 
 proptest! {
     #[test]
-    fn behaves_as_the_model(commands in commands()) {
+    fn the_store_behaves_like_the_model(commands in commands()) {
         let (mut store, mut model, mut revision) = (Store::new(), Model::new(), 0);
         let mut outcomes = BTreeMap::new();
         let mut replayed = Model::new();
@@ -143,7 +145,7 @@ proptest! {
             prop_assert_eq!(&applied.outcome, outcome);
             prop_assert!(!is_repeated || applied.events.is_empty());
             replay(&mut replayed, &applied.events);
-            prop_assert_eq!(contents(&earlier.0, ""), earlier.1, "a view changed");
+            prop_assert_eq!(contents(&earlier.0, ""), earlier.1, "an earlier view should not change");
         }
         let view = store.view();
         prop_assert_eq!(contents(&view, ""), model.clone());
@@ -157,7 +159,7 @@ proptest! {
 
     /// A watcher that lists at any revision and then follows the history has the store's state in the end.
     #[test]
-    fn history_leads_from_any_view_to_the_present(
+    fn replaying_the_history_on_any_view_gives_the_current_state(
         commands in commands(), list_at: prop::sample::Index, events_max in 0..40_usize,
     ) {
         let bounds = HistoryBounds { events_max, ..HistoryBounds::default() };
@@ -185,8 +187,8 @@ proptest! {
     }
 
     #[test]
-    fn a_restored_store_goes_on_as_the_original(before in commands(), after in commands(), step in 1..200_usize) {
-        let mut original = build(&before);
+    fn a_restored_store_behaves_like_the_original(before in commands(), after in commands(), step in 1..200_usize) {
+        let mut original = build_store(&before);
         let mut encoder = original.snapshot().encoder();
         while encoder.advance(step) {}
         let encoded = encoder.finish();
@@ -205,7 +207,7 @@ proptest! {
 
     #[test]
     fn the_digest_shows_any_difference(commands in commands(), extra in operation()) {
-        let mut store = build(&commands);
+        let mut store = build_store(&commands);
         let before = store.view();
         let id = ProposalId { origin: 9, sequence: 9 };
         let transaction = Transaction { compare: Vec::new(), operations: vec![extra] };
@@ -215,7 +217,7 @@ proptest! {
     }
 
     #[test]
-    fn commands_survive_their_encoding(command in command()) {
+    fn a_command_is_unchanged_after_encoding_and_decoding(command in command()) {
         prop_assert_eq!(Command::decode(&command.encode()).unwrap(), command);
     }
 
@@ -230,19 +232,19 @@ proptest! {
     fn damaged_snapshots_are_refused(
         commands in commands(), at: prop::sample::Index, bit in 0..8_u32, cut: prop::sample::Index,
     ) {
-        let encoded = build(&commands).snapshot().encode();
+        let encoded = build_store(&commands).snapshot().encode();
         let mut flipped = encoded.to_vec();
         flipped[at.index(encoded.len())] ^= 1 << bit;
         prop_assert!(Store::restore(&flipped).is_err());
         prop_assert!(Store::restore(&encoded[..cut.index(encoded.len())]).is_err());
     }
 
-    /// Damaged content with a matching checksum: any error is fine, but no panic.
+    /// Restoring damaged content with a correct checksum may return any error, but must not panic.
     #[test]
     fn forged_snapshots_do_not_panic(
         commands in commands(), edits: Vec<(prop::sample::Index, u8)>, cut: prop::sample::Index,
     ) {
-        let encoded = build(&commands).snapshot().encode();
+        let encoded = build_store(&commands).snapshot().encode();
         let mut body = encoded[..encoded.len() - 8].to_vec();
         for (at, byte) in edits {
             let at = at.index(body.len() - 1) + 1;

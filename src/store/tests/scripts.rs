@@ -1,4 +1,5 @@
-//! Runs `testscripts/`: commands and their output, see [`Script`]. `UPDATE_GOLDENFILES=1` replaces the output.
+//! Runs the scripts in `testscripts/`. A script has commands (see [`Script`]) and their expected output.
+//! `UPDATE_GOLDENFILES=1` replaces the expected output with the actual output.
 
 use std::error::Error;
 use std::fmt::{Display, Write};
@@ -24,8 +25,8 @@ fn scripts() {
 #[derive(Default)]
 struct Script {
     store: Store,
-    proposals: u64,
-    held: View,
+    proposal_count: u64,
+    held_view: View,
     snapshot: Option<Snapshot>,
 }
 
@@ -34,7 +35,7 @@ impl goldenscript::Runner for Script {
 
     fn run(&mut self, line: &Line, context: &Context) -> Result<String, Box<dyn Error>> {
         let view = if context.tags.contains("held") {
-            self.held.clone()
+            self.held_view.clone()
         } else {
             self.store.view()
         };
@@ -64,8 +65,8 @@ impl goldenscript::Runner for Script {
                     writeln!(out, "{key} = {}", format_record(Some(record)))?;
                 }
             }
-            // hold: keeps the current view, for `get`, `range` and `status` with [held]
-            "hold" => self.held = view,
+            // hold: saves the current view; `get`, `range` and `status` read the saved view if they have the tag [held]
+            "hold" => self.held_view = view,
             // history after=REVISION [PREFIX]
             "history" => {
                 let after = args.take_key("after").unwrap_or("0").parse()?;
@@ -76,7 +77,7 @@ impl goldenscript::Runner for Script {
                     writeln!(out, "{}", format_event(&event))?;
                 }
             }
-            // snapshot: takes one; restore: encodes it, and restores the store from it
+            // snapshot: takes a snapshot; restore: encodes that snapshot and restores the store from it
             "snapshot" => self.snapshot = Some(self.store.snapshot()),
             "restore" => {
                 let snapshot = self.snapshot.as_ref().ok_or("no snapshot was taken")?;
@@ -103,8 +104,8 @@ impl goldenscript::Runner for Script {
 
 impl Script {
     fn apply(&mut self, args: &mut ArgumentConsumer<'_>) -> Result<String, Box<dyn Error>> {
-        self.proposals += 1;
-        let mut sequence = self.proposals;
+        self.proposal_count += 1;
+        let mut sequence = self.proposal_count;
         let mut transaction = Transaction::default();
         while let Some((name, value)) = args.next_key() {
             let split = |at| value.split_once(at).ok_or(format!("no {at} in {value}"));

@@ -90,7 +90,7 @@ async fn recover_from_standby(world: &World) -> turmoil::Result {
     })
     .await;
     let last_kept_revision = until(world, "the epoch's record", async || {
-        initial_states::kept_up_to(&world.applied_history())
+        initial_states::last_kept_revision(&world.applied_history())
     })
     .await?;
     world

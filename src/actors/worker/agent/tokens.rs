@@ -12,7 +12,7 @@ use actix::prelude::*;
 use jiff::Timestamp;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
-use kagero_trust::signers_fingerprint;
+use kagero_trust::signer_fingerprint;
 use tokio::sync::watch;
 
 use super::NodeAgent;
@@ -373,7 +373,7 @@ impl Handler<TokensAnswered> for NodeAgent {
             let signer = signed
                 .values()
                 .next()
-                .and_then(|token| signers_fingerprint(token));
+                .and_then(|token| signer_fingerprint(token));
             let is_current_secret = secret.is_none() || signer.is_none() || signer == secret;
             let seconds = if is_current_secret {
                 wanted.renewal_seconds()
