@@ -6,8 +6,8 @@ use k8s_openapi::api::core::v1::PodSpec;
 use serde_json::{Value, json};
 
 use crate::resource::admission::quota;
-use crate::resource::cache::pods::{Part, is_shared, totals};
-use crate::resource::schema::json::{member, set_default};
+use crate::resource::cache::pods::{Part, is_pod_level, totals};
+use crate::resource::schema::json::{ensure_object, set_default};
 use crate::resource::schema::quantity::Quantity;
 
 /// The totals of the containers' requests or limits, for the resources that can be set at pod level.
@@ -20,23 +20,24 @@ pub(crate) fn container_totals(spec: &Value, part: Part) -> BTreeMap<String, Qua
         return BTreeMap::new();
     };
     let sums = totals(&containers, part).unwrap_or_default().into_iter();
-    let sums = sums.filter(|(name, _)| is_shared(name));
+    let sums = sums.filter(|(name, _)| is_pod_level(name));
     sums.map(|(name, sum)| (name.to_owned(), quota::amount(name, sum)))
         .collect()
 }
 
-/// Sets the default requests of a pod with pod-level limits: the total that its containers request, or else the limit.
+/// Sets the missing pod-level requests of a pod that has pod-level limits. A request defaults to the sum of the
+/// containers' requests. If no container requests the resource, the request defaults to the pod-level limit.
 pub(super) fn default_requests(spec: &mut Value) {
     let limits = spec.pointer("/resources/limits").and_then(Value::as_object);
     let Some(limits) = limits.filter(|limits| !limits.is_empty()).cloned() else {
         return;
     };
     let sums = container_totals(spec, Part::Requests);
-    let requests = member(&mut spec["resources"], "requests");
+    let requests = ensure_object(&mut spec["resources"], "requests");
     for (name, sum) in sums {
         set_default(requests, &name, quota::text(&name, sum));
     }
-    for (name, limit) in limits.into_iter().filter(|(name, _)| is_shared(name)) {
+    for (name, limit) in limits.into_iter().filter(|(name, _)| is_pod_level(name)) {
         set_default(requests, &name, limit);
     }
 }
@@ -47,16 +48,16 @@ mod tests {
 
     #[test]
     fn pod_level_requests_default_to_container_totals_or_to_limits() {
-        let both = json!({"cpu": "100m", "memory": "100Mi"});
+        let limits = json!({"cpu": "100m", "memory": "100Mi"});
         let cases = [
-            (json!({ "limits": both }), json!({}), both.clone()),
+            (json!({ "limits": limits }), json!({}), limits.clone()),
             (
-                json!({ "limits": both }),
+                json!({ "limits": limits }),
                 json!({"requests": {"cpu": "30m"}}),
                 json!({"cpu": "60m", "memory": "100Mi"}),
             ),
             (
-                json!({"limits": both, "requests": {"cpu": "80m"}}),
+                json!({"limits": limits, "requests": {"cpu": "80m"}}),
                 json!({"requests": {"cpu": "30m", "memory": "20Mi"}}),
                 json!({"cpu": "80m", "memory": "40Mi"}),
             ),

@@ -1,4 +1,5 @@
-//! The registry rows of HorizontalPodAutoscalers. They are stored as version 2; clients of version 1 get them translated.
+//! The registry rows of HorizontalPodAutoscalers. Objects are stored as `autoscaling/v2`, and are translated for clients
+//! that use `autoscaling/v1`.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -6,7 +7,7 @@ use serde_json::{Value, json};
 use super::{AGE, NAME, VERBS, count, text};
 use crate::resource::kinds::row::{Kind, Rules, Subresource};
 use crate::resource::kinds::table::{age, name};
-use crate::resource::schema::json::{is_non_empty_list, member, remove, set_default};
+use crate::resource::schema::json::{is_non_empty_list, ensure_object, remove, set_default};
 use crate::resource::validate::autoscaler;
 
 const fn status(version: &'static str) -> Subresource {
@@ -30,10 +31,10 @@ pub(super) const V2: Kind = Kind {
     columns: &[
         NAME,
         text("Reference", "What it scales"),
-        text("Targets", "Current / wanted use"),
-        text("MinPods", "The fewest replicas"),
-        text("MaxPods", "The most replicas"),
-        count("Replicas", "Replicas now"),
+        text("Targets", "Current / target usage"),
+        text("MinPods", "Minimum number of replicas"),
+        text("MaxPods", "Maximum number of replicas"),
+        count("Replicas", "Current number of replicas"),
         AGE,
     ],
     cells,
@@ -61,7 +62,7 @@ pub(super) const V1: Kind = Kind {
 };
 
 fn default(object: &mut Value) {
-    let spec = member(object, "spec");
+    let spec = ensure_object(object, "spec");
     set_default(spec, "minReplicas", 1);
     if !is_non_empty_list(&spec["metrics"]) {
         spec["metrics"] = json!([cpu_metric(&json!(80))]);
@@ -75,7 +76,7 @@ fn cpu_metric(percent: &Value) -> Value {
 }
 
 const CPU_TARGET_FIELD: &str = "targetCPUUtilizationPercentage";
-/// Version 1 keeps these fields of version 2 in annotations, as in Kubernetes.
+/// The fields that exist only in version 2. As in Kubernetes, version 1 shows each field in the paired annotation.
 const ANNOTATED_FIELDS: [(&str, &str); 2] = [
     ("metrics", "autoscaling.alpha.kubernetes.io/metrics"),
     ("behavior", "autoscaling.alpha.kubernetes.io/behavior"),
@@ -85,7 +86,7 @@ const ANNOTATED_FIELDS: [(&str, &str); 2] = [
 fn from_v1(object: &mut Value) {
     object["apiVersion"] = "autoscaling/v2".into();
     let percent = object["spec"][CPU_TARGET_FIELD].clone();
-    remove(member(object, "spec"), CPU_TARGET_FIELD);
+    remove(ensure_object(object, "spec"), CPU_TARGET_FIELD);
     for (field, annotation) in ANNOTATED_FIELDS {
         let text = object["metadata"]["annotations"][annotation].as_str();
         let value: Option<Value> = text.and_then(|text| serde_json::from_str(text).ok());
@@ -95,9 +96,9 @@ fn from_v1(object: &mut Value) {
         }
     }
     if !percent.is_null() {
-        let others = object["spec"]["metrics"].as_array().cloned();
+        let other_metrics = object["spec"]["metrics"].as_array().cloned();
         let mut metrics = vec![cpu_metric(&percent)];
-        metrics.extend(others.unwrap_or_default());
+        metrics.extend(other_metrics.unwrap_or_default());
         object["spec"]["metrics"] = metrics.into();
     }
 }
@@ -113,8 +114,8 @@ fn to_v1(object: &mut Value) {
         .as_array()
         .cloned()
         .unwrap_or_default();
-    if let Some(at) = metrics.iter().position(is_cpu) {
-        let cpu = metrics.remove(at);
+    if let Some(index) = metrics.iter().position(is_cpu) {
+        let cpu = metrics.remove(index);
         object["spec"][CPU_TARGET_FIELD] = cpu["resource"]["target"]["averageUtilization"].clone();
     }
     object["spec"]["metrics"] = metrics.into();
@@ -122,7 +123,7 @@ fn to_v1(object: &mut Value) {
         let value = object["spec"][field].take();
         remove(&mut object["spec"], field);
         if is_non_empty_list(&value) || value.is_object() {
-            member(&mut object["metadata"], "annotations")[annotation] = value.to_string().into();
+            ensure_object(&mut object["metadata"], "annotations")[annotation] = value.to_string().into();
         }
     }
     if object["status"].is_object() {
@@ -143,7 +144,7 @@ fn to_v1(object: &mut Value) {
     }
 }
 
-/// How many metrics `get` shows.
+/// The maximum number of metrics that `kubectl get` shows.
 const METRICS_SHOWN: usize = 2;
 
 fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
@@ -161,7 +162,7 @@ fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
     ]
 }
 
-/// `cpu: 12%/80%`.
+/// The cell of the column `Targets`, for example `cpu: 12%/80%`.
 fn targets(object: &Value) -> String {
     let metrics = object["spec"]["metrics"].as_array();
     let metrics = metrics.map(Vec::as_slice).unwrap_or_default();
@@ -237,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn targets_are_shown_as_kubectl_does() {
+    fn targets_are_shown_in_kubectls_format() {
         let mut object = json!({"spec": {"metrics": [cpu_metric(&json!(80))]}});
         assert_eq!(targets(&object), "cpu: <unknown>/80%");
         object["status"]["currentMetrics"] = json!([{"type": "Resource", "resource": {"name": "cpu", "current": {"averageUtilization": 7}}}]);

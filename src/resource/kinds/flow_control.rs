@@ -1,5 +1,5 @@
-//! The registry rows of FlowSchemas and PriorityLevelConfigurations, and the default objects of every cluster. They are
-//! applied in `resource/flow.rs`.
+//! The registry rows of FlowSchemas and PriorityLevelConfigurations, and the default objects of these two kinds.
+//! `resource/flow.rs` applies the objects to requests.
 
 use serde_json::{Value, json};
 
@@ -8,7 +8,7 @@ use crate::resource::flow::{EXEMPT, GROUP};
 use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{age, name, text_or};
 use crate::resource::rbac::{ADMINS, AUTHENTICATED, MASTERS, UNAUTHENTICATED};
-use crate::resource::schema::json::{member, set_default};
+use crate::resource::schema::json::{ensure_object, set_default};
 use crate::resource::validate::flow_control;
 
 const RULES: Rules<'static> = Rules {
@@ -27,11 +27,11 @@ pub(super) const FLOW_SCHEMA: Kind = Kind {
         text("PriorityLevel", "The level of its requests"),
         count(
             "MatchingPrecedence",
-            "The lowest of those that match a request counts",
+            "If several schemas match a request, the lowest value wins",
         ),
-        text("DistinguisherMethod", "What makes requests one flow"),
+        text("DistinguisherMethod", "How requests are grouped into flows"),
         AGE,
-        text("MissingPL", "Whether its level does not exist"),
+        text("MissingPL", "Whether its priority level is missing"),
     ],
     cells: |object, now| {
         let spec = &object["spec"];
@@ -51,7 +51,7 @@ pub(super) const FLOW_SCHEMA: Kind = Kind {
         ]
     },
     rules: Rules {
-        default: |object| set_default(member(object, "spec"), "matchingPrecedence", 1_000),
+        default: |object| set_default(ensure_object(object, "spec"), "matchingPrecedence", 1_000),
         validate: flow_control::schema,
         ..RULES
     },
@@ -69,7 +69,7 @@ pub(super) const PRIORITY_LEVEL: Kind = Kind {
         text("Type", "Whether its requests are limited"),
         text("NominalConcurrencyShares", "Its share of the server"),
         text("Queues", "How many queues it has"),
-        text("HandSize", "Among how many queues a flow is spread"),
+        text("HandSize", "Number of queues that one flow may use"),
         text("QueueLengthLimit", "Requests that a queue holds"),
         AGE,
     ],
@@ -100,29 +100,29 @@ pub(super) const PRIORITY_LEVEL: Kind = Kind {
 };
 
 fn default_level(object: &mut Value) {
-    let spec = member(object, "spec");
+    let spec = ensure_object(object, "spec");
     if spec["type"] == "Exempt" {
-        let exempt = member(spec, "exempt");
+        let exempt = ensure_object(spec, "exempt");
         set_default(exempt, "nominalConcurrencyShares", 0);
         set_default(exempt, "lendablePercent", 0);
     }
     if !spec["limited"].is_object() {
         return;
     }
-    let limited = member(spec, "limited");
+    let limited = ensure_object(spec, "limited");
     set_default(limited, "nominalConcurrencyShares", 30);
     set_default(limited, "lendablePercent", 0);
     if limited["limitResponse"]["type"] == "Queue" {
-        let queuing = member(member(limited, "limitResponse"), "queuing");
+        let queuing = ensure_object(ensure_object(limited, "limitResponse"), "queuing");
         set_default(queuing, "queues", 64);
         set_default(queuing, "handSize", 8);
         set_default(queuing, "queueLengthLimit", 50);
     }
 }
 
-/// The objects that every cluster has, with the plural names of their kinds. Names and shares are the same as in
-/// Kubernetes, so that third-party FlowSchemas find their levels. There are no levels for nodes, because nodes and
-/// controllers do not use HTTP here.
+/// The default objects of every cluster, each with the plural name of its kind. The levels have the same names and
+/// shares as in Kubernetes, so that third-party FlowSchemas can refer to them. Kubernetes' levels for nodes are
+/// omitted, because Kagero's nodes and controllers do not use the HTTP API.
 pub(crate) fn default_objects() -> impl Iterator<Item = (&'static str, Value)> {
     let limited = |shares: u32, lendable: u32, response: &str| {
         let limited = json!({"nominalConcurrencyShares": shares, "lendablePercent": lendable, "limitResponse": {"type": response}});
@@ -136,18 +136,18 @@ pub(crate) fn default_objects() -> impl Iterator<Item = (&'static str, Value)> {
         ("global-default", limited(20, 50, "Queue")),
         ("catch-all", limited(5, 0, "Reject")),
     ];
-    let system = ["system:serviceaccounts:kube-system"];
-    let mut leases = match_all_schema(&system, 200, "leader-election");
-    let rule = &mut leases["rules"][0];
+    let system_groups = ["system:serviceaccounts:kube-system"];
+    let mut leader_election = match_all_schema(&system_groups, 200, "leader-election");
+    let rule = &mut leader_election["rules"][0];
     rule["nonResourceRules"] = json!([]);
     rule["resourceRules"] = json!([{"verbs": ["get", "create", "update"], "apiGroups": ["coordination.k8s.io"],
         "resources": ["leases"], "namespaces": ["*"]}]);
     let schemas = [
         (EXEMPT, match_all_schema(&[MASTERS, ADMINS], 1, EXEMPT)),
-        ("workload-leader-election", leases),
+        ("workload-leader-election", leader_election),
         (
             "kube-system-service-accounts",
-            match_all_schema(&system, 900, "workload-high"),
+            match_all_schema(&system_groups, 900, "workload-high"),
         ),
         (
             "service-accounts",
