@@ -203,7 +203,10 @@ mod tests {
         tokio::task::spawn_local(task.run());
         tokio::time::pause();
         tokio::time::sleep(3 * CHECK_INTERVAL).await;
-        assert!(writes.try_recv().is_err(), "no token should be written before the account exists");
+        assert!(
+            writes.try_recv().is_err(),
+            "no token should be written before the account exists"
+        );
 
         let account = json!({"metadata": {"name": "ci", "uid": "u2"}});
         let account_key = "serviceaccounts/default/ci";
@@ -224,6 +227,9 @@ mod tests {
         publish.send_replace(published(&state));
         while writes.try_recv().is_ok() {}
         tokio::time::sleep(3 * CHECK_INTERVAL).await;
-        assert!(writes.try_recv().is_err(), "a Secret with a token should not be written again");
+        assert!(
+            writes.try_recv().is_err(),
+            "a Secret with a token should not be written again"
+        );
     }
 }

@@ -336,7 +336,11 @@ impl Archive {
     }
 
     /// Fails if the objects belong to more than one cluster.
-    fn ensure_one_cluster(&self, claimed_by: Option<u64>, names: &[Name]) -> Result<(), ArchiveError> {
+    fn ensure_one_cluster(
+        &self,
+        claimed_by: Option<u64>,
+        names: &[Name],
+    ) -> Result<(), ArchiveError> {
         let saved = names.iter().map(|name| name.cluster);
         let clusters: BTreeSet<u64> = saved.chain(claimed_by).collect();
         if clusters.len() <= 1 {

@@ -100,8 +100,9 @@ async fn send_changes(mut replica: Replica, outbox: &Outbox<FromListener>, queue
         } else {
             let kinds = PUBLIC_KINDS.into_iter().chain([POLICIES, NAMESPACES, PODS]);
             let all = kinds.flat_map(|kind| news.view.range(kind));
-            let all = all
-                .filter_map(|(key, record)| filter_for_follower(key, Some(&record.value), has_policies));
+            let all = all.filter_map(|(key, record)| {
+                filter_for_follower(key, Some(&record.value), has_policies)
+            });
             // A worker may ask for the whole state on hundreds of connections at once.
             queue.wait().await;
             send(outbox, split_into_parts(true, all), Some(queue)).await

@@ -294,7 +294,9 @@ impl Agent {
                 continue;
             };
             let existing = self.pods.get(&pod.uid);
-            if has_left_nothing_on_node(&wanted.pod) && existing.is_none_or(PodMachine::is_empty_on_node) {
+            if has_left_nothing_on_node(&wanted.pod)
+                && existing.is_none_or(PodMachine::is_empty_on_node)
+            {
                 // Forget the pod at once: this node may have refused thousands of pods.
                 self.pods.remove(&pod.uid);
                 continue;
@@ -336,7 +338,8 @@ impl Agent {
     }
 
     fn on_leased(&mut self, leased: Leased) {
-        if self.synced_leader != Some(leased.leader_term) || self.leader_term != self.synced_leader {
+        if self.synced_leader != Some(leased.leader_term) || self.leader_term != self.synced_leader
+        {
             return;
         }
         let before = self

@@ -105,7 +105,8 @@ impl<'a> StatusBuilder<'a> {
     ) -> Self {
         let has_main_started = machine.has_main_started(assignment);
         let init = render::init_containers(assignment);
-        let unfinished_init_containers = init.filter(|init| !machine.is_initialized(has_main_started, init));
+        let unfinished_init_containers =
+            init.filter(|init| !machine.is_initialized(has_main_started, init));
         let mains = render::main_containers(assignment).count();
         let containers = mains + render::init_containers(assignment).count();
         let bytes_per_container = MESSAGES_BYTES_MAX / containers.max(1);
@@ -113,7 +114,9 @@ impl<'a> StatusBuilder<'a> {
             machine,
             assignment,
             node,
-            unfinished_init_containers: unfinished_init_containers.map(|init| init.name.as_str()).collect(),
+            unfinished_init_containers: unfinished_init_containers
+                .map(|init| init.name.as_str())
+                .collect(),
             message_bytes_max: bytes_per_container.clamp(MESSAGE_BYTES_MIN, MESSAGE_BYTES_MAX),
             previous,
         }

@@ -106,7 +106,11 @@ mod tests {
             ("1m30s", 90),
             ("24h", 86_400),
         ] {
-            assert_eq!(parse_duration(text), Ok(Duration::from_secs(seconds)), "{text}");
+            assert_eq!(
+                parse_duration(text),
+                Ok(Duration::from_secs(seconds)),
+                "{text}"
+            );
         }
         assert_eq!(parse_duration("500ms"), Ok(Duration::from_millis(500)));
         for text in ["", "30", "soon", "-5s", "25h", "30 s ago", "9999999999999h"] {

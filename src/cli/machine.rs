@@ -62,7 +62,10 @@ pub fn process_memory_bytes(memory: u64) -> u64 {
 /// programs that use `select`. A node needs more, because each watch is a connection.
 pub fn raise_open_files_limit() {
     let limit = getrlimit(Resource::Nofile);
-    let target = limit.maximum.unwrap_or(OPEN_FILES_LIMIT).min(OPEN_FILES_LIMIT);
+    let target = limit
+        .maximum
+        .unwrap_or(OPEN_FILES_LIMIT)
+        .min(OPEN_FILES_LIMIT);
     if limit.current.is_none_or(|current| current >= target) {
         return;
     }

@@ -284,7 +284,10 @@ fn print(result: impl Display) {
 /// The value of `--runtime` for a runtime.
 fn runtime_flag(runtime: RuntimeChoice) -> String {
     let value = runtime.to_possible_value();
-    value.expect("every runtime has a name").get_name().to_owned()
+    value
+        .expect("every runtime has a name")
+        .get_name()
+        .to_owned()
 }
 
 /// Whether standard error is a terminal that may show colours: <https://no-color.org>.

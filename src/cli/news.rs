@@ -88,7 +88,8 @@ impl News {
         };
         if !is_new_cluster {
             self.exited_nodes = exited_nodes;
-            self.exited_nodes.retain(|_, incarnation| is_member(incarnation));
+            self.exited_nodes
+                .retain(|_, incarnation| is_member(incarnation));
         }
         line
     }

@@ -130,7 +130,9 @@ fn affected_nodes(nodes: &[Value], subject: &Subject) -> anyhow::Result<Vec<(Str
             ("nodes", Some(token)) if contact.name == subject.name => {
                 affected.push((contact.name, token));
             }
-            ("tokens", Some(token)) if token == subject.name => affected.push((contact.name, token)),
+            ("tokens", Some(token)) if token == subject.name => {
+                affected.push((contact.name, token))
+            }
             _ => {}
         }
     }
@@ -169,8 +171,7 @@ async fn add_revocation(client: &Client, entry: &str, name: &str) -> anyhow::Res
                 client.patch(&path, Patch::Merge, &change).await
             }
             Err(ClientError::Refused { code: 404, .. }) => {
-                let map =
-                    json!({ "metadata": { "name": CONFIG_MAP_NAME }, "data": { entry: format!("{name}\n") } });
+                let map = json!({ "metadata": { "name": CONFIG_MAP_NAME }, "data": { entry: format!("{name}\n") } });
                 client.post(CONFIG_MAPS, &map).await
             }
             Err(error) => return Err(error).context("reading what was revoked before"),

@@ -155,13 +155,18 @@ impl RollArgs {
                 return Ok(());
             }
             let is_untouched = current.is_some_and(|current| current.ready);
-            if !exit_status.success() && is_untouched && command_ended_at.elapsed() > FAILURE_TIMEOUT {
+            if !exit_status.success()
+                && is_untouched
+                && command_ended_at.elapsed() > FAILURE_TIMEOUT
+            {
                 bail!(
                     "{name}: the command failed ({exit_status}), and the node still runs; to let it take pods again: \
                      kubectl annotate node {name} kagero.dev/eviction-"
                 );
             }
-            if exit_status.success() && is_untouched && command_ended_at.elapsed() > UNCHANGED_TIMEOUT
+            if exit_status.success()
+                && is_untouched
+                && command_ended_at.elapsed() > UNCHANGED_TIMEOUT
             {
                 withdraw_notice(apis, name).await?;
                 print_stderr(format_args!("{name}: still has the same process"));

@@ -397,7 +397,11 @@ mod tests {
             for (number, expected) in [(1, accepted), (2, Accepts::Nothing)] {
                 let mut dialled_node = contact(number);
                 dialled_node.address.clone_from(&address);
-                assert_eq!(secrets.accepted_secrets(&dialled_node).await, expected, "{file}");
+                assert_eq!(
+                    secrets.accepted_secrets(&dialled_node).await,
+                    expected,
+                    "{file}"
+                );
             }
             server.abort();
         }

@@ -397,7 +397,9 @@ fn namespaces(description: &ContainerDescription) -> Vec<Namespace> {
             }),
         });
     let always_new = [NamespaceKind::Mount, NamespaceKind::Cgroup];
-    let always_new = always_new.into_iter().map(|kind| Namespace { kind, path: None });
+    let always_new = always_new
+        .into_iter()
+        .map(|kind| Namespace { kind, path: None });
     let user = description.namespaces.users.clone().map(|users| Namespace {
         kind: NamespaceKind::User,
         path: Some(users.file),

@@ -165,7 +165,8 @@ fn enter_namespaces(config: &Config) -> Result<Option<OwnedFd>, Failure> {
     if !unshare_flags.contains(UnshareFlags::NEWNS) || unshare_flags.contains(UnshareFlags::NEWUSER)
     {
         return Err(Failure::Setup(
-            "a container needs a new mount namespace, and cannot create a user namespace".to_owned(),
+            "a container needs a new mount namespace, and cannot create a user namespace"
+                .to_owned(),
         ));
     }
     kagero_system_calls::enter_new_namespaces(unshare_flags)

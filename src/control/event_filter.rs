@@ -152,8 +152,16 @@ mod tests {
         };
         assert_eq!(count_allowed("a", "web", 20, 0), 20);
         assert_eq!(count_allowed("a", "web", 500, 1), 5);
-        assert_eq!(count_allowed("b", "web", 30, 1), 25, "each source should have its own limit");
-        assert_eq!(count_allowed("a", "db", 30, 1), 25, "each object should have its own limit");
+        assert_eq!(
+            count_allowed("b", "web", 30, 1),
+            25,
+            "each source should have its own limit"
+        );
+        assert_eq!(
+            count_allowed("a", "db", 30, 1),
+            25,
+            "each object should have its own limit"
+        );
         assert_eq!(count_allowed("a", "web", 500, 302), 1);
     }
 

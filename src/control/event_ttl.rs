@@ -185,13 +185,19 @@ mod tests {
             let event = event(&format!("e{n:05}"), Some(&seconds(n / 10)));
             observe(&mut ttl, &[event], LATER);
         }
-        assert_eq!(swept_names(&ttl, "2026-01-01T00:00:00Z"), ["e00000", "e00001"]);
+        assert_eq!(
+            swept_names(&ttl, "2026-01-01T00:00:00Z"),
+            ["e00000", "e00001"]
+        );
         assert!(!ttl.is_overfull());
         for n in 0..SWEEP_EVENTS_MAX {
             observe(&mut ttl, &[event(&format!("f{n:05}"), None)], LATER);
         }
         assert!(ttl.is_overfull());
-        assert_eq!(swept_names(&ttl, "2026-01-02T00:00:00Z").len(), SWEEP_EVENTS_MAX);
+        assert_eq!(
+            swept_names(&ttl, "2026-01-02T00:00:00Z").len(),
+            SWEEP_EVENTS_MAX
+        );
     }
 
     #[test]
@@ -209,6 +215,9 @@ mod tests {
         let now = "2026-01-01T00:00:10Z";
         observe(&mut ttl, &[event("real", Some(now))], now);
         assert_eq!(swept_names(&ttl, now), ["f00000", "f00001"]);
-        assert_eq!(swept_names(&ttl, "2026-01-01T01:00:05Z").len(), SWEEP_EVENTS_MAX);
+        assert_eq!(
+            swept_names(&ttl, "2026-01-01T01:00:05Z").len(),
+            SWEEP_EVENTS_MAX
+        );
     }
 }

@@ -193,8 +193,14 @@ mod tests {
             "labels": {"kubernetes.io/service-name": "frogs"}}, "addressType": "IPv4",
             "endpoints": [{"addresses": ["10.0.0.1"]}], "ports": [{"port": 443}]});
         world.create("endpointslices.discovery.k8s.io", slice);
-        assert_eq!(state(&mut world, EXAMPLE_API), expected("True", "Passed", "01"));
+        assert_eq!(
+            state(&mut world, EXAMPLE_API),
+            expected("True", "Passed", "01")
+        );
         world.create(prefix, api_service("metrics.k8s.io", "v1beta1"));
-        assert_eq!(state(&mut world, METRICS_API), expected("True", "Local", "01"));
+        assert_eq!(
+            state(&mut world, METRICS_API),
+            expected("True", "Local", "01")
+        );
     }
 }

@@ -125,7 +125,8 @@ mod tests {
         assert_eq!(class.unwrap()["spec"]["controller"], CONTROLLER);
 
         let classes = "ingressclasses.networking.k8s.io";
-        let foreign_class = json!({"metadata": {"name": "theirs"}, "spec": {"controller": "a.b/c"}});
+        let foreign_class =
+            json!({"metadata": {"name": "theirs"}, "spec": {"controller": "a.b/c"}});
         world.create(classes, foreign_class);
         for (name, class) in [
             ("plain", None),

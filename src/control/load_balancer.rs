@@ -212,7 +212,11 @@ mod tests {
         assert_eq!(ingress_ips(&world, "all"), ["10.0.0.2", "192.0.2.1"]);
         assert_eq!(ingress_ips(&world, "edge"), ["10.0.0.2"]);
         assert_eq!(ingress_ips(&world, "other"), [""; 0]);
-        assert_eq!(ingress_ips(&world, "local"), [""; 0], "a Service without pods should have no address");
+        assert_eq!(
+            ingress_ips(&world, "local"),
+            [""; 0],
+            "a Service without pods should have no address"
+        );
         let pod = json!({"metadata": {"name": "p", "namespace": "default", "labels": {"app": "local"}},
             "spec": {"containers": [{"name": "c", "image": "i"}]}});
         world.create("pods", pod);

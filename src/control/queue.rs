@@ -93,7 +93,10 @@ impl<K: Ord + Clone> WorkQueue<K> {
     pub fn take(&mut self, now: Duration) -> Option<K> {
         self.promote(now);
         let key = self.ready.pop_front()?;
-        assert!(self.queued.remove(&key), "a ready key should be in `queued`");
+        assert!(
+            self.queued.remove(&key),
+            "a ready key should be in `queued`"
+        );
         let before = self.busy.insert(key.clone(), false);
         assert!(before.is_none(), "a ready key should not be busy");
         Some(key)

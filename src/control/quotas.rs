@@ -45,7 +45,8 @@ impl Controller for ResourceQuotas {
             let mut names = hard.into_iter().flatten().map(|(name, _)| name);
             names.any(|name| counts_for(&change.prefix, name))
         };
-        let is_changed_quota = |key: &ObjectKey| change.prefix == ResourceQuota::PREFIX && *key == change.key;
+        let is_changed_quota =
+            |key: &ObjectKey| change.prefix == ResourceQuota::PREFIX && *key == change.key;
         let affected = quotas.filter(|(key, quota)| is_changed_quota(key) || counts_kind(quota));
         affected.map(|(key, _)| key.clone()).collect()
     }

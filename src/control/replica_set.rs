@@ -19,7 +19,7 @@ use rand::RngCore;
 use serde_json::{Value, json};
 
 use super::claim::{Claims, ControllerRefManager, adopters, is_orphan, managers};
-use super::notice::{has_moving_volume, grace_seconds, notice_of};
+use super::notice::{grace_seconds, has_moving_volume, notice_of};
 use super::patches::omit_zero;
 use super::pod_control::{
     BURST_PODS_MAX, PodControl, Workload, is_namespace_terminating, owners_on,

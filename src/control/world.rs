@@ -192,7 +192,10 @@ impl World {
                 return;
             }
         }
-        panic!("the controllers never stop writing; events: {:?}", self.events);
+        panic!(
+            "the controllers never stop writing; events: {:?}",
+            self.events
+        );
     }
 
     /// Advances the clock by `time`.

@@ -232,7 +232,9 @@ impl Objects for Bucket {
             let end = size.min(begin + PART_BYTES as u64);
             async move { store.get_range(&path, begin..end).await }
         });
-        let parts = parts.buffered(CONCURRENT_PARTS_MAX).map_err(io::Error::other);
+        let parts = parts
+            .buffered(CONCURRENT_PARTS_MAX)
+            .map_err(io::Error::other);
         Ok(Some(parts.boxed_local()))
     }
 
@@ -343,8 +345,17 @@ mod tests {
         let downloaded = bucket.download("v/1").await.unwrap().unwrap();
         let downloaded: Vec<Bytes> = downloaded.try_collect().await.unwrap();
         let (downloaded, piece_bytes) = (downloaded.concat(), PART_BYTES / 2 + 1);
-        assert_eq!((downloaded.len(), bytes), (3 * piece_bytes, 3 * piece_bytes as u64));
-        let boundaries = [0, piece_bytes - 1, piece_bytes, 2 * piece_bytes, 3 * piece_bytes - 1];
+        assert_eq!(
+            (downloaded.len(), bytes),
+            (3 * piece_bytes, 3 * piece_bytes as u64)
+        );
+        let boundaries = [
+            0,
+            piece_bytes - 1,
+            piece_bytes,
+            2 * piece_bytes,
+            3 * piece_bytes - 1,
+        ];
         assert_eq!(boundaries.map(|index| downloaded[index]), [1, 1, 2, 3, 3]);
     }
 

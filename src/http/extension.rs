@@ -116,7 +116,13 @@ pub(super) async fn forward(
             let _ = tokio::time::timeout(RESPONSE_TIMEOUT, lost).await;
         }
     });
-    Ok(response.map_body(|_, body| WhileAllowed { body, permission_lost: loss }.boxed()))
+    Ok(response.map_body(|_, body| {
+        WhileAllowed {
+            body,
+            permission_lost: loss,
+        }
+        .boxed()
+    }))
 }
 
 /// The reason why a response with this code must not be forwarded to the client, if there is one.

@@ -99,7 +99,9 @@ async fn dispatch(
     request.extensions_mut().insert(label);
     verb.check(&resource_path)?;
     let access = rights::access(verb, &resource_path, query.text("fieldSelector"));
-    let flow = context.authorize_and_take_seat(&identity, request, &access).await?;
+    let flow = context
+        .authorize_and_take_seat(&identity, request, &access)
+        .await?;
     load_schema(&context, &resource_path.kind).await?;
     let call = Call {
         context,
@@ -188,7 +190,13 @@ async fn respond_while_allowed(
     let response = respond(call, verb, request, body).await?;
     Ok(match upgrade.end_with(permission_lost) {
         None => response,
-        Some(permission_lost) => response.map_body(|_, body| WhileAllowed { body, permission_lost }.boxed()),
+        Some(permission_lost) => response.map_body(|_, body| {
+            WhileAllowed {
+                body,
+                permission_lost,
+            }
+            .boxed()
+        }),
     })
 }
 

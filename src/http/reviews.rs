@@ -40,7 +40,12 @@ pub(super) async fn review(call: &Call, body: &CompleteBody) -> Result<HttpRespo
         "SelfSubjectAccessReview" => {
             let spec: SelfSubjectAccessReviewSpec = parse_spec(spec)?;
             let non_resource = spec.non_resource_attributes.as_ref();
-            review_access(&policy, user, spec.resource_attributes.as_ref(), non_resource)?
+            review_access(
+                &policy,
+                user,
+                spec.resource_attributes.as_ref(),
+                non_resource,
+            )?
         }
         _ => review_subject_access(&policy, spec, call.path.namespace.as_deref())?,
     };
@@ -67,7 +72,8 @@ fn review_subject_access(
         extra: spec.extra.unwrap_or_default(),
     };
     if user.name.is_empty() && user.groups.is_empty() {
-        let message = "spec.user: Invalid value: \"\": at least one of user or group must be specified";
+        let message =
+            "spec.user: Invalid value: \"\": at least one of user or group must be specified";
         return Err(Status::bad_request(message));
     }
     let resource = spec.resource_attributes;

@@ -115,7 +115,9 @@ impl Context {
             verb: &request.method().as_str().to_ascii_lowercase(),
             target: Target::Path(path),
         };
-        self.authorize_and_take_seat(identity, request, &access).await.map(drop)
+        self.authorize_and_take_seat(identity, request, &access)
+            .await
+            .map(drop)
     }
 }
 

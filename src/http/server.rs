@@ -205,7 +205,12 @@ mod tests {
     fn only_a_successful_response_proves_authentication() {
         let is_proof = |code: u16, connection_header: &str| {
             let answer = Response::builder().status(code);
-            proves_authentication(&answer.header(header::CONNECTION, connection_header).body(()).unwrap())
+            proves_authentication(
+                &answer
+                    .header(header::CONNECTION, connection_header)
+                    .body(())
+                    .unwrap(),
+            )
         };
         assert!(is_proof(200, "keep-alive") && is_proof(101, "Upgrade"));
         assert!(

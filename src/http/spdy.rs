@@ -189,9 +189,9 @@ impl<R: AsyncRead + Unpin> Reader<R> {
         let offset_before = self.headers.total_in();
         loop {
             let rest = &compressed[(self.headers.total_in() - offset_before) as usize..];
-            let progress = self
-                .headers
-                .decompress_vec(rest, &mut uncompressed, FlushDecompress::Sync);
+            let progress =
+                self.headers
+                    .decompress_vec(rest, &mut uncompressed, FlushDecompress::Sync);
             match progress {
                 Ok(Progress::Ok | Progress::BufError | Progress::StreamEnd) => break,
                 Err(error) if error.needs_dictionary().is_some() => {

@@ -149,7 +149,10 @@ mod tests {
             let is_shared = |piece: &&Bytes| stored.contains(&piece.as_ptr());
             let copied = pieces.iter().filter(|piece| !is_shared(piece));
             assert!(copied.map(Bytes::len).sum::<usize>() < 300);
-            assert_eq!(pieces.iter().any(|piece| is_shared(&piece)), should_be_shared);
+            assert_eq!(
+                pieces.iter().any(|piece| is_shared(&piece)),
+                should_be_shared
+            );
             let parsed: Value = serde_json::from_slice(&pieces.concat()).unwrap();
             assert_eq!(parsed[0]["metadata"]["resourceVersion"], "7");
             assert_eq!(

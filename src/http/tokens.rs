@@ -63,7 +63,8 @@ impl Context {
     }
 
     fn token_keys(&self) -> Result<Rc<TokenKeys>, Status> {
-        let why = "this cluster has no secret, so it issues no tokens: every client has all permissions";
+        let why =
+            "this cluster has no secret, so it issues no tokens: every client has all permissions";
         let keys = self.state.signer.keys();
         keys.ok_or_else(|| Status::bad_request(why))
     }

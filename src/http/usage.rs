@@ -94,7 +94,9 @@ pub(super) async fn get(
     request: &HttpRequest,
     target: UsageTarget,
 ) -> Result<HttpResponse, Status> {
-    let _flow = context.authorize_and_take_seat(identity, request, &target.access()).await?;
+    let _flow = context
+        .authorize_and_take_seat(identity, request, &target.access())
+        .await?;
     let query = Query::parse(request.query_string())?;
     if request.method() != Method::GET || query.flag("watch") {
         return Err(Status::method_not_allowed());

@@ -144,7 +144,9 @@ fn measure(processes: &[String], work: impl FnOnce() -> Result<()>) -> Result<Me
 /// The processor time of a process, including its threads and its exited children.
 fn cpu_seconds_of(process: &str) -> Result<f64> {
     let text = fs::read_to_string(format!("/proc/{process}/stat"))?;
-    let (_, fields) = text.rsplit_once(") ").ok_or("/proc/PID/stat is malformed")?;
+    let (_, fields) = text
+        .rsplit_once(") ")
+        .ok_or("/proc/PID/stat is malformed")?;
     let ticks = fields.split(' ').skip(11).take(4).map(str::parse::<f64>);
     Ok(ticks.sum::<std::result::Result<f64, _>>()? / TICKS_PER_SECOND)
 }

@@ -90,7 +90,10 @@ impl<'a> Correction<'a> {
                 continue;
             }
             self.create_directory(path.parent().unwrap_or(Path::new("")), output_root)?;
-            symlink(fs::read_link(&lower_file.disk_path)?, output_root.join(path))?;
+            symlink(
+                fs::read_link(&lower_file.disk_path)?,
+                output_root.join(path),
+            )?;
             lchown(
                 output_root.join(path),
                 Some(lower_file.metadata.uid()),
@@ -142,7 +145,10 @@ impl<'a> Correction<'a> {
             _ => (0o755, 0, 0),
         };
         chown(output_root.join(path), Some(uid), Some(gid))?;
-        fs::set_permissions(output_root.join(path), Permissions::from_mode(mode & 0o7777))
+        fs::set_permissions(
+            output_root.join(path),
+            Permissions::from_mode(mode & 0o7777),
+        )
     }
 
     /// Copies the content of one of the layer's directories into another directory. Files are hard-linked.
@@ -170,7 +176,12 @@ impl<'a> Correction<'a> {
                 fs::set_permissions(output_root.join(&target_path), metadata.permissions())?;
             }
             if is_opaque(&entry.path())? {
-                setxattr(output_root.join(&target_path), OPAQUE, b"y", XattrFlags::empty())?;
+                setxattr(
+                    output_root.join(&target_path),
+                    OPAQUE,
+                    b"y",
+                    XattrFlags::empty(),
+                )?;
             }
         }
         Ok(())

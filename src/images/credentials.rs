@@ -372,8 +372,8 @@ async fn run_helper(helper: &str, registry: &str) -> Result<Option<Login>, Strin
             Err(stdout_text.trim().chars().take(200).collect())
         };
     }
-    let helper_output: HelperOutput =
-        serde_json::from_slice(&output.stdout).map_err(|_| "the helper's output is malformed".to_owned())?;
+    let helper_output: HelperOutput = serde_json::from_slice(&output.stdout)
+        .map_err(|_| "the helper's output is malformed".to_owned())?;
     Ok(Some(match helper_output.username.as_str() {
         "<token>" => Login::Identity(helper_output.secret),
         _ => Login::Password {

@@ -113,7 +113,12 @@ impl<W: Write> Packer<'_, W> {
         Ok(Vec::new())
     }
 
-    fn add_entry_without_content(&mut self, path: &Path, metadata: &Metadata, kind: EntryType) -> io::Result<()> {
+    fn add_entry_without_content(
+        &mut self,
+        path: &Path,
+        metadata: &Metadata,
+        kind: EntryType,
+    ) -> io::Result<()> {
         let mut header = Header::new_gnu();
         header.set_metadata(metadata);
         header.set_entry_type(kind);

@@ -70,7 +70,10 @@ impl ImageStore {
         }
         let mut images = documents.images(&self.options.platform)?;
         if images.is_empty() {
-            return Err(ImageError::Corrupt("the archive holds no image: create it with `docker save`, not `docker export`".to_owned()));
+            return Err(ImageError::Corrupt(
+                "the archive holds no image: create it with `docker save`, not `docker export`"
+                    .to_owned(),
+            ));
         }
         if let Some(given_name) = given_name {
             let [(names, _)] = &mut images[..] else {
@@ -199,7 +202,8 @@ impl Documents {
         let malformed = |error| {
             ImageError::Corrupt(format!("the archive's manifest.json is malformed: {error}"))
         };
-        let docker_manifest: Vec<DockerManifestEntry> = serde_json::from_slice(docker_manifest).map_err(malformed)?;
+        let docker_manifest: Vec<DockerManifestEntry> =
+            serde_json::from_slice(docker_manifest).map_err(malformed)?;
         docker_manifest
             .into_iter()
             .map(|entry| self.docker_image(entry, platform))

@@ -174,7 +174,9 @@ fn is_component(text: &str) -> bool {
     };
     let is_separator =
         |run: &[u8]| matches!(run, b"" | b"." | b"_" | b"__") || run.iter().all(|b| *b == b'-');
-    is_alphanumeric(*first) && is_alphanumeric(*last) && bytes.split(|b| is_alphanumeric(*b)).all(is_separator)
+    is_alphanumeric(*first)
+        && is_alphanumeric(*last)
+        && bytes.split(|b| is_alphanumeric(*b)).all(is_separator)
 }
 
 fn is_tag(text: &str) -> bool {

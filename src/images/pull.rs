@@ -297,7 +297,8 @@ impl ImageStore {
         };
         let unpacking = run_blocking(unpack);
         let on_received = |bytes| progress.send_modify(|progress| progress.received += bytes);
-        let (downloaded, unpacked) = tokio::join!(registry.download(download, on_received), unpacking);
+        let (downloaded, unpacked) =
+            tokio::join!(registry.download(download, on_received), unpacking);
         downloaded.and(unpacked)
     }
 }

@@ -176,7 +176,11 @@ async fn a_download_resumes_after_a_broken_or_stalled_connection() {
         let store = Store::new();
         let image = store.pull(&format!("{}/a", server.address)).await.unwrap();
         let content = fs::read_to_string(image.layers[0].join("a")).unwrap();
-        assert_eq!(content, random_text(100_000), "{behaviour} {supports_ranges}");
+        assert_eq!(
+            content,
+            random_text(100_000),
+            "{behaviour} {supports_ranges}"
+        );
         let requests = server.requests();
         let offsets: Vec<usize> = requests
             .iter()
@@ -184,7 +188,10 @@ async fn a_download_resumes_after_a_broken_or_stalled_connection() {
             .map(Request::range_start)
             .collect();
         assert!(
-            offsets.len() >= 2 && offsets.iter().all(|offset| (1..layer_length).contains(offset)),
+            offsets.len() >= 2
+                && offsets
+                    .iter()
+                    .all(|offset| (1..layer_length).contains(offset)),
             "{offsets:?}"
         );
     }

@@ -73,7 +73,10 @@ fn main() -> Result<()> {
         nginx_results.push(run_load(NGINX)?);
         kagero_results.push(run_load(KAGERO_PROXY)?);
     }
-    for (name, results) in [("nginx", &mut nginx_results), ("kagero-ingress", &mut kagero_results)] {
+    for (name, results) in [
+        ("nginx", &mut nginx_results),
+        ("kagero-ingress", &mut kagero_results),
+    ] {
         let rate = median(results.iter().map(|(rate, _)| *rate).collect());
         let p99_latency = median(
             results

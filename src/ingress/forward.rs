@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep_until, timeout};
 
 use crate::State;
-use crate::bodies::{Download, ResponseBody, ClientBody, text_body};
+use crate::bodies::{ClientBody, Download, ResponseBody, text_body};
 use crate::path::{has_parent_segment, lenient_form, normalize};
 use crate::spawner::Spawner;
 use crate::table::{AddressRanges, Protocol, Route};
@@ -135,7 +135,8 @@ impl Forwarder {
             return reply(StatusCode::BAD_REQUEST, "the path must not contain `..`");
         }
         let route = matched.route;
-        let lenient_match = lenient_form(&path).and_then(|path| state.table.find(&host_name, &path));
+        let lenient_match =
+            lenient_form(&path).and_then(|path| state.table.find(&host_name, &path));
         if lenient_match.is_some_and(|other| !Arc::ptr_eq(other.route, route)) {
             return reply(
                 StatusCode::BAD_REQUEST,
@@ -483,10 +484,13 @@ fn remove_hop_by_hop(headers: &mut HeaderMap) {
 
 /// Removes headers, including spellings with `_` instead of `-`, which many backends treat as the same header.
 pub(crate) fn remove_header_spellings(headers: &mut HeaderMap, names: &[&str]) {
-    let is_same_byte = |(sent, expected): (u8, u8)| sent == expected || (sent, expected) == (b'_', b'-');
+    let is_same_byte =
+        |(sent, expected): (u8, u8)| sent == expected || (sent, expected) == (b'_', b'-');
     let is_listed = |sent: &str| {
         let mut names = names.iter();
-        names.any(|name| name.len() == sent.len() && sent.bytes().zip(name.bytes()).all(is_same_byte))
+        names.any(|name| {
+            name.len() == sent.len() && sent.bytes().zip(name.bytes()).all(is_same_byte)
+        })
     };
     let matching_names = headers.keys().filter(|sent| is_listed(sent.as_str()));
     let matching_names: Vec<HeaderName> = matching_names.cloned().collect();

@@ -173,7 +173,10 @@ mod tests {
         let mut request = Request::new("body".to_owned());
         *request.version_mut() = Version::HTTP_2;
         gate.on_request(&mut request);
-        assert_eq!((0..10).map(|_| poll_connection()).sum::<u64>(), WAITING_BYTES_MAX);
+        assert_eq!(
+            (0..10).map(|_| poll_connection()).sum::<u64>(),
+            WAITING_BYTES_MAX
+        );
         request.extensions_mut().clear();
         assert_eq!(poll_connection(), POLL_BYTES_MAX);
         gate.on_request(&mut Request::new("HTTP/1.1".to_owned()));

@@ -142,7 +142,10 @@ impl AddressRanges {
             let bits = bits.unwrap_or(bits_max);
             (bits <= bits_max).then_some((address, bits))
         };
-        text.split(',').map(parse_range).collect::<Option<_>>().map(Self)
+        text.split(',')
+            .map(parse_range)
+            .collect::<Option<_>>()
+            .map(Self)
     }
 
     /// Whether an address is in one of the ranges.

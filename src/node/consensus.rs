@@ -214,7 +214,10 @@ fn start_informer(
     let metrics_reader = metrics_reader.start();
     // Controllers write through the dispatcher, which knows whether a node may still run a pod that must not run twice.
     let guarded_submit = dispatcher.clone().recipient();
-    let admission = outbound.admission.clone().with_submit(guarded_submit.clone());
+    let admission = outbound
+        .admission
+        .clone()
+        .with_submit(guarded_submit.clone());
     let controllers = ControllerHost::new(
         controllers(bootstrap(env, options)),
         guarded_submit,

@@ -112,7 +112,9 @@ pub struct Range {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RangeError {
     /// The text is not in CIDR notation.
-    #[error("{0:?} is not a range of addresses; a valid range looks like 10.42.1.0/24 or fd00:42:0:1::/64")]
+    #[error(
+        "{0:?} is not a range of addresses; a valid range looks like 10.42.1.0/24 or fd00:42:0:1::/64"
+    )]
     Malformed(String),
     /// The text has two ranges of the same family.
     #[error(

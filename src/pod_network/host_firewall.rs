@@ -144,7 +144,10 @@ impl HostFirewall {
             nftables: Nftables::open().step("open nftables")?,
             pods,
             nodes: BTreeSet::new(),
-            counters: kernel::families().into_iter().flat_map(counters_for).collect(),
+            counters: kernel::families()
+                .into_iter()
+                .flat_map(counters_for)
+                .collect(),
         };
         firewall.load()?;
         Ok(firewall)

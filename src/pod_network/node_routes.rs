@@ -286,7 +286,8 @@ impl NodeRoutes {
                     let peer_networks = networks
                         .iter()
                         .filter(|route| route.destination.contains(*address));
-                    let Some(network) = peer_networks.max_by_key(|route| route.destination.prefix())
+                    let Some(network) =
+                        peer_networks.max_by_key(|route| route.destination.prefix())
                     else {
                         self.unreachable_peers.insert(*address);
                         continue;
@@ -325,7 +326,7 @@ impl NodeRoutes {
             return table.delete_table();
         }
         let mut table = with_chains(table.recreate_table(), wireguard::mtu(self.mtu));
-        let tunnel = format!("{}\0", WIREGUARD_DEVICE);
+        let tunnel = format!("{WIREGUARD_DEVICE}\0");
         let drop_unless_wireguard = |device| {
             [
                 meta(device, R0),
@@ -372,7 +373,11 @@ impl NodeRoutes {
                     )
                     .add_rule(
                         "leaving",
-                        &[is_in(destination), drop_unless_wireguard(Meta::OutputDevice)].concat(),
+                        &[
+                            is_in(destination),
+                            drop_unless_wireguard(Meta::OutputDevice),
+                        ]
+                        .concat(),
                     )
             };
         }
@@ -392,7 +397,7 @@ fn with_chains(table: Transaction, mtu: u32) -> Transaction {
     };
     let tcp_to_tunnel = [
         meta(Meta::OutputDevice, R0),
-        equal(R0, format!("{}\0", WIREGUARD_DEVICE).as_bytes()),
+        equal(R0, format!("{WIREGUARD_DEVICE}\0").as_bytes()),
         meta(Meta::Protocol, R0),
         equal(R0, &[Protocol::Tcp.number()]),
     ];

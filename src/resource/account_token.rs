@@ -269,7 +269,8 @@ impl Claims {
         ];
         let is_deleted = |object: &Value| {
             let deleted_at = text(object, "/metadata/deletionTimestamp").parse::<Timestamp>();
-            deleted_at.is_ok_and(|deleted_at| now.as_second() > deleted_at.as_second() + LEEWAY_SECONDS)
+            deleted_at
+                .is_ok_and(|deleted_at| now.as_second() > deleted_at.as_second() + LEEWAY_SECONDS)
         };
         for (plural, kind, reference) in bound {
             let Some(reference) = reference else { continue };
@@ -360,7 +361,8 @@ impl PodTokens {
     ) -> Option<Vec<(String, Claims)>> {
         let mut bound = self.bound.clone();
         let account = &bound.serviceaccount.name;
-        bound.serviceaccount = object_ref(&find(view, "serviceaccounts", &bound.namespace, account)?);
+        bound.serviceaccount =
+            object_ref(&find(view, "serviceaccounts", &bound.namespace, account)?);
         let tokens = self.tokens.iter().map(|(audience, seconds)| {
             let key = token_key(audience.as_deref(), Some(*seconds));
             let audiences = audience.iter().cloned().collect();

@@ -286,7 +286,11 @@ mod tests {
         for _ in 0..times {
             let next = schedule.next(now, &zone).unwrap();
             let previous = schedule.last(now, next, &zone);
-            assert_eq!(previous, Some(next), "searching backwards should find the same time");
+            assert_eq!(
+                previous,
+                Some(next),
+                "searching backwards should find the same time"
+            );
             assert_eq!(schedule.last(next, next, &zone), None);
             now = next;
             found.push(

@@ -90,7 +90,9 @@ pub fn read(name: &str, source: &Bytes) -> Option<Arc<Definition>> {
 fn evict_oldest(definitions: &mut BTreeMap<String, (u64, Arc<Definition>)>) {
     let mut bytes: usize = definitions.values().map(|(_, d)| d.bytes()).sum();
     while bytes > CACHE_BYTES_MAX {
-        let oldest = definitions.iter().min_by_key(|(_, (last_used, _))| *last_used);
+        let oldest = definitions
+            .iter()
+            .min_by_key(|(_, (last_used, _))| *last_used);
         let Some(name) = oldest.map(|(name, _)| name.clone()) else {
             break;
         };

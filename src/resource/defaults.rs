@@ -11,7 +11,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 
-use super::schema::json::{items, ensure_object, set_default};
+use super::schema::json::{ensure_object, items, set_default};
 
 /// `apps/v1 Deployment`.
 pub(super) fn deployment(object: &mut Value) {

@@ -56,7 +56,10 @@ impl Indexes {
         }
         let next_interval = self.0.partition_point(|(first, _)| *first <= index);
         let joins_left = next_interval > 0 && self.0[next_interval - 1].1 + 1 == index;
-        let joins_right = self.0.get(next_interval).is_some_and(|next| index + 1 == next.0);
+        let joins_right = self
+            .0
+            .get(next_interval)
+            .is_some_and(|next| index + 1 == next.0);
         match (joins_left, joins_right) {
             (true, true) => {
                 self.0[next_interval - 1].1 = self.0[next_interval].1;

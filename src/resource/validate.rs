@@ -441,7 +441,10 @@ mod tests {
             names::dns_label,
             &mut causes,
         );
-        assert!(!causes.is_empty(), "a DNS label with a dot should be rejected");
+        assert!(
+            !causes.is_empty(),
+            "a DNS label with a dot should be rejected"
+        );
     }
 
     #[test]

@@ -99,7 +99,7 @@ impl RuleKind<'_> {
 
     fn term_kind(&self) -> Option<TermKind> {
         match self {
-            Self::Term(term) => Some(term.term_kind),
+            Self::Term(term) => Some(term.kind),
             Self::Spread(_) => None,
         }
     }
@@ -171,7 +171,7 @@ impl<'a> Neighbours<'a> {
         let Some(value) = node.and_then(|node| label(node, &term.topology_key)) else {
             return;
         };
-        let (sums, weight) = match term.term_kind {
+        let (sums, weight) = match term.kind {
             TermKind::AntiAffinity => (&mut self.anti_affinity_counts, 1),
             TermKind::Affinity => (&mut self.affinity_weights, HARD_AFFINITY_WEIGHT),
             TermKind::Prefer(weight) => (&mut self.affinity_weights, weight),
@@ -308,13 +308,13 @@ impl<'a> Neighbours<'a> {
                         return Some(Reason::Spread);
                     }
                 }
-                RuleKind::Term(term) if term.term_kind == TermKind::Affinity => {
+                RuleKind::Term(term) if term.kind == TermKind::Affinity => {
                     if domain.is_none() {
                         return Some(Reason::PodAffinity);
                     }
                     lacks_neighbour |= count.is_none_or(|count| count <= 0);
                 }
-                RuleKind::Term(term) if term.term_kind == TermKind::AntiAffinity => {
+                RuleKind::Term(term) if term.kind == TermKind::AntiAffinity => {
                     has_conflict |= count.is_some_and(|count| count > 0);
                 }
                 _ => {}

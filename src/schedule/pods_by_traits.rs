@@ -120,7 +120,7 @@ pub(super) enum TermKind {
 /// A term of a pod's affinity or anti-affinity.
 #[derive(Clone, Debug)]
 pub(super) struct Term {
-    pub(super) term_kind: TermKind,
+    pub(super) kind: TermKind,
     pub(super) topology_key: String,
     pub(super) selector: Option<LabelSelector>,
     /// The term applies to these namespaces, and to those that `namespace_selector` selects.
@@ -130,7 +130,7 @@ pub(super) struct Term {
 
 impl Term {
     fn of(
-        term_kind: TermKind,
+        kind: TermKind,
         term: &PodAffinityTerm,
         namespace: &str,
         labels: &BTreeMap<String, String>,
@@ -151,7 +151,7 @@ impl Term {
                 })
         });
         Self {
-            term_kind,
+            kind,
             topology_key: term.topology_key.clone(),
             selector,
             namespaces,
@@ -211,7 +211,7 @@ fn terms(spec: &PodSpec, namespace: &str, labels: &BTreeMap<String, String>) -> 
     let Some(affinity) = &spec.affinity else {
         return terms;
     };
-    let term = |term_kind, term| Term::of(term_kind, term, namespace, labels);
+    let term = |kind, term| Term::of(kind, term, namespace, labels);
     if let Some(near) = &affinity.pod_affinity {
         let required = near
             .required_during_scheduling_ignored_during_execution

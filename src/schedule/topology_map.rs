@@ -219,7 +219,8 @@ impl TopologyMap {
             let domain = topology.domain_of.get(node).copied().flatten()?;
             topology.nodes_by_domain.get(domain)
         });
-        let mut affected_nodes: Vec<usize> = nodes_by_domain.flatten().copied().chain([node]).collect();
+        let mut affected_nodes: Vec<usize> =
+            nodes_by_domain.flatten().copied().chain([node]).collect();
         affected_nodes.sort_unstable();
         affected_nodes.dedup();
         affected_nodes
@@ -247,7 +248,11 @@ impl Topology {
         }
         Self {
             key: key.to_owned(),
-            domain_of: if domain_count > 0 { domain_of } else { Vec::new() },
+            domain_of: if domain_count > 0 {
+                domain_of
+            } else {
+                Vec::new()
+            },
             domain_count,
             nodes_by_domain,
             is_wide: false,

@@ -113,7 +113,10 @@ impl History {
     /// together, because they share a revision and a watch cannot start in the middle of a revision.
     fn trim(&mut self) {
         while self.events.len() > self.bounds.events_max || self.bytes > self.bounds.bytes_max {
-            let oldest = self.events.front().expect("a history that exceeds a limit is not empty");
+            let oldest = self
+                .events
+                .front()
+                .expect("a history that exceeds a limit is not empty");
             self.floor = oldest.revision;
             let is_later = |event: &Event| event.revision > self.floor;
             let first = self.events.iter().position(is_later);

@@ -220,7 +220,10 @@ fn decode_view(rest: &mut &[u8], header: &Header) -> Result<View, RestoreError> 
             read(rest)?;
         ensure(last_key.is_none_or(|last| last < key), "keys out of order")?;
         ensure(create_revision >= 1, "a record has revision 0")?;
-        ensure(create_revision <= mod_revision, "a record changed before its creation")?;
+        ensure(
+            create_revision <= mod_revision,
+            "a record changed before its creation",
+        )?;
         ensure(
             mod_revision <= header.revision,
             "a record is newer than the snapshot",

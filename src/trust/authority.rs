@@ -263,7 +263,9 @@ fn sign(
     let built = CertificateBuilder::new(profile, serial, validity, key)
         .and_then(|builder| builder.build::<_, DerSignature>(signer));
     let built = built.expect("all parts of the certificate were validated before");
-    built.to_der().expect("all parts of the certificate were validated before")
+    built
+        .to_der()
+        .expect("all parts of the certificate were validated before")
 }
 
 /// Converts a public key to the format used in certificates.
@@ -274,7 +276,9 @@ pub(crate) fn public_key_info(key: &VerifyingKey) -> SubjectPublicKeyInfo {
 
 /// Encodes a private key as PKCS #8, the format that the TLS library reads.
 pub(crate) fn pkcs8(key: &SecretKey) -> Vec<u8> {
-    let document = key.to_pkcs8_der().expect("a P-256 key can always be encoded");
+    let document = key
+        .to_pkcs8_der()
+        .expect("a P-256 key can always be encoded");
     document.as_bytes().to_vec()
 }
 

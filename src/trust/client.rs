@@ -72,7 +72,8 @@ impl Authorities {
             .any(|authority| authority.has_signed(certificate))
         {
             // Only the common name is shown, because formatting a thousand attributes takes 5 ms.
-            let issuer = attribute_values(certificate.tbs_certificate().issuer(), COMMON_NAME).pop();
+            let issuer =
+                attribute_values(certificate.tbs_certificate().issuer(), COMMON_NAME).pop();
             let issuer: String = issuer
                 .unwrap_or_default()
                 .chars()
@@ -234,7 +235,11 @@ mod tests {
     fn authorities_depend_only_on_the_secret_and_a_rotation_trusts_old_and_new() {
         let roots =
             |authorities: &Authorities| authorities.roots().map(<[u8]>::to_vec).collect::<Vec<_>>();
-        let (old, new, both) = (api_authorities(&["old"]), api_authorities(&["new"]), api_authorities(&["new", "old"]));
+        let (old, new, both) = (
+            api_authorities(&["old"]),
+            api_authorities(&["new"]),
+            api_authorities(&["new", "old"]),
+        );
         assert_eq!(roots(&old), roots(&api_authorities(&["old"])));
         assert_eq!(roots(&both), [roots(&new), roots(&old)].concat());
         let problem_of = |verifier: &Authorities, signer| {

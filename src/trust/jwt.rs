@@ -96,10 +96,7 @@ impl TokenKeys {
 impl PublicKey {
     fn new(key: &SigningKey, id: &str) -> Self {
         let point = key.verifying_key().to_sec1_point(false).as_bytes().to_vec();
-        assert_eq!(
-            point[0], UNCOMPRESSED,
-            "the point should be uncompressed"
-        );
+        assert_eq!(point[0], UNCOMPRESSED, "the point should be uncompressed");
         let (x, y) = point[1..].split_at(32);
         Self {
             id: id.to_owned(),

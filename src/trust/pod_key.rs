@@ -45,7 +45,8 @@ impl PodKey {
 
     /// Generates an Ed25519 key. `entropy` must be fresh, secret random bytes.
     pub fn ed25519(entropy: [u8; 32]) -> Self {
-        let pair = Ed25519KeyPair::from_seed_unchecked(&entropy).expect("any 32 bytes are a valid Ed25519 seed");
+        let pair = Ed25519KeyPair::from_seed_unchecked(&entropy)
+            .expect("any 32 bytes are a valid Ed25519 seed");
         let public = pair.public_key().as_ref().to_vec();
         let info = request_info(ED25519, &public);
         Self {

@@ -70,7 +70,9 @@ impl CertificateRequest {
         verified.map_err(|_| RequestError::Signature)?;
         let subject = &request.info.subject;
         Ok(Self {
-            user: attribute_values(subject, COMMON_NAME).pop().unwrap_or_default(),
+            user: attribute_values(subject, COMMON_NAME)
+                .pop()
+                .unwrap_or_default(),
             groups: attribute_values(subject, ORGANISATION),
             key: request.info.public_key,
         })

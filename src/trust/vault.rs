@@ -88,7 +88,10 @@ impl SealedObject {
         let mut nonce = [0; 12];
         nonce[..4].copy_from_slice(&self.piece_count.to_be_bytes());
         nonce[4] = u8::from(is_last);
-        self.piece_count = self.piece_count.checked_add(1).expect("no object has 2^32 pieces (4 PiB)");
+        self.piece_count = self
+            .piece_count
+            .checked_add(1)
+            .expect("no object has 2^32 pieces (4 PiB)");
         Nonce::assume_unique_for_key(nonce)
     }
 

@@ -354,7 +354,10 @@ mod tests {
     fn a_token_is_valid_for_one_cluster_and_keeps_its_content() {
         let token = JoinTokens::new(&secret(&["old"])).sign(&spot_permissions());
         for lines in [&["old"][..], &["new", "old"]] {
-            assert_eq!(JoinTokens::new(&secret(lines)).read(&token), Some(spot_permissions()));
+            assert_eq!(
+                JoinTokens::new(&secret(lines)).read(&token),
+                Some(spot_permissions())
+            );
         }
         assert_eq!(JoinTokens::new(&secret(&["new"])).read(&token), None);
         let read = JoinToken::parse(&format!("{token}\n")).unwrap();
@@ -381,7 +384,12 @@ mod tests {
         let key = WorkerKey::new([1; 32]);
         let now = SystemTime::UNIX_EPOCH + Duration::from_secs(1_800_000_000);
         let issue = |join_request: JoinRequest| {
-            let chain = tokens.certify((&spot_permissions(), &join_request), (&key.public, None), now, [2; 32])?;
+            let chain = tokens.certify(
+                (&spot_permissions(), &join_request),
+                (&key.public, None),
+                now,
+                [2; 32],
+            )?;
             WorkerCertificate::read(&chain[0]).ok_or_else(|| "unreadable".to_owned())
         };
         let issued = issue(join_request("spot-7", &[("zone", "a=b")])).unwrap();

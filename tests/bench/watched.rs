@@ -192,7 +192,9 @@ async fn measure_changes(
 /// Reads all changes, and notes how long they took.
 async fn watch(api: Rc<Api>, started_at: Instant, delays: Rc<Latencies>) -> Result<()> {
     let finder = Finder::new(SENT_PREFIX);
-    let mut body = api.open(&format!("{CONFIG_MAPS}?watch=true")).await?;
+    let mut body = api
+        .open_stream(&format!("{CONFIG_MAPS}?watch=true"))
+        .await?;
     let mut unread: Vec<u8> = Vec::new();
     while let Some(frame) = body.frame().await {
         let Ok(data) = frame?.into_data() else {

@@ -63,7 +63,7 @@ pub async fn on_new_node(kind: Kind, check: impl AsyncFnOnce(&dyn ContainerRunti
     let cleanup_result = AssertUnwindSafe(remove_all(&*runtime)).catch_unwind().await;
     drop(runtime);
     // Report the check's own failure first: it is more useful than the leftovers that it causes.
-    checked
+    check_result
         .and(cleanup_result)
         .unwrap_or_else(|panic| resume_unwind(panic));
     node.await_nothing_left().await;

@@ -126,7 +126,8 @@ mod tests {
 
     fn measured(meter: &Meter) -> Vec<(Figure, u64)> {
         let all = meter.figures().distributions();
-        all.map(|(figure, distribution)| (figure, distribution.max)).collect()
+        all.map(|(figure, distribution)| (figure, distribution.max))
+            .collect()
     }
 
     #[test]

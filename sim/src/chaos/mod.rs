@@ -135,7 +135,9 @@ pub fn run(args: &ChaosArgs) -> Result<bool> {
 /// The program to test, as an absolute path.
 fn find_kagero(requested: Option<&Path>) -> Result<PathBuf> {
     let own_path = std::env::current_exe()?;
-    let folder = own_path.parent().context("the program's path has no parent folder")?;
+    let folder = own_path
+        .parent()
+        .context("the program's path has no parent folder")?;
     let candidates = match requested {
         Some(requested) => vec![requested.to_owned()],
         None => vec![folder.join("kagero"), folder.join("../debug/kagero")],
@@ -251,7 +253,11 @@ fn print_summary(args: &ChaosArgs, kagero: &Path, total: &RunResult, failed: u64
             distribution.p50, distribution.max
         ));
     }
-    writeln!(out, "  slow and lossy links were made with {}", total.fault_tools)?;
+    writeln!(
+        out,
+        "  slow and lossy links were made with {}",
+        total.fault_tools
+    )?;
     let last = args.seed.saturating_add(args.seeds).saturating_sub(1);
     writeln!(
         out,

@@ -107,7 +107,11 @@ impl Network {
         if faults.dead {
             return Ok(());
         }
-        let loss = if self.has_netem { 0 } else { faults.loss_percent };
+        let loss = if self.has_netem {
+            0
+        } else {
+            faults.loss_percent
+        };
         apply_nft_rules(number, &rules(faults, loss)).await?;
         let qdisc = self.qdisc(faults).unwrap_or_else(|| "pfifo".to_owned());
         let commands = [

@@ -158,7 +158,8 @@ fn have_caught_up(testbed: &Testbed) -> bool {
 async fn check_all_machines(testbed: &Testbed) -> Result<()> {
     for name in testbed.machines() {
         let list = testbed.client(&name).get(CONFIG_MAPS).await;
-        let list = list.with_context(|| format!("{name} does not answer, although the cluster is complete"))?;
+        let list = list
+            .with_context(|| format!("{name} does not answer, although the cluster is complete"))?;
         acknowledged::check(&testbed.acknowledged(), &list)
             .with_context(|| format!("on {name}"))?;
         let (revision, objects) = parse_list(&list).context("the list has no valid revisions")?;

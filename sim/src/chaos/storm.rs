@@ -79,7 +79,8 @@ impl<'a> Storm<'a> {
                 return Ok(());
             }
             if self.now() > planned_end + OVERTIME_MAX {
-                let waiting: Vec<String> = self.waiting.iter().map(PlannedFault::to_string).collect();
+                let waiting: Vec<String> =
+                    self.waiting.iter().map(PlannedFault::to_string).collect();
                 bail!("these faults never became safe: {waiting:?}");
             }
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -130,7 +131,8 @@ impl<'a> Storm<'a> {
             can_inject.then_some(name)
         };
         let mut found = self.waiting.iter().enumerate();
-        let found = found.find_map(|(index, planned)| Some((index, find_victim(planned, &survey)?)));
+        let found =
+            found.find_map(|(index, planned)| Some((index, find_victim(planned, &survey)?)));
         let Some((index, name)) = found else {
             return Ok(());
         };

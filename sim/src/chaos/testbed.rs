@@ -193,7 +193,10 @@ impl Testbed {
             .await?;
         self.kill(number)?;
         let mut machines = self.inner.machines.borrow_mut();
-        machines.get_mut(&number).context("no such machine")?.boot_count += 1;
+        machines
+            .get_mut(&number)
+            .context("no such machine")?
+            .boot_count += 1;
         Ok(())
     }
 
@@ -329,7 +332,9 @@ impl Testbed {
     pub(super) fn keep_logs(&self, directory: &Path) -> Result<()> {
         fs::create_dir_all(directory)?;
         for path in self.logs()? {
-            let name = path.file_name().context("the log's path has no file name")?;
+            let name = path
+                .file_name()
+                .context("the log's path has no file name")?;
             fs::copy(&path, directory.join(name))?;
         }
         let timeline = self.inner.timeline.borrow();

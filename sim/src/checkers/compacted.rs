@@ -52,7 +52,13 @@ pub fn check(
     let mut valid_refusals = ValidRefusals::default();
     let legs = chains.iter().flat_map(|chain| &chain.legs);
     for (leg, floor) in legs.filter_map(|leg| Some((leg, leg.gone?))) {
-        check_refusal(leg, floor, applied_history, history_bounds, &mut valid_refusals)?;
+        check_refusal(
+            leg,
+            floor,
+            applied_history,
+            history_bounds,
+            &mut valid_refusals,
+        )?;
     }
     Ok(valid_refusals)
 }

@@ -105,14 +105,15 @@ impl Ends {
             why,
             reason: reason.to_owned(),
         };
-        let parsed_reason = Reason::of(reason).ok_or_else(|| unjustified("for an unknown reason"))?;
+        let parsed_reason =
+            Reason::of(reason).ok_or_else(|| unjustified("for an unknown reason"))?;
         match parsed_reason {
             Reason::NeverHadLeader if self.epochs_with_leader.contains(&epoch) => {
                 Err(unjustified("which had a leader, contrary to the reason"))
             }
-            Reason::PromiseObsolete if self.newest_epoch() < Some(epoch) => {
-                Err(unjustified("but neither that epoch nor a later epoch had a leader"))
-            }
+            Reason::PromiseObsolete if self.newest_epoch() < Some(epoch) => Err(unjustified(
+                "but neither that epoch nor a later epoch had a leader",
+            )),
             Reason::Superseded if self.newest_epoch() <= Some(epoch) => {
                 Err(unjustified("but no later epoch had a leader"))
             }
@@ -134,7 +135,10 @@ mod tests {
     fn an_exit_from_a_running_cluster_is_a_violation() {
         let mut ends = Ends::default();
         ends.add(ONE, 0, false);
-        assert_eq!(ends.check("n1", ONE, NEVER_HAD_LEADER), Ok(Reason::NeverHadLeader));
+        assert_eq!(
+            ends.check("n1", ONE, NEVER_HAD_LEADER),
+            Ok(Reason::NeverHadLeader)
+        );
         ends.add(ONE, 0, true);
         for reason in ["bored", NEVER_HAD_LEADER, SUPERSEDED] {
             assert!(ends.check("n1", ONE, reason).is_err(), "{reason}");

@@ -81,7 +81,9 @@ pub fn check(
 }
 
 /// The revision up to which the newest epoch must have kept all changes.
-pub fn last_kept_revision(applied_history: &AppliedHistory) -> Option<Result<Revision, WrongInitialState>> {
+pub fn last_kept_revision(
+    applied_history: &AppliedHistory,
+) -> Option<Result<Revision, WrongInitialState>> {
     let (epoch_start, beginning) = applied_history.beginnings().last_key_value()?;
     Some(base(applied_history, *epoch_start, beginning).map(|base| base.revision))
 }

@@ -198,7 +198,9 @@ impl RequestChecker<'_> {
         let states = self.states_of(name);
         let after = states.partition_point(|version| version.at <= revision);
         let last = after.checked_sub(1).map(|last| &states[last]);
-        last.map_or((0, None), |version| (version.changed, version.content.as_deref()))
+        last.map_or((0, None), |version| {
+            (version.changed, version.content.as_deref())
+        })
     }
 
     /// Whether an epoch began with this state of an object. It is possible that no replica was seen applying this

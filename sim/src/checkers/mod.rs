@@ -115,8 +115,14 @@ pub(crate) fn judge_history(
     let lines = watches::check(&history.chains, applied_history)?;
     count("judged: requests", history.operations.len() as u64);
     count("judged: watch lines", lines as u64);
-    count("judged: objects with a second opinion", searches.orders_found);
-    count("judged: objects without a second opinion", searches.timed_out);
+    count(
+        "judged: objects with a second opinion",
+        searches.orders_found,
+    );
+    count(
+        "judged: objects without a second opinion",
+        searches.timed_out,
+    );
     Ok(())
 }
 
@@ -221,7 +227,8 @@ impl Checks {
         }
         for (machine, message) in exits {
             let id = incarnations.get(&machine);
-            let id = id.expect("an exited process stays listed until the driver starts its successor");
+            let id =
+                id.expect("an exited process stays listed until the driver starts its successor");
             let reason = self.ends.check(&machine, *id, &message)?;
             world.count(reason.name(), 1);
         }

@@ -55,7 +55,11 @@ mod tests {
             ])
         };
         let good = views_with(follower(3, &[("a", "1"), ("b", "2")]));
-        assert_eq!(check(&good), Ok(()), "a lagging replica should not be compared");
+        assert_eq!(
+            check(&good),
+            Ok(()),
+            "a lagging replica should not be compared"
+        );
         let value = check(&views_with(follower(3, &[("a", "1"), ("b", "3")])));
         let key = check(&views_with(follower(3, &[("a", "1"), ("c", "2")])));
         for diverged in [value, key] {

@@ -4,7 +4,10 @@ use super::super::fixtures::{content, history_with_changes, operation};
 use super::*;
 
 /// The result when the search found an order for the only object.
-const ONE_ORDER_FOUND: SearchCounts = SearchCounts { orders_found: 1, timed_out: 0 };
+const ONE_ORDER_FOUND: SearchCounts = SearchCounts {
+    orders_found: 1,
+    timed_out: 0,
+};
 
 fn applied_history() -> AppliedHistory {
     history_with_changes(&[

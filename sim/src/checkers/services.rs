@@ -112,7 +112,8 @@ impl Services {
         wrong: BTreeSet<WrongRule>,
         now: Duration,
     ) -> Result<(), Outdated> {
-        self.wrong_since.retain(|earlier, _| wrong.contains(earlier));
+        self.wrong_since
+            .retain(|earlier, _| wrong.contains(earlier));
         for rule in wrong {
             let since = *self.wrong_since.entry(rule.clone()).or_insert(now);
             let lasted = now.saturating_sub(since);

@@ -173,7 +173,13 @@ impl<'a> ChainChecker<'a> {
         Ok(lines)
     }
 
-    fn wrong(&self, leg: &Leg, index: usize, guarantee: Guarantee, expected: Option<Line>) -> Box<Broken> {
+    fn wrong(
+        &self,
+        leg: &Leg,
+        index: usize,
+        guarantee: Guarantee,
+        expected: Option<Line>,
+    ) -> Box<Broken> {
         Box::new(Broken {
             guarantee,
             watcher: self.chain.watcher,

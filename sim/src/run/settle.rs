@@ -159,7 +159,9 @@ fn check_initial_states(world: &World) -> turmoil::Result {
         let counter = match begun {
             StartKind::Restored => "judged: a restored state",
             StartKind::Recovered => "judged: a recovered state",
-            StartKind::RecoveredWithUncommitted => "judged: a recovered state with what was not committed",
+            StartKind::RecoveredWithUncommitted => {
+                "judged: a recovered state with what was not committed"
+            }
         };
         world.count(counter, 1);
     }

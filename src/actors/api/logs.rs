@@ -71,7 +71,8 @@ async fn open_log(
         Ok::<_, Status>((outbox, inbox, first_frame))
     };
     let opened = timeout(Duration::from_millis(OPEN_TIMEOUT_MS), opening).await;
-    let (outbox, inbox, first_frame) = opened.map_err(|_| unreachable("no answer".to_owned()))??;
+    let (outbox, inbox, first_frame) =
+        opened.map_err(|_| unreachable("no answer".to_owned()))??;
     let (chunks, stream) = mpsc::channel(CHUNKS_IN_FLIGHT_MAX);
     match first_frame {
         Some(Ok(FromListener::LogEnded(Some(status)))) => return Err(status),

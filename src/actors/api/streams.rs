@@ -184,7 +184,10 @@ pub(crate) async fn serve_stream(
         },
         Err(status) => FromPod::Refused(status),
     };
-    if let Err(error) = outbox.send_when_ready(&FromListener::Stream(last_frame)).await {
+    if let Err(error) = outbox
+        .send_when_ready(&FromListener::Stream(last_frame))
+        .await
+    {
         tracing::debug!(pod, %error, "a client disconnected");
     }
 }

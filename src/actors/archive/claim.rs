@@ -159,7 +159,10 @@ impl EpochClaims {
             let stems = stems.filter_map(|stem| stem.strip_suffix(suffix));
             stems.filter_map(|stem| stem.parse().ok()).collect()
         };
-        let (claimed, void) = (epochs_with_suffix(CLAIM_SUFFIX), epochs_with_suffix(VOID_SUFFIX));
+        let (claimed, void) = (
+            epochs_with_suffix(CLAIM_SUFFIX),
+            epochs_with_suffix(VOID_SUFFIX),
+        );
         Self {
             latest: claimed.last().copied(),
             valid: claimed.difference(&void).copied().collect(),
@@ -196,7 +199,11 @@ impl Claim {
     ///
     /// The caller has checked that the node and all its `seeds` hold no state. A live cluster can be found at its
     /// seeds. So if the checked addresses include all seeds of the claim, the claim's cluster is gone.
-    pub fn check_may_bootstrap(&self, seeds: &[String], own_address: &str) -> Result<(), ClaimRefused> {
+    pub fn check_may_bootstrap(
+        &self,
+        seeds: &[String],
+        own_address: &str,
+    ) -> Result<(), ClaimRefused> {
         let was_queried = |seed: &String| seeds.contains(seed) || seed == own_address;
         if self.seeds.iter().all(was_queried) {
             return Ok(());
@@ -414,7 +421,10 @@ mod tests {
             is_void(Formation, claimant(joined), None, true),
             "the claim should be void, because another node wrote the archived data"
         );
-        assert!(!is_void(Formation, None, None, false), "the claim should stay valid if nobody answers");
+        assert!(
+            !is_void(Formation, None, None, false),
+            "the claim should stay valid if nobody answers"
+        );
         assert!(!is_void(
             Formation,
             claimant(unjoined),

@@ -94,7 +94,9 @@ impl Archive {
             let parts = parts.and_then(|parts| parts.split_once('/'));
             parts.is_some_and(|(claim, move_id)| {
                 let move_id = move_id.parse::<u64>();
-                move_id.is_ok_and(|move_id| moves.is_obsolete(claim, move_id, now.saturating_sub(move_id)))
+                move_id.is_ok_and(|move_id| {
+                    moves.is_obsolete(claim, move_id, now.saturating_sub(move_id))
+                })
             })
         });
         for name in &obsolete {

@@ -246,7 +246,10 @@ mod tests {
         apply(&mut store, put("unbound", None));
         apply(&mut store, put("elsewhere", Some("n2")));
         let end = store.revision();
-        assert!(!was_lost(&store, "new", end + 1), "no pod should be lost before a recovery");
+        assert!(
+            !was_lost(&store, "new", end + 1),
+            "no pod should be lost before a recovery"
+        );
         begin(&mut store, 1, end, &[]);
         let first = 1 << 40;
         let cases = [

@@ -113,12 +113,14 @@ fn due_certificates<'a>(
         for (secret, hosts) in secrets_of(ingress, object) {
             // A wildcard name needs a DNS challenge, which is not supported.
             let hosts = hosts.into_iter().filter(|host| !host.starts_with('*'));
-            let due = by_secret.entry(secret.clone()).or_insert_with(|| DueCertificate {
-                secret,
-                hosts: BTreeSet::new(),
-                ingress: ingress.clone(),
-                is_renewal: false,
-            });
+            let due = by_secret
+                .entry(secret.clone())
+                .or_insert_with(|| DueCertificate {
+                    secret,
+                    hosts: BTreeSet::new(),
+                    ingress: ingress.clone(),
+                    is_renewal: false,
+                });
             due.hosts.extend(hosts);
         }
     }

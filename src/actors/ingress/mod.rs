@@ -314,7 +314,9 @@ impl IngressServer {
     fn start_proxy(&mut self, state: State, view: &View) {
         let listen = |addresses: &[SocketAddr]| {
             let mut attempts = addresses.iter().map(|address| (address, bind(*address)));
-            let first = attempts.next().expect("each option has at least one address");
+            let first = attempts
+                .next()
+                .expect("each option has at least one address");
             match first {
                 (_, Ok(listener)) => Ok(listener),
                 // The second address is the IPv4 fallback for machines without IPv6. The first error is more useful.
@@ -360,7 +362,9 @@ impl IngressServer {
         let others = view.range("nodes/");
         let mut others =
             others.filter_map(|(_, record)| serde_json::from_slice(&record.value).ok());
-        if others.any(|node: NodeMetadata| serves(&node.metadata) && host_of(&node.metadata) == host) {
+        if others
+            .any(|node: NodeMetadata| serves(&node.metadata) && host_of(&node.metadata) == host)
+        {
             // Restart the wait. When the serving node exits, its successor then has the full delay to bind the ports
             // and to announce that it serves Ingresses.
             self.ports_busy = Some((Instant::now(), false));

@@ -98,8 +98,8 @@ type EndpointsOfPorts = BTreeMap<(ObjectKey, String), Arc<[String]>>;
 /// thousands at once would block the node's thread.
 pub(super) struct Rules<'a> {
     services: &'a dyn Services,
-    path_rules: Vec<Rule>,
-    default_rules: Vec<Rule>,
+    paths: Vec<Rule>,
+    defaults: Vec<Rule>,
     /// A cache, so that all paths to the same Service port share one list of endpoints.
     endpoints: RefCell<EndpointsOfPorts>,
 }
@@ -109,23 +109,23 @@ impl<'a> Rules<'a> {
     pub(super) fn new(services: &'a dyn Services) -> Self {
         Self {
             services,
-            path_rules: Vec::new(),
-            default_rules: Vec::new(),
+            paths: Vec::new(),
+            defaults: Vec::new(),
             endpoints: RefCell::default(),
         }
     }
 
     /// The number of rules.
     pub(super) fn len(&self) -> usize {
-        self.path_rules.len() + self.default_rules.len()
+        self.paths.len() + self.defaults.len()
     }
 
     /// All rules.
     pub(super) fn into_rules(mut self) -> Vec<Rule> {
         // Among equally specific rules, the first one wins. So default backends go last, and get only the requests that
         // no other rule matches.
-        self.path_rules.append(&mut self.default_rules);
-        self.path_rules
+        self.paths.append(&mut self.defaults);
+        self.paths
     }
 
     /// Adds the rules of an Ingress.
@@ -159,7 +159,7 @@ impl<'a> Rules<'a> {
                 let route = self.route(key, &path.backend, &settings);
                 let route = access_control.apply_to(route, needs_tls(&host));
                 let (path, rewrite) = path_match(path, &settings);
-                self.path_rules.push(Rule {
+                self.paths.push(Rule {
                     host: host.clone(),
                     path,
                     rewrite,
@@ -174,7 +174,7 @@ impl<'a> Rules<'a> {
         for host in hosts {
             let route = self.route(key, backend, &settings);
             let route = access_control.apply_to(route, needs_tls(&host));
-            self.default_rules.push(Rule {
+            self.defaults.push(Rule {
                 host,
                 path: PathMatch::Prefix("/".to_owned()),
                 rewrite: None,

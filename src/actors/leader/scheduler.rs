@@ -331,7 +331,10 @@ impl Scheduler {
             }
         }
         if !requests.is_empty() {
-            requests.extend(self.filter.retain_allowed(preemption_events, self.clock.now()));
+            requests.extend(
+                self.filter
+                    .retain_allowed(preemption_events, self.clock.now()),
+            );
             self.submit.do_send(Submit(requests));
         }
     }

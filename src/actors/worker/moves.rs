@@ -404,7 +404,8 @@ impl Moves {
 
 /// The object that holds a claim's data during a move.
 fn object_name(view: &View, claim: &ObjectMeta, mark: u64) -> Result<String, String> {
-    let folder = saved_volumes_folder(view).ok_or("the cluster has no namespace kube-system yet")?;
+    let folder =
+        saved_volumes_folder(view).ok_or("the cluster has no namespace kube-system yet")?;
     let uid = claim.uid.as_deref().unwrap_or_default();
     Ok(saved_object_name(&folder, uid, mark))
 }

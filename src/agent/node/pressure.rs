@@ -197,7 +197,8 @@ fn requested(pod: &Pod, resource: Resource) -> u64 {
     let name = resource.name();
     let spec = pod.spec.as_ref();
     let requests = spec.and_then(|spec| totals(spec, Part::Requests).ok());
-    requests.and_then(|requests| requests.get(name).copied())
+    requests
+        .and_then(|requests| requests.get(name).copied())
         .unwrap_or_default()
 }
 

@@ -47,7 +47,8 @@ impl PodMachine {
         if self.is_state_known {
             self.update_terminal_phase(&assignment, step.wall);
             self.remove_stale(step);
-            if assignment.pod.metadata.deletion_timestamp.is_some() || self.terminal_phase.is_some() {
+            if assignment.pod.metadata.deletion_timestamp.is_some() || self.terminal_phase.is_some()
+            {
                 self.terminate(Some(&assignment), step);
             } else if !self.has_exclusive_lease(step) {
                 self.wait_for_lease(&assignment);
@@ -89,7 +90,11 @@ impl PodMachine {
             .or_else(|| self.phase_if_all_ended(assignment));
     }
 
-    fn phase_if_deadline_exceeded(&self, assignment: &Assignment, wall: Timestamp) -> Option<TerminalPhase> {
+    fn phase_if_deadline_exceeded(
+        &self,
+        assignment: &Assignment,
+        wall: Timestamp,
+    ) -> Option<TerminalPhase> {
         let seconds = assignment.pod.spec.as_ref()?.active_deadline_seconds?;
         let deadline = self
             .started_at

@@ -8,7 +8,7 @@ use super::super::operation::Operation;
 use super::super::render::{self, NodeInfo};
 use super::super::types::{Assignment, Limits};
 use super::{InFlight, Instance, PodMachine, StepContext};
-use crate::resource::cache::pods::{Requests, requests, pod_level_resources};
+use crate::resource::cache::pods::{Requests, pod_level_resources, requests};
 
 /// Why a resize is deferred or infeasible.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -101,7 +101,11 @@ impl PodMachine {
         if self.postponed_resize.is_some() || !current.is_running() {
             return None;
         }
-        let wanted = render::limits(container.resources.as_ref(), self.pod_level_resources.as_ref()).ok()?;
+        let wanted = render::limits(
+            container.resources.as_ref(),
+            self.pod_level_resources.as_ref(),
+        )
+        .ok()?;
         // After a restart of the agent, the runtime may not report a container's limits. A resize cannot remove limits.
         // So if the definition has no limits, the running container has no limits either.
         let actual = current.limits.or_else(|| {

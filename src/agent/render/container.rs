@@ -221,7 +221,10 @@ fn render_with_budget(
         working_dir: container.working_dir.clone().filter(|dir| !dir.is_empty()),
         mounts: volumes::mounts(context, container, &environment.values, budget)?,
         env: environment.into_pairs(),
-        limits: limits(container.resources.as_ref(), pod_level_resources(context.spec()))?,
+        limits: limits(
+            container.resources.as_ref(),
+            pod_level_resources(context.spec()),
+        )?,
         oom_score: score::oom_score(context, container),
         user: user(context, &security)?,
         non_root: must_run_as_non_root(context, &security),
@@ -393,7 +396,10 @@ mod tests {
             (with_capability(), Host),
             (main(json!({"runAsUser": 65_536})), Host),
             (main(json!({"runAsGroup": 65_536})), Host),
-            (with_container("initContainers", json!({"privileged": true})), Host),
+            (
+                with_container("initContainers", json!({"privileged": true})),
+                Host,
+            ),
         ] {
             let pod_spec = serde_json::from_value(spec.clone()).unwrap();
             assert_eq!(user_namespace(&pod_spec), expected, "{spec}");

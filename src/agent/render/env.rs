@@ -68,7 +68,11 @@ impl Budget {
     }
 
     /// Counts a string whose length is `bytes`, without the final zero byte. `description` names the string in errors.
-    fn count_string(&mut self, bytes: usize, description: fmt::Arguments<'_>) -> Result<(), ConfigError> {
+    fn count_string(
+        &mut self,
+        bytes: usize,
+        description: fmt::Arguments<'_>,
+    ) -> Result<(), ConfigError> {
         self.rendered += bytes + STRING_WORK_BYTES;
         if bytes >= STRING_BYTES_MAX {
             return Err(ConfigError::TooLong(description.to_string()));
@@ -83,7 +87,11 @@ impl Budget {
         self.subtract(POINTER_BYTES, format_args!("binary key {key:?}"))
     }
 
-    fn subtract(&mut self, bytes: usize, description: fmt::Arguments<'_>) -> Result<(), ConfigError> {
+    fn subtract(
+        &mut self,
+        bytes: usize,
+        description: fmt::Arguments<'_>,
+    ) -> Result<(), ConfigError> {
         let left = self.remaining_bytes.checked_sub(bytes);
         self.remaining_bytes = left.ok_or_else(|| ConfigError::TooMuch(description.to_string()))?;
         Ok(())

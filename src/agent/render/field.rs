@@ -67,7 +67,13 @@ pub(super) fn resource(
     let container = container.ok_or_else(|| ConfigError::Field(selector.resource.clone()))?;
     let resources = container.resources.as_ref();
     let limit = |name: &str| resources.and_then(|r| r.limits.as_ref()?.get(name).cloned());
-    let limit_of_pod = |name: &str| pod_level_resources(context.spec())?.limits.as_ref()?.get(name).cloned();
+    let limit_of_pod = |name: &str| {
+        pod_level_resources(context.spec())?
+            .limits
+            .as_ref()?
+            .get(name)
+            .cloned()
+    };
     let request = |name: &str| resources.and_then(|r| r.requests.as_ref()?.get(name).cloned());
     let (kind, name) = selector
         .resource

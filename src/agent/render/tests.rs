@@ -285,7 +285,11 @@ fn an_image_volume_is_mounted_by_image_name() {
         node: &node(),
         ips: &[],
     };
-    assert_eq!(volumes(&context).0, Ok(Vec::new()), "no volume should be written");
+    assert_eq!(
+        volumes(&context).0,
+        Ok(Vec::new()),
+        "no volume should be written"
+    );
 }
 
 #[test]

@@ -323,7 +323,9 @@ impl Demo {
         term: u64,
         report: &mut Report,
     ) -> anyhow::Result<Instant> {
-        report.lost_node.clone_from(&self.cluster.nodes[lost_index].name);
+        report
+            .lost_node
+            .clone_from(&self.cluster.nodes[lost_index].name);
         let killed_at = Instant::now();
         self.cluster.kill_process(lost_index).await?;
         self.progress

@@ -277,6 +277,10 @@ mod tests {
             sleep(VAULT_INTERVAL).await;
             assert_eq!(secured.secret(), ClusterSecret::parse(expected).ok());
         }
-        assert_eq!(cloud.borrow().vault.reads, 5, "the vault should be read once per interval");
+        assert_eq!(
+            cloud.borrow().vault.reads,
+            5,
+            "the vault should be read once per interval"
+        );
     }
 }

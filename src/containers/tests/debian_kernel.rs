@@ -108,7 +108,9 @@ mod debian_kernel {
             memory_bytes: Some(32 << 20),
             pids: None,
         };
-        node.containers().set_limits("modest", &higher_limits).unwrap();
+        node.containers()
+            .set_limits("modest", &higher_limits)
+            .unwrap();
         assert_eq!(read_cgroup_file(&node, "modest/memory.max"), "33554432");
         assert_eq!(read_cgroup_file(&node, "modest/cpu.max"), "50000 100000");
     }

@@ -216,7 +216,11 @@ fn deployment_recreate() {
     set_image(&mut world, "web:2");
     world.settle(&CONTROLLERS);
     assert_eq!(sizes(&world), ["web:1 0"]);
-    assert_eq!(world.pods().len(), 4, "the old pods should still be terminating");
+    assert_eq!(
+        world.pods().len(),
+        4,
+        "the old pods should still be terminating"
+    );
     settle_all(&mut world);
     assert_eq!(sizes(&world), ["web:1 0", "web:2 4"]);
 }

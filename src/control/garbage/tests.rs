@@ -62,7 +62,11 @@ fn gc_background_deployment() {
     assert!(world.names::<Deployment>().is_empty());
     settle(&mut world);
     assert!(world.names::<ReplicaSet>().is_empty());
-    assert_eq!(world.pods().len(), 2, "the pods should still be terminating");
+    assert_eq!(
+        world.pods().len(),
+        2,
+        "the pods should still be terminating"
+    );
     world.end_pods();
     settle(&mut world);
     assert!(world.names::<Pod>().is_empty());

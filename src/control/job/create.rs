@@ -15,7 +15,7 @@ use crate::control::pod_control::{BURST_PODS_MAX, PodControl};
 use crate::control::replicas::deletion_order;
 use crate::resource::Deletion;
 use crate::resource::cache::pods::{has_left_nothing_on_node, is_terminated, phase};
-use crate::resource::schema::json::{items, ensure_object};
+use crate::resource::schema::json::{ensure_object, items};
 
 /// The back-off after the first failure. It doubles with each failure, up to [`BACKOFF_MAX`], as in Kubernetes.
 const BACKOFF_INITIAL: Duration = Duration::from_secs(10);

@@ -53,7 +53,8 @@ pub(super) fn verdict(spec: &JobSpec, key: &ObjectKey, pod: &Pod) -> Verdict {
 
 /// Whether the pod ended for an outside reason: the pod was deleted, or its node rejected, evicted or lost it.
 pub(super) fn was_disrupted(pod: &Pod) -> bool {
-    let is_disruption_target = condition(pod, "DisruptionTarget").is_some_and(|c| c.status == "True");
+    let is_disruption_target =
+        condition(pod, "DisruptionTarget").is_some_and(|c| c.status == "True");
     let is_lost = |(_, state): (_, &ContainerStateTerminated)| {
         state.reason.as_deref() == Some("ContainerStatusUnknown")
     };

@@ -134,7 +134,11 @@ fn a_job_runs_pods_in_parallel_until_enough_pods_have_succeeded() {
             .iter()
             .any(|event| event == "Completed Job completed")
     );
-    assert_eq!(world.names::<Pod>().len(), 3, "finished pods should be kept");
+    assert_eq!(
+        world.names::<Pod>().len(),
+        3,
+        "finished pods should be kept"
+    );
 }
 
 #[test]
@@ -144,7 +148,11 @@ fn a_job_backs_off_before_each_retry_and_fails_after_the_last_retry() {
         let name = active_names(&world).remove(0);
         end_pod(&mut world, &name, 1);
         settle(&mut world);
-        assert_eq!(active_names(&world), [""; 0], "no pod should start during the back-off");
+        assert_eq!(
+            active_names(&world),
+            [""; 0],
+            "no pod should start during the back-off"
+        );
         let outcome = Jobs.reconcile(&world.cache, &key("j"), world.now, &mut world.entropy);
         assert_eq!(
             outcome.unwrap().requeue_after,
@@ -257,7 +265,11 @@ fn job_delete() {
         lose_pod(&mut world, &name);
     }
     settle(&mut world);
-    assert_eq!(world.names::<Pod>(), [""; 0], "no finalizer should keep the pods");
+    assert_eq!(
+        world.names::<Pod>(),
+        [""; 0],
+        "no finalizer should keep the pods"
+    );
 }
 
 #[test]
@@ -464,7 +476,11 @@ fn job_max_failed_indexes() {
     let name = active_by_index(&world)[&1].clone();
     end_pod(&mut world, &name, 1);
     settle(&mut world);
-    assert_eq!(active_names(&world), [""; 0], "the other pods should be stopped");
+    assert_eq!(
+        active_names(&world),
+        [""; 0],
+        "the other pods should be stopped"
+    );
     assert_eq!(conditions(&world)[1], "Failed MaxFailedIndexesExceeded");
 }
 
@@ -477,7 +493,11 @@ fn assert_success_policy(rule: Value, done: &[i32]) {
         end_pod(&mut world, &name, 0);
         settle(&mut world);
     }
-    assert_eq!(active_names(&world), [""; 0], "the other pods should be stopped");
+    assert_eq!(
+        active_names(&world),
+        [""; 0],
+        "the other pods should be stopped"
+    );
     assert_eq!(
         conditions(&world),
         ["SuccessCriteriaMet SuccessPolicy", "Complete SuccessPolicy"]

@@ -154,7 +154,8 @@ impl Ledger {
 
     /// The request that stores the ledger.
     pub fn write(&self, cache: &Cache) -> Request {
-        let text = serde_json::to_string(self).expect("a ledger has only numbers and strings, so it serializes");
+        let text = serde_json::to_string(self)
+            .expect("a ledger has only numbers and strings, so it serializes");
         let data = json!({ "month": text });
         let key = ObjectKey::new(NAMESPACE, NAME);
         if cache.get::<Partial<ConfigMap>>(&key).is_some() {

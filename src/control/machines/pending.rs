@@ -30,7 +30,8 @@ const CAPACITY_PROBLEMS: [&str; 7] = [
 pub fn waits_for_capacity(pod: &Pod) -> bool {
     let scheduled = condition(pod, "PodScheduled").filter(|condition| condition.status == "False");
     let message = scheduled.and_then(|condition| condition.message.as_deref());
-    let is_capacity_problem = |message: &str| CAPACITY_PROBLEMS.iter().any(|part| message.contains(part));
+    let is_capacity_problem =
+        |message: &str| CAPACITY_PROBLEMS.iter().any(|part| message.contains(part));
     node_name(pod).is_none() && is_active(pod) && message.is_some_and(is_capacity_problem)
 }
 

@@ -155,7 +155,11 @@ impl Fixture {
 #[test]
 fn an_evicted_machine_is_restarted_with_growing_back_off() {
     let mut fixture = fixture(&[("main", 3, 3)]);
-    assert_eq!(fixture.reconcile(true), [""; 0], "nothing should happen while all machines run");
+    assert_eq!(
+        fixture.reconcile(true),
+        [""; 0],
+        "nothing should happen while all machines run"
+    );
     fixture.set_power("main2", Power::Stopping);
     fixture.set_ready("main2", false);
     assert_eq!(fixture.reconcile(false), [""; 0], "main2 is still stopping");
@@ -236,7 +240,11 @@ fn pending_pods_start_machines_and_idle_machines_are_stopped() {
     );
     fixture.join("batch1");
     let started = fixture.reconcile(true);
-    assert_eq!(started.len(), 6, "three more machines should start, each with an Event: {started:?}");
+    assert_eq!(
+        started.len(),
+        6,
+        "three more machines should start, each with an Event: {started:?}"
+    );
     for name in ["batch2", "batch3", "batch4"] {
         fixture.join(name);
     }
@@ -259,7 +267,11 @@ fn pending_pods_start_machines_and_idle_machines_are_stopped() {
     assert!(has_notice(&fixture, "batch4") && !has_notice(&fixture, "batch3"));
     fixture.pass(30);
     fixture.voters.insert("batch4".to_owned());
-    assert_eq!(fixture.reconcile(true), [""; 0], "batch4 should keep running while it is a voter");
+    assert_eq!(
+        fixture.reconcile(true),
+        [""; 0],
+        "batch4 should keep running while it is a voter"
+    );
     fixture.voters.clear();
     assert_eq!(fixture.reconcile(true), ["-batch4"]);
     for pod in ["a", "b", "c", "d", "e"] {
@@ -284,7 +296,11 @@ fn a_started_machine_counts_as_running_before_the_cloud_shows_it() {
         "no second machine should be started"
     );
     fixture.pass(120);
-    assert_eq!(fixture.reconcile(true).len(), 2, "the start should be retried");
+    assert_eq!(
+        fixture.reconcile(true).len(),
+        2,
+        "the start should be retried"
+    );
 }
 
 /// A fixture in which the pool `batch` is an empty scale set, and one pod waits for a machine.
@@ -325,7 +341,10 @@ fn a_scale_set_grows_only_as_far_as_pods_need_even_while_the_cloud_has_no_capaci
         actions.extend(new_actions);
     }
     let count = actions.iter().filter(|item| *item == "NoCapacity").count();
-    assert!((7..=11).contains(&count), "the back-off should grow: {actions:?}");
+    assert!(
+        (7..=11).contains(&count),
+        "the back-off should grow: {actions:?}"
+    );
     // The cloud has capacity again, but no Event is written before the machine exists.
     fixture.pass(4_500);
     assert_eq!(fixture.reconcile(true), ["+batch1"]);
@@ -338,7 +357,11 @@ fn a_scale_set_grows_only_as_far_as_pods_need_even_while_the_cloud_has_no_capaci
         "batch2 has not joined yet"
     );
     fixture.pass(310);
-    assert_eq!(fixture.reconcile(true).len(), 2, "another machine should start, because batch2 never joined");
+    assert_eq!(
+        fixture.reconcile(true).len(),
+        2,
+        "another machine should start, because batch2 never joined"
+    );
 }
 
 #[test]
@@ -432,7 +455,10 @@ fn the_ledger_counts_hours_evictions_and_months_over_a_change_of_leaders() {
     stopped.insert("cloud://main2".to_owned());
     fixture.pass(1_800);
     let ledger = add(&mut fixture, 0, &stopped);
-    assert_eq!(ledger.evictions, 1, "main2 should not count, because the leader stopped it");
+    assert_eq!(
+        ledger.evictions, 1,
+        "main2 should not count, because the leader stopped it"
+    );
     assert!((ledger.cost() - 4.0).abs() < 1e-9, "{ledger:?}");
     let key = "configmaps/kube-system/kagero-machines";
     let value = fixture.world.get(key).unwrap().to_string().into();

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::{Level, Outcome, WRITER, event, pod_source};
 use crate::control::EventSource;
-use crate::control::notice::{has_moving_volume, deletion_deadline, grace_seconds};
+use crate::control::notice::{deletion_deadline, grace_seconds, has_moving_volume};
 use crate::control::patches::at_this_version;
 use crate::resource::cache::nodes::{EVICTION, eviction};
 use crate::resource::cache::pods::is_active;

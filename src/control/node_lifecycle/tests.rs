@@ -218,7 +218,10 @@ fn a_pod_becomes_ready_when_its_node_recovers_even_without_a_new_report() {
     report_conditions(&mut world, "unhealthy", &[("Ready", "True")]);
     set_ready(&mut world, "n1", "False");
     world.settle(&[&NodeLifecycle]);
-    assert_eq!(condition(&world, "healthy", "Ready")["reason"], "NodeNotReady");
+    assert_eq!(
+        condition(&world, "healthy", "Ready")["reason"],
+        "NodeNotReady"
+    );
     world.pass(Duration::from_secs(3));
     set_ready(&mut world, "n1", "True");
     world.settle(&[&NodeLifecycle]);

@@ -122,7 +122,8 @@ impl Controller for StatefulSets {
             let (_, ordinal) = parse_pod_name(&key.name)?;
             Some((ordinal, (key, pod)))
         });
-        let stateful_pods = StatefulPods::new(cache, key, set, spec, history, members.collect(), now);
+        let stateful_pods =
+            StatefulPods::new(cache, key, set, spec, history, members.collect(), now);
         let mut control = PodControl::new(WORKLOAD, key, &set.metadata, now, entropy);
         if !is_namespace_terminating(cache, &key.namespace) {
             stateful_pods.sync_claim_owners(&mut outcome);
@@ -324,7 +325,9 @@ impl<'a> StatefulPods<'a> {
     /// from before the update.
     fn create(&self, ordinal: i32, control: &mut PodControl<'_>, outcome: &mut Outcome) {
         let keeps_old_template = self.is_rolling_update() && ordinal < self.partition();
-        let old_template = keeps_old_template.then(|| history::template(self.current)).flatten();
+        let old_template = keeps_old_template
+            .then(|| history::template(self.current))
+            .flatten();
         let revision = if old_template.is_some() {
             self.current_revision_name()
         } else {

@@ -92,7 +92,11 @@ fn statefulset_ordered() {
     assert_eq!(pod["metadata"]["labels"][POD_INDEX_LABEL], "1");
     set_unready(&mut world, "db-0");
     scale(&mut world, 4);
-    assert_eq!(live_pods(&world).len(), 3, "an unready pod should block scaling up");
+    assert_eq!(
+        live_pods(&world).len(),
+        3,
+        "an unready pod should block scaling up"
+    );
     scale(&mut world, 0);
     assert_eq!(
         live_pods(&world).len(),

@@ -347,8 +347,7 @@ impl ClaimSync<'_> {
         };
         let provisioner = class.provisioner.as_str();
         if provisioner == NO_PROVISIONER {
-            let message =
-                "no persistent volume of its class is free for this claim, and the class has no provisioner";
+            let message = "no persistent volume of its class is free for this claim, and the class has no provisioner";
             return self.report_waiting(Level::Normal, "FailedBinding", message);
         }
         if annotation(&self.claim.metadata, STORAGE_PROVISIONER) != Some(provisioner) {

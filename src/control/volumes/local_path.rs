@@ -49,7 +49,9 @@ pub fn volume_name(claim: &ObjectMeta) -> String {
 pub fn folder_name(volume: &str, claim: &ObjectMeta) -> String {
     let text = |text: &Option<String>| text.clone().unwrap_or_default();
     let move_id = parse_move_id(claim, RESTORE).max(parse_move_id(claim, RECREATED_AT));
-    let move_id = move_id.map(|move_id| format!("_{move_id}")).unwrap_or_default();
+    let move_id = move_id
+        .map(|move_id| format!("_{move_id}"))
+        .unwrap_or_default();
     let (namespace, name) = (text(&claim.namespace), text(&claim.name));
     format!("{volume}_{namespace}_{name}{move_id}")
 }

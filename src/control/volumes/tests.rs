@@ -239,7 +239,10 @@ fn a_claim_whose_node_is_gone_waits_for_it() {
     world.remove("nodes//n1");
     world.delete(CLAIM, "Background");
     settle(&mut world);
-    assert!(world.get(&volume).is_none(), "deleting the claim should delete the volume");
+    assert!(
+        world.get(&volume).is_none(),
+        "deleting the claim should delete the volume"
+    );
     assert!(
         world.events.last().unwrap().starts_with("FolderLeft"),
         "{:?}",

@@ -130,7 +130,10 @@ fn finalize(
     }
     let node = folder_node(volume).unwrap_or_default();
     let is_node_gone = cache.get::<Node>(&ObjectKey::new("", node)).is_none();
-    if is_node_gone && has_finalizer(meta, FOLDER_FINALIZER) && !has_finalizer(meta, VOLUME_PROTECTION) {
+    if is_node_gone
+        && has_finalizer(meta, FOLDER_FINALIZER)
+        && !has_finalizer(meta, VOLUME_PROTECTION)
+    {
         let message = format!("Node {node} is gone; the volume's folder may still be on its disk");
         let event = events.volume_event(volume, Level::Warning, "FolderLeft", &message);
         outcome.write_with_event(local_path::remove_finalizer_request(volume), event);

@@ -42,7 +42,9 @@ impl Server {
             App::new().app_data(data.clone()).default_service(route)
         };
         let server = HttpServer::new(app).workers(1).disable_signals();
-        let server = server.bind("127.0.0.1:0").expect("loopback has a free port");
+        let server = server
+            .bind("127.0.0.1:0")
+            .expect("loopback has a free port");
         let address = server.addrs()[0];
         let running = server.run();
         let handle = running.handle();

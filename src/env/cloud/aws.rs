@@ -356,7 +356,10 @@ impl Aws {
     }
 
     /// The instances that match a query.
-    async fn describe_instances(&self, query: &[(&str, &str)]) -> Result<Vec<Instance>, CloudError> {
+    async fn describe_instances(
+        &self,
+        query: &[(&str, &str)],
+    ) -> Result<Vec<Instance>, CloudError> {
         let mut instances = Vec::new();
         let mut next: Option<String> = None;
         for _ in 0..PAGES_MAX {
@@ -388,7 +391,11 @@ async fn open_session(web: &Web, metadata: &str) -> Result<String, CloudError> {
     let request = web
         .put(&format!("{metadata}/latest/api/token"))
         .header("X-aws-ec2-metadata-token-ttl-seconds", SESSION_SECONDS);
-    Ok(web.send(request, METADATA_TIMEOUT).await?.ok_or_error()?.body)
+    Ok(web
+        .send(request, METADATA_TIMEOUT)
+        .await?
+        .ok_or_error()?
+        .body)
 }
 
 fn parse_xml<T: DeserializeOwned>(text: &str) -> Result<T, CloudError> {

@@ -481,7 +481,11 @@ impl Cloud for Gcp {
                 .web
                 .post(&url)
                 .header("Content-Type", "application/json");
-            return self.call_api(delete.body(body)).await?.ok_or_error().map(drop);
+            return self
+                .call_api(delete.body(body))
+                .await?
+                .ok_or_error()
+                .map(drop);
         }
         self.instance_action(machine, "stop")
             .await?

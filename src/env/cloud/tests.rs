@@ -253,7 +253,9 @@ async fn a_scale_set_grows_with_each_start_and_shrinks_with_a_stop() {
     for (cloud, _) in clouds(&fake).await {
         let list = async || {
             let machines = cloud.machines().await.unwrap().unwrap();
-            let in_set = machines.into_iter().filter(|machine| machine.pool == "batch");
+            let in_set = machines
+                .into_iter()
+                .filter(|machine| machine.pool == "batch");
             in_set.collect::<Vec<_>>()
         };
         let count = |machines: &[Machine], power| {
@@ -263,7 +265,11 @@ async fn a_scale_set_grows_with_each_start_and_shrinks_with_a_stop() {
         fake.state().machines = [("n1".to_owned(), (Some("main"), FakePower::On))].into();
         fake.state().scale_set_size = Some(0);
         let empty = list().await;
-        assert!(empty.iter().all(|machine| machine.power == Power::Placeholder));
+        assert!(
+            empty
+                .iter()
+                .all(|machine| machine.power == Power::Placeholder)
+        );
         assert!(empty.len() >= 5, "{empty:?}");
         let (first, second) = tokio::join!(cloud.start(&empty[0]), cloud.start(&empty[1]));
         assert_eq!((first, second), (Ok(Started::Yes), Ok(Started::Yes)));
@@ -280,7 +286,11 @@ async fn a_scale_set_grows_with_each_start_and_shrinks_with_a_stop() {
         cloud.stop(&full[0]).await.unwrap();
         let remaining = list().await;
         let counts = [Power::On, Power::Awaited].map(|power| count(&remaining, power));
-        assert_eq!(counts, [1, 0], "the machine should not be replaced: {remaining:?}");
+        assert_eq!(
+            counts,
+            [1, 0],
+            "the machine should not be replaced: {remaining:?}"
+        );
     }
 }
 
@@ -292,7 +302,9 @@ async fn a_scale_set_that_cannot_grow_says_why() {
         (fake.state().scale_set_size, fake.state().is_full) = (Some(0), true);
         let next = async || {
             let machines = cloud.machines().await.unwrap().unwrap();
-            let mut in_set = machines.into_iter().filter(|machine| machine.pool == "batch");
+            let mut in_set = machines
+                .into_iter()
+                .filter(|machine| machine.pool == "batch");
             in_set.next().unwrap()
         };
         assert_eq!(cloud.start(&next().await).await, Ok(Started::Yes));

@@ -81,7 +81,10 @@ impl Web {
         Self::from_builder(Client::builder().tls_certs_only([]), Some(handler))
     }
 
-    fn from_builder(client: ClientBuilder, handler: Option<RequestHandler>) -> Result<Self, CloudError> {
+    fn from_builder(
+        client: ClientBuilder,
+        handler: Option<RequestHandler>,
+    ) -> Result<Self, CloudError> {
         // An error means that another part of the program has already installed the same TLS provider.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let client = client

@@ -253,7 +253,12 @@ struct DnsTask {
 impl DnsTask {
     /// Serves at the pods' gateway until the runtime ends.
     async fn run(mut self) {
-        if self.names_loaded.wait_for(|is_loaded| *is_loaded).await.is_err() {
+        if self
+            .names_loaded
+            .wait_for(|is_loaded| *is_loaded)
+            .await
+            .is_err()
+        {
             return;
         }
         loop {

@@ -95,7 +95,9 @@ impl<R: Read> Archive<R> {
     /// Sets the length of the current entry's content. Zeros pad the content to a whole block.
     fn begin_content(&mut self, content_bytes: u64) -> io::Result<()> {
         let padded_bytes = content_bytes.checked_next_multiple_of(BLOCK_BYTES as u64);
-        self.padding = padded_bytes.ok_or_else(|| invalid_data("a size does not fit in 64 bits"))? - content_bytes;
+        self.padding = padded_bytes
+            .ok_or_else(|| invalid_data("a size does not fit in 64 bits"))?
+            - content_bytes;
         self.content_left = content_bytes;
         Ok(())
     }

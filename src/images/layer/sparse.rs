@@ -24,8 +24,9 @@ pub(super) fn check(size: u64, segments: &[Segment], content: u64) -> io::Result
         let next = offset
             .checked_add(*length)
             .filter(|next| *offset >= end && *next <= size);
-        end = next
-            .ok_or_else(|| invalid_data("a sparse file's segments overlap or extend past its end"))?;
+        end = next.ok_or_else(|| {
+            invalid_data("a sparse file's segments overlap or extend past its end")
+        })?;
         total_length += length; // cannot exceed `size`, because the segments do not overlap
     }
     if total_length != content {
@@ -96,7 +97,9 @@ pub(super) fn read_from_content(archive: &mut impl Read) -> io::Result<Vec<Segme
     if count > SEGMENTS_MAX {
         return Err(segment_count_error());
     }
-    let numbers: Vec<u64> = (0..count * 2).map(|_| read_number()).collect::<io::Result<_>>()?;
+    let numbers: Vec<u64> = (0..count * 2)
+        .map(|_| read_number())
+        .collect::<io::Result<_>>()?;
     let mut padding = vec![0; padding_after(bytes_read)];
     archive.read_exact(&mut padding)?;
     to_segments(&numbers)

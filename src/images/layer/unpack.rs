@@ -152,8 +152,12 @@ impl Layer {
                     .map_err(to_error)
             }
             Kind::HardLink(to) => self.link(parent, name, &path, to),
-            Kind::Directory => self.make_directory(&directory, name, entry).map_err(to_error),
-            _ => self.make_special_file(parent, name, entry).map_err(to_error),
+            Kind::Directory => self
+                .make_directory(&directory, name, entry)
+                .map_err(to_error),
+            _ => self
+                .make_special_file(parent, name, entry)
+                .map_err(to_error),
         }
     }
 

@@ -197,7 +197,9 @@ fn basic(login: Option<&Login>) -> Result<Option<HeaderValue>, ImageError> {
 fn header(text: &str) -> Result<HeaderValue, ImageError> {
     let header = HeaderValue::from_str(text);
     let mut header = header.map_err(|_| {
-        ImageError::Unauthorized("a token contains bytes that are not allowed in a header".to_owned())
+        ImageError::Unauthorized(
+            "a token contains bytes that are not allowed in a header".to_owned(),
+        )
     })?;
     header.set_sensitive(true);
     Ok(header)

@@ -189,9 +189,8 @@ async fn body(mut response: Response, bytes_max: usize) -> Result<Vec<u8>, Image
     while let Some(piece) = response.chunk().await.map_err(transport_error)? {
         if body.len() + piece.len() > bytes_max {
             let path = response.url().path();
-            let reason = format!(
-                "{path} is larger than {bytes_max} bytes, the limit for such a document"
-            );
+            let reason =
+                format!("{path} is larger than {bytes_max} bytes, the limit for such a document");
             return Err(ImageError::Corrupt(reason));
         }
         body.extend_from_slice(&piece);
@@ -239,7 +238,9 @@ async fn failure(response: Response, requested: &str) -> ImageError {
         format!("{detail} ({})", status.as_u16())
     };
     match status {
-        StatusCode::NOT_FOUND => ImageError::NotFound(format!("{host} has no {requested}: {detail}")),
+        StatusCode::NOT_FOUND => {
+            ImageError::NotFound(format!("{host} has no {requested}: {detail}"))
+        }
         StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => ImageError::Unauthorized(format!(
             "{host} refuses the credentials given for it: {detail}"
         )),

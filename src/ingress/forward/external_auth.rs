@@ -15,7 +15,7 @@ use super::{
     Client, Forwarder, normalize_host, remove_header_spellings, reply, rewrite_headers_for_backend,
 };
 use crate::State;
-use crate::bodies::{ResponseBody, ClientBody};
+use crate::bodies::{ClientBody, ResponseBody};
 use crate::path::normalize;
 use crate::table::{ExternalAuth, Route, RouteMatch};
 

@@ -62,7 +62,11 @@ pub struct Message {
 impl Message {
     /// Builds a request. `body` is the fixed-size struct that comes before the attributes. [`flags::REQUEST`] is added.
     pub fn new(kind: u16, flags: u16, body: &[u8], attributes: &Attributes) -> Self {
-        debug_assert_eq!(body.len() % 4, 0, "the body length should be a multiple of 4");
+        debug_assert_eq!(
+            body.len() % 4,
+            0,
+            "the body length should be a multiple of 4"
+        );
         Self {
             kind,
             flags: flags | flags::REQUEST,

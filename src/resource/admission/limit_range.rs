@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::quota;
 use crate::resource::cache::pods::{Part, totals};
-use crate::resource::schema::json::{items, ensure_object};
+use crate::resource::schema::json::{ensure_object, items};
 use crate::resource::schema::quantity::Quantity;
 
 /// The annotation that lists the defaults that a pod got from a LimitRange.

@@ -75,7 +75,9 @@ pub(crate) fn amount(name: &str, sum: u64) -> Quantity {
 /// An amount as Kubernetes writes it.
 pub(crate) fn text(name: &str, amount: Quantity) -> String {
     let resource = name.rsplit('/').next().unwrap_or(name);
-    let is_in_bytes = ["memory", "storage"].iter().any(|suffix| resource.ends_with(suffix));
+    let is_in_bytes = ["memory", "storage"]
+        .iter()
+        .any(|suffix| resource.ends_with(suffix));
     if (is_in_bytes || resource.contains("hugepages-")) && !name.starts_with("count/") {
         amount.bytes()
     } else {
@@ -329,14 +331,18 @@ pub(crate) fn hard(quota: &ResourceQuota) -> Amounts {
         .into_iter()
         .flatten()
         .filter(|(name, _)| is_counted(name));
-    let parsed = hard.filter_map(|(name, text)| Some((name.clone(), Quantity::parse(&text.0).ok()?)));
+    let parsed =
+        hard.filter_map(|(name, text)| Some((name.clone(), Quantity::parse(&text.0).ok()?)));
     parsed.collect()
 }
 
 /// Returns the message "must specify …" if a container of a new pod does not set a resource that the quota counts. A
 /// pod with pod-level resources (`spec.resources`) is exempt.
 pub(crate) fn missing_resources_error(hard: &Amounts, pod: &Pod) -> Option<String> {
-    let spec = pod.spec.as_ref().filter(|spec| pod_level_resources(spec).is_none())?;
+    let spec = pod
+        .spec
+        .as_ref()
+        .filter(|spec| pod_level_resources(spec).is_none())?;
     let init = spec.init_containers.iter().flatten();
     let containers: Vec<_> = spec.containers.iter().chain(init).collect();
     let mut missing = Vec::new();

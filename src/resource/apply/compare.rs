@@ -73,8 +73,10 @@ fn compare_values(before: Option<&Value>, after: Option<&Value>, form: Form<'_>)
 
 impl Comparison {
     fn insert_child(&mut self, step: &str, comparison: Self) {
-        self.removed.insert_child(step.to_owned(), comparison.removed);
-        self.written.insert_child(step.to_owned(), comparison.written);
+        self.removed
+            .insert_child(step.to_owned(), comparison.removed);
+        self.written
+            .insert_child(step.to_owned(), comparison.written);
     }
 }
 

@@ -123,7 +123,9 @@ impl<'a> Form<'a> {
                     self.member(name).add_zero_values(value);
                 }
             }
-            Value::Array(items) => items.iter_mut().for_each(|item| self.item().add_zero_values(item)),
+            Value::Array(items) => items
+                .iter_mut()
+                .for_each(|item| self.item().add_zero_values(item)),
             _ => {}
         }
     }

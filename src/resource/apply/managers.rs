@@ -213,7 +213,9 @@ impl Managers {
             return;
         }
         let own_entry = self.0.iter().find(|entry| entry.belongs_to(writer, false));
-        let mut fields = own_entry.map(|entry| entry.fields.clone()).unwrap_or_default();
+        let mut fields = own_entry
+            .map(|entry| entry.fields.clone())
+            .unwrap_or_default();
         fields.add(&written);
         self.set_owned_fields(writer, false, fields, true);
     }
@@ -305,7 +307,11 @@ impl Entry {
 
 /// The fields that an update has changed.
 fn compare_with_zero_values(before: &Value, after: &Value, form: Form<'_>) -> Comparison {
-    compare(&with_zero_values(before, form), &with_zero_values(after, form), form)
+    compare(
+        &with_zero_values(before, form),
+        &with_zero_values(after, form),
+        form,
+    )
 }
 
 /// Copies an object and adds the fields that its type always has. A null `object` means that it does not exist yet.

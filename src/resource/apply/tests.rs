@@ -118,7 +118,10 @@ fn an_update_owns_the_fields_it_changes_and_a_removed_field_has_no_owner() {
     assert_eq!(conflicts[0].owner, r#""hpa" using apps/v1"#);
     let before = managers.clone();
     managers.update(&scaled, &scaled, form(), writer("other"));
-    assert_eq!(managers, before, "an update without changes should add no manager");
+    assert_eq!(
+        managers, before,
+        "an update without changes should add no manager"
+    );
 }
 
 #[test]

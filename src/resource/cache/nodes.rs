@@ -176,7 +176,11 @@ mod tests {
             eviction(&serde_json::from_value(node).unwrap())
         };
         assert_eq!(read("0a", &notice.encode()), Some(notice.clone()));
-        assert_eq!(read("0b", &notice.encode()), None, "the notice of another incarnation should be ignored");
+        assert_eq!(
+            read("0b", &notice.encode()),
+            None,
+            "the notice of another incarnation should be ignored"
+        );
         assert_eq!(read("0a", "soon"), None);
         for time in [Timestamp::MIN, Timestamp::MAX] {
             let (mut since, mut deadline) = (notice.clone(), notice.clone());

@@ -430,7 +430,10 @@ mod tests {
         let never_started = failed_pod(status(json!({"state": {"waiting": {}}})));
         assert!(has_left_nothing_on_node(&never_started));
         let ran = failed_pod(status(json!({"containerID": "docker://1"})));
-        assert!(!has_left_nothing_on_node(&ran), "a pod that ran should have left a log");
+        assert!(
+            !has_left_nothing_on_node(&ran),
+            "a pod that ran should have left a log"
+        );
         let mut terminating = never_started.clone();
         terminating.metadata.deletion_timestamp =
             Some(serde_json::from_value(json!("2026-01-01T00:00:00Z")).unwrap());

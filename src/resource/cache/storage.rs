@@ -93,7 +93,9 @@ pub fn login_secret(volume: &PersistentVolume) -> Option<ObjectKey> {
 pub fn users<'a>(cache: &'a Cache, claim: &'a ObjectKey) -> impl Iterator<Item = &'a Arc<Pod>> {
     let pods = cache.pods_matching(&claim.namespace, super::PodSummary::has_claims);
     let pods = pods.map(|(_, pod)| pod);
-    pods.filter(|pod| node_name(pod).is_some() && claims_of(pod).any(|used| used.claim == claim.name))
+    pods.filter(|pod| {
+        node_name(pod).is_some() && claims_of(pod).any(|used| used.claim == claim.name)
+    })
 }
 
 /// The claim's phase, "" if it has none.

@@ -203,7 +203,10 @@ fn a_cache_filled_while_the_store_changes_equals_a_fresh_fill() {
             break cache;
         }
     };
-    assert!(pieces > 5, "filling should take more than 5 pieces, but took {pieces}");
+    assert!(
+        pieces > 5,
+        "filling should take more than 5 pieces, but took {pieces}"
+    );
     assert_eq!(query_all(&cache), query_all(&Cache::fill(&store.view()).0));
 }
 
@@ -273,7 +276,11 @@ fn only_pods_in_use_stay_decoded_and_query_results_do_not_change() {
             .count(),
         2_000
     );
-    assert_eq!(cache.decoded_pod_count(), 0, "reading summaries should decode no pod");
+    assert_eq!(
+        cache.decoded_pod_count(),
+        0,
+        "reading summaries should decode no pod"
+    );
     let is_even = |pod: &PodSummary| pod.labels().unwrap()["even"] == "true";
     for _ in 0..3 {
         assert_eq!(cache.pods_matching("ns0", is_even).count(), 1_000);

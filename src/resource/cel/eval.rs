@@ -65,7 +65,11 @@ impl<'a, 's> Scope<'a, 's> {
                 self.charge_lookup(&target)?;
                 Ok(Val::Bool(target.field(field).is_some()))
             }
-            Expression::Item { target, index, optional } => {
+            Expression::Item {
+                target,
+                index,
+                optional,
+            } => {
                 let (target, index) = (self.eval(target)?, self.eval(index)?);
                 self.charge_lookup(&target)?;
                 item_of(&target, &index, *optional)
@@ -154,7 +158,12 @@ impl<'a, 's> Scope<'a, 's> {
 
     fn variable(&self, name: &str) -> EvalResult<'a> {
         let known = self.variables.get(name).cloned();
-        let as_type = || TYPES.into_iter().find(|known| *known == name).map(Val::Type);
+        let as_type = || {
+            TYPES
+                .into_iter()
+                .find(|known| *known == name)
+                .map(Val::Type)
+        };
         known
             .or_else(as_type)
             .ok_or_else(|| format!("undeclared reference to '{name}'"))

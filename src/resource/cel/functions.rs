@@ -124,7 +124,9 @@ pub(super) fn call<'a>(name: &str, arguments: &[Val<'a>], steps: &mut Steps<'_>)
             call_on_text(name, text, rest, steps).or_else(|| call_on_time_string(name, text, rest))
         }
         [Val::Rights(rights), rest @ ..] => rights.call(name, rest, steps),
-        [target, rest @ ..] => call_on_list(name, target, rest).or_else(|| call_on_object(name, target, rest)),
+        [target, rest @ ..] => {
+            call_on_list(name, target, rest).or_else(|| call_on_object(name, target, rest))
+        }
     };
     let result = result.or_else(|| call_on_any(name, arguments));
     result.unwrap_or_else(|| Err(no_overload(name, &arguments.iter().collect::<Vec<_>>())))
@@ -194,7 +196,8 @@ fn call_on_any<'a>(name: &str, arguments: &[Val<'a>]) -> Option<EvalResult<'a>> 
                 [only] => only.items().unwrap_or_else(|| vec![only.clone()]),
                 values => values.to_vec(),
             };
-            min_or_max(&all, name.ends_with("greatest") || name == "max").map_or_else(type_error, Ok)
+            min_or_max(&all, name.ends_with("greatest") || name == "max")
+                .map_or_else(type_error, Ok)
         }
         "string" => text_of(first).map_or_else(type_error, |text| Ok(Val::text(text))),
         "int" => match first {

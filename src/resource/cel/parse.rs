@@ -127,7 +127,9 @@ const LOOPS: [(&str, LoopKind); 7] = [
 
 pub(super) fn parse(text: &str, memory: &mut Patterns) -> Result<Expression, CompileError> {
     let tokens = tokens(text)?;
-    memory.reserve(tokens.len() * TOKEN_BYTES).map_err(syntax_error)?;
+    memory
+        .reserve(tokens.len() * TOKEN_BYTES)
+        .map_err(syntax_error)?;
     let mut parser = Parser {
         tokens: tokens.into_iter().peekable(),
         depth: 0,
@@ -164,7 +166,9 @@ impl Parser<'_> {
             return Ok(());
         }
         let found = self.tokens.peek();
-        Err(syntax_error(format!("expected {symbol:?}, found {found:?}")))
+        Err(syntax_error(format!(
+            "expected {symbol:?}, found {found:?}"
+        )))
     }
 
     /// Counts an operator.
@@ -194,7 +198,9 @@ impl Parser<'_> {
         let operators = self.operators;
         self.depth += 1;
         if self.depth > DEPTH_MAX {
-            return Err(syntax_error(format!("may be nested at most {DEPTH_MAX} times")));
+            return Err(syntax_error(format!(
+                "may be nested at most {DEPTH_MAX} times"
+            )));
         }
         let mut expression = self.disjunction()?;
         if self.consume("?") {
@@ -431,7 +437,9 @@ impl Parser<'_> {
         let mut arguments = self.arguments(")")?;
         if name == "has" && arguments.len() == 1 {
             return match arguments.pop() {
-                Some(Expression::Field { target, field, .. }) => Ok(Expression::Has { target, field }),
+                Some(Expression::Field { target, field, .. }) => {
+                    Ok(Expression::Has { target, field })
+                }
                 _ => Err(syntax_error("has() needs a field")),
             };
         }
@@ -493,7 +501,11 @@ fn checked_call(name: String, arguments: Vec<Expression>) -> ParseResult {
     Err(CompileError::UnknownFunction(truncated(&name)))
 }
 
-fn loop_macro(kind: LoopKind, collection: Expression, mut arguments: Vec<Expression>) -> ParseResult {
+fn loop_macro(
+    kind: LoopKind,
+    collection: Expression,
+    mut arguments: Vec<Expression>,
+) -> ParseResult {
     let body = arguments.pop();
     let mut variables = arguments.into_iter();
     let first = variables.next();

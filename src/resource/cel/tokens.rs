@@ -50,7 +50,9 @@ pub(super) fn tokens(text: &str) -> Result<Vec<Token>, CompileError> {
             tokens.push(if prefix.contains('b') {
                 Token::Bytes(bytes)
             } else {
-                Token::Text(String::from_utf8(bytes).map_err(|_| syntax_error("a string is not UTF-8"))?)
+                Token::Text(
+                    String::from_utf8(bytes).map_err(|_| syntax_error("a string is not UTF-8"))?,
+                )
             });
             rest = after;
         } else if first.is_ascii_digit() {
@@ -123,7 +125,9 @@ fn parse_quoted(text: &str, raw: bool, bytes: bool) -> Result<(Vec<u8>, &str), C
             return Ok((out, after));
         }
         let mut chars = rest.chars();
-        let c = chars.next().ok_or_else(|| syntax_error("a string has no closing quote"))?;
+        let c = chars
+            .next()
+            .ok_or_else(|| syntax_error("a string has no closing quote"))?;
         if c == '\\' && !raw {
             let after = parse_escape(chars.as_str(), bytes, &mut out)?;
             rest = after;
@@ -136,7 +140,11 @@ fn parse_quoted(text: &str, raw: bool, bytes: bool) -> Result<(Vec<u8>, &str), C
 }
 
 /// Decodes the escape sequence after a backslash into `out`. Returns the rest of the input.
-fn parse_escape<'a>(text: &'a str, bytes: bool, out: &mut Vec<u8>) -> Result<&'a str, CompileError> {
+fn parse_escape<'a>(
+    text: &'a str,
+    bytes: bool,
+    out: &mut Vec<u8>,
+) -> Result<&'a str, CompileError> {
     let invalid = || syntax_error("a backslash before something that cannot be escaped");
     let kind = text.chars().next().ok_or_else(invalid)?;
     let simple = match kind {

@@ -263,7 +263,10 @@ impl<'a> Val<'a> {
             Self::Entries(entries) => {
                 let entry = |(key, value): &(Self, Self)| match key {
                     Self::Text(key) => Ok((key.to_string(), value.json()?)),
-                    other => Err(format!("a map key must be a string, not {}", other.type_name())),
+                    other => Err(format!(
+                        "a map key must be a string, not {}",
+                        other.type_name()
+                    )),
                 };
                 Value::Object(entries.iter().map(entry).collect::<Result<_, _>>()?)
             }

@@ -158,7 +158,10 @@ mod tests {
             let pattern = patterns
                 .compile(text)
                 .unwrap_or_else(|why| panic!("{text}: {why}"));
-            assert!(pattern.matches(matching) && !pattern.matches(non_matching), "{text}");
+            assert!(
+                pattern.matches(matching) && !pattern.matches(non_matching),
+                "{text}"
+            );
         }
     }
 

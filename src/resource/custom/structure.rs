@@ -251,7 +251,9 @@ impl SchemaParser {
                         child_position(pos, SchemaPosition::Items),
                     )));
                 }
-                "additionalProperties" => schema.additional = self.parse_additional(value, &at(), pos),
+                "additionalProperties" => {
+                    schema.additional = self.parse_additional(value, &at(), pos)
+                }
                 "default" => schema.default = Some(Box::new(without_zero_fraction(value))),
                 "x-kubernetes-validations" => schema.expressions = self.parse_cel(value, &at()),
                 "uniqueItems" if *value == json!(true) => {
@@ -542,7 +544,9 @@ fn is_zero(value: &Value) -> bool {
 fn is_int_or_string_rule(members: &Map<String, Value>, path: &str) -> bool {
     let last_segment = path.rsplit('.').next().unwrap_or_default();
     let ty = members.get("type").and_then(Value::as_str);
-    last_segment.starts_with("anyOf[") && members.len() == 1 && matches!(ty, Some("integer" | "string"))
+    last_segment.starts_with("anyOf[")
+        && members.len() == 1
+        && matches!(ty, Some("integer" | "string"))
 }
 
 impl Schema {
@@ -550,7 +554,9 @@ impl Schema {
     fn any_child(&self, predicate: impl Fn(&Self) -> bool) -> bool {
         let properties = self.properties.iter().map(|(_, schema)| schema);
         let other_children = [&self.items, &self.additional];
-        let other_children = other_children.into_iter().filter_map(|schema| schema.as_deref());
+        let other_children = other_children
+            .into_iter()
+            .filter_map(|schema| schema.as_deref());
         properties.chain(other_children).any(predicate)
     }
 

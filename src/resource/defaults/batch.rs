@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::template;
-use crate::resource::schema::json::{items, ensure_object, set_default};
+use crate::resource::schema::json::{ensure_object, items, set_default};
 
 /// The default number of retries of a Job.
 const BACKOFF_LIMIT: i32 = 6;
@@ -109,7 +109,10 @@ mod tests {
         job(&mut object);
         let mut defaulted_twice = object.clone();
         job(&mut defaulted_twice);
-        assert_eq!(defaulted_twice, object, "defaulting twice should change nothing");
+        assert_eq!(
+            defaulted_twice, object,
+            "defaulting twice should change nothing"
+        );
         assert_eq!(object["metadata"]["labels"], json!({"a": "b"}));
         generate_selector(&mut object);
         let mut spec = object["spec"].clone();

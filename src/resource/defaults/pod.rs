@@ -6,7 +6,7 @@
 use serde_json::{Value, json};
 
 use crate::resource::image::{self, Reference};
-use crate::resource::schema::json::{items, ensure_object, set_default};
+use crate::resource::schema::json::{ensure_object, items, set_default};
 use crate::resource::schema::quantity::Quantity;
 
 /// Mode of files from ConfigMaps, Secrets and the downward API: 0644.
@@ -217,7 +217,8 @@ mod tests {
     #[test]
     fn the_pull_policy_depends_on_the_image_tag() {
         let digest = format!("sha256:{}", "0".repeat(64));
-        let (by_digest, by_tag_and_digest) = (format!("nginx@{digest}"), format!("nginx:latest@{digest}"));
+        let (by_digest, by_tag_and_digest) =
+            (format!("nginx@{digest}"), format!("nginx:latest@{digest}"));
         let cases = [
             ("nginx", "Always"),
             ("nginx:latest", "Always"),
@@ -270,7 +271,10 @@ mod tests {
         assert_eq!(pod, expected);
         let mut defaulted_twice = pod.clone();
         spec(&mut defaulted_twice);
-        assert_eq!(defaulted_twice, pod, "defaulting twice should change nothing");
+        assert_eq!(
+            defaulted_twice, pod,
+            "defaulting twice should change nothing"
+        );
     }
 
     #[test]
@@ -290,7 +294,10 @@ mod tests {
             (json!({}), "BestEffort"),
             (json!({"requests": {"cpu": "0"}}), "BestEffort"),
             (json!({"requests": {"cpu": "1"}}), "Burstable"),
-            (json!({"limits": limits, "requests": equal_requests}), "Guaranteed"),
+            (
+                json!({"limits": limits, "requests": equal_requests}),
+                "Guaranteed",
+            ),
             (
                 json!({"limits": {"cpu": "1"}, "requests": {"cpu": "1"}}),
                 "Burstable",

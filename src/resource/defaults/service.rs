@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 
 use crate::resource::schema::json::{
-    is_non_empty_list, items, ensure_object, non_empty_str, remove, set_default,
+    ensure_object, is_non_empty_list, items, non_empty_str, remove, set_default,
 };
 
 /// The default timeout of session affinity, in seconds.
@@ -111,7 +111,10 @@ fn keep_addresses(spec: &mut Value, before: &Value) {
     const ALLOCATED_FIELDS: [&str; 4] = ["clusterIP", "clusterIPs", "ipFamilies", "ipFamilyPolicy"];
     let needs_address = |spec: &Value| spec["type"] != "ExternalName";
     if needs_address(spec) && needs_address(before) {
-        for field in ALLOCATED_FIELDS.iter().filter(|field| !before[**field].is_null()) {
+        for field in ALLOCATED_FIELDS
+            .iter()
+            .filter(|field| !before[**field].is_null())
+        {
             set_default(spec, field, before[*field].clone());
         }
     }

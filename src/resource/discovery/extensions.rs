@@ -155,7 +155,10 @@ pub fn merge(groups: &mut Vec<Value>, extension_groups: Vec<Value>) {
             groups.push(extension_group);
             continue;
         };
-        let added_versions = extension_group["versions"].as_array().cloned().unwrap_or_default();
+        let added_versions = extension_group["versions"]
+            .as_array()
+            .cloned()
+            .unwrap_or_default();
         if let Some(versions) = existing["versions"].as_array_mut() {
             versions.retain(|old| !added.iter().any(|new| new["version"] == old["version"]));
             versions.extend(added);

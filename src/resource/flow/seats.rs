@@ -149,7 +149,10 @@ impl<W> Seats<W> {
     fn can_lend(&self) -> bool {
         let (mut offered, mut borrowed) = (0, 0);
         for Level { limits, in_use, .. } in self.levels.values() {
-            offered += limits.nominal_seats.saturating_sub(*in_use).min(limits.lendable_seats);
+            offered += limits
+                .nominal_seats
+                .saturating_sub(*in_use)
+                .min(limits.lendable_seats);
             if limits.is_limited {
                 borrowed += in_use.saturating_sub(limits.nominal_seats);
             }

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::{AGE, NAME, VERBS, status, text};
 use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{age, name, text_or};
-use crate::resource::schema::json::{items, ensure_object, set_default};
+use crate::resource::schema::json::{ensure_object, items, set_default};
 use crate::resource::validate::admission;
 
 pub(super) const LIMIT_RANGE: Kind = Kind {
@@ -68,7 +68,10 @@ pub(super) const QUOTA: Kind = Kind {
     subresources: &[status("", "ResourceQuota")],
     columns: &[
         NAME,
-        text("Request", "Used / allowed amounts of requests and object counts"),
+        text(
+            "Request",
+            "Used / allowed amounts of requests and object counts",
+        ),
         text("Limit", "Used / allowed amounts of limits"),
         AGE,
     ],
@@ -93,7 +96,12 @@ fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
         });
         json!(entries.collect::<Vec<_>>().join(", "))
     };
-    vec![name(object), usage_cell(false), usage_cell(true), age(object, now)]
+    vec![
+        name(object),
+        usage_cell(false),
+        usage_cell(true),
+        age(object, now),
+    ]
 }
 
 #[cfg(test)]

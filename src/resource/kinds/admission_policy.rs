@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::{AGE, NAME, VERBS, count, status, text};
 use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{age, name, text_or};
-use crate::resource::schema::json::{items, ensure_object, set_default};
+use crate::resource::schema::json::{ensure_object, items, set_default};
 use crate::resource::validate::admission_policy as rules;
 use crate::resource::webhook::GROUP;
 

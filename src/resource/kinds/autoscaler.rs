@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::{AGE, NAME, VERBS, count, text};
 use crate::resource::kinds::row::{Kind, Rules, Subresource};
 use crate::resource::kinds::table::{age, name};
-use crate::resource::schema::json::{is_non_empty_list, ensure_object, remove, set_default};
+use crate::resource::schema::json::{ensure_object, is_non_empty_list, remove, set_default};
 use crate::resource::validate::autoscaler;
 
 const fn status(version: &'static str) -> Subresource {
@@ -123,7 +123,8 @@ fn to_v1(object: &mut Value) {
         let value = object["spec"][field].take();
         remove(&mut object["spec"], field);
         if is_non_empty_list(&value) || value.is_object() {
-            ensure_object(&mut object["metadata"], "annotations")[annotation] = value.to_string().into();
+            ensure_object(&mut object["metadata"], "annotations")[annotation] =
+                value.to_string().into();
         }
     }
     if object["status"].is_object() {

@@ -31,10 +31,7 @@ pub(super) const SIGNING_REQUEST: Kind = Kind {
         AGE,
         text("SignerName", "The signer that is asked to sign it"),
         text("Requestor", "Who created it"),
-        text(
-            "RequestedDuration",
-            "Requested validity of the certificate",
-        ),
+        text("RequestedDuration", "Requested validity of the certificate"),
         text("Condition", "The outcome of the request"),
     ],
     cells: |object, now| {
@@ -66,7 +63,10 @@ pub(super) const TRUST_BUNDLE: Kind = Kind {
     kind: "ClusterTrustBundle",
     plural: "clustertrustbundles",
     singular: "clustertrustbundle",
-    columns: &[NAME, text("SignerName", "The signer that the bundle belongs to")],
+    columns: &[
+        NAME,
+        text("SignerName", "The signer that the bundle belongs to"),
+    ],
     cells: |object, _| vec![name(object), text_or(&object["spec"]["signerName"], "")],
     fields: &[field("spec.signerName", &["/spec/signerName"])],
     rules: Rules {
@@ -124,7 +124,13 @@ pub(super) const POD_REQUEST: Kind = Kind {
         field("spec.nodeName", &["/spec/nodeName"]),
     ],
     rules: Rules {
-        default: |object| set_default(ensure_object(object, "spec"), "maxExpirationSeconds", 86_400),
+        default: |object| {
+            set_default(
+                ensure_object(object, "spec"),
+                "maxExpirationSeconds",
+                86_400,
+            )
+        },
         validate: certificates::pod_request,
         validate_update: |new, current, causes| {
             kept::immutable(new, current, &["spec"], causes);

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::{AGE, NAME, VERBS, status, text};
 use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{NONE, age, name, text_or};
-use crate::resource::schema::json::{is_non_empty_list, ensure_object, non_empty_str, set_default};
+use crate::resource::schema::json::{ensure_object, is_non_empty_list, non_empty_str, set_default};
 use crate::resource::validate::ingress;
 
 /// The maximum number of hosts that the table lists. Further hosts are only counted.

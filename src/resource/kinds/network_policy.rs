@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::{AGE, NAME, VERBS, text};
 use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{NONE, age, name};
-use crate::resource::schema::json::{is_non_empty_list, items, ensure_object, set_default};
+use crate::resource::schema::json::{ensure_object, is_non_empty_list, items, set_default};
 use crate::resource::selector;
 use crate::resource::validate::network_policy;
 

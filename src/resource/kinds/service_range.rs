@@ -46,7 +46,11 @@ pub(super) const IP_ADDRESS: Kind = Kind {
     namespaced: false,
     verbs: VERBS,
     subresources: &[],
-    columns: &[NAME, text("ParentRef", "The object that uses the address"), AGE],
+    columns: &[
+        NAME,
+        text("ParentRef", "The object that uses the address"),
+        AGE,
+    ],
     cells: |object, now| vec![name(object), json!(parent(object)), age(object, now)],
     fields: &[field("spec.parentRef.name", &["/spec/parentRef/name"])],
     rules: Rules {

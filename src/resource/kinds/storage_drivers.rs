@@ -40,7 +40,10 @@ pub(super) const CSI_DRIVER: Kind = Kind {
         bool_column("PodInfoOnMount", "Whether it gets pod details on mount"),
         bool_column("StorageCapacity", "Whether it reports its capacity"),
         text("TokenRequests", "Audiences of the pod tokens that it needs"),
-        bool_column("RequiresRepublish", "Whether mounts are repeated periodically"),
+        bool_column(
+            "RequiresRepublish",
+            "Whether mounts are repeated periodically",
+        ),
         text("Modes", "Volume lifecycle modes that it supports"),
         AGE,
     ],
@@ -178,7 +181,11 @@ pub(super) const VOLUME_ATTRIBUTES_CLASS: Kind = Kind {
     plural: "volumeattributesclasses",
     singular: "volumeattributesclass",
     short_names: &["vac"],
-    columns: &[NAME, text("DriverName", "The driver that the class is for"), AGE],
+    columns: &[
+        NAME,
+        text("DriverName", "The driver that the class is for"),
+        AGE,
+    ],
     cells: |object, now| {
         let driver = text_or(&object["driverName"], "");
         vec![name(object), driver, age(object, now)]

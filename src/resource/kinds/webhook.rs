@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::{AGE, NAME, VERBS, count};
 use crate::resource::kinds::row::{Column, Kind, Rules};
 use crate::resource::kinds::table::{age, name};
-use crate::resource::schema::json::{items, ensure_object, set_default};
+use crate::resource::schema::json::{ensure_object, items, set_default};
 use crate::resource::validate::webhook;
 use crate::resource::webhook::GROUP;
 

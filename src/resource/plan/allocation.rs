@@ -19,7 +19,7 @@ use super::super::defaults::service::{has_health_check, has_node_ports};
 use super::super::ip_range::Range;
 use super::super::kinds::registry::Row;
 use super::super::request::{Stamp, Status, names, time};
-use super::super::schema::json::{items, ensure_object};
+use super::super::schema::json::{ensure_object, items};
 use super::super::validate::Causes;
 use super::super::validate::service::family;
 use super::{Context, codec};

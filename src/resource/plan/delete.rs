@@ -338,8 +338,9 @@ fn is_unique(pod: &Value) -> bool {
     let owners = pod["metadata"]["ownerReferences"].as_array();
     let controller = owners.and_then(|all| all.iter().find(|owner| owner["controller"] == true));
     let text = |field: &Value| field.as_str().unwrap_or_default().to_owned();
-    controller
-        .is_some_and(|owner| pods::manages_unique_pods(&text(&owner["apiVersion"]), &text(&owner["kind"])))
+    controller.is_some_and(|owner| {
+        pods::manages_unique_pods(&text(&owner["apiVersion"]), &text(&owner["kind"]))
+    })
 }
 
 /// A further deletion can shorten a grace period, never extend it.

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::super::kinds::registry;
 use super::super::request::Status;
-use super::super::schema::json::{is_non_empty_list, ensure_object, non_empty_str};
+use super::super::schema::json::{ensure_object, is_non_empty_list, non_empty_str};
 use super::Context;
 
 /// Adds the overhead and the scheduling constraints of its class to a new pod.

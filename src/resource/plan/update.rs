@@ -65,8 +65,9 @@ pub(super) fn check_preconditions(
         && uid != given_uid
     {
         let uid = uid.as_str().unwrap_or_default();
-        let why =
-            format!("Precondition failed: UID in precondition: {given_uid}, UID in object meta: {uid}");
+        let why = format!(
+            "Precondition failed: UID in precondition: {given_uid}, UID in object meta: {uid}"
+        );
         return Err(Status::conflict(ctx.kind, name, &why));
     }
     let claimed = claimed_revision(ctx.kind, name, object)?;

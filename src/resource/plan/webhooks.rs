@@ -327,7 +327,8 @@ impl Context<'_> {
         let (id, uid) = answers.identify(&hook.id, &admission_request);
         if let Some(answer) = answers.answer(id) {
             let review = answer.as_ref().as_ref().ok();
-            let annotations = review.and_then(|review| review["response"]["auditAnnotations"].as_object());
+            let annotations =
+                review.and_then(|review| review["response"]["auditAnnotations"].as_object());
             for (key, text) in annotations.into_iter().flatten() {
                 let key = format!("{}/{key}", hook.name);
                 let mut notes = self.notes.borrow_mut();

@@ -110,7 +110,10 @@ mod tests {
         let workload = json!({"spec": {"template": pod}});
         assert_round_trip::<Pod>(&pod, VOLUME_POINTERS[0]);
         assert_round_trip::<DaemonSet>(&workload, VOLUME_POINTERS[1]);
-        assert_round_trip::<CronJob>(&json!({"spec": {"jobTemplate": workload}}), VOLUME_POINTERS[2]);
+        assert_round_trip::<CronJob>(
+            &json!({"spec": {"jobTemplate": workload}}),
+            VOLUME_POINTERS[2],
+        );
         assert_round_trip::<ControllerRevision>(&json!({ "data": workload }), VOLUME_POINTERS[3]);
     }
 }

@@ -118,8 +118,8 @@ fn covers(held: &Rule, wanted: &Rule) -> bool {
         held.resources.contains(wanted)
             || wildcard.is_some_and(|wildcard| held.resources.contains(&wildcard))
     };
-    let covers_resources =
-        held.resources.iter().any(|item| item == "*") || wanted.resources.iter().all(covers_resource);
+    let covers_resources = held.resources.iter().any(|item| item == "*")
+        || wanted.resources.iter().all(covers_resource);
     // In `resource_names`, `*` is an ordinary character and not a wildcard.
     let covers_name = |wanted: &String| held.resource_names.contains(wanted);
     let covers_names = held.resource_names.is_empty()

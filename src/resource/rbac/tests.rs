@@ -293,8 +293,13 @@ fn users_cannot_grant_permissions_that_they_lack() {
             .check_has_permissions(&ann, "bank", &wanted(pods.clone()))
             .is_err()
     );
-    assert!(policy.check_has_permissions(&ann, "", &wanted(pods)).is_err());
-    let with_secrets = json!({"verbs": ["get"], "apiGroups": [""], "resources": ["pods", "secrets"]});
+    assert!(
+        policy
+            .check_has_permissions(&ann, "", &wanted(pods))
+            .is_err()
+    );
+    let with_secrets =
+        json!({"verbs": ["get"], "apiGroups": [""], "resources": ["pods", "secrets"]});
     let Err(MissingPermissions::Rules(missing)) =
         policy.check_has_permissions(&ann, "shop", &wanted(with_secrets))
     else {
@@ -311,5 +316,9 @@ fn users_cannot_grant_permissions_that_they_lack() {
     // In `resourceNames`, `*` is an ordinary name and not a wildcard.
     let [.., ci] = users();
     let star_name_rule = json!({"verbs": ["get"], "apiGroups": [""], "resources": ["secrets"], "resourceNames": ["*"]});
-    assert!(policy.check_has_permissions(&ci, "shop", &wanted(star_name_rule)).is_err());
+    assert!(
+        policy
+            .check_has_permissions(&ci, "shop", &wanted(star_name_rule))
+            .is_err()
+    );
 }

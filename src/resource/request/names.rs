@@ -181,7 +181,11 @@ fn has_valid_bytes(text: &str, is_alphanumeric: fn(u8) -> bool, inner: &[u8]) ->
     let (Some(first), Some(last)) = (bytes.first(), bytes.last()) else {
         return false;
     };
-    is_alphanumeric(*first) && is_alphanumeric(*last) && bytes.iter().all(|b| is_alphanumeric(*b) || inner.contains(b))
+    is_alphanumeric(*first)
+        && is_alphanumeric(*last)
+        && bytes
+            .iter()
+            .all(|b| is_alphanumeric(*b) || inner.contains(b))
 }
 
 fn too_long(bytes_max: usize) -> String {

@@ -5,7 +5,8 @@ use serde_json::Value;
 
 /// The time without its fraction of a second.
 pub fn whole_second(time: Timestamp) -> Timestamp {
-    Timestamp::from_second(time.as_second()).expect("a valid time is still valid without its fraction")
+    Timestamp::from_second(time.as_second())
+        .expect("a valid time is still valid without its fraction")
 }
 
 /// The time as text: `2026-01-01T00:00:00Z`.
@@ -28,11 +29,13 @@ pub fn duration(seconds: i64) -> String {
     const HOUR: i64 = 60 * MINUTE;
     const DAY: i64 = 24 * HOUR;
     const YEAR: i64 = 365 * DAY;
-    let in_two_units =
-        |unit: i64, name: &str, small_unit: i64, small_name: &str| match seconds % unit / small_unit {
-            0 => format!("{}{name}", seconds / unit),
-            rest => format!("{}{name}{rest}{small_name}", seconds / unit),
-        };
+    let in_two_units = |unit: i64, name: &str, small_unit: i64, small_name: &str| match seconds
+        % unit
+        / small_unit
+    {
+        0 => format!("{}{name}", seconds / unit),
+        rest => format!("{}{name}{rest}{small_name}", seconds / unit),
+    };
     match seconds {
         ..-1 => "<invalid>".to_owned(),
         -1..0 => "0s".to_owned(),

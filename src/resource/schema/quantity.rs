@@ -47,7 +47,9 @@ impl Quantity {
         let (numerator, denominator) = parse_suffix(suffix)?;
         let whole = whole.trim_start_matches('0');
         let kept_digits = &fraction[..fraction.len().min(DIGITS_MAX - 8)];
-        let has_lost_digits = fraction[kept_digits.len()..].bytes().any(|digit| digit != b'0');
+        let has_lost_digits = fraction[kept_digits.len()..]
+            .bytes()
+            .any(|digit| digit != b'0');
         if whole.len() > DIGITS_MAX {
             return Err(QuantityError::Range);
         }

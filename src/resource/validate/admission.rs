@@ -179,7 +179,11 @@ fn check_scopes(scopes: &[&str], spec: &Value, path: &str, causes: &mut Causes) 
             "BestEffort" => *name == "pods",
             _ => POD_RESOURCES.contains(name) && !name.ends_with("ephemeral-storage"),
         };
-        if !hard.iter().filter(|name| is_standard(name)).all(is_allowed_in_scope) {
+        if !hard
+            .iter()
+            .filter(|name| is_standard(name))
+            .all(is_allowed_in_scope)
+        {
             causes.invalid(path, &value, "unsupported scope applied to resource");
         }
     }

@@ -90,7 +90,10 @@ pub(crate) fn mutating(object: &Value, causes: &mut Causes) {
             }
         };
         if !mutation[unused].is_null() {
-            causes.forbidden(format!("{path}.{unused}"), "must not be set for this patchType");
+            causes.forbidden(
+                format!("{path}.{unused}"),
+                "must not be set for this patchType",
+            );
         }
         let path = format!("{path}.{used}");
         expression(&mutation[used], &path, "expression", &variables, causes);
@@ -119,7 +122,12 @@ fn check_common_fields(spec: &Value, causes: &mut Causes) -> Vec<&'static str> {
         }
     }
     let conditions_path = "spec.matchConditions";
-    conditions::check(&spec["matchConditions"], conditions_path, &variables, causes);
+    conditions::check(
+        &spec["matchConditions"],
+        conditions_path,
+        &variables,
+        causes,
+    );
     variables.push("variables");
     for (path, variable) in each(spec, "spec", "variables") {
         let name = variable["name"].as_str().unwrap_or_default();

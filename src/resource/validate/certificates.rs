@@ -60,8 +60,12 @@ pub(crate) fn pod_request(object: &Value, causes: &mut Causes) {
         .as_array()
         .into_iter()
         .flatten();
-    let final_conditions = conditions
-        .filter(|condition| matches!(condition["type"].as_str(), Some("Issued" | "Denied" | "Failed")));
+    let final_conditions = conditions.filter(|condition| {
+        matches!(
+            condition["type"].as_str(),
+            Some("Issued" | "Denied" | "Failed")
+        )
+    });
     if final_conditions.count() > 1 {
         let detail =
             "There may be at most one condition with type \"Issued\", \"Denied\", or \"Failed\"";
@@ -168,7 +172,9 @@ pub(crate) fn pem_blocks(pem: &str, label: &str) -> Result<Vec<Vec<u8>>, String>
     let mut decoded = Vec::new();
     let mut rest = pem;
     while let Some((_, tail)) = rest.split_once("-----BEGIN ") {
-        let (kind, tail) = tail.split_once("-----").ok_or("a BEGIN line is incomplete")?;
+        let (kind, tail) = tail
+            .split_once("-----")
+            .ok_or("a BEGIN line is incomplete")?;
         if kind != label {
             return Err(format!("PEM block type must be {label}, not {kind}"));
         }

@@ -128,14 +128,21 @@ impl LeaderClient {
         let mut rounds = 0;
         while rounds < PLAN_ROUNDS_MAX {
             rounds += 1;
-            let view = self.wait_for_replica(committer, min_revision, deadline).await?;
+            let view = self
+                .wait_for_replica(committer, min_revision, deadline)
+                .await?;
             let start = *start.get_or_insert(view.revision());
             let planned = self
                 .plan((committer, deadline), &view, requests, start, replies)
                 .await?;
             fill_invalid_replies(&planned.answers, replies);
             let conflicts = self
-                .commit_plans(planned.writes, (committer, view.revision()), deadline, replies)
+                .commit_plans(
+                    planned.writes,
+                    (committer, view.revision()),
+                    deadline,
+                    replies,
+                )
                 .await?;
             if planned.answers.iter().any(|(i, _)| replies[*i].is_none()) {
                 // Some requests need no write, so no precondition checks whether `view` was stale. Their answers must
@@ -168,7 +175,8 @@ impl LeaderClient {
             if conflicts.has_deletion && committer == Committer::AnyLeader {
                 // A conflict on a deleted key does not report the revision of the deletion. Without this read, the node
                 // would plan again after every commit until it has applied the deletion.
-                min_revision = min_revision.max(self.newest_view(committer, deadline).await?.revision());
+                min_revision =
+                    min_revision.max(self.newest_view(committer, deadline).await?.revision());
             }
         }
         Ok(())
@@ -189,7 +197,8 @@ impl LeaderClient {
             Some(known) => !can_commit(known) || known.view.revision() >= min_revision,
             None => committer != Committer::AnyLeader,
         };
-        let Ok(Ok(known)) = timeout_at(deadline, self.known.wait_for(can_stop_waiting)).await else {
+        let Ok(Ok(known)) = timeout_at(deadline, self.known.wait_for(can_stop_waiting)).await
+        else {
             return Err(no_leader());
         };
         let view = known.as_ref().filter(|known| can_commit(known));
@@ -197,7 +206,11 @@ impl LeaderClient {
     }
 
     /// A view that contains every write that was acknowledged before the call.
-    async fn newest_view(&mut self, committer: Committer, deadline: Instant) -> Result<View, Status> {
+    async fn newest_view(
+        &mut self,
+        committer: Committer,
+        deadline: Instant,
+    ) -> Result<View, Status> {
         loop {
             match self.clone().read_linearizable().await {
                 Ok(view) => return Ok(view),
@@ -243,7 +256,8 @@ impl LeaderClient {
                         entropy: &mut entropy,
                         pod_security,
                     };
-                    let plan = contain(|| plan_again(&view, &requests[index], &mut stamp, start_revision));
+                    let plan =
+                        contain(|| plan_again(&view, &requests[index], &mut stamp, start_revision));
                     let plan = plan.unwrap_or_else(|error| Err(error.into()));
                     if plan
                         .as_ref()

@@ -82,7 +82,10 @@ async fn a_readers_disconnect_is_noticed_before_the_log_opens() {
     let agent = StuckAgent.start().recipient();
     let answered = answer_log(agent, open, &writer_outbox, &mut writer_inbox);
     let answered = timeout(Duration::from_secs(60), answered).await;
-    assert!(answered.is_ok(), "`answer_log` should return although the agent hangs");
+    assert!(
+        answered.is_ok(),
+        "`answer_log` should return although the agent hangs"
+    );
 }
 
 #[actix::test]

@@ -135,7 +135,10 @@ async fn a_watcher_that_is_too_many_bytes_behind_is_dropped() {
         change("configmaps/a/b", revision).await;
         assert_eq!(reading.recv().await.unwrap()[0].revision, revision);
     }
-    assert!(stuck.recv().await.is_some(), "the queued batch should arrive");
+    assert!(
+        stuck.recv().await.is_some(),
+        "the queued batch should arrive"
+    );
     assert!(stuck.recv().await.is_none(), "the watch should be closed");
     let received = quiet.try_recv();
     assert_eq!(received, Err(mpsc::error::TryRecvError::Empty));
@@ -151,7 +154,10 @@ async fn a_write_fails_at_its_deadline_if_the_known_leader_is_unreachable() {
         Duration::from_secs(60),
         service.send(Submit(vec![request()])),
     );
-    let replies = submitted.await.expect("the write should end in time").unwrap();
+    let replies = submitted
+        .await
+        .expect("the write should end in time")
+        .unwrap();
     assert_eq!(replies[0].as_ref().unwrap_err().code, 503);
     assert!(start.elapsed() < Duration::from_secs(12));
 }
@@ -171,7 +177,10 @@ async fn an_unconfirmed_leader_does_not_answer_from_its_own_state() {
     invalid.verb = Verb::Create(serde_json::json!([]));
     let submitted = service.send(Submit(vec![absent, invalid]));
     let replies = timeout(Duration::from_secs(60), submitted).await;
-    let codes = replies.expect("the write should end in time").unwrap().into_iter();
+    let codes = replies
+        .expect("the write should end in time")
+        .unwrap()
+        .into_iter();
     let codes: Vec<_> = codes.map(|reply| reply.unwrap_err().code).collect();
     assert_eq!(codes, [503, 400]);
 }
@@ -541,7 +550,11 @@ fn every_change_of_leadership_is_logged_once() {
     ];
     let mut before = None;
     for (now, lines) in steps {
-        assert_eq!(leadership_log_lines(before.as_ref(), &now), lines, "{now:?}");
+        assert_eq!(
+            leadership_log_lines(before.as_ref(), &now),
+            lines,
+            "{now:?}"
+        );
         before = Some(now);
     }
 }

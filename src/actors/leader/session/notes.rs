@@ -41,7 +41,9 @@ impl NodeSession {
                 entropy,
             ));
         }
-        let events = self.event_filter.retain_allowed(events, self.actors.clock.now());
+        let events = self
+            .event_filter
+            .retain_allowed(events, self.actors.clock.now());
         if !events.is_empty() {
             self.actors.submit.do_send(Submit(events));
         }

@@ -97,7 +97,11 @@ impl<'a> Pod<'a> {
     /// Describes who sets `securityContext.<field>` to a forbidden value, for example `pod and container "c"`.
     ///
     /// `is_forbidden` is called for every value that is set, so the caller can use it to collect the forbidden values.
-    fn describe_setters(&self, field: &str, mut is_forbidden: impl FnMut(&Value) -> bool) -> Option<String> {
+    fn describe_setters(
+        &self,
+        field: &str,
+        mut is_forbidden: impl FnMut(&Value) -> bool,
+    ) -> Option<String> {
         let mut setters = Vec::new();
         let pod_value = &self.spec["securityContext"][field];
         if !pod_value.is_null() && is_forbidden(pod_value) {
@@ -475,7 +479,8 @@ fn sysctls(pod: &Pod<'_>) -> Violation {
 }
 
 fn windows_host_process(pod: &Pod<'_>) -> Violation {
-    let setters = pod.describe_setters("windowsOptions", |options| options["hostProcess"] == true)?;
+    let setters =
+        pod.describe_setters("windowsOptions", |options| options["hostProcess"] == true)?;
     Some(violation(
         "hostProcess",
         format!("{setters} must not set securityContext.windowsOptions.hostProcess=true"),

@@ -76,7 +76,8 @@ fn baseline_forbids_the_metadata_service() {
         version: "latest".parse().unwrap(),
     };
     let annotations = json!({"kagero.dev/metadata-service": "allow"});
-    let violations_at = |level| Violations::of(rule(level), &json!({"containers": []}), &annotations);
+    let violations_at =
+        |level| Violations::of(rule(level), &json!({"containers": []}), &annotations);
     assert!(
         violations_at(Level::Baseline)
             .to_string()

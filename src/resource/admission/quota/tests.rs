@@ -73,7 +73,8 @@ fn scopes_select_pods() {
     };
     let scope = |name: &str| quota(json!({ "scopes": [name] }));
     let priority = |operator: &str, values: Value| {
-        let requirement = json!({"scopeName": "PriorityClass", "operator": operator, "values": values});
+        let requirement =
+            json!({"scopeName": "PriorityClass", "operator": operator, "values": values});
         quota(json!({"scopeSelector": {"matchExpressions": [requirement]}}))
     };
     let affinity = json!({"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [

@@ -90,7 +90,8 @@ pub(super) fn paths_of(kind: &Served<'_>) -> Vec<(String, Value)> {
     let id_suffix = format!("{scope}{}", kind.kind);
     let operations = |verbs: &[Verb], id_suffix: &str| -> Map<String, Value> {
         let verbs = verbs.iter().filter(|verb| kind.verbs.contains(&verb.name));
-        let operations = verbs.map(|verb| (verb.method.into(), operation(kind, kind, verb, id_suffix)));
+        let operations =
+            verbs.map(|verb| (verb.method.into(), operation(kind, kind, verb, id_suffix)));
         operations.collect()
     };
     let object = format!("{collection}/{{name}}");

@@ -44,7 +44,10 @@ fn the_index_names_each_group_and_version_once() {
         index_without_pods["paths"]["api/v1"], paths["api/v1"],
         "the URL must change when the served kinds change"
     );
-    assert_eq!(index_without_pods["paths"]["apis/apps/v1"], paths["apis/apps/v1"]);
+    assert_eq!(
+        index_without_pods["paths"]["apis/apps/v1"],
+        paths["apis/apps/v1"]
+    );
 }
 
 #[test]

@@ -88,7 +88,9 @@ fn operation(mut operation: Value) -> Value {
             );
         }
     }
-    let responses = translated.get_mut("responses").and_then(Value::as_object_mut);
+    let responses = translated
+        .get_mut("responses")
+        .and_then(Value::as_object_mut);
     for response in responses.into_iter().flat_map(Map::values_mut) {
         let content = response
             .as_object_mut()

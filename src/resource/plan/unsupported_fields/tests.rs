@@ -185,7 +185,10 @@ fn every_field_of_every_kind_is_supported_or_reported() {
     assert!(errors.is_empty(), "{}", errors.join("\n"));
     for types in TYPES {
         for (name, ..) in types {
-            assert!(seen.contains_key(name), "{name} is in the table, but no request uses it");
+            assert!(
+                seen.contains_key(name),
+                "{name} is in the table, but no request uses it"
+            );
         }
         assert!(types.is_sorted_by_key(|(name, ..)| *name));
     }

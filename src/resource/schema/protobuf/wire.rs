@@ -169,7 +169,9 @@ impl<'a> Reader<'a> {
 impl<'a> Scalar<'a> {
     /// Counts this value towards the limit on the number of values in a body.
     pub(super) fn count(&self) -> Result<(), DecodeError> {
-        self.meter.count_value(0).map_err(DecodeError::limit_exceeded)
+        self.meter
+            .count_value(0)
+            .map_err(DecodeError::limit_exceeded)
     }
 
     pub(super) fn varint(&self) -> Result<u64, DecodeError> {

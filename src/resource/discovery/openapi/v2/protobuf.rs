@@ -231,7 +231,8 @@ fn encode_parameter(parameter: &Value) -> Vec<u8> {
         Some("path") => (&[1, 2, 4], path_parameter_field),
         _ => (&[1, 2, 3], query_parameter_field),
     };
-    wrapper_numbers.iter()
+    wrapper_numbers
+        .iter()
         .rev()
         .fold(encode_object(parameter, fields), |message, number| {
             let mut outer = Vec::new();

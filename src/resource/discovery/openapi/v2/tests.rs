@@ -42,7 +42,12 @@ fn a_body_is_a_parameter_and_a_parameter_has_a_type() {
     );
     let patch = &item["patch"];
     let parameters = patch["parameters"].as_array().unwrap();
-    let find_parameter = |name: &str| parameters.iter().find(|parameter| parameter["name"] == name).unwrap();
+    let find_parameter = |name: &str| {
+        parameters
+            .iter()
+            .find(|parameter| parameter["name"] == name)
+            .unwrap()
+    };
     assert_eq!(find_parameter("dryRun")["type"], "string");
     assert_eq!(find_parameter("body")["in"], "body");
     assert!(patch["requestBody"].is_null());
