@@ -1,5 +1,5 @@
 //! Tests long-lived connections to a cluster. Kubectl's exec, cp, logs and port-forward reach a pod through a node that
-//! does not run it, and an operator program keeps working when the leader is lost.
+//! does not run it. An open stream and an operator program keep working when the leader is lost.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
@@ -13,6 +13,8 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use rustix::process::Signal;
+use serde_json::{Value, json};
+use tempfile::NamedTempFile;
 
 use dev::{Dev, KAGERO, STEP_TIMEOUT, is_running, signal, status_of, until};
 
@@ -29,16 +31,20 @@ spec:
     command: [sh, -c, "echo one; echo two; exec busybox httpd -f -p 127.0.0.1:PORT -h /etc"]
 "#;
 
+fn await_running(dev: &Dev, name: &str) -> Value {
+    until("the pod runs", STEP_TIMEOUT, || {
+        let pod = dev.get(&["pod", name]);
+        is_running(&pod)
+            .then_some(pod.clone())
+            .ok_or_else(|| pod["status"].to_string())
+    })
+}
+
 /// The cluster with its pod, and the context of a node that does not run it.
 fn cluster_with_pod(port: &str) -> (Dev, String) {
     let dev = Dev::start(2, "process");
     dev.kubectl_ok(&["apply", "-f", &dev.manifest(&POD.replace("PORT", port))]);
-    let pod = until("the pod runs", STEP_TIMEOUT, || {
-        let pod = dev.get(&["pod", "web"]);
-        is_running(&pod)
-            .then_some(pod.clone())
-            .ok_or_else(|| pod["status"].to_string())
-    });
+    let pod = await_running(&dev, "web");
     let other = if pod["spec"]["nodeName"] == "n1" {
         "n2"
     } else {
@@ -131,7 +137,7 @@ fn pod_exec_websocket_and_kubectl_logs() {
 #[test]
 fn ports_of_a_pod_are_forwarded() {
     let (dev, context) = cluster_with_pod("18472");
-    let stdout_file = tempfile::NamedTempFile::new().unwrap();
+    let stdout_file = NamedTempFile::new().unwrap();
     let mut forward = dev
         .kubectl_command(&["--context", &context, "port-forward", "web", ":18472"])
         .stdout(stdout_file.reopen().unwrap())
@@ -177,6 +183,94 @@ impl Drop for ChildGuard {
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
+}
+
+/// A running program whose standard input stays open.
+struct Session {
+    child: ChildGuard,
+    stdout: NamedTempFile,
+}
+
+impl Session {
+    fn start(command: &mut Command) -> Self {
+        let stdout = NamedTempFile::new().unwrap();
+        command
+            .stdin(Stdio::piped())
+            .stdout(stdout.reopen().unwrap());
+        let child = ChildGuard(command.spawn().unwrap());
+        Self { child, stdout }
+    }
+
+    fn send(&self, text: &str) {
+        let mut stdin = self.child.0.stdin.as_ref().unwrap();
+        stdin.write_all(text.as_bytes()).unwrap();
+    }
+
+    /// Returns the output so far, as an error if it does not contain `text`.
+    fn output_with(&self, text: &str) -> Result<String, String> {
+        let output = fs::read_to_string(self.stdout.path()).unwrap();
+        if output.contains(text) {
+            Ok(output)
+        } else {
+            Err(output)
+        }
+    }
+
+    fn await_exit_code(&mut self) -> Option<i32> {
+        let status = until("the program ends", STEP_TIMEOUT, || {
+            let status = self.child.0.try_wait().unwrap();
+            status.ok_or_else(|| "it still runs".to_owned())
+        });
+        status.code()
+    }
+}
+
+/// Runs a pod that does nothing on this node.
+fn run_idle_pod(dev: &Dev, name: &str, node: &str) {
+    let pod = json!({
+        "apiVersion": "v1", "kind": "Pod", "metadata": {"name": name},
+        "spec": {
+            "nodeName": node, "terminationGracePeriodSeconds": 1,
+            "containers": [{"name": "idle", "image": "any:1", "command": ["sleep", "600"]}],
+        },
+    });
+    dev.kubectl_ok(&["apply", "-f", &dev.manifest(&pod.to_string())]);
+    await_running(dev, name);
+}
+
+/// The stream goes from one follower's API to a pod on the other follower.
+#[test]
+fn a_stream_survives_the_loss_of_the_leader() {
+    let dev = Dev::start(3, "process");
+    let mut followers = dev.nodes();
+    let before = status_of(&followers[0]).unwrap();
+    followers.retain(|node| node.name != before.leader);
+    let (api_node, pod_node) = (&followers[0], &followers[1]);
+    let context = format!("kagero-dev-{}", api_node.name);
+    dev.kubectl_ok(&["config", "use-context", &context]);
+    run_idle_pod(&dev, "first", &pod_node.name);
+    let mut cat = Session::start(&mut dev.kubectl_command(&["exec", "-i", "first", "--", "cat"]));
+    cat.send("before\n");
+    until("the stream echoes", STEP_TIMEOUT, || {
+        cat.output_with("before\n")
+    });
+
+    signal(dev.node(&before.leader).pid, Signal::KILL);
+    until("a new leader is elected", STEP_TIMEOUT, || {
+        let term = status_of(api_node)?.term;
+        (term > before.term)
+            .then_some(())
+            .ok_or_else(|| format!("term {term}"))
+    });
+    // Once this pod runs, the new leader has a session with the node and has sent it its pods.
+    run_idle_pod(&dev, "second", &pod_node.name);
+    cat.send("after\n");
+    until("the stream still echoes", STEP_TIMEOUT, || {
+        cat.output_with("before\nafter\n")
+    });
+    drop(cat.child.0.stdin.take());
+    assert_eq!(cat.await_exit_code(), Some(0));
+    dev.stop();
 }
 
 /// The example in `deploy/examples` defines a custom resource. It connects to the first node, which may be the lost
