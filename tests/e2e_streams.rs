@@ -273,6 +273,43 @@ fn a_stream_survives_the_loss_of_the_leader() {
     dev.stop();
 }
 
+/// `script` gives kubectl a terminal. In the pod, `stty` fails without one.
+#[test]
+fn exec_has_a_terminal_that_follows_the_clients_size() {
+    let (dev, context) = cluster_with_pod("18473");
+    let command =
+        format!("tty; stty rows 31 cols 101; exec kubectl --context {context} exec -it web -- sh");
+    let home = tempfile::tempdir().unwrap();
+    let mut shell = Session::start(
+        Command::new("script")
+            .args(["-qec", &command, "/dev/null"])
+            .env("SHELL", "/bin/sh")
+            .env("HOME", home.path())
+            .env("KUBECONFIG", dev.kubeconfig()),
+    );
+    let printed = until("tty names kubectl's terminal", STEP_TIMEOUT, || {
+        shell.output_with("\n")
+    });
+    let client_terminal = printed.lines().next().unwrap();
+    // Sizes and input travel on different channels, so ask until the size has arrived.
+    let await_size = |size: &str| {
+        until("the pod's terminal has the size", STEP_TIMEOUT, || {
+            shell.send("stty size\n");
+            shell.output_with(size)
+        })
+    };
+    await_size("31 101\r");
+    // Only one dimension changes: stty sets each by itself, and kubectl may drop the second of two quick changes.
+    let resized = Command::new("stty")
+        .args(["-F", client_terminal, "cols", "132"])
+        .status();
+    assert!(resized.unwrap().success());
+    await_size("31 132\r");
+    shell.send("exit 7\n");
+    assert_eq!(shell.await_exit_code(), Some(7));
+    dev.stop();
+}
+
 /// The example in `deploy/examples` defines a custom resource. It connects to the first node, which may be the lost
 /// one.
 #[test]
