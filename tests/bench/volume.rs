@@ -1,5 +1,5 @@
 //! Measures how long a volume takes that follows its pods: from a folder into a folder as object store, and back into
-//! another folder.
+//! another folder. It is encrypted on the way, as in a cluster with a secret.
 //!
 //! `cargo bench --bench volume -- --dir DIR` makes 1 GB of files in DIR, and removes them. A real store adds its network.
 //! The figures are in `deploy/README.md`.
@@ -13,13 +13,20 @@
 use std::fs::{self, File};
 use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 use std::time::Instant;
 
 use anyhow::{Context, Result};
 use clap::Parser;
 use kagero::env::bucket::Bucket;
+use kagero::env::clock::SystemClock;
+use kagero::env::entropy::Entropy;
 use kagero::env::objects::Objects;
+use kagero::env::sealed::SealedObjects;
+use kagero::env::tcp::Tcp;
+use kagero::env::tls::{Secured, ServerNames};
 use kagero::env::volumes::VolumeStore;
+use kagero_trust::ClusterSecret;
 use rand::rngs::StdRng;
 use rand::{Rng, RngCore, SeedableRng};
 
@@ -70,6 +77,27 @@ fn write_files(folder: &Path, bytes: usize) -> Result<()> {
     Ok(())
 }
 
+/// Opens a folder as an object store that encrypts with a new secret.
+fn sealed_store(folder: &Path) -> Result<SealedObjects> {
+    let bucket = Bucket::open(&format!("file://{}", folder.canonicalize()?.display()))?;
+    let entropy = Entropy::from_system();
+    let secret = ClusterSecret::parse(&ClusterSecret::generate(entropy.bytes()))?;
+    // The store takes the secret from the network. No connection is opened.
+    let network = Secured::new(
+        Rc::new(Tcp),
+        &secret,
+        ServerNames::default(),
+        Rc::new(SystemClock::new()),
+        entropy.clone(),
+    )?;
+    Ok(SealedObjects::new(
+        Rc::new(bucket),
+        Rc::new(network),
+        entropy,
+        false,
+    ))
+}
+
 async fn measure(args: &Args) -> Result<()> {
     let root = tempfile::tempdir_in(&args.dir)?;
     let [source, destination] = ["here", "there"].map(|node| {
@@ -80,12 +108,12 @@ async fn measure(args: &Args) -> Result<()> {
     });
     let store_dir = root.path().join("store");
     fs::create_dir(&store_dir)?;
-    let bucket = Bucket::open(&format!("file://{}", store_dir.canonicalize()?.display()))?;
+    let store = sealed_store(&store_dir)?;
     let folder = source.make_folder("volume", None).await?;
     write_files(folder.as_ref(), args.megabytes * 1_000_000)?;
     println!("{} MB of files", args.megabytes);
     let started_at = Instant::now();
-    let bytes = bucket
+    let bytes = store
         .upload("volumes/1", source.pack_folder("volume"))
         .await?;
     println!(
@@ -94,7 +122,7 @@ async fn measure(args: &Args) -> Result<()> {
         bytes / 1_000_000
     );
     let started_at = Instant::now();
-    let pieces = bucket
+    let pieces = store
         .download("volumes/1")
         .await?
         .context("the uploaded volume is missing")?;
