@@ -1,8 +1,11 @@
 //! The calls that a write makes to external servers: admission webhooks and conversion webhooks.
 //!
-//! Planning a write is a pure function, so it cannot call a server. Instead it returns the open [`Question`]s,
-//! `actors/api/webhooks.rs` sends them, and the write is planned again with the answers ([`Answers`]). An answer is
-//! valid only for an identical question. If an object has changed meanwhile, the question differs and is sent again.
+//! Planning a write is a pure function, so the planner cannot call a server. Instead, the planner returns the requests
+//! that it needs to have sent ([`Question`]s). `actors/api/webhooks.rs` sends the questions. Then the write is planned
+//! again with the responses ([`Answers`]).
+//!
+//! An answer is valid only for an identical question. If an object has changed meanwhile, the new plan has a different
+//! question, which must be sent too.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher};
@@ -24,7 +27,7 @@ pub type Answer = Result<Value, String>;
 pub struct Question {
     /// Identifies the question within one write.
     pub id: u64,
-    /// The server to send it to.
+    /// The server that receives the request.
     pub server: Server,
     /// The body.
     pub body: Value,
@@ -37,8 +40,8 @@ pub struct Question {
 pub struct Server {
     /// The server's address.
     pub address: Address,
-    /// The authorities that may have signed its certificate, as PEM. If empty, the machine's trusted authorities are
-    /// used.
+    /// The certificate authorities that may have signed the server's certificate, as PEM. If this is empty, the
+    /// authorities that the machine trusts are used.
     pub ca_bundle: Vec<u8>,
 }
 
@@ -83,7 +86,7 @@ impl Server {
         }
     }
 
-    /// Its address for messages.
+    /// The server's URL, for use in messages.
     pub fn url(&self) -> String {
         match &self.address {
             Address::Url(url) => url.clone(),
@@ -105,8 +108,8 @@ pub(crate) fn decode_base64(text: &Value) -> Vec<u8> {
     decoded.unwrap_or_default()
 }
 
-/// The answers that a write has received so far, plus the time and the random seed. These two must be the same each
-/// time the write is planned. Otherwise a new object would have a different UID in each question.
+/// The answers that a write has received so far, plus the time and the random seed. The time and the seed must be the
+/// same whenever the write is planned. Otherwise a new object would have a different UID in each question.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answers {
     /// The time at which the write was first planned.
@@ -127,15 +130,16 @@ impl Answers {
     }
 
     /// Adds an answer.
-    pub fn add(&mut self, question: u64, answer: Answer) {
-        self.by_question.insert(question, Arc::new(answer));
+    pub fn add(&mut self, question_id: u64, answer: Answer) {
+        self.by_question.insert(question_id, Arc::new(answer));
     }
 
-    pub(crate) fn answer(&self, question: u64) -> Option<Arc<Answer>> {
-        self.by_question.get(&question).cloned()
+    pub(crate) fn answer(&self, question_id: u64) -> Option<Arc<Answer>> {
+        self.by_question.get(&question_id).cloned()
     }
 
-    /// The id of a question, and the UID that its answer must have. `server` distinguishes the webhooks.
+    /// Returns the id of a question, and the UID that the answer must contain. `server` is a name for the webhook, so
+    /// that the same body gets different ids for different webhooks.
     pub(crate) fn identify(&self, server: &str, body: &Value) -> (u64, String) {
         let id = self.id(server, body);
         (id, uuid::Uuid::from_u64_pair(self.seed, id).to_string())
@@ -158,7 +162,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_is_for_one_question_of_one_write() {
+    fn an_answer_matches_only_the_same_server_body_and_seed() {
         let mut answers = Answers::new(Timestamp::UNIX_EPOCH, 7);
         let (body, server) = (json!({"a": 1}), "hook");
         let id = answers.id(server, &body);

@@ -1,8 +1,8 @@
 //! [`MetricQuery`]: builds the requests for metrics that autoscalers need from other API servers, and parses the
 //! responses. The metrics change all the time, so they are never stored.
 //!
-//! These are Kubernetes' groups `custom.metrics.k8s.io` and `external.metrics.k8s.io`, which programs such as
-//! prometheus-adapter and KEDA register as APIServices.
+//! The metrics come from the API groups `custom.metrics.k8s.io` and `external.metrics.k8s.io`. Programs such as
+//! prometheus-adapter and KEDA register these groups as APIServices.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ pub struct MetricQuery {
 /// What a metric describes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Subject {
-    /// The pods that this label selector finds: one value for each.
+    /// The pods that match this label selector. The metric has one value for each pod.
     Pods(String),
     /// One object.
     Object {
@@ -56,7 +56,7 @@ pub struct Reading {
     pub millis: u64,
 }
 
-/// The maximum number of values in a response. They are kept in memory.
+/// The maximum number of values in a response. The limit exists because the values are kept in memory.
 const READINGS_MAX: usize = 5_000;
 /// The values of a metric, or why they are unknown.
 pub type Readings = Result<Arc<[Reading]>, String>;
@@ -64,7 +64,7 @@ pub type Readings = Result<Arc<[Reading]>, String>;
 pub type OutsideMetrics = Arc<BTreeMap<MetricQuery, Readings>>;
 
 impl MetricQuery {
-    /// The server that has the metric, and the path and query of the request for it.
+    /// Returns the server that provides the metric, and the URL path (with query string) at which to request the metric.
     pub fn server_and_path(&self, view: &View) -> Result<(Extension, String), String> {
         let (api, versions): (_, &[&str]) = match self.subject {
             Subject::External => ("external", &["v1beta1"]),
@@ -88,22 +88,22 @@ impl MetricQuery {
                 kind,
                 name,
             } => {
-                let found = AnyKind::of_type(view, api_version, kind);
-                let found = found.ok_or_else(|| format!("there is no {kind} of {api_version}"))?;
-                vec![found.row().prefix(), name.clone()]
+                let subject_kind = AnyKind::of_type(view, api_version, kind);
+                let subject_kind = subject_kind.ok_or_else(|| format!("there is no {kind} of {api_version}"))?;
+                vec![subject_kind.row().prefix(), name.clone()]
             }
             Subject::External => Vec::new(),
         };
         let mut url = Url::parse("https://metrics").map_err(|error| error.to_string())?;
         if let Ok(mut path) = url.path_segments_mut() {
-            let start = [
+            let path_prefix = [
                 "apis",
                 &group,
                 &server.version,
                 "namespaces",
                 &self.namespace,
             ];
-            path.extend(start).extend(parts).push(&self.metric);
+            path.extend(path_prefix).extend(parts).push(&self.metric);
         }
         let (label_selector, metric_selector) = match &self.subject {
             Subject::Pods(selector) => (selector.as_str(), self.selector.as_str()),
@@ -132,7 +132,7 @@ impl MetricQuery {
                 "the metrics API returned more than {READINGS_MAX} values"
             ));
         }
-        let reading = |item: &Value| {
+        let parse_reading = |item: &Value| {
             let value = item["value"].as_str().unwrap_or_default();
             let value = Quantity::parse(value).map_err(|error| {
                 format!("the metrics API sent a value that is no quantity: {error}")
@@ -145,7 +145,7 @@ impl MetricQuery {
         };
         let readings = items
             .iter()
-            .map(reading)
+            .map(parse_reading)
             .collect::<Result<Vec<_>, String>>()?;
         match (&self.subject, readings.len()) {
             (_, 0) => Err("the metrics API returned no values".to_owned()),

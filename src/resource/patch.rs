@@ -18,7 +18,7 @@ use super::schema::document;
 /// Why a patch cannot be applied. [`PatchError::code`] is the HTTP status that Kubernetes uses for it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PatchError {
-    /// The patch does not have its declared format.
+    /// The patch is not valid in the format that its content type declares.
     #[error("error decoding patch: {0}")]
     Malformed(String),
     /// An object in a patched list lacks the key by which the list is merged.
@@ -32,9 +32,9 @@ pub enum PatchError {
     /// A patch directive has an invalid value.
     #[error("invalid patch directive at {path:?}: {reason}")]
     BadDirective {
-        /// The path, e.g. `spec.template`; "" at the top.
+        /// The path of the directive, e.g. `spec.template`. The path is "" at the top level.
         path: String,
-        /// What is wrong with it.
+        /// What is wrong with the directive.
         reason: String,
     },
     /// The patch is valid but does not fit the current object: a `test` failed, or a path does not exist.
@@ -67,8 +67,8 @@ impl PatchError {
 
 /// Applies a patch to `current` and returns the new object.
 ///
-/// `ty` is `None` for kinds without a type (custom resources). They do not support strategic merge patches, as in
-/// Kubernetes.
+/// `ty` is the object's type in the built-in schema. Custom resources have no such type, so their `ty` is `None`. As in
+/// Kubernetes, custom resources do not support strategic merge patches.
 pub fn apply(
     ty: Option<&Type>,
     current: &Value,
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn the_result_is_an_object() {
+    fn a_patch_whose_result_is_not_an_object_is_refused() {
         let patch = json!([{"op": "replace", "path": "", "value": 1}]);
         let pod = schema::root("v1", "Pod");
         assert_eq!(

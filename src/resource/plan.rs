@@ -1,9 +1,8 @@
-//! Plans all writes of the API. From a request and a view of the store, it builds the transactions and the reply to
-//! send after the commit.
+//! Plans all writes of the API. The planner takes a request and a view (a snapshot) of the store. It returns the
+//! transactions to commit, and the reply to send after the commit.
 //!
-//! Every transaction compares the revision of each object that it read in order to change it. A creation also compares
-//! the revision of its namespace, so an object can never appear in a namespace that is absent or terminating at the
-//! commit.
+//! A transaction commits only if each object that it changes still has the revision that the planner read. A creation
+//! also requires an unchanged namespace, so an object never appears in a namespace that is absent or terminating.
 //!
 //! `metadata.managedFields` is stored only for objects that were written with server-side apply (`managed_fields.rs`).
 
@@ -68,16 +67,15 @@ pub use delete::{FOREGROUND, ORPHAN};
 pub use subresources::scale_of;
 pub use webhooks::may_need_webhooks;
 
-/// Estimated work for deleting a whole collection, which may read thousands of objects, and for a patch that copies.
+/// The result of [`work_bytes`] for expensive requests, such as deleting a collection of thousands of objects.
 pub const COLLECTION_WORK_BYTES: usize = 1 << 20;
-/// This many operations of a JSON patch that shift list elements take about as long as planning the patch without them.
+/// This many list insertions or removals in a JSON patch double the time that planning the patch takes.
 const SHIFTS_PER_PLAN: usize = 16;
 /// The maximum size of an object that a client stores, in bytes. It equals etcd's limit, which Kubernetes' clients
 /// expect.
 const OBJECT_BYTES_MAX: usize = 3 << 19;
-/// Extra bytes that the control plane may add to an object. Without them, a status that does not fit would be retried
-/// for ever, or never stored. The largest pod status takes 900 KB: the most containers, all with the longest image
-/// names.
+/// Extra bytes that the control plane may add to an object. Without this reserve, the status of a large object could
+/// never be stored. The largest status takes 900 KB: a pod with the most containers and the longest image names.
 const STATUS_RESERVE_BYTES: usize = 1 << 20;
 
 /// Plans a write against a view.
@@ -91,8 +89,8 @@ pub fn plan(view: &View, request: &Request, stamp: &mut Stamp<'_>) -> Result<Pla
 
 /// Plans a write again because another write changed an object in between. `first_revision` is the revision of the first plan.
 ///
-/// A request for a whole collection ignores objects created after `first_revision`. Otherwise it could delete an object a second
-/// time, after a client has created it again.
+/// Deleting a collection skips objects created after `first_revision`. Otherwise the retry could delete an object that
+/// a client has created again in the meantime.
 ///
 /// # Errors
 /// As [`plan`].
@@ -109,8 +107,8 @@ pub fn plan_again(
     Err(Status::awaiting_webhook())
 }
 
-/// The external calls, such as to webhooks, that must be answered before a write can be planned. Empty if it can be
-/// planned now.
+/// Returns the webhook calls that must be answered before a write can be planned. The list is empty if the write can
+/// be planned now.
 ///
 /// # Errors
 /// As [`plan`], if the write fails regardless of the answers.
@@ -135,10 +133,10 @@ fn plan_with_questions(
     let questions = RefCell::default();
     let plan = match &request.options.heard {
         // Use the same time and random numbers in each attempt, so that the stored answers still match the questions.
-        Some(heard) => {
-            let mut entropy = StdRng::seed_from_u64(heard.seed);
+        Some(answers) => {
+            let mut entropy = StdRng::seed_from_u64(answers.seed);
             let mut stamp = Stamp {
-                now: heard.now,
+                now: answers.now,
                 entropy: &mut entropy,
                 pod_security: stamp.pod_security,
             };
@@ -168,7 +166,7 @@ fn plan_once(
         questions,
         needs_webhook_call: Cell::new(false),
         steps: Steps::for_objects(match &request.verb {
-            // A whole collection gets only ten times the budget of one object.
+            // Deleting a collection gets ten times the evaluation budget of one object, however many objects it has.
             Verb::DeleteCollection { .. } => 10,
             _ => 1,
         }),
@@ -217,8 +215,8 @@ fn plan_verb(ctx: &Context<'_>, stamp: &mut Stamp<'_>) -> Result<Plan, Status> {
     }
 }
 
-/// Estimates how many bytes planning a request reads: the request's body and its object. The caller uses this to
-/// separate short work from long work. A whole collection counts as long.
+/// Estimates the work of planning a request, as the number of bytes read: the request's body and the stored object.
+/// The caller uses the estimate to tell cheap requests from expensive ones.
 pub fn work_bytes(view: &View, request: &Request) -> usize {
     let body_bytes = match &request.verb {
         // A few bytes of patch can copy an object many times.
@@ -232,12 +230,12 @@ pub fn work_bytes(view: &View, request: &Request) -> usize {
     // Even a small custom object may be expensive, depending on its schema.
     let is_custom = matches!(kind, Some(AnyKind::Custom(_)));
     // An admission policy may be expensive too. Policies do not apply to Kagero's internal writes.
-    let is_admitted = !request.is_internal() || request.options.heard.is_some();
-    let needs_cel_evaluation = is_admitted
+    let is_subject_to_admission = !request.is_internal() || request.options.heard.is_some();
+    let needs_cel_evaluation = is_subject_to_admission
         && kind
             .as_ref()
             .is_some_and(|kind| webhooks::needs_cel_evaluation(view, request, &kind.row()));
-    // A namespace's new PodSecurity level is compared with all of its pods.
+    // Writing a Namespace may change its PodSecurity level, which is then checked against all pods of the namespace.
     let is_long = is_custom
         || needs_cel_evaluation
         || ["customresourcedefinitions", "namespaces"].contains(&&*resource.plural);
@@ -257,7 +255,7 @@ pub fn work_bytes(view: &View, request: &Request) -> usize {
     bytes + bytes * count_shifts(&request.verb) / SHIFTS_PER_PLAN
 }
 
-/// The total size of the quotas and LimitRanges in the request's namespace. Each write there reads them.
+/// The total size of the quotas and LimitRanges in the request's namespace. Each write in the namespace reads them.
 fn admission_bytes(view: &View, request: &Request) -> usize {
     let Some(namespace) = &request.namespace else {
         return 0;
@@ -265,8 +263,8 @@ fn admission_bytes(view: &View, request: &Request) -> usize {
     let kinds = ["limitranges", "resourcequotas"].into_iter();
     let lengths = kinds.map(|kind| {
         let prefix = format!("{kind}/{namespace}/");
-        let all = view.range(&prefix);
-        all.map(|(_, record)| record.value.len()).sum::<usize>()
+        let records = view.range(&prefix);
+        records.map(|(_, record)| record.value.len()).sum::<usize>()
     });
     lengths.sum()
 }
@@ -329,7 +327,7 @@ struct Context<'a> {
     first_revision: Revision,
     /// The questions that must be answered before the request can be planned.
     questions: &'a RefCell<Vec<Question>>,
-    /// Whether a webhook must be called although the request was not prepared for webhook calls.
+    /// Whether a webhook must be called, but the request has no `options.heard` to hold the webhook's answer.
     needs_webhook_call: Cell<bool>,
     /// The remaining evaluation budget for policies and match conditions.
     steps: Steps,
@@ -383,8 +381,8 @@ impl<'a> Context<'a> {
         })
     }
 
-    /// The user who sent the request, or `None` if that user may do everything. Kagero's own components have no groups
-    /// and no limits.
+    /// The user who sent the request, or `None` if that user may do everything. Administrators may do everything, and
+    /// so may Kagero's own components, which are recognized by having no groups.
     fn limited_user(&self) -> Option<User> {
         let user = User {
             name: self.request.user.clone(),
@@ -462,8 +460,8 @@ impl<'a> Context<'a> {
         check_size(value.len(), self.bytes_max(&stored))?;
         let revision = stored.revision;
         let before = self.view.get(&stored.key);
-        let (changed, stored_value) = match self.kind.rules.custom {
-            // A write that changes nothing may still convert the object to another storage version, or keep a default.
+        let (is_changed, stored_value) = match self.kind.rules.custom {
+            // Even if the client changed nothing, the stored bytes may change: by a new storage version or a new default.
             Some(_) => {
                 let value = conversion::encode_for_store(self, object, &value)?;
                 (before.is_none_or(|before| before.value != value), value)
@@ -478,7 +476,7 @@ impl<'a> Context<'a> {
             }],
         };
         let reply = reply(200, value, Some(Splice::Committed));
-        let transactions = changed.then_some(transaction).into_iter().collect();
+        let transactions = is_changed.then_some(transaction).into_iter().collect();
         Ok(self.finish(transactions, reply, Some(revision), !is_conditional))
     }
 
@@ -497,8 +495,8 @@ impl<'a> Context<'a> {
         read_by_all::check(self, object, before, causes);
     }
 
-    /// The maximum size of an object that replaces `stored`, in bytes. An object that is already above the limit for
-    /// clients can still be made smaller. It can also be deleted, although that adds a deletion timestamp.
+    /// The maximum size of an object that replaces `stored`, in bytes. If `stored` is already above the limit for
+    /// clients, a client may still shrink it. A client may also delete it, although that adds a deletion timestamp.
     fn bytes_max(&self, stored: &Stored) -> usize {
         let is_delete = matches!(
             self.request.verb,
@@ -530,7 +528,7 @@ impl<'a> Context<'a> {
         self.finish(vec![transaction], reply, Some(revision), !is_conditional)
     }
 
-    /// Removes the transaction if this is a dry run. The reply then has the unchanged revision.
+    /// Builds the plan. A dry run gets no transactions. If nothing is written, the reply has the revision `current`.
     fn finish(
         &self,
         mut transactions: Vec<Transaction>,

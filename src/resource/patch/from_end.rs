@@ -1,13 +1,13 @@
 //! Negative indexes in JSON patches: in Kubernetes `-1` is a list's last element, `-2` the one before it.
 //!
-//! RFC 6902 has no negative indexes, and neither has the crate that applies patches. So they are replaced by positive
-//! ones first.
+//! RFC 6902 has no negative indexes, and the crate `json_patch` does not support them. So this module replaces each
+//! negative index by a positive index before the operation is applied.
 
 use json_patch::PatchOperation;
 use json_patch::jsonptr::{Pointer, PointerBuf, Token};
 use serde_json::Value;
 
-/// Replaces the negative indexes in the operation's paths, for this document.
+/// Replaces the negative indexes in the operation's paths, using the lengths of the lists in `document`.
 pub(super) fn resolve(document: &Value, operation: &mut PatchOperation) {
     let resolve_path = |path: &mut PointerBuf, is_insert: bool| {
         if path.as_str().contains("/-") {
@@ -32,10 +32,13 @@ pub(super) fn resolve(document: &Value, operation: &mut PatchOperation) {
     }
 }
 
-/// `is_insert` is true if the last step of the path is a place to insert; then `-1` is the place after the last element. An
-/// index outside the list is left unchanged, so that the error shows the path.
+/// Returns `path` with its negative indexes replaced by positive indexes.
+///
+/// `is_insert` says that the path points to where a new element is inserted. In that case, `-1` at the end of the path
+/// means "after the last element". An index outside the list is left unchanged, so that the error shows the path that
+/// the client sent.
 fn with_positive_indexes(document: &Value, path: &Pointer, is_insert: bool) -> PointerBuf {
-    let last = path.count() - 1;
+    let last_position = path.count() - 1;
     let mut value = Some(document);
     let mut tokens = Vec::new();
     for (position, token) in path.tokens().enumerate() {
@@ -44,7 +47,7 @@ fn with_positive_indexes(document: &Value, path: &Pointer, is_insert: bool) -> P
             let from_end = step
                 .strip_prefix('-')
                 .and_then(|from_end| from_end.parse().ok());
-            let length = list.len() + usize::from(is_insert && position == last);
+            let length = list.len() + usize::from(is_insert && position == last_position);
             let index = from_end
                 .filter(|from_end| *from_end > 0)
                 .and_then(|from_end| length.checked_sub(from_end));

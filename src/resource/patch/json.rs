@@ -1,7 +1,7 @@
 //! JSON patch (RFC 6902), with limits.
 //!
-//! Each operation is checked before it is applied, because a document that is nested too deeply must never exist: even
-//! dropping it would overflow the stack.
+//! Each operation is checked against the limits before it is applied. Checking afterwards would be too late: if a
+//! document is nested too deeply, even dropping the document overflows the stack.
 
 use json_patch::jsonptr::Pointer;
 use json_patch::{AddOperation, Patch, PatchErrorKind, PatchOperation};
@@ -27,21 +27,21 @@ pub(super) fn apply(current: &Value, patch: &Value) -> Result<Value, PatchError>
     let mut work = Work::default();
     for (index, operation) in patch.0.iter_mut().enumerate() {
         from_end::resolve(&patched, operation);
-        allow_missing_member(&patched, operation);
+        allow_missing_field(&patched, operation);
         work.add(&patched, operation).map_err(|why| {
             let path = truncated(operation.path().as_str());
             PatchError::TooLarge(format!("operation {index}: {path}: {why}"))
         })?;
-        // No rollback is needed after a failure, because the copy is then discarded.
+        // No rollback is needed after a failure, because `patched` is only a copy and is then discarded.
         json_patch::patch_unsafe(&mut patched, std::slice::from_ref(operation))
-            .map_err(|error| rejected(index, operation, &error.kind))?;
+            .map_err(|error| rejection_error(index, operation, &error.kind))?;
     }
     Ok(patched)
 }
 
-/// Kubernetes lets `replace` set a member that does not exist, and lets `copy` read one as `null`. RFC 6902 forbids
-/// both, but users' patches rely on it.
-fn allow_missing_member(document: &Value, operation: &mut PatchOperation) {
+/// Rewrites two kinds of operations into `add`: a `replace` of a missing field, and a `copy` from a missing field
+/// (which copies `null`). RFC 6902 forbids both operations, but Kubernetes allows them and users' patches rely on them.
+fn allow_missing_field(document: &Value, operation: &mut PatchOperation) {
     let is_missing = |path: &Pointer| {
         let parent = path.parent();
         let parent = parent.and_then(|parent| parent.resolve(document).ok());
@@ -69,20 +69,20 @@ struct Work {
 impl Work {
     /// Adds the work of one operation on this document. The error names the limit that is exceeded.
     fn add(&mut self, document: &Value, operation: &PatchOperation) -> Result<(), String> {
-        let placed = match operation {
+        let written_value = match operation {
             PatchOperation::Add(add) => Some(&add.value),
             PatchOperation::Replace(replace) => Some(&replace.value),
             PatchOperation::Move(r#move) => r#move.from.resolve(document).ok(),
             PatchOperation::Copy(copy) => copy.from.resolve(document).ok(),
             PatchOperation::Remove(_) | PatchOperation::Test(_) => None,
         };
-        let size = placed.map(Size::of).unwrap_or_default();
+        let size = written_value.map(Size::of).unwrap_or_default();
         self.placed_values += size.values;
         self.shifted_elements += shifted_elements(document, operation);
         if matches!(operation, PatchOperation::Copy(_)) {
             self.copied_bytes += size.bytes;
         }
-        if placed.is_some() && operation.path().count() + size.depth > DEPTH_MAX {
+        if written_value.is_some() && operation.path().count() + size.depth > DEPTH_MAX {
             return Err(format!(
                 "Too deep: may be in at most {DEPTH_MAX} lists and objects"
             ));
@@ -112,7 +112,7 @@ impl Work {
     }
 }
 
-/// The maximum number of list elements that the operation moves.
+/// An upper bound on the number of list elements whose position the operation changes.
 fn shifted_elements(document: &Value, operation: &PatchOperation) -> usize {
     let list_len = |path: &Pointer| {
         let parent = path
@@ -130,7 +130,7 @@ fn shifted_elements(document: &Value, operation: &PatchOperation) -> usize {
     }
 }
 
-fn rejected(index: usize, operation: &PatchOperation, kind: &PatchErrorKind) -> PatchError {
+fn rejection_error(index: usize, operation: &PatchOperation, kind: &PatchErrorKind) -> PatchError {
     let path = truncated(operation.path().as_str());
     let reason = match kind {
         PatchErrorKind::TestFailed => format!("testing value {path} failed"),
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn replace_adds_only_the_last_missing_member() {
+    fn replace_and_copy_allow_a_missing_field_but_not_a_missing_parent() {
         let replace = |path: &str| json!([{"op": "replace", "path": path, "value": 1}]);
         let current = json!({"a": {}, "b": []});
         let patched = apply(&current, &replace("/a/new")).unwrap();
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_path_is_named() {
+    fn the_error_names_a_missing_path() {
         let patch = json!([{"op": "remove", "path": "/spec/none"}]);
         let error = apply(&json!({"spec": {}}), &patch).unwrap_err();
         assert_eq!(
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn moved_list_items_are_bounded() {
+    fn a_patch_that_shifts_too_many_list_elements_is_refused() {
         let current = json!({"a": vec![1; 1_000_000]});
         let prepend = json!({"op": "add", "path": "/a/0", "value": 1});
         let patch = Value::Array(vec![prepend; 11]);
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn copies_of_copies_are_bounded() {
+    fn a_patch_that_copies_too_many_bytes_is_refused() {
         let copy = |n: usize| json!({"op": "copy", "from": "/a", "path": format!("/a/{n}")});
         let patch = Value::Array((0..40).map(copy).collect());
         assert_eq!(

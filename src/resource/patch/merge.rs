@@ -1,10 +1,10 @@
-//! Merge patch (RFC 7386): objects merge, `null` deletes, everything else replaces.
+//! Merge patch (RFC 7386): objects are merged, `null` deletes a field, and any other value replaces the old value.
 
 use serde_json::Value;
 
 use super::PatchError;
 
-/// Applies a merge patch. Unlike the RFC, and like Kubernetes, a patch must be an object.
+/// Applies a merge patch. As in Kubernetes, the patch must be an object, although the RFC allows any value.
 pub(super) fn apply(current: &Value, patch: &Value) -> Result<Value, PatchError> {
     if !patch.is_object() {
         return Err(PatchError::Malformed(
@@ -23,7 +23,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn objects_merge_nulls_delete_lists_replace() {
+    fn objects_are_merged_nulls_delete_fields_and_lists_are_replaced() {
         let current = json!({"metadata": {"labels": {"a": "1", "b": "2"}}, "list": [1, 2]});
         let patch =
             json!({"metadata": {"labels": {"a": null, "c": "3"}}, "list": [3], "absent": null});
@@ -32,7 +32,7 @@ mod tests {
     }
 
     #[test]
-    fn a_patch_is_an_object() {
+    fn a_patch_that_is_not_an_object_is_refused() {
         let error = apply(&json!({}), &json!([1])).unwrap_err();
         assert_eq!(error.code(), 400);
     }

@@ -1,8 +1,11 @@
 //! Strategic merge patch: a merge patch that can merge lists, by the rules in the schema table.
 //!
-//! Follows Kubernetes' design notes ("strategic merge patch", "preserve order in strategic merge patch"), and its API
-//! server where the notes say nothing. For example, the first object with the merge key is patched; so a patch cannot
-//! address two container ports with the same number and different protocols.
+//! This module follows Kubernetes' design notes ("strategic merge patch", "preserve order in strategic merge patch").
+//! Where the notes say nothing, this module behaves like Kubernetes' API server.
+//!
+//! The elements of a list are matched by a field called the merge key, such as a container's `name`. If several
+//! elements have the same value in that field, only the first is patched. So a patch cannot tell apart two container
+//! ports with the same number and different protocols.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -111,15 +114,15 @@ fn merge_field(
             let merge_key = field.and_then(|field| field.merge.key());
             Value::Array(merge_list(old, new, merge_key, inner_type(shape), path)?)
         }
-        // If the current value is absent or has another type, the patch's value is used as it is, even if two objects
-        // have the same merge key.
+        // If the current value is absent or has another type, the patch's value is used without merging. List elements
+        // with the same merge key then stay separate.
         (_, other) => without_directives(other),
     };
     current.insert(key.to_owned(), merged);
     Ok(())
 }
 
-/// The type of the objects in a field; for a map of objects, the type of its values.
+/// The type of a field that holds one object or a list of objects. `None` for a map.
 fn inner_type(shape: Option<Shape>) -> Option<&'static Type> {
     match shape? {
         shape @ (Shape::One(_) | Shape::List(_)) => shape.object(),
@@ -137,7 +140,7 @@ fn merge_list(
     let Some(key) = merge_key else {
         return Ok(merge_scalars(current, patch));
     };
-    let (mut kept, mut deleted, mut should_replace) = (Vec::new(), BTreeSet::new(), false);
+    let (mut elements_to_merge, mut deleted, mut should_replace) = (Vec::new(), BTreeSet::new(), false);
     for element in patch {
         let Value::Object(object) = element else {
             let reason = format!(
@@ -151,11 +154,11 @@ fn merge_list(
             Directive::Delete => {
                 deleted.insert(merge_id(element, key)?);
             }
-            Directive::Merge => kept.push((merge_id(element, key)?, object)),
+            Directive::Merge => elements_to_merge.push((merge_id(element, key)?, object)),
         }
     }
     if should_replace {
-        let items = kept
+        let items = elements_to_merge
             .iter()
             .map(|(_, object)| object_without_directives(object).into());
         return Ok(replacement_list(items.collect(), key));
@@ -163,8 +166,8 @@ fn merge_list(
     let mut merged = current;
     merged.retain(|old| !deleted.contains(&element_id(old, Some(key))));
     let mut client_order = BTreeMap::new();
-    for (rank, (id, _)) in kept.iter().enumerate() {
-        client_order.entry(id.clone()).or_insert(rank);
+    for (client_position, (id, _)) in elements_to_merge.iter().enumerate() {
+        client_order.entry(id.clone()).or_insert(client_position);
     }
     let order = ElementOrder {
         name: "",
@@ -174,7 +177,7 @@ fn merge_list(
     };
     let mut positions = order.server_order.clone();
     let mut patch_count = BTreeMap::new();
-    for (id, object) in kept {
+    for (id, object) in elements_to_merge {
         let patch_count: &mut usize = patch_count.entry(id.clone()).or_default();
         *patch_count += 1;
         if *patch_count > PATCH_SAME_ELEMENT_MAX {
@@ -194,7 +197,7 @@ fn merge_list(
     Ok(order.sort(merged))
 }
 
-/// The elements that replace a list. Elements with the same key are moved next to each other, but not merged.
+/// Builds the new list for `$patch: replace`. Elements with the same key are moved next to each other, but not merged.
 fn replacement_list(items: Vec<Value>, key: &'static str) -> Vec<Value> {
     let order = ElementOrder {
         name: "",
@@ -222,7 +225,8 @@ fn merge_scalars(mut current: Vec<Value>, patch: &[Value]) -> Vec<Value> {
     order.sort(current)
 }
 
-/// Identifies an element of a merged list, as JSON: the value of its merge key, or the scalar itself.
+/// Identifies an element of a merged list. For an object, the id is the value of its merge key, as JSON. For a scalar,
+/// the id is the scalar itself, as JSON.
 type Id = String;
 
 fn element_id(item: &Value, merge_key: Option<&str>) -> Id {
@@ -256,12 +260,13 @@ fn first_positions(list: &[Value], merge_key: Option<&str>) -> BTreeMap<Id, usiz
     positions
 }
 
-/// `$retainKeys`: removes all members that are not named, for objects of which only one member may be set.
+/// Applies `$retainKeys`: removes all fields that the directive does not list. Clients use the directive for objects in
+/// which only one of several fields may be set, such as the source of a volume.
 fn retain_keys(current: &mut Object, patch: &Object, path: &Path) -> Result<(), PatchError> {
     let Some(value) = patch.get(RETAIN_KEYS) else {
         return Ok(());
     };
-    let names = strings(value)
+    let names = string_set(value)
         .ok_or_else(|| bad_directive(path, format!("{RETAIN_KEYS} is a list of field names")))?;
     let unlisted = patch.iter().find(|(key, value)| {
         !is_directive(key) && !value.is_null() && !names.contains(key.as_str())
@@ -295,8 +300,8 @@ fn delete_from_list(
     Ok(())
 }
 
-/// The order of a merged list, by a `$setElementOrder` directive or by the patch itself. Elements that the client knows get the
-/// client's order; the others stay where they were.
+/// The order of a merged list. The order comes from a `$setElementOrder` directive, or from the list in the patch.
+/// Elements that the client knows get the client's order. The other elements stay where they were.
 struct ElementOrder<'a> {
     name: &'a str,
     merge_key: Option<&'static str>,
@@ -335,13 +340,13 @@ fn element_orders<'a>(
 }
 
 impl ElementOrder<'_> {
-    fn rank(&self, item: &Value) -> Option<usize> {
+    fn client_position(&self, item: &Value) -> Option<usize> {
         self.client_order
             .get(&element_id(item, self.merge_key))
             .copied()
     }
 
-    fn position(&self, item: &Value) -> Option<usize> {
+    fn server_position(&self, item: &Value) -> Option<usize> {
         self.server_order
             .get(&element_id(item, self.merge_key))
             .copied()
@@ -357,8 +362,8 @@ impl ElementOrder<'_> {
                 let id = element_id(element, self.merge_key);
                 match element.get(PATCH) {
                     None => order.any(|next| element_id(next, self.merge_key) == id),
-                    Some(what) if what == "delete" => true,
-                    // As in Kubernetes, another directive may not come after the last element of the order.
+                    Some(directive) if directive == "delete" => true,
+                    // As in Kubernetes, a directive other than `delete` may not come after the last element of the order.
                     Some(_) => order.peek().is_some(),
                 }
             });
@@ -375,18 +380,19 @@ impl ElementOrder<'_> {
         Ok(())
     }
 
-    /// Sorts the list. An element that only the server has is placed before the first of the client's elements that
-    /// followed it. Elements with the same key all move to the position of the first of them.
+    /// Sorts the list into the client's order. An element that the client does not know is placed before the first
+    /// known element that followed it in the server's list. Elements with the same key are grouped at the position of
+    /// the first element with that key.
     fn sort(&self, list: Vec<Value>) -> Vec<Value> {
         let mut sorted = Vec::with_capacity(list.len());
         let (mut ordered, mut server_only): (Vec<_>, Vec<_>) =
-            list.into_iter().partition(|item| self.rank(item).is_some());
-        ordered.sort_by_cached_key(|item| self.rank(item));
-        server_only.sort_by_cached_key(|item| self.position(item));
+            list.into_iter().partition(|item| self.client_position(item).is_some());
+        ordered.sort_by_cached_key(|item| self.client_position(item));
+        server_only.sort_by_cached_key(|item| self.server_position(item));
         let mut server_only = server_only.into_iter().peekable();
         for item in ordered {
-            let position = self.position(&item);
-            while let Some(other) = server_only.next_if(|other| self.position(other) < position) {
+            let position = self.server_position(&item);
+            while let Some(other) = server_only.next_if(|other| self.server_position(other) < position) {
                 sorted.push(other);
             }
             sorted.push(item);
@@ -396,7 +402,7 @@ impl ElementOrder<'_> {
     }
 }
 
-fn strings(value: &Value) -> Option<BTreeSet<&str>> {
+fn string_set(value: &Value) -> Option<BTreeSet<&str>> {
     value.as_array()?.iter().map(Value::as_str).collect()
 }
 
@@ -407,7 +413,7 @@ fn is_directive(key: &str) -> bool {
         || key.starts_with(SET_ELEMENT_ORDER)
 }
 
-/// A patch's value as a normal value: without nulls, directives, and elements that are only a directive.
+/// Converts a value from a patch into a value to store: removes nulls, directives, and list elements with `$patch`.
 fn without_directives(value: &Value) -> Value {
     match value {
         Value::Object(map) => Value::Object(object_without_directives(map)),

@@ -11,14 +11,14 @@ use crate::resource::schema::json::{is_non_empty_list, items, non_empty_str};
 
 /// The ConfigMap in each namespace that holds the CA certificate of the API server.
 pub const ROOT_CA: &str = "kube-root-ca.crt";
-/// The annotation on the `ServiceCIDR` `kubernetes` that marks a cluster which issues tokens. That object exists before
-/// the first namespace, so it can be checked for every pod.
+/// An annotation that says that the cluster issues ServiceAccount tokens. The annotation is on the `ServiceCIDR` named
+/// `kubernetes`, because that object is created before the first namespace, and so before any pod.
 pub const TOKENS_ANNOTATION: &str = "kagero.dev/makes-tokens";
 const MOUNT_PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 /// The prefix of the volume's name.
 const VOLUME_PREFIX: &str = "kube-api-access-";
 
-/// Adds the pull secrets and the token volume of its ServiceAccount to a new pod.
+/// Gives a new pod the pull secrets and the token volume of the pod's ServiceAccount.
 pub(super) fn apply_service_account(ctx: &Context<'_>, pod: &mut Value, stamp: &mut Stamp<'_>) {
     if ctx.kind.kind != "Pod" {
         return;
@@ -50,11 +50,11 @@ fn read_object(
 }
 
 fn issues_tokens(ctx: &Context<'_>) -> bool {
-    let range = read_object(ctx, "networking.k8s.io", "servicecidrs", None, "kubernetes");
-    range.is_some_and(|range| range["metadata"]["annotations"][TOKENS_ANNOTATION] == "true")
+    let service_cidr = read_object(ctx, "networking.k8s.io", "servicecidrs", None, "kubernetes");
+    service_cidr.is_some_and(|service_cidr| service_cidr["metadata"]["annotations"][TOKENS_ANNOTATION] == "true")
 }
 
-/// Mounts the volume in each container that has no other mount at that path.
+/// Adds the token volume, and mounts it in each container that has no other mount at [`MOUNT_PATH`].
 fn mount_token(spec: &mut Value, stamp: &mut Stamp<'_>) {
     // A webhook may have added a container to a pod that has the volume already.
     let mut volumes = spec["volumes"].as_array().into_iter().flatten();
@@ -141,11 +141,11 @@ mod tests {
     #[test]
     fn serviceaccount_automount_optout() {
         let mut world = world(true);
-        for (account, by_account) in [("silent", true), ("yes", true), ("no", false)] {
+        for (account, account_automount) in [("silent", true), ("yes", true), ("no", false)] {
             for automount in [None, Some(true), Some(false)] {
                 let spec = pod(&mut world, account, automount);
                 let mount = &spec["containers"][0]["volumeMounts"][0];
-                let expected = automount.unwrap_or(by_account);
+                let expected = automount.unwrap_or(account_automount);
                 assert_eq!(
                     mount["mountPath"] == MOUNT_PATH,
                     expected,
@@ -156,8 +156,8 @@ mod tests {
         }
     }
 
-    /// The added fields must already have their defaults. Otherwise each later update of the pod would also change its
-    /// spec, and be rejected.
+    /// The token volume must be added with all its default values. Otherwise a later update of the pod would fill in
+    /// those defaults. That would change the pod's spec, so the update would be rejected.
     #[test]
     fn a_pod_with_a_token_can_be_labelled() {
         let mut world = world(true);
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_gets_what_its_account_has() {
+    fn a_pod_gets_the_pull_secrets_and_token_of_its_account() {
         let mut with_tokens = world(true);
         let spec = pod(&mut with_tokens, "yes", None);
         assert_eq!(spec["imagePullSecrets"], json!([{"name": "registry"}]));

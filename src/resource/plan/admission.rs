@@ -1,8 +1,9 @@
 //! Enforces the LimitRanges, the ResourceQuotas and the PodSecurity level of the request's namespace.
 //!
-//! A write adds its usage to `status.used` of each quota in its own transaction, which requires that the quota has not
-//! changed. So if two writes do not fit together, only one is committed, whichever nodes planned them. A controller
-//! subtracts the usage of deleted objects under the same condition. So the usage never exceeds the quota.
+//! The transaction that writes an object also adds the object's usage to `status.used` of each quota. The transaction
+//! commits only if the quota has not changed since the write was planned. So two concurrent writes cannot both use the
+//! rest of a quota, even if different nodes planned them. A controller subtracts the usage of deleted objects, also
+//! only if the quota has not changed. As a result, the usage never exceeds the quota.
 
 use bytes::Bytes;
 use jiff::Timestamp;
@@ -23,7 +24,7 @@ use super::super::validate::Causes;
 use super::{Context, codec};
 use crate::store::{Compare, Operation, Revision, Transaction, View};
 
-/// The maximum number of pods that are checked against a namespace's new level, as in Kubernetes.
+/// The maximum number of pods that are checked against a namespace's new PodSecurity level, as in Kubernetes.
 const PODS_CHECKED_MAX: usize = 3_000;
 
 /// Applies the defaults of the namespace's LimitRanges to the containers of a new pod.
@@ -36,38 +37,38 @@ pub(super) fn set_defaults(ctx: &Context<'_>, object: &mut Value) -> Result<(), 
     Ok(())
 }
 
-/// Refuses a new pod, or a claim, that breaks one of the namespace's LimitRanges.
+/// Refuses a pod or a PersistentVolumeClaim that violates one of the namespace's LimitRanges.
 fn check_limits(ctx: &Context<'_>, object: &Value) -> Result<(), Status> {
     let check = match ctx.kind.kind {
-        "Pod" => faults_of_pod,
-        "PersistentVolumeClaim" => faults_of_claim,
+        "Pod" => pod_violations,
+        "PersistentVolumeClaim" => claim_violations,
         _ => return Ok(()),
     };
     for (_, range) in all_in_namespace::<LimitRange>(ctx, "limitranges")? {
-        let faults = check(&range, object)?;
-        let why = match faults.as_slice() {
+        let violations = check(&range, object)?;
+        let why = match violations.as_slice() {
             [] => continue,
-            [fault] => fault.clone(),
-            faults => format!("[{}]", faults.join(", ")),
+            [violation] => violation.clone(),
+            violations => format!("[{}]", violations.join(", ")),
         };
         return Err(forbidden(ctx, object, &why));
     }
     Ok(())
 }
 
-fn faults_of_pod(range: &LimitRange, object: &Value) -> Result<Vec<String>, Status> {
+fn pod_violations(range: &LimitRange, object: &Value) -> Result<Vec<String>, Status> {
     let spec: PodSpec = deserialize(&object["spec"])?;
     Ok(limit_range::pod_violations(range, &spec))
 }
 
-fn faults_of_claim(range: &LimitRange, object: &Value) -> Result<Vec<String>, Status> {
+fn claim_violations(range: &LimitRange, object: &Value) -> Result<Vec<String>, Status> {
     let claim: PersistentVolumeClaim = deserialize(object)?;
     Ok(limit_range::claim_violations(range, &claim))
 }
 
 /// Checks a namespace's PodSecurity labels if they have changed. Returns warnings about existing pods that the new
 /// level would reject.
-fn check_labels(
+fn check_pod_security_labels(
     ctx: &Context<'_>,
     object: &Value,
     current: Option<&Value>,
@@ -133,8 +134,8 @@ fn check_security(
         );
         return Err(forbidden(ctx, object, &why));
     }
-    let warned = violations_of(policy.warn);
-    Ok(warned.map(|violations| {
+    let warn_violations = violations_of(policy.warn);
+    Ok(warn_violations.map(|violations| {
         format!(
             "would violate PodSecurity \"{}\": {violations}",
             policy.warn
@@ -142,8 +143,9 @@ fn check_security(
     }))
 }
 
-/// Whether a change adds the annotation that lets a pod reach the cloud's metadata service. The annotation takes effect
-/// when the pod's sandbox starts, and the pod's creator can delay that start.
+/// Whether a change adds the annotation that lets a pod reach the cloud's metadata service. Such a change must be
+/// checked even for an existing pod. The annotation takes effect when the pod's sandbox starts, and the pod's creator
+/// can delay that start until the annotation is added.
 fn gains_metadata_access(object: &Value, current: &Value) -> bool {
     let annotation = |object: &Value| object["metadata"]["annotations"][METADATA_SERVICE].clone();
     !annotation(object).is_null() && annotation(object) != annotation(current)
@@ -152,8 +154,8 @@ fn gains_metadata_access(object: &Value, current: &Value) -> bool {
 /// The quota updates and warnings of an admitted write.
 #[derive(Debug, Default)]
 pub(super) struct Admitted {
-    /// The updates of the quotas that the write uses.
-    charged: Vec<(Compare, Operation)>,
+    /// The updates of the quotas that count the written object.
+    quota_updates: Vec<(Compare, Operation)>,
     /// Whether the object is a quota that is new or now counts different resources.
     needs_recount: bool,
     /// Warnings for the client.
@@ -163,7 +165,7 @@ pub(super) struct Admitted {
 impl Admitted {
     /// Adds the quota updates to the transaction that writes the object. Returns the warnings for the client.
     pub(super) fn add_to(self, ctx: &Context<'_>, transactions: &mut [Transaction]) -> Vec<String> {
-        super::add_changes(transactions, self.charged);
+        super::add_changes(transactions, self.quota_updates);
         if let Some(transaction) = transactions.first_mut().filter(|_| self.needs_recount) {
             touch_namespace(ctx, transaction);
         }
@@ -171,11 +173,12 @@ impl Admitted {
     }
 }
 
-/// Checks a valid object against the namespace's LimitRanges, quotas and PodSecurity level; `current` is the stored one
-/// that it replaces. Only new objects, and changed Services, claims and resized pods, can use more than before.
+/// Checks a valid object against the namespace's LimitRanges, quotas and PodSecurity level. `current` is the stored
+/// version of the object, if any. Limits and quotas are checked only for writes that can increase the usage: a new
+/// object, a changed Service, a changed PersistentVolumeClaim, or a resized pod.
 ///
 /// # Errors
-/// 403 if the namespace does not allow it.
+/// 403 if the namespace does not allow the object.
 pub(super) fn admit(
     ctx: &Context<'_>,
     object: &Value,
@@ -184,7 +187,7 @@ pub(super) fn admit(
 ) -> Result<Admitted, Status> {
     if ctx.kind.kind == "Namespace" {
         return Ok(Admitted {
-            warnings: check_labels(ctx, object, current, stamp.pod_security)?,
+            warnings: check_pod_security_labels(ctx, object, current, stamp.pod_security)?,
             ..Admitted::default()
         });
     }
@@ -200,20 +203,20 @@ pub(super) fn admit(
     let may_use_more = is_new
         || matches!(ctx.kind.kind, "Service" | "PersistentVolumeClaim")
         || ctx.request.subresource.as_deref() == Some("resize");
-    let charged = if may_use_more {
+    let quota_updates = if may_use_more {
         check_limits(ctx, object)?;
         charge(ctx, object, current, stamp.now)?
     } else {
         Vec::new()
     };
     Ok(Admitted {
-        charged,
+        quota_updates,
         needs_recount: ctx.kind.kind == "ResourceQuota",
         warnings: warnings.into_iter().collect(),
     })
 }
 
-/// Counts a valid object against the namespace's quotas; `current` is the stored one that it replaces.
+/// Counts a valid object against the namespace's quotas. `current` is the stored version of the object, if any.
 ///
 /// # Errors
 /// 403 if the object exceeds a quota, or lacks a request or limit that a quota requires.
@@ -241,7 +244,7 @@ fn charge(
         }
     }
     requested.retain(|_, amount| *amount != Quantity::default());
-    let mut charged = Vec::new();
+    let mut quota_updates = Vec::new();
     for (stored, quota) in quotas {
         let hard = quota::hard(&quota);
         let is_counted = |name: &String| quota::counts_for(&prefix, name);
@@ -271,9 +274,9 @@ fn charge(
             let used = used.entry(name.clone()).or_default();
             *used = used.plus(*amount);
         }
-        charged.push(stored.with_status(&quota, &used)?);
+        quota_updates.push(stored.status_update(&quota, &used)?);
     }
-    Ok(charged)
+    Ok(quota_updates)
 }
 
 /// A stored quota.
@@ -285,7 +288,7 @@ struct StoredQuota {
 
 impl StoredQuota {
     /// The write that stores the quota's new status, on the condition that the quota has not changed.
-    fn with_status(
+    fn status_update(
         self,
         quota: &ResourceQuota,
         used: &Amounts,
@@ -309,7 +312,8 @@ impl StoredQuota {
     }
 }
 
-/// The current usage of each resource that a quota limits. The quota controller may not have counted it yet.
+/// The current usage of each resource that a quota limits. If the quota's status has no value for a resource yet, this
+/// function adds up the usage of the stored objects.
 fn current_usage(
     ctx: &Context<'_>,
     quota: &ResourceQuota,
@@ -322,11 +326,11 @@ fn current_usage(
         .and_then(|status| status.used.as_ref());
     let known = |name: &String| Quantity::parse(&known?.get(name)?.0).ok();
     let mut used = Amounts::new();
-    let mut unknown = Vec::new();
+    let mut uncounted = Vec::new();
     for name in hard.keys() {
         let amount = known(name);
         if amount.is_none() {
-            unknown.push(name);
+            uncounted.push(name);
         }
         used.insert(name.clone(), amount.unwrap_or_default());
     }
@@ -335,7 +339,7 @@ fn current_usage(
         .filter(|kind| kind.namespaced && kind.rules.translate_stored.is_none())
     {
         let prefix = kind.prefix();
-        let names = unknown.iter();
+        let names = uncounted.iter();
         let names: Vec<_> = names
             .filter(|name| quota::counts_for(&prefix, name))
             .collect();
@@ -357,8 +361,10 @@ fn current_usage(
     Ok(used)
 }
 
-/// Makes sure that a new or changed quota counts every later write. It rewrites the Namespace object unchanged. A write
-/// that was planned earlier requires an unchanged namespace, so it fails to commit and is planned again.
+/// Writes the Namespace object again, with the same content, so that it gets a new revision.
+///
+/// This ensures that a new or changed quota counts every later write. A write that was planned without the quota
+/// requires the namespace's old revision. So that write fails to commit, and is planned again with the quota.
 fn touch_namespace(ctx: &Context<'_>, transaction: &mut Transaction) {
     let namespaces =
         registry::find("", "v1", "namespaces").expect("namespaces are in the registry");
@@ -379,8 +385,8 @@ fn touch_namespace(ctx: &Context<'_>, transaction: &mut Transaction) {
     });
 }
 
-/// The namespace whose quotas a request changes, if any. Of several such plans on the same state only one can be
-/// committed, so these requests must run one after the other.
+/// The namespace whose quotas a request changes, if any. The caller should run such requests one at a time per
+/// namespace. If they were planned on the same state, only one of the plans could be committed.
 pub fn charged_namespace<'a>(view: &View, request: &'a Request) -> Option<&'a str> {
     let namespace = request.namespace.as_deref()?;
     if !matches!(request.verb, Verb::Create(_)) || request.subresource.is_some() {

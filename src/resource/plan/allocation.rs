@@ -1,8 +1,8 @@
 //! Allocates the addresses and node ports of a Service, in the transaction that writes the Service.
 //!
-//! Each allocated address and port has its own key in the store. The transaction that takes it requires that the key is
-//! absent, so two Services never get the same one, whichever nodes planned their requests. The transaction that removes
-//! the Service, or changes its type, removes the key too.
+//! Each allocated address or port has its own key in the store. The transaction that allocates an address or port
+//! requires that the key is absent. So two Services never get the same address or port, even if different nodes planned
+//! the requests. The transaction that removes the Service, or changes the Service's type, removes the key too.
 //!
 //! An address is stored as `networking.k8s.io/v1 IPAddress`, which clients can read. Node ports are not in the API.
 
@@ -35,8 +35,8 @@ pub(super) const NODE_PORTS: &str = "nodeports//";
 /// The addresses and ports that a write of a Service claims and releases.
 #[derive(Debug, Default)]
 pub(super) struct Allocated {
-    taken: Vec<(String, Bytes)>,
-    freed: Vec<String>,
+    claimed: Vec<(String, Bytes)>,
+    released: Vec<String>,
 }
 
 impl Allocated {
@@ -45,14 +45,14 @@ impl Allocated {
         let Some(transaction) = transactions.first_mut() else {
             return;
         };
-        for (key, value) in self.taken {
+        for (key, value) in self.claimed {
             transaction.compare.push(Compare {
                 key: key.clone(),
                 mod_revision: 0,
             });
             transaction.operations.push(Operation::Put { key, value });
         }
-        transaction.operations.extend(deletions(self.freed));
+        transaction.operations.extend(deletions(self.released));
     }
 }
 
@@ -65,11 +65,11 @@ fn deletions(keys: impl IntoIterator<Item = String>) -> impl Iterator<Item = Ope
     keys.into_iter().map(|key| Operation::Delete { key })
 }
 
-/// Sets the addresses and node ports that a valid Service still needs, and claims them. `current` is the stored Service
-/// that it replaces. Other kinds claim nothing.
+/// Allocates the addresses and node ports that a valid Service still needs, and sets them in its spec. `current` is the
+/// stored version of the Service, if any. Does nothing for objects of other kinds.
 ///
 /// # Errors
-/// 422 if a requested address or port is taken or out of range; 500 if none is free.
+/// 422 if a requested address or port is taken or out of range; 500 if no address or port is free.
 pub(super) fn allocate(
     ctx: &Context<'_>,
     service: &mut Value,
@@ -102,12 +102,12 @@ pub(super) fn allocate(
         return Err(Status::invalid(ctx.kind, name, &causes));
     }
     let after = allocated_keys(ctx.kind, service);
-    let taken = after.difference(&before);
+    let claimed = after.difference(&before);
     Ok(Allocated {
-        taken: taken
+        claimed: claimed
             .map(|key| (key.clone(), allocation_record(key, service, stamp)))
             .collect(),
-        freed: before.difference(&after).cloned().collect(),
+        released: before.difference(&after).cloned().collect(),
     })
 }
 
@@ -194,13 +194,13 @@ fn allocate_addresses(
     pool: &mut Pool<'_>,
     causes: &mut Causes,
 ) -> Result<(), Status> {
-    let mut list = spec["clusterIPs"].as_array().cloned().unwrap_or_default();
-    if list.first().is_some_and(|first| first == "None") {
+    let mut cluster_ips = spec["clusterIPs"].as_array().cloned().unwrap_or_default();
+    if cluster_ips.first().is_some_and(|first| first == "None") {
         return Ok(());
     }
     let families = spec["ipFamilies"].as_array().cloned().unwrap_or_default();
     for (index, family) in families.iter().enumerate() {
-        if let Some(text) = list.get(index) {
+        if let Some(text) = cluster_ips.get(index) {
             let address = text.as_str().and_then(|text| text.parse().ok());
             let refusal = address.and_then(|address| pool.claim_address(address, ranges));
             if let Some(why) = refusal {
@@ -214,21 +214,22 @@ fn allocate_addresses(
                 .into_iter()
                 .find_map(|range| pool.allocate_address(range));
             let full = || Status::internal("failed to allocate a serviceIP: range is full");
-            list.push(json!(address.ok_or_else(full)?.to_string()));
+            cluster_ips.push(json!(address.ok_or_else(full)?.to_string()));
         }
     }
-    spec["clusterIP"] = list.first().cloned().unwrap_or_default();
-    spec["clusterIPs"] = list.into();
+    spec["clusterIP"] = cluster_ips.first().cloned().unwrap_or_default();
+    spec["clusterIPs"] = cluster_ips.into();
     Ok(())
 }
 
-/// Allocates a node port for each port. Both protocols of one port, as for a DNS server, get the same node port.
+/// Allocates a node port for each port of the Service. Ports that differ only in protocol, such as 53/TCP and 53/UDP,
+/// get the same node port.
 fn allocate_node_ports(
     spec: &mut Value,
     pool: &mut Pool<'_>,
     causes: &mut Causes,
 ) -> Result<(), Status> {
-    let mut by_port: BTreeMap<i64, i64> = BTreeMap::new();
+    let mut node_port_by_port: BTreeMap<i64, i64> = BTreeMap::new();
     let mut used: BTreeSet<(String, i64)> = BTreeSet::new();
     let protocol = |port: &Value| port["protocol"].as_str().unwrap_or_default().to_owned();
     for (index, port) in items(spec, "ports").enumerate() {
@@ -240,20 +241,20 @@ fn allocate_node_ports(
             causes.invalid(path, &port["nodePort"], &why);
         }
         used.insert((protocol(port), requested));
-        by_port.insert(port["port"].as_i64().unwrap_or(0), requested);
+        node_port_by_port.insert(port["port"].as_i64().unwrap_or(0), requested);
     }
     if spec["type"] == "LoadBalancer" && spec["allocateLoadBalancerNodePorts"] == false {
         return Ok(());
     }
     for port in items(spec, "ports").filter(|port| port["nodePort"].is_null()) {
         let number = port["port"].as_i64().unwrap_or(0);
-        let known = by_port.get(&number).copied();
-        let node_port = match known.filter(|known| !used.contains(&(protocol(port), *known))) {
-            Some(known) => known,
+        let shared = node_port_by_port.get(&number).copied();
+        let node_port = match shared.filter(|shared| !used.contains(&(protocol(port), *shared))) {
+            Some(shared) => shared,
             None => pool.allocate_port().ok_or_else(ports_exhausted)?,
         };
         used.insert((protocol(port), node_port));
-        by_port.insert(number, node_port);
+        node_port_by_port.insert(number, node_port);
         port["nodePort"] = node_port.into();
     }
     Ok(())

@@ -49,7 +49,7 @@ pub(super) fn plan(ctx: &Context<'_>, body: &Value, stamp: &mut Stamp<'_>) -> Re
     create::create(ctx, decoded, stamp)
 }
 
-/// Checks that the user may create objects. The right to change them is not enough.
+/// Checks that the user may create the object. Permission to patch is not enough if the object does not exist yet.
 fn check_create_permission(ctx: &Context<'_>, name: &str) -> Result<(), Status> {
     let Some(user) = ctx.limited_user() else {
         return Ok(());
@@ -78,7 +78,7 @@ pub(super) fn merge_config(
     let writer = writer(ctx, &api_version, now);
     let mut managers = Managers::read(&current["metadata"]["managedFields"]);
     if managers.is_empty() {
-        // Fields that client-side `kubectl apply` owned now belong to the same manager in server-side apply.
+        // Fields that client-side `kubectl apply` has set count as owned by the server-side manager `kubectl`.
         let last_applied = if writer.manager == "kubectl" {
             apply::last_applied(current, form)
         } else {
@@ -113,8 +113,8 @@ fn as_created(ctx: &Context<'_>, object: &Value) -> Option<Value> {
     Some(created)
 }
 
-/// Checks the applied configuration and returns it as sent. No defaults are added and no zero values are removed,
-/// because the manager owns exactly the fields that it wrote.
+/// Checks the applied configuration and returns it. No defaults are added and no zero values are removed, because the
+/// field manager must own exactly the fields that the client sent.
 fn validated_config(ctx: &Context<'_>, body: &Value) -> Result<Value, Status> {
     if ctx.request.options.field_manager.is_empty() {
         return Err(Status::bad_request(

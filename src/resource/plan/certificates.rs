@@ -1,5 +1,7 @@
-//! Checks the permissions for certificates, like Kubernetes' certificate admission plug-ins. A request records its
-//! sender. Approving a request, signing it, and publishing a trust bundle each need their own permission.
+//! Checks the permissions for certificates, like Kubernetes' certificate admission plug-ins.
+//!
+//! A CertificateSigningRequest records the user who created it. Three actions each need their own permission: approving
+//! a request, signing a request, and publishing a trust bundle.
 
 use serde_json::{Value, json};
 
@@ -9,7 +11,7 @@ use super::super::schema::json::{copy_field, non_empty_str, remove};
 use super::Context;
 use crate::resource::rbac::{Access, Policy};
 
-/// The conditions that an approver sets. The third one, `Failed`, is set by the signer.
+/// The types of conditions that an approver sets. The only other type, `Failed`, is set by the signer.
 const DECISIONS: [&str; 2] = ["Approved", "Denied"];
 
 /// Records the sender in a new certificate request, and checks the permission to publish a trust bundle.
@@ -25,7 +27,7 @@ pub(super) fn admit(ctx: &Context<'_>, object: &mut Value) -> Result<(), Status>
             Ok(())
         }
         "ClusterTrustBundle" => check_attest_permission(ctx, object),
-        // Signers trust the request's statements about the pod.
+        // Signers trust what the request says about the pod, so ordinary users may not create such a request.
         "PodCertificateRequest" if ctx.limited_user().is_some() => {
             let name = object["metadata"]["name"].as_str().unwrap_or_default();
             let why = "only a pod's node and administrators may ask for the pod's certificate";
@@ -35,7 +37,7 @@ pub(super) fn admit(ctx: &Context<'_>, object: &mut Value) -> Result<(), Status>
     }
 }
 
-/// Checks that the user may attest for the signer of a trust bundle.
+/// Checks that the user may publish a trust bundle for the bundle's signer. This needs the verb `attest` on the signer.
 pub(super) fn check_attest_permission(ctx: &Context<'_>, bundle: &Value) -> Result<(), Status> {
     match non_empty_str(&bundle["spec"]["signerName"]) {
         Some(signer) if ctx.kind.kind == "ClusterTrustBundle" => {
@@ -46,7 +48,7 @@ pub(super) fn check_attest_permission(ctx: &Context<'_>, bundle: &Value) -> Resu
     }
 }
 
-/// Checks a status that a signer writes. It must leave the approvers' decisions as they are.
+/// Checks a status that a signer writes. The signer cannot change the conditions `Approved` and `Denied`.
 pub(super) fn check_signer_status(
     ctx: &Context<'_>,
     stored: &Value,
@@ -102,11 +104,11 @@ pub(super) fn check_conditions_kept(
     after: &Value,
     types: &[&str],
 ) -> Result<(), Status> {
-    let has = |conditions: &Value, kind: &str| {
+    let has_condition = |conditions: &Value, kind: &str| {
         let mut conditions = conditions.as_array().into_iter().flatten();
         conditions.any(|condition| condition["type"] == kind)
     };
-    let is_removed = |kind: &&&str| has(before, kind) && !has(after, kind);
+    let is_removed = |kind: &&&str| has_condition(before, kind) && !has_condition(after, kind);
     if let Some(kind) = types.iter().find(is_removed) {
         let why = format!("the condition {kind} may not be removed");
         return Err(Status::forbidden(ctx.kind, ctx.name()?, &why));

@@ -11,7 +11,8 @@ use super::Context;
 
 const STORAGE_CLASSES: &str = "storageclasses.storage.k8s.io/";
 
-/// Sets the default class on a new claim that names no class. The class "" means that the claim wants none.
+/// Sets the default StorageClass on a new claim that names no class. A claim with the class name "" asks for no class,
+/// and is left unchanged.
 pub(super) fn choose_class(ctx: &Context<'_>, object: &mut Value) {
     if ctx.kind.kind != "PersistentVolumeClaim" || !object["spec"]["storageClassName"].is_null() {
         return;

@@ -1,7 +1,8 @@
 //! Encodes objects for the store, and serves stored objects without parsing them.
 //!
-//! The first member of a stored value is `"metadata"`. It has no resourceVersion, because that is the revision of the
-//! commit that stores the object. When the object is served, the revision is inserted at the start of the metadata.
+//! The first member of a stored value is `"metadata"`. The stored metadata has no resourceVersion, because the
+//! resourceVersion is the revision of the commit, which is not known before the commit. When the object is served, the
+//! revision is inserted at the start of the metadata.
 
 use bytes::Bytes;
 use serde_json::{Map, Value};
@@ -10,13 +11,13 @@ use crate::store::Revision;
 
 /// The start of every stored value.
 const OPENING: &[u8] = br#"{"metadata":{"#;
-/// Maximum bytes that the insertion adds: the member with a revision of 20 digits.
+/// The maximum number of bytes that inserting `"resourceVersion"` adds. A revision has at most 20 digits.
 const SPLICE_BYTES_MAX: usize = 43;
 
 /// Encodes an object for the store: metadata first, without its resourceVersion.
 ///
 /// # Panics
-/// If the object or its metadata is not a JSON object; validation ensures both earlier.
+/// If the object or its metadata is not a JSON object. Validation has already ruled out both cases.
 pub fn encode(object: &Value) -> Bytes {
     let members = object.as_object().expect("an API object is a JSON object");
     let metadata = members.get("metadata").and_then(Value::as_object);
@@ -28,8 +29,8 @@ pub fn encode(object: &Value) -> Bytes {
     Bytes::from(out)
 }
 
-/// Writes `opening`, all members but `except`, and the closing brace. If `opening` is a comma and there are no members,
-/// it is left out.
+/// Writes the byte `opening`, all members other than `except`, and the closing brace. If `opening` is a comma and there
+/// are no members to write, the comma is left out.
 fn write_members(out: &mut Vec<u8>, members: &Map<String, Value>, except: &str, opening: u8) {
     let mut separator = opening;
     for (name, value) in members.iter().filter(|(name, _)| *name != except) {
@@ -62,12 +63,12 @@ pub fn with_revision(value: &Bytes, revision: Revision) -> Bytes {
 /// If the value was not made by [`encode`]; the store contains nothing else.
 pub fn write_with_revision(out: &mut Vec<u8>, value: &[u8], revision: Revision) {
     out.reserve(value.len() + SPLICE_BYTES_MAX);
-    let rest = write_start(out, value, revision);
-    out.extend_from_slice(&value[rest..]);
+    let rest_start = write_start(out, value, revision);
+    out.extend_from_slice(&value[rest_start..]);
 }
 
-/// Appends only the start of the object, with the resourceVersion. The caller continues with the stored value from the
-/// returned position on, so that a large value need not be copied.
+/// Appends only the start of the object, including the resourceVersion. Returns the position in `value` where the rest
+/// of the object begins. The caller sends that rest itself, so a large value need not be copied.
 ///
 /// # Panics
 /// As [`write_with_revision`].
@@ -119,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn empty_metadata_is_spliced_too() {
+    fn the_revision_is_inserted_into_empty_metadata() {
         let value = encode(&json!({"metadata": {}}));
         assert_eq!(&value[..], br#"{"metadata":{}}"#);
         assert_eq!(
@@ -151,7 +152,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn served_object_is_the_stored_one(
+        fn a_served_object_equals_the_stored_object_plus_its_revision(
             mut object in members(json_value()),
             metadata in members(json_value()),
             revision in any::<u64>(),

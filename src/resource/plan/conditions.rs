@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::super::request::time;
 
-/// Sets a condition in a status, and replaces the one with the same type.
+/// Sets a condition in a status. An existing condition of the same type is replaced.
 pub(super) fn set_condition(status: &mut Value, condition: Value) {
     let mut conditions = status["conditions"].as_array().cloned().unwrap_or_default();
     conditions.retain(|other| other["type"] != condition["type"]);
@@ -12,7 +12,7 @@ pub(super) fn set_condition(status: &mut Value, condition: Value) {
     status["conditions"] = conditions.into();
 }
 
-/// Sets the condition that shows that a pod was evicted, and did not fail by itself.
+/// Sets the condition `DisruptionTarget`, which shows that the pod was evicted and did not fail by itself.
 pub(super) fn mark_evicted(pod: &mut Value, now: jiff::Timestamp) {
     let condition = json!({
         "type": "DisruptionTarget",

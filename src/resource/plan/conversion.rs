@@ -1,4 +1,4 @@
-//! Converts objects of custom resources between the version in which they are stored and that of a request.
+//! Converts objects of custom resources between their stored API version and the API version of a request.
 
 use bytes::Bytes;
 use serde_json::{Value, json};
@@ -9,8 +9,8 @@ use crate::resource::kinds::registry::AnyKind;
 use crate::resource::request::{Request, Status};
 use crate::store::View;
 
-/// For an internal request that names no version, returns the kind in the version in which the object is stored.
-/// Kagero's components change only metadata, so they need no conversion.
+/// If one of Kagero's components sends a request without an API version, returns `kind` in the version in which the
+/// object is stored. Otherwise returns `kind` unchanged. The components change only metadata, so they need no conversion.
 pub(super) fn in_stored_version(view: &View, request: &Request, kind: AnyKind) -> AnyKind {
     let AnyKind::Custom(resource) = kind else {
         return kind;
@@ -41,7 +41,7 @@ pub(super) fn to_request_version(
     Ok(object)
 }
 
-/// The value to store for an object that a client sees as `value`.
+/// Returns the bytes to store for `object`. `value` is the same object, already encoded in the request's version.
 pub(super) fn encode_for_store(
     ctx: &Context<'_>,
     object: &Value,

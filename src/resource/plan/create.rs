@@ -22,7 +22,7 @@ use super::{
 };
 use crate::store::{Compare, Operation, Transaction};
 
-/// Attempts to generate a free name before the client must try again, as in Kubernetes.
+/// How many random names are tried for `generateName`, as in Kubernetes. If all are taken, the client must try again.
 const GENERATE_ATTEMPTS_MAX: usize = 8;
 
 pub(super) fn plan(ctx: &Context<'_>, body: &Value, stamp: &mut Stamp<'_>) -> Result<Plan, Status> {
@@ -95,8 +95,7 @@ pub(super) fn create(
         .warnings
         .extend(admitted.add_to(ctx, &mut transactions));
     reply.warnings.extend(missing_account_warning(ctx, &object));
-    // If the request is planned again, it may find that the name is taken or the namespace is gone, and returns that
-    // error.
+    // A conflict is safe to retry. If the name is taken or the namespace is gone by then, the new plan reports the error.
     Ok(ctx.finish(transactions, reply, None, true))
 }
 
@@ -118,11 +117,10 @@ fn apply_defaults(
     Ok(field_warnings)
 }
 
-/// Sets the initial values of a new object. Its status has zero values until it is first written, as in Kubernetes' Go
-/// types.
+/// Sets the initial values of a new object. The fields of the status start with Go's zero values, as in Kubernetes.
 pub(super) fn prepare(ctx: &Context<'_>, object: &mut Value) {
     (ctx.kind.rules.prepare)(object);
-    // Objects that the control plane creates keep the status that it gave them.
+    // If the control plane creates an object with a status, that status is kept as it is.
     if object["status"].is_null() || !ctx.request.is_internal() {
         complete_status(ctx, object);
     }
@@ -134,14 +132,14 @@ pub(super) fn complete_status(ctx: &Context<'_>, object: &mut Value) {
     let Some(ty) = ty.and_then(|ty| ty.field("status")?.shape.object()) else {
         return;
     };
-    let unset = schema::prune::zero_value(ty);
+    let zero_status = schema::prune::zero_value(ty);
     match &mut object["status"] {
         Value::Object(status) => {
-            for (name, value) in unset.as_object().into_iter().flatten() {
+            for (name, value) in zero_status.as_object().into_iter().flatten() {
                 status.entry(name).or_insert_with(|| value.clone());
             }
         }
-        status => *status = unset,
+        status => *status = zero_status,
     }
 }
 
@@ -172,11 +170,11 @@ fn run_mutating_webhooks(
         "creationTimestamp",
         "generation",
     ];
-    let stamped = object["metadata"].clone();
+    let server_metadata = object["metadata"].clone();
     webhooks::mutate(ctx, object, &Value::Null, &mut |patched| {
         let mut object = ctx.decode_patched(patched)?;
         for field in SERVER_FIELDS {
-            copy_field(&mut object["metadata"], &stamped, field);
+            copy_field(&mut object["metadata"], &server_metadata, field);
         }
         apply_defaults(ctx, &mut object, stamp)?;
         Ok(object)
@@ -219,7 +217,8 @@ fn generate_name(ctx: &Context<'_>, object: &mut Value, stamp: &mut Stamp<'_>) {
     metadata["name"] = candidate.into();
 }
 
-/// Checks that the namespace exists and is not terminating. The returned comparison ensures the same at the commit.
+/// Checks that the namespace exists and is not terminating. The returned comparison makes the commit fail if the
+/// namespace changes in the meantime.
 fn require_active_namespace(ctx: &Context<'_>, object: &Value) -> Result<Vec<Compare>, Status> {
     let Some(namespace) = ctx.namespace() else {
         return Ok(Vec::new());
@@ -241,8 +240,10 @@ fn require_active_namespace(ctx: &Context<'_>, object: &Value) -> Result<Vec<Com
     }])
 }
 
-/// The ServiceAccount that the object's pods use, if it does not exist. `default` counts as existing: a controller
-/// creates it in every namespace, and a pod created just before that must not fail.
+/// Returns the name of the ServiceAccount that the object's pods use, if that account does not exist.
+///
+/// The account `default` always counts as existing. A controller creates `default` in every new namespace, and a pod
+/// that is created before the controller has run must not fail.
 fn missing_account<'a>(ctx: &Context<'_>, object: &'a Value) -> Option<&'a str> {
     let spec = object.pointer(ctx.kind.rules.pod_spec?)?;
     let account = non_empty_str(&spec["serviceAccountName"])?;
@@ -252,7 +253,8 @@ fn missing_account<'a>(ctx: &Context<'_>, object: &'a Value) -> Option<&'a str> 
     (!exists).then_some(account)
 }
 
-/// Ensures that the ServiceAccount of the object's pods has not changed at the commit, or is still absent.
+/// A comparison that makes the commit fail if the ServiceAccount of the object's pods is created, changed or deleted in
+/// the meantime.
 fn account_unchanged_guard(ctx: &Context<'_>, object: &Value) -> Option<Compare> {
     let spec = object.pointer(ctx.kind.rules.pod_spec?)?;
     let account = non_empty_str(&spec["serviceAccountName"]).filter(|name| *name != "default")?;
@@ -279,8 +281,8 @@ fn require_account(ctx: &Context<'_>, object: &Value, name: &str) -> Result<(), 
     Err(Status::forbidden(ctx.kind, name, &why))
 }
 
-/// A template may be created before the ServiceAccount of its pods. The client gets a warning, because no pods can be
-/// created until it exists.
+/// A workload, such as a Deployment, may be created before the ServiceAccount of its pods. The client gets a warning,
+/// because no pods can be created until the ServiceAccount exists.
 fn missing_account_warning(ctx: &Context<'_>, object: &Value) -> Option<String> {
     let account = missing_account(ctx, object)?;
     let path = ctx.kind.rules.pod_spec?.trim_start_matches('/');
@@ -290,10 +292,10 @@ fn missing_account_warning(ctx: &Context<'_>, object: &Value) -> Option<String> 
     ))
 }
 
-/// Gives an Ingress without a class the cluster's default one, like Kubernetes' admission. If several are marked as
-/// default, the newest counts.
+/// Sets the cluster's default IngressClass on an Ingress that has no class, like Kubernetes' admission. If several
+/// classes are marked as default, the newest class is used.
 fn default_ingress_class(ctx: &Context<'_>, object: &mut Value) {
-    const DEFAULT: &str = "ingressclass.kubernetes.io/is-default-class";
+    const IS_DEFAULT_CLASS: &str = "ingressclass.kubernetes.io/is-default-class";
     let has_class = !object["spec"]["ingressClassName"].is_null()
         || !object["metadata"]["annotations"][CLASS_ANNOTATION].is_null();
     if ctx.kind.kind != "Ingress" || has_class {
@@ -301,12 +303,12 @@ fn default_ingress_class(ctx: &Context<'_>, object: &mut Value) {
     }
     let classes = registry::find("networking.k8s.io", "v1", "ingressclasses");
     let classes = classes
-        .expect("classes are in the registry")
+        .expect("IngressClass is in the registry")
         .key_prefix(None);
     let defaults = ctx.view.range(&classes).filter_map(|(_, record)| {
         let class: Value = serde_json::from_slice(&record.value).ok()?;
         let meta = &class["metadata"];
-        let is_default = meta["annotations"][DEFAULT] == "true";
+        let is_default = meta["annotations"][IS_DEFAULT_CLASS] == "true";
         let text = |field: &str| meta[field].as_str().unwrap_or_default().to_owned();
         is_default.then(|| (text("creationTimestamp"), Reverse(text("name"))))
     });

@@ -32,7 +32,7 @@ pub(super) enum Managed {
     Absent,
     /// The client sent this list, either unchanged or modified.
     Sent(Value),
-    /// A configuration was applied, with this result.
+    /// The request is a server-side apply, which has computed this list.
     Applied(Value),
 }
 
@@ -74,8 +74,8 @@ impl Context<'_> {
             Some(resource) => decode_custom(body, resource, &expected_type, validation)?,
             None => decode(body, &expected_type, validation)?,
         };
-        // Checked before the rules of its kind, because an object that is too large cannot be stored. A client may send
-        // back a stored object with a long status, so the cluster's additional bytes are allowed.
+        // The size is checked before validation, because an object that is too large cannot be stored anyway. The limit
+        // includes the reserve for the status, because a client may send back a stored object with a long status.
         let bytes_max = super::OBJECT_BYTES_MAX + super::STATUS_RESERVE_BYTES;
         super::check_size(min_encoded_bytes(&decoded.object), bytes_max)?;
         Ok(decoded)
@@ -119,7 +119,7 @@ impl Context<'_> {
         }
     }
 
-    /// Checks that the object is the one in the path. A missing name or namespace is taken from the path.
+    /// Checks that the object's name and namespace match the URL path. A missing name or namespace is taken from the path.
     pub(super) fn match_path(&self, object: &mut Value) -> Result<(), Status> {
         let metadata = &mut object["metadata"];
         let name = self.name()?;
@@ -159,13 +159,13 @@ fn copy_with_type(body: &Value, expected_type: &ExpectedType<'_>) -> Result<Valu
         let message = "the object provided is unrecognized: the body must be a JSON object";
         return Err(Status::bad_request(message));
     };
-    set_or_check(
+    set_or_check_type_field(
         members,
         "apiVersion",
         expected_type.api_version,
         expected_type,
     )?;
-    set_or_check(members, "kind", expected_type.kind, expected_type)?;
+    set_or_check_type_field(members, "kind", expected_type.kind, expected_type)?;
     Ok(object)
 }
 
@@ -235,7 +235,7 @@ pub(super) fn decode(
 }
 
 /// Sets `apiVersion` or `kind` if absent; otherwise checks that it is as expected.
-fn set_or_check(
+fn set_or_check_type_field(
     members: &mut Map<String, Value>,
     field: &str,
     expected: &str,
@@ -257,8 +257,8 @@ fn set_or_check(
     }
 }
 
-/// Unknown fields are an error, a warning, or ignored, as the client chose. A value of the wrong type is always an
-/// error.
+/// Handles unknown fields as the client chose with `fieldValidation`: they cause an error, cause warnings, or are
+/// ignored. Returns the warnings. A value of the wrong type is always an error.
 fn apply_field_validation(
     problems: Vec<Problem>,
     expected_type: &ExpectedType<'_>,
@@ -344,7 +344,8 @@ pub(super) fn claimed_revision<'a>(
     Ok(Some(text))
 }
 
-/// The error for a configuration that does not match its type. Kubernetes uses the same message, with the code 500.
+/// The error (400) for an applied configuration that does not match the schema. Kubernetes uses the same message, but
+/// with the code 500.
 pub(super) fn schema_mismatch(ctx: &Context<'_>, why: &str) -> Status {
     let (namespace, name) = (
         ctx.namespace().unwrap_or_default(),

@@ -1,7 +1,7 @@
 //! The extra steps for writing a CustomResourceDefinition, and the checks for creating an object of a custom resource.
 //!
-//! Kubernetes' controllers accept a definition's names some time after it was stored. Here that is part of the write, so its
-//! kind is served from the same revision on.
+//! In Kubernetes, a controller accepts a definition's names some time after the definition was stored. Kagero accepts
+//! the names as part of the write. So the new kind is served as soon as the definition is stored.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -16,8 +16,8 @@ use crate::store::Compare;
 /// The finalizer that keeps a definition until all objects of its kind are gone, as in Kubernetes.
 pub const CLEANUP_FINALIZER: &str = "customresourcecleanup.apiextensions.k8s.io";
 
-/// Ensures that the definition of a new object has not changed at the commit. So no object can appear after its definition
-/// is gone.
+/// Checks that the CustomResourceDefinition of a new object is not being deleted. The returned comparison makes the
+/// commit fail if the definition changes in the meantime. So no object can appear after its definition is gone.
 pub(super) fn require_active_definition(ctx: &Context<'_>) -> Result<Option<Compare>, Status> {
     let Some(resource) = ctx.kind.rules.custom else {
         return Ok(None);
@@ -64,18 +64,19 @@ pub(super) fn establish(ctx: &Context<'_>, object: &mut Value, now: Timestamp) {
             &now,
         );
     }
-    let stored = status["storedVersions"].as_array();
-    let mut stored = stored.cloned().unwrap_or_default();
+    let stored_versions = status["storedVersions"].as_array();
+    let mut stored_versions = stored_versions.cloned().unwrap_or_default();
     if let Some(version) = version
         .map(Value::from)
-        .filter(|version| !stored.contains(version))
+        .filter(|version| !stored_versions.contains(version))
     {
-        stored.push(version);
+        stored_versions.push(version);
     }
-    status["storedVersions"] = stored.into();
+    status["storedVersions"] = stored_versions.into();
 }
 
-/// Adds the finalizer that keeps a deleted definition until its controller has deleted all objects of its kind.
+/// Adds [`CLEANUP_FINALIZER`] to a definition that is being deleted. The finalizer keeps the definition until a
+/// controller has deleted all objects of the defined kind.
 pub(super) fn keep_until_empty(object: &mut Value, now: Timestamp) {
     if !object["metadata"]["deletionTimestamp"].is_null() {
         return;

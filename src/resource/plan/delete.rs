@@ -1,5 +1,5 @@
-//! DELETE requests for one object or many. An object is removed at once, after a grace period, or with its last
-//! finalizer.
+//! DELETE requests for one object or many. An object is removed at once, after a grace period, or when its last
+//! finalizer is removed.
 
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
@@ -30,18 +30,18 @@ pub(super) const DELETE_COLLECTION_OBJECTS_MAX: usize = 2_000;
 const PROTECTED_NAMESPACES: [&str; 3] = ["default", "kube-public", "kube-system"];
 /// The finalizer that keeps an owner until its dependents are gone.
 pub const FOREGROUND: &str = "foregroundDeletion";
-/// The finalizer that keeps an owner until its dependents no longer refer to it.
+/// The finalizer that keeps an owner until the owner references in its dependents are removed.
 pub const ORPHAN: &str = "orphan";
-/// A pod's grace period if its spec has none, seconds.
+/// The grace period of a pod whose spec sets none, in seconds.
 const GRACE_SECONDS_DEFAULT: i64 = 30;
 
 impl Deletion {
-    /// Parses `meta/v1 DeleteOptions`. The second value says whether it is a dry run. The types have been checked
-    /// before.
+    /// Parses `meta/v1 DeleteOptions`. The returned boolean is true for a dry run. The caller has already checked the
+    /// types of the fields.
     pub fn from_options(options: &Value) -> (Self, bool) {
         let text = |value: &Value| non_empty_str(value).map(str::to_owned);
         let given = &options["preconditions"];
-        // The old form of `propagationPolicy`, from when there were only two policies.
+        // `orphanDependents` is the old form of `propagationPolicy`, from when there were only two policies.
         let orphans = options["orphanDependents"].as_bool();
         let policy = orphans.map(|orphans| if orphans { "Orphan" } else { "Background" });
         let deletion = Self {
@@ -59,14 +59,15 @@ impl Deletion {
 
 /// How an object is deleted.
 enum Removal {
-    /// It is removed now.
+    /// The object is removed now.
     Now,
-    /// It is marked as being deleted, and removed when its grace period and its finalizers have ended.
+    /// The object is replaced by this version, which is marked as being deleted. The object is removed later, when its
+    /// grace period has ended and its finalizers are gone.
     Later(Value),
 }
 
 pub(super) fn plan(ctx: &Context<'_>, deletion: &Deletion, now: Timestamp) -> Result<Plan, Status> {
-    check_policy(deletion)?;
+    check_propagation_policy(deletion)?;
     let stored = ctx.load()?;
     let name = ctx.name()?;
     check_preconditions(ctx.kind, name, &stored.object, stored.revision, deletion)?;
@@ -74,8 +75,8 @@ pub(super) fn plan(ctx: &Context<'_>, deletion: &Deletion, now: Timestamp) -> Re
         let why = "this namespace may not be deleted";
         return Err(Status::forbidden(ctx.kind, name, why));
     }
-    refuse_in_use(ctx, name, &stored.object)?;
-    // For an eviction, webhooks were asked about the eviction itself.
+    refuse_if_address_in_use(ctx, name, &stored.object)?;
+    // An eviction skips this step, because the webhooks have already admitted the Eviction object.
     if ctx.request.subresource.is_none() {
         webhooks::admit_delete(ctx, &stored.object)?;
     }
@@ -90,7 +91,7 @@ pub(super) fn plan(ctx: &Context<'_>, deletion: &Deletion, now: Timestamp) -> Re
 }
 
 /// Refuses to delete the IPAddress of a Service.
-fn refuse_in_use(ctx: &Context<'_>, name: &str, object: &Value) -> Result<(), Status> {
+fn refuse_if_address_in_use(ctx: &Context<'_>, name: &str, object: &Value) -> Result<(), Status> {
     let Some(service) = allocation::service_using(ctx.view, ctx.kind, object) else {
         return Ok(());
     };
@@ -116,10 +117,10 @@ pub(super) fn plan_collection(ctx: &Context<'_>, now: Timestamp) -> Result<Plan,
     else {
         return Err(Status::method_not_allowed());
     };
-    check_policy(deletion)?;
+    check_propagation_policy(deletion)?;
     let selector = Selector::parse(ctx.kind, label_selector, field_selector)?;
-    // One transaction per object. A watch resumes after a revision, so it would miss other objects deleted at the same
-    // one.
+    // Each object gets its own transaction, and so its own revision. A watch resumes after the last revision that it
+    // saw. If several deletions shared that revision, the watch could miss some of them.
     let mut transactions = Vec::new();
     let prefix = ctx
         .kind
@@ -129,7 +130,7 @@ pub(super) fn plan_collection(ctx: &Context<'_>, now: Timestamp) -> Result<Plan,
         if record.create_revision > ctx.first_revision {
             continue;
         }
-        // Its fields may have other names in the version of the request.
+        // The selected fields may have other names in the request's API version, so convert the object first.
         let converted = match ctx.kind.rules.custom {
             Some(custom) if custom.has_converter() && !field_selector.is_empty() => {
                 match conversion::to_request_version(ctx, custom, object.clone()) {
@@ -145,7 +146,7 @@ pub(super) fn plan_collection(ctx: &Context<'_>, now: Timestamp) -> Result<Plan,
         }
         let name = object["metadata"]["name"].as_str().unwrap_or_default();
         check_preconditions(ctx.kind, name, &object, record.mod_revision, deletion)?;
-        refuse_in_use(ctx, name, &object)?;
+        refuse_if_address_in_use(ctx, name, &object)?;
         webhooks::admit_delete(ctx, &object)?;
         let key = key.to_owned();
         let mut operations = Vec::new();
@@ -178,7 +179,7 @@ pub(super) fn plan_collection(ctx: &Context<'_>, now: Timestamp) -> Result<Plan,
     Ok(ctx.finish(transactions, reply, None, true))
 }
 
-fn check_policy(deletion: &Deletion) -> Result<(), Status> {
+fn check_propagation_policy(deletion: &Deletion) -> Result<(), Status> {
     const POLICIES: [&str; 3] = ["Background", "Foreground", "Orphan"];
     match deletion.propagation_policy.as_deref() {
         None | Some("") => Ok(()),
@@ -233,7 +234,7 @@ fn choose_removal(
     let mut marked = object.clone();
     // No objects depend on these kinds, and no controller would remove the finalizer.
     if !matches!(ctx.kind.kind, "Event" | "IPAddress") {
-        set_policy(&mut marked, effective_policy(ctx, object, deletion));
+        set_policy_finalizer(&mut marked, effective_policy(ctx, object, deletion));
     }
     if ctx.kind.kind == "CustomResourceDefinition" {
         definitions::keep_until_empty(&mut marked, now);
@@ -266,23 +267,23 @@ fn choose_removal(
     Removal::Later(marked)
 }
 
-/// The propagation policy of a deletion, or the kind's own if it names none.
+/// The propagation policy that the deletion names. If the deletion names none, the default policy of the kind.
 fn effective_policy<'a>(
     ctx: &Context<'_>,
     object: &Value,
     deletion: &'a Deletion,
 ) -> Option<&'a str> {
     let metadata = &object["metadata"];
-    let is_decided =
+    let has_finalizers_or_is_deleting =
         is_non_empty_list(&metadata["finalizers"]) || !metadata["deletionTimestamp"].is_null();
-    let default = (ctx.kind.rules.orphans_by_default && !is_decided).then_some("Orphan");
+    let default = (ctx.kind.rules.orphans_by_default && !has_finalizers_or_is_deleting).then_some("Orphan");
     let requested = deletion.propagation_policy.as_deref();
     requested.filter(|policy| !policy.is_empty()).or(default)
 }
 
 /// Sets the finalizers for a propagation policy. `Background` needs none, because the garbage collector finds the
 /// dependents of a deleted owner. Without a policy the existing finalizers stay.
-fn set_policy(object: &mut Value, policy: Option<&str>) {
+fn set_policy_finalizer(object: &mut Value, policy: Option<&str>) {
     let finalizer = match policy {
         Some("Foreground") => Some(FOREGROUND),
         Some("Orphan") => Some(ORPHAN),
@@ -303,9 +304,11 @@ fn set_policy(object: &mut Value, policy: Option<&str>) {
     }
 }
 
-/// The pod's grace period in seconds. Zero if it never ran anywhere or has finished. But a finished unique pod may
-/// still have containers that are being stopped, and its name must stay in use until its node confirms that all are
-/// gone.
+/// The pod's grace period in seconds. It is zero if the pod was never bound to a node, or has finished.
+///
+/// The exception is a finished unique pod. A pod is unique if it must never run twice under one name, such as the pod
+/// of a StatefulSet. Its containers may still be stopping, so its name stays in use until its node confirms that all
+/// containers are gone.
 fn pod_grace_seconds(object: &Value, deletion: &Deletion) -> i64 {
     let is_unbound = non_empty_str(&object["spec"]["nodeName"]).is_none();
     let is_finished = matches!(
@@ -342,7 +345,7 @@ fn is_unique(pod: &Value) -> bool {
         .is_some_and(|owner| pods::manages_unique_pods(&text(&owner["apiVersion"]), &text(&owner["kind"])))
 }
 
-/// A further deletion can shorten a grace period, never extend it.
+/// Handles the deletion of an object that is already being deleted. The grace period can get shorter, but never longer.
 fn shorten_grace_period(marked: &mut Value, grace: i64, deletion: &Deletion) {
     let metadata = &mut marked["metadata"];
     let before = metadata["deletionGracePeriodSeconds"].as_i64().unwrap_or(0);

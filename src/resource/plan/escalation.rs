@@ -1,5 +1,5 @@
-//! Prevents privilege escalation. Rejects roles and bindings that grant more than their author may do
-//! (`rbac/escalation.rs`), and Services that would take over connections to other servers.
+//! Prevents privilege escalation. Rejects roles and bindings that grant permissions which their author lacks
+//! (`rbac/escalation.rs`). Also rejects Services that would capture connections meant for other servers.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use crate::resource::request::Status;
 use crate::resource::schema::json::remove;
 use crate::store::View;
 
-/// Checks a role or a binding before it is written; `stored` is the one that it replaces.
+/// Checks a role, a binding or a Service before it is written. `stored` is the stored version of the object, if any.
 pub(super) fn check(
     ctx: &Context<'_>,
     object: &Value,
@@ -61,7 +61,7 @@ pub(super) fn check(
             .check_has_permissions(&user, namespace, &rules)
             .map_err(forbidden)?;
         if object["aggregationRule"].is_object() {
-            // An aggregated role may gather any rule of any role, also of future ones.
+            // An aggregated role can take on any rule of any other role, including roles that are created later.
             policy
                 .check_has_permissions(&user, "", &Rule::everything())
                 .map_err(forbidden)?;
@@ -82,8 +82,9 @@ pub(super) fn check(
         .map_err(forbidden)
 }
 
-/// All nodes send traffic for a Service's `externalIPs` to its pods, even if the address belongs to another server
-/// (CVE-2020-8554). So adding such an address needs the permission for `services/status`, which allows the same.
+/// All nodes send traffic for a Service's `externalIPs` to the Service's pods, even if the address belongs to another
+/// server (CVE-2020-8554). So only a user who may update `services/status` can add such an address. That user can
+/// already divert traffic in the same way, by setting a load balancer address.
 fn check_external_ips(
     ctx: &Context<'_>,
     user: &User,
@@ -116,8 +117,9 @@ fn may_divert_traffic(ctx: &Context<'_>, user: &User) -> bool {
 /// A port's number and protocol.
 type Port = (u64, String);
 
-/// A Service of type `LoadBalancer` gets its ports on the nodes' addresses, even ports that another Service has there.
-/// So taking a port from another namespace needs the same permission as `externalIPs`.
+/// A Service of type `LoadBalancer` receives the traffic for its ports on the nodes' addresses, even if another Service
+/// already uses the same port. So using a port of another namespace's Service needs the same permission as
+/// `externalIPs`.
 fn check_load_balancer_ports(
     ctx: &Context<'_>,
     user: &User,
@@ -142,7 +144,7 @@ fn check_load_balancer_ports(
     Err(Status::forbidden(ctx.kind, name, &why))
 }
 
-/// One of these ports that a Service of another namespace has at the nodes' addresses.
+/// Finds one of `wanted_ports` that a Service of another namespace already uses on the nodes' addresses.
 fn port_used_elsewhere(
     view: &View,
     namespace: &str,
@@ -150,7 +152,7 @@ fn port_used_elsewhere(
 ) -> Option<Port> {
     let own_prefix = format!("services/{namespace}/");
     for (key, record) in view.range("services/") {
-        // Most Services have no such port, and are not decoded.
+        // Most Services use no port on the nodes. A text search skips them without decoding their JSON.
         let text = std::str::from_utf8(&record.value).unwrap_or_default();
         if key.starts_with(&own_prefix)
             || !(text.contains("LoadBalancer") || text.contains("nodePort"))
@@ -168,7 +170,7 @@ fn port_used_elsewhere(
     None
 }
 
-/// The ports of a Service, if the nodes are its load balancer.
+/// The ports of a Service for which the nodes act as the load balancer. Empty for any other Service.
 fn load_balancer_ports(service: &Value) -> BTreeSet<Port> {
     let spec = &service["spec"];
     if spec["type"] == "LoadBalancer" && spec["loadBalancerClass"].is_null() {

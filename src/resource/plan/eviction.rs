@@ -1,4 +1,4 @@
-//! Evictions: deletes a pod as `kubectl drain` does, if its PodDisruptionBudget allows it.
+//! Evictions, as sent by `kubectl drain`. An eviction deletes a pod if the pod's PodDisruptionBudget allows a disruption.
 
 use serde_json::{Value, json};
 
@@ -24,13 +24,15 @@ pub(super) fn plan(ctx: &Context<'_>, body: &Value, stamp: &Stamp<'_>) -> Result
     if dry_run {
         plan.transactions.clear();
     }
-    // The budget is updated in the deletion's transaction, so that two concurrent evictions cannot both use it.
+    // The budget is updated in the deletion's transaction, so that two concurrent evictions cannot both use the last
+    // allowed disruption.
     add_changes(&mut plan.transactions, budget_update);
     set_created_reply(&mut plan);
     Ok(plan)
 }
 
-/// Takes one disruption from the pod's budget, if it has one. Pods that do not run, or are already being deleted, need none.
+/// Subtracts one allowed disruption from the pod's budget, if the pod has a budget. A pod that is not running, or is
+/// already being deleted, does not count against the budget.
 fn take_from_budget(
     ctx: &Context<'_>,
     pod: &Value,

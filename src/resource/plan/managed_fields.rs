@@ -22,7 +22,7 @@ pub(super) fn update(
             return;
         }
         _ if stored.is_null() => return,
-        // An empty list means the same as none; `[{}]` removes all owners.
+        // If the client sends `[]`, the stored owners are kept. If it sends `[{}]`, all owners are removed.
         Managed::Sent(fields) if fields.as_array().is_some_and(|list| !list.is_empty()) => {
             Managers::read(&fields)
         }
@@ -42,7 +42,7 @@ pub(super) fn update(
     set_owners(object, managers.to_json());
 }
 
-/// Sets `metadata.managedFields`. An empty list is removed, as after an update.
+/// Sets `metadata.managedFields`. If `owners` is empty, the field is removed instead.
 pub(super) fn set_owners(object: &mut Value, owners: Value) {
     if owners.as_array().is_none_or(Vec::is_empty) {
         remove(&mut object["metadata"], "managedFields");

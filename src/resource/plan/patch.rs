@@ -33,7 +33,7 @@ pub(super) fn plan(
     )
 }
 
-/// Applies the patch and decodes the result. If decoding fails, the error is an invalid patch, not a bad request.
+/// Applies the patch and decodes the result. If decoding fails, the error is 422 (invalid patch) instead of 400.
 pub(super) fn apply_and_decode(
     ctx: &Context<'_>,
     stored: &Stored,
@@ -100,7 +100,8 @@ pub(super) fn apply(
     )?)
 }
 
-/// Rejects server-side apply. A `Scale` has no fields that several managers could own.
+/// Rejects server-side apply. Such a request gets here only for the subresource `scale`, and a `Scale` has no fields
+/// that several managers could own.
 fn reject_server_side_apply(patch_type: PatchType) -> Result<(), Status> {
     if patch_type == PatchType::Apply {
         return Err(Status::unsupported_media_type(

@@ -1,10 +1,11 @@
 //! Allocates `spec.podCIDRs` for each Node that a Kagero process registers: one range of pod addresses per IP family of
 //! the cluster.
 //!
-//! No two Nodes get the same range. One record in the store maps ranges to nodes, and each plan that allocates a range
-//! compares that record's revision. So if two plans are made at the same time, one is made again. A deleted Node keeps
-//! its range until no other is free. That way a node that returns gets the same range, and packets for dead pods do not
-//! reach other pods.
+//! No two Nodes get the same range. One record in the store maps ranges to nodes. A plan that allocates a range commits
+//! only if that record is unchanged. So if two plans are made at the same time, the second must be planned again.
+//!
+//! The range of a deleted Node is reused only when no other range is free. So a node that returns gets its old range,
+//! and packets for the deleted Node's pods do not reach other pods.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -18,26 +19,26 @@ use super::super::schema::json::{copy_field, non_empty_str};
 use super::Context;
 use crate::store::{Compare, Operation};
 
-/// The key of the record. Not an API object.
+/// The store key of the record that maps ranges to nodes. The record is not an API object.
 const RECORD_KEY: &str = "kagero-pod-ranges/";
-/// At most 2 to the power of this many node ranges are used. No cluster has more nodes.
+/// At most 2^16 node ranges are used. No cluster has more nodes.
 const NODE_BITS_MAX: u32 = 16;
-/// The last 1/32 of the ranges is not given to workers, so that a stolen join token cannot keep members from
-/// getting one. That leaves 8 of the 256 ranges of a /16.
+/// The last 1/32 of the ranges is reserved for Raft members, for example 8 of the 256 ranges of a /16. Otherwise an
+/// attacker with a stolen join token could register workers until no range is left for a member.
 const MEMBER_RESERVE_DIVISOR: u128 = 32;
-/// The field with the first range, and the list of all.
-const FIELDS: [&str; 2] = ["podCIDR", "podCIDRs"];
+/// The two fields of a Node's spec: `podCIDR` holds the first range, and `podCIDRs` holds all ranges.
+const CIDR_FIELDS: [&str; 2] = ["podCIDR", "podCIDRs"];
 
 /// The part of a node's contact annotation that is needed here.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Contact {
-    /// The cluster's pod ranges, separated by a comma. Earlier versions use no ranges and do not send this.
+    /// The cluster's pod ranges, separated by a comma. Earlier versions of Kagero do not send this field.
     pod_cidr: Option<String>,
-    /// An address in the range that this node's pods already use. The record may lack that range after the loss of a
-    /// majority or of the whole cluster.
+    /// An address in the range that this node's pods already use. The stored record may lack that range if the cluster
+    /// was recovered after losing most or all of its Raft members.
     pod_gateway: Option<IpAddr>,
-    /// Present if it is a worker.
+    /// Present if the node is a worker, not a Raft member.
     token: Option<String>,
 }
 
@@ -45,7 +46,7 @@ struct Contact {
 pub(super) fn allocate(ctx: &Context<'_>, object: &mut Value) -> Option<(Compare, Operation)> {
     if ctx.kind.kind != "Node"
         || ctx.request.user != REGISTRAR
-        || non_empty_str(&object["spec"][FIELDS[0]]).is_some()
+        || non_empty_str(&object["spec"][CIDR_FIELDS[0]]).is_some()
     {
         return None;
     }
@@ -53,14 +54,14 @@ pub(super) fn allocate(ctx: &Context<'_>, object: &mut Value) -> Option<(Compare
     let contact: Contact = serde_json::from_str(contact).ok()?;
     let cluster_ranges = contact.pod_cidr.as_deref()?.split(',').map(Range::parse);
     let cluster_ranges: Vec<Range> = cluster_ranges.collect::<Option<_>>()?;
-    let count = cluster_ranges.iter().map(node_capacity).min()?;
+    let range_count = cluster_ranges.iter().map(node_capacity).min()?;
     let name = object["metadata"]["name"].as_str()?.to_owned();
 
     let record = ctx.view.get(RECORD_KEY);
     let owners = record.and_then(|record| serde_json::from_slice(&record.value).ok());
     let mut owners: BTreeMap<IpAddr, String> = owners.unwrap_or_default();
     let is_deleted = |node: &String| ctx.view.get(&ctx.kind.key(None, node)).is_none();
-    // A node has the range with the same number in each family.
+    // A node gets the range with the same index in each IP family.
     let ranges = |index| {
         cluster_ranges
             .iter()
@@ -74,20 +75,20 @@ pub(super) fn allocate(ctx: &Context<'_>, object: &mut Value) -> Option<(Compare
         cluster_ranges.iter().find_map(index_of)
     });
     let is_worker = contact.token.is_some();
-    let usable_count = count
+    let usable_count = range_count
         - if is_worker {
-            count / MEMBER_RESERVE_DIVISOR
+            range_count / MEMBER_RESERVE_DIVISOR
         } else {
             0
         };
-    let index = (0..count)
+    let index = (0..range_count)
         .find(|index| owners_of(*index).any(|owner| *owner == name) && is_available(index))
         .or_else(|| index_in_use.filter(|index| *index < usable_count && is_available(index)))
         .or_else(|| (0..usable_count).find(|index| owners_of(*index).next().is_none()))
         .or_else(|| (0..usable_count).find(is_available))?;
     let cidrs: Vec<_> = ranges(index).map(|range| range.to_string()).collect();
-    object["spec"][FIELDS[0]] = json!(cidrs[0]);
-    object["spec"][FIELDS[1]] = json!(cidrs);
+    object["spec"][CIDR_FIELDS[0]] = json!(cidrs[0]);
+    object["spec"][CIDR_FIELDS[1]] = json!(cidrs);
     owners.extend(ranges(index).map(|range| (range.first, name.clone())));
     let compare = Compare {
         key: RECORD_KEY.to_owned(),
@@ -96,7 +97,7 @@ pub(super) fn allocate(ctx: &Context<'_>, object: &mut Value) -> Option<(Compare
     let put = Operation::Put {
         key: RECORD_KEY.to_owned(),
         value: serde_json::to_vec(&owners)
-            .expect("its keys are strings")
+            .expect("IP addresses serialize as JSON strings")
             .into(),
     };
     Some((compare, put))
@@ -126,10 +127,10 @@ fn node_range(cluster_range: &Range, index: u128) -> Range {
 
 /// Keeps a Node's range, whatever a client sends. Returns a warning if the client sent a different one.
 pub(super) fn restore(object: &mut Value, stored: Option<&Value>) -> Option<String> {
-    let [field, _] = FIELDS;
+    let [field, _] = CIDR_FIELDS;
     let sent = non_empty_str(&object["spec"][field]).map(str::to_owned);
     let before = stored.map_or(&Value::Null, |stored| &stored["spec"]);
-    for field in FIELDS {
+    for field in CIDR_FIELDS {
         // Do not add an empty spec to a Node that has none.
         if object["spec"].is_object() || !before[field].is_null() {
             copy_field(&mut object["spec"], before, field);

@@ -19,11 +19,11 @@ use crate::resource::webhook::policy::{
 
 /// The maximum number of parameter objects of one binding.
 const PARAMS_MAX: usize = 100;
-/// The maximum number of bytes that are read to select the parameters of one binding. Each write that matches the
-/// policy reads them.
+/// The maximum number of bytes that are read to select the parameters of one binding. The limit exists because each
+/// write that matches the policy reads these bytes again.
 const SELECTED_BYTES_MAX: usize = 1 << 20;
 
-/// Whether policies have rules for a change.
+/// Whether any policy has a rule that matches the change. `is_mutating` chooses mutating or validating policies.
 fn has_matching_policy(ctx: &Context<'_>, is_mutating: bool, change: Change<'_>) -> bool {
     ctx.is_subject_to_admission()
         && ctx.kind.group != GROUP
@@ -55,14 +55,14 @@ pub(super) fn validate(ctx: &Context<'_>, change: Change<'_>) -> Result<(), Stat
         change,
         write.namespace,
         &mut |policy, binding, params| {
-            let opinion = match params {
+            let evaluation = match params {
                 Ok(params) => policy.evaluate(write, params),
                 Err(violation) => Evaluation {
                     policy_errors: vec![violation],
                     ..Evaluation::default()
                 },
             };
-            if let Some(violation) = apply_actions(ctx, policy, binding, opinion)
+            if let Some(violation) = apply_actions(ctx, policy, binding, evaluation)
                 && denial.is_none()
             {
                 let (policy, name, why) = (&policy.name, &binding.name, &violation.message);
@@ -83,11 +83,11 @@ fn apply_actions(
     ctx: &Context<'_>,
     policy: &Policy,
     binding: &Binding,
-    opinion: Evaluation,
+    evaluation: Evaluation,
 ) -> Option<Violation> {
     let mut denial = None;
     let (policy, name) = (&policy.name, &binding.name);
-    for (index, violation) in opinion.violations {
+    for (index, violation) in evaluation.violations {
         let why = &violation.message;
         if binding.warns {
             ctx.warnings.borrow_mut().push(format!(
@@ -107,10 +107,10 @@ fn apply_actions(
             denial.get_or_insert(violation);
         }
     }
-    for (key, text) in opinion.notes {
+    for (key, text) in evaluation.notes {
         ctx.notes.borrow_mut().add(key, &text);
     }
-    denial.or_else(|| opinion.policy_errors.into_iter().next())
+    denial.or_else(|| evaluation.policy_errors.into_iter().next())
 }
 
 /// Lets the mutating policies change an object. With `is_reinvocation`, runs only the policies that ask to be reinvoked after
@@ -178,7 +178,7 @@ pub(super) fn mutate(
 type MatchCallback<'a> =
     dyn FnMut(&Policy, &Binding, Result<&Value, Violation>) -> Result<(), Status> + 'a;
 
-/// Calls a function for each policy, binding and parameter that match a change.
+/// Calls `callback` once for each combination of policy, binding and parameter object that applies to the change.
 fn for_each_match(
     ctx: &Context<'_>,
     is_mutating: bool,
@@ -221,7 +221,7 @@ fn for_each_match(
     Ok(())
 }
 
-/// The parameters of a binding: null if the policy takes none.
+/// The parameter objects that a binding selects. If the policy takes no parameters, the result is a single `null`.
 fn params(ctx: &Context<'_>, policy: &Policy, binding: &Binding) -> Result<Vec<Value>, String> {
     let Some((api_version, kind)) = &policy.params else {
         return Ok(vec![Value::Null]);
@@ -258,7 +258,7 @@ fn params(ctx: &Context<'_>, policy: &Policy, binding: &Binding) -> Result<Vec<V
     Ok(objects)
 }
 
-/// The first objects of a kind that a binding selects as its parameters.
+/// The objects that match a binding's parameter selector, up to [`PARAMS_MAX`].
 fn select_params(
     ctx: &Context<'_>,
     row: &Row<'_>,

@@ -10,7 +10,7 @@ use super::Context;
 
 const DEFAULT_PREEMPTION_POLICY: &str = "PreemptLowerPriority";
 
-/// Sets the priority of a new pod. Refuses a second class that is the default for all pods.
+/// For a new pod, sets its priority. For a PriorityClass, refuses `globalDefault` if another class is already the default.
 pub(super) fn admit(ctx: &Context<'_>, object: &mut Value) -> Result<(), Status> {
     match ctx.kind.kind {
         "Pod" => set_priority(ctx, object),
@@ -69,7 +69,8 @@ fn find_class(ctx: &Context<'_>, name: &str) -> Option<Value> {
     known.map(|(name, value, _)| json!({"metadata": {"name": name}, "value": value}))
 }
 
-/// The default class, for pods that name none. If there are several, the lowest is used, as in Kubernetes.
+/// The default class, for pods that name no class. If several classes are marked as default, the class with the lowest
+/// priority is used, as in Kubernetes.
 fn default_class(ctx: &Context<'_>) -> Option<Value> {
     let prefix = priority_class_kind().key_prefix(None);
     let classes = ctx.view.range(&prefix);

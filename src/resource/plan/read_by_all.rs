@@ -9,32 +9,35 @@ use super::Context;
 use crate::resource::validate::Causes;
 use crate::resource::webhook::{CACHED_OBJECTS_MAX, GROUP};
 
-/// The maximum number of CustomResourceDefinitions. The providers of all large clouds together have two thousand.
+/// The maximum number of CustomResourceDefinitions. For comparison, the operators for all large clouds together install
+/// two thousand.
 const DEFINITIONS_MAX: usize = 5_000;
-/// The maximum total size of the webhook or policy objects of one kind, in bytes. A typical operator's objects take 10
-/// KB. Reading the maximum takes a fifth of a second, on a shared thread.
+/// The maximum total size of the webhook or policy objects of one kind, in bytes. A typical operator's objects take
+/// 10 KB. Reading the full 4 MiB blocks a shared thread for 0.2 s.
 const ADMISSION_BYTES_MAX: usize = 4 << 20;
 /// The maximum number of ResourceQuotas in a namespace, and also of LimitRanges.
 const QUOTAS_MAX: usize = 100;
-/// Their maximum total size, in bytes. A write in the namespace rewrites all quotas that count it.
+/// The maximum total size of a namespace's ResourceQuotas, and also of its LimitRanges, in bytes. Writing an object
+/// rewrites every quota that counts the object.
 const QUOTAS_BYTES_MAX: usize = 128 << 10;
 /// The maximum number of NetworkPolicies in a namespace.
 const NETWORK_POLICIES_MAX: usize = 2_000;
-/// Their maximum total size, in bytes. Each node keeps them decoded, which takes eight times as much memory. For each
-/// new pod it matches tens of thousands of selectors against all pods, and no new pod of any namespace has connections
-/// until that is done.
+/// The maximum total size of a namespace's NetworkPolicies, in bytes. Each node keeps the policies decoded, which takes
+/// eight times this size in memory. For each new pod, the node may match tens of thousands of selectors against all
+/// pods. Until the node has finished, no new pod in any namespace can use the network.
 const NETWORK_POLICIES_BYTES_MAX: usize = 1 << 20;
 /// The maximum number of FlowSchemas, and also of priority levels. A request may be matched against all of them.
-const FLOWS_MAX: usize = 200;
-/// Their maximum total size, in bytes. After each change, all are read again on Raft's thread.
-const FLOWS_BYTES_MAX: usize = 256 << 10;
+const FLOW_CONTROL_OBJECTS_MAX: usize = 200;
+/// The maximum total size of the FlowSchemas, and also of the priority levels, in bytes. After each change, all these
+/// objects are read again on Raft's thread.
+const FLOW_CONTROL_BYTES_MAX: usize = 256 << 10;
 
 /// The limits for the request's kind: the number of objects, and their total size in bytes.
 fn limits(ctx: &Context<'_>) -> Option<(usize, usize)> {
     match ctx.kind.kind {
         "CustomResourceDefinition" => Some((DEFINITIONS_MAX, usize::MAX)),
         "LimitRange" | "ResourceQuota" => Some((QUOTAS_MAX, QUOTAS_BYTES_MAX)),
-        "FlowSchema" | "PriorityLevelConfiguration" => Some((FLOWS_MAX, FLOWS_BYTES_MAX)),
+        "FlowSchema" | "PriorityLevelConfiguration" => Some((FLOW_CONTROL_OBJECTS_MAX, FLOW_CONTROL_BYTES_MAX)),
         "NetworkPolicy" => Some((NETWORK_POLICIES_MAX, NETWORK_POLICIES_BYTES_MAX)),
         _ => (ctx.kind.group == GROUP).then_some((CACHED_OBJECTS_MAX, ADMISSION_BYTES_MAX)),
     }

@@ -1,6 +1,7 @@
-//! Protects fields that the control plane owns in objects that users may also write. For a Node, these are the
-//! annotations that describe its process, and its pod range. For a PersistentVolumeClaim, they are the annotations that
-//! locate its data while it moves.
+//! Protects the fields that only the control plane may change, in objects that users may also write:
+//!
+//! - In a Node: the pod range, and the annotations that describe the node's Kagero process.
+//! - In a PersistentVolumeClaim: the annotations that say where the data is while it moves to another node.
 
 use serde_json::Value;
 
@@ -11,8 +12,8 @@ use super::{Context, pod_range};
 /// The prefix of the user names of Kagero's own controllers. No other user can have such a name.
 const CONTROLLER_USER_PREFIX: &str = "system:kagero:";
 
-/// Restores such annotations and the range of the stored object, if any, whatever the client sent. Returns a warning for each
-/// one that the client tried to change.
+/// Resets the protected fields in `object` to their values in `stored`. For a new object, removes the protected fields.
+/// Returns a warning for each field that the client tried to change.
 pub(super) fn restore(
     ctx: &Context<'_>,
     object: &mut Value,

@@ -51,7 +51,7 @@ fn copy_resources(object: &mut Value, requested: &Value, causes: &mut Causes) {
     }
     let is_empty = |part: &str| old[part].as_object().is_none_or(serde_json::Map::is_empty);
     if is_empty("requests") && is_empty("limits") {
-        // Such a pod has no cgroup that its containers share.
+        // A pod without pod-level resources has no shared cgroup on which to set them.
         let detail = "a pod that was created without resources of its own cannot get any; resize its containers";
         causes.forbidden("spec.resources", detail);
         return;
@@ -98,7 +98,7 @@ fn copy_container_resources(
     }
 }
 
-/// Checks that only amounts of CPU and memory change, and that none is removed.
+/// Checks that only the amounts of CPU and memory change, and that no request or limit is removed.
 fn check_resource_change(old: &Value, new: &Value, path: &str, causes: &mut Causes) {
     for part in ["requests", "limits"] {
         let amounts = |resources: &Value| resources[part].as_object().cloned().unwrap_or_default();

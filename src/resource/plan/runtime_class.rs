@@ -1,5 +1,5 @@
-//! Applies a new pod's RuntimeClass, like Kubernetes' admission plug-in of the same name. The node checks later whether
-//! it has the class's handler.
+//! Applies a new pod's RuntimeClass, like Kubernetes' admission plug-in `RuntimeClass`. The pod's node checks later
+//! whether its container runtime supports the class's `handler`.
 
 use serde_json::{Value, json};
 
@@ -8,7 +8,7 @@ use super::super::request::Status;
 use super::super::schema::json::{is_non_empty_list, ensure_object, non_empty_str};
 use super::Context;
 
-/// Adds the overhead and the scheduling constraints of its class to a new pod.
+/// Gives a new pod the overhead and the scheduling constraints of the pod's RuntimeClass.
 pub(super) fn admit(ctx: &Context<'_>, pod: &mut Value) -> Result<(), Status> {
     if ctx.kind.kind != "Pod" {
         return Ok(());

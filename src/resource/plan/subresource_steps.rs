@@ -10,7 +10,8 @@ use super::decode::{self, Decoded, ExpectedType};
 use super::update::{bump_generation, check_preconditions, require_resource_version};
 use super::{Context, Stored, admission, apply, patch, unsupported_fields, webhooks};
 
-/// The body of a PUT or PATCH as an object of the request's kind, and whether it requires a certain revision.
+/// Decodes the body of a PUT or PATCH as an object of the request's kind. The returned boolean is true if the request
+/// requires a certain revision of the stored object.
 pub(super) fn decode_body(
     ctx: &Context<'_>,
     stored: &Stored,
@@ -45,23 +46,23 @@ pub(super) fn put_spec(
     stamp: &Stamp<'_>,
 ) -> Result<Plan, Status> {
     let (decoded, is_conditional) = sent;
-    let ignored = unsupported_fields::check(ctx.kind, &object, Some(&stored.object), causes);
+    let unsupported_warnings = unsupported_fields::check(ctx.kind, &object, Some(&stored.object), causes);
     if !causes.is_empty() {
         return Err(Status::invalid(ctx.kind, ctx.name()?, causes));
     }
-    // A privileged container that is added later could take over the node like any other one.
+    // Admission must run again, because a privileged container is just as dangerous when it is added to an existing pod.
     let admitted = admission::admit(ctx, &object, Some(&stored.object), stamp)?;
     bump_generation(ctx, &mut object, &stored.object);
     let mut plan = ctx.put(stored, &object, is_conditional)?;
     plan.reply.warnings = decoded.warnings;
-    plan.reply.warnings.extend(ignored);
+    plan.reply.warnings.extend(unsupported_warnings);
     let warnings = admitted.add_to(ctx, &mut plan.transactions);
     plan.reply.warnings.extend(warnings);
     Ok(plan)
 }
 
-/// Rejects an object whose validation errors differ from those of the stored object. The control plane's own writes are
-/// not checked.
+/// Rejects an invalid object, unless the stored object already had exactly the same validation errors. The control
+/// plane's own writes are not checked.
 pub(super) fn refuse_new_errors(
     ctx: &Context<'_>,
     stored: &Value,
@@ -70,8 +71,7 @@ pub(super) fn refuse_new_errors(
     if ctx.request.is_internal() {
         return Ok(());
     }
-    // A custom resource's rules may compare with the stored object, and distinguish old errors from new ones
-    // themselves.
+    // The validation of a custom resource gets the stored object, and itself ignores the errors that were already there.
     let before = ctx.kind.rules.custom.map(|_| stored);
     let errors_of = |object: &Value| {
         let mut causes = Causes::default();
@@ -94,7 +94,7 @@ pub(super) fn decode_as(
     let expected = ExpectedType { api_version, kind };
     debug_assert!(
         schema::root(api_version, kind).is_some(),
-        "{kind} is in the schema"
+        "{kind} should be in the schema"
     );
     decode::decode(body, &expected, &ctx.request.options.field_validation)
 }
@@ -111,7 +111,7 @@ pub(super) fn admit_posted(ctx: &Context<'_>, object: Value) -> Result<Value, St
     })
 }
 
-/// Sets the reply for a POST that creates no object of its own.
+/// Sets the reply `201 Success` for a POST whose body is not stored, such as a Binding or an Eviction.
 pub(super) fn set_created_reply(plan: &mut Plan) {
     let body = json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "code": 201});
     plan.reply.code = 201;

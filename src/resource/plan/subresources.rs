@@ -22,20 +22,20 @@ use super::{Context, certificates, create, eviction, managed_fields, patch, resi
 
 pub(super) fn plan(ctx: &Context<'_>, name: &str, stamp: &mut Stamp<'_>) -> Result<Plan, Status> {
     match (name, &ctx.request.verb) {
-        ("status", _) => status(ctx, stamp.now),
-        ("approval", _) => approval(ctx, stamp.now),
-        ("scale", _) => scale(ctx),
-        ("ephemeralcontainers", _) => ephemeral_containers(ctx, stamp),
+        ("status", _) => plan_status(ctx, stamp.now),
+        ("approval", _) => plan_approval(ctx, stamp.now),
+        ("scale", _) => plan_scale(ctx),
+        ("ephemeralcontainers", _) => plan_ephemeral_containers(ctx, stamp),
         ("resize", _) => resize::plan(ctx, stamp),
-        ("finalize", _) => finalize(ctx, stamp.now),
-        ("binding", Verb::Create(body)) => binding(ctx, body, stamp),
+        ("finalize", _) => plan_finalize(ctx, stamp.now),
+        ("binding", Verb::Create(body)) => plan_binding(ctx, body, stamp),
         ("eviction", Verb::Create(body)) => eviction::plan(ctx, body, stamp),
         _ => Err(Status::method_not_allowed()),
     }
 }
 
 /// Changes only the status.
-fn status(ctx: &Context<'_>, now: Timestamp) -> Result<Plan, Status> {
+fn plan_status(ctx: &Context<'_>, now: Timestamp) -> Result<Plan, Status> {
     let stored = ctx.load()?;
     let (decoded, is_conditional) = decode_body(ctx, &stored, now)?;
     if ctx.kind.rules.translate_stored.is_some() {
@@ -67,7 +67,8 @@ fn status(ctx: &Context<'_>, now: Timestamp) -> Result<Plan, Status> {
             return Err(Status::invalid(ctx.kind, ctx.name()?, &causes));
         }
     }
-    // The control plane's own status writes do not update field owners: they are frequent, and have one writer.
+    // The control plane's own status writes do not update field owners. These writes are frequent, and each status has
+    // only one writer.
     if !ctx.request.is_internal() {
         managed_fields::update(
             ctx,
@@ -84,7 +85,7 @@ fn status(ctx: &Context<'_>, now: Timestamp) -> Result<Plan, Status> {
 }
 
 /// Changes only the conditions of a certificate request.
-fn approval(ctx: &Context<'_>, now: Timestamp) -> Result<Plan, Status> {
+fn plan_approval(ctx: &Context<'_>, now: Timestamp) -> Result<Plan, Status> {
     let stored = ctx.load()?;
     let (decoded, is_conditional) = decode_body(ctx, &stored, now)?;
     let signer = stored.object["spec"]["signerName"].as_str();
@@ -119,7 +120,7 @@ fn approval(ctx: &Context<'_>, now: Timestamp) -> Result<Plan, Status> {
 }
 
 /// Adds ephemeral containers to a running pod, for debugging. Changes nothing else.
-fn ephemeral_containers(ctx: &Context<'_>, stamp: &Stamp<'_>) -> Result<Plan, Status> {
+fn plan_ephemeral_containers(ctx: &Context<'_>, stamp: &Stamp<'_>) -> Result<Plan, Status> {
     const FIELD: &str = "ephemeralContainers";
     let stored = ctx.load()?;
     let sent = decode_body(ctx, &stored, stamp.now)?;
@@ -151,8 +152,8 @@ fn ephemeral_containers(ctx: &Context<'_>, stamp: &Stamp<'_>) -> Result<Plan, St
     put_spec(ctx, stored, object, sent, &mut causes, stamp)
 }
 
-/// Changes only a namespace's finalizers. When the last is removed, the namespace is deleted.
-fn finalize(ctx: &Context<'_>, now: Timestamp) -> Result<Plan, Status> {
+/// Changes only a namespace's finalizers. A terminating namespace is removed together with its last finalizer.
+fn plan_finalize(ctx: &Context<'_>, now: Timestamp) -> Result<Plan, Status> {
     let stored = ctx.load()?;
     let (decoded, is_conditional) = decode_body(ctx, &stored, now)?;
     let mut object = stored.object.clone();
@@ -200,7 +201,7 @@ pub fn scale_of(kind: &Row<'_>, object: &Value) -> Value {
     }
     let mut selector = object["spec"]["selector"].clone();
     if kind.kind == "ReplicationController" {
-        // Its selector is a plain map.
+        // A ReplicationController's selector is a plain map of labels.
         selector = json!({ "matchLabels": selector });
     }
     json!({
@@ -216,7 +217,7 @@ pub fn scale_of(kind: &Row<'_>, object: &Value) -> Value {
 }
 
 /// Changes only the number of replicas.
-fn scale(ctx: &Context<'_>) -> Result<Plan, Status> {
+fn plan_scale(ctx: &Context<'_>) -> Result<Plan, Status> {
     let stored = ctx.load()?;
     let mut current = scale_of(ctx.kind, &stored.object);
     current["metadata"]["resourceVersion"] = stored.revision.to_string().into();
@@ -258,7 +259,7 @@ fn scale(ctx: &Context<'_>) -> Result<Plan, Status> {
 }
 
 /// Binds a pod to a node. This is possible only once.
-fn binding(ctx: &Context<'_>, body: &Value, stamp: &Stamp<'_>) -> Result<Plan, Status> {
+fn plan_binding(ctx: &Context<'_>, body: &Value, stamp: &Stamp<'_>) -> Result<Plan, Status> {
     let mut decoded = decode_as(ctx, body, "v1", "Binding")?;
     ctx.match_path(&mut decoded.object)?;
     decoded.object = admit_posted(ctx, decoded.object)?;

@@ -39,7 +39,7 @@ struct Cluster {
     entropy: StdRng,
     now: Timestamp,
     pod_security: PodSecurity,
-    commands: u64,
+    command_count: u64,
 }
 
 impl Cluster {
@@ -49,7 +49,7 @@ impl Cluster {
             entropy: StdRng::seed_from_u64(1),
             now: NOW.parse().unwrap(),
             pod_security: PodSecurity::default(),
-            commands: 0,
+            command_count: 0,
         };
         cluster.create("namespaces", json!({"metadata": {"name": "default"}}));
         cluster
@@ -68,7 +68,7 @@ impl Cluster {
         let plan = self.plan(request)?;
         match self.commit(&plan) {
             Outcome::Committed { revision } => Ok(plan.reply.finish(revision)),
-            Outcome::Conflict { key, .. } => panic!("nobody else writes {key}"),
+            Outcome::Conflict { key, .. } => panic!("unexpected conflict on {key}: the test is the only writer"),
         }
     }
 
@@ -77,11 +77,11 @@ impl Cluster {
             revision: self.revision(),
         };
         for transaction in &plan.transactions {
-            self.commands += 1;
+            self.command_count += 1;
             let command = Command {
                 id: ProposalId {
                     origin: 1,
-                    sequence: self.commands,
+                    sequence: self.command_count,
                 },
                 time_ms: self.now.as_millisecond(),
                 transaction: transaction.clone(),
@@ -110,7 +110,7 @@ impl Cluster {
     }
 }
 
-/// The kind with this plural name. For a name that is not served, see [`resource_name`].
+/// The kind with this plural name. Panics if no such kind is served; [`resource_name`] also accepts unknown names.
 fn kind_of(plural: &str) -> &'static Kind {
     let mut kinds = kinds().iter();
     kinds.find(|kind| kind.plural == plural).unwrap()
@@ -154,7 +154,8 @@ fn storage_object(plural: &str) -> Value {
     }
 }
 
-/// A valid object of a kind that Kagero mostly just stores, if it needs more than a name.
+/// A valid object of a kind that Kagero stores but mostly does not act on. `None` for other kinds, and for kinds whose
+/// objects need only a name.
 fn passive_object(plural: &str) -> Option<Value> {
     let class = json!({"name": "r", "exactly": {"deviceClassName": "c"}});
     let claim = json!({"devices": {"requests": [class]}});

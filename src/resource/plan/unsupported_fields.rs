@@ -2,13 +2,14 @@
 //!
 //! Each field is in one of three groups:
 //!
-//! - Supported: some part of Kagero acts on it.
-//! - Informational: Kubernetes does not act on it either.
-//! - Unsupported: the client gets a warning, because manifests written for Kubernetes are full of such fields and most
-//!   pods run well without them. If the pod would run with less protection than it asks for, it is rejected instead.
+//! - Supported: some part of Kagero acts on the field.
+//! - Informational: Kagero does not act on the field, and neither does Kubernetes.
+//! - Unsupported: the client gets only a warning, because manifests for Kubernetes are full of such fields, and most
+//!   pods run well without them. But if the pod would run with less protection than it asks for, the pod is rejected.
 //!
-//! A test compares the table with the schema of every kind in requests, so a new field or kind must be added here
-//! first. Features that only one container runtime lacks are not in the table, because the runtime is not known yet.
+//! A test compares the table in this file with the schema of every kind that clients send. The test fails until a new
+//! field or kind is added to the table. The table does not list features that only one container runtime lacks, because
+//! the pod's runtime is not known when the request is checked.
 
 mod definitions;
 mod extensions;
@@ -20,34 +21,34 @@ mod workloads;
 
 pub(super) use walk::check;
 
-/// The values with which a field asks for an unsupported feature.
+/// Which values of a field ask for an unsupported feature.
 #[derive(Clone, Copy)]
 enum When {
-    /// If it has any value: not absent, false or empty.
+    /// Any value that is not absent, false or empty.
     NonEmpty,
-    /// If it is one of these texts.
+    /// One of these strings.
     Is(&'static [&'static str]),
-    /// If it is a text other than these.
+    /// Any string other than these.
     IsNot(&'static [&'static str]),
 }
 
 /// What happens with fields that are not supported.
 #[derive(Clone, Copy)]
 enum Handling {
-    /// They are informational, in Kubernetes and here. The text explains why.
+    /// The fields are informational, in Kubernetes and in Kagero. The string explains why.
     Info(#[expect(dead_code, reason = "for readers of the table")] &'static str),
-    /// They are ignored, and the client is warned.
+    /// The fields are ignored, and the client is warned.
     Warned(When),
     /// A volume that no agent can create. The client is warned that the pod will not start.
     BlocksPod(When),
-    /// They are refused, because ignoring them would be unsafe; the text says what would happen.
+    /// The request is refused, because ignoring the fields would be unsafe. The string says what would happen.
     Refused(When, &'static str),
 }
 
 /// Field names, separated by spaces, and what happens with them. `limits.cpu` is a key of the map `limits`.
 type Row = (&'static str, Handling);
 
-/// A type by its short name in the schema, its supported fields, and the rows for the others.
+/// One type of the schema: (short name, supported fields separated by spaces, rows for all other fields).
 type Fields = (&'static str, &'static str, &'static [Row]);
 
 use Handling::{BlocksPod, Info, Refused, Warned};
@@ -68,18 +69,18 @@ const STATUS: Row = ("status", Info("written by the object's controller"));
 
 const APP_PROTOCOL: Row = (
     "appProtocol",
-    Info("for clients and proxies that ask what a port speaks"),
+    Info("tells clients and proxies which protocol a port uses"),
 );
-const FOR_DRIVERS: Row = ("spec", Info("only storage drivers act on it"));
+const SPEC_FOR_STORAGE_DRIVERS: Row = ("spec", Info("only storage drivers act on it"));
 
-/// The types that are not in `limits.rs`, `placement.rs` and `workloads.rs`. Sorted by name, for binary search.
+/// The types that are not in one of the submodules. Sorted by name, for binary search.
 static OTHER_TYPES: &[Fields] = &[
     ("AggregationRule", "clusterRoleSelectors", &[]),
     ("AppArmorProfile", "", &[PROFILE_FILE, PROFILE_TYPE]),
     ("Binding", "apiVersion kind metadata target", &[]),
     ("BoundObjectReference", "apiVersion kind name uid", &[]),
-    ("CSIDriver", "apiVersion kind metadata", &[FOR_DRIVERS]),
-    ("CSINode", "apiVersion kind metadata", &[FOR_DRIVERS]),
+    ("CSIDriver", "apiVersion kind metadata", &[SPEC_FOR_STORAGE_DRIVERS]),
+    ("CSINode", "apiVersion kind metadata", &[SPEC_FOR_STORAGE_DRIVERS]),
     (
         "CSIPersistentVolumeSource",
         "nodeStageSecretRef readOnly volumeAttributes",
@@ -100,7 +101,7 @@ static OTHER_TYPES: &[Fields] = &[
         "apiVersion kind metadata",
         &[(
             "capacity maximumVolumeSize nodeTopology storageClassName",
-            Info("drivers write it, for tools"),
+            Info("storage drivers write these fields, and other tools read them"),
         )],
     ),
     ("Capabilities", "add drop", &[]),
@@ -145,7 +146,7 @@ static OTHER_TYPES: &[Fields] = &[
         "apiVersion dryRun gracePeriodSeconds kind orphanDependents preconditions propagationPolicy",
         &[(
             "ignoreStoreReadErrorWithClusterBreakingPotential",
-            Info("for objects that cannot be decrypted; none is encrypted"),
+            Info("for objects that cannot be decrypted; Kagero encrypts no objects"),
         )],
     ),
     ("DownwardAPIProjection", "items", &[]),
@@ -165,7 +166,7 @@ static OTHER_TYPES: &[Fields] = &[
         "addresses conditions hostname nodeName targetRef",
         &[
             ("deprecatedTopology hints", Warned(NonEmpty)),
-            ("zone", Info("only hints make use of it")),
+            ("zone", Info("only topology hints use the zone")),
         ],
     ),
     ("EndpointAddress", "hostname ip nodeName targetRef", &[]),
@@ -269,7 +270,7 @@ static OTHER_TYPES: &[Fields] = &[
     (
         "LocalVolumeSource",
         "path",
-        &[("fsType", Info("for block devices; a folder has one"))],
+        &[("fsType", Info("only for block devices"))],
     ),
     ("NFSVolumeSource", "path readOnly server", &[]),
     ("Namespace", "apiVersion kind metadata spec", &[STATUS]),
@@ -295,9 +296,9 @@ static OTHER_TYPES: &[Fields] = &[
         &[
             (
                 "configSource externalID",
-                Info("Kubernetes acts on them no longer"),
+                Info("Kubernetes no longer uses these fields"),
             ),
-            ("providerID", Info("for programs that ask the cloud")),
+            ("providerID", Info("for programs that call the cloud's API")),
         ],
     ),
     ("ObjectFieldSelector", "apiVersion fieldPath", &[]),
@@ -429,7 +430,7 @@ static OTHER_TYPES: &[Fields] = &[
             ("claims", Warned(NonEmpty)),
             (
                 "requests.ephemeral-storage",
-                Info("pods below it are evicted last from a full disk; not used in scheduling"),
+                Info("on a full disk, pods within their request are evicted last; scheduling ignores it"),
             ),
         ],
     ),
@@ -470,7 +471,7 @@ static OTHER_TYPES: &[Fields] = &[
     (
         "ServiceAccount",
         "apiVersion automountServiceAccountToken imagePullSecrets kind metadata",
-        &[("secrets", Info("unused: tokens are requested"))],
+        &[("secrets", Info("unused: tokens come from TokenRequests"))],
     ),
     (
         "ServiceAccountTokenProjection",
@@ -491,11 +492,11 @@ static OTHER_TYPES: &[Fields] = &[
          healthCheckNodePort internalTrafficPolicy ipFamilies ipFamilyPolicy loadBalancerClass ports publishNotReadyAddresses selector \
          sessionAffinity trafficDistribution type",
         &[
-            // With source ranges, the load balancer's addresses accept no connections at all.
+            // If `loadBalancerSourceRanges` is set, the load balancer's addresses accept no connections at all.
             ("loadBalancerIP loadBalancerSourceRanges", Warned(NonEmpty)),
             (
                 "sessionAffinityConfig",
-                Info("a client stays with its pod as long as that is ready, however long"),
+                Info("there is no timeout: a client stays with its pod while the pod is ready"),
             ),
         ],
     ),
@@ -528,7 +529,7 @@ static OTHER_TYPES: &[Fields] = &[
     (
         "VolumeAttachment",
         "apiVersion kind metadata",
-        &[FOR_DRIVERS, STATUS],
+        &[SPEC_FOR_STORAGE_DRIVERS, STATUS],
     ),
     (
         "VolumeMount",

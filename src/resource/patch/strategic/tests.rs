@@ -42,7 +42,7 @@ fn set_image_patches_one_container() {
 }
 
 #[test]
-fn one_element_is_patched_a_few_times_at_most() {
+fn patching_one_element_too_many_times_is_refused() {
     let current = json!({"containers": [{"name": "web", "image": "nginx:1"}]});
     let image = json!({"name": "web", "image": "nginx:2"});
     let patch = |times: usize| json!({"containers": vec![image.clone(); times]});
@@ -65,17 +65,17 @@ fn rollout_restart_annotates_a_template_without_metadata() {
 }
 
 #[test]
-fn cordon_and_uncordon() {
-    let on = patched(
+fn cordon_sets_unschedulable_and_uncordon_removes_it() {
+    let cordoned = patched(
         "v1",
         "Node",
         &json!({"spec": {}}),
         &json!({"spec": {"unschedulable": true}}),
     )
     .unwrap();
-    assert_eq!(on, json!({"spec": {"unschedulable": true}}));
-    let off = patched("v1", "Node", &on, &json!({"spec": {"unschedulable": null}}));
-    assert_eq!(off, Ok(json!({"spec": {}})));
+    assert_eq!(cordoned, json!({"spec": {"unschedulable": true}}));
+    let uncordoned = patched("v1", "Node", &cordoned, &json!({"spec": {"unschedulable": null}}));
+    assert_eq!(uncordoned, Ok(json!({"spec": {}})));
 }
 
 #[test]
@@ -151,7 +151,7 @@ fn the_patch_directive_replaces_or_empties_an_object() {
 }
 
 #[test]
-fn a_directive_without_meaning_is_refused() {
+fn an_unknown_directive_is_refused() {
     let error =
         patched_pod_spec(json!({}), json!({"securityContext": {"$patch": "frob"}})).unwrap_err();
     assert_eq!(error.code(), 400);
@@ -164,7 +164,7 @@ fn a_directive_without_meaning_is_refused() {
 }
 
 #[test]
-fn retain_keys_switch_a_strategy() {
+fn retain_keys_removes_the_fields_of_the_old_strategy() {
     let current = json!({"spec": {"replicas": 1, "strategy": {"type": "RollingUpdate", "rollingUpdate": {"maxSurge": 1}}}});
     let patch = json!({"spec": {"strategy": {"$retainKeys": ["type"], "type": "Recreate"}}});
     let expected = json!({"spec": {"replicas": 1, "strategy": {"type": "Recreate"}}});
@@ -172,9 +172,9 @@ fn retain_keys_switch_a_strategy() {
         patched("apps/v1", "Deployment", &current, &patch),
         Ok(expected)
     );
-    let stray = json!({"spec": {"strategy": {"$retainKeys": ["type"], "rollingUpdate": {}}}});
+    let unlisted_key = json!({"spec": {"strategy": {"$retainKeys": ["type"], "rollingUpdate": {}}}});
     assert_eq!(
-        patched("apps/v1", "Deployment", &current, &stray)
+        patched("apps/v1", "Deployment", &current, &unlisted_key)
             .unwrap_err()
             .code(),
         400
@@ -182,7 +182,7 @@ fn retain_keys_switch_a_strategy() {
 }
 
 #[test]
-fn retain_keys_switch_a_volume() {
+fn retain_keys_removes_the_old_source_of_a_volume() {
     let current =
         json!({"volumes": [{"name": "v", "emptyDir": {}}, {"name": "w", "emptyDir": {}}]});
     let patch = json!({"volumes": [{"name": "v", "$retainKeys": ["name", "configMap"], "configMap": {"name": "c"}}]});
@@ -202,10 +202,10 @@ fn finalizers_merge_and_are_deleted_by_value() {
 }
 
 #[test]
-fn element_order_keeps_what_only_the_server_has_in_its_place() {
+fn elements_that_the_client_does_not_know_keep_their_position() {
     let names =
         |names: &[&str]| -> Vec<Value> { names.iter().map(|n| json!({"name": n})).collect() };
-    // live, patch, order, result
+    // Each case lists container names: in the current object, in the patch, in `$setElementOrder`, and in the result.
     let cases: [[&[&str]; 4]; 4] = [
         [&["a", "x", "b"], &[], &["b", "a"], &["x", "b", "a"]],
         [&["x", "a", "b"], &[], &["a", "b"], &["x", "a", "b"]],
@@ -268,7 +268,8 @@ fn ports_merge_by_number_alone() {
     let container = |ports: Value| json!({"containers": [{"name": "dns", "ports": ports}]});
     let both =
         json!([{"containerPort": 53, "protocol": "TCP"}, {"containerPort": 53, "protocol": "UDP"}]);
-    // A new container keeps both ports. In an existing list, the first port with that number is patched for both.
+    // A new container keeps both ports. A later patch for the UDP port changes the first port with that number, even
+    // though that is the TCP port.
     let created = patched_pod_spec(json!({}), container(both.clone()));
     assert_eq!(created, Ok(container(both.clone())));
     let merged = patched_pod_spec(
@@ -329,7 +330,7 @@ fn config_map_data_merges_key_by_key() {
 }
 
 #[test]
-fn a_patch_is_an_object() {
+fn a_patch_that_is_not_an_object_is_refused() {
     assert_eq!(
         patched("v1", "Pod", &json!({}), &json!([]))
             .unwrap_err()
@@ -338,7 +339,7 @@ fn a_patch_is_an_object() {
     );
 }
 
-/// Random JSON from the keys and values that matter in a patch of a pod spec, valid and invalid.
+/// Random JSON, built from the keys and values that have a meaning in a patch of a pod. The JSON may be an invalid patch.
 fn arbitrary_patch() -> impl Strategy<Value = Value> {
     let words = vec![
         "containers",
@@ -374,7 +375,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn any_patch_gives_an_object_without_its_directives_or_an_error(current in arbitrary_patch(), patch in arbitrary_patch()) {
+    fn a_patched_object_never_contains_directives(current in arbitrary_patch(), patch in arbitrary_patch()) {
         let current = without_directives(&json!({"metadata": current.clone(), "spec": current}));
         let patch = json!({"metadata": patch.clone(), "spec": patch});
         if let Ok(result) = patched("v1", "Pod", &current, &patch) {

@@ -8,8 +8,8 @@ use super::super::super::validate::Causes;
 const PER_FAMILY_FIELDS: [&str; 2] = ["clusterIPs", "ipFamilies"];
 const POLICY_PATH: &str = "spec.ipFamilyPolicy";
 
-/// Sets `ipFamilyPolicy` and `ipFamilies`. `configured` are the families in which the cluster has addresses; the default
-/// one is first.
+/// Sets `ipFamilyPolicy` and `ipFamilies`. `configured` lists the families for which the cluster has an address range.
+/// The cluster's default family is first in that list.
 pub(super) fn set_families(
     spec: &mut Value,
     before: Option<&Value>,
@@ -20,7 +20,7 @@ pub(super) fn set_families(
         let fields = PER_FAMILY_FIELDS.iter().chain(&["ipFamilyPolicy"]);
         !before["ipFamilies"].is_null() && fields.clone().all(|f| spec[*f] == before[*f])
     };
-    // A Service keeps its families when those of the cluster change.
+    // An existing Service keeps its families, even if the cluster's families have changed.
     if before.is_some_and(is_unchanged) {
         return;
     }
@@ -41,7 +41,7 @@ pub(super) fn set_families(
     if !causes.is_empty() {
         return;
     }
-    // A Service whose endpoints are written by hand may use any family.
+    // A headless Service without a selector may use any family, because a user writes its endpoints.
     if !allows_any_family {
         check_configured(spec, configured, causes);
     }
@@ -78,7 +78,7 @@ fn drop_second_family(spec: &mut Value, before: Option<&Value>, causes: &mut Cau
     }
 }
 
-/// Adds the families of addresses that the client named.
+/// Completes `ipFamilies` with the family of each address that the client put in `clusterIPs`.
 fn infer_families(spec: &mut Value, configured: &[&str], causes: &mut Causes) {
     let addresses = spec["clusterIPs"].as_array().cloned().unwrap_or_default();
     let mut families = spec["ipFamilies"].as_array().cloned().unwrap_or_default();

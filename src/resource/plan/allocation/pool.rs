@@ -1,4 +1,4 @@
-//! The ranges of addresses and node ports for Services, and the search for a free one.
+//! The ranges of addresses and node ports for Services, and the search for a free address or port.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -23,12 +23,13 @@ const PORTS: ops::Range<u64> = 30_000..32_768;
 /// The number of ports at the start of [`PORTS`] that are kept for explicit requests, as long as other ports are free.
 const PORTS_RESERVED: u64 = 86;
 
-/// The number of random attempts. In a range that is half full, all of them fail once in four billion times.
+/// The number of random attempts to find a free value. If a range is half full, the chance that all attempts fail is
+/// one in four billion.
 const RANDOM_TRIES_MAX: usize = 32;
-/// The number of consecutive values to try after the random attempts, which takes a few milliseconds. If all are taken,
-/// the range counts as full.
+/// The number of consecutive values to try after the random attempts. Trying them takes a few milliseconds. If all
+/// these values are taken, the range counts as full.
 const SEQUENTIAL_TRIES_MAX: u64 = 1 << 15;
-/// Only this many host bits of a larger range are used. No cluster can hold more Services.
+/// In a very large range, only the first 2^32 addresses are used. No cluster can hold more Services.
 const HOST_BITS_MAX: u32 = 32;
 
 /// Methods for allocating Service addresses from a range.
@@ -46,19 +47,19 @@ impl Range {
     }
 
     fn is_usable(&self, address: IpAddr) -> bool {
-        let distance = self
+        let offset = self
             .distance(address)
-            .and_then(|distance| u64::try_from(distance).ok());
-        distance.is_some_and(|distance| self.usable().contains(&distance))
+            .and_then(|offset| u64::try_from(offset).ok());
+        offset.is_some_and(|offset| self.usable().contains(&offset))
     }
 }
 
-/// The first usable address of a range (by default [`SERVICE_RANGE`]). It belongs to the API's Service.
+/// The first usable address of a range (by default [`SERVICE_RANGE`]). The Service `kubernetes` has this address.
 pub fn first_service_address(range: Option<&str>) -> Option<IpAddr> {
     Some(Range::parse(range.unwrap_or(SERVICE_RANGE))?.at(1))
 }
 
-/// The ranges of all ServiceCIDRs; those of `kubernetes` come first.
+/// The ranges of all ServiceCIDRs. The ranges of the ServiceCIDR named `kubernetes` come first.
 pub(super) fn ranges(view: &View) -> Vec<Range> {
     let main = view.get(DEFAULT_CIDR_KEY).into_iter();
     let others = view
@@ -78,7 +79,7 @@ pub(super) fn ranges(view: &View) -> Vec<Range> {
     ranges
 }
 
-/// The families in which there are addresses; the default one is first.
+/// The IP families of these ranges, without duplicates. The cluster's default family is first.
 pub(super) fn families(ranges: &[Range]) -> Vec<&'static str> {
     let mut families: Vec<&str> = ranges.iter().map(Range::family).collect();
     let first = families.first().copied();
@@ -90,9 +91,9 @@ pub(super) fn families(ranges: &[Range]) -> Vec<&'static str> {
 /// The free addresses and ports, as one request sees them.
 pub(super) struct Pool<'a> {
     view: &'a View,
-    /// Keys that the Service has already.
-    held: &'a BTreeSet<String>,
-    /// Keys that this request has claimed.
+    /// The store keys of the addresses and ports that the Service already has.
+    already_allocated: &'a BTreeSet<String>,
+    /// The store keys of the addresses and ports that this request has claimed.
     claimed: BTreeSet<String>,
     entropy: &'a mut dyn RngCore,
 }
@@ -100,12 +101,12 @@ pub(super) struct Pool<'a> {
 impl<'a> Pool<'a> {
     pub(super) fn new(
         view: &'a View,
-        held: &'a BTreeSet<String>,
+        already_allocated: &'a BTreeSet<String>,
         entropy: &'a mut dyn RngCore,
     ) -> Self {
         Self {
             view,
-            held,
+            already_allocated,
             claimed: BTreeSet::new(),
             entropy,
         }
@@ -115,7 +116,7 @@ impl<'a> Pool<'a> {
     pub(super) fn claim_address(&mut self, address: IpAddr, ranges: &[Range]) -> Option<String> {
         let key = address_key(address);
         // A Service keeps its address even if the range was removed from the cluster.
-        if !self.held.contains(&key) && !ranges.iter().any(|range| range.is_usable(address)) {
+        if !self.already_allocated.contains(&key) && !ranges.iter().any(|range| range.is_usable(address)) {
             return Some("the provided IP is not in a range of the cluster's Services".to_owned());
         }
         self.claim(key, "provided IP is already allocated")
@@ -135,7 +136,7 @@ impl<'a> Pool<'a> {
 
     fn claim(&mut self, key: String, conflict_message: &str) -> Option<String> {
         // Two protocols of a Service may share a node port.
-        let is_own = self.held.contains(&key) || self.claimed.contains(&key);
+        let is_own = self.already_allocated.contains(&key) || self.claimed.contains(&key);
         if !is_own && self.view.get(&key).is_some() {
             return Some(conflict_message.to_owned());
         }
@@ -147,15 +148,15 @@ impl<'a> Pool<'a> {
     /// themselves.
     pub(super) fn allocate_address(&mut self, range: &Range) -> Option<IpAddr> {
         let usable = range.usable();
-        // As in Kubernetes: a sixteenth of the range, between 16 and 256 addresses.
+        // As in Kubernetes, the reserved start is 1/16 of the range, but at least 16 and at most 256 addresses.
         let reserved = match usable.end {
             ..=16 => 0,
             end => (end / 16).clamp(16, 256),
         };
-        let distance = self.allocate_number(usable, reserved, |distance| {
-            address_key(range.at(distance.into()))
+        let offset = self.allocate_number(usable, reserved, |offset| {
+            address_key(range.at(offset.into()))
         });
-        distance.map(|distance| range.at(distance.into()))
+        offset.map(|offset| range.at(offset.into()))
     }
 
     /// Claims a free node port.
@@ -171,18 +172,18 @@ impl<'a> Pool<'a> {
         reserved: u64,
         key: impl Fn(u64) -> String,
     ) -> Option<u64> {
-        let middle = (all.start + reserved).min(all.end);
-        for part in [middle..all.end, all.start..middle] {
+        let reserved_end = (all.start + reserved).min(all.end);
+        for part in [reserved_end..all.end, all.start..reserved_end] {
             let count = part.end - part.start;
             if count == 0 {
                 continue;
             }
             let mut draw = || self.entropy.next_u64() % count;
-            let draws: Vec<u64> = (0..RANDOM_TRIES_MAX).map(|_| draw()).collect();
+            let random_offsets: Vec<u64> = (0..RANDOM_TRIES_MAX).map(|_| draw()).collect();
             let from = draw();
             let sequential = (0..count.min(SEQUENTIAL_TRIES_MAX)).map(|step| (from + step) % count);
-            let candidates = draws.into_iter().chain(sequential);
-            for number in candidates.map(|distance| part.start + distance) {
+            let candidates = random_offsets.into_iter().chain(sequential);
+            for number in candidates.map(|offset| part.start + offset) {
                 let key = key(number);
                 if !self.claimed.contains(&key) && self.view.get(&key).is_none() {
                     self.claimed.insert(key);
@@ -206,10 +207,10 @@ mod tests {
         let range = Range::parse("10.43.7.9/29").unwrap();
         assert_eq!(range.at(1).to_string(), "10.43.7.9");
         assert_eq!(range.usable(), 1..7);
-        let has = |text: &str| range.is_usable(text.parse().unwrap());
-        assert!(has("10.43.7.9") && has("10.43.7.14"));
+        let is_usable = |text: &str| range.is_usable(text.parse().unwrap());
+        assert!(is_usable("10.43.7.9") && is_usable("10.43.7.14"));
         for outside in ["10.43.7.8", "10.43.7.15", "10.43.7.7", "::10.43.7.9"] {
-            assert!(!has(outside), "{outside}");
+            assert!(!is_usable(outside), "{outside}");
         }
         let range = Range::parse("fd00::/112").unwrap();
         assert_eq!(range.usable(), 1..65_536);
@@ -221,10 +222,10 @@ mod tests {
     }
 
     #[test]
-    fn a_range_is_used_to_its_last_address() {
+    fn every_usable_address_of_a_range_can_be_allocated() {
         let mut entropy = StdRng::seed_from_u64(1);
-        let (view, held) = (View::default(), BTreeSet::new());
-        let mut pool = Pool::new(&view, &held, &mut entropy);
+        let (view, already_allocated) = (View::default(), BTreeSet::new());
+        let mut pool = Pool::new(&view, &already_allocated, &mut entropy);
         let range = Range::parse("10.43.0.0/24").unwrap();
         let allocated: Vec<IpAddr> = std::iter::from_fn(|| pool.allocate_address(&range)).collect();
         assert_eq!(allocated.len(), 254);

@@ -1,5 +1,5 @@
-//! Tests the effect of LimitRanges and ResourceQuotas on writes. A test that is named after a row of Kubernetes'
-//! conformance suite covers that row.
+//! Tests the effect of LimitRanges and ResourceQuotas on writes. Some tests, such as `limitrange_defaults`, are named
+//! after the row of `tests/conformance.tsv` that they cover.
 
 use super::*;
 
@@ -102,7 +102,7 @@ fn a_pod_must_fit_into_the_quota() {
 }
 
 #[test]
-fn a_service_counts_by_its_type() {
+fn a_quota_counts_a_service_by_its_type() {
     let mut cluster = Cluster::new();
     let hard = json!({"services": "2", "services.nodeports": "1", "services.loadbalancers": "0"});
     create_quota(&mut cluster, "q", json!({ "hard": hard }));
@@ -124,7 +124,7 @@ fn a_service_counts_by_its_type() {
 }
 
 #[test]
-fn objects_count_by_their_kind() {
+fn a_quota_counts_the_objects_of_each_kind() {
     let mut cluster = Cluster::new();
     let hard = json!({"configmaps": "1", "secrets": "1", "count/replicasets.apps": "1", "replicationcontrollers": "1",
         "requests.storage": "10", "persistentvolumeclaims": "1"});
@@ -181,8 +181,8 @@ fn quota_scope_besteffort_and_quota_scope_terminating() {
     }
 }
 
-/// Two plans on the same state do not fit the quota together, so only one is committed. A write that was planned before
-/// a quota existed is planned again.
+/// Two writes are planned on the same state, but the quota has room for only one. So only the first is committed. The
+/// test also checks that a write conflicts if it was planned before the quota was created or changed.
 #[test]
 fn two_writes_cannot_both_use_the_rest_of_a_quota() {
     let mut cluster = Cluster::new();
@@ -210,14 +210,14 @@ fn two_writes_cannot_both_use_the_rest_of_a_quota() {
 #[test]
 fn only_writes_that_a_quota_counts_are_serialized() {
     let mut cluster = Cluster::new();
-    let (maps, pods) = (post("configmaps", json!({})), post("pods", pod("a")));
+    let (create_map, create_pod) = (post("configmaps", json!({})), post("pods", pod("a")));
     let charged = |cluster: &Cluster, request: &Request| {
         super::super::charged_namespace(&cluster.store.view(), request).map(str::to_owned)
     };
-    assert_eq!(charged(&cluster, &pods), None);
+    assert_eq!(charged(&cluster, &create_pod), None);
     create_quota(&mut cluster, "q", json!({"hard": {"requests.cpu": "1"}}));
-    assert_eq!(charged(&cluster, &pods).as_deref(), Some("default"));
-    assert_eq!(charged(&cluster, &maps), None);
+    assert_eq!(charged(&cluster, &create_pod).as_deref(), Some("default"));
+    assert_eq!(charged(&cluster, &create_map), None);
     assert_eq!(charged(&cluster, &merge("pods", "a", json!({}))), None);
 }
 
@@ -268,7 +268,7 @@ fn a_privileged_pod_needs_a_namespace_that_allows_it() {
     let reply = cluster.send(&merge("deployments", "d", json!({"spec": {"replicas": 2}})));
     assert!(
         reply.unwrap().warnings.is_empty(),
-        "an unchanged template gives no warning"
+        "an unchanged template should give no warning"
     );
     let label = |level: &str| {
         let labels = json!({"pod-security.kubernetes.io/enforce": level});

@@ -29,7 +29,7 @@ fn a_created_object_gets_metadata_and_defaults_and_is_returned_as_stored() {
 }
 
 #[test]
-fn every_kind_can_be_made_and_read_by_the_typed_cache() {
+fn the_typed_cache_can_read_created_objects_of_each_kind() {
     let mut cluster = Cluster::new();
     let named = json!({"metadata": {"name": "x"}});
     let mut replica_set = deployment("x");
@@ -62,13 +62,13 @@ fn every_kind_can_be_made_and_read_by_the_typed_cache() {
 }
 
 #[test]
-fn a_generated_name_is_drawn_until_it_is_free() {
+fn a_name_is_generated_again_if_it_is_taken() {
     let mut cluster = Cluster::new();
     let sent = json!({"metadata": {"generateName": "web-"}});
     let first = cluster.create("configmaps", sent.clone());
     let name = first["metadata"]["name"].as_str().unwrap().to_owned();
     assert!(name.starts_with("web-") && name.len() == 9, "{name}");
-    // The same random numbers give the same name first.
+    // Reset the random generator, so that its first candidate is the name that is now taken.
     cluster.entropy = Cluster::new().entropy;
     let second = cluster.create("configmaps", sent);
     assert_ne!(second["metadata"]["name"], name);
@@ -128,7 +128,7 @@ fn malformed_object_is_400() {
 }
 
 #[test]
-fn invalid_object_is_422_and_a_taken_name_409() {
+fn an_invalid_object_gives_422_and_a_taken_name_gives_409() {
     let mut cluster = Cluster::new();
     let taken = json!({"metadata": {"name": "taken"}});
     cluster.create("configmaps", taken.clone());
@@ -165,7 +165,7 @@ fn invalid_object_is_422_and_a_taken_name_409() {
 }
 
 #[test]
-fn unknown_fields_are_warned_of_or_ignored_and_always_dropped() {
+fn unknown_fields_are_dropped_and_cause_warnings_unless_ignored() {
     let mut cluster = Cluster::new();
     for (name, validation, warnings) in [("a", "", 1), ("b", "Warn", 1), ("c", "Ignore", 0)] {
         let mut request = post(
@@ -185,11 +185,11 @@ fn unknown_fields_are_warned_of_or_ignored_and_always_dropped() {
     }
     let mut request = post("configmaps", json!({"metadata": {"name": "d"}}));
     request.options.field_validation = "Maybe".to_owned();
-    assert_eq!(cluster.send(&request).expect_err("no such mode").code, 422);
+    assert_eq!(cluster.send(&request).expect_err("the validation mode is unknown").code, 422);
 }
 
 #[test]
-fn unsupported_field_is_warned_of_on_create_update_and_patch() {
+fn an_unsupported_field_causes_a_warning_on_create_update_and_patch() {
     let with_device = |image: &str| {
         let devices = json!([{"name": "v", "devicePath": "/dev/v"}]);
         let mut pod = pod("p");
@@ -228,7 +228,7 @@ fn unsupported_field_is_warned_of_on_create_update_and_patch() {
 }
 
 #[test]
-fn a_pod_runs_as_an_account_that_exists() {
+fn a_pod_is_refused_until_its_service_account_exists() {
     let mut cluster = Cluster::new();
     let mut robot_pod = pod("p");
     robot_pod["spec"]["serviceAccountName"] = json!("robot");
@@ -273,7 +273,7 @@ fn the_namespace_must_exist_until_the_commit() {
     let mut cluster = Cluster::new();
     let mut request = post("configmaps", json!({"metadata": {"name": "a"}}));
     request.namespace = Some("gone".to_owned());
-    let status = cluster.send(&request).expect_err("no such namespace");
+    let status = cluster.send(&request).expect_err("the namespace does not exist");
     assert_eq!(
         (status.code, status.message.as_str()),
         (404, "namespaces \"gone\" not found")
@@ -293,10 +293,10 @@ fn the_namespace_must_exist_until_the_commit() {
         .unwrap();
     assert!(
         matches!(cluster.commit(&planned), Outcome::Conflict { .. }),
-        "the namespace began to terminate before the commit"
+        "the commit should conflict, because the namespace is now terminating"
     );
     assert!(planned.retry_on_conflict);
-    let status = cluster.send(&request).expect_err("terminating");
+    let status = cluster.send(&request).expect_err("the namespace is terminating");
     assert_eq!(status.code, 403);
     assert_eq!(
         status.to_json()["details"]["causes"][0]["reason"],
@@ -305,7 +305,7 @@ fn the_namespace_must_exist_until_the_commit() {
 }
 
 #[test]
-fn a_dry_run_answers_and_writes_nothing() {
+fn a_dry_run_returns_the_object_but_writes_nothing() {
     let mut cluster = Cluster::new();
     let mut request = post("pods", pod("p"));
     request.options.dry_run = true;
@@ -353,7 +353,7 @@ fn an_object_has_a_size_limit() {
     assert_eq!(
         cluster
             .send(&post("pods", object))
-            .expect_err("too large")
+            .expect_err("the object is too large")
             .code,
         413
     );
@@ -366,12 +366,12 @@ fn paths_and_verbs_that_are_not_served_are_refused() {
     let mut unknown = post("pods", object.clone());
     unknown.resource.plural = "podlings".to_owned();
     assert_eq!(
-        cluster.send(&unknown).expect_err("no such resource").code,
+        cluster.send(&unknown).expect_err("the resource does not exist").code,
         404
     );
     let sub = request("pods", Some("p/colour"), Verb::Create(object.clone()));
     assert_eq!(
-        cluster.send(&sub).expect_err("no such subresource").code,
+        cluster.send(&sub).expect_err("the subresource does not exist").code,
         404
     );
     let log = put("pods", "p/log", object.clone());
@@ -384,7 +384,7 @@ fn paths_and_verbs_that_are_not_served_are_refused() {
     assert_eq!(
         cluster
             .send(&without_namespace)
-            .expect_err("no namespace")
+            .expect_err("a pod needs a namespace")
             .code,
         400
     );
@@ -393,7 +393,7 @@ fn paths_and_verbs_that_are_not_served_are_refused() {
     assert_eq!(
         cluster
             .send(&with_namespace)
-            .expect_err("not namespaced")
+            .expect_err("a Node has no namespace")
             .code,
         400
     );
@@ -411,7 +411,7 @@ fn the_same_seed_and_time_give_the_same_bytes() {
     assert_eq!(run(), run());
 }
 
-/// Bodies as sent by kubectl 1.33 (see the start of the file).
+/// Request bodies recorded from kubectl 1.33. The start of `fixtures.txt` describes the format.
 const RECORDED: &str = include_str!("../../schema/protobuf/fixtures.txt");
 
 #[test]
@@ -426,8 +426,8 @@ fn objects_of_kubectl_create_pass_strict_validation() {
         let object: Value = serde_json::from_str(recorded[2]).unwrap();
         let text = |field: &str| object[field].as_str().unwrap_or_default();
         let (api_version, name) = (text("apiVersion"), text("kind"));
-        let is_its_kind = |row: &&Kind| row.kind == name && row.api_version() == api_version;
-        let Some(kind) = kinds().iter().find(is_its_kind) else {
+        let is_fixture_kind = |row: &&Kind| row.kind == name && row.api_version() == api_version;
+        let Some(kind) = kinds().iter().find(is_fixture_kind) else {
             continue;
         };
         let mut request = post(kind.plural, object.clone());

@@ -1,4 +1,4 @@
-//! Tests the cost limits for malicious CustomResourceDefinitions, and for malicious objects of harmless ones.
+//! Tests the cost limits for malicious CustomResourceDefinitions, and for malicious objects of harmless definitions.
 
 use std::sync::Arc;
 
@@ -45,7 +45,7 @@ fn defaults_do_not_fill_the_memory() {
     cluster.create("customresourcedefinitions", definition(&schema));
     let few = cluster.send(&thing(json!([{}, {}]))).unwrap();
     assert!(few.body.len() > 200_000);
-    // Each item has two bytes, but with defaults they would take five gigabytes.
+    // Each item has only two bytes, but with the defaults filled in, all items would take five gigabytes.
     let many = cluster.send(&thing(json!(vec![json!({}); 49_000])));
     assert_eq!(many.unwrap_err().code, 413);
 }
@@ -86,7 +86,7 @@ fn unknown_keywords_of_a_schema_are_reported_up_to_a_limit() {
     assert!((1..=101).contains(&warnings.len()), "{}", warnings.len());
 }
 
-/// An object of ten bytes can take a second to plan. That must not delay elections.
+/// A custom object of ten bytes can take a second to plan. On Raft's thread, that would delay leader elections.
 #[test]
 fn long_requests_are_never_planned_on_the_raft_thread() {
     let mut cluster = Cluster::new();
@@ -114,7 +114,7 @@ fn long_requests_are_never_planned_on_the_raft_thread() {
 }
 
 #[test]
-fn a_cache_of_definitions_sees_each_change() {
+fn the_definitions_version_changes_with_each_write_of_a_definition() {
     let definition = |group: &str| {
         let mut definition = definition(&json!({"type": "object"}));
         definition["metadata"]["name"] = format!("things.{group}").into();
@@ -123,32 +123,33 @@ fn a_cache_of_definitions_sees_each_change() {
     };
     let plural = "customresourcedefinitions";
     let mut cluster = Cluster::new();
-    let mut stamps = vec![custom::definitions_version(&cluster.store.view())];
-    let mut remember = |cluster: &Cluster| {
-        let stamp = custom::definitions_version(&cluster.store.view());
-        assert!(!stamps.contains(&stamp), "{stamp:?}");
-        stamps.push(stamp);
+    let mut versions = vec![custom::definitions_version(&cluster.store.view())];
+    let mut assert_version_is_new = |cluster: &Cluster| {
+        let version = custom::definitions_version(&cluster.store.view());
+        assert!(!versions.contains(&version), "{version:?}");
+        versions.push(version);
     };
     for group in ["a.example.com", "example.com"] {
         cluster.create(plural, definition(group));
-        remember(&cluster);
+        assert_version_is_new(&cluster);
     }
     let labels = json!({"metadata": {"labels": {"a": "b"}}});
     let change = merge(plural, "things.example.com", labels);
     cluster.send(&change).unwrap();
-    remember(&cluster);
+    assert_version_is_new(&cluster);
     let view = cluster.store.view();
     let groups = |group| {
         let all = custom::all(&view, group);
         all.iter()
-            .map(|one| one.row().group.to_owned())
+            .map(|resource| resource.row().group.to_owned())
             .collect::<Vec<_>>()
     };
     assert_eq!(groups(None), ["a.example.com", "example.com"]);
     assert_eq!(groups(Some("example.com")), ["example.com"]);
 }
 
-/// Gateway API installs a policy that would otherwise block the removal of its own definitions.
+/// Gateway API installs an admission policy for its own definitions. That policy must not stop Kagero's controllers
+/// from removing the finalizers of a deleted definition.
 #[test]
 fn a_policy_for_definitions_does_not_block_their_removal() {
     let mut cluster = Cluster::new();

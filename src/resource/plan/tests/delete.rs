@@ -3,12 +3,12 @@
 use super::*;
 
 impl Cluster {
-    /// A bound pod with a grace period of 30 s.
-    fn create_bound(&mut self, name: &str) -> Value {
-        self.create_bound_from(name, pod(name))
+    /// Creates a pod with a grace period of 30 s, and binds the pod to a node.
+    fn create_bound_pod(&mut self, name: &str) -> Value {
+        self.create_and_bind(name, pod(name))
     }
 
-    fn create_bound_from(&mut self, name: &str, pod: Value) -> Value {
+    fn create_and_bind(&mut self, name: &str, pod: Value) -> Value {
         self.create("pods", pod);
         let target = json!({"target": {"kind": "Node", "name": "n1"}});
         let binding = request(
@@ -33,7 +33,7 @@ fn an_ordinary_object_is_removed_at_once() {
     assert_eq!(
         cluster
             .send(&delete("configmaps", "c", json!({})))
-            .expect_err("gone")
+            .expect_err("the object is already deleted")
             .code,
         404
     );
@@ -42,7 +42,7 @@ fn an_ordinary_object_is_removed_at_once() {
 #[test]
 fn a_bound_pod_gets_its_grace_period() {
     let mut cluster = Cluster::new();
-    let created = cluster.create_bound("p");
+    let created = cluster.create_bound_pod("p");
     let marked = body(&cluster.send(&delete("pods", "p", json!({}))).unwrap());
     assert_eq!(
         marked["metadata"]["deletionTimestamp"],
@@ -55,14 +55,14 @@ fn a_bound_pod_gets_its_grace_period() {
     let again = cluster.plan(&delete("pods", "p", json!({}))).unwrap();
     assert!(
         again.transactions.is_empty(),
-        "asking twice changes nothing"
+        "a second deletion should write nothing"
     );
     let longer = cluster
         .plan(&delete("pods", "p", json!({"gracePeriodSeconds": 60})))
         .unwrap();
     assert!(
         longer.transactions.is_empty(),
-        "a grace period cannot be extended"
+        "a longer grace period should be ignored"
     );
     let sooner = body(
         &cluster
@@ -78,7 +78,7 @@ fn a_bound_pod_gets_its_grace_period() {
     let reply = cluster
         .send(&delete("pods", "p", json!({"gracePeriodSeconds": 0})))
         .unwrap();
-    assert_eq!(body(&reply)["kind"], "Pod", "the reply is the deleted pod");
+    assert_eq!(body(&reply)["kind"], "Pod", "the reply should be the pod");
     assert_eq!(cluster.get("pods", "p"), None);
 }
 
@@ -89,7 +89,7 @@ fn a_pod_that_is_not_running_is_removed_at_once() {
     cluster.send(&delete("pods", "unbound", json!({}))).unwrap();
     assert_eq!(cluster.get("pods", "unbound"), None);
     for phase in ["Succeeded", "Failed"] {
-        cluster.create_bound("over");
+        cluster.create_bound_pod("over");
         cluster
             .send(&merge(
                 "pods",
@@ -103,7 +103,7 @@ fn a_pod_that_is_not_running_is_removed_at_once() {
 }
 
 #[test]
-fn a_unique_pod_that_wants_no_grace_still_waits_for_its_node_unless_it_is_forced() {
+fn a_statefulset_pod_with_zero_grace_waits_for_its_node_unless_forced() {
     for (owner, expected_grace) in [("StatefulSet", Some(1)), ("ReplicaSet", None)] {
         let mut cluster = Cluster::new();
         let mut db = pod("db-0");
@@ -111,7 +111,7 @@ fn a_unique_pod_that_wants_no_grace_still_waits_for_its_node_unless_it_is_forced
         db["metadata"]["ownerReferences"] = json!([{
             "apiVersion": "apps/v1", "kind": owner, "name": "db", "uid": "u", "controller": true,
         }]);
-        cluster.create_bound_from("db-0", db);
+        cluster.create_and_bind("db-0", db);
         cluster.send(&delete("pods", "db-0", json!({}))).unwrap();
         let stored = cluster.get("pods", "db-0");
         let grace = stored.map(|pod| pod["metadata"]["deletionGracePeriodSeconds"].clone());
@@ -125,9 +125,9 @@ fn a_unique_pod_that_wants_no_grace_still_waits_for_its_node_unless_it_is_forced
 }
 
 #[test]
-fn a_negative_grace_is_one_second() {
+fn a_negative_grace_period_becomes_one_second() {
     let mut cluster = Cluster::new();
-    cluster.create_bound("p");
+    cluster.create_bound_pod("p");
     let marked = body(
         &cluster
             .send(&delete("pods", "p", json!({"gracePeriodSeconds": -5})))
@@ -139,7 +139,7 @@ fn a_negative_grace_is_one_second() {
 #[test]
 fn a_finalizer_keeps_the_object_after_the_grace_period() {
     let mut cluster = Cluster::new();
-    cluster.create_bound("p");
+    cluster.create_bound_pod("p");
     cluster
         .send(&merge(
             "pods",
@@ -169,7 +169,7 @@ fn a_finalizer_keeps_the_object_after_the_grace_period() {
 #[test]
 fn removing_a_finalizer_does_not_end_the_grace_period() {
     let mut cluster = Cluster::new();
-    cluster.create_bound("p");
+    cluster.create_bound_pod("p");
     cluster
         .send(&merge(
             "pods",
@@ -187,12 +187,12 @@ fn removing_a_finalizer_does_not_end_the_grace_period() {
         .unwrap();
     assert!(
         cluster.get("pods", "p").is_some(),
-        "the node has not stopped the pod yet"
+        "the pod should stay until its node has stopped it"
     );
 }
 
 #[test]
-fn propagation_is_a_finalizer() {
+fn a_propagation_policy_is_stored_as_a_finalizer() {
     let mut cluster = Cluster::new();
     for (policy, finalizers) in [
         (
@@ -200,7 +200,7 @@ fn propagation_is_a_finalizer() {
             json!(["foregroundDeletion"]),
         ),
         (json!({"propagationPolicy": "Orphan"}), json!(["orphan"])),
-        // The old form, from when there were only two policies.
+        // `orphanDependents` is the old form of `propagationPolicy`.
         (json!({"orphanDependents": true}), json!(["orphan"])),
     ] {
         cluster.create("deployments", deployment("web"));
@@ -217,7 +217,7 @@ fn propagation_is_a_finalizer() {
             .unwrap();
         assert!(
             plain.transactions.is_empty(),
-            "a request without a policy keeps the current policy"
+            "a request without a policy should keep the current policy"
         );
         cluster
             .send(&delete(
@@ -233,11 +233,11 @@ fn propagation_is_a_finalizer() {
         "web",
         json!({"propagationPolicy": "Sideways"}),
     ));
-    assert_eq!(status.expect_err("no such policy").code, 422);
+    assert_eq!(status.expect_err("the policy is unknown").code, 422);
 }
 
 #[test]
-fn preconditions_are_conflicts() {
+fn a_failed_precondition_gives_a_conflict() {
     let mut cluster = Cluster::new();
     let created = cluster.create("configmaps", json!({"metadata": {"name": "c"}}));
     for preconditions in [json!({"uid": "another"}), json!({"resourceVersion": "1"})] {
@@ -279,7 +279,7 @@ fn a_namespace_is_removed_when_it_is_finalized() {
     assert_eq!(cluster.get("namespaces", "n"), None);
     let status = cluster
         .send(&delete("namespaces", "default", json!({})))
-        .expect_err("default cannot be deleted");
+        .expect_err("the namespace `default` cannot be deleted");
     assert_eq!(
         status.message,
         "namespaces \"default\" is forbidden: this namespace may not be deleted"
@@ -296,7 +296,7 @@ fn delete_collection(plural: &str, label_selector: &str, field_selector: &str) -
 }
 
 #[test]
-fn a_collection_is_deleted_only_if_each_object_is_as_expected() {
+fn deleting_a_collection_checks_the_preconditions_on_each_object() {
     let mut cluster = Cluster::new();
     cluster.create("configmaps", json!({"metadata": {"name": "a"}}));
     let mut request = delete_collection("configmaps", "", "");
@@ -308,7 +308,7 @@ fn a_collection_is_deleted_only_if_each_object_is_as_expected() {
 }
 
 #[test]
-fn a_collection_planned_again_keeps_newer_objects() {
+fn a_retried_collection_delete_keeps_objects_created_in_between() {
     let mut cluster = Cluster::new();
     let named = |name: &str| json!({"metadata": {"name": name}});
     cluster.create("configmaps", named("old"));
@@ -379,7 +379,7 @@ fn a_collection_is_deleted_by_selector_with_one_revision_per_object() {
     assert_eq!(
         cluster
             .send(&delete_collection("namespaces", "", ""))
-            .expect_err("not served")
+            .expect_err("namespaces cannot be deleted as a collection")
             .code,
         405
     );
@@ -388,7 +388,7 @@ fn a_collection_is_deleted_by_selector_with_one_revision_per_object() {
 #[test]
 fn a_collection_of_pods_gets_its_grace_period() {
     let mut cluster = Cluster::new();
-    cluster.create_bound("bound");
+    cluster.create_bound_pod("bound");
     cluster.create("pods", pod("unbound"));
     cluster.send(&delete_collection("pods", "", "")).unwrap();
     assert_eq!(cluster.get("pods", "unbound"), None);
@@ -397,7 +397,7 @@ fn a_collection_of_pods_gets_its_grace_period() {
 }
 
 #[test]
-fn a_collection_has_a_size_limit() {
+fn deleting_too_many_objects_at_once_is_refused() {
     let mut cluster = Cluster::new();
     for index in 0..=crate::resource::plan::delete::DELETE_COLLECTION_OBJECTS_MAX {
         cluster.create(
@@ -408,7 +408,7 @@ fn a_collection_has_a_size_limit() {
     assert_eq!(
         cluster
             .send(&delete_collection("configmaps", "", ""))
-            .expect_err("too many")
+            .expect_err("the collection has too many objects")
             .code,
         413
     );

@@ -5,7 +5,7 @@ use serde_json::json;
 use super::{Cluster, PatchType, Verb, body, merge, pod, post, request};
 
 #[test]
-fn containers_are_only_added_and_only_by_the_subresource() {
+fn ephemeral_containers_can_only_be_added_through_the_subresource() {
     let mut cluster = Cluster::new();
     let mut created_with_debugger = pod("early");
     created_with_debugger["spec"]["ephemeralContainers"] = json!([{"name": "d", "image": "i:1"}]);
@@ -57,7 +57,7 @@ fn containers_are_only_added_and_only_by_the_subresource() {
     assert_eq!(cluster.send(&removal).unwrap_err().code, 422);
 }
 
-/// `kubectl debug --profile=sysadmin` would otherwise be a way around a namespace's level.
+/// Without this check, `kubectl debug --profile=sysadmin` could bypass a namespace's PodSecurity level.
 #[test]
 fn an_ephemeral_container_may_do_no_more_than_its_namespace_allows() {
     let mut cluster = Cluster::new();

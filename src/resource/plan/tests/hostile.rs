@@ -1,4 +1,4 @@
-//! Tests that every request body gets a response, however odd it is, and that every stored object can be read.
+//! Tests that even a very odd request body gets a response, and that every stored object can be read.
 
 use proptest::prelude::*;
 
@@ -48,7 +48,7 @@ fn collect_pointers(value: &Value, at: &str, pointers: &mut Vec<String>) {
     }
 }
 
-/// An object of each kind that uses as many fields with rules as possible.
+/// An object of the given kind. It sets as many fields as possible that have defaults or validation rules.
 fn rich_object(plural: &str) -> Value {
     let mut pod = pod("x");
     pod["spec"]["containers"][0] = json!({
@@ -117,7 +117,7 @@ fn every_kind_and_subresource_has_a_schema() {
             "{}",
             kind.kind
         );
-        // Options come in the query, not as an object.
+        // Kinds such as `PodExecOptions` are sent as query parameters, not as a request body.
         let has_body = |sub: &&registry::Subresource| !sub.kind.ends_with("Options");
         for sub in kind.subresources.iter().filter(has_body) {
             let group = if sub.group.is_empty() {
@@ -178,9 +178,9 @@ proptest! {
 }
 
 #[test]
-fn admission_policies_have_a_common_size_limit() {
+fn the_total_size_of_admission_policies_is_limited() {
     let mut cluster = Cluster::new();
-    // Ten rules of a hundred kilobytes, nearly all of it spaces.
+    // Each rule takes 100 KB, nearly all of it spaces. A large policy has ten rules.
     let rule = format!("{}true", " ".repeat(99_000));
     let policy = |name: usize, rules: usize| {
         let everything = json!({"apiGroups": ["*"], "apiVersions": ["*"], "operations": ["*"], "resources": ["*"]});
@@ -216,7 +216,7 @@ fn many_quotas_raise_the_work_estimate_of_a_write() {
 }
 
 #[test]
-fn network_policies_of_a_namespace_have_a_common_limit() {
+fn the_total_size_of_network_policies_in_a_namespace_is_limited() {
     let mut cluster = Cluster::new();
     let peers: Vec<Value> = (0..1_000)
         .map(|n| json!({"podSelector": {"matchLabels": {format!("k{n}"): "v"}}}))

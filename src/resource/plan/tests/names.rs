@@ -56,9 +56,9 @@ fn match_pod_creations() -> Value {
 }
 
 #[test]
-fn every_kind_takes_the_names_that_kubernetes_takes() {
+fn every_kind_accepts_the_same_names_as_kubernetes() {
     let (long, longest, too_long) = ("a".repeat(64), "a".repeat(253), "a".repeat(254));
-    // DNS subdomains, DNS labels, those that start with a letter, addresses, and names that must only fit into a URL.
+    // Each rule below is a pair: (valid names, invalid names). A `segment` only has to be a valid part of a URL path.
     let subdomain = (
         vec!["a", "0", "a.b-c", long.as_str(), longest.as_str()],
         vec!["A", "a_b", "a.", "-a", "a..b", too_long.as_str()],
@@ -74,7 +74,7 @@ fn every_kind_takes_the_names_that_kubernetes_takes() {
         vec!["a", "My_Event 1", too_long.as_str()],
         vec![".", "..", "a/b", "a%b"],
     );
-    // These names become part of other names, which must be valid too.
+    // The name of a Job or CronJob becomes part of other names, which must be valid too.
     let short = (
         vec!["a", "0", "a.b-c"],
         vec!["A", "a_b", "a.", "-a", "a..b", too_long.as_str()],
@@ -96,7 +96,7 @@ fn every_kind_takes_the_names_that_kubernetes_takes() {
     ]);
     let mut cluster = Cluster::new();
     let stored = kinds().iter().filter(|kind| kind.translation().is_none());
-    // Their names follow from their specs.
+    // These kinds are skipped, because the spec of such an object determines its name.
     let named_by_spec = ["APIService", "CustomResourceDefinition"];
     for kind in stored.filter(|kind| !named_by_spec.contains(&kind.kind)) {
         let plural = kind.plural;
@@ -112,14 +112,14 @@ fn check_names(cluster: &mut Cluster, plural: &str, good: &[&str], bad: &[&str])
     }
     for name in bad {
         let status = cluster.send(&post(plural, with_name(plural, name)));
-        let status = status.expect_err(&format!("{plural}: {name:?} is no name"));
+        let status = status.expect_err(&format!("{plural}: {name:?} should be an invalid name"));
         assert_eq!(status.code, 422, "{plural}: {name:?}");
         assert!(status.message.contains("metadata.name"), "{status}");
     }
 }
 
 #[test]
-fn a_long_generate_name_is_cut_and_no_name_is_taken_twice() {
+fn a_long_name_prefix_is_truncated_and_generated_names_are_unique() {
     let mut cluster = Cluster::new();
     let base = format!("{}-", "a".repeat(250));
     let mut names = std::collections::BTreeSet::new();

@@ -7,7 +7,7 @@ fn patch(plural: &str, path: &str, patch_type: PatchType, body: Value) -> Reques
 }
 
 #[test]
-fn every_served_format_changes_the_object() {
+fn strategic_merge_and_json_patches_each_change_the_object() {
     let mut cluster = Cluster::new();
     cluster.create("deployments", deployment("web"));
     let image = |image: &str| json!({"spec": {"template": {"spec": {"containers": [{"name": "c", "image": image}]}}}});
@@ -48,7 +48,7 @@ fn every_served_format_changes_the_object() {
 }
 
 #[test]
-fn a_revision_in_a_patch_is_a_condition() {
+fn a_patch_with_an_outdated_revision_is_refused() {
     let mut cluster = Cluster::new();
     let created = cluster.create("configmaps", json!({"metadata": {"name": "c"}}));
     let revision = created["metadata"]["resourceVersion"].clone();
@@ -59,12 +59,12 @@ fn a_revision_in_a_patch_is_a_condition() {
     );
     assert!(!cluster.plan(&conditional).unwrap().retry_on_conflict);
     cluster.send(&conditional).unwrap();
-    assert_eq!(cluster.send(&conditional).expect_err("stale").code, 409);
+    assert_eq!(cluster.send(&conditional).expect_err("the revision is outdated").code, 409);
     let unconditional = merge("configmaps", "c", json!({"data": {"a": "2"}}));
     assert!(cluster.plan(&unconditional).unwrap().retry_on_conflict);
     let tested = json!([{"op": "test", "path": "/metadata/resourceVersion", "value": "1"}]);
     let tested = patch("configmaps", "c", PatchType::Json, tested);
-    assert_eq!(cluster.send(&tested).expect_err("the test fails").code, 422);
+    assert_eq!(cluster.send(&tested).expect_err("the patch's `test` operation fails").code, 422);
 }
 
 #[test]
@@ -95,7 +95,7 @@ fn a_patched_object_is_validated() {
     assert_eq!(
         cluster
             .send(&merge("deployments", "api", json!({})))
-            .expect_err("absent")
+            .expect_err("the object does not exist")
             .code,
         404
     );
@@ -125,7 +125,7 @@ fn server_side_apply_needs_a_manager_and_creates_what_is_absent() {
     let mut request = apply(json!({"metadata": {"name": "c"}, "data": {"a": "1"}}));
     let status = cluster
         .send(&request)
-        .expect_err("nobody would own the field");
+        .expect_err("the request names no field manager");
     assert_eq!(status.code, 400);
     request.options.field_manager = "me".into();
     let mut nameless = apply(json!({"data": {"a": "1"}}));
@@ -155,9 +155,9 @@ fn string_data_of_a_secret_can_be_patched_in() {
     assert!(new.get("stringData").is_none());
 }
 
-/// A patch of 30 KB blocked the node's thread for 10 ms.
+/// Regression test: such a patch of 30 KB once blocked the node's thread for 10 ms.
 #[test]
-fn a_patch_that_moves_long_lists_counts_as_long_work() {
+fn a_patch_that_shifts_many_list_elements_has_a_high_work_estimate() {
     use crate::resource::plan::work_bytes;
     let cluster = Cluster::new();
     let view = cluster.store.view();
@@ -173,7 +173,7 @@ fn a_patch_that_moves_long_lists_counts_as_long_work() {
 
 /// A patch of half a kilobyte can make an object of megabytes. Planning it must not block the node's thread.
 #[test]
-fn a_patch_that_copies_counts_as_long_work() {
+fn a_patch_with_a_copy_operation_has_a_high_work_estimate() {
     use crate::resource::plan::{COLLECTION_WORK_BYTES, work_bytes};
     let mut cluster = Cluster::new();
     cluster.create("configmaps", json!({"metadata": {"name": "a"}}));
@@ -185,7 +185,7 @@ fn a_patch_that_copies_counts_as_long_work() {
     assert!(work(copies) >= COLLECTION_WORK_BYTES);
 }
 
-/// Checked against a real API server. Ansible scales workloads this way.
+/// A real API server behaves the same way. Ansible relies on this: it patches a Scale with the kind `Deployment`.
 #[test]
 fn a_strategic_merge_patch_cannot_change_the_kind() {
     let mut cluster = Cluster::new();
@@ -199,7 +199,7 @@ fn a_strategic_merge_patch_cannot_change_the_kind() {
     );
     assert!(
         cluster.send(&scale(PatchType::Merge)).is_err(),
-        "a merge patch with the wrong kind is refused"
+        "a merge patch with the wrong kind should be refused"
     );
     let config = json!({"metadata": {"name": "c"}});
     cluster.create("configmaps", config);

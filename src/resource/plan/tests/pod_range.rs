@@ -1,4 +1,4 @@
-//! Tests pod address ranges: no two Nodes have the same one, and a node that returns gets its old one.
+//! Tests pod address ranges: no two Nodes have the same range, and a node that returns gets its old range.
 
 use super::*;
 use crate::resource::cache::nodes::{CONTACT, REGISTRAR};
@@ -38,11 +38,11 @@ fn each_node_has_a_range_of_its_own() {
     assert_eq!(register(&mut cluster, "b", cidr), "10.42.1.0/24");
     let again = merge("nodes", "a", node("a", "10.50.0.0/16"));
     cluster.send(&as_registrar(again)).unwrap();
-    assert_eq!(range(&cluster, "a"), "10.42.0.0/24", "a keeps its range");
+    assert_eq!(range(&cluster, "a"), "10.42.0.0/24", "node a should keep its range");
 }
 
 #[test]
-fn a_node_has_a_range_in_each_family_while_both_have_room() {
+fn a_dual_stack_node_gets_ranges_only_if_both_families_have_one_free() {
     let mut cluster = Cluster::new();
     let cidr = "fd00:42::/56,10.42.0.0/23";
     assert_eq!(register(&mut cluster, "a", cidr), "fd00:42::/64");
@@ -55,7 +55,7 @@ fn a_node_has_a_range_in_each_family_while_both_have_room() {
 }
 
 #[test]
-fn one_of_two_simultaneous_plans_is_made_again() {
+fn the_second_of_two_concurrent_registrations_conflicts() {
     let mut cluster = Cluster::new();
     let plans = ["a", "b"].map(|name| {
         let created = as_registrar(post("nodes", node(name, "10.42.0.0/16")));
@@ -89,19 +89,19 @@ fn a_deleted_nodes_range_is_given_to_others_last() {
     assert_eq!(
         register(&mut cluster, "n5", cidr),
         "10.42.5.0/24",
-        "a returning node gets its old range"
+        "a returning node should get its old range"
     );
     assert_eq!(register(&mut cluster, "n7", cidr), "10.42.7.0/24");
     assert_eq!(register(&mut cluster, "n8", cidr), "10.42.4.0/24");
     assert_eq!(
         register(&mut cluster, "n4", cidr),
         Value::Null,
-        "no range is free"
+        "n4 should get no range, because all ranges are in use"
     );
 }
 
 #[test]
-fn workers_leave_the_last_ranges_to_members() {
+fn the_last_ranges_are_reserved_for_raft_members() {
     let mut cluster = Cluster::new();
     let cidr = "10.42.0.0/19";
     let contact = json!({"podCidr": cidr, "token": "spot"}).to_string();
@@ -115,7 +115,7 @@ fn workers_leave_the_last_ranges_to_members() {
     assert_eq!(register(&mut cluster, "member", cidr), "10.42.31.0/24");
 }
 
-/// If the record is lost with a majority, running pods must still keep their addresses.
+/// The record of allocated ranges can be lost when most Raft members fail. Running pods must still keep their addresses.
 #[test]
 fn a_node_keeps_the_range_that_its_pods_have() {
     let mut cluster = Cluster::new();
@@ -129,12 +129,12 @@ fn a_node_keeps_the_range_that_its_pods_have() {
     assert_eq!(
         register("b", "10.42.7.1"),
         "10.42.0.0/24",
-        "a has that range"
+        "node b should not get the range that node a already has"
     );
     assert_eq!(
         register("c", "10.88.7.1"),
         "10.42.1.0/24",
-        "a gateway outside the cluster's range is ignored"
+        "a gateway outside the cluster's range should be ignored"
     );
 }
 

@@ -75,7 +75,7 @@ fn a_pod_gets_its_priority_from_its_class() {
             .code,
         403
     );
-    // A client that sends its manifest again does not know what was filled in.
+    // A client that sends its manifest again leaves out the fields that the server has filled in.
     let mut sent = usual.clone();
     for field in ["priority", "preemptionPolicy", "priorityClassName"] {
         sent["spec"].as_object_mut().unwrap().remove(field);
@@ -85,7 +85,7 @@ fn a_pod_gets_its_priority_from_its_class() {
 }
 
 #[test]
-fn gates_hold_a_pod_back_until_they_are_removed() {
+fn a_pod_cannot_be_bound_until_its_scheduling_gates_are_removed() {
     let mut cluster = Cluster::new();
     let mut gated = pod("p");
     gated["spec"]["schedulingGates"] = json!([{"name": "example.com/a"}]);

@@ -1,4 +1,4 @@
-//! Tests the annotations of a Node that describe its process.
+//! Tests the annotations of a Node that describe the node's Kagero process.
 
 use super::*;
 use crate::resource::cache::nodes::{CONTACT, INCARNATION, REGISTRAR};
@@ -13,7 +13,7 @@ fn only_the_control_plane_sets_the_process_annotations_of_a_node() {
     };
     let stored_annotations =
         |cluster: &Cluster| cluster.get("nodes", "n1").unwrap()["metadata"]["annotations"].clone();
-    // The Node is restored from a backup before its machine is back.
+    // A user restores the Node from a backup, before the node's machine has registered again.
     let restored = cluster.send(&post("nodes", node("01"))).unwrap();
     assert_eq!(restored.warnings.len(), 2);
     assert_eq!(stored_annotations(&cluster), json!({"a": "01"}));
@@ -38,14 +38,14 @@ fn only_the_control_plane_sets_the_process_annotations_of_a_node() {
 
 /// A client must not be able to keep a node out of the cluster by changing its Node object.
 #[test]
-fn nothing_that_a_client_stores_keeps_a_node_from_registering() {
+fn a_client_cannot_prevent_a_node_from_registering() {
     let mut cluster = Cluster::new();
     cluster.create("nodes", json!({"metadata": {"name": "n1"}}));
     let negative = json!({"status": {"allocatable": {"evil.example/x": "-1"}}});
     let refused = cluster.send(&merge("nodes", "n1/status", negative));
     let refused = refused.unwrap_err();
     assert!(refused.message.contains("evil.example/x"), "{refused}");
-    // As many labels as an object may have; the control plane adds some.
+    // The client sets the maximum number of labels. The control plane must still be able to add its own labels.
     let labels: serde_json::Map<_, _> = (0..ITEMS_MAX)
         .map(|n| (format!("l{n}"), "".into()))
         .collect();

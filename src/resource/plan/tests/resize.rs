@@ -15,7 +15,7 @@ fn container_with(requests: &Value, limits: &Value) -> Value {
 }
 
 #[test]
-fn only_cpu_and_memory_change_and_never_the_class() {
+fn a_resize_changes_only_cpu_and_memory_and_keeps_the_qos_class() {
     let mut cluster = Cluster::new();
     let mut burstable = pod("p");
     burstable["spec"]["containers"][0]["resources"] =
@@ -30,7 +30,7 @@ fn only_cpu_and_memory_change_and_never_the_class() {
     assert_eq!(container["resources"]["limits"]["memory"], "1Gi");
     assert_ne!(
         container["image"], "other:1",
-        "a resize does not change the image"
+        "a resize should not change the image"
     );
     let refused = [
         container_with(&json!({}), &json!({"cpu": null})),

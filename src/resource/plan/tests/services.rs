@@ -1,4 +1,4 @@
-//! Tests the allocation of addresses and ports to Services, its errors, and that no two Services get the same.
+//! Tests how addresses and ports are allocated to Services. No two Services may get the same address or port.
 
 use std::collections::BTreeMap;
 
@@ -39,7 +39,7 @@ fn a_service_gets_an_address_and_releases_it_on_deletion() {
         "{why}"
     );
     let deletion = cluster.send(&delete("ipaddresses", &address, json!({})));
-    assert_eq!(deletion.unwrap_err().code, 403, "the address is in use");
+    assert_eq!(deletion.unwrap_err().code, 403, "an IPAddress in use should not be deletable");
     cluster.send(&delete("services", "a", json!({}))).unwrap();
     assert!(cluster.get("ipaddresses", &address).is_none());
     let created = cluster.create("services", conflicting);
@@ -57,7 +57,7 @@ fn node_ports_are_allocated_requested_and_released() {
     let ports = &created["spec"]["ports"];
     let port = ports[0]["nodePort"].as_i64().unwrap();
     assert!((30_000..32_768).contains(&port));
-    assert_eq!(ports[1]["nodePort"], port, "TCP and UDP share a port");
+    assert_eq!(ports[1]["nodePort"], port, "TCP and UDP should share a node port");
     assert_ne!(ports[2]["nodePort"], port);
     let conflicting = service(
         "b",
@@ -81,7 +81,7 @@ fn node_ports_are_allocated_requested_and_released() {
 }
 
 #[test]
-fn a_change_of_type_releases_and_allocates() {
+fn changing_the_service_type_releases_or_allocates_addresses_and_ports() {
     let mut cluster = Cluster::new();
     let created = cluster.create("services", service("a", json!({"type": "NodePort"})));
     let address = created["spec"]["clusterIP"].as_str().unwrap();
@@ -91,13 +91,13 @@ fn a_change_of_type_releases_and_allocates() {
         assert_eq!(external["spec"].get(field), None, "{field}");
     }
     assert!(cluster.get("ipaddresses", address).is_none());
-    let keys = |cluster: &Cluster| cluster.store.view().range(NODE_PORTS).count();
-    assert_eq!(keys(&cluster), 0);
+    let node_port_count = |cluster: &Cluster| cluster.store.view().range(NODE_PORTS).count();
+    assert_eq!(node_port_count(&cluster), 0);
     let change = json!({"spec": {"type": "NodePort", "externalName": null}});
     let restored = body(&cluster.send(&merge("services", "a", change)).unwrap());
     assert!(restored["spec"]["clusterIP"].is_string());
     assert!(restored["spec"]["ports"][0]["nodePort"].is_i64());
-    assert_eq!(keys(&cluster), 1);
+    assert_eq!(node_port_count(&cluster), 1);
 }
 
 #[test]
@@ -105,9 +105,9 @@ fn a_load_balancer_gets_a_health_check_port() {
     let mut cluster = Cluster::new();
     let spec = json!({"type": "LoadBalancer", "externalTrafficPolicy": "Local", "allocateLoadBalancerNodePorts": false});
     let created = cluster.create("services", service("a", spec));
-    let check = created["spec"]["healthCheckNodePort"].as_i64().unwrap();
+    let health_port = created["spec"]["healthCheckNodePort"].as_i64().unwrap();
     assert_eq!(created["spec"]["ports"][0].get("nodePort"), None);
-    assert!(cluster.store.view().get(&port_key(check)).is_some());
+    assert!(cluster.store.view().get(&port_key(health_port)).is_some());
     let to_cluster_policy = json!({"spec": {"externalTrafficPolicy": "Cluster"}});
     let changed = body(
         &cluster
@@ -115,11 +115,11 @@ fn a_load_balancer_gets_a_health_check_port() {
             .unwrap(),
     );
     assert_eq!(changed["spec"].get("healthCheckNodePort"), None);
-    assert!(cluster.store.view().get(&port_key(check)).is_none());
+    assert!(cluster.store.view().get(&port_key(health_port)).is_none());
 }
 
 #[test]
-fn two_families_need_two_ranges() {
+fn a_dual_stack_service_needs_an_ipv4_and_an_ipv6_range() {
     let mut cluster = Cluster::new();
     let both = json!({"ipFamilyPolicy": "RequireDualStack"});
     let why = refusal(&mut cluster, service("a", both.clone()));
@@ -157,7 +157,7 @@ fn one_of_two_simultaneous_creations_is_planned_again() {
     assert!(cluster.send(&create("b")).is_err());
 }
 
-/// One client's action on one of a few Services.
+/// A random request: (operation, index of the Service, number that selects the address or port).
 fn action() -> impl Strategy<Value = (u8, u8, u8)> {
     (0..6_u8, 0..4_u8, 1..5_u8)
 }
@@ -197,7 +197,7 @@ proptest! {
                 let object: Value = serde_json::from_slice(&record.value).unwrap();
                 for claim in allocated_keys(kind, &object) {
                     let other = claimed.insert(claim.clone(), key.to_owned());
-                    prop_assert!(other.is_none(), "{key} and {other:?} have {claim}");
+                    prop_assert!(other.is_none(), "{claim} is allocated to both {key} and {other:?}");
                 }
             }
             let stored = view.range(ADDRESSES).chain(view.range(NODE_PORTS));

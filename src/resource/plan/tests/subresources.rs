@@ -34,7 +34,7 @@ fn a_status_write_changes_only_the_status() {
     );
     assert!(
         cluster.plan(&patch).unwrap().transactions.is_empty(),
-        "repeating the patch writes nothing"
+        "repeating the patch should write nothing"
     );
 }
 
@@ -78,7 +78,7 @@ fn a_client_cannot_set_a_node_local_pod_address() {
 }
 
 #[test]
-fn a_status_for_another_incarnation_is_refused() {
+fn a_status_with_another_uid_or_a_wrong_type_is_refused() {
     let mut cluster = Cluster::new();
     cluster.create("pods", pod("p"));
     let patch = merge(
@@ -86,9 +86,9 @@ fn a_status_for_another_incarnation_is_refused() {
         "p/status",
         json!({"metadata": {"uid": "old"}, "status": {"phase": "Running"}}),
     );
-    assert_eq!(cluster.send(&patch).expect_err("another uid").code, 409);
+    assert_eq!(cluster.send(&patch).expect_err("the UID does not match").code, 409);
     let wrong = merge("pods", "p/status", json!({"status": {"phase": 1}}));
-    assert_eq!(cluster.send(&wrong).expect_err("a number").code, 422);
+    assert_eq!(cluster.send(&wrong).expect_err("the phase must be a string").code, 422);
 }
 
 #[test]
@@ -119,7 +119,7 @@ fn scale_reads_and_writes_replicas() {
         answer["metadata"]["resourceVersion"],
         stored["metadata"]["resourceVersion"]
     );
-    assert_eq!(cluster.send(&request).expect_err("stale").code, 409);
+    assert_eq!(cluster.send(&request).expect_err("the revision is outdated").code, 409);
 
     let patch = merge("deployments", "web/scale", json!({"spec": {"replicas": 0}}));
     assert_eq!(body(&cluster.send(&patch).unwrap())["spec"]["replicas"], 0);
@@ -128,13 +128,13 @@ fn scale_reads_and_writes_replicas() {
         "web/scale",
         json!({"spec": {"replicas": -1}}),
     ));
-    let status = status.expect_err("negative");
+    let status = status.expect_err("the replica count is negative");
     assert_eq!(
         status.message,
         "Scale.autoscaling \"web\" is invalid: spec.replicas: Invalid value: -1: must be greater than or equal to 0"
     );
     let absent = merge("deployments", "api/scale", json!({"spec": {"replicas": 1}}));
-    assert_eq!(cluster.send(&absent).expect_err("absent").code, 404);
+    assert_eq!(cluster.send(&absent).expect_err("the object does not exist").code, 404);
 }
 
 fn binding(target: Value) -> Request {
@@ -148,7 +148,7 @@ fn a_pod_is_bound_once() {
     cluster.create("pods", pod("p"));
     let status = cluster
         .send(&binding(json!({"kind": "Node"})))
-        .expect_err("no node");
+        .expect_err("the target does not name a Node");
     assert_eq!(
         status.message,
         "Binding \"p\" is invalid: target.name: Required value"
@@ -156,7 +156,7 @@ fn a_pod_is_bound_once() {
     assert_eq!(
         cluster
             .send(&binding(json!({"kind": "Pod", "name": "n1"})))
-            .expect_err("no node")
+            .expect_err("the target does not name a Node")
             .code,
         422
     );
@@ -219,7 +219,7 @@ fn two_bindings_race_and_one_wins() {
 }
 
 #[test]
-fn an_eviction_deletes_with_grace() {
+fn an_eviction_deletes_the_pod_with_a_grace_period() {
     let mut cluster = Cluster::new();
     cluster.create("pods", pod("p"));
     cluster.send(&binding(json!({"name": "n1"}))).unwrap();
@@ -245,11 +245,11 @@ fn an_eviction_deletes_with_grace() {
     assert_eq!(marked["metadata"]["deletionGracePeriodSeconds"], 7);
     let other = json!({"metadata": {"name": "q"}});
     let other = request("pods", Some("p/eviction"), Verb::Create(other));
-    assert_eq!(cluster.send(&other).expect_err("another pod").code, 400);
+    assert_eq!(cluster.send(&other).expect_err("the body names another pod").code, 400);
 }
 
 #[test]
-fn finalizing_leaves_a_live_namespace_alone() {
+fn finalize_does_not_remove_a_namespace_that_is_not_terminating() {
     let mut cluster = Cluster::new();
     let sent = json!({"metadata": {"name": "default"}, "spec": {"finalizers": []}});
     let new = body(
@@ -261,7 +261,7 @@ fn finalizing_leaves_a_live_namespace_alone() {
     assert!(cluster.get("namespaces", "default").is_some());
 }
 
-/// A real kube-apiserver does the same, so JSON patches can rely on these fields.
+/// A real kube-apiserver also restores these fields, so clients' JSON patches assume that the fields exist.
 #[test]
 fn an_emptied_status_gets_its_required_fields_back() {
     let mut cluster = Cluster::new();

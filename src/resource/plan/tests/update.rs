@@ -30,12 +30,12 @@ fn a_spec_change_increases_the_generation_and_keeps_the_rest() {
     let newer = body(&cluster.send(&put("deployments", "web", labelled)).unwrap());
     assert_eq!(
         newer["metadata"]["generation"], 2,
-        "labels are no change of the spec"
+        "a label change should not increase the generation"
     );
 }
 
 #[test]
-fn annotations_of_a_deployment_count_like_its_spec() {
+fn a_clients_annotation_change_increases_the_generation_of_a_deployment() {
     let mut cluster = Cluster::new();
     cluster.create("deployments", deployment("web"));
     let mut annotate = |user: &str, text: &str| {
@@ -45,7 +45,7 @@ fn annotations_of_a_deployment_count_like_its_spec() {
         body(&cluster.send(&request).unwrap())["metadata"]["generation"].clone()
     };
     assert_eq!(annotate("alice", "b"), 2);
-    // The controller stores its revision in an annotation.
+    // The controller stores its revision in an annotation. That write must not increase the generation.
     assert_eq!(annotate("system:kagero:controller", "c"), 2);
 }
 
@@ -72,10 +72,10 @@ fn an_outdated_revision_or_another_uid_is_a_conflict() {
     let request = put("configmaps", "c", newer.clone());
     assert!(
         !cluster.plan(&request).unwrap().retry_on_conflict,
-        "the client named a revision"
+        "a write that names a revision should not be retried"
     );
     cluster.send(&request).unwrap();
-    let status = cluster.send(&request).expect_err("stale");
+    let status = cluster.send(&request).expect_err("the revision is outdated");
     assert_eq!(status.code, 409);
     assert_eq!(
         status.message,
@@ -87,13 +87,13 @@ fn an_outdated_revision_or_another_uid_is_a_conflict() {
     let request = put("configmaps", "c", newer.clone());
     assert!(
         cluster.plan(&request).unwrap().retry_on_conflict,
-        "the client named no revision"
+        "a write that names no revision should be retried"
     );
     cluster.send(&request).unwrap();
     newer["metadata"]["uid"] = json!("another");
     let status = cluster
         .send(&put("configmaps", "c", newer.clone()))
-        .expect_err("another uid");
+        .expect_err("the UID does not match");
     assert!(
         status.code == 409 && status.message.contains("UID in precondition: another"),
         "{status}"
@@ -114,7 +114,7 @@ fn update_of_an_absent_or_renamed_object_is_refused() {
     let object = json!({"metadata": {"name": "c"}});
     let status = cluster
         .send(&put("configmaps", "c", object.clone()))
-        .expect_err("absent");
+        .expect_err("the object does not exist");
     assert_eq!(
         (status.code, status.message.as_str()),
         (404, "configmaps \"c\" not found")
@@ -122,7 +122,7 @@ fn update_of_an_absent_or_renamed_object_is_refused() {
     cluster.create("configmaps", object.clone());
     let status = cluster
         .send(&put("configmaps", "d", object))
-        .expect_err("another name");
+        .expect_err("the name differs from the URL");
     assert_eq!(
         status.message,
         "the name of the object (c) does not match the name on the URL (d)"
@@ -130,7 +130,7 @@ fn update_of_an_absent_or_renamed_object_is_refused() {
 }
 
 #[test]
-fn changed_immutable_field_is_named() {
+fn the_error_names_a_changed_immutable_field() {
     let mut cluster = Cluster::new();
     let mut created = cluster.create("deployments", deployment("web"));
     created["spec"]["selector"] = json!({"matchLabels": {"app": "api"}});
@@ -238,14 +238,14 @@ fn the_largest_pod_can_get_a_status_and_be_deleted() {
         cluster.get("pods", "p").unwrap()["status"]["reason"],
         "node"
     );
-    let grows = merge(
+    let growing_patch = merge(
         "pods",
         "p",
         json!({"metadata": {"annotations": {"a": "b"}}}),
     );
-    assert_eq!(cluster.send(&grows).unwrap_err().code, 413);
-    let shrinks = merge("pods", "p/status", json!({"status": {"reason": null}}));
-    cluster.send(&shrinks).unwrap();
+    assert_eq!(cluster.send(&growing_patch).unwrap_err().code, 413);
+    let shrinking_patch = merge("pods", "p/status", json!({"status": {"reason": null}}));
+    cluster.send(&shrinking_patch).unwrap();
     let delete = request("pods", Some("p"), Verb::Delete(Deletion::default()));
     cluster.send(&delete).unwrap();
     let deleted = cluster.get("pods", "p").unwrap();

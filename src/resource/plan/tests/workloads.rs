@@ -43,7 +43,7 @@ fn check_status(plural: &str) {
         }
         json!({"lastScheduleTime": if kind == "A" { "2026-01-01T00:00:00Z" } else { "2026-01-02T00:00:00Z" }})
     };
-    // A budget's counts are required.
+    // PodDisruptionBudgets and some workloads require these counts in their status.
     let counts = json!({"currentHealthy": 0, "desiredHealthy": 0, "disruptionsAllowed": 0, "expectedPods": 0,
         "currentNumberScheduled": 0, "desiredNumberScheduled": 0, "numberMisscheduled": 0, "numberReady": 0, "replicas": 0});
     created["status"] = counts.clone();
@@ -151,9 +151,9 @@ fn pdb_crud() {
 
 /// As in Kubernetes, deleting a Job or a ReplicationController without a `propagationPolicy` orphans its pods.
 #[test]
-fn a_job_leaves_its_pods_unless_told_otherwise() {
+fn deleting_a_job_orphans_its_pods_by_default() {
     let mut cluster = Cluster::new();
-    for (plural, orphans) in [
+    for (plural, should_orphan) in [
         ("jobs", true),
         ("replicationcontrollers", true),
         ("deployments", false),
@@ -162,6 +162,6 @@ fn a_job_leaves_its_pods_unless_told_otherwise() {
         cluster.send(&delete(plural, "x", json!({}))).unwrap();
         let remaining = cluster.get(plural, "x");
         let finalizers = remaining.map(|remaining| remaining["metadata"]["finalizers"].clone());
-        assert_eq!(finalizers, orphans.then(|| json!(["orphan"])), "{plural}");
+        assert_eq!(finalizers, should_orphan.then(|| json!(["orphan"])), "{plural}");
     }
 }
